@@ -1,16 +1,18 @@
-//! Decides whether a new backup is worse than the previous one. These are functions of plain data,
-//! which `inventory` reads.
+//! Decides whether a new backup is worse than the previous one. This module does no I/O: it works
+//! on plain data, which `inventory` reads.
 //!
 //! Only the ends of logs are compared, because retention, DeleteRecords and compaction remove
-//! records on purpose. The source's own metadata says which partitions it should still have.
+//! records on purpose. The metadata of the source, the data directory, says which partitions the
+//! source should still have.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::Arc;
 
 use super::manifest::{Manifest, Piece};
 use super::overlap::Overlap;
 use super::source::Partition;
-use crate::broker::metadata::image::Image;
+use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::metadata::registration::{Registration, Role};
 use crate::format::id;
 use crate::format::loss_report::{Loss, LossKind};
@@ -36,9 +38,9 @@ pub enum Regression {
          is {backup_id}"
     )]
     OtherDirectory {
-        /// The source's.
+        /// The directory id of the source.
         source_id: DirectoryId,
-        /// The backup's.
+        /// The directory id of the previous backup.
         backup_id: DirectoryId,
     },
     /// The source lacks a log that it should have.
@@ -49,15 +51,15 @@ pub enum Regression {
     EndsEarlier {
         /// The partition's folder.
         name: String,
-        /// Where it ends in the source.
+        /// The log end offset in the source.
         end: u64,
-        /// Where it ends in the backup.
+        /// The log end offset in the previous backup.
         backup_end: u64,
     },
     /// A replica has the records, and does not know yet that they are committed.
     #[error("{0} has not caught up with its leader; try again when it has")]
     Lagging(String),
-    /// The source has given out the offsets again.
+    /// The source has assigned the backup's offsets to other records.
     #[error(
         "{0} has other records at offset {1} than the backup: the source has lost records, or is \
          an old copy, and has given out their offsets again"
@@ -77,11 +79,11 @@ pub enum Regression {
 /// The contents of a finished backup.
 #[derive(Default)]
 pub struct Inventory {
-    /// The broker of a cluster whose replicas it has; `None` for a standalone server.
+    /// The broker of a cluster whose replicas the backup has; `None` for a standalone server.
     pub member: Option<BrokerId>,
-    /// `None` if its metadata log is absent or can't be read.
+    /// The state of the metadata log; `None` if that log is absent or can't be read.
     pub image: Option<Image>,
-    /// By the name of the folder.
+    /// The logs, by the names of their folders.
     pub logs: BTreeMap<String, Log>,
     /// The losses of the commit journals.
     pub journal_losses: Vec<Loss>,
@@ -92,33 +94,34 @@ pub struct Inventory {
 pub struct Log {
     pub topic_id: Option<String>,
     pub end: u64,
-    /// Up to here the source has to keep these very records; see `Entry::source_end`.
+    /// The source has to keep the same records up to this offset; see `Entry::source_end`.
     pub source_end: u64,
     /// The segments that were copied without damage.
     pub pieces: Vec<Piece>,
-    /// The lines of its `lost.jsonl`.
+    /// The lines of the partition's `lost.jsonl`.
     pub losses: Vec<Loss>,
     /// The offsets of damaged batches that a backup in a bucket leaves to its restore.
     pub unrepaired: Vec<u64>,
 }
 
-/// The run's findings about a partition of the source, beside its [`Log`].
+/// The facts about a partition of the source that its [`Log`] in the new backup doesn't show.
 #[derive(Clone, Copy, Default)]
-pub struct Observed {
-    /// Where the log ends in the source, which in a cluster may be after the high watermark.
+pub struct Observation {
+    /// The end of the log in the source, which in a cluster may be after the high watermark.
     pub stored_end: u64,
     pub is_compacted: bool,
-    /// How many of the losses are the source's. The others come from the repair of the copy.
+    /// The number of leading [`Log::losses`] that the source has reported. The later ones come from
+    /// the repair of the copy.
     pub reported_losses: usize,
     pub overlap: Overlap,
 }
 
-/// The two backups, and what else is known of the source.
+/// The previous and the new backup, with further facts about the source.
 pub struct Comparison<'a> {
     pub previous: &'a Inventory,
     pub next: &'a Inventory,
-    /// For each log of `next`.
-    pub observed: &'a BTreeMap<String, Observed>,
+    /// One observation for each log of `next`.
+    pub observations: &'a BTreeMap<String, Observation>,
     /// The folders that have had records, according to the source's checkpoints.
     pub checkpointed: &'a BTreeSet<String>,
     /// The backup that the source was restored from, unless `previous` was taken after that
@@ -126,213 +129,277 @@ pub struct Comparison<'a> {
     pub restored_from: Option<&'a Manifest>,
 }
 
-impl Observed {
-    pub fn of(partition: &Partition, is_member: bool) -> Observed {
+impl Observation {
+    pub fn of(partition: &Partition, is_member: bool) -> Observation {
         let stored_end = if is_member { partition.stored_end.0 } else { 0 };
-        Observed { stored_end, is_compacted: partition.is_compacted, ..Observed::default() }
+        Observation { stored_end, is_compacted: partition.is_compacted, ..Observation::default() }
     }
 }
 
 impl Inventory {
-    fn registration(&self, name: &str) -> Option<&Registration> {
-        let named = PartitionDirectory::parse(name).ok()?;
-        self.image.as_ref()?.topic(named.topic.as_str())?.registration(named.partition)
+    /// The metadata of the topic that a folder is named after.
+    fn topic(&self, folder: &str) -> Option<&Arc<Topic>> {
+        let directory = PartitionDirectory::parse(folder).ok()?;
+        self.image.as_ref()?.topic(directory.topic.as_str())
     }
 
-    /// A server that was killed in its first pass of compaction has noted nothing of that pass.
-    fn has_compact_policy(&self, name: &str) -> bool {
-        let topic = PartitionDirectory::parse(name).ok().zip(self.image.as_ref());
-        let topic = topic.and_then(|(named, image)| image.topic(named.topic.as_str()));
-        let policy = topic.and_then(|it| it.overrides.get("cleanup.policy"));
-        policy.is_some_and(|it| it.contains("compact"))
+    fn registration(&self, folder: &str) -> Option<&Registration> {
+        let directory = PartitionDirectory::parse(folder).ok()?;
+        self.topic(folder)?.registration(directory.partition)
     }
 
-    /// The names and ids of the topics that have a folder.
-    fn topics(&self) -> BTreeMap<String, Option<&str>> {
-        let topics = self.logs.iter().filter_map(|(name, log)| {
-            Some((PartitionDirectory::parse(name).ok()?.topic.to_string(), log.topic_id.as_deref()))
-        });
-        topics.filter(|(name, _)| name != CLUSTER_METADATA).collect()
+    /// The policy has to be checked too, because a server that was killed in its first pass of
+    /// compaction has left no other note of that pass.
+    fn has_compact_policy(&self, folder: &str) -> bool {
+        let policy = self.topic(folder).and_then(|topic| topic.overrides.get("cleanup.policy"));
+        policy.is_some_and(|policy| policy.contains("compact"))
+    }
+
+    /// The names and ids of the topics that have a folder, without the metadata log.
+    fn topic_ids(&self) -> BTreeMap<String, Option<&str>> {
+        let mut topic_ids = BTreeMap::new();
+        for (folder, log) in &self.logs {
+            if let Ok(directory) = PartitionDirectory::parse(folder)
+                && directory.topic.as_str() != CLUSTER_METADATA
+            {
+                topic_ids.insert(directory.topic.to_string(), log.topic_id.as_deref());
+            }
+        }
+        topic_ids
     }
 }
 
 impl Comparison<'_> {
-    /// The topics that only the previous backup has. After a snapshot of the source's metadata log,
-    /// nothing tells a deleted topic from one that an old copy never had.
+    /// The topics that only the previous backup has. Once the source's metadata log has been
+    /// replaced by a snapshot, a deleted topic can't be told from one that an old copy never had.
     pub fn dropped_topics(&self) -> Vec<String> {
-        let kept = self.next.topics();
-        let mut dropped = self.previous.topics();
-        dropped.retain(|name, id| {
-            kept.get(name).is_none_or(|now| now.is_some() && id.is_some() && *now != *id)
-        });
-        dropped.into_keys().collect()
+        let new_ids = self.next.topic_ids();
+        let mut dropped = Vec::new();
+        for (topic, old_id) in self.previous.topic_ids() {
+            let is_kept = new_ids.get(&topic).is_some_and(|new_id| may_be_same_id(old_id, *new_id));
+            if !is_kept {
+                dropped.push(topic);
+            }
+        }
+        dropped
     }
 
-    /// All that speaks against replacing the previous backup.
+    /// All reasons against replacing the previous backup.
     pub fn regressions(&self) -> Vec<Regression> {
-        let mut found = Vec::from_iter(self.of_cluster_metadata());
-        for (name, before) in &self.previous.logs {
-            match self.next.logs.get(name).filter(|it| is_same_topic(before, it)) {
-                _ if !self.is_expected(name, before.topic_id.as_deref()) => {}
-                Some(now) => found.extend(self.of_log(name, before, now)),
-                None => found.push(Regression::Missing(name.clone())),
+        let mut regressions = Vec::new();
+        regressions.extend(self.compare_cluster_metadata());
+
+        for (name, old) in &self.previous.logs {
+            if !self.is_expected(name, old.topic_id.as_deref()) {
+                continue;
+            }
+            match self.next.logs.get(name) {
+                Some(new) if is_same_topic(old, new) => {
+                    regressions.extend(self.compare_log(name, old, new));
+                }
+                _ => regressions.push(Regression::Missing(name.clone())),
             }
         }
-        let is_unknown = |name: &&String| {
-            !self.previous.logs.contains_key(*name) && !self.next.logs.contains_key(*name)
-        };
-        let absent = self.checkpointed.iter().filter(is_unknown);
-        let absent = absent.filter(|name| self.is_assigned(name, None) == Some(true));
-        found.extend(absent.cloned().map(Regression::Missing));
-        found.extend(self.reported_losses());
-        found
+
+        // The source may also have lost a partition that was made after the previous backup.
+        for name in self.checkpointed {
+            let is_in_a_backup =
+                self.previous.logs.contains_key(name) || self.next.logs.contains_key(name);
+            if !is_in_a_backup && self.is_assigned(name, None) == Some(true) {
+                regressions.push(Regression::Missing(name.clone()));
+            }
+        }
+
+        regressions.extend(self.reported_losses());
+        regressions
     }
 
-    /// A member's metadata log is a cache of the controllers', so only its image is compared.
-    fn of_cluster_metadata(&self) -> Option<Regression> {
-        self.previous.member.and(self.next.member)?;
-        let name = metadata_name();
-        let backup_end = self.previous.image.as_ref()?.log_end.0;
-        match self.next.image.as_ref().map(|it| it.log_end.0) {
-            None => Some(Regression::Missing(name)),
-            Some(end) if end < backup_end => {
-                Some(Regression::EndsEarlier { name, end, backup_end })
-            }
-            Some(_) => None,
+    /// In a cluster, a broker's metadata log is only a cache of the controllers' log. So only the
+    /// end offsets of the two images are compared.
+    fn compare_cluster_metadata(&self) -> Option<Regression> {
+        if self.previous.member.is_none() || self.next.member.is_none() {
+            return None;
         }
+        let name = metadata_folder_name();
+        let backup_end = self.previous.image.as_ref()?.log_end.0;
+        let Some(image) = &self.next.image else { return Some(Regression::Missing(name)) };
+        let end = image.log_end.0;
+        (end < backup_end).then_some(Regression::EndsEarlier { name, end, backup_end })
     }
 
     /// Whether the source should still have a log of the previous backup.
     fn is_expected(&self, name: &str, topic_id: Option<&str>) -> bool {
-        if name == metadata_name() {
-            return self.previous.member.or(self.next.member).is_none();
+        let was_member = self.previous.member.is_some();
+        let is_member = self.next.member.is_some();
+        if name == metadata_folder_name() {
+            return !was_member && !is_member;
         }
-        // Founding or leaving a cluster begins another metadata log. That one may lack a topic
-        // without anybody having deleted it, and so may one that can't be read.
-        let is_same_log = self.previous.member.is_some() == self.next.member.is_some();
-        self.is_assigned(name, topic_id).unwrap_or(!is_same_log || self.next.image.is_none())
+        if let Some(is_assigned) = self.is_assigned(name, topic_id) {
+            return is_assigned;
+        }
+        // The metadata lacks the topic, which usually means that somebody has deleted it. That does
+        // not follow if the metadata log can't be read, or if founding or leaving a cluster has
+        // begun a new metadata log.
+        self.next.image.is_none() || was_member != is_member
     }
 
-    /// Whether the source's metadata gives it this partition; `None` if that has no such topic.
+    /// Whether the source's metadata assigns this partition to the source. Returns `None` if the
+    /// metadata has no such topic or, in a cluster, no such partition.
     fn is_assigned(&self, name: &str, topic_id: Option<&str>) -> Option<bool> {
         let image = self.next.image.as_ref()?;
-        let named = PartitionDirectory::parse(name).ok()?;
-        let topic = image.topic(named.topic.as_str());
-        let topic = topic.filter(|it| topic_id.is_none_or(|own| own == id::encode(it.id.0)))?;
-        let Some(node) = self.next.member else {
-            return Some(topic.registration(named.partition).is_some());
-        };
+        let directory = PartitionDirectory::parse(name).ok()?;
+        let topic = image.topic(directory.topic.as_str())?;
+        if topic_id.is_some_and(|expected| expected != id::encode(topic.id.0)) {
+            return None;
+        }
+
+        let registration = topic.registration(directory.partition);
+        let Some(node) = self.next.member else { return Some(registration.is_some()) };
         // A replica that a reassignment adds again starts empty.
-        let is_added = topic.registration(named.partition)?.adding().contains(&node);
-        Some(image.role(topic, named.partition, node) != Role::None && !is_added)
+        let is_being_added = registration?.adding().contains(&node);
+        Some(image.role(topic, directory.partition, node) != Role::None && !is_being_added)
     }
 
-    fn of_log(&self, name: &str, before: &Log, now: &Log) -> Option<Regression> {
-        let observed = self.observed.get(name)?;
-        let backup_end = before.source_end;
-        let own = || name.to_owned();
-        match observed.overlap {
-            _ if now.end < backup_end && backup_end <= observed.stored_end => {
-                Some(Regression::Lagging(own()))
-            }
-            _ if self.follows_new_leader(name, observed.overlap) => None,
-            _ if now.end < backup_end => {
-                Some(Regression::EndsEarlier { name: own(), end: now.end, backup_end })
-            }
-            Overlap::DiffersAt(offset) => Some(Regression::Diverged(own(), offset)),
-            Overlap::Unknown if let Some(end) = self.end_at_restore(name, before) => {
-                Some(Regression::RestoredFromOlder(own(), end))
-            }
-            Overlap::Unknown | Overlap::Continues => {
-                let is_compacted = observed.is_compacted || self.next.has_compact_policy(name);
-                let observed = Observed { is_compacted, ..*observed };
-                new_hole(before, now, &observed).map(|it| Regression::Hole(own(), it))
+    fn compare_log(&self, name: &str, old: &Log, new: &Log) -> Option<Regression> {
+        let observation = self.observations.get(name)?;
+        let name = name.to_owned();
+        let backup_end = old.source_end;
+        let ends_earlier = new.end < backup_end;
+        if ends_earlier && backup_end <= observation.stored_end {
+            return Some(Regression::Lagging(name));
+        }
+        if self.follows_new_leader(&name, observation.overlap) {
+            return None;
+        }
+        if ends_earlier {
+            return Some(Regression::EndsEarlier { name, end: new.end, backup_end });
+        }
+        if let Overlap::DiffersAt(offset) = observation.overlap {
+            return Some(Regression::Diverged(name, offset));
+        }
+        if observation.overlap == Overlap::Unknown
+            && let Some(end) = self.end_at_restore(&name, old)
+        {
+            return Some(Regression::RestoredFromOlder(name, end));
+        }
+
+        let is_compacted = observation.is_compacted || self.next.has_compact_policy(&name);
+        let hole = new_hole(old, new, &Observation { is_compacted, ..*observation })?;
+        Some(Regression::Hole(name, hole))
+    }
+
+    /// The end of the log when the source was restored, if the previous backup has later records.
+    fn end_at_restore(&self, name: &str, old: &Log) -> Option<u64> {
+        let entry = self.restored_from?.partitions.get(name)?;
+        let is_older = entry.topic_id == old.topic_id && entry.log_end < old.source_end;
+        is_older.then_some(entry.log_end)
+    }
+
+    /// Whether a leader was elected since the previous backup, and this replica has followed that
+    /// leader: the replica is in sync, or has the leader's records in place of its own. The replica
+    /// then has the cluster's log, however far it had to truncate.
+    fn follows_new_leader(&self, name: &str, overlap: Overlap) -> bool {
+        let Some(node) = self.next.member else { return false };
+        let Some(old) = self.previous.registration(name) else { return false };
+        let Some(new) = self.next.registration(name) else { return false };
+        let has_new_leader = new.leader_epoch > old.leader_epoch && new.replicas().len() > 1;
+        let has_followed = new.isr().contains(&node) || matches!(overlap, Overlap::DiffersAt(_));
+        has_new_leader && has_followed
+    }
+
+    /// The losses that the source has reported since the previous backup. Once the operator has
+    /// accepted a loss, it is in the previous backup's reports too, and blocks no further backup.
+    fn reported_losses(&self) -> Vec<Regression> {
+        let mut regressions = Vec::new();
+        if let Some(loss) = new_loss(&self.previous.journal_losses, &self.next.journal_losses) {
+            regressions.push(Regression::ReportedLoss("a commit journal".to_owned(), loss.clone()));
+        }
+        for (name, new) in &self.next.logs {
+            let Some(observation) = self.observations.get(name) else { continue };
+            let Some(reported) = new.losses.get(..observation.reported_losses) else { continue };
+            let known: &[Loss] = match self.previous.logs.get(name) {
+                Some(old) if is_same_topic(old, new) => &old.losses,
+                _ => &[],
+            };
+            if let Some(loss) = new_loss(known, reported) {
+                regressions.push(Regression::ReportedLoss(name.clone(), loss.clone()));
             }
         }
-    }
-
-    /// Where the log ended when the source was restored, if the previous backup has more than that.
-    fn end_at_restore(&self, name: &str, before: &Log) -> Option<u64> {
-        let entry = self.restored_from?.partitions.get(name);
-        let entry = entry.filter(|it| it.topic_id == before.topic_id)?;
-        Some(entry.log_end).filter(|end| *end < before.source_end)
-    }
-
-    /// Whether an election has taken place since the previous backup, and this replica has followed
-    /// it: the replica is in sync, or has the new leader's records in place of its own. Its log is
-    /// then the cluster's, however far it had to truncate.
-    fn follows_new_leader(&self, name: &str, overlap: Overlap) -> bool {
-        let states = self.previous.registration(name).zip(self.next.registration(name));
-        states.zip(self.next.member).is_some_and(|((before, now), node)| {
-            before.leader_epoch < now.leader_epoch
-                && 1 < now.replicas().len()
-                && (now.isr().contains(&node) || matches!(overlap, Overlap::DiffersAt(_)))
-        })
-    }
-
-    /// An accepted loss is in the previous backup's reports, so each refuses only until then.
-    fn reported_losses(&self) -> Vec<Regression> {
-        let of_journals = new_loss(&self.previous.journal_losses, &self.next.journal_losses);
-        let of_journals = of_journals.map(|it| ("a commit journal", it));
-        let of_logs = self.next.logs.iter().filter_map(|(name, now)| {
-            let before = self.previous.logs.get(name).filter(|it| is_same_topic(it, now));
-            let reported = now.losses.get(..self.observed.get(name)?.reported_losses)?;
-            Some((name.as_str(), new_loss(before.map_or(&[], |it| &it.losses), reported)?))
-        });
-        let all = of_journals.into_iter().chain(of_logs);
-        all.map(|(name, loss)| Regression::ReportedLoss(name.to_owned(), loss.clone())).collect()
+        regressions
     }
 }
 
 /// A source that was formatted anew may have the same cluster id, but never the same directory id.
-pub fn of_directory_ids(
+pub fn compare_directory_ids(
     backup_id: Option<DirectoryId>,
     source_id: Option<DirectoryId>,
 ) -> Option<Regression> {
-    let (backup_id, source_id) = backup_id.zip(source_id).filter(|(one, other)| one != other)?;
-    Some(Regression::OtherDirectory { source_id, backup_id })
+    let backup_id = backup_id?;
+    let source_id = source_id?;
+    (backup_id != source_id).then_some(Regression::OtherDirectory { source_id, backup_id })
 }
 
-pub fn metadata_name() -> String {
+pub fn metadata_folder_name() -> String {
     format!("{CLUSTER_METADATA}-0")
 }
 
-/// A folder that has lost its `partition.metadata` still belongs to the topic of its name.
 fn is_same_topic(one: &Log, other: &Log) -> bool {
-    one.topic_id.is_none() || other.topic_id.is_none() || one.topic_id == other.topic_id
+    may_be_same_id(one.topic_id.as_deref(), other.topic_id.as_deref())
 }
 
-/// The newest loss of acknowledged records that `now` has more often than `before`.
-fn new_loss<'a>(before: &[Loss], now: &'a [Loss]) -> Option<&'a Loss> {
-    if before.starts_with(now) {
+/// A folder that has lost its `partition.metadata` has no topic id, and still belongs to the topic
+/// that it is named after.
+fn may_be_same_id(one: Option<&str>, other: Option<&str>) -> bool {
+    one.is_none() || other.is_none() || one == other
+}
+
+/// The newest loss of acknowledged records that occurs more often in `new` than in `old`.
+fn new_loss<'a>(old: &[Loss], new: &'a [Loss]) -> Option<&'a Loss> {
+    if old.starts_with(new) {
         return None;
     }
-    let count = |all: &[Loss], loss: &Loss| all.iter().filter(|it| *it == loss).count();
-    let mut lost = now.iter().rev().filter(|it| it.kind != LossKind::Torn);
-    lost.find(|loss| count(before, loss) < count(now, loss))
+    let count = |losses: &[Loss], loss: &Loss| losses.iter().filter(|other| *other == loss).count();
+    new.iter().rfind(|loss| loss.kind != LossKind::Torn && count(new, loss) > count(old, loss))
 }
 
-/// Offsets in the middle of a log that the previous backup has, and that the source has lost
+/// Finds offsets in the middle of a log that the previous backup has, and that the source has lost
 /// without reporting it: a segment is gone, or the copy has found damage.
-fn new_hole(before: &Log, now: &Log, observed: &Observed) -> Option<Range<u64>> {
-    let offsets = |it: &Loss| Some(it.from?.0..it.to?.0);
-    let repaired = now.losses.iter().skip(observed.reported_losses);
-    let repaired = repaired.filter(|it| it.kind == LossKind::Quarantined).filter_map(offsets);
-    let repaired = repaired.chain(now.unrepaired.iter().map(|it| *it..it + 1));
-    // Compaction leaves gaps too. A log keeps its first dirty offset when its policy changes.
-    let is_whole = !observed.is_compacted
-        && now.losses.len() == observed.reported_losses
-        && now.unrepaired.is_empty();
-    let gaps = now.pieces.windows(2).filter(|pair| is_whole && pair[0].next < pair[1].base);
-    let gaps = gaps.map(|pair| pair[0].next..pair[1].base);
-    let meet = |one: &Range<u64>, other: Range<u64>| one.start < other.end && other.start < one.end;
-    repaired.chain(gaps).find(|hole| {
-        before.pieces.iter().any(|it| meet(hole, it.base..it.next))
-            && !now.losses[..observed.reported_losses]
-                .iter()
-                .filter_map(offsets)
-                .any(|it| meet(hole, it))
-    })
+fn new_hole(old: &Log, new: &Log, observation: &Observation) -> Option<Range<u64>> {
+    let mut holes = Vec::new();
+    for loss in new.losses.iter().skip(observation.reported_losses) {
+        if loss.kind == LossKind::Quarantined {
+            holes.extend(offsets_of(loss));
+        }
+    }
+    holes.extend(new.unrepaired.iter().map(|&offset| offset..offset + 1));
+
+    // Damage and compaction leave gaps between the pieces too. A log still counts as compacted
+    // after its policy has changed, because it keeps its first dirty offset.
+    let is_damaged = new.losses.len() != observation.reported_losses || !new.unrepaired.is_empty();
+    if !is_damaged && !observation.is_compacted {
+        for (piece, next_piece) in new.pieces.iter().zip(new.pieces.iter().skip(1)) {
+            if piece.next < next_piece.base {
+                holes.push(piece.next..next_piece.base);
+            }
+        }
+    }
+
+    let is_in_old = |hole: &Range<u64>| {
+        old.pieces.iter().any(|piece| overlaps(hole, &(piece.base..piece.next)))
+    };
+    let is_reported = |hole: &Range<u64>| {
+        let reported = &new.losses[..observation.reported_losses];
+        reported.iter().filter_map(offsets_of).any(|lost| overlaps(hole, &lost))
+    };
+    holes.into_iter().find(|hole| is_in_old(hole) && !is_reported(hole))
+}
+
+fn offsets_of(loss: &Loss) -> Option<Range<u64>> {
+    Some(loss.from?.0..loss.to?.0)
+}
+
+fn overlaps(one: &Range<u64>, other: &Range<u64>) -> bool {
+    one.start < other.end && other.start < one.end
 }
 
 #[cfg(test)]
@@ -369,7 +436,7 @@ mod tests {
     };
 
     fn inventory(replica: Replica) -> Inventory {
-        let brokers = |ids: &[i32]| Vec::from_iter(ids.iter().copied().map(BrokerId));
+        let brokers = |ids: &[i32]| ids.iter().copied().map(BrokerId).collect::<Vec<_>>();
         let partition = PartitionRecord {
             replicas: brokers(replica.replicas),
             isr: brokers(replica.isr),
@@ -390,17 +457,20 @@ mod tests {
 
     #[track_caller]
     fn check(now: Replica, expected: &str) {
-        let observed =
-            Observed { stored_end: now.stored_end, overlap: now.overlap, ..Observed::default() };
+        let observation = Observation {
+            stored_end: now.stored_end,
+            overlap: now.overlap,
+            ..Observation::default()
+        };
         let comparison = Comparison {
             previous: &inventory(BEFORE),
             next: &inventory(now),
-            observed: &[("t-0".to_owned(), observed)].into(),
+            observations: &[("t-0".to_owned(), observation)].into(),
             checkpointed: &BTreeSet::new(),
             restored_from: None,
         };
-        let found = String::from_iter(comparison.regressions().iter().map(ToString::to_string));
-        assert!(found.contains(expected) && found.is_empty() == expected.is_empty(), "{found}");
+        let text: String = comparison.regressions().iter().map(ToString::to_string).collect();
+        assert!(text.contains(expected) && text.is_empty() == expected.is_empty(), "{text}");
     }
 
     #[test]

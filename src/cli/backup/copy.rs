@@ -1,4 +1,5 @@
-//! Copies what is new of each segment into a piece, and checks every batch on its way.
+//! Copies the new bytes of each segment of the source into a [`Piece`], which becomes a segment of
+//! the backup. Every batch is checked as it is copied.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -8,203 +9,250 @@ use std::sync::Mutex;
 use rustix::fs::ioctl_ficlone;
 
 use super::error::{BackupError, failed};
-use super::manifest::Piece;
+use super::manifest::{FileId, LastBatch, Piece};
 use super::pool::Pool;
-use super::reuse::{Plan, Stored};
-use super::source::{Partition, Reader, Segment};
+use super::reuse::{CopyPlan, StoredPiece};
+use super::source::{Partition, PinnedFile, Reader, Segment};
 use super::{Job, files};
 use crate::format::batch::HEADER_BYTES;
 use crate::format::loss_report::{Loss, LossKind};
 use crate::format::scan::{self, Scan, Window};
 use crate::internals::losses::LossReport;
-use crate::units::{Position, TopicId, u64_of, usize_of};
+use crate::units::{Position, TopicId, usize_of};
 
-/// A piece is synced after so many bytes, so that it doesn't fill the memory with dirty pages.
+/// A piece is synced after this many bytes, so that it doesn't fill the memory with dirty pages.
 const UNSYNCED_BYTES_MAX: u64 = 16 << 20;
 
-/// The bytes between syncs on a running server's disk, where they delay its acknowledgements.
+/// The bytes between syncs on a running server's disk, where a long sync would delay the server's
+/// acknowledgements.
 const SHARED_UNSYNCED_BYTES_MAX: u64 = 1 << 20;
 
 /// A partition whose records are all in pieces.
-pub struct Copied {
+pub struct CopiedPartition {
     pub partition: Partition,
-    /// In order.
-    pub pieces: Vec<Stored>,
-    /// The bases of those that have bytes that are no batch.
+    /// The pieces in the order of their offsets.
+    pub pieces: Vec<StoredPiece>,
+    /// The base offsets of the pieces that have bytes that are no valid batch.
     pub damaged: Vec<u64>,
 }
 
 /// Checks the batches of a piece as its bytes arrive.
-pub struct Check {
+pub struct PieceCheck {
     pub piece: Piece,
-    /// Where the next batch begins.
+    /// The position in the source's segment at which the next unchecked batch begins.
     at: u64,
-    /// What has arrived from there on.
+    /// The bytes that have arrived from `at` on.
     pending: Vec<u8>,
-    /// What is wrong at `at`. Nothing after it is checked.
+    /// The fault of the bytes at `at`. Nothing after a fault is checked.
     fault: Option<String>,
 }
 
+/// A piece's file in the work folder, before the piece is read.
+struct PieceFile {
+    file: File,
+    /// Whether the file is a link to the segment or a clone of it, so that nothing must be written.
+    is_filled: bool,
+}
+
 /// Copies a partition's new pieces into the work folder.
-pub fn to_pool(job: &Job<'_>, pool: &Pool, plan: Plan) -> Result<Copied, BackupError> {
+pub fn to_pool(job: &Job<'_>, pool: &Pool, plan: CopyPlan) -> Result<CopiedPartition, BackupError> {
     partition(job, plan, |partition, segment, check| {
-        let file = u128::from_be_bytes(TopicId::random().0);
-        write_piece(job, partition, segment, check, &pool.path_of(file))?;
+        let file_number = u128::from_be_bytes(TopicId::random().0);
+        let path = pool.path_of(file_number);
+        write_piece(job, partition, segment, check, &path)?;
         if check.fault.is_none() {
-            pool.add(partition, file, &check.piece)?;
+            pool.add(partition, file_number, &check.piece)?;
         }
-        Ok(pool.path_of(file))
+        Ok(path)
     })
 }
 
-/// Calls `store` for each new piece. It reads the piece through the check, and returns its path.
+/// Calls `store` for each new piece of a partition. `store` must read all bytes of the piece with
+/// [`PieceCheck::read`], and return the path of the stored piece.
 pub fn partition(
     job: &Job<'_>,
-    plan: Plan,
-    mut store: impl FnMut(&Partition, &Segment, &mut Check) -> Result<PathBuf, BackupError>,
-) -> Result<Copied, BackupError> {
-    let Plan { mut partition, kept } = plan;
-    let mut pieces = Vec::<Stored>::new();
+    plan: CopyPlan,
+    mut store: impl FnMut(&Partition, &Segment, &mut PieceCheck) -> Result<PathBuf, BackupError>,
+) -> Result<CopiedPartition, BackupError> {
+    let CopyPlan { mut partition, kept } = plan;
+    let segments = std::mem::take(&mut partition.segments);
+    let mut pieces = Vec::<StoredPiece>::new();
     let mut damaged = Vec::new();
-    for (segment, kept) in std::mem::take(&mut partition.segments).into_iter().zip(kept) {
-        if let Some(before) = pieces.last().filter(|_| damaged.is_empty()) {
-            warn_of_gap(job, &partition, before.piece.next, segment.base.0);
+    for (segment, kept_pieces) in segments.into_iter().zip(kept) {
+        if damaged.is_empty()
+            && let Some(previous) = pieces.last()
+        {
+            warn_of_gap(job, &partition, previous.piece.next, segment.base.0);
         }
-        let start = kept.last().map(|it| (it.piece.from + it.piece.bytes, it.piece.next));
-        pieces.extend(kept);
-        if start.is_some_and(|(from, _)| from == segment.bytes) {
+
+        // The new piece begins where the kept pieces of the segment end.
+        let mut from = 0;
+        let mut base = segment.base.0;
+        let mut is_fully_kept = false;
+        if let Some(StoredPiece { piece: last_kept, .. }) = kept_pieces.last() {
+            from = last_kept.from + last_kept.bytes;
+            base = last_kept.next;
+            is_fully_kept = from == segment.bytes;
+        }
+        pieces.extend(kept_pieces);
+        if is_fully_kept {
             continue;
         }
-        let (from, base) = start.unwrap_or((0, segment.base.0));
-        let mut check = Check::new(&segment, from, base);
+
+        let mut check = PieceCheck::new(&segment, from, base);
         let path = store(&partition, &segment, &mut check)?;
+        if check.fault.is_some() {
+            damaged.push(base);
+        }
         let topic_id = partition.topic_id_text();
-        damaged.extend(check.fault.map(|_| base));
-        pieces.push(Stored { piece: check.piece, topic_id, path, is_previous: false });
+        pieces.push(StoredPiece { piece: check.piece, topic_id, path, is_previous: false });
     }
-    let end = pieces.last().map_or(0, |it| it.piece.next);
+
+    let end = pieces.last().map_or(0, |stored| stored.piece.next);
     if damaged.is_empty() && end < partition.reached.0 {
         let folder = partition.folder.display();
         let reached = partition.reached;
-        job.damage(format!("{folder} ends at offset {end}, and had reached {reached}"))?;
+        job.report_damage(format!("{folder} ends at offset {end}, and had reached {reached}"))?;
     }
-    Ok(Copied { partition, pieces, damaged })
+    Ok(CopiedPartition { partition, pieces, damaged })
 }
 
-/// Only a warning, since the topic may have been compacted once.
+/// Warns if offsets are missing between two segments, and the server has not reported the loss. A
+/// gap does not count as damage, since the topic may have been compacted in the past.
 fn warn_of_gap(job: &Job<'_>, partition: &Partition, from: u64, to: u64) {
-    let is_it = |it: &Loss| it.to.is_some_and(|it| it.0 == to);
-    if from < to
-        && !partition.is_compacted
-        && !LossReport::load(&partition.folder).losses().any(is_it)
-    {
+    if to <= from || partition.is_compacted {
+        return;
+    }
+    let ends_with_gap = |loss: &Loss| loss.to.is_some_and(|loss_end| loss_end.0 == to);
+    let is_reported = LossReport::load(&partition.folder).losses().any(ends_with_gap);
+    if !is_reported {
         job.warn(format!("{} has no offsets from {from} to before {to}", partition.name()));
     }
 }
 
+/// Reads and checks a new piece, and makes its file at `path` durable.
 fn write_piece(
     job: &Job<'_>,
     partition: &Partition,
     segment: &Segment,
-    check: &mut Check,
+    check: &mut PieceCheck,
     path: &Path,
 ) -> Result<(), BackupError> {
     let reader = segment.reader()?;
-    let (mut target, is_filled) = create(job, reader.as_ref().filter(|_| check.at == 0), path)?;
-    let mut at = check.at;
-    let mut synced = check.at;
-    let mut buffer = Vec::new();
+    let PieceFile { mut file, is_filled } = match &reader {
+        Some(reader) if check.at == 0 && is_idle(reader) => link_or_clone(job, reader, path)?,
+        _ => PieceFile { file: files::create(path)?, is_filled: false },
+    };
+
+    let shared_disk = job.shared_disk.get();
     let unsynced_max =
-        job.shared_disk.get().map_or(UNSYNCED_BYTES_MAX, |_| SHARED_UNSYNCED_BYTES_MAX);
-    while let Some(reader) = reader.as_ref().filter(|_| at < segment.bytes) {
-        buffer.resize(usize_of(job.meter.read_bytes().min(segment.bytes - at)), 0);
+        if shared_disk.is_some() { SHARED_UNSYNCED_BYTES_MAX } else { UNSYNCED_BYTES_MAX };
+    let mut at = check.at;
+    let mut synced_at = check.at;
+    let mut buffer = Vec::new();
+    while let Some(reader) = &reader
+        && at < segment.bytes
+    {
+        let chunk_bytes = job.meter.chunk_bytes().min(segment.bytes - at);
+        buffer.resize(usize_of(chunk_bytes), 0);
         check.read(job, partition, reader, at, &mut buffer)?;
-        at += u64_of(buffer.len());
+        at += chunk_bytes;
         if !is_filled {
-            target.write_all(&buffer).map_err(failed("write", path))?;
+            file.write_all(&buffer).map_err(failed("write", path))?;
+            if at - synced_at >= unsynced_max {
+                let _sync_guard = shared_disk.map(Mutex::lock);
+                file.sync_data().map_err(failed("write", path))?;
+                synced_at = at;
+            }
         }
-        if !is_filled && unsynced_max <= at - synced {
-            let _alone = job.shared_disk.get().map(Mutex::lock);
-            target.sync_data().map_err(failed("write", path))?;
-            synced = at;
-        }
-        job.meter.count(&buffer);
+        job.meter.count_and_throttle(&buffer);
     }
+
     let finished = match &segment.file {
-        Some(original) => files::finish(&target, &original.metadata),
+        Some(original) => files::finish_copy(&file, &original.metadata),
         None => {
-            files::set_access(&target, &partition.access, 0o644);
-            target.sync_all()
+            files::set_access(&file, &partition.access, 0o644);
+            file.sync_all()
         }
     };
-    let written = finished.and_then(|()| target.metadata()).map_err(failed("write", path))?;
-    check.piece.modified_ns = files::nanoseconds(written.modified());
+    let metadata = finished.and_then(|()| file.metadata()).map_err(failed("write", path))?;
+    check.piece.modified_ns = files::nanoseconds(metadata.modified());
     Ok(())
 }
 
-/// The piece's file, and whether it has the bytes of the `whole` segment without a copy.
-fn create(
-    job: &Job<'_>,
-    whole: Option<&Reader<'_>>,
-    path: &Path,
-) -> Result<(File, bool), BackupError> {
-    // A file that has grown since is being appended to, and a clone would hold up its writes.
-    let is_resting = |it: &&Reader<'_>| {
-        it.segment.unwritten.is_empty()
-            && it.file.metadata().is_ok_and(|found| found.len() == it.segment.bytes)
-    };
-    let Some(reader) = whole.filter(is_resting) else { return Ok((files::create(path)?, false)) };
-    let original = &reader.pinned.path;
-    if original.starts_with(job.scratch()) && fs::hard_link(original, path).is_ok() {
-        return Ok((File::open(path).map_err(failed("read", path))?, true));
-    }
-    let target = files::create(path)?;
-    let is_cloned = ioctl_ficlone(&target, &reader.file).is_ok();
-    let length = if is_cloned { reader.segment.bytes } else { 0 };
-    target.set_len(length).map_err(failed("write", path))?;
-    job.meter.count_cloned(length);
-    Ok((target, is_cloned))
+/// Whether the segment's file has exactly the bytes of the backup. A file that has grown since the
+/// backup's instant is being appended to, and cloning it would hold up the server's writes.
+fn is_idle(reader: &Reader<'_>) -> bool {
+    reader.segment.unwritten.is_empty()
+        && reader.file.metadata().is_ok_and(|metadata| metadata.len() == reader.segment.bytes)
 }
 
-/// Damage that the server has reported already doesn't keep the rest from being backed up.
-fn report(
+/// Tries to give a piece the bytes of a whole segment without a copy. If that is not possible, the
+/// piece's file is empty.
+fn link_or_clone(
+    job: &Job<'_>,
+    reader: &Reader<'_>,
+    path: &Path,
+) -> Result<PieceFile, BackupError> {
+    // A file in the scratch folder is already the backup's own copy, so it may be linked.
+    let original = &reader.pinned.path;
+    if original.starts_with(job.scratch()) && fs::hard_link(original, path).is_ok() {
+        let file = File::open(path).map_err(failed("read", path))?;
+        return Ok(PieceFile { file, is_filled: true });
+    }
+
+    let file = files::create(path)?;
+    let is_cloned = ioctl_ficlone(&file, &reader.file).is_ok();
+    let length = if is_cloned { reader.segment.bytes } else { 0 };
+    file.set_len(length).map_err(failed("write", path))?;
+    job.meter.count_cloned(length);
+    Ok(PieceFile { file, is_filled: is_cloned })
+}
+
+/// Reports the fault that `check` has found, if any. Damage that the server has reported already is
+/// only a warning, so that it doesn't keep the other records from being backed up.
+fn report_fault(
     job: &Job<'_>,
     partition: &Partition,
     reader: &Reader<'_>,
-    check: &Check,
+    check: &PieceCheck,
 ) -> Result<(), BackupError> {
     let Some(fault) = &check.fault else { return Ok(()) };
     let path = reader.pinned.path.display();
     let at = check.at;
     let offset = check.piece.next;
     let text = format!("{path} is damaged at position {at}, offset {offset}: {fault}");
-    let is_it = |loss: &Loss| {
-        let extent = loss.extent.filter(|it| it.segment == reader.segment.base);
+
+    let covers_fault = |loss: &Loss| {
+        let Some(extent) = loss.extent else { return false };
         loss.kind == LossKind::Damaged
-            && extent.is_some_and(|it| it.at.0 <= at && at - it.at.0 < it.bytes.0)
+            && extent.segment == reader.segment.base
+            && extent.at.0 <= at
+            && at - extent.at.0 < extent.bytes.0
     };
-    if !LossReport::load(&partition.folder).losses().any(is_it) {
-        return job.damage(text);
+    let is_reported = LossReport::load(&partition.folder).losses().any(covers_fault);
+    if !is_reported {
+        return job.report_damage(text);
     }
     job.warn(format!("{text}; the server has reported this loss"));
     Ok(())
 }
 
-impl Check {
-    /// For the rest of a segment, from a position and its offset on.
-    fn new(segment: &Segment, from: u64, base: u64) -> Check {
+impl PieceCheck {
+    /// Begins a piece that has the rest of a segment, from position `from` and offset `base` on.
+    fn new(segment: &Segment, from: u64, base: u64) -> PieceCheck {
         let piece = Piece {
             base,
             next: base,
             segment: segment.base.0,
-            origin: segment.file.as_ref().map_or((0, 0), |it| it.origin()),
+            origin: segment.file.as_ref().map_or_else(FileId::default, PinnedFile::id),
             from,
             bytes: segment.bytes - from,
             crc: 0,
-            last_batch: (0, 0),
+            last_batch: LastBatch::default(),
             modified_ns: 0,
         };
-        Check { piece, at: from, pending: Vec::new(), fault: None }
+        PieceCheck { piece, at: from, pending: Vec::new(), fault: None }
     }
 
     /// Fills `buffer` with the piece's next bytes, which begin at position `at`, and checks them.
@@ -220,37 +268,48 @@ impl Check {
         if self.fault.is_some() {
             return Ok(());
         }
-        self.take(reader.segment, buffer).map_err(failed("check", &reader.pinned.path))?;
-        report(job, partition, reader, self)
+        self.check_bytes(reader.segment, buffer).map_err(failed("check", &reader.pinned.path))?;
+        report_fault(job, partition, reader, self)
     }
 
-    /// Fails only for lack of memory: a damaged length may claim the rest of the segment.
-    fn take(&mut self, segment: &Segment, bytes: &[u8]) -> io::Result<()> {
+    /// Checks the batches that the next `bytes` complete.
+    ///
+    /// Fails only for lack of memory: a damaged length field may claim the whole rest of the
+    /// segment as one batch.
+    fn check_bytes(&mut self, segment: &Segment, bytes: &[u8]) -> io::Result<()> {
         self.piece.crc = crc32c::crc32c_append(self.piece.crc, bytes);
         self.pending.try_reserve(bytes.len())?;
         self.pending.extend_from_slice(bytes);
+
         let window = Window { bytes: &self.pending, at: Position(self.at) };
-        let mut last = None;
+        let mut last_valid = None;
         while self.fault.is_none() {
             match scan::batch_at(window, Position(self.at), Position(segment.bytes)) {
                 Scan::End | Scan::NeedMore { .. } => break,
                 Scan::Invalid(fault) => self.fault = Some(fault.to_string()),
-                Scan::Batch { header, at, next } => match header.base().zip(header.last_offset()) {
-                    Some((first, end)) if self.piece.next <= first.0 && end < segment.limit => {
+                Scan::Batch { header, at, next } => {
+                    if let Some(base_offset) = header.base()
+                        && let Some(last_offset) = header.last_offset()
+                        && self.piece.next <= base_offset.0
+                        && last_offset < segment.limit
+                    {
                         self.at = next.0;
-                        self.piece.next = end.0 + 1;
-                        last = Some((at, header));
+                        self.piece.next = last_offset.0 + 1;
+                        last_valid = Some((at, header));
+                    } else {
+                        self.fault = Some("the batch's offsets are out of order".to_owned());
                     }
-                    _ => self.fault = Some("the batch's offsets are out of order".to_owned()),
-                },
+                }
             }
         }
-        if let Some((at, header)) = last {
+
+        if let Some((at, header)) = last_valid {
             let batch = scan::bytes_of(window, at, &header);
-            self.piece.last_batch = (at.0, crc32c::crc32c(&batch[..batch.len().min(HEADER_BYTES)]));
+            let header_crc = crc32c::crc32c(&batch[..batch.len().min(HEADER_BYTES)]);
+            self.piece.last_batch = LastBatch { at: at.0, header_crc };
         }
-        let passed = usize_of(self.at - window.at.0);
-        self.pending.drain(..passed);
+        let checked_bytes = usize_of(self.at - window.at.0);
+        self.pending.drain(..checked_bytes);
         Ok(())
     }
 }

@@ -1,5 +1,7 @@
-//! Checks by a listing that the bucket serves the tiered objects without which a backup lacks
-//! records. A segment that is also on the disk is in the backup, so its objects do not count.
+//! Checks, by listing the bucket, that the tiered objects on which a backup depends can be read.
+//!
+//! A backup depends on the segments of tiered topics that only the bucket has. A segment that is
+//! also on the disk is copied into the backup, so its objects do not count.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,18 +21,18 @@ struct Fault {
     url: String,
     segment: RemoteSegment,
     kind: ObjectKind,
-    state: State,
+    problem: Problem,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum State {
+enum Problem {
     Missing,
     Archived,
     WrongSize,
 }
 
 /// The outcome of listing one partition.
-struct Listed<'a> {
+struct PartitionListing<'a> {
     partition: &'a Partition,
     faults: Vec<Fault>,
     /// Whether the bucket has any object of the partition.
@@ -39,7 +41,7 @@ struct Listed<'a> {
 
 /// Checks the objects in `bucket`, which is known to be the source's tiered prefix.
 pub fn check(job: &Job<'_>, partitions: &[Partition], bucket: &Bucket) -> Result<(), BackupError> {
-    judge(job, list_all(bucket, partitions)?)
+    report_faults(job, list_all(bucket, partitions)?)
 }
 
 /// Like [`check`], but only warns if the tiered prefix is out of reach. A backup to a directory or
@@ -48,8 +50,8 @@ pub fn check_if_reachable(job: &Job<'_>, partitions: &[Partition]) -> Result<(),
     if partitions.iter().all(|partition| partition.remote.evicted.is_none()) {
         return Ok(());
     }
-    match reach(job, partitions) {
-        Ok(listed) => judge(job, listed),
+    match open_and_list(job, partitions) {
+        Ok(listings) => report_faults(job, listings),
         Err(why) => {
             job.warn(format!(
                 "the tiered objects that this backup depends on were not checked ({why}); \
@@ -62,7 +64,7 @@ pub fn check_if_reachable(job: &Job<'_>, partitions: &[Partition]) -> Result<(),
 
 /// The reason why the tiered prefix could not be listed.
 #[derive(Debug, thiserror::Error)]
-enum Unreached {
+enum Unreachable {
     #[error("the source does not name its bucket")]
     Unnamed,
     #[error("this store has neither an owner nor any of them in {0}; check the endpoint")]
@@ -71,25 +73,29 @@ enum Unreached {
     Bucket(#[from] BucketError),
 }
 
-fn reach<'a>(job: &Job<'_>, partitions: &'a [Partition]) -> Result<Vec<Listed<'a>>, Unreached> {
-    let location = remote::location(&job.options.directory).ok_or(Unreached::Unnamed)?;
+fn open_and_list<'a>(
+    job: &Job<'_>,
+    partitions: &'a [Partition],
+) -> Result<Vec<PartitionListing<'a>>, Unreachable> {
+    let location = remote::location(&job.options.directory).ok_or(Unreachable::Unnamed)?;
     let bucket = open_bucket(&location, job.options.config.as_ref())?;
-    let listed = list_all(&bucket, partitions)?;
-    let has_objects = listed.iter().any(|listed| listed.has_objects);
+    let listings = list_all(&bucket, partitions)?;
+    let has_objects = listings.iter().any(|listing| listing.has_objects);
     if !has_objects && Owner::read(&bucket)?.is_none() {
-        return Err(Unreached::OtherStore(location.to_string()));
+        return Err(Unreachable::OtherStore(location.to_string()));
     }
-    Ok(listed)
+    Ok(listings)
 }
 
 fn list_all<'a>(
     bucket: &Bucket,
     partitions: &'a [Partition],
-) -> Result<Vec<Listed<'a>>, BucketError> {
-    let dependent = Vec::from_iter(partitions.iter().filter_map(|partition| {
-        let evicted = partition.remote.evicted.as_ref()?;
-        Some((partition, evicted))
-    }));
+) -> Result<Vec<PartitionListing<'a>>, BucketError> {
+    let mut dependent = Vec::new();
+    for partition in partitions {
+        let Some(evicted) = &partition.remote.evicted else { continue };
+        dependent.push((partition, evicted));
+    }
     parallel::try_map(dependent.into_iter(), THREADS, |(partition, evicted)| {
         let first = list(bucket, partition, evicted)?;
         if first.faults.is_empty() {
@@ -104,14 +110,14 @@ fn list<'a>(
     bucket: &Bucket,
     partition: &'a Partition,
     evicted: &Catalog,
-) -> Result<Listed<'a>, BucketError> {
+) -> Result<PartitionListing<'a>, BucketError> {
     // Each object counts as missing until the listing shows it.
     let mut faults = BTreeMap::new();
     for segment in &evicted.segments {
         for kind in ObjectKind::ALL {
             let key = evicted.partition.key(segment, kind);
             let url = format!("{}/{key}", bucket.location());
-            faults.insert(key, Fault { url, segment: *segment, kind, state: State::Missing });
+            faults.insert(key, Fault { url, segment: *segment, kind, problem: Problem::Missing });
         }
     }
     let mut has_objects = false;
@@ -119,21 +125,21 @@ fn list<'a>(
         has_objects = true;
         let Some(fault) = faults.get_mut(&object.key) else { return };
         if object.is_archived {
-            fault.state = State::Archived;
+            fault.problem = Problem::Archived;
         } else if fault.expected_bytes().is_some_and(|bytes| bytes != object.bytes) {
-            fault.state = State::WrongSize;
+            fault.problem = Problem::WrongSize;
         } else {
             faults.remove(&object.key);
         }
     })?;
-    Ok(Listed { partition, faults: faults.into_values().collect(), has_objects })
+    Ok(PartitionListing { partition, faults: faults.into_values().collect(), has_objects })
 }
 
-fn judge(job: &Job<'_>, all_listed: Vec<Listed<'_>>) -> Result<(), BackupError> {
+fn report_faults(job: &Job<'_>, listings: Vec<PartitionListing<'_>>) -> Result<(), BackupError> {
     let mut unreadable = Vec::new();
-    for listed in all_listed {
-        refuse_outdated(&listed)?;
-        for fault in listed.faults {
+    for listing in listings {
+        refuse_outdated(&listing)?;
+        for fault in listing.faults {
             match fault.kind {
                 ObjectKind::Log | ObjectKind::Indexes => unreadable.push(fault.to_string()),
                 ObjectKind::Manifest => job.warn(format!(
@@ -152,10 +158,12 @@ fn judge(job: &Job<'_>, all_listed: Vec<Listed<'_>>) -> Result<(), BackupError> 
     Ok(())
 }
 
-/// Without a pin, a running server may have deleted expired segments since the backup's instant.
-fn refuse_outdated(listed: &Listed<'_>) -> Result<(), BackupError> {
-    let Some(oldest) = listed.faults.first() else { return Ok(()) };
-    let folder = &listed.partition.folder;
+/// Asks for another attempt if the source no longer lists the oldest faulty segment. Unless a pin
+/// in the bucket forbids it, a running server may have deleted expired segments since the backup's
+/// instant.
+fn refuse_outdated(listing: &PartitionListing<'_>) -> Result<(), BackupError> {
+    let Some(oldest) = listing.faults.first() else { return Ok(()) };
+    let folder = &listing.partition.folder;
     let is_outdated = match catalog::read(folder) {
         Ok(Some(stored)) => !stored.catalog.segments.contains(&oldest.segment),
         Ok(None) => true,
@@ -169,7 +177,7 @@ fn refuse_outdated(listed: &Listed<'_>) -> Result<(), BackupError> {
 }
 
 impl Fault {
-    /// The catalog does not have the size of a manifest.
+    /// The size that the object should have. The catalog does not record that of a manifest.
     fn expected_bytes(&self) -> Option<u64> {
         match self.kind {
             ObjectKind::Log => Some(self.segment.size.0),
@@ -181,11 +189,11 @@ impl Fault {
 
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let state = match self.state {
-            State::Missing => "is missing",
-            State::Archived => "is archived",
-            State::WrongSize => "has the wrong size",
+        let problem = match self.problem {
+            Problem::Missing => "is missing",
+            Problem::Archived => "is archived",
+            Problem::WrongSize => "has the wrong size",
         };
-        write!(f, "{} {state}", self.url)
+        write!(f, "{} {problem}", self.url)
     }
 }

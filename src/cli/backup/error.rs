@@ -1,4 +1,4 @@
-//! Why there is no new backup.
+//! The errors of a backup. The *source* is the data directory that is backed up.
 
 use std::fmt::Display;
 use std::io;
@@ -13,35 +13,35 @@ use crate::log::OpenError;
 use crate::server::RecoverError;
 use crate::tiered::owner;
 
-/// Entries of a list that a message names; the others are counted.
+/// The number of entries of a list that a message shows. The others are only counted.
 const LISTED_MAX: usize = 10;
 
-/// Why a backup ends early. The previous one is as it was.
+/// The reason why a backup has failed. The previous backup is unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     /// The file of `--config` is refused.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// A file or folder.
+    /// An operation on a file or folder has failed.
     #[error("cannot {what} {}: {error}", path.display())]
     Io {
-        /// Read, write, ...
+        /// The operation, as a verb such as "read".
         what: &'static str,
-        /// Which.
+        /// The file or folder.
         path: PathBuf,
-        /// As the system says.
+        /// The operating system's error.
         error: io::Error,
     },
-    /// The source is none that a broker has used.
+    /// No broker has used the source as its data directory.
     #[error("{} is no data directory: it has no meta.properties", .0.display())]
     NoData(PathBuf),
-    /// Nothing says which partitions there are to recover.
+    /// The source needs a recovery, but lacks the metadata log that lists its partitions.
     #[error(
         "{} was not stopped cleanly, and has no __cluster_metadata-0 to recover it by: `uringlog \
          repair` with --to makes a usable copy", .0.display()
     )]
     NoMetadata(PathBuf),
-    /// Only the cluster can recover a replica.
+    /// The source is a killed broker of a cluster, whose replicas only that cluster can recover.
     #[error(
         "{} belongs to a broker of a cluster, which is backed up while it runs or after a stop in \
          order; start it first", .0.display()
@@ -63,24 +63,24 @@ pub enum BackupError {
     /// The store has a format that this release does not read.
     #[error(transparent)]
     Store(#[from] StoreFileError),
-    /// A bucket's list of files describes a server's directory.
+    /// A store cannot go to a bucket, where a backup's file list describes a server's directory.
     #[error("a store is backed up to a directory, not to a bucket")]
     StoreToBucket,
-    /// Source and backup share files.
+    /// The source and the backup would share files.
     #[error(
         "{} and {} are the same, or one lies inside the other: name a place apart from the data",
         .0.display(), .1.display()
     )]
     Nested(PathBuf, PathBuf),
-    /// The destination has somebody's files.
+    /// The destination has files, and is no backup.
     #[error(
         "{} is not empty and is no backup, so it is left alone: name a new or empty destination",
         .0.display()
     )]
     Foreign(PathBuf),
-    /// The previous backup has a folder that would be lost with it.
+    /// The previous backup contains an unknown folder, which replacing the backup would remove.
     #[error("{} is no part of the backup, and would be removed: move it away", .0.display())]
-    Stranger(PathBuf),
+    ForeignFolder(PathBuf),
     /// The previous backup may have records that the source lacks.
     #[error(
         "{path} is left as it is, because it may have records that the source lacks:{}\n\
@@ -91,31 +91,32 @@ pub enum BackupError {
     Worse(PathBuf, Vec<Regression>),
     /// The destination is another cluster's backup.
     #[error(
-        "{path} is a backup of cluster {found}, not of {own}, and may be the only copy of its \
+        "{path} is a backup of cluster {backup_cluster}, not of {source_cluster}, and may be the \
+         only copy of its \
          records: name another destination. If that cluster's data directory was lost, run \
          `uringlog restore {path} NEW_DIR`", path = path.display()
     )]
     OtherCluster {
         /// The destination.
         path: PathBuf,
-        /// Its cluster id.
-        found: String,
-        /// The source's.
-        own: String,
+        /// The cluster id of the existing backup.
+        backup_cluster: String,
+        /// The cluster id of the source.
+        source_cluster: String,
     },
     /// The destination is the backup of another broker of the cluster.
     #[error("{} is a backup of broker {id}: give each broker its own", .0.display(), id = .1)]
     OtherBroker(PathBuf, i32),
-    /// Its manifest has a later version.
+    /// The previous backup has a newer format than this release reads.
     #[error("a newer uringlog wrote {}: use that one, or another destination", .0.display())]
     Newer(PathBuf),
-    /// The destination can't be exchanged.
+    /// The destination is a mount point, so it can't be exchanged with another directory.
     #[error(
         "{0} is a mount point, which cannot be replaced in one step: name a directory in it, such \
          as {0}/uringlog"
     )]
     MountPoint(String),
-    /// Nothing can be made beside the destination.
+    /// The work folder can't be made beside the destination.
     #[error(
         "cannot make {}: {error}; a backup is put together beside DEST, so name a directory \
          inside one that this user may write to", path.display()
@@ -123,7 +124,7 @@ pub enum BackupError {
     NoWorkFolder {
         /// The folder for the unfinished backup.
         path: PathBuf,
-        /// As the system says.
+        /// The operating system's error.
         error: io::Error,
     },
     /// Another user's run has left its work folder.
@@ -132,7 +133,7 @@ pub enum BackupError {
          that user once, which removes it", .0.display(), .1
     )]
     OthersWorkFolder(PathBuf, u32),
-    /// Two at once.
+    /// Another backup to the same destination is running.
     #[error("another backup to {} is running: wait for it, or end it", .0.display())]
     Busy(PathBuf),
     /// A server runs on the destination, or a restore reads it.
@@ -141,7 +142,7 @@ pub enum BackupError {
          directory", .1, .0.display()
     )]
     Served(PathBuf, u32),
-    /// Somebody holds the source, and doesn't answer.
+    /// A process holds the source's lock, and doesn't respond on the backup socket.
     #[error(
         "{} is in use, but not by a server that answers a backup ({reason}). If it is still \
          starting, try again; if it runs in a container, run the command in there; if it is Kafka \
@@ -150,13 +151,13 @@ pub enum BackupError {
     Unreachable {
         /// The source.
         directory: PathBuf,
-        /// What connecting gave.
+        /// The error of the attempt to connect.
         reason: String,
     },
     /// The server doesn't serve this user.
     #[error("the server refuses: {0}")]
     Refused(String),
-    /// The source has changed under each attempt.
+    /// The source has changed during each attempt.
     #[error("{0}; gave up after several attempts")]
     Changed(String),
     /// The source is damaged.
@@ -216,7 +217,7 @@ pub enum BackupError {
         /// The failed request to that prefix.
         error: BucketError,
     },
-    /// The store refuses uploads, even after the deletion of old backups.
+    /// The object store refuses uploads, even after the deletion of old backups.
     #[error(
         "{error}. No backup was made (old backups deleted: {deleted}). A run with a lower --keep \
          deletes old backups also in a full store, provided that the newest one is complete"
@@ -224,7 +225,7 @@ pub enum BackupError {
     StoreFull {
         /// The store's refusal.
         error: BucketError,
-        /// How many old backups the run has deleted.
+        /// The number of old backups that the run has deleted.
         deleted: usize,
     },
     /// The copy of a killed server's newest files can't be recovered.
@@ -233,16 +234,16 @@ pub enum BackupError {
     /// The indexes of a copied partition can't be made.
     #[error("cannot finish the copy of {0}: {1}")]
     Indexes(String, OpenError),
-    /// The arguments may be swapped.
+    /// A bucket is named as the data directory, so the arguments may be swapped.
     #[error(
         "the data directory cannot be in a bucket: write `uringlog backup DIR s3://BUCKET/PREFIX` \
          or `uringlog restore s3://BUCKET/PREFIX DIR`"
     )]
     RemoteDirectory,
-    /// An option does not fit a directory.
+    /// An option for buckets is given with a backup in a directory.
     #[error("{0} applies only to backups in a bucket (s3://BUCKET/PREFIX); leave it out")]
     OnlyForBuckets(&'static str),
-    /// The temporary files of a backup to a bucket have no place.
+    /// The temporary files of a backup to a bucket can't be written.
     #[error(
         "cannot write temporary files in {}: {}; name another directory with --work-dir",
         .0.display(), .1
@@ -253,13 +254,13 @@ pub enum BackupError {
         "another backup to {0} is running: wait for it. If it was killed, its lock expires in {1} s"
     )]
     Locked(Location, i64),
-    /// Another run may have deleted objects meanwhile.
+    /// This run's lock in the bucket has expired, so another run may have deleted objects.
     #[error(
         "the lock in {0} could not be renewed in time: run the command again, which reuses the \
          uploaded data"
     )]
     LockExpired(Location),
-    /// The store has lost or changed an object that it acknowledged.
+    /// The object store has lost or changed an object that it acknowledged.
     #[error(
         "{0} was uploaded, but is now missing or changed: check the store and the bucket's \
          lifecycle rules, then run the command again with --recheck"
@@ -271,26 +272,27 @@ pub enum BackupError {
          the source: if the source is intact, run the command once with --accept-loss"
     )]
     DamagedList(String),
-    /// The store's listings contradict each other.
+    /// The object store's listings contradict each other.
     #[error("the store did not list {0} at first, so no backup was made: run the command again")]
     Unlisted(String),
-    /// No restore could read the file list.
+    /// The file list would be too large for a restore to read.
     #[error("the backup's file list would exceed {0} bytes: back up to a directory instead")]
     TooManyFiles(u64),
-    /// A request to the store has failed.
+    /// A request to the object store has failed.
     #[error(transparent)]
     Bucket(#[from] BucketError),
-    /// A file at the root of the copy.
+    /// A file at the root of the copy can't be read or written.
     #[error(transparent)]
     Directory(#[from] DirectoryError),
 }
 
 impl BackupError {
-    /// Whether what was copied stays for the next run. It doesn't where space may have run out.
+    /// Whether the copied data is kept for the next run. It is removed after any error that may
+    /// mean that the disk is full.
     pub(super) fn is_worth_resuming(&self) -> bool {
         matches!(
             self,
-            BackupError::Stranger(_)
+            BackupError::ForeignFolder(_)
                 | BackupError::Member(_)
                 | BackupError::OtherCluster { .. }
                 | BackupError::OtherBroker(..)
@@ -303,16 +305,20 @@ impl BackupError {
     }
 }
 
-/// An indented line for each entry, every one after a line break.
+/// Formats a list for a message. Each entry is indented, and follows a line break.
 pub(super) fn listed(entries: &[impl Display]) -> String {
-    let mut lines = Vec::from_iter(entries.iter().take(LISTED_MAX).map(|it| format!("\n  {it}")));
-    if let more @ 1.. = entries.len().saturating_sub(LISTED_MAX) {
-        lines.push(format!("\n  and {more} more"));
+    let mut text = String::new();
+    for entry in entries.iter().take(LISTED_MAX) {
+        text += &format!("\n  {entry}");
     }
-    lines.concat()
+    let omitted = entries.len().saturating_sub(LISTED_MAX);
+    if omitted > 0 {
+        text += &format!("\n  and {omitted} more");
+    }
+    text
 }
 
-/// For `map_err`.
+/// Returns a function for `map_err` that adds the operation and the path to an I/O error.
 pub(super) fn failed(what: &'static str, path: &Path) -> impl Fn(io::Error) -> BackupError {
     move |error| BackupError::Io { what, path: path.to_owned(), error }
 }

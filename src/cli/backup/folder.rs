@@ -1,22 +1,27 @@
-//! A partition's folder in the new backup. Its segments are links to the pieces. Recovery makes the
-//! indexes and producer snapshots that the previous backup doesn't have, and a close leaves all as
-//! a clean stop does.
+//! Builds a partition's folder in the new backup.
 //!
-//! A link shares its file with the previous backup, so what recovery may write in place is copied.
+//! [`assemble`] makes the segments, which are hard links to the copied pieces. [`close`] then runs
+//! recovery, which makes the indexes and producer snapshots that the previous backup doesn't have,
+//! and closes the log as a clean stop does.
+//!
+//! A link shares its file with the previous backup. A file that recovery may write in place is
+//! therefore copied instead.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, lchown};
+use std::ops::Range;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 use std::time::{Duration, UNIX_EPOCH};
 
-use super::comparison::Observed;
-use super::copy::Copied;
+use super::comparison::Observation;
+use super::copy::CopiedPartition;
 use super::destination::Destination;
 use super::error::{BackupError, failed};
 use super::manifest::{self, Entry, Piece};
-use super::source::Partition;
+use super::reuse::StoredPiece;
+use super::source::{MetadataSnapshot, Partition, PinnedFile};
 use super::{Job, files, inventory};
 use crate::broker::files::checkpoints::{Folder, PartitionReport};
 use crate::broker::metadata::image::Overrides;
@@ -37,201 +42,280 @@ use crate::log::{
 use crate::shard::now;
 use crate::units::{ByteCount, LeaderEpoch, Offset, TopicId};
 
-/// Files that the recovery of one partition has open, at most.
+/// The highest number of files that the recovery of one partition keeps open.
 const FILES_MAX: usize = 64;
 
 /// The config for recovering a copy. From a topic's own configs, recovery would take only the
 /// density of the index, which no reader depends on.
 static CONFIG: LazyLock<LogConfig> = LazyLock::new(|| {
     let mut config = TopicConfigs::new(&ServerConfig::defaults()).resolve(&Overrides::new());
-    // The copy has judged the gaps between segments.
+    // Recovery accepts gaps between the segments of a compacted log. `copy` has checked the gaps.
     config.cleanup_policy.compact = true;
     config
 });
 
-/// A folder that has its segments.
-pub struct Assembled {
-    copied: Copied,
+/// A folder that has its segments, and may still lack its indexes.
+pub struct AssembledFolder {
+    copied: CopiedPartition,
     path: PathBuf,
-    /// Whether it has everything else too, because the partition has not changed.
+    /// Whether the folder has all its other files too, because the partition has not changed.
     is_complete: bool,
     /// The name that messages give to the directory of the folder.
     place: &'static str,
 }
 
 /// A finished folder.
-pub struct Closed {
+pub struct ClosedFolder {
     pub name: String,
     pub entry: Entry,
-    pub observed: Observed,
+    pub observation: Observation,
     /// `None` for the metadata log, which the checkpoint files don't list.
     pub report: Option<PartitionReport>,
 }
 
-impl Assembled {
+impl AssembledFolder {
     /// A folder whose segments were downloaded, and which has no indexes yet.
-    pub fn downloaded(copied: Copied, path: PathBuf) -> Assembled {
-        Assembled { copied, path, is_complete: false, place: "the restored directory" }
+    pub fn downloaded(copied: CopiedPartition, path: PathBuf) -> AssembledFolder {
+        AssembledFolder { copied, path, is_complete: false, place: "the restored directory" }
     }
 }
 
+/// Makes a partition's folder in the stage, with its segments and the files that need no recovery.
 pub fn assemble(
     job: &Job<'_>,
     destination: &Destination,
-    mut copied: Copied,
-) -> Result<Assembled, BackupError> {
+    mut copied: CopiedPartition,
+) -> Result<AssembledFolder, BackupError> {
     let partition = &copied.partition;
-    let name = copied.partition.name();
+    let name = partition.name();
     let path = job.stage().join(&name);
-    let before = destination.path.join(&name);
     fs::create_dir(&path).map_err(failed("make", &path))?;
-    for (number, stored) in copied.pieces.iter().enumerate() {
-        // A repair may append the markers that it has restored.
-        let is_written = !copied.damaged.is_empty() && number + 1 == copied.pieces.len();
-        let place = if is_written { files::copy } else { files::link };
-        place(&stored.path, &path.join(stored.piece.name(FileKind::Log)))?;
+    place_segments(&copied, &path)?;
+
+    let mut is_complete = false;
+    if let Some(entry) = reusable_entry(job, destination, &copied) {
+        is_complete = entry.log_start == partition.log_start.0
+            && entry.pieces.len() == copied.pieces.len()
+            && copied.pieces.iter().all(|stored| stored.is_previous);
+        reuse_other_files(&copied.pieces, &destination.path.join(&name), &path, is_complete)?;
     }
-    let previous = destination.previous.as_ref().and_then(|it| it.partitions.get(&name));
-    let previous = previous.filter(|it| {
-        let may_reuse = copied.damaged.is_empty() && !job.options.rechecks;
-        may_reuse && it.others.is_some() && it.others == manifest::stamp_of_others(&before)
-    });
-    let is_complete = previous.is_some_and(|it| {
-        (it.log_start, it.pieces.len()) == (partition.log_start.0, copied.pieces.len())
-            && copied.pieces.iter().all(|it| it.is_previous)
-    });
-    if previous.is_some() {
-        reuse_others(&copied, &before, &path, is_complete)?;
+
+    if !is_complete && let Some(epochs) = &partition.epochs {
+        epochs.write_to(&path)?;
     }
-    if !is_complete {
-        partition.epochs.iter().try_for_each(|it| it.write_to(&path))?;
-    }
-    for file in partition.remote.files.iter().filter(|it| !path.join(&it.name).exists()) {
-        file.write_to(&path)?;
+    for file in &partition.remote.files {
+        if !path.join(&file.name).exists() {
+            file.write_to(&path)?;
+        }
     }
     copy_txn_indexes(&copied, &path);
     for extra in std::mem::take(&mut copied.partition.extras) {
-        let to = path.join(extra.path.file_name().expect("it was listed by its name"));
-        let mut source = extra.open()?;
-        let mut target = files::create(&to)?;
-        let written = io::copy(&mut source, &mut target);
-        written
-            .and_then(|_| files::finish(&target, &extra.metadata))
-            .map_err(failed("write", &to))?;
+        copy_extra(&extra, &path)?;
     }
-    Ok(Assembled { copied, path, is_complete, place: "the backup" })
+    Ok(AssembledFolder { copied, path, is_complete, place: "the backup" })
 }
 
-/// The metadata log of a running member, which is one snapshot.
-pub fn of_metadata(job: &Job<'_>, name: &str, snapshot: &[u8]) -> Result<(), BackupError> {
+/// Links the pieces into `folder` under the names of segments.
+fn place_segments(copied: &CopiedPartition, folder: &Path) -> Result<(), BackupError> {
+    for (index, stored) in copied.pieces.iter().enumerate() {
+        let target = folder.join(stored.piece.name(FileKind::Log));
+        let is_last = index + 1 == copied.pieces.len();
+        if is_last && !copied.damaged.is_empty() {
+            // A repair may append the transaction markers that it has restored.
+            files::copy(&stored.path, &target)?;
+        } else {
+            files::link(&stored.path, &target)?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the partition's entry in the previous backup, if that backup's indexes may be reused.
+fn reusable_entry<'a>(
+    job: &Job<'_>,
+    destination: &'a Destination,
+    copied: &CopiedPartition,
+) -> Option<&'a Entry> {
+    if !copied.damaged.is_empty() || job.options.rechecks {
+        return None;
+    }
+    let name = copied.partition.name();
+    let entry = destination.previous.as_ref()?.partitions.get(&name)?;
+    let recorded_checksum = entry.others?;
+    let current_checksum = manifest::checksum_of_other_files(&destination.path.join(&name))?;
+    (recorded_checksum == current_checksum).then_some(entry)
+}
+
+fn copy_extra(extra: &PinnedFile, folder: &Path) -> Result<(), BackupError> {
+    let path = folder.join(extra.path.file_name().expect("it was listed by its name"));
+    let mut source = extra.open()?;
+    let mut target = files::create(&path)?;
+    io::copy(&mut source, &mut target).map_err(failed("write", &path))?;
+    files::finish_copy(&target, &extra.metadata).map_err(failed("write", &path))
+}
+
+/// Makes the metadata log's folder for a running broker of a cluster. It holds only one snapshot.
+pub fn write_metadata_snapshot(
+    job: &Job<'_>,
+    snapshot: &MetadataSnapshot,
+) -> Result<(), BackupError> {
     let root = &job.options.directory;
-    let own = format!("{CLUSTER_METADATA}-0");
-    let access = root.join(&own).metadata().or_else(|_| root.metadata());
+    let folder_name = format!("{CLUSTER_METADATA}-0");
+    let access = root.join(&folder_name).metadata().or_else(|_| root.metadata());
     let access = access.map_err(failed("read", root))?;
-    let path = job.stage().join(own);
+    let path = job.stage().join(folder_name);
     fs::create_dir(&path).map_err(failed("make", &path))?;
-    let topic_id = partition_metadata::print(CLUSTER_METADATA_ID);
-    for (name, bytes) in [(name, snapshot), (partition_metadata::FILE_NAME, topic_id.as_bytes())] {
+
+    let write_file = |name: &str, bytes: &[u8]| {
         let mut file = files::create(&path.join(name))?;
         files::set_access(&file, &access, (access.mode() & 0o666) | 0o600);
-        file.write_all(bytes).and_then(|()| file.sync_all()).map_err(failed("write", &path))?;
-    }
+        file.write_all(bytes).and_then(|()| file.sync_all()).map_err(failed("write", &path))
+    };
+    write_file(&snapshot.file_name, &snapshot.bytes)?;
+    let topic_id = partition_metadata::print(CLUSTER_METADATA_ID);
+    write_file(partition_metadata::FILE_NAME, topic_id.as_bytes())?;
+
     let folder = File::open(&path).map_err(failed("read", &path))?;
     files::set_access(&folder, &access, access.mode() | 0o700);
     folder.sync_all().map_err(failed("sync", &path))
 }
 
-/// Takes over what the previous backup has for the pieces that stay.
-fn reuse_others(
-    copied: &Copied,
-    before: &Path,
-    path: &Path,
+/// Takes over the previous backup's indexes and producer snapshots for the pieces that are kept.
+fn reuse_other_files(
+    pieces: &[StoredPiece],
+    previous_folder: &Path,
+    folder: &Path,
     is_complete: bool,
 ) -> Result<(), BackupError> {
-    let last = copied.pieces.last().map(|it| it.piece.base);
-    let stays = |base: u64| {
-        let found = copied.pieces.binary_search_by_key(&base, |it| it.piece.base);
-        found.is_ok_and(|number| copied.pieces[number].is_previous)
+    let last_base = pieces.last().map(|stored| stored.piece.base);
+    let kept_piece_starts_at = |offset: u64| {
+        let search = pieces.binary_search_by_key(&offset, |stored| stored.piece.base);
+        search.is_ok_and(|index| pieces[index].is_previous)
     };
-    let ends_kept = |offset: u64| {
-        let earlier = copied.pieces.partition_point(|it| it.piece.base < offset);
-        copied.pieces[..earlier].last().is_some_and(|it| it.is_previous && it.piece.next == offset)
+    let kept_piece_ends_at = |offset: u64| {
+        let earlier = &pieces[..pieces.partition_point(|stored| stored.piece.base < offset)];
+        earlier.last().is_some_and(|stored| stored.is_previous && stored.piece.next == offset)
     };
-    for name in files::names(before)? {
-        let is_written = match SegmentFile::parse(&name).map(|it| (it.kind, it.base.0)) {
-            Some((FileKind::Index | FileKind::TimeIndex, base)) if stays(base) => {
-                Some(base) == last
-            }
-            Some((FileKind::TxnIndex, base)) if stays(base) => true,
-            Some((FileKind::Snapshot, at)) if stays(at) || ends_kept(at) => false,
-            None if is_complete
-                && [EPOCHS_NAME, partition_metadata::FILE_NAME].contains(&&*name) =>
-            {
-                false
-            }
-            _ => continue,
-        };
-        let place = if is_written && !is_complete { files::copy } else { files::link };
-        place(&before.join(&name), &path.join(&name))?;
+
+    for name in files::names(previous_folder)? {
+        let is_reusable;
+        let recovery_may_write;
+        if let Some(file) = SegmentFile::parse(&name) {
+            let base = file.base.0;
+            is_reusable = match file.kind {
+                FileKind::Index | FileKind::TimeIndex | FileKind::TxnIndex => {
+                    kept_piece_starts_at(base)
+                }
+                FileKind::Snapshot => kept_piece_starts_at(base) || kept_piece_ends_at(base),
+                _ => false,
+            };
+            recovery_may_write = match file.kind {
+                FileKind::Index | FileKind::TimeIndex => Some(base) == last_base,
+                FileKind::TxnIndex => true,
+                _ => false,
+            };
+        } else {
+            is_reusable = is_complete && is_epochs_or_topic_id(&name);
+            recovery_may_write = false;
+        }
+        if !is_reusable {
+            continue;
+        }
+
+        let from = previous_folder.join(&name);
+        let to = folder.join(&name);
+        // No recovery runs in a complete folder.
+        if recovery_may_write && !is_complete {
+            files::copy(&from, &to)?;
+        } else {
+            files::link(&from, &to)?;
+        }
     }
     Ok(())
 }
 
-/// They tell how a transaction ended whose marker is damaged. Without them the coordinator's log
-/// may still know.
-fn copy_txn_indexes(copied: &Copied, path: &Path) {
-    let pieces = copied.pieces.iter().map(|it| &it.piece);
-    for piece in pieces.filter(|it| it.from == 0 && copied.damaged.contains(&it.base)) {
-        let name = piece.name(FileKind::TxnIndex);
-        let _ = files::copy(&copied.partition.folder.join(&name), &path.join(&name));
+fn is_epochs_or_topic_id(file_name: &str) -> bool {
+    file_name == EPOCHS_NAME || file_name == partition_metadata::FILE_NAME
+}
+
+/// Copies the transaction indexes of the damaged segments, which tell the repair how a transaction
+/// with a damaged marker has ended. A failure is ignored, since the transaction coordinator's log
+/// may tell that too.
+fn copy_txn_indexes(copied: &CopiedPartition, folder: &Path) {
+    for StoredPiece { piece, .. } in &copied.pieces {
+        if piece.from == 0 && copied.damaged.contains(&piece.base) {
+            let name = piece.name(FileKind::TxnIndex);
+            let _ = files::copy(&copied.partition.folder.join(&name), &folder.join(&name));
+        }
     }
 }
 
-pub fn close(job: &Job<'_>, assembled: Assembled) -> Result<Closed, BackupError> {
-    let Assembled { copied, path, is_complete, place } = assembled;
-    let Copied { partition, pieces, damaged } = copied;
+/// Recovers and closes the log unless the folder is complete, syncs the folder, and describes it.
+pub fn close(job: &Job<'_>, assembled: AssembledFolder) -> Result<ClosedFolder, BackupError> {
+    let AssembledFolder { copied, path, is_complete, place } = assembled;
+    let CopiedPartition { partition, pieces, damaged } = copied;
     let name = partition.name();
-    let mut range = (partition.log_start, Offset(pieces.last().map_or(0, |it| it.piece.next)));
-    let source_end = partition.source_end.unwrap_or(Offset::MAX).min(range.1);
+    let is_damaged = !damaged.is_empty();
+    let is_tiered = partition.remote.bases.is_some();
+    let mut log_start = partition.log_start;
+    let mut log_end = Offset(pieces.last().map_or(0, |stored| stored.piece.next));
+
+    // These two describe the source, so they are taken before a repair changes the copy.
+    let source_end = partition.source_end.unwrap_or(Offset::MAX).min(log_end);
     let reported_losses = inventory::losses_in(&path).len();
-    let observed = Observed { reported_losses, ..Observed::of(&partition, job.is_member) };
+    let observation = Observation { reported_losses, ..Observation::of(&partition, job.is_member) };
+
     if !is_complete {
-        let report = recover(&partition, &path, !damaged.is_empty());
-        let report = report.map_err(|error| BackupError::Indexes(name.clone(), error))?;
-        if !damaged.is_empty() {
+        let report = recover(&partition, &path, is_damaged)
+            .map_err(|error| BackupError::Indexes(name.clone(), error))?;
+        if is_damaged {
             job.warn(format!("{name} is repaired in {place}: {report}"));
         } else if report.is_lossy() {
-            job.damage(format!("{name}: {report}"))?;
+            job.report_damage(format!("{name}: {report}"))?;
         }
-        let is_tiered = partition.remote.bases.is_some();
-        range = (if is_tiered { partition.log_start } else { report.log_start }, report.log_end);
+        if !is_tiered {
+            log_start = report.log_start;
+        }
+        log_end = report.log_end;
     }
-    let mut pieces = Vec::from_iter(pieces.into_iter().map(|it| it.piece));
-    pieces.retain(|it| !damaged.contains(&it.base) && restore_time(&path, it));
-    if partition.remote.bases.is_some() {
+
+    // The manifest lists only the pieces that are still as they were copied.
+    let mut intact_pieces = Vec::new();
+    for StoredPiece { piece, .. } in pieces {
+        if damaged.contains(&piece.base) {
+            continue;
+        }
+        let piece_path = path.join(piece.name(FileKind::Log));
+        restore_modified_time(&piece_path, &piece);
+        if piece.is_untouched(&piece_path) {
+            intact_pieces.push(piece);
+        }
+    }
+    if is_tiered {
         super::tiered::drop_misleading_epochs(&path, partition.log_start)?;
     }
     let segments = finish(&partition, &path)?;
+
     let entry = Entry {
         topic_id: partition.topic_id_text(),
-        log_start: range.0.0,
-        log_end: range.1.0,
-        source_end: Some(source_end.0).filter(|it| *it < range.1.0),
-        others: manifest::stamp_of_others(&path).filter(|_| damaged.is_empty()),
-        pieces,
+        log_start: log_start.0,
+        log_end: log_end.0,
+        source_end: (source_end < log_end).then_some(source_end.0),
+        others: if is_damaged { None } else { manifest::checksum_of_other_files(&path) },
+        pieces: intact_pieces,
         remote: partition.remote.bases.clone(),
     };
-    let is_listed = partition.key.0.as_str() != CLUSTER_METADATA;
-    Ok(Closed {
-        name,
-        entry,
-        observed,
-        report: is_listed.then(|| report(partition, range.0, range.1, &segments)),
-    })
+    let (topic, _) = &partition.key;
+    let report = if topic.as_str() == CLUSTER_METADATA {
+        None
+    } else {
+        Some(checkpoint_report(partition, log_start..log_end, &segments))
+    };
+    Ok(ClosedFolder { name, entry, observation, report })
 }
 
-/// As after a clean stop, recovery reads only the segments that lack an index, and the last one.
-/// With damage it reads all, as `repair` does.
+/// Opens and closes the copied log. As after a clean stop, recovery reads only the last segment and
+/// those that lack an index. If the log is damaged, recovery reads all segments, as `repair` does.
 fn recover(
     partition: &Partition,
     path: &Path,
@@ -246,88 +330,112 @@ fn recover(
         jitter_seed: 0,
     };
     let mut disk = PlainDisk::new(FILES_MAX, None);
-    let (mut log, mut report);
-    if is_damaged {
-        let history: &CoordinatorLog = &coordinator_log::beside(path);
-        let coordinator =
-            Some(MarkerSource { log: history, report_doubts: LossReport::report_doubts });
-        let options = OpenOptions { coordinator, ..OpenOptions::SALVAGE };
-        (log, report) = PartitionLog::open(&mut disk, spec, options, now())?;
-        let evidence = Evidence { checkpoint: Some(partition.reached), ..Evidence::default() };
-        let epoch = log.epoch_of(report.log_end);
-        let mut losses = LossReport::after_recovery(&mut log, &report, evidence, epoch);
-        let end_loss = report.end_loss(evidence);
-        losses.end_transactions(&mut log, &mut disk, &mut report, end_loss, history)?;
-        report.log_start = report.log_start.max(partition.log_start).min(report.log_end);
+    let (mut log, report) = if is_damaged {
+        open_damaged(&mut disk, spec, partition, path)?
     } else {
-        let how = Opening { clean: true, log_start: Some(partition.log_start), ..Opening::UNKNOWN };
-        (log, report) = PartitionLog::open(&mut disk, spec, OpenOptions::new(how), now())?;
-        // The source's file may be from after a retention pass that the segments don't show yet.
-        log.confirm_epochs(&mut disk);
-    }
-    let what = "close the log".to_owned();
-    let closed = disk.run(log.close(now())).result;
-    closed.map_err(|failure| OpenError::Disk { what, error: failure.error })?;
+        open_intact(&mut disk, spec, partition)?
+    };
+
+    let outcome = disk.run(log.close(now())).result;
+    outcome.map_err(|failure| OpenError::Disk {
+        what: "close the log".to_owned(),
+        error: failure.error,
+    })?;
     Ok(report)
 }
 
-/// Recovery sets the length of a file that it reads, and with it the time. Says whether the piece
-/// is as it was written.
-fn restore_time(folder: &Path, piece: &Piece) -> bool {
-    let path = folder.join(piece.name(FileKind::Log));
-    if !piece.is_untouched(&path) {
-        let time = UNIX_EPOCH + Duration::from_nanos(piece.modified_ns);
-        let _ = File::open(&path).and_then(|it| it.set_modified(time));
-    }
-    piece.is_untouched(&path)
+fn open_intact(
+    disk: &mut PlainDisk,
+    spec: LogSpec,
+    partition: &Partition,
+) -> Result<(PartitionLog, RecoveryReport), OpenError> {
+    let opening = Opening { clean: true, log_start: Some(partition.log_start), ..Opening::UNKNOWN };
+    let (mut log, report) = PartitionLog::open(disk, spec, OpenOptions::new(opening), now())?;
+    // The source's file of leader epochs may reflect a retention pass that the segments don't yet.
+    log.confirm_epochs(disk);
+    Ok((log, report))
 }
 
-/// Gives the folder, and what recovery has made in it, the owner of the source's. Returns base and
-/// length of each segment.
+/// Salvages the intact batches, reports the losses, and ends the transactions that lost a marker.
+fn open_damaged(
+    disk: &mut PlainDisk,
+    spec: LogSpec,
+    partition: &Partition,
+    path: &Path,
+) -> Result<(PartitionLog, RecoveryReport), OpenError> {
+    let history: &CoordinatorLog = &coordinator_log::beside(path);
+    let coordinator = Some(MarkerSource { log: history, report_doubts: LossReport::report_doubts });
+    let options = OpenOptions { coordinator, ..OpenOptions::SALVAGE };
+    let (mut log, mut report) = PartitionLog::open(disk, spec, options, now())?;
+
+    let evidence = Evidence { checkpoint: Some(partition.reached), ..Evidence::default() };
+    let epoch = log.epoch_of(report.log_end);
+    let mut losses = LossReport::after_recovery(&mut log, &report, evidence, epoch);
+    let end_loss = report.end_loss(evidence);
+    losses.end_transactions(&mut log, disk, &mut report, end_loss, history)?;
+    report.log_start = report.log_start.max(partition.log_start).min(report.log_end);
+    Ok((log, report))
+}
+
+/// Recovery sets the length of each file that it reads, which changes the modification time even if
+/// the length stays the same. This sets the time back.
+fn restore_modified_time(path: &Path, piece: &Piece) {
+    if !piece.is_untouched(path) {
+        let time = UNIX_EPOCH + Duration::from_nanos(piece.modified_ns);
+        let _ = File::open(path).and_then(|file| file.set_modified(time));
+    }
+}
+
+/// Gives the folder, and the files that recovery has made, the owner of the source's folder, and
+/// syncs the folder. Returns the base offset and the length of each segment.
 fn finish(partition: &Partition, path: &Path) -> Result<Vec<(Offset, ByteCount)>, BackupError> {
     let access = &partition.access;
     let id_path = path.join(partition_metadata::FILE_NAME);
     if partition.topic_id.is_none() && id_path.exists() {
-        // With an id that was made up, the folder would be a stray to its own topic.
+        // Recovery has written a made-up id, with which a server would take the folder for a stray.
         fs::remove_file(&id_path).map_err(failed("remove", &id_path))?;
     }
+
     let mut segments = Vec::new();
     for name in files::names(path)? {
-        let file = path.join(&name);
-        let parsed = SegmentFile::parse(&name);
-        if let Some(SegmentFile { base, kind: FileKind::Log, .. }) = parsed {
-            segments.push((base, ByteCount(file.metadata().map_err(failed("read", &file))?.len())));
-        } else if parsed.is_some() || [EPOCHS_NAME, partition_metadata::FILE_NAME].contains(&&*name)
-        {
-            let _ = lchown(file, Some(access.uid()), Some(access.gid()));
+        let file_path = path.join(&name);
+        let segment_file = SegmentFile::parse(&name);
+        if let Some(SegmentFile { base, kind: FileKind::Log, .. }) = segment_file {
+            let metadata = file_path.metadata().map_err(failed("read", &file_path))?;
+            segments.push((base, ByteCount(metadata.len())));
+        } else if segment_file.is_some() || is_epochs_or_topic_id(&name) {
+            files::copy_owner(&file_path, access);
         }
     }
+
     let folder = File::open(path).map_err(failed("read", path))?;
     files::set_access(&folder, access, access.mode() | 0o700);
     folder.sync_all().map_err(failed("sync", path))?;
     Ok(segments)
 }
 
-/// The partition's lines in the checkpoint files.
-fn report(
+/// The partition's lines in the checkpoint files, for a log that has these `offsets`.
+fn checkpoint_report(
     partition: Partition,
-    start: Offset,
-    end: Offset,
+    offsets: Range<Offset>,
     segments: &[(Offset, ByteCount)],
 ) -> PartitionReport {
-    let first = segments.first().map_or(start, |it| it.0);
-    let log_start = Some(start).filter(|it| first != *it || partition.remote.bases.is_some());
-    let first_dirty = partition.first_dirty.filter(|it| *it <= end);
-    let copy = match partition.topic_id {
-        Some(id) => OffsetCopy::new(id, log_start, first_dirty, first, segments.iter().copied()),
+    let first_base = segments.first().map_or(offsets.start, |(base, _)| *base);
+    let needs_log_start = offsets.start != first_base || partition.remote.bases.is_some();
+    let log_start = needs_log_start.then_some(offsets.start);
+    let first_dirty = partition.first_dirty.filter(|offset| *offset <= offsets.end);
+    let offset_copy = match partition.topic_id {
+        Some(id) => {
+            OffsetCopy::new(id, log_start, first_dirty, first_base, segments.iter().copied())
+        }
         None => OffsetCopy::none(TopicId([0; 16])),
     };
     PartitionReport {
         key: partition.key,
-        recovery_point: end,
+        recovery_point: offsets.end,
         log_start,
         first_dirty,
-        high_watermark: end,
-        folder: Folder::Open(copy),
+        high_watermark: offsets.end,
+        folder: Folder::Open(offset_copy),
     }
 }

@@ -1,14 +1,14 @@
-//! Reads what the previous backup and the new one hold, for `comparison`.
+//! Reads the contents of the previous backup and of the new one, for `comparison`.
 //!
-//! The source is judged by its finished copy, before that takes the previous backup's place. So a
+//! The source is judged by its finished copy, before the copy replaces the previous backup. So a
 //! running, a stopped and a killed server are all compared in the same way, as of one instant.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use super::comparison::{self, Comparison, Inventory, Log, Observed, Regression};
+use super::comparison::{self, Comparison, Inventory, Log, Observation, Regression};
 use super::error::BackupError;
-use super::manifest::{Entry, Manifest};
+use super::manifest::{Entry, Manifest, Piece};
 use super::overlap::{self, Overlap};
 use super::{Job, THREADS, files};
 use crate::broker::files::directory::topic_id_in;
@@ -23,10 +23,10 @@ use crate::internals::parallel;
 use crate::units::BrokerId;
 
 /// The new backup, complete in the work folder.
-pub struct Staged {
+pub struct StagedBackup {
     pub manifest: Manifest,
-    /// For each partition. The overlaps are still unknown.
-    pub observed: BTreeMap<String, Observed>,
+    /// The observations of each partition, by folder name. Their overlaps are still unknown.
+    pub observations: BTreeMap<String, Observation>,
     /// See [`Comparison::checkpointed`].
     pub checkpointed: BTreeSet<String>,
     /// See [`Log::unrepaired`].
@@ -35,53 +35,59 @@ pub struct Staged {
 
 /// The previous backup.
 #[derive(Clone, Copy)]
-pub struct Previous<'a> {
-    /// A directory with its metadata log and its loss reports.
+pub struct PreviousBackup<'a> {
+    /// A directory that has at least the backup's metadata log and loss reports.
     pub root: &'a Path,
-    /// `None` if it is damaged.
+    /// `None` if the manifest is damaged.
     pub manifest: Option<&'a Manifest>,
-    /// Compares a partition's batches before an offset with those of the new backup.
+    /// Given a folder name and an offset, compares the batches before that offset with those of
+    /// the new backup.
     pub overlap: &'a (dyn Fn(&str, u64) -> Result<Overlap, BackupError> + Sync),
 }
 
-impl Staged {
-    pub fn new(manifest: Manifest, observed: BTreeMap<String, Observed>) -> Staged {
-        Staged { manifest, observed, checkpointed: BTreeSet::new(), unrepaired: BTreeMap::new() }
+impl StagedBackup {
+    pub fn new(manifest: Manifest, observations: BTreeMap<String, Observation>) -> StagedBackup {
+        StagedBackup {
+            manifest,
+            observations,
+            checkpointed: BTreeSet::new(),
+            unrepaired: BTreeMap::new(),
+        }
     }
 }
 
 /// Compares the new backup with the previous one, and warns of dropped topics.
 pub fn regressions(
     job: &Job<'_>,
-    before: Previous<'_>,
-    staged: Staged,
+    previous_backup: PreviousBackup<'_>,
+    staged: StagedBackup,
 ) -> Result<Vec<Regression>, BackupError> {
-    let Staged { manifest, mut observed, checkpointed, mut unrepaired } = staged;
-    let previous = read(before.root, before.manifest, job.identity.node_id)?;
-    let mut next = read(&job.stage(), Some(&manifest), job.identity.node_id)?;
+    let StagedBackup { manifest, mut observations, checkpointed, mut unrepaired } = staged;
+    let node = job.identity.node_id;
+    let previous = read(previous_backup.root, previous_backup.manifest, node)?;
+    let mut next = read(&job.stage(), Some(&manifest), node)?;
     for (name, log) in &mut next.logs {
         log.unrepaired = unrepaired.remove(name).unwrap_or_default();
     }
+
     let old_logs = &previous.logs;
     let new_logs = &next.logs;
-    parallel::try_map(observed.iter_mut(), THREADS, |(name, observed)| {
-        observed.overlap = match old_logs.get(name).zip(new_logs.get(name)) {
-            Some((old, new)) if has_last_piece(old, new) => Overlap::Continues,
-            Some((old, _)) => (before.overlap)(name, old.source_end)?,
-            None => Overlap::Unknown,
+    parallel::try_map(observations.iter_mut(), THREADS, |(name, observation)| {
+        observation.overlap = match (old_logs.get(name), new_logs.get(name)) {
+            (Some(old), Some(new)) if shares_last_piece(old, new) => Overlap::Continues,
+            (Some(old), Some(_)) => (previous_backup.overlap)(name, old.source_end)?,
+            _ => Overlap::Unknown,
         };
         Ok::<(), BackupError>(())
     })?;
-    // A manifest of an earlier release does not say whether it was taken after the restore.
-    let lineage = before.manifest.and_then(|it| it.source);
-    let is_earlier =
-        |it: &&Manifest| lineage.is_some_and(|own| own.restored_ms != Some(it.time_ms));
-    let restored_from = job.restored_from.as_ref().filter(is_earlier);
-    let previous = &previous;
-    let next = &next;
-    let observed = &observed;
-    let checkpointed = &checkpointed;
-    let comparison = Comparison { previous, next, observed, checkpointed, restored_from };
+
+    let comparison = Comparison {
+        previous: &previous,
+        next: &next,
+        observations: &observations,
+        checkpointed: &checkpointed,
+        restored_from: restored_since(job, previous_backup.manifest),
+    };
     for topic in comparison.dropped_topics() {
         job.warn(format!(
             "topic {topic} of the previous backup is dropped: the source has deleted it, has moved \
@@ -91,12 +97,23 @@ pub fn regressions(
     Ok(comparison.regressions())
 }
 
-/// The image of a backup's metadata log; `None` if that is absent or can't be read.
+/// Returns the backup that the source was restored from, unless the `previous` backup was taken
+/// after that restore.
+fn restored_since<'a>(job: &'a Job<'_>, previous: Option<&Manifest>) -> Option<&'a Manifest> {
+    let restored_from = job.restored_from.as_ref()?;
+    // A manifest of an earlier release does not say whether it was taken after the restore.
+    let lineage = previous?.source?;
+    let is_previous_after_restore = lineage.restored_ms == Some(restored_from.time_ms);
+    if is_previous_after_restore { None } else { Some(restored_from) }
+}
+
+/// Replays the metadata log in `root`. Returns `None` if the log is absent or can't be read.
 pub fn image_in(root: &Path) -> Option<Image> {
-    let folder = root.join(comparison::metadata_name());
-    match member::is_member(root) {
-        true => image::read(&folder).ok().map(|it| it.image),
-        false => image::read_standalone(&folder).ok(),
+    let folder = root.join(comparison::metadata_folder_name());
+    if member::is_member(root) {
+        image::read(&folder).ok().map(|replayed| replayed.image)
+    } else {
+        image::read_standalone(&folder).ok()
     }
 }
 
@@ -105,12 +122,14 @@ pub fn losses_in(folder: &Path) -> Vec<Loss> {
     LossReport::load(folder).losses().cloned().collect()
 }
 
-/// Most partitions share their last segment with the previous backup, and need no reading.
-fn has_last_piece(old: &Log, new: &Log) -> bool {
-    let last = old.pieces.iter().rfind(|it| 0 < it.bytes).filter(|it| old.source_end <= it.next);
-    last.is_some_and(|last| {
-        new.pieces.iter().any(|it| (it.base, it.bytes, it.crc) == (last.base, last.bytes, last.crc))
-    })
+/// Whether the new log has the old log's last piece, and that piece reaches the old `source_end`.
+/// This holds for most partitions, whose batches then need not be read.
+fn shares_last_piece(old: &Log, new: &Log) -> bool {
+    let Some(last) = old.pieces.iter().rfind(|piece| piece.bytes > 0) else { return false };
+    let is_same = |piece: &Piece| {
+        piece.base == last.base && piece.bytes == last.bytes && piece.crc == last.crc
+    };
+    old.source_end <= last.next && new.pieces.iter().any(is_same)
 }
 
 fn read(
@@ -120,19 +139,32 @@ fn read(
 ) -> Result<Inventory, BackupError> {
     let member = member::is_member(root).then_some(node);
     let logs = match manifest {
-        Some(manifest) => {
-            // An earlier release did not note how much of a stopped replica was committed.
-            let is_stopped = manifest.partitions.contains_key(&comparison::metadata_name());
-            let is_uncertain = member.is_some() && is_stopped && manifest.source.is_none();
-            let log = |(name, entry): (&String, &Entry)| {
-                let log = listed_log(&root.join(name), entry);
-                (name.clone(), if is_uncertain { Log { source_end: 0, ..log } } else { log })
-            };
-            manifest.partitions.iter().map(log).collect()
-        }
+        Some(manifest) => listed_logs(root, manifest, member),
         None => unlisted_logs(root)?,
     };
     Ok(Inventory { member, image: image_in(root), logs, journal_losses: losses_in(root) })
+}
+
+fn listed_logs(
+    root: &Path,
+    manifest: &Manifest,
+    member: Option<BrokerId>,
+) -> BTreeMap<String, Log> {
+    // The backup of a running broker has a snapshot in place of the metadata log.
+    let was_stopped = manifest.partitions.contains_key(&comparison::metadata_folder_name());
+    // An earlier release did not note how much of a stopped replica was committed.
+    let is_of_earlier_release = manifest.source.is_none();
+    let is_commit_unknown = member.is_some() && was_stopped && is_of_earlier_release;
+
+    let mut logs = BTreeMap::new();
+    for (name, entry) in &manifest.partitions {
+        let mut log = listed_log(&root.join(name), entry);
+        if is_commit_unknown {
+            log.source_end = 0;
+        }
+        logs.insert(name.clone(), log);
+    }
+    logs
 }
 
 fn listed_log(folder: &Path, entry: &Entry) -> Log {
@@ -146,18 +178,21 @@ fn listed_log(folder: &Path, entry: &Entry) -> Log {
     }
 }
 
-/// A damaged manifest must not leave the backup unprotected, so its folders speak for it.
+/// Finds the logs in the folders themselves, because a damaged manifest must not leave the backup
+/// unprotected.
 fn unlisted_logs(root: &Path) -> Result<BTreeMap<String, Log>, BackupError> {
-    let mut names = files::names(root)?;
-    names.retain(|it| {
-        PartitionDirectory::parse(it).is_ok_and(|it| it.state == DirectoryState::Live)
-    });
-    let log = |name: String| {
+    let mut logs = BTreeMap::new();
+    for name in files::names(root)? {
+        let is_live = PartitionDirectory::parse(&name)
+            .is_ok_and(|directory| directory.state == DirectoryState::Live);
+        if !is_live {
+            continue;
+        }
         let folder = root.join(&name);
-        let end = overlap::end_of(&folder)?;
-        let topic_id = topic_id_in(&folder).map(|it| id::encode(it.0));
+        let Some(end) = overlap::end_of(&folder) else { continue };
+        let topic_id = topic_id_in(&folder).map(|topic_id| id::encode(topic_id.0));
         let losses = losses_in(&folder);
-        Some((name, Log { topic_id, end, source_end: end, losses, ..Log::default() }))
-    };
-    Ok(names.into_iter().filter_map(log).collect())
+        logs.insert(name, Log { topic_id, end, source_end: end, losses, ..Log::default() });
+    }
+    Ok(logs)
 }

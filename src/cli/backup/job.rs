@@ -9,10 +9,10 @@ use std::time::Duration;
 use indicatif::DecimalBytes;
 
 use super::error::{BackupError, failed};
-use super::inventory::Staged;
+use super::inventory::StagedBackup;
 use super::manifest::{Lineage, Manifest};
 use super::meter::Meter;
-use super::reuse::{Known, Plan};
+use super::reuse::{CopyPlan, KnownPieces};
 use super::source::{self, BackupContents, SourceState};
 use super::tiered::{self, Dependency};
 use super::{BackupOptions, Summary, files, folder, live, secrets, stopped};
@@ -24,12 +24,12 @@ use crate::shard::now;
 use crate::sorting::DynSort;
 use crate::units::{Offset, Timestamp};
 
-/// The folder in the work folder where the new backup is put together.
+/// The name of the *stage*, the folder in the work folder where the new backup is put together.
 pub const STAGE_NAME: &str = "next";
-/// The folder in the work folder that has copies of the source's files.
+/// The name of the folder in the work folder that has temporary copies of the source's files.
 pub const SCRATCH_NAME: &str = "scratch";
 
-/// How often the backup begins anew because the source has changed under it.
+/// The highest number of attempts at backing up a source that keeps changing.
 const ATTEMPTS_MAX: usize = 20;
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
@@ -43,6 +43,7 @@ pub struct Setup<'a> {
     pub has_backup: bool,
 }
 
+/// The state of one attempt, which the threads share.
 pub struct Job<'a> {
     pub options: &'a BackupOptions,
     pub identity: &'a MetaProperties,
@@ -54,9 +55,11 @@ pub struct Job<'a> {
     pub restored_from: Option<Manifest>,
     pub meter: Meter,
     warnings: Mutex<Vec<String>>,
-    /// The first damage that is not allowed, while the copy goes on for the comparison.
+    /// The first damage that the operator has not allowed. The copy goes on for the sake of the
+    /// comparison, and the backup fails afterwards.
     damage: OnceLock<String>,
-    /// Set if a server runs on the backup's file system. Held during a sync of records.
+    /// Set if a server runs on the backup's file system. The mutex lets only one thread at a time
+    /// sync records.
     pub shared_disk: OnceLock<Mutex<()>>,
 }
 
@@ -77,22 +80,27 @@ impl<'a> Setup<'a> {
         }
     }
 
-    /// Runs `stage` until the source has not changed under it, and adds the warnings to its
-    /// summary.
+    /// Calls `build` until the source has not changed during the call, and adds the warnings to the
+    /// summary that `build` returns.
     pub fn attempt<T>(
         self,
-        mut stage: impl FnMut(&Job<'_>) -> Result<(Summary, T), BackupError>,
+        mut build: impl FnMut(&Job<'_>) -> Result<(Summary, T), BackupError>,
     ) -> Result<(Summary, T), BackupError> {
         let mut attempts = 1;
         loop {
             let job = self.job();
-            match (stage(&job), job.damage.get()) {
-                (Err(BackupError::Changed(_)), _) if attempts < ATTEMPTS_MAX => attempts += 1,
-                (Err(error @ (BackupError::Worse(..) | BackupError::Changed(_))), _)
-                | (Err(error), None) => return Err(error),
-                (_, Some(damage)) => return Err(BackupError::Damaged(damage.clone())),
-                (Ok((summary, staged)), None) => {
-                    return Ok((Summary { warnings: job.into_warnings(), ..summary }, staged));
+            match build(&job) {
+                Err(BackupError::Changed(_)) if attempts < ATTEMPTS_MAX => attempts += 1,
+                // Only these two errors take precedence over damage that the job has noted.
+                Err(error @ (BackupError::Worse(..) | BackupError::Changed(_))) => {
+                    return Err(error);
+                }
+                outcome => {
+                    if let Some(damage) = job.damage.get() {
+                        return Err(BackupError::Damaged(damage.clone()));
+                    }
+                    let (summary, backup) = outcome?;
+                    return Ok((Summary { warnings: job.into_warnings(), ..summary }, backup));
                 }
             }
             thread::sleep(RETRY_AFTER);
@@ -110,22 +118,28 @@ impl Job<'_> {
     }
 
     /// Fixes the instant of the backup, and opens the source's files.
-    pub fn open_source(&self, known: &Known) -> Result<BackupContents, BackupError> {
+    pub fn open_source(&self, known: &KnownPieces) -> Result<BackupContents, BackupError> {
         match live::connect(self)? {
             Some(socket) => live::open(self, known, &socket),
             None => stopped::open(self, known),
         }
     }
 
-    /// Says how much is to be copied, and returns the summary of that.
-    pub fn announce(&self, state: SourceState, time: Timestamp, plans: &[Plan]) -> Summary {
-        let bytes = plans.iter().flat_map(|it| &it.partition.segments).map(|it| it.bytes).sum();
-        let kept = plans.iter().flat_map(|it| &it.kept).flatten();
-        let reused_bytes: u64 = kept.map(|it| it.piece.bytes).sum();
-        let new = bytes - reused_bytes;
-        self.meter.expect(new);
-        self.meter.say(&format!("copying {} of {}", DecimalBytes(new), DecimalBytes(bytes)));
-        let has_catalogs = plans.iter().any(|it| it.partition.remote.bases.is_some());
+    /// Shows the operator how much is to be copied, and returns a first summary of the backup.
+    pub fn announce(&self, state: SourceState, time: Timestamp, plans: &[CopyPlan]) -> Summary {
+        let segments = plans.iter().flat_map(|plan| &plan.partition.segments);
+        let bytes = segments.map(|segment| segment.bytes).sum();
+        let kept_pieces = plans.iter().flat_map(CopyPlan::kept_pieces);
+        let reused_bytes: u64 = kept_pieces.map(|stored| stored.piece.bytes).sum();
+        let new_bytes = bytes - reused_bytes;
+        self.meter.add_to_total(new_bytes);
+        self.meter.print(&format!(
+            "copying {} of {}",
+            DecimalBytes(new_bytes),
+            DecimalBytes(bytes)
+        ));
+
+        let has_catalogs = plans.iter().any(|plan| plan.partition.remote.bases.is_some());
         Summary {
             state,
             member: self.is_member.then_some(self.identity.node_id),
@@ -149,11 +163,11 @@ impl Job<'_> {
 
     /// The settings of the source's last server, as the new backup records them.
     pub fn settings(&self) -> SettingsRecord {
-        let found = SettingsRecord::read(&self.options.directory).unwrap_or_else(|unreadable| {
+        let recorded = SettingsRecord::read(&self.options.directory).unwrap_or_else(|unreadable| {
             self.warn(unreadable.to_string());
             None
         });
-        let record = SettingsRecord::of_backup(found);
+        let record = SettingsRecord::of_backup(recorded);
         if record.retention.is_none() {
             self.warn(
                 "the source's server has not recorded its settings, so a start on restored data \
@@ -169,11 +183,14 @@ impl Job<'_> {
         let stage = self.stage();
         let access = root.metadata().map_err(failed("read", root))?;
         settings.write(&stage)?;
-        settings_record::NAMES.iter().for_each(|it| files::give(&stage.join(it), &access));
+        for name in settings_record::NAMES {
+            files::copy_owner(&stage.join(name), &access);
+        }
         Ok(())
     }
 
-    /// The metadata log is copied batch for batch, and a restored server needs these values.
+    /// Warns of each secret setting in the new backup. The secrets can't be left out: the metadata
+    /// log is copied batch for batch, and a restored server needs their values.
     pub fn warn_of_secrets(&self) {
         for name in secrets::names_in(&self.stage()) {
             self.warn(format!(
@@ -188,47 +205,57 @@ impl Job<'_> {
     pub fn manifest(&self, time: Timestamp, settings: &SettingsRecord) -> Manifest {
         let lineage = Lineage {
             has_directory_id: self.identity.directory_id.is_some(),
-            restored_ms: self.restored_from.as_ref().map(|it| it.time_ms),
+            restored_ms: self.restored_from.as_ref().map(|manifest| manifest.time_ms),
         };
         let mut manifest = Manifest::new(&self.identity.cluster_id, time, lineage);
         manifest.settings_crc = Some(settings.checksum());
         manifest
     }
 
-    /// Writes what a clean stop leaves at the root, and the manifest.
+    /// Writes the manifest, and the files that a clean stop leaves at the root of a data directory.
     pub fn finish_root(
         &self,
         root_files: &[source::SmallFile],
-        closed: Vec<folder::Closed>,
+        folders: Vec<folder::ClosedFolder>,
         mut manifest: Manifest,
-    ) -> Result<(DataDirectory, Staged), BackupError> {
+    ) -> Result<(DataDirectory, StagedBackup), BackupError> {
         let stage = self.stage();
+        for file in root_files {
+            file.write_to(&stage)?;
+        }
+
         let mut reports = Vec::new();
-        root_files.iter().try_for_each(|it| it.write_to(&stage))?;
-        let mut all_observed = BTreeMap::new();
-        for folder::Closed { name, entry, observed, report } in closed {
-            all_observed.insert(name.clone(), observed);
-            manifest.add(name, entry);
-            reports.extend(report);
+        let mut observations = BTreeMap::new();
+        for folder in folders {
+            observations.insert(folder.name.clone(), folder.observation);
+            manifest.add(folder.name, folder.entry);
+            reports.extend(folder.report);
         }
         reports.dyn_sort_by(|one, other| one.key.cmp(&other.key));
+
         let root = DataDirectory::open(&stage, self.identity.node_id, None, now())?;
         if self.is_member {
-            // A replica's last records may not be committed, and too low a line does no harm.
-            reports.iter_mut().for_each(|it| it.high_watermark = Offset(0));
-            let files = source::SmallFile::read_all(&self.options.directory, &[member::FILE_NAME])?;
-            files.iter().try_for_each(|it| it.write_to(&stage))?;
+            // A replica's last records may not be committed, and a checkpointed high watermark that
+            // is too low does no harm.
+            for report in &mut reports {
+                report.high_watermark = Offset(0);
+            }
+            if let Some(file) = source::SmallFile::read(&self.options.directory, member::FILE_NAME)?
+            {
+                file.write_to(&stage)?;
+            }
         }
-        tiered::add_log_starts(&stage, &mut reports, |(topic, number)| {
-            Offset(manifest.partitions[&format!("{topic}-{number}")].log_start)
+        tiered::add_log_starts(&stage, &mut reports, |key| {
+            Offset(manifest.partitions[&source::folder_name(key)].log_start)
         });
         root.write_checkpoints(&reports)?;
+
         if manifest.has_catalogs() {
             remote_guard::update(&stage)?;
         }
         root.mark_clean()?;
         manifest.write(&stage)?;
-        Ok((root, Staged::new(manifest, all_observed)))
+        Ok((root, StagedBackup::new(manifest, observations)))
     }
 
     pub fn warn(&self, text: String) {
@@ -237,7 +264,7 @@ impl Job<'_> {
 
     /// Fails the backup, unless the operator has allowed damage. If there is a previous backup, the
     /// failure waits for the comparison, which tells whether that backup has the damaged records.
-    pub fn damage(&self, text: String) -> Result<(), BackupError> {
+    pub fn report_damage(&self, text: String) -> Result<(), BackupError> {
         if self.options.tolerates_damage() {
             self.warn(text);
         } else if self.has_backup {

@@ -1,5 +1,8 @@
-//! The source while its server runs: the server says where each log ends, and keeps the names of
-//! the files until they are open.
+//! Opens a source, a data directory, while its server runs.
+//!
+//! Over a Unix socket, the server sends a *point* for each partition: the place where the log ends
+//! at the backup's instant. The server then neither removes nor renames files until the backup has
+//! opened them.
 
 use std::collections::{BTreeSet, HashSet};
 use std::fs::File;
@@ -7,15 +10,17 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::fd::AsFd;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::fs::MetadataExt;
-use std::os::unix::net::UnixStream;
+use std::os::unix::net::{SocketAddr, UnixStream};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use rustix::process::{Flock, FlockType, fcntl_getlk};
 
 use super::error::{BackupError, failed};
-use super::reuse::Known;
-use super::source::{self, BackupContents, Partition, ROOT_NAMES, Segment, SmallFile, SourceState};
+use super::reuse::KnownPieces;
+use super::source::{
+    self, BackupContents, MetadataSnapshot, Partition, ROOT_NAMES, Segment, SmallFile, SourceState,
+};
 use super::{Job, files, tiered};
 use crate::broker::backup::protocol::{self, Message, OPENED, OPENING, PartitionPoint};
 use crate::disk::lock::LOCK_FILE;
@@ -26,50 +31,68 @@ use crate::internals::peer_of;
 use crate::shard::now;
 use crate::units::{Offset, TopicId, u64_of};
 
-/// How long a process that has the directory's lock may take to answer on its socket. A server does
-/// so once its journals are replayed.
+/// The time that the holder of the directory's lock may take to accept a connection. A server
+/// accepts connections once its journals are replayed.
 const START_MAX: Duration = Duration::from_secs(10);
 const CONNECT_EVERY: Duration = Duration::from_millis(50);
 
-/// How long the server may be silent. It may be serving another backup.
+/// The longest silence that is accepted from the server, which may be serving another backup.
 const RESPONSE_MAX: Duration = Duration::from_secs(30);
 
-/// The process that has the directory's lock: 0 if it is in another namespace. Takes no lock, so
-/// that it keeps no server from starting.
-pub fn holder(root: &Path) -> Result<Option<i32>, BackupError> {
-    let path = root.join(LOCK_FILE);
-    let file = match File::open(&path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        opened => opened.map_err(failed("read", &path))?,
-    };
-    let lock = fcntl_getlk(&file, &Flock::from(FlockType::ReadLock));
-    let lock = lock.map_err(|error| failed("test the lock", &path)(error.into()))?;
-    Ok(lock.map(|it| it.pid.map_or(0, |pid| pid.as_raw_pid())))
+/// The server's response to a backup.
+struct Response {
+    /// Each partition's point, with the last bytes before the point that its file may still lack.
+    points: Vec<(PartitionPoint, Vec<u8>)>,
+    metadata: Option<MetadataSnapshot>,
 }
 
-/// `None` if no server runs.
+/// The id of the process that holds the directory's lock, or 0 if that process is in another
+/// namespace. This function takes no lock itself, so it keeps no server from starting.
+pub fn lock_holder(root: &Path) -> Result<Option<i32>, BackupError> {
+    let path = root.join(LOCK_FILE);
+    let file = match File::open(&path) {
+        Ok(file) => file,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        Err(error) => return Err(failed("read", &path)(error)),
+    };
+    let lock = fcntl_getlk(&file, &Flock::from(FlockType::ReadLock))
+        .map_err(io::Error::from)
+        .map_err(failed("test the lock", &path))?;
+    let Some(lock) = lock else { return Ok(None) };
+    Ok(Some(lock.pid.map_or(0, |pid| pid.as_raw_pid())))
+}
+
+/// Connects to the source's server. Returns `None` if no server runs.
 pub fn connect(job: &Job<'_>) -> Result<Option<UnixStream>, BackupError> {
     let root = &job.options.directory;
     let began = Instant::now();
-    let mut has_said = false;
-    while let Some(process) = holder(root)? {
-        match connect_to(root, process) {
+    let mut has_announced_wait = false;
+    while let Some(holder_pid) = lock_holder(root)? {
+        let error = match connect_to(root, holder_pid) {
             Ok(socket) => return Ok(Some(socket)),
-            Err(error) if START_MAX < began.elapsed() => return Err(unreachable(root, &error)),
-            Err(_) if std::mem::replace(&mut has_said, true) => {}
-            Err(_) => job.meter.say("waiting for the process that holds the directory"),
+            Err(error) => error,
+        };
+        if began.elapsed() > START_MAX {
+            return Err(unreachable(root, &error));
+        }
+        if !has_announced_wait {
+            job.meter.print("waiting for the process that holds the directory");
+            has_announced_wait = true;
         }
         std::thread::sleep(CONNECT_EVERY);
     }
     Ok(None)
 }
 
-/// Anybody may bind an abstract socket, so the peer has to be the lock's holder or its owner.
-fn connect_to(root: &Path, process: i32) -> io::Result<UnixStream> {
+/// Anybody may bind an abstract socket. So the peer has to be the process that holds the lock, or
+/// run as root or as the owner of the lock file.
+fn connect_to(root: &Path, holder_pid: i32) -> io::Result<UnixStream> {
     let socket = UnixStream::connect_addr(&protocol::address(root)?)?;
     let peer = peer_of(socket.as_fd())?;
     let owner = root.join(LOCK_FILE).metadata()?.uid();
-    if !((0 < process && peer.pid == process) || [0, owner].contains(&peer.uid)) {
+    let is_holder = holder_pid > 0 && peer.pid == holder_pid;
+    let is_trusted_user = peer.uid == 0 || peer.uid == owner;
+    if !is_holder && !is_trusted_user {
         return Err(io::Error::other(format!("process {} has taken its socket", peer.pid)));
     }
     socket.set_read_timeout(Some(RESPONSE_MAX))?;
@@ -77,65 +100,94 @@ fn connect_to(root: &Path, process: i32) -> io::Result<UnixStream> {
     Ok(socket)
 }
 
+/// Receives the points from the server, and opens the files while the server keeps their names.
 pub fn open(
     job: &Job<'_>,
-    known: &Known,
+    known: &KnownPieces,
     mut socket: &UnixStream,
 ) -> Result<BackupContents, BackupError> {
     let root = &job.options.directory;
     let mut input = BufReader::new(socket);
-    let mut points = Vec::new();
-    let mut metadata = None;
-    loop {
-        match receive(&mut input, root)? {
-            Message::Partition(point) => {
-                let mut unwritten = vec![0; point.unwritten];
-                input.read_exact(&mut unwritten).map_err(|it| interrupted(root, &it))?;
-                points.push((point, unwritten));
-            }
-            Message::Metadata { name, bytes } => {
-                let mut snapshot = vec![0; bytes];
-                input.read_exact(&mut snapshot).map_err(|it| interrupted(root, &it))?;
-                metadata = SnapshotId::parse(&name).map(|_| (name, snapshot));
-            }
-            Message::Complete => break,
-            _ => job.meter.say("waiting for the server to open its partitions"),
-        }
-    }
+    let Response { points, metadata } = receive_response(job, &mut input)?;
     let time = now();
-    let mut told = Instant::now();
-    let mut tell = move || {
-        if protocol::SILENCE_MAX / 10 < told.elapsed() {
-            told = Instant::now();
-            // If the server is gone, its last response is missing too.
+
+    let mut last_keepalive = Instant::now();
+    let mut keep_alive = move || {
+        if last_keepalive.elapsed() > protocol::SILENCE_MAX / 10 {
+            last_keepalive = Instant::now();
+            // If the server is gone, the wait for `Released` fails below.
             let _ = socket.write_all(&[OPENING]);
         }
     };
-    warn_of_other_folders(job, points.iter().map(|it| it.0.folder.as_str()).collect())?;
+    let served_folders = points.iter().map(|(point, _)| point.folder.as_str()).collect();
+    warn_of_other_folders(job, &served_folders)?;
     let mut partitions = Vec::new();
     for (point, unwritten) in points {
-        partitions.extend(partition(job, &point, unwritten)?);
-        tell();
+        partitions.extend(read_partition(job, &point, unwritten)?);
+        keep_alive();
     }
-    source::pin(&mut partitions, known, tell)?;
-    socket.write_all(&[OPENED]).map_err(|it| interrupted(root, &it))?;
+    source::pin(&mut partitions, known, keep_alive)?;
+
+    socket.write_all(&[OPENED]).map_err(|error| interrupted(root, &error))?;
     while !matches!(receive(&mut input, root)?, Message::Released) {}
     let root_files = SmallFile::read_all(root, &ROOT_NAMES)?;
-    // The server keeps to its directory, while the files were opened by path.
-    let [connected, named] = [socket.peer_addr(), protocol::address(root)]
-        .map(|it| it.ok().and_then(|it| it.as_abstract_name().map(<[u8]>::to_vec)));
-    if connected != named {
+
+    // The files were opened by path. If another directory has taken that path meanwhile, they are
+    // not those of the server. Each directory has its own socket address.
+    if abstract_name(socket.peer_addr()) != abstract_name(protocol::address(root)) {
         return Err(BackupError::Changed(format!("{} is another directory now", root.display())));
     }
-    // A running server names its missing partitions itself, as offline ones.
-    let state = SourceState::Running;
-    let checkpointed = BTreeSet::new();
-    Ok(BackupContents { state, time, partitions, root_files, metadata, checkpointed })
+    Ok(BackupContents {
+        state: SourceState::Running,
+        time,
+        partitions,
+        root_files,
+        metadata,
+        // A running server names its missing partitions itself, as offline ones.
+        checkpointed: BTreeSet::new(),
+    })
 }
 
+fn abstract_name(address: io::Result<SocketAddr>) -> Option<Vec<u8>> {
+    address.ok()?.as_abstract_name().map(<[u8]>::to_vec)
+}
+
+fn receive_response(job: &Job<'_>, input: &mut impl BufRead) -> Result<Response, BackupError> {
+    let root = &job.options.directory;
+    let mut response = Response { points: Vec::new(), metadata: None };
+    loop {
+        match receive(input, root)? {
+            Message::Partition(point) => {
+                let unwritten = receive_bytes(input, point.unwritten, root)?;
+                response.points.push((point, unwritten));
+            }
+            Message::Metadata { name, bytes: length } => {
+                let bytes = receive_bytes(input, length, root)?;
+                let is_snapshot_name = SnapshotId::parse(&name).is_some();
+                let snapshot = MetadataSnapshot { file_name: name, bytes };
+                response.metadata = is_snapshot_name.then_some(snapshot);
+            }
+            Message::Complete => return Ok(response),
+            _ => job.meter.print("waiting for the server to open its partitions"),
+        }
+    }
+}
+
+/// Reads the raw bytes that follow a message.
+fn receive_bytes(
+    input: &mut impl Read,
+    length: usize,
+    root: &Path,
+) -> Result<Vec<u8>, BackupError> {
+    let mut bytes = vec![0; length];
+    input.read_exact(&mut bytes).map_err(|error| interrupted(root, &error))?;
+    Ok(bytes)
+}
+
+/// Reads the next message, which is one line of JSON.
 fn receive(input: &mut impl BufRead, root: &Path) -> Result<Message, BackupError> {
     let mut line = String::new();
-    input.read_line(&mut line).map_err(|it| interrupted(root, &it))?;
+    input.read_line(&mut line).map_err(|error| interrupted(root, &error))?;
     match serde_json::from_str(&line) {
         Ok(Message::Refused(reason)) => Err(BackupError::Refused(reason)),
         Ok(Message::Retry(reason)) => Err(BackupError::Changed(reason)),
@@ -144,6 +196,8 @@ fn receive(input: &mut impl BufRead, root: &Path) -> Result<Message, BackupError
     }
 }
 
+/// Converts an error of the socket. A timeout ends the backup, and any other error only the
+/// attempt.
 fn interrupted(root: &Path, error: &io::Error) -> BackupError {
     match error.kind() {
         io::ErrorKind::WouldBlock => unreachable(root, &io::ErrorKind::TimedOut.into()),
@@ -155,22 +209,29 @@ fn unreachable(root: &Path, error: &io::Error) -> BackupError {
     BackupError::Unreachable { directory: root.to_owned(), reason: error.to_string() }
 }
 
-fn warn_of_other_folders(job: &Job<'_>, served: HashSet<&str>) -> Result<(), BackupError> {
+/// Warns of the partition folders for which the server has sent no point.
+fn warn_of_other_folders(job: &Job<'_>, served_folders: &HashSet<&str>) -> Result<(), BackupError> {
     let root = &job.options.directory;
-    for name in files::names(root)?.iter().filter(|it| !served.contains(it.as_str())) {
-        let is_kept = |it: PartitionDirectory| match it.state {
-            DirectoryState::Live => it.topic.as_str() != CLUSTER_METADATA,
-            state => !matches!(state, DirectoryState::Deleted(_)),
+    for name in files::names(root)? {
+        if served_folders.contains(name.as_str()) {
+            continue;
+        }
+        let Ok(directory) = PartitionDirectory::parse(&name) else { continue };
+        let is_stray = match directory.state {
+            DirectoryState::Live => directory.topic.as_str() != CLUSTER_METADATA,
+            DirectoryState::Deleted(_) => false,
+            _ => true,
         };
-        if PartitionDirectory::parse(name).is_ok_and(is_kept) && root.join(name).is_dir() {
+        if is_stray && root.join(&name).is_dir() {
             job.warn(format!("{name} belongs to no topic of the server, and is left out"));
         }
     }
     Ok(())
 }
 
-/// `None` for an offline partition that has no segments.
-fn partition(
+/// Finds the files of a partition up to its point. Returns `None` for an offline partition that has
+/// no segments.
+fn read_partition(
     job: &Job<'_>,
     point: &PartitionPoint,
     unwritten: Vec<u8>,
@@ -178,74 +239,86 @@ fn partition(
     let root = &job.options.directory;
     let name = &point.folder;
     let end = Offset(point.high_watermark);
-    let named = PartitionDirectory::parse(name);
-    let named = named.map_err(|it| unreachable(root, &io::Error::other(it)))?;
+    let is_offline = point.offline.is_some();
+    let directory = PartitionDirectory::parse(name)
+        .map_err(|error| unreachable(root, &io::Error::other(error)))?;
     let mut partition = Partition {
         topic_id: Some(TopicId(point.topic_id)),
         log_start: Offset(point.log_start.max(point.local_start)),
-        stored_end: Offset(if point.offline.is_none() { point.log_end } else { 0 }),
+        stored_end: Offset(if is_offline { 0 } else { point.log_end }),
         first_dirty: point.first_dirty.map(Offset),
         is_compacted: point.is_compacted,
-        ..Partition::empty((named.topic, named.partition), root, end)?
+        ..Partition::empty((directory.topic, directory.partition), root, end)?
     };
+
     let folder = partition.folder.clone();
     let has_records = partition.log_start < end;
     let names = match files::names(&folder) {
-        Err(_) if !has_records || point.offline.is_some() => Vec::new(),
-        names => names?,
+        Ok(names) => names,
+        Err(_) if !has_records || is_offline => Vec::new(),
+        Err(error) => return Err(error),
     };
-    let mut logs = source::logs(&folder, &names);
+    let mut segments = source::segment_paths(&folder, &names);
     if let Some(reason) = &point.offline {
-        job.damage(format!("{name} is offline: {reason}"))?;
-        if logs.is_empty() {
+        job.report_damage(format!("{name} is offline: {reason}"))?;
+        if segments.is_empty() {
             job.warn(format!("{name} has no segments that can be read, and is left out"));
             return Ok(None);
         }
-        partition.take_segments(&logs)?;
+        partition.take_segments(&segments)?;
     } else if has_records {
-        // Later segments have only what came after the point.
-        logs.retain(|(base, _)| base.0 <= point.segment && *base < end);
-        partition.take_segments(&logs)?;
-        cut(job, &mut partition, point, unwritten)?;
+        // Later segments have only records that came after the point.
+        segments.retain(|(base, _)| base.0 <= point.segment && *base < end);
+        partition.take_segments(&segments)?;
+        truncate_at_point(job, &mut partition, point, unwritten)?;
     }
     partition.take_others(&folder, &names, end)?;
-    let start = Offset(point.log_start);
-    tiered::take_catalog(job, &mut partition, &folder, start)?;
-    if point.offline.is_some() {
+
+    let log_start = Offset(point.log_start);
+    tiered::take_catalog(job, &mut partition, &folder, log_start)?;
+    if is_offline {
         tiered::keep_true_start(job, &mut partition);
     }
-    if point.log_start < point.local_start && partition.remote.bases.is_none() {
-        tiered::lack_catalog(job, &mut partition, start, &format!("{CATALOG_NAME} is missing"))?;
+    let has_evicted_records = point.log_start < point.local_start;
+    if has_evicted_records && partition.remote.bases.is_none() {
+        let reason = format!("{CATALOG_NAME} is missing");
+        tiered::report_unusable_catalog(job, &mut partition, log_start, &reason)?;
     }
     Ok(Some(partition))
 }
 
-/// Ends the segments at the point.
-fn cut(
+/// Limits the partition's segments to the bytes before the point.
+fn truncate_at_point(
     job: &Job<'_>,
     partition: &mut Partition,
     point: &PartitionPoint,
     unwritten: Vec<u8>,
 ) -> Result<(), BackupError> {
     let name = &point.folder;
+    let start = partition.log_start;
     let end = Offset(point.high_watermark);
-    if partition.segments.first().is_none_or(|it| partition.log_start < it.base) {
-        let start = partition.log_start;
-        job.damage(format!("{name} lacks the segment with its first offset, {start}"))?;
+    if partition.segments.first().is_none_or(|first| first.base > start) {
+        job.report_damage(format!("{name} lacks the segment with its first offset, {start}"))?;
     }
+
     let Some(last) = partition.segments.last_mut() else {
         partition.segments.push(Segment::empty(end));
         return Ok(());
     };
     last.limit = end;
     if point.position == 0 {
+        // The point is at the start of a new segment.
         partition.segments.push(Segment::empty(end));
-    } else if last.base.0 == point.segment
-        && point.position.checked_sub(u64_of(unwritten.len())).is_some_and(|it| it <= last.bytes)
-    {
+        return Ok(());
+    }
+
+    // If somebody has removed or truncated the point's segment, nothing is changed here. The copy
+    // then finds that the log ends early.
+    let written_bytes = point.position.checked_sub(u64_of(unwritten.len()));
+    let has_written_bytes = written_bytes.is_some_and(|bytes| bytes <= last.bytes);
+    if last.base.0 == point.segment && has_written_bytes {
         last.bytes = point.position;
         last.unwritten = unwritten;
     }
-    // Otherwise somebody has removed or cut the file, and the copy finds that the log ends early.
     Ok(())
 }

@@ -1,10 +1,14 @@
-//! `uringlog-backup.json`: marks a directory as a backup, and says where its segments came from.
-//! A server reads only `settings_crc`. The next run reuses no segment on its word alone. A restored
-//! directory keeps the file, which then says where its logs ended at the restore.
+//! The manifest, `uringlog-backup.json`, marks a directory as a backup, and says where its segments
+//! came from.
+//!
+//! A server reads only `settings_crc`. The next backup checks a segment before it reuses it, and
+//! does not rely on the manifest alone. A restored directory keeps the file, which then says where
+//! the logs ended at the restore.
 
 use std::collections::BTreeMap;
-use std::fs;
+use std::fs::{self, Metadata};
 use std::ops::Range;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
@@ -19,7 +23,8 @@ use crate::units::{Offset, Timestamp};
 
 pub const FILE_NAME: &str = root_files::BACKUP_MANIFEST;
 const VERSION: u64 = 1;
-/// The version of a backup with catalogs, which a release without tiered topics has to refuse.
+/// The version of a backup with catalogs, which list the segments of tiered topics in a bucket. A
+/// release without tiered topics has to refuse such a backup.
 pub const TIERED_VERSION: u64 = 2;
 
 #[derive(Serialize, Deserialize, Clone, Debug)]
@@ -28,76 +33,127 @@ pub struct Manifest {
     pub cluster_id: String,
     /// The instant that the backup shows.
     pub time_ms: i64,
-    /// `None` from an earlier release.
+    /// `None` if an earlier release wrote the manifest.
     pub source: Option<Lineage>,
-    /// The checksum of the backup's `uringlog-settings.json`; `None` from an earlier release.
+    /// The checksum of the backup's `uringlog-settings.json`; `None` if an earlier release wrote
+    /// the manifest.
     pub settings_crc: Option<u32>,
-    /// By the name of the folder.
+    /// The partitions, by the names of their folders.
     pub partitions: BTreeMap<String, Entry>,
 }
 
-/// Which data directory the backup was taken from.
+/// The history of the data directory that the backup was taken from.
 #[derive(Serialize, Deserialize, Clone, Copy, Debug)]
 pub struct Lineage {
-    /// Older versions of Kafka give a directory no id, and the backup's is then made up.
+    /// Whether the source had a directory id. Older versions of Kafka give a directory no id, and
+    /// the backup's id is then made up.
     pub has_directory_id: bool,
     /// The `time_ms` of the backup that the directory was restored from.
     pub restored_ms: Option<i64>,
 }
 
-/// One partition.
+/// The description of one partition.
 #[derive(Serialize, Deserialize, Clone, Debug)]
 pub struct Entry {
     pub topic_id: Option<String>,
     pub log_start: u64,
     pub log_end: u64,
-    /// Set if the source need not keep the records from here on. A stopped replica may have to
-    /// truncate what is not committed, and a killed server has not seen what the recovery or the
-    /// repair of its copy has appended.
+    /// Set if the source need not keep the records from this offset on. A stopped replica may
+    /// have to truncate records that are not committed, and a killed server has never seen the
+    /// records that the recovery or the repair of its copy has appended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub source_end: Option<u64>,
-    /// [`stamp_of_others`] of the folder; `None` if its indexes are not to be reused.
+    /// The folder's [`checksum_of_other_files`]; `None` if its indexes must not be reused.
     pub others: Option<u32>,
     pub pieces: Vec<Piece>,
-    /// The base offsets of the segments that its catalog lists.
+    /// The base offsets of the segments that the partition's catalog lists.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub remote: Option<Range<u64>>,
 }
 
-/// A segment of the backup: whole batches of one segment of the source. What that one gains later
-/// becomes a further piece, because the previous backup must not grow.
+/// A segment of the backup. It holds consecutive whole batches of one segment of the source.
+///
+/// Batches that the source's segment gains later become a further piece, because no file of the
+/// previous backup may grow.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub struct Piece {
-    /// Its own base offset.
+    /// The piece's own base offset.
     pub base: u64,
-    /// The offset after its last batch.
+    /// The offset after the piece's last batch.
     pub next: u64,
-    /// The base of the source's segment.
+    /// The base offset of the source's segment.
     pub segment: u64,
-    /// Which file that was: inode and time of birth.
-    pub origin: (u64, u64),
-    /// Where it begins there.
+    /// The file of the source's segment at the time of the copy.
+    pub origin: FileId,
+    /// The position in the source's segment at which the piece begins.
     pub from: u64,
     pub bytes: u64,
-    /// CRC-32C of all bytes.
+    /// The CRC-32C of all bytes of the piece.
     pub crc: u32,
-    /// Where its last batch begins in the source's segment, and the CRC-32C of that one's header.
-    pub last_batch: (u64, u32),
-    /// The time of its own file.
+    pub last_batch: LastBatch,
+    /// The modification time of the piece's own file.
     pub modified_ns: u64,
+}
+
+/// Identifies a file. The inode number alone does not, because a file system soon reuses it.
+///
+/// In JSON it is an array of the two fields.
+#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[serde(from = "(u64, u64)", into = "(u64, u64)")]
+pub struct FileId {
+    inode: u64,
+    created_ns: u64,
+}
+
+/// The last batch of a piece. In JSON it is an array of the two fields.
+#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[serde(from = "(u64, u32)", into = "(u64, u32)")]
+pub struct LastBatch {
+    /// The position of the batch in the source's segment.
+    pub at: u64,
+    /// The CRC-32C of the batch's header.
+    pub header_crc: u32,
+}
+
+impl FileId {
+    pub fn of(metadata: &Metadata) -> FileId {
+        FileId { inode: metadata.ino(), created_ns: files::nanoseconds(metadata.created()) }
+    }
+}
+
+impl From<(u64, u64)> for FileId {
+    fn from((inode, created_ns): (u64, u64)) -> FileId {
+        FileId { inode, created_ns }
+    }
+}
+
+impl From<FileId> for (u64, u64) {
+    fn from(id: FileId) -> (u64, u64) {
+        (id.inode, id.created_ns)
+    }
+}
+
+impl From<(u64, u32)> for LastBatch {
+    fn from((at, header_crc): (u64, u32)) -> LastBatch {
+        LastBatch { at, header_crc }
+    }
+}
+
+impl From<LastBatch> for (u64, u32) {
+    fn from(batch: LastBatch) -> (u64, u32) {
+        (batch.at, batch.header_crc)
+    }
 }
 
 impl Manifest {
     pub fn new(cluster_id: &str, time: Timestamp, source: Lineage) -> Manifest {
-        let cluster_id = cluster_id.to_owned();
-        let partitions = BTreeMap::new();
         Manifest {
             version: VERSION,
-            cluster_id,
+            cluster_id: cluster_id.to_owned(),
             time_ms: time.0,
             source: Some(source),
             settings_crc: None,
-            partitions,
+            partitions: BTreeMap::new(),
         }
     }
 
@@ -108,22 +164,31 @@ impl Manifest {
         self.partitions.insert(folder, entry);
     }
 
+    /// Whether the source had no directory id, so that the backup's id says nothing about it.
+    pub fn has_made_up_directory_id(&self) -> bool {
+        self.source.is_some_and(|lineage| !lineage.has_directory_id)
+    }
+
     pub fn has_catalogs(&self) -> bool {
         self.version == TIERED_VERSION
     }
 
-    /// `None` if it is damaged.
+    /// Reads the manifest of the backup in `root`. Returns `None` if the manifest is damaged.
     pub fn read(root: &Path) -> Result<Option<Manifest>, BackupError> {
+        /// The only field that every later format is sure to have.
         #[derive(Deserialize)]
         struct Head {
             version: u64,
         }
+
         let path = root.join(FILE_NAME);
         let bytes = fs::read(&path).map_err(failed("read", &path))?;
-        match serde_json::from_slice(&bytes) {
-            Ok(Head { version }) if TIERED_VERSION < version => Err(BackupError::Newer(path)),
-            _ => Ok(serde_json::from_slice(&bytes).ok()),
+        if let Ok(Head { version }) = serde_json::from_slice(&bytes)
+            && version > TIERED_VERSION
+        {
+            return Err(BackupError::Newer(path));
         }
+        Ok(serde_json::from_slice(&bytes).ok())
     }
 
     pub fn write(&self, root: &Path) -> Result<(), BackupError> {
@@ -133,30 +198,34 @@ impl Manifest {
 }
 
 impl Piece {
-    /// The name of one of its files.
+    /// The name of one of the piece's files.
     pub fn name(&self, kind: FileKind) -> String {
         SegmentFile::new(Offset(self.base), kind).to_string()
     }
 
-    /// Whether this file has the length and the time that the piece was left with.
+    /// Whether the file at `path` still has the piece's length and modification time.
     pub fn is_untouched(&self, path: &Path) -> bool {
-        path.symlink_metadata().is_ok_and(|it| {
-            let stamp = (it.len(), files::nanoseconds(it.modified()));
-            it.is_file() && stamp == (self.bytes, self.modified_ns)
-        })
+        let Ok(metadata) = path.symlink_metadata() else { return false };
+        metadata.is_file()
+            && metadata.len() == self.bytes
+            && files::nanoseconds(metadata.modified()) == self.modified_ns
     }
 }
 
-/// A checksum of the names, lengths and times of a folder's files, but for its segments and what is
-/// written with the checkpoints.
-pub fn stamp_of_others(folder: &Path) -> Option<u32> {
+/// A checksum of the names, lengths and modification times of a folder's files. It leaves out the
+/// segments, and the copy of offsets that is written with the checkpoints.
+///
+/// Returns `None` if the folder can't be read, or if one of those entries is no regular file.
+pub fn checksum_of_other_files(folder: &Path) -> Option<u32> {
     let mut crc = 0;
     for name in files::names(folder).ok()? {
-        if !name.ends_with(".log") && name != COPY_NAME {
-            let found = folder.join(&name).symlink_metadata().ok().filter(|it| it.is_file())?;
-            let line = format!("{name} {} {}\n", found.len(), files::nanoseconds(found.modified()));
-            crc = crc32c::crc32c_append(crc, line.as_bytes());
+        if name.ends_with(".log") || name == COPY_NAME {
+            continue;
         }
+        let metadata = folder.join(&name).symlink_metadata().ok().filter(Metadata::is_file)?;
+        let modified_ns = files::nanoseconds(metadata.modified());
+        let line = format!("{name} {} {modified_ns}\n", metadata.len());
+        crc = crc32c::crc32c_append(crc, line.as_bytes());
     }
     Some(crc)
 }

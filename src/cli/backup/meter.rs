@@ -1,4 +1,4 @@
-//! Counts the bytes of a backup or a restore: shows its progress, and holds it to its rate.
+//! Counts the bytes of a backup or a restore, to show the progress and to limit the rate.
 
 use std::io::{self, IsTerminal, Write};
 use std::num::NonZeroU64;
@@ -10,36 +10,37 @@ use indicatif::{DecimalBytes, ProgressBar, ProgressFinish, ProgressStyle};
 
 use crate::units::u64_of;
 
-/// One read takes a tenth of a second at the rate, within these bounds.
+/// One read has the bytes that the rate allows in a tenth of a second, within these bounds.
 const READ_BYTES_MIN: u64 = 4 << 10;
 const READ_BYTES_MAX: u64 = 1 << 20;
 
-/// So much time that went into other work than waiting still counts towards the rate.
+/// Time that was spent on other work shortens the next wait, but by no more than this.
 const CREDIT_MAX: Duration = Duration::from_millis(50);
 
-/// How often a line is written where standard error is no terminal.
+/// The interval between lines of progress, which replace the bar if standard error is no terminal.
 const LINE_EVERY: Duration = Duration::from_secs(1);
 
 pub struct Meter {
     /// The command's name, which begins each line.
     command: &'static str,
     rate: Option<NonZeroU64>,
-    /// When the bytes read so far are paid for.
+    /// The time by which the rate allows all bytes that were read so far.
     due: Mutex<Instant>,
     bar: ProgressBar,
-    /// When the last line was written; `None` if there are none.
-    said: Option<Mutex<Instant>>,
+    /// The time of the last line of progress; `None` if no such lines are written.
+    last_line: Option<Mutex<Instant>>,
     shows_progress: bool,
-    cloned: AtomicU64,
+    cloned_bytes: AtomicU64,
 }
 
 impl Meter {
     pub fn new(command: &'static str, rate: Option<NonZeroU64>, shows_progress: bool) -> Meter {
         let is_terminal = io::stderr().is_terminal();
+        let writes_lines = shows_progress && !is_terminal;
         let bar = if shows_progress { ProgressBar::new(0) } else { ProgressBar::hidden() };
-        let form = "{prefix} {bar:30} {decimal_bytes} of {decimal_total_bytes}, \
-                    {decimal_bytes_per_sec}, {eta} left";
-        bar.set_style(ProgressStyle::with_template(form).expect("a template of its own words"));
+        let template = "{prefix} {bar:30} {decimal_bytes} of {decimal_total_bytes}, \
+                        {decimal_bytes_per_sec}, {eta} left";
+        bar.set_style(ProgressStyle::with_template(template).expect("a template of its own words"));
         bar.set_prefix(command);
         bar.set_length(0);
         Meter {
@@ -47,65 +48,70 @@ impl Meter {
             rate,
             due: Mutex::new(Instant::now()),
             bar: bar.with_finish(ProgressFinish::AndClear),
-            said: (shows_progress && !is_terminal).then(|| Mutex::new(Instant::now())),
+            last_line: writes_lines.then(|| Mutex::new(Instant::now())),
             shows_progress,
-            cloned: AtomicU64::new(0),
+            cloned_bytes: AtomicU64::new(0),
         }
     }
 
-    /// How much to read at a time.
-    pub fn read_bytes(&self) -> u64 {
-        self.rate.map_or(READ_BYTES_MAX, |it| (it.get() / 10).clamp(READ_BYTES_MIN, READ_BYTES_MAX))
+    /// The number of bytes to read at a time.
+    pub fn chunk_bytes(&self) -> u64 {
+        match self.rate {
+            Some(rate) => (rate.get() / 10).clamp(READ_BYTES_MIN, READ_BYTES_MAX),
+            None => READ_BYTES_MAX,
+        }
     }
 
-    /// So many more bytes are to be read.
-    pub fn expect(&self, bytes: u64) {
+    /// Raises the number of bytes that are to be read.
+    pub fn add_to_total(&self, bytes: u64) {
         self.bar.inc_length(bytes);
     }
 
-    /// These were read; waits as long as the rate says.
-    pub fn count(&self, bytes: &[u8]) {
-        let bytes = u64_of(bytes.len());
+    /// Counts a chunk that was read, and sleeps as long as the rate requires.
+    pub fn count_and_throttle(&self, chunk: &[u8]) {
+        let bytes = u64_of(chunk.len());
         if let Some(rate) = self.rate {
+            let cost = Duration::from_micros(bytes * 1_000_000 / rate);
             let mut due = self.due.lock().unwrap_or_else(PoisonError::into_inner);
             let now = Instant::now();
             let earliest = now.checked_sub(CREDIT_MAX).unwrap_or(now);
-            *due = (*due).max(earliest) + Duration::from_micros(bytes * 1_000_000 / rate);
+            *due = (*due).max(earliest) + cost;
             let wait = due.saturating_duration_since(now);
             drop(due);
             std::thread::sleep(wait);
         }
-        self.pass(bytes);
+        self.advance(bytes);
     }
 
-    /// These are done without a cost.
-    pub fn pass(&self, bytes: u64) {
+    /// Shows bytes as done, without counting them against the rate.
+    pub fn advance(&self, bytes: u64) {
         self.bar.inc(bytes);
-        let Some(said) = &self.said else { return };
-        let mut said = said.lock().unwrap_or_else(PoisonError::into_inner);
-        if LINE_EVERY <= said.elapsed() {
-            *said = Instant::now();
+        let Some(last_line) = &self.last_line else { return };
+        let mut last_line = last_line.lock().unwrap_or_else(PoisonError::into_inner);
+        if last_line.elapsed() >= LINE_EVERY {
+            *last_line = Instant::now();
             let done = self.bar.position();
             let total = self.bar.length().unwrap_or(0);
             let percent = done * 100 / total.max(1);
-            self.say(&format!("{} of {} ({percent}%)", DecimalBytes(done), DecimalBytes(total)));
+            self.print(&format!("{} of {} ({percent}%)", DecimalBytes(done), DecimalBytes(total)));
         }
     }
 
-    /// Says what the backup does or waits for.
-    pub fn say(&self, text: &str) {
+    /// Prints a line that says what the command does or waits for.
+    pub fn print(&self, text: &str) {
         if self.shows_progress {
-            // That nobody listens is no failure.
             let line = format!("{}: {text}\n", self.command);
+            // A closed standard error must not fail the command.
             let _ = self.bar.suspend(|| io::stderr().write_all(line.as_bytes()));
         }
     }
 
+    /// Notes bytes that share their blocks with the source.
     pub fn count_cloned(&self, bytes: u64) {
-        self.cloned.fetch_add(bytes, Ordering::Relaxed);
+        self.cloned_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    pub fn cloned(&self) -> u64 {
-        self.cloned.load(Ordering::Relaxed)
+    pub fn cloned_bytes(&self) -> u64 {
+        self.cloned_bytes.load(Ordering::Relaxed)
     }
 }

@@ -1,12 +1,13 @@
-//! `uringlog backup`: a data directory as of one instant, as a cleanly stopped Kafka directory.
+//! `uringlog backup`: copies a data directory, the *source*, as of one instant. The copy looks like
+//! the directory of a cleanly stopped Kafka broker.
 //!
 //! 1. `live`, `stopped` or `store` fixes where each log ends, and opens its segments.
-//! 2. `reuse` finds what the previous backup, or an interrupted run, has of them.
-//! 3. `copy` copies the rest and checks each batch.
-//! 4. `folder` links all of it into a new directory, where recovery makes the indexes.
+//! 2. `reuse` finds the bytes that the previous backup, or an interrupted run, has copied already.
+//! 3. `copy` copies the remaining bytes and checks each batch.
+//! 4. `folder` links all the copies into a new directory, where recovery makes the indexes.
 //! 5. `inventory` reads that directory and the previous backup, and `comparison` decides whether
-//!    the new one is worse.
-//! 6. `destination` exchanges the two.
+//!    the new backup is worse.
+//! 6. `destination` exchanges the two backups.
 //!
 //! `directory` runs these steps. `remote` backs up to a bucket, and leaves step 4 to the restore.
 //! `restore` copies a backup into a new data directory.
@@ -85,23 +86,24 @@ use crate::config::ServerConfig;
 use crate::format::properties::{self, MetaProperties};
 use crate::units::{BrokerId, Timestamp};
 
-/// Partitions that are worked on at a time. Most of the time of a small one goes into syncs.
+/// The number of partitions that are processed at a time. A small partition spends most of its time
+/// in syncs.
 const THREADS: usize = 4;
 
-/// What the command line says.
+/// The options of `uringlog backup`.
 #[derive(Clone, Debug, Default)]
 pub struct BackupOptions {
     /// The data directory.
     pub directory: PathBuf,
-    /// Where the backup is: a directory, or `s3://BUCKET/PREFIX`.
+    /// The place of the backup: a directory, or `s3://BUCKET/PREFIX`.
     pub destination: PathBuf,
-    /// How many backups a bucket keeps; by default as many as the previous run kept.
+    /// The number of backups that a bucket keeps; by default as many as the previous run kept.
     pub keep: Option<NonZeroUsize>,
     /// The folder for the temporary files of a backup to a bucket.
     pub work_parent: Option<PathBuf>,
-    /// How fast records may be read.
+    /// The highest rate at which records may be read.
     pub bytes_per_second: Option<NonZeroU64>,
-    /// Whether the previous backup's records are read before they are reused.
+    /// Whether the previous backup's records are read and checked before they are reused.
     pub rechecks: bool,
     /// Whether damage in the source is only a warning.
     pub allows_damage: bool,
@@ -123,37 +125,37 @@ impl BackupOptions {
 /// A finished backup.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Summary {
-    /// How the source was found.
+    /// The state that the source was in.
     pub state: SourceState,
-    /// The broker of a cluster whose replicas it has; `None` for a standalone server.
+    /// The broker of a cluster whose replicas were copied; it is `None` for a standalone server.
     pub member: Option<BrokerId>,
-    /// Its number among the backups of a bucket.
+    /// The backup's number among the backups of a bucket.
     pub number: Option<u64>,
-    /// The instant that it shows.
+    /// The instant that the backup shows.
     pub time: Timestamp,
-    /// Those of internal topics and the metadata log included.
+    /// The number of partitions, including those of internal topics and the metadata log.
     pub partitions: usize,
     /// The size of all segments.
     pub bytes: u64,
-    /// How many of those an earlier run had copied.
+    /// The bytes that an earlier run had copied.
     pub reused_bytes: u64,
-    /// How many are new, and share their blocks with the source.
+    /// The bytes that are new, and that share their blocks with the source.
     pub cloned_bytes: u64,
-    /// Set if it lists segments of tiered topics, which stay in their bucket.
+    /// Set if the backup lists segments of tiered topics, which stay in their bucket.
     pub tiered: Option<Dependency>,
-    /// What is damaged, left out or replaced.
+    /// A line for each thing that is damaged, left out or replaced.
     pub warnings: Vec<String>,
 }
 
 /// Takes a backup.
 ///
 /// # Errors
-/// [`BackupError`]; the previous backup is as it was.
+/// [`BackupError`]. The previous backup is then unchanged.
 pub fn run(options: &BackupOptions) -> Result<Summary, BackupError> {
     if Location::of(&options.directory)?.is_some() {
         return Err(BackupError::RemoteDirectory);
     }
-    let identity = identity(&options.directory)?;
+    let identity = read_identity(&options.directory)?;
     match Location::of(&options.destination)? {
         Some(_) if is_store(&options.directory) => Err(BackupError::StoreToBucket),
         Some(location) => remote::run(options, &identity, &location),
@@ -163,12 +165,15 @@ pub fn run(options: &BackupOptions) -> Result<Summary, BackupError> {
     }
 }
 
-fn identity(directory: &Path) -> Result<MetaProperties, BackupError> {
-    let path = directory.join(properties::FILE_NAME);
+/// Reads the source's `meta.properties`. A store of the library has none, and gets a substitute.
+fn read_identity(directory: &Path) -> Result<MetaProperties, BackupError> {
+    // A directory that is absent or unreadable is reported under its own name.
     fs::read_dir(directory).map_err(failed("read", directory))?;
     if is_store(directory) {
         return Ok(store::identity());
     }
+
+    let path = directory.join(properties::FILE_NAME);
     if !path.try_exists().map_err(failed("read", &path))? {
         return Err(BackupError::NoData(directory.to_owned()));
     }
@@ -176,11 +181,12 @@ fn identity(directory: &Path) -> Result<MetaProperties, BackupError> {
     if bytes == properties::UNFINISHED_RESTORE.as_bytes() {
         return Err(DirectoryError::UnfinishedRestore(directory.to_owned()).into());
     }
-    properties::parse(&bytes).map_err(|it| failed("read", &path)(std::io::Error::other(it)))
+    properties::parse(&bytes).map_err(std::io::Error::other).map_err(failed("read", &path))
 }
 
-/// Ends the backup, unless the operator accepts the loss. Returns the warnings for that case.
-fn accept(
+/// Fails if the new backup is worse than the previous one, unless the operator accepts the loss.
+/// Returns a warning for each accepted regression.
+fn check_regressions(
     options: &BackupOptions,
     destination: &Path,
     regressions: Vec<Regression>,
@@ -188,5 +194,6 @@ fn accept(
     if !regressions.is_empty() && !options.accepts_loss {
         return Err(BackupError::Worse(destination.to_owned(), regressions));
     }
-    Ok(regressions.iter().map(|it| format!("the backup is replaced although {it}")).collect())
+    let warning = |regression| format!("the backup is replaced although {regression}");
+    Ok(regressions.iter().map(warning).collect())
 }

@@ -16,28 +16,33 @@ use crate::format::record::RecordsIter;
 use crate::format::root_files::BOOTSTRAP;
 use crate::units::ByteCount;
 
-/// No controller writes a batch that expands to more.
+/// The limit for decompressing a batch. No controller writes a larger one.
 const PAYLOAD_BYTES_MAX: ByteCount = ByteCount(64 << 20);
 
-/// The names of the secret settings that have a value in a file of the backup. Damage is reported
-/// by the copy, so a file is read here only as far as it is sound.
+/// The names of the secret settings that have a value in a file of the backup. A file is read only
+/// up to its first damage, which the copy has reported already.
 pub fn names_in(root: &Path) -> BTreeSet<String> {
-    let files = LogFiles::list(&root.join(comparison::metadata_name())).unwrap_or_default();
+    let files = LogFiles::list(&root.join(comparison::metadata_folder_name())).unwrap_or_default();
     let mut names = BTreeSet::new();
-    let at_root = [BOOTSTRAP, founding::FILE_NAME].map(|name| root.join(name));
-    for path in files.snapshots.iter().map(|(_, path)| path).chain(&at_root) {
-        if let Ok(Ok(snapshot)) = read_whole(path).map(|bytes| Snapshot::decode(&bytes)) {
-            names.extend(snapshot.values.iter().filter_map(|value| secret_name(value)));
-        }
+
+    let root_snapshots = [BOOTSTRAP, founding::FILE_NAME].map(|name| root.join(name));
+    let log_snapshots = files.snapshots.iter().map(|(_, path)| path);
+    for path in log_snapshots.chain(&root_snapshots) {
+        let Ok(bytes) = read_whole(path) else { continue };
+        let Ok(snapshot) = Snapshot::decode(&bytes) else { continue };
+        names.extend(snapshot.values.iter().filter_map(|value| secret_name(value)));
     }
-    for log in files.segments.iter().filter_map(|(_, path)| LogFile::open(path).ok()) {
-        add_of_segment(log, &mut names);
+
+    for (_, path) in &files.segments {
+        if let Ok(segment) = LogFile::open(path) {
+            add_names_in_segment(segment, &mut names);
+        }
     }
     names
 }
 
-fn add_of_segment(log: LogFile, names: &mut BTreeSet<String>) {
-    let mut reader = SegmentReader::new(log, ByteCount(u64::MAX));
+fn add_names_in_segment(segment: LogFile, names: &mut BTreeSet<String>) {
+    let mut reader = SegmentReader::new(segment, ByteCount(u64::MAX));
     while let Ok(Some(batch)) = reader.next_batch() {
         let header = batch.header();
         if !header.is_control()
@@ -50,6 +55,7 @@ fn add_of_segment(log: LogFile, names: &mut BTreeSet<String>) {
     }
 }
 
+/// The name of the secret setting that a metadata record gives a value, if the record does so.
 fn secret_name(record: &[u8]) -> Option<String> {
     match MetadataRecord::decode_in_cluster(record) {
         Ok(MetadataRecord::Config { name, value: Some(value), .. })

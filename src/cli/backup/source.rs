@@ -1,19 +1,21 @@
-//! The source at one instant: which bytes of which files belong to the backup.
+//! Describes the source, the data directory, at one instant: which bytes of which files belong to
+//! the backup.
 //!
-//! An open descriptor keeps a segment readable whatever retention, compaction or a deletion do with
-//! its name. Beyond the limit of descriptors a file is opened later, and only if it is still the
-//! same one.
+//! A file is *pinned* by opening it. The descriptor keeps a segment readable even if retention,
+//! compaction or a deletion removes or replaces its name. Files beyond the limit of descriptors are
+//! opened later, and only if the name still leads to the same file.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, Metadata};
 use std::io::{self, Write};
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use super::error::{BackupError, failed};
 use super::files;
-use super::reuse::Known;
-use super::tiered::Remote;
+use super::manifest::FileId;
+use super::reuse::KnownPieces;
+use super::tiered::TieredPart;
 use crate::broker::files::checkpoints::PartitionKey;
 use crate::broker::files::founding;
 use crate::format::checkpoint::EPOCHS_NAME;
@@ -24,7 +26,7 @@ use crate::log::recovery::QUARANTINE_SUFFIX;
 use crate::ring::limits;
 use crate::units::{Offset, Timestamp, TopicId, u64_of, usize_of};
 
-/// What a backup takes from the root as it is.
+/// The files at the root of the data directory that a backup copies unchanged.
 pub const ROOT_NAMES: [&str; 6] = [
     properties::FILE_NAME,
     root_files::BOOTSTRAP,
@@ -34,21 +36,21 @@ pub const ROOT_NAMES: [&str; 6] = [
     root_files::REMOTE_LOCATION,
 ];
 
-/// How the data directory was found.
+/// The state that the data directory was in.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SourceState {
-    /// Its server answered.
+    /// The directory's server was running, and responded.
     Running,
-    /// It was stopped cleanly.
+    /// The server was stopped cleanly.
     Stopped,
-    /// It needs a recovery, which only the backup got.
+    /// The directory needs a recovery. The backup was recovered, and the directory is unchanged.
     Killed,
-    /// It is a store of the library, which was closed in order.
+    /// The directory is a store of the library, which was closed in order.
     ClosedStore,
 }
 
 impl SourceState {
-    /// In a word.
+    /// The word by which the output names the state.
     pub fn name(self) -> &'static str {
         match self {
             SourceState::Running => "running",
@@ -59,61 +61,68 @@ impl SourceState {
     }
 }
 
+/// Everything that goes into one backup.
 pub struct BackupContents {
     pub state: SourceState,
     pub time: Timestamp,
     pub partitions: Vec<Partition>,
     pub root_files: Vec<SmallFile>,
-    /// Name and bytes of the snapshot that stands for a running member's metadata log.
-    pub metadata: Option<(String, Vec<u8>)>,
+    /// Set if the source is a running broker of a cluster.
+    pub metadata: Option<MetadataSnapshot>,
     /// The folders that have had records, according to a stopped server's checkpoints.
     pub checkpointed: BTreeSet<String>,
 }
 
+/// The snapshot that is backed up in place of the metadata log of a running broker of a cluster.
+pub struct MetadataSnapshot {
+    pub file_name: String,
+    pub bytes: Vec<u8>,
+}
+
 pub struct Partition {
     pub key: PartitionKey,
-    /// In the data directory.
+    /// The partition's folder in the data directory.
     pub folder: PathBuf,
-    /// Owner and mode of that folder.
+    /// The owner and mode of that folder.
     pub access: Metadata,
     pub topic_id: Option<TopicId>,
     pub log_start: Offset,
-    /// The log is known to have come so far.
+    /// An offset that the log end is known to have reached. A log that ends earlier is damaged.
     pub reached: Offset,
     /// See `Entry::source_end`.
     pub source_end: Option<Offset>,
-    /// Where a running server's log ends, which in a cluster may be after its high watermark.
+    /// The end of a running server's log, which in a cluster may be after its high watermark.
     pub stored_end: Offset,
     pub first_dirty: Option<Offset>,
     pub is_compacted: bool,
-    /// Oldest first, and at least one.
+    /// The segments, oldest first. There is at least one.
     pub segments: Vec<Segment>,
     /// Loss reports, quarantined bytes, metadata snapshots and a store's config, copied as is.
-    pub extras: Vec<Pinned>,
+    pub extras: Vec<PinnedFile>,
     pub epochs: Option<SmallFile>,
-    pub remote: Remote,
+    pub remote: TieredPart,
 }
 
 pub struct Segment {
     pub base: Offset,
-    /// None of its batches reaches this offset.
+    /// All offsets in the segment's batches must be below this limit.
     pub limit: Offset,
-    /// How much of it belongs to the backup.
+    /// The number of bytes, from the start of the segment, that belong to the backup.
     pub bytes: u64,
-    /// The last of those, which the file may lack.
+    /// The last of those bytes, which the server sent from memory because the file may lack them.
     pub unwritten: Vec<u8>,
     /// `None` if there are no bytes to read.
-    pub file: Option<Pinned>,
+    pub file: Option<PinnedFile>,
 }
 
-/// A file, and not what has its name later.
-pub struct Pinned {
+/// One particular file. Another file that later takes its name is never read in its place.
+pub struct PinnedFile {
     pub path: PathBuf,
     pub metadata: Metadata,
-    open: Option<File>,
+    descriptor: Option<File>,
 }
 
-/// A file that is read at once.
+/// A file whose whole content is held in memory.
 pub struct SmallFile {
     pub name: String,
     pub metadata: Metadata,
@@ -123,14 +132,14 @@ pub struct SmallFile {
 /// Reads a segment, from its file and its unwritten bytes.
 pub struct Reader<'a> {
     pub segment: &'a Segment,
-    pub pinned: &'a Pinned,
+    pub pinned: &'a PinnedFile,
     pub file: File,
 }
 
 impl Partition {
     /// A partition without records, whose log ends at `end`.
     pub fn empty(key: PartitionKey, root: &Path, end: Offset) -> Result<Partition, BackupError> {
-        let folder = root.join(format!("{}-{}", key.0, key.1));
+        let folder = root.join(folder_name(&key));
         let access = folder.metadata().or_else(|_| root.metadata());
         Ok(Partition {
             key,
@@ -146,34 +155,36 @@ impl Partition {
             segments: vec![Segment::empty(end)],
             extras: Vec::new(),
             epochs: None,
-            remote: Remote::default(),
+            remote: TieredPart::default(),
         })
     }
 
-    /// The name of its folder.
+    /// The name of the partition's folder.
     pub fn name(&self) -> String {
-        format!("{}-{}", self.key.0, self.key.1)
+        folder_name(&self.key)
     }
 
-    /// As the manifest has it.
+    /// The topic id in the form that the manifest uses.
     pub fn topic_id_text(&self) -> Option<String> {
-        self.topic_id.map(|it| id::encode(it.0))
+        self.topic_id.map(|topic_id| id::encode(topic_id.0))
     }
 
-    /// Takes the segments that have offsets from the log start on, whole.
-    pub fn take_segments(&mut self, logs: &[(Offset, PathBuf)]) -> Result<(), BackupError> {
-        let first = logs.iter().rposition(|(base, _)| *base <= self.log_start).unwrap_or(0);
+    /// Replaces the segments by those among `paths` that have offsets from the log start on. Each
+    /// one is included at its full length.
+    pub fn take_segments(&mut self, paths: &[(Offset, PathBuf)]) -> Result<(), BackupError> {
+        let first = paths.iter().rposition(|(base, _)| *base <= self.log_start).unwrap_or(0);
         self.segments.clear();
-        for (number, (base, path)) in logs.iter().enumerate().skip(first) {
-            let limit = logs.get(number + 1).map_or(Offset::MAX, |it| it.0);
-            let file = Pinned::find(path)?;
+        for (index, (base, path)) in paths.iter().enumerate().skip(first) {
+            let limit = paths.get(index + 1).map_or(Offset::MAX, |(next_base, _)| *next_base);
+            let file = PinnedFile::find(path)?;
             let bytes = file.metadata.len();
             self.segments.push(Segment { limit, bytes, file: Some(file), ..Segment::empty(*base) });
         }
         Ok(())
     }
 
-    /// Takes the other files among the `names` of a folder; no snapshot from after `end`.
+    /// Adds the extras among the `names` in `folder`, and the leader epochs. A metadata snapshot
+    /// that ends after `end` is left out.
     pub fn take_others(
         &mut self,
         folder: &Path,
@@ -185,9 +196,9 @@ impl Partition {
                 || name == loss_report::REMOTE_FILE_NAME
                 || name == store::CONFIG_NAME
                 || name.ends_with(QUARANTINE_SUFFIX)
-                || SnapshotId::parse(name).is_some_and(|it| it.end <= end);
+                || SnapshotId::parse(name).is_some_and(|snapshot| snapshot.end <= end);
             if is_extra {
-                self.extras.push(Pinned::find(&folder.join(name))?);
+                self.extras.push(PinnedFile::find(&folder.join(name))?);
             }
         }
         self.epochs = SmallFile::read(folder, EPOCHS_NAME)?;
@@ -200,42 +211,47 @@ impl Segment {
         Segment { base, limit: base, bytes: 0, unwritten: Vec::new(), file: None }
     }
 
-    /// `None` if it has no bytes.
+    /// Opens the segment. Returns `None` if it has no bytes.
     pub fn reader(&self) -> Result<Option<Reader<'_>>, BackupError> {
-        let Some(pinned) = self.file.as_ref().filter(|_| 0 < self.bytes) else { return Ok(None) };
+        if self.bytes == 0 {
+            return Ok(None);
+        }
+        let Some(pinned) = &self.file else { return Ok(None) };
         Ok(Some(Reader { segment: self, pinned, file: pinned.open()? }))
     }
 }
 
-impl Pinned {
-    fn find(path: &Path) -> Result<Pinned, BackupError> {
+impl PinnedFile {
+    /// Notes which file is at `path` now, without opening it.
+    fn find(path: &Path) -> Result<PinnedFile, BackupError> {
         let metadata = path.metadata().map_err(|error| unreadable(path, error))?;
         if !metadata.is_file() {
             return Err(failed("read", path)(io::Error::other("it is no regular file")));
         }
-        Ok(Pinned { path: path.to_owned(), metadata, open: None })
+        Ok(PinnedFile { path: path.to_owned(), metadata, descriptor: None })
     }
 
-    /// Tells this file from any other: the number of an inode alone is soon given again.
-    pub fn origin(&self) -> (u64, u64) {
-        origin(&self.metadata)
+    pub fn id(&self) -> FileId {
+        FileId::of(&self.metadata)
     }
 
+    /// Returns a new descriptor. Without a pinned descriptor, the file is looked up under its own
+    /// name and under the name that a segment has shortly before its deletion.
     pub fn open(&self) -> Result<File, BackupError> {
-        if let Some(open) = &self.open {
-            return open.try_clone().map_err(failed("read", &self.path));
+        if let Some(descriptor) = &self.descriptor {
+            return descriptor.try_clone().map_err(failed("read", &self.path));
         }
-        let mut deleted = self.path.clone().into_os_string();
-        deleted.push(Suffix::Deleted.as_str());
-        for path in [self.path.as_path(), Path::new(&deleted)] {
-            match File::open(path) {
-                Ok(file) if file.metadata().is_ok_and(|it| origin(&it) == self.origin()) => {
-                    return Ok(file);
-                }
-                Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    return Err(failed("read", path)(error));
-                }
-                _ => {}
+
+        let mut deleted_path = self.path.clone().into_os_string();
+        deleted_path.push(Suffix::Deleted.as_str());
+        for path in [self.path.as_path(), Path::new(&deleted_path)] {
+            let file = match File::open(path) {
+                Ok(file) => file,
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                Err(error) => return Err(failed("read", path)(error)),
+            };
+            if file.metadata().is_ok_and(|metadata| FileId::of(&metadata) == self.id()) {
+                return Ok(file);
             }
         }
         Err(BackupError::Changed(format!(
@@ -244,14 +260,14 @@ impl Pinned {
         )))
     }
 
-    /// Lets retention have its blocks.
+    /// Closes the descriptor, so that retention can free the file's blocks.
     pub fn close(&mut self) {
-        self.open = None;
+        self.descriptor = None;
     }
 }
 
 impl SmallFile {
-    /// `None` if there is none.
+    /// Returns `None` if the folder has no such file.
     pub fn read(folder: &Path, name: &str) -> Result<Option<SmallFile>, BackupError> {
         let path = folder.join(name);
         let Some(metadata) = path.metadata().ok().filter(Metadata::is_file) else {
@@ -261,7 +277,7 @@ impl SmallFile {
         Ok(Some(SmallFile { name: name.to_owned(), metadata, bytes }))
     }
 
-    /// Those of these names that are there.
+    /// Reads those of the named files that exist.
     pub fn read_all(folder: &Path, names: &[&str]) -> Result<Vec<SmallFile>, BackupError> {
         names.iter().filter_map(|name| SmallFile::read(folder, name).transpose()).collect()
     }
@@ -269,66 +285,84 @@ impl SmallFile {
     pub fn write_to(&self, folder: &Path) -> Result<(), BackupError> {
         let path = folder.join(&self.name);
         let mut file = files::create(&path)?;
-        let written = file.write_all(&self.bytes);
-        written.and_then(|()| files::finish(&file, &self.metadata)).map_err(failed("write", &path))
+        file.write_all(&self.bytes).map_err(failed("write", &path))?;
+        files::finish_copy(&file, &self.metadata).map_err(failed("write", &path))
     }
 }
 
 impl Reader<'_> {
-    /// Fills `buffer` from a position on.
+    /// Fills `buffer` with the segment's bytes from position `at` on.
     pub fn read(&self, at: u64, buffer: &mut [u8]) -> Result<(), BackupError> {
-        let written = self.segment.bytes - u64_of(self.segment.unwritten.len());
-        let in_file = usize_of(written.saturating_sub(at)).min(buffer.len());
-        let (front, back) = buffer.split_at_mut(in_file);
-        self.file.read_exact_at(front, at).map_err(failed("read", &self.pinned.path))?;
-        let skipped = usize_of(at.saturating_sub(written));
-        back.copy_from_slice(&self.segment.unwritten[skipped..skipped + back.len()]);
+        let unwritten = &self.segment.unwritten;
+        let unwritten_at = self.segment.bytes - u64_of(unwritten.len());
+        let bytes_in_file = usize_of(unwritten_at.saturating_sub(at)).min(buffer.len());
+        let (from_file, from_memory) = buffer.split_at_mut(bytes_in_file);
+
+        self.file.read_exact_at(from_file, at).map_err(failed("read", &self.pinned.path))?;
+        let skipped = usize_of(at.saturating_sub(unwritten_at));
+        from_memory.copy_from_slice(&unwritten[skipped..skipped + from_memory.len()]);
         Ok(())
     }
 }
 
-/// The segments among the sorted `names` of a folder.
-pub fn logs(folder: &Path, names: &[String]) -> Vec<(Offset, PathBuf)> {
-    let log = |name: &String| {
-        let is_log = |it: &SegmentFile| (it.kind, it.suffix) == (FileKind::Log, Suffix::None);
-        Some((SegmentFile::parse(name).filter(is_log)?.base, folder.join(name)))
-    };
-    names.iter().filter_map(log).collect()
+/// The name of a partition's folder.
+pub fn folder_name((topic, partition): &PartitionKey) -> String {
+    format!("{topic}-{partition}")
 }
 
-/// Opens as many files as there are descriptors for, those first that no earlier run has copied.
-/// Calls `tell` after each.
-pub fn pin(
-    partitions: &mut [Partition],
-    known: &Known,
-    mut tell: impl FnMut(),
-) -> Result<(), BackupError> {
-    let mut new = Vec::new();
-    let mut old = Vec::new();
-    for partition in partitions {
-        let name = partition.name();
-        new.extend(partition.extras.iter_mut());
-        for Segment { base, bytes, file, .. } in &mut partition.segments {
-            let Some(file) = file.as_mut().filter(|_| 0 < *bytes) else { continue };
-            let is_copied = known.has_end(&name, *base, *bytes, file.origin());
-            if is_copied { &mut old } else { &mut new }.push(file);
+/// Returns the base offset and the path of each `.log` file among the sorted `names` of a folder.
+pub fn segment_paths(folder: &Path, names: &[String]) -> Vec<(Offset, PathBuf)> {
+    let mut paths = Vec::new();
+    for name in names {
+        if let Some(file) = SegmentFile::parse(name)
+            && file.kind == FileKind::Log
+            && file.suffix == Suffix::None
+        {
+            paths.push((file.base, folder.join(name)));
         }
     }
-    for pinned in new.into_iter().chain(old).take(limits::read().descriptors_for_files()) {
-        pinned.open = Some(pinned.open()?);
-        tell();
+    paths
+}
+
+/// Opens as many files as there are descriptors for, beginning with those that no earlier run has
+/// copied. Calls `on_progress` after each file.
+pub fn pin(
+    partitions: &mut [Partition],
+    known: &KnownPieces,
+    mut on_progress: impl FnMut(),
+) -> Result<(), BackupError> {
+    let mut new_files = Vec::new();
+    let mut copied_files = Vec::new();
+    for partition in partitions {
+        let name = partition.name();
+        new_files.extend(partition.extras.iter_mut());
+        for segment in &mut partition.segments {
+            if segment.bytes == 0 {
+                continue;
+            }
+            let Some(file) = &mut segment.file else { continue };
+            if known.has_end(&name, segment.base, segment.bytes, file.id()) {
+                copied_files.push(file);
+            } else {
+                new_files.push(file);
+            }
+        }
+    }
+
+    let descriptors_max = limits::read().descriptors_for_files();
+    for file in new_files.into_iter().chain(copied_files).take(descriptors_max) {
+        file.descriptor = Some(file.open()?);
+        on_progress();
     }
     Ok(())
 }
 
-fn origin(metadata: &Metadata) -> (u64, u64) {
-    (metadata.ino(), files::nanoseconds(metadata.created()))
-}
-
-/// A name that was just listed and is gone was taken by a server; a link to nowhere stays one.
+/// Classifies the error for a file that was just listed. If the file is gone, a server has removed
+/// it, and another attempt may succeed. A dangling link is a lasting error.
 fn unreadable(path: &Path, error: io::Error) -> BackupError {
-    match error.kind() == io::ErrorKind::NotFound && !path.is_symlink() {
-        true => BackupError::Changed(format!("{} was removed", path.display())),
-        false => failed("read", path)(error),
+    if error.kind() == io::ErrorKind::NotFound && !path.is_symlink() {
+        BackupError::Changed(format!("{} was removed", path.display()))
+    } else {
+        failed("read", path)(error)
     }
 }

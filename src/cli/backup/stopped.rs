@@ -1,8 +1,8 @@
-//! The source while no server runs. It is neither changed nor locked: if a server starts before
-//! the files are open, the backup begins anew.
+//! Opens a source, a data directory, on which no server runs. The source is neither changed nor
+//! locked: if a server starts before the files are open, the backup begins anew.
 //!
-//! After a kill, the journals and the segments that recovery would read are copied to a scratch
-//! directory and recovered there. Those then stand in for the source's.
+//! If the server was killed, the journals and the segments that recovery would read are copied to a
+//! scratch directory and recovered there. The backup takes those copies in place of the originals.
 
 use std::collections::{HashMap, HashSet};
 use std::fs::{self, File, Metadata};
@@ -14,9 +14,9 @@ use rustix::fs::{SeekFrom, ioctl_ficlone, seek};
 use rustix::io::Errno;
 
 use super::error::{BackupError, failed};
-use super::reuse::Known;
+use super::reuse::KnownPieces;
 use super::source::{self, BackupContents, Partition, ROOT_NAMES, SmallFile, SourceState};
-use super::tiered::{keep_true_start, take_catalog, write_placeholder};
+use super::tiered::{is_tiered, keep_true_start, take_catalog, write_placeholder};
 use super::{Job, THREADS, files, live};
 use crate::broker::files::checkpoints::{Checkpoints, PartitionKey};
 use crate::broker::files::directory::{DataDirectory, folder_in, topic_id_in};
@@ -36,7 +36,7 @@ use crate::server::{EngineChoice, Recovery, ServerOptions, recover};
 use crate::shard::now;
 use crate::units::{ByteCount, Offset, TopicId, u64_of, usize_of};
 
-/// What a start reads at the root, beside [`ROOT_NAMES`] and the journals.
+/// The files that a starting server reads at the root, beside [`ROOT_NAMES`] and the journals.
 const STATE_NAMES: [&str; 9] = [
     clean_shutdown::FILE_NAME,
     RECOVERY_POINTS,
@@ -49,145 +49,216 @@ const STATE_NAMES: [&str; 9] = [
     HIGH_WATERMARKS,
 ];
 
-/// Name, inode, length and time of change of each file.
-type Listing = Vec<(PathBuf, Option<(u64, u64, i64, i64)>)>;
+/// The paths in the root and in the partitions' folders. Each has a stamp if it is a file whose
+/// change would invalidate the backup.
+type Listing = Vec<(PathBuf, Option<FileStamp>)>;
 
-pub fn open(job: &Job<'_>, known: &Known) -> Result<BackupContents, BackupError> {
+/// The attributes that change when a file is written or replaced.
+#[derive(PartialEq, Eq)]
+struct FileStamp {
+    inode: u64,
+    bytes: u64,
+    modified_seconds: i64,
+    modified_nanoseconds: i64,
+}
+
+/// A file that is copied to the scratch directory.
+struct FileCopy {
+    from: PathBuf,
+    to: PathBuf,
+}
+
+pub fn open(job: &Job<'_>, known: &KnownPieces) -> Result<BackupContents, BackupError> {
     open_with(job, known, read)
 }
 
-/// Opens the files that `read` finds, unless the directory changes meanwhile.
+/// Opens the files that `read` finds. Fails with [`BackupError::Changed`] if the directory changes
+/// meanwhile, even if `read` has failed too.
 pub fn open_with(
     job: &Job<'_>,
-    known: &Known,
+    known: &KnownPieces,
     read: fn(&Job<'_>) -> Result<BackupContents, BackupError>,
 ) -> Result<BackupContents, BackupError> {
     let root = &job.options.directory;
-    let before = listing(root)?;
-    let opened = read(job).and_then(|mut source| {
-        source::pin(&mut source.partitions, known, || {})?;
-        Ok(source)
+    let listing_before = listing(root)?;
+    let outcome = read(job).and_then(|mut contents| {
+        source::pin(&mut contents.partitions, known, || {})?;
+        Ok(contents)
     });
-    // From here on a server only appends to the open files, or takes their names.
-    if live::holder(root)?.is_some() || listing(root)? != before {
+    // A server that starts after this check does no harm: it only appends to the open files, or
+    // removes or replaces their names.
+    if live::lock_holder(root)?.is_some() || listing(root)? != listing_before {
         return Err(BackupError::Changed(format!("{} has changed", root.display())));
     }
-    opened
+    outcome
 }
 
 fn read(job: &Job<'_>) -> Result<BackupContents, BackupError> {
     let time = now();
     let root = job.options.directory.as_path();
     let scratch = job.scratch();
-    let state = SmallFile::read_all(root, &[&ROOT_NAMES[..], &STATE_NAMES[..]].concat())?;
-    state.iter().try_for_each(|it| it.write_to(&scratch))?;
-    let open = || DataDirectory::open(&scratch, job.identity.node_id, None, now());
-    let read_checkpoints = || open().map(|it| it.checkpoints());
-    let checkpoints = read_checkpoints()?;
-    let keys = keys(root, |name| job.warn(left_out(name)))?;
-    let refused = check_tiered(job, &keys, &checkpoints)?;
-    let has = |name: &str| root.join(name).exists();
-    let mut partitions = Vec::new();
-    let state = if has(clean_shutdown::FILE_NAME) && !has(journal_count::FILE_NAME) {
-        for key in keys {
-            partitions.extend(partition(job, key, root, &checkpoints, &[])?);
-        }
-        if job.is_member {
-            let committed = open()?.high_watermarks();
-            for partition in &mut partitions {
-                partition.source_end =
-                    Some(committed.get(&partition.key).copied().unwrap_or_default());
-            }
-        }
-        SourceState::Stopped
+
+    // The checkpoints are read from a copy, because opening a data directory locks it.
+    let state_names = [&ROOT_NAMES[..], &STATE_NAMES[..]].concat();
+    for file in SmallFile::read_all(root, &state_names)? {
+        file.write_to(&scratch)?;
+    }
+    let checkpoints = open_scratch(job)?.checkpoints();
+    let keys = partition_keys(root, |name| job.warn(stray_warning(name)))?;
+    let without_catalog = find_missing_catalogs(job, &keys, &checkpoints)?;
+
+    let has_file = |name: &str| root.join(name).exists();
+    let was_clean = has_file(clean_shutdown::FILE_NAME) && !has_file(journal_count::FILE_NAME);
+    let mut partitions = if was_clean {
+        read_stopped(job, keys, &checkpoints)?
     } else if job.is_member {
         return Err(BackupError::Member(root.to_owned()));
     } else {
-        let ends = recover_copy(job, keys, &checkpoints)?;
-        let recovered = read_checkpoints()?;
-        for key in self::keys(&scratch, |_| {})? {
-            partitions.extend(recovered_partition(job, key, &checkpoints, &recovered)?);
-        }
-        partitions.iter_mut().for_each(|it| it.source_end = ends.get(&it.key).copied());
-        SourceState::Killed
+        read_killed(job, keys, &checkpoints)?
     };
-    for partition in partitions.iter_mut().filter(|it| refused.contains(&it.key)) {
-        keep_true_start(job, partition);
+    for partition in &mut partitions {
+        if without_catalog.contains(&partition.key) {
+            keep_true_start(job, partition);
+        }
     }
-    // The marker has the epoch that Kafka stopped with. In a cluster that would promise the
-    // controllers that the copy lacks nothing, whenever it is restored.
-    let mut names = ROOT_NAMES.to_vec();
-    names.extend((!job.is_member).then_some(clean_shutdown::FILE_NAME));
-    let root_files = SmallFile::read_all(&scratch, &names)?;
-    let filled = checkpoints.filled().map(|(topic, number)| format!("{topic}-{number}"));
+
+    let mut root_names = ROOT_NAMES.to_vec();
+    // The marker of a clean stop has the epoch that Kafka stopped with. In a cluster the marker
+    // would promise the controllers that the copy lacks nothing, however late it is restored.
+    if !job.is_member {
+        root_names.push(clean_shutdown::FILE_NAME);
+    }
+    let root_files = SmallFile::read_all(&scratch, &root_names)?;
+    let checkpointed = checkpoints.filled().map(|(topic, number)| format!("{topic}-{number}"));
     Ok(BackupContents {
-        state,
+        state: if was_clean { SourceState::Stopped } else { SourceState::Killed },
         time,
         partitions,
         root_files,
         metadata: None,
-        checkpointed: filled.collect(),
+        checkpointed: checkpointed.collect(),
     })
 }
 
-/// Finds the folders with remote records and no catalog, whose copies would pass for whole logs.
-fn check_tiered(
+fn open_scratch(job: &Job<'_>) -> Result<DataDirectory, BackupError> {
+    Ok(DataDirectory::open(&job.scratch(), job.identity.node_id, None, now())?)
+}
+
+/// Reads the partitions of a server that was stopped cleanly.
+fn read_stopped(
+    job: &Job<'_>,
+    keys: Vec<PartitionKey>,
+    checkpoints: &Checkpoints,
+) -> Result<Vec<Partition>, BackupError> {
+    let mut partitions = Vec::new();
+    for key in keys {
+        partitions.extend(read_partition(job, key, &job.options.directory, checkpoints, &[])?);
+    }
+    if job.is_member {
+        let high_watermarks = open_scratch(job)?.high_watermarks();
+        for partition in &mut partitions {
+            let committed = high_watermarks.get(&partition.key).copied().unwrap_or_default();
+            partition.source_end = Some(committed);
+        }
+    }
+    Ok(partitions)
+}
+
+/// Recovers a copy of a killed server's newest files, and reads the partitions with that copy.
+fn read_killed(
+    job: &Job<'_>,
+    keys: Vec<PartitionKey>,
+    checkpoints: &Checkpoints,
+) -> Result<Vec<Partition>, BackupError> {
+    let source_ends = recover_copy(job, keys, checkpoints)?;
+    let recovered_checkpoints = open_scratch(job)?.checkpoints();
+    let mut partitions = Vec::new();
+    for key in partition_keys(&job.scratch(), |_| {})? {
+        partitions.extend(recovered_partition(job, key, checkpoints, &recovered_checkpoints)?);
+    }
+    for partition in &mut partitions {
+        partition.source_end = source_ends.get(&partition.key).copied();
+    }
+    Ok(partitions)
+}
+
+/// Finds the partitions that have records in a bucket but no catalog of them, and reports them as
+/// damage. The copy of such a folder would pass for a whole log.
+fn find_missing_catalogs(
     job: &Job<'_>,
     keys: &[PartitionKey],
     checkpoints: &Checkpoints,
 ) -> Result<HashSet<PartitionKey>, BackupError> {
     let root = &job.options.directory;
-    let mut refused = HashSet::new();
-    let Some(image) = super::inventory::image_in(root) else { return Ok(refused) };
-    for key in keys {
-        let Some(topic) = image.topic(key.0.as_str()) else { continue };
+    let mut without_catalog = HashSet::new();
+    let Some(image) = super::inventory::image_in(root) else { return Ok(without_catalog) };
+    for key @ (topic_name, _) in keys {
+        let Some(topic) = image.topic(topic_name.as_str()) else { continue };
         let folder = folder_in(root, key);
         if tiered::remote_records(&folder, &topic.overrides, checkpoints.lines(key))?.is_some() {
-            job.damage(format!("the first records of {} are in tiered storage", folder.display()))?;
-            refused.insert(key.clone());
+            let text = format!("the first records of {} are in tiered storage", folder.display());
+            job.report_damage(text)?;
+            without_catalog.insert(key.clone());
         }
     }
-    Ok(refused)
+    Ok(without_catalog)
 }
 
-pub fn left_out(name: &str) -> String {
+/// The warning about a folder that is named like a partition's, but is not in use.
+pub fn stray_warning(name: &str) -> String {
     format!("{name} belongs to no topic of the server, and is left out")
 }
 
-/// The partitions that have a folder. `other` hears of strays.
-pub fn keys(root: &Path, other: impl Fn(&str)) -> Result<Vec<PartitionKey>, BackupError> {
+/// Returns the partitions that have a live folder. Calls `on_stray` with the name of each other
+/// partition folder, unless that folder is marked for deletion.
+pub fn partition_keys(
+    root: &Path,
+    on_stray: impl Fn(&str),
+) -> Result<Vec<PartitionKey>, BackupError> {
     let mut keys = Vec::new();
-    for name in files::names(root)?.iter().filter(|it| !root.join(it).is_file()) {
-        match PartitionDirectory::parse(name) {
-            Ok(it) if it.state == DirectoryState::Live => keys.push((it.topic, it.partition)),
-            Ok(it) if !matches!(it.state, DirectoryState::Deleted(_)) => other(name),
-            _ => {}
+    for name in files::names(root)? {
+        if root.join(&name).is_file() {
+            continue;
+        }
+        let Ok(directory) = PartitionDirectory::parse(&name) else { continue };
+        match directory.state {
+            DirectoryState::Live => keys.push((directory.topic, directory.partition)),
+            DirectoryState::Deleted(_) => {}
+            _ => on_stray(&name),
         }
     }
     Ok(keys)
 }
 
 fn listing(root: &Path) -> Result<Listing, BackupError> {
-    let mut folders = Vec::from_iter(keys(root, |_| {})?.iter().map(|it| folder_in(root, it)));
+    let keys = partition_keys(root, |_| {})?;
+    let mut folders: Vec<PathBuf> = keys.iter().map(|key| folder_in(root, key)).collect();
     folders.push(root.to_owned());
+
     let mut listing = Vec::new();
     for folder in folders {
-        // What is wrong with a folder comes up when it is read.
+        // An unreadable folder is reported later, when its partition is read.
         for name in files::names(&folder).unwrap_or_default() {
+            // Other files at the root may change: this command's own output may be written there.
+            let is_watched =
+                folder != root || STATE_NAMES.contains(&name.as_str()) || is_journal(&name);
             let path = folder.join(name);
-            let is_ours = path.file_name().is_some_and(|it| is_state(&folder, root, it));
-            let found = path.metadata().ok().filter(|it| is_ours && it.is_file());
-            let stamp = found.map(|it| (it.ino(), it.len(), it.mtime(), it.mtime_nsec()));
+            let stamp = if is_watched { stamp_of(&path) } else { None };
             listing.push((path, stamp));
         }
     }
     Ok(listing)
 }
 
-/// A log of this very command may lie at the root, and grow.
-fn is_state(folder: &Path, root: &Path, name: &std::ffi::OsStr) -> bool {
-    let name = name.to_string_lossy();
-    folder != root || STATE_NAMES.contains(&&*name) || is_journal(&name)
+/// Returns `None` unless `path` is a regular file.
+fn stamp_of(path: &Path) -> Option<FileStamp> {
+    let metadata = path.metadata().ok().filter(Metadata::is_file)?;
+    Some(FileStamp {
+        inode: metadata.ino(),
+        bytes: metadata.len(),
+        modified_seconds: metadata.mtime(),
+        modified_nanoseconds: metadata.mtime_nsec(),
+    })
 }
 
 fn is_journal(name: &str) -> bool {
@@ -196,9 +267,11 @@ fn is_journal(name: &str) -> bool {
         || journal::is_conflict(name)
 }
 
-/// A partition of the clean directory `root`, with `earlier` segments from elsewhere. `None` if it
-/// has no segments.
-pub fn partition(
+/// Reads a partition from `root`, a cleanly stopped directory. Returns `None` if the partition has
+/// no segments.
+///
+/// If `root` is the scratch directory, `earlier` has the source's segments that precede the copies.
+pub fn read_partition(
     job: &Job<'_>,
     key: PartitionKey,
     root: &Path,
@@ -209,69 +282,93 @@ pub fn partition(
     let lines = checkpoints.lines(&key);
     let mut partition = Partition::empty(key, &job.options.directory, Offset(0))?;
     let names = files::names(&folder)?;
-    let logs = [earlier, &source::logs(&folder, &names)].concat();
-    // Such as a segment that somebody has compressed.
-    for name in names.iter().filter(|it| it.contains(".log.") && !it.contains("quarantine")) {
-        if SegmentFile::parse(name).is_none_or(|it| it.suffix == Suffix::Swap) {
-            job.warn(format!("{} is no segment, and is left out", folder.join(name).display()));
-        }
-    }
-    if logs.is_empty() {
-        if Some(Offset(0)) < lines.recovery_point {
-            job.damage(format!("{} has no segments; is its disk mounted?", folder.display()))?;
+    let segments = [earlier, &source::segment_paths(&folder, &names)].concat();
+    warn_of_false_segments(job, &folder, &names);
+    let Some(&(first_base, _)) = segments.first() else {
+        if lines.recovery_point.is_some_and(|point| point > Offset(0)) {
+            let text = format!("{} has no segments; is its disk mounted?", folder.display());
+            job.report_damage(text)?;
         }
         return Ok(None);
-    }
+    };
+
     partition.topic_id = topic_id_in(&folder);
     if partition.topic_id.is_none() && folder.join(partition_metadata::FILE_NAME).exists() {
         let path = partition.folder.join(partition_metadata::FILE_NAME);
-        job.damage(format!("{} is damaged", path.display()))?;
+        job.report_damage(format!("{} is damaged", path.display()))?;
     }
-    let whole = if earlier.is_empty() { folder.clone() } else { partition.folder.clone() };
-    let topic = partition.topic_id.unwrap_or(TopicId([0; 16]));
-    let confirmed = offset_copies::confirmed(&whole, topic, lines, earlier.is_empty())?;
-    partition.log_start = confirmed.log_start.unwrap_or_default().max(logs[0].0);
+
+    // The log start and the catalog must come from the folder that has the first segment.
+    let has_whole_log = earlier.is_empty();
+    let start_folder = if has_whole_log { folder.clone() } else { partition.folder.clone() };
+    let topic_id = partition.topic_id.unwrap_or(TopicId([0; 16]));
+    let confirmed = offset_copies::confirmed(&start_folder, topic_id, lines, has_whole_log)?;
+    let confirmed_start = confirmed.log_start.unwrap_or_default();
+    partition.log_start = confirmed_start.max(first_base);
     partition.first_dirty = confirmed.first_dirty;
     partition.is_compacted = confirmed.first_dirty.is_some();
     partition.reached = lines.recovery_point.unwrap_or_default();
-    partition.take_segments(&logs)?;
+
+    partition.take_segments(&segments)?;
     partition.take_others(&folder, &names, Offset::MAX)?;
-    take_catalog(job, &mut partition, &whole, confirmed.log_start.unwrap_or_default())?;
+    take_catalog(job, &mut partition, &start_folder, confirmed_start)?;
     Ok(Some(partition))
 }
 
-/// The recovered segments, after the source's that needed no recovery.
+/// Warns of files that may hold records but are no segments, such as a segment that somebody has
+/// compressed.
+fn warn_of_false_segments(job: &Job<'_>, folder: &Path, names: &[String]) {
+    for name in names {
+        let resembles_segment = name.contains(".log.") && !name.contains("quarantine");
+        if resembles_segment
+            && SegmentFile::parse(name).is_none_or(|file| file.suffix == Suffix::Swap)
+        {
+            job.warn(format!("{} is no segment, and is left out", folder.join(name).display()));
+        }
+    }
+}
+
+/// Reads a killed server's partition: the source's segments that needed no recovery, followed by
+/// the recovered copies.
 fn recovered_partition(
     job: &Job<'_>,
     key: PartitionKey,
-    killed: &Checkpoints,
-    recovered: &Checkpoints,
+    source_checkpoints: &Checkpoints,
+    recovered_checkpoints: &Checkpoints,
 ) -> Result<Option<Partition>, BackupError> {
     let folder = folder_in(&job.options.directory, &key);
     let scratch = job.scratch();
     let names = files::names(&folder).unwrap_or_default();
-    let first = first_to_recover(&key, &names, killed);
-    // A folder of another topic has made way for a new one.
-    let is_same = topic_id_in(&folder) == topic_id_in(&folder_in(&scratch, &key));
-    let mut earlier = source::logs(&folder, &names);
-    earlier.retain(|(base, _)| is_same && *base < first);
-    // The copy lacks the first segments, so its log start is not the source's.
-    let checkpoints = if earlier.is_empty() { recovered } else { killed };
-    partition(job, key, &scratch, checkpoints, &earlier)
+    let first_recovered = first_to_recover(&key, &names, source_checkpoints);
+
+    // The recovery may have replaced the folder of an older topic of the same name.
+    let is_same_topic = topic_id_in(&folder) == topic_id_in(&folder_in(&scratch, &key));
+    let mut earlier = source::segment_paths(&folder, &names);
+    earlier.retain(|(base, _)| is_same_topic && *base < first_recovered);
+
+    // If the copy lacks the first segments, its log start is not that of the source.
+    let checkpoints = if earlier.is_empty() { recovered_checkpoints } else { source_checkpoints };
+    read_partition(job, key, &scratch, checkpoints, &earlier)
 }
 
-/// The base of the first segment that a start would not trust. Coordinators need their whole logs,
-/// and an interrupted compaction may be about any segment.
+/// The base offset of the first segment that a starting server would not trust, or 0 if the
+/// recovery needs all segments.
 fn first_to_recover(key: &PartitionKey, names: &[String], checkpoints: &Checkpoints) -> Offset {
-    let is_swapping = names.iter().any(|it| it.ends_with(Suffix::Swap.as_str()));
-    let has_id = names.iter().any(|it| it == partition_metadata::FILE_NAME);
-    let is_plain = has_id && !is_swapping && !key.0.is_internal();
-    let point = checkpoints.recovery_point(key).filter(|_| is_plain).unwrap_or_default();
-    let bases = source::logs(Path::new(""), names).into_iter().map(|(base, _)| base);
-    bases.filter(|base| *base < point).max().unwrap_or_default()
+    let (topic, _) = key;
+    let is_swapping = names.iter().any(|name| name.ends_with(Suffix::Swap.as_str()));
+    let has_topic_id = names.iter().any(|name| name == partition_metadata::FILE_NAME);
+    // Coordinators need their whole logs, and an interrupted compaction may concern any segment.
+    if !has_topic_id || is_swapping || topic.is_internal() {
+        return Offset(0);
+    }
+
+    let recovery_point = checkpoints.recovery_point(key).unwrap_or_default();
+    let bases = source::segment_paths(Path::new(""), names).into_iter().map(|(base, _)| base);
+    bases.filter(|base| *base < recovery_point).max().unwrap_or_default()
 }
 
-/// Returns where each log ended before the recovery appended markers or metadata of its own.
+/// Copies the files that need a recovery to the scratch directory, and recovers them there. Returns
+/// the end of each log before the recovery appended transaction markers or metadata of its own.
 fn recover_copy(
     job: &Job<'_>,
     keys: Vec<PartitionKey>,
@@ -282,94 +379,122 @@ fn recover_copy(
     if !keys.iter().any(|(topic, _)| topic.as_str() == CLUSTER_METADATA) {
         return Err(BackupError::NoMetadata(root.clone()));
     }
-    job.meter.say("the server was killed: recovering a copy of its newest files");
-    let journals = files::names(root)?.into_iter().filter(|it| is_journal(it));
-    let mut pairs = Vec::from_iter(journals.map(|it| (root.join(&it), scratch.join(&it))));
-    let mut partial = Vec::new();
+    job.meter.print("the server was killed: recovering a copy of its newest files");
+
+    let mut copies = Vec::new();
+    for name in files::names(root)? {
+        if is_journal(&name) {
+            copies.push(FileCopy { from: root.join(&name), to: scratch.join(&name) });
+        }
+    }
+    let mut partial_logs = Vec::new();
     for key in keys {
         let from = folder_in(root, &key);
         let to = folder_in(&scratch, &key);
         let names = files::names(&from)?;
-        let first = first_to_recover(&key, &names, checkpoints);
+        let first_base = first_to_recover(&key, &names, checkpoints);
         fs::create_dir(&to).map_err(failed("make", &to))?;
-        let is_needed = |name: &&String| {
-            let is_live = |it: SegmentFile| first <= it.base && it.suffix != Suffix::Deleted;
-            SegmentFile::parse(name).map_or_else(|| from.join(name).is_file(), is_live)
-        };
-        pairs.extend(names.iter().filter(is_needed).map(|it| (from.join(it), to.join(it))));
-        if source::logs(&from, &names).first().is_some_and(|it| it.0 < first) {
-            partial.push((key, first));
+        for name in &names {
+            let is_needed = match SegmentFile::parse(name) {
+                Some(file) => file.base >= first_base && file.suffix != Suffix::Deleted,
+                None => from.join(name).is_file(),
+            };
+            if is_needed {
+                copies.push(FileCopy { from: from.join(name), to: to.join(name) });
+            }
+        }
+        let segments = source::segment_paths(&from, &names);
+        if segments.first().is_some_and(|(base, _)| *base < first_base) {
+            partial_logs.push((key, first_base));
         }
     }
-    let mut files = Vec::new();
-    for (from, to) in pairs {
-        let metadata = from.metadata().map_err(failed("read", &from))?;
-        job.meter.expect(metadata.len());
-        files.push((from, to, metadata));
-    }
-    parallel::try_map(files.into_iter(), THREADS, |(from, to, metadata)| {
-        copy_sparse(job, &from, &metadata, &to)
-    })?;
-    write_placeholders(&scratch, &partial)?;
+
+    copy_all(job, &copies)?;
+    write_placeholders(&scratch, &partial_logs)?;
     recover_scratch(job)
 }
 
-/// `partial` has the partitions whose copies lack the segments before an offset.
+fn copy_all(job: &Job<'_>, copies: &[FileCopy]) -> Result<(), BackupError> {
+    let mut originals = Vec::new();
+    for copy in copies {
+        let metadata = copy.from.metadata().map_err(failed("read", &copy.from))?;
+        job.meter.add_to_total(metadata.len());
+        originals.push(metadata);
+    }
+    parallel::try_map(copies.iter().zip(&originals), THREADS, |(copy, metadata)| {
+        copy_sparse(job, &copy.from, metadata, &copy.to)
+    })?;
+    Ok(())
+}
+
+/// Writes a placeholder catalog for each of the `partial_logs` that may be tiered. The copy of such
+/// a log lacks the segments before the given offset.
 fn write_placeholders(
     scratch: &Path,
-    partial: &[(PartitionKey, Offset)],
+    partial_logs: &[(PartitionKey, Offset)],
 ) -> Result<(), BackupError> {
     let image = std::cell::LazyCell::new(|| super::inventory::image_in(scratch));
-    // The config that makes a topic tiered may be only in a journal yet.
+    // With a bucket any topic may be tiered, since its config may so far be only in a journal.
     let has_bucket = scratch.join(root_files::REMOTE_LOCATION).exists();
-    for (key, first) in partial {
-        let topic = || image.as_ref().and_then(|it| it.topic(key.0.as_str()));
-        if has_bucket || topic().is_some_and(|it| tiered::switch(&it.overrides).is_some()) {
-            write_placeholder(key, &folder_in(scratch, key), *first)?;
+    for (key, first_base) in partial_logs {
+        if has_bucket || is_tiered(image.as_ref(), key) {
+            write_placeholder(key, &folder_in(scratch, key), *first_base)?;
         }
     }
     Ok(())
 }
 
+/// Recovers the scratch directory as a starting server would. See [`recover_copy`] for the result.
 fn recover_scratch(job: &Job<'_>) -> Result<HashMap<PartitionKey, Offset>, BackupError> {
     let root = &job.options.directory;
-    let scratch = job.scratch();
     let mut config = ServerConfig::defaults();
     // The cleanup policy decides whether a gap between segments is a loss.
-    let recorded = SettingsRecord::read(root).ok().flatten().and_then(|it| it.retention);
-    recorded.iter().for_each(|it| config.keep_retention(it));
+    if let Ok(Some(settings)) = SettingsRecord::read(root)
+        && let Some(retention) = &settings.retention
+    {
+        config.keep_retention(retention);
+    }
     config.node_id = job.identity.node_id;
     config.reserve_bytes = ByteCount(0);
-    let recovery = recover(ServerOptions {
+    let options = ServerOptions {
         config,
-        directory: scratch,
-        // Nobody listens.
+        directory: job.scratch(),
+        // A recovery does not listen on this address.
         listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into(),
         advertise: None,
         shards: 1,
         engine: EngineChoice::PlainFile,
         log_levels: None,
         faults: None,
-    });
-    let recovery = recovery.map_err(Box::new)?;
-    if let (Recovery::Done { journals, partitions }, true) = (&recovery, recovery.is_lossy()) {
-        let lossy = partitions.iter().filter(|(_, report)| report.is_lossy());
-        let lossy = lossy.map(|((topic, number), report)| format!("{topic}-{number}: {report}"));
-        let all = Vec::from_iter(lossy.chain(journals.is_lossy().then(|| journals.to_string())));
-        job.damage(format!(
-            "the recovery of {} loses records: {}",
-            root.display(),
-            all.join("; ")
-        ))?;
+    };
+    let recovery = recover(options).map_err(Box::new)?;
+
+    let is_lossy = recovery.is_lossy();
+    let Recovery::Done { journals, partitions } = recovery else { return Ok(HashMap::new()) };
+    if is_lossy {
+        let mut losses = Vec::new();
+        for ((topic, number), report) in &partitions {
+            if report.is_lossy() {
+                losses.push(format!("{topic}-{number}: {report}"));
+            }
+        }
+        if journals.is_lossy() {
+            losses.push(journals.to_string());
+        }
+        let losses = losses.join("; ");
+        job.report_damage(format!("the recovery of {} loses records: {losses}", root.display()))?;
     }
-    let Recovery::Done { partitions, .. } = recovery else { return Ok(HashMap::new()) };
-    let ends = partitions.into_iter().map(|(key, report)| {
-        (key, Offset(report.log_end.0.saturating_sub(u64_of(report.lost_markers.len()))))
-    });
-    Ok(ends.collect())
+
+    let mut source_ends = HashMap::new();
+    for (key, report) in partitions {
+        let appended_markers = u64_of(report.lost_markers.len());
+        source_ends.insert(key, Offset(report.log_end.0.saturating_sub(appended_markers)));
+    }
+    Ok(source_ends)
 }
 
-/// Most of a journal and of an active index is zeros, which are not written.
+/// Clones or copies a file, and leaves holes for its zeros. Most of a journal and of an active
+/// index is zeros.
 fn copy_sparse(
     job: &Job<'_>,
     from: &Path,
@@ -379,28 +504,32 @@ fn copy_sparse(
     let source = File::open(from).map_err(failed("read", from))?;
     let target = files::create(to)?;
     let length = metadata.len();
-    let step = job.meter.read_bytes();
-    let mut at = if ioctl_ficlone(&target, &source).is_ok() { length } else { 0 };
-    let mut counted = 0;
-    let zeros = vec![0; usize_of(step.min(length))];
+    let is_cloned = ioctl_ficlone(&target, &source).is_ok();
+
+    let chunk_bytes = job.meter.chunk_bytes();
+    let zeros = vec![0; usize_of(chunk_bytes.min(length))];
     let mut buffer = zeros.clone();
+    let mut written_bytes = 0;
+    let mut at = if is_cloned { length } else { 0 };
     while at < length {
-        at = match seek(&source, SeekFrom::Data(at)) {
+        match seek(&source, SeekFrom::Data(at)) {
+            Ok(data_at) => at = data_at.min(length),
+            // The rest of the file is a hole.
             Err(Errno::NXIO) => break,
-            found => found.unwrap_or(at).min(length),
-        };
-        let bytes = &mut buffer[..usize_of(step.min(length - at))];
-        source.read_exact_at(bytes, at).map_err(failed("read", from))?;
-        if *bytes != zeros[..bytes.len()] {
-            target.write_all_at(bytes, at).map_err(failed("write", to))?;
-            job.meter.count(bytes);
-            counted += u64_of(bytes.len());
+            // If the file system can't find holes, they are read like data.
+            Err(_) => {}
         }
-        at += u64_of(bytes.len());
+        let chunk = &mut buffer[..usize_of(chunk_bytes.min(length - at))];
+        source.read_exact_at(chunk, at).map_err(failed("read", from))?;
+        if *chunk != zeros[..chunk.len()] {
+            target.write_all_at(chunk, at).map_err(failed("write", to))?;
+            job.meter.count_and_throttle(chunk);
+            written_bytes += u64_of(chunk.len());
+        }
+        at += u64_of(chunk.len());
     }
-    job.meter.pass(length - counted);
-    target
-        .set_len(length)
-        .and_then(|()| files::finish(&target, metadata))
-        .map_err(failed("write", to))
+    job.meter.advance(length - written_bytes);
+
+    target.set_len(length).map_err(failed("write", to))?;
+    files::finish_copy(&target, metadata).map_err(failed("write", to))
 }

@@ -1,13 +1,14 @@
-//! A closed store of the library as the source. Its backup has the store's own files in place of a
-//! server's, so that the restored directory is a store again.
+//! Opens a source that is a closed store: a directory that a program has written with the library,
+//! without a server. The backup has the store's own root files in place of a server's, so that the
+//! restored directory is a store again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use super::error::BackupError;
-use super::inventory::Staged;
+use super::inventory::StagedBackup;
 use super::manifest::{Lineage, Manifest};
-use super::reuse::Known;
+use super::reuse::KnownPieces;
 use super::source::{self, BackupContents, Partition, SmallFile, SourceState};
 use super::{Job, files, folder, live, stopped};
 use crate::broker::files::checkpoints::Checkpoints;
@@ -21,42 +22,46 @@ use crate::inspect::reached::Reached;
 use crate::shard::now;
 use crate::units::{BrokerId, Timestamp};
 
-/// What the backup takes from the store's root.
+/// The files that the backup takes from the store's root.
 const ROOT_NAMES: [&str; 3] = [MARKER_NAME, clean_shutdown::FILE_NAME, loss_report::FILE_NAME];
 
-/// A store has no id. The topic ids of its logs tell its backup from that of another store.
+/// A store has no id, so all stores get this identity. The topic ids of the logs tell the backup of
+/// one store from that of another.
 pub fn identity() -> MetaProperties {
     MetaProperties { cluster_id: MARKER_NAME.to_owned(), node_id: BrokerId(0), directory_id: None }
 }
 
 /// Refuses a store whose newest records may be only in its journals or in its program's memory.
-pub fn open(job: &Job<'_>, known: &Known) -> Result<BackupContents, BackupError> {
+pub fn open(job: &Job<'_>, known: &KnownPieces) -> Result<BackupContents, BackupError> {
     let root = &job.options.directory;
-    if live::holder(root)?.is_some() {
+    if live::lock_holder(root)?.is_some() {
         return Err(BackupError::OpenStore(root.clone()));
     }
     stopped::open_with(job, known, read)
 }
 
-/// Writes what a closed store has at its root, and the manifest.
+/// Writes the manifest, and the files that a closed store has at its root.
 pub fn finish_root(
     job: &Job<'_>,
     root_files: &[SmallFile],
-    closed: Vec<folder::Closed>,
+    folders: Vec<folder::ClosedFolder>,
     time: Timestamp,
-) -> Result<(DirectoryLock, Staged), BackupError> {
+) -> Result<(DirectoryLock, StagedBackup), BackupError> {
     let stage = job.stage();
     let lock = DirectoryLock::acquire(&stage).map_err(DirectoryError::from)?;
-    root_files.iter().try_for_each(|file| file.write_to(&stage))?;
+    for file in root_files {
+        file.write_to(&stage)?;
+    }
+
     let lineage = Lineage { has_directory_id: false, restored_ms: None };
     let mut manifest = Manifest::new(&job.identity.cluster_id, time, lineage);
-    let mut all_observed = BTreeMap::new();
-    for folder::Closed { name, entry, observed, .. } in closed {
-        all_observed.insert(name.clone(), observed);
-        manifest.add(name, entry);
+    let mut observations = BTreeMap::new();
+    for folder in folders {
+        observations.insert(folder.name.clone(), folder.observation);
+        manifest.add(folder.name, folder.entry);
     }
     manifest.write(&stage)?;
-    Ok((lock, Staged::new(manifest, all_observed)))
+    Ok((lock, StagedBackup::new(manifest, observations)))
 }
 
 fn read(job: &Job<'_>) -> Result<BackupContents, BackupError> {
@@ -68,9 +73,9 @@ fn read(job: &Job<'_>) -> Result<BackupContents, BackupError> {
     }
     let reached = Reached::read(root);
     let mut partitions = Vec::new();
-    for key in stopped::keys(root, |name| job.warn(stopped::left_out(name)))? {
-        let found = stopped::partition(job, key, root, &Checkpoints::default(), &[])?;
-        let Some(mut partition) = found else { continue };
+    for key in stopped::partition_keys(root, |name| job.warn(stopped::stray_warning(name)))? {
+        let partition = stopped::read_partition(job, key, root, &Checkpoints::default(), &[])?;
+        let Some(mut partition) = partition else { continue };
         partition.reached = reached.of(&partition.folder).point.unwrap_or_default();
         apply_config(job, &mut partition)?;
         partitions.push(partition);
@@ -87,21 +92,23 @@ fn read(job: &Job<'_>) -> Result<BackupContents, BackupError> {
 
 fn is_closed(root: &Path) -> Result<bool, BackupError> {
     let names = files::names(root)?;
-    let has_records =
+    let is_left_by_kill =
         |name: &String| name == journal_count::FILE_NAME || journal::is_conflict(name);
     let is_clean = names.iter().any(|name| name == clean_shutdown::FILE_NAME);
-    Ok(is_clean && !names.iter().any(has_records))
+    Ok(is_clean && !names.iter().any(is_left_by_kill))
 }
 
-/// A log's config has what a server keeps in its checkpoints.
+/// Applies a log's config file. A store keeps there the log start and whether the log was
+/// compacted, which a server keeps in its checkpoints.
 fn apply_config(job: &Job<'_>, partition: &mut Partition) -> Result<(), BackupError> {
     let config = match store::config_in(&partition.folder) {
         Ok(Some(config)) => config,
         Ok(None) => return Ok(()),
-        Err(error) => return job.damage(error.to_string()),
+        Err(error) => return job.report_damage(error.to_string()),
     };
     partition.is_compacted = config.was_compacted;
     partition.log_start = partition.log_start.max(config.log_start);
-    let logs = source::logs(&partition.folder, &files::names(&partition.folder)?);
-    partition.take_segments(&logs)
+    let names = files::names(&partition.folder)?;
+    let segments = source::segment_paths(&partition.folder, &names);
+    partition.take_segments(&segments)
 }

@@ -7,16 +7,18 @@ use std::path::Path;
 use super::download::{self, OnDamage};
 use super::list::{FileList, Part, ROOT, VERSION};
 use super::pinning::Pinning;
-use super::repository::{Fetched, Repository};
+use super::repository::{FetchedPart, Repository};
 use super::upload::Upload;
-use super::uploader::{self, Stock};
+use super::uploader::{self, StoredParts};
 use super::work::WorkFolder;
-use crate::backup::comparison::{self, Observed};
+use crate::backup::comparison::{self, Observation};
 use crate::backup::error::BackupError;
-use crate::backup::inventory::{self, Previous, Staged};
-use crate::backup::reuse::{self, Known, Stored};
-use crate::backup::source::{BackupContents, SmallFile};
-use crate::backup::{Job, Summary, THREADS, accept, dependencies, files, folder, overlap};
+use crate::backup::inventory::{self, PreviousBackup, StagedBackup};
+use crate::backup::reuse::{self, KnownPieces, StoredPiece};
+use crate::backup::source::{BackupContents, MetadataSnapshot, SmallFile};
+use crate::backup::{
+    Job, Summary, THREADS, check_regressions, dependencies, files, folder, overlap,
+};
 use crate::broker::files::member;
 use crate::format::{loss_report, partition_metadata};
 use crate::internals::parallel;
@@ -25,7 +27,8 @@ pub struct Attempt<'a> {
     pub job: &'a Job<'a>,
     pub repository: &'a Repository,
     pub work: &'a WorkFolder,
-    pub stock: &'a Stock,
+    pub stored_parts: &'a StoredParts,
+    /// The file list of the previous backup.
     pub previous: Option<&'a FileList>,
     pub keep: NonZeroUsize,
     pub pinning: Option<&'a Pinning>,
@@ -36,14 +39,15 @@ pub struct Attempt<'a> {
 impl Attempt<'_> {
     /// Uploads the new parts, and compares the result with the previous backup.
     pub fn run(&self) -> Result<(Summary, FileList), BackupError> {
-        let Attempt { job, repository, stock, previous, keep, is_of_copy, .. } = *self;
+        let Attempt { job, repository, stored_parts, previous, .. } = *self;
         self.work.clear()?;
         if let Some(previous) = previous {
-            self.download_metadata(previous, &self.work.previous(), &|it, why| {
-                self.replace(it, why)
-            })?;
+            let on_damage = |part: &Part, damage| self.discard_previous_part(part, damage);
+            self.download_metadata(previous, &self.work.previous(), &on_damage)?;
         }
-        let known = Known::of(previous.map(|it| &it.manifest), Path::new(""));
+
+        // With an empty root, the path of a known piece is `FOLDER/FILE`.
+        let known = KnownPieces::of(previous.map(|list| &list.manifest), Path::new(""));
         let BackupContents { state, time, partitions, mut root_files, metadata, checkpointed } =
             job.open_source(&known)?;
         match self.pinning {
@@ -51,63 +55,88 @@ impl Attempt<'_> {
             None => dependencies::check_if_reachable(job, &partitions)?,
         }
         root_files.extend(SmallFile::read(&job.options.directory, member::FILE_NAME)?);
-        let observed = partitions.iter().map(|it| (it.name(), Observed::of(it, job.is_member)));
-        let observed = observed.collect();
+        let observations = partitions
+            .iter()
+            .map(|partition| (partition.name(), Observation::of(partition, job.is_member)))
+            .collect();
         let settings = job.settings();
-        let plans = parallel::try_map(partitions.into_iter(), THREADS, |it| {
-            reuse::plan(job, &known, it, &|stored| self.is_sound(stored))
+
+        let plans = parallel::try_map(partitions.into_iter(), THREADS, |partition| {
+            reuse::plan(job, &known, partition, &|stored| self.is_sound(stored))
         })?;
         let mut summary = job.announce(state, time, &plans);
-        let manifest = job.manifest(time, &settings);
-        let folders = BTreeMap::new();
-        let allows_damage = job.options.tolerates_damage();
         let mut list = FileList {
             version: VERSION,
-            keep,
-            allows_damage,
-            is_of_copy,
+            keep: self.keep,
+            allows_damage: job.options.tolerates_damage(),
+            is_of_copy: self.is_of_copy,
             destination: Some(repository.bucket.location().to_string()),
-            manifest,
+            manifest: job.manifest(time, &settings),
             settings,
-            folders,
+            folders: BTreeMap::new(),
         };
-        uploader::with(&repository.bucket, stock, job.options.rechecks, |uploader| {
+        uploader::with(&repository.bucket, stored_parts, job.options.rechecks, |uploader| {
             let mut upload = Upload { job, uploader, previous, list: &mut list };
             for plan in plans {
-                summary.reused_bytes += upload.partition(plan)?;
+                summary.reused_bytes += upload.add_partition(plan)?;
             }
-            metadata.iter().try_for_each(|(name, bytes)| add_snapshot(&mut upload, name, bytes))?;
-            upload.folder(ROOT, &job.options.directory, &root_files)
+            if let Some(snapshot) = &metadata {
+                add_snapshot(&mut upload, snapshot)?;
+            }
+            upload.add_folder(ROOT, &job.options.directory, &root_files)
         })?;
-        self.download_metadata(&list, &job.stage(), &|it, _| self.refuse(it))?;
+
+        self.download_metadata(&list, &job.stage(), &|part, _| self.fail_for_new_part(part))?;
         job.warn_of_secrets();
-        let staged = Staged { checkpointed, ..Staged::new(list.manifest.clone(), observed) };
-        self.compare(&list, staged)?;
+        let mut staged = StagedBackup::new(list.manifest.clone(), observations);
+        staged.checkpointed = checkpointed;
+        self.compare_with_previous(&list, staged)?;
         Ok((Summary { partitions: list.partitions(), ..summary }, list))
     }
 
-    fn compare(&self, list: &FileList, mut staged: Staged) -> Result<(), BackupError> {
-        let (job, Some(previous)) = (self.job, self.previous) else { return Ok(()) };
-        for (name, observed) in &mut staged.observed {
-            observed.reported_losses = inventory::losses_in(&job.stage().join(name)).len();
-            let damaged = list.folders[name].damaged.iter().map(|it| it.next);
-            staged.unrepaired.insert(name.clone(), damaged.collect());
+    fn compare_with_previous(
+        &self,
+        list: &FileList,
+        mut staged: StagedBackup,
+    ) -> Result<(), BackupError> {
+        let job = self.job;
+        let Some(previous) = self.previous else { return Ok(()) };
+        for (name, observation) in &mut staged.observations {
+            observation.reported_losses = inventory::losses_in(&job.stage().join(name)).len();
+            // The check of a damaged piece has stopped at the offset of the first damaged batch.
+            let damaged_offsets = list.folders[name].damaged.iter().map(|piece| piece.next);
+            staged.unrepaired.insert(name.clone(), damaged_offsets.collect());
         }
-        let before = Previous {
+
+        let previous_backup = PreviousBackup {
             root: &self.work.previous(),
             manifest: Some(&previous.manifest),
-            overlap: &|name, end| {
-                let last = |list, end, on_damage: OnDamage<'_>| {
-                    download::last_batch_before(self.repository, (list, name), end, on_damage)
-                };
-                let earlier = |end| last(previous, end, &|it, why| self.replace(it, why));
-                overlap::compare_by(earlier, |end| last(list, end, &|it, _| self.refuse(it)), end)
-            },
+            overlap: &|folder, end| self.find_overlap(previous, list, folder, end),
         };
-        let found = inventory::regressions(job, before, staged)?;
-        let accepted = accept(job.options, &self.repository.path(), found)?;
-        accepted.into_iter().for_each(|it| job.warn(it));
+        let regressions = inventory::regressions(job, previous_backup, staged)?;
+        for warning in check_regressions(job.options, &self.repository.path(), regressions)? {
+            job.warn(warning);
+        }
         Ok(())
+    }
+
+    /// Compares a partition's batches before offset `end` in the two backups.
+    fn find_overlap(
+        &self,
+        previous: &FileList,
+        new: &FileList,
+        folder: &str,
+        end: u64,
+    ) -> Result<overlap::Overlap, BackupError> {
+        let search_previous = |offset| {
+            let on_damage = |part: &Part, damage| self.discard_previous_part(part, damage);
+            download::last_batch_before(self.repository, previous, folder, offset, &on_damage)
+        };
+        let search_new = |offset| {
+            let on_damage = |part: &Part, _| self.fail_for_new_part(part);
+            download::last_batch_before(self.repository, new, folder, offset, &on_damage)
+        };
+        overlap::compare_by(search_previous, search_new, end)
     }
 
     /// Downloads the files that `inventory` reads: the root, the metadata log and the loss reports.
@@ -117,31 +146,36 @@ impl Attempt<'_> {
         root: &Path,
         on_damage: OnDamage<'_>,
     ) -> Result<(), BackupError> {
-        let metadata = comparison::metadata_name();
+        let metadata_folder = comparison::metadata_folder_name();
         let is_wanted = |folder: &str, name: &str| {
-            folder == ROOT || folder == metadata || name == loss_report::FILE_NAME
+            folder == ROOT || folder == metadata_folder || name == loss_report::FILE_NAME
         };
         download::files(self.repository, list, root, is_wanted, |_, part, fetched| {
-            fetched.damage.map_or(Ok(()), |it| on_damage(part, it))
+            match fetched.damage {
+                Some(damage) => on_damage(part, damage),
+                None => Ok(()),
+            }
         })
     }
 
     /// Whether the bucket still has all parts of a piece of the previous backup.
-    fn is_sound(&self, stored: &Stored) -> Result<bool, BackupError> {
-        let place = stored.path.to_str().and_then(|it| it.split_once('/'));
-        let (folder, name) = place.expect("the path consists of two names of the manifest");
-        let Some(file) = self.previous.and_then(|it| it.file(folder, name)) else {
+    fn is_sound(&self, stored: &StoredPiece) -> Result<bool, BackupError> {
+        let names = stored.path.to_str().and_then(|path| path.split_once('/'));
+        let (folder, name) = names.expect("the path consists of two names of the manifest");
+        let Some(file) = self.previous.and_then(|list| list.file(folder, name)) else {
             return Ok(false);
         };
         for part in file.parts(folder, name) {
-            // A part that the listing lacks is fetched too, to say what is wrong with it.
-            if self.job.options.rechecks || !self.stock.has(&part) {
-                let Fetched { bytes, damage } = self.repository.fetch(&part)?;
-                self.job.meter.expect(part.bytes);
-                self.job.meter.count(&bytes);
-                damage.map_or(Ok(()), |it| self.replace(&part, it))?;
+            // A part that the listing lacks is fetched too, so that the warning can name its fault.
+            if self.job.options.rechecks || !self.stored_parts.has(&part) {
+                let FetchedPart { bytes, damage } = self.repository.fetch(&part)?;
+                self.job.meter.add_to_total(part.bytes);
+                self.job.meter.count_and_throttle(&bytes);
+                if let Some(damage) = damage {
+                    self.discard_previous_part(&part, damage)?;
+                }
             }
-            if !self.stock.has(&part) {
+            if !self.stored_parts.has(&part) {
                 return Ok(false);
             }
         }
@@ -149,24 +183,28 @@ impl Attempt<'_> {
     }
 
     /// Handles a damaged part of the previous backup, which is then not reused.
-    fn replace(&self, part: &Part, damage: String) -> Result<(), BackupError> {
-        self.stock.note_damage(part);
+    fn discard_previous_part(&self, part: &Part, damage: String) -> Result<(), BackupError> {
+        self.stored_parts.note_damage(part);
         self.job.warn(damage + "; the new backup has its data from the source");
         Ok(())
     }
 
     /// Handles a damaged part of the new backup.
-    fn refuse(&self, part: &Part) -> Result<(), BackupError> {
+    fn fail_for_new_part(&self, part: &Part) -> Result<(), BackupError> {
         Err(BackupError::NotStored(self.repository.url(&part.key)))
     }
 }
 
-/// Adds the snapshot that stands for a running member's metadata log.
-fn add_snapshot(upload: &mut Upload<'_, '_>, name: &str, bytes: &[u8]) -> Result<(), BackupError> {
-    let own = comparison::metadata_name();
-    let path = upload.job.stage().join(&own);
-    folder::of_metadata(upload.job, name, bytes)?;
-    let written = SmallFile::read_all(&path, &[name, partition_metadata::FILE_NAME])?;
-    upload.folder(&own, &path, &written)?;
+/// Adds the snapshot that replaces the metadata log of a running broker of a cluster.
+fn add_snapshot(
+    upload: &mut Upload<'_, '_>,
+    snapshot: &MetadataSnapshot,
+) -> Result<(), BackupError> {
+    let folder_name = comparison::metadata_folder_name();
+    let path = upload.job.stage().join(&folder_name);
+    folder::write_metadata_snapshot(upload.job, snapshot)?;
+    let file_names = [snapshot.file_name.as_str(), partition_metadata::FILE_NAME];
+    let written_files = SmallFile::read_all(&path, &file_names)?;
+    upload.add_folder(&folder_name, &path, &written_files)?;
     files::remove_folder(&path)
 }

@@ -1,8 +1,9 @@
-//! An object that shows that a run is alive: its lock, or its pin.
+//! An object in a bucket that shows that a backup is running: its lock, or its pin on the tiered
+//! segments.
 //!
 //! Each renewal writes a new key and then deletes the earlier ones, because a versioned bucket may
-//! limit the versions of one key. The keys of a run rise, so a listing that comes too late for one
-//! key still reaches the next.
+//! limit the versions of one key. The keys of a run are in ascending order, so a listing that comes
+//! too late for one key still reaches the next.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -17,13 +18,14 @@ pub struct Heartbeat {
 
 #[derive(Default)]
 struct Keys {
+    /// The number in the latest key.
     count: u64,
     /// The keys that may exist, oldest first. A failed request may have created its object.
     written: Vec<String>,
 }
 
 impl Heartbeat {
-    /// The keys are `PREFIX`, a random name of the run, a number, and `SUFFIX`.
+    /// Each key consists of `prefix`, a random name of the run, a number, and `suffix`.
     pub fn new(prefix: &str, suffix: &'static str) -> Heartbeat {
         let stem = format!("{prefix}{}-", uuid::Uuid::new_v4().simple());
         Heartbeat { stem, suffix, keys: Mutex::default() }
@@ -40,8 +42,9 @@ impl Heartbeat {
         let key = format!("{}{:010}{}", self.stem, keys.count, self.suffix);
         keys.written.push(key.clone());
         bucket.put(&key, content)?;
-        let written = std::mem::replace(&mut keys.written, vec![key.clone()]);
-        delete(bucket, &written[..written.len() - 1]);
+        let mut earlier_keys = std::mem::replace(&mut keys.written, vec![key.clone()]);
+        earlier_keys.pop();
+        delete(bucket, &earlier_keys);
         Ok(key)
     }
 
@@ -55,7 +58,11 @@ impl Heartbeat {
     }
 }
 
-/// A failure ends the deletions. An object that stays behind expires, and a later run deletes it.
+/// Stops at the first failure. An object that stays behind expires, and a later run deletes it.
 fn delete(bucket: &Bucket, keys: &[String]) {
-    let _ = keys.iter().try_for_each(|key| bucket.delete(key));
+    for key in keys {
+        if bucket.delete(key).is_err() {
+            return;
+        }
+    }
 }

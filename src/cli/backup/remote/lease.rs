@@ -1,11 +1,12 @@
-//! The lock that keeps two runs apart, since each deletes the parts that no list names.
+//! The lock that keeps two backups to one prefix from running at once. They must not, since each
+//! deletes the parts that no file list names.
 //!
-//! A run writes an object of its own and then lists all such objects, so of two runs at least one
-//! sees the other. That needs no conditional write, which some stores ignore. Ages are measured by
-//! the store's clock.
+//! A run writes a lock object of its own and then lists all lock objects. So of two runs, at least
+//! one sees the other. This needs no conditional write, which some stores ignore. The age of a lock
+//! is measured by the store's clock.
 //!
-//! The request that writes a list can arrive after its run has ended. A run therefore claims its
-//! number first, and no later run uses that number for another list.
+//! The request that writes a file list can reach the store after its run has ended. A run therefore
+//! *claims* the list's number first, and no later run uses that number for another list.
 
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -35,16 +36,17 @@ pub trait Exclusion: Sync {
     fn check(&self) -> Result<(), BackupError>;
 }
 
-/// The exclusion in a full store, which takes no lock: the run lists the locks before each
+/// The exclusion in a full store, where no lock can be written: the run lists the locks before each
 /// deletion. Another run that begins meanwhile confirms its parts before it writes its list.
 pub struct Unlocked<'a> {
     pub repository: &'a Repository,
     pub holder: &'a str,
 }
 
+/// The lock, while this run holds it.
 pub struct Lease<'a> {
     repository: &'a Repository,
-    /// The pin of the running backup is renewed with the lock, and valid as long.
+    /// The pin of the running backup is renewed with the lock, and is valid for as long.
     pinning: Option<&'a Pinning>,
     lock: Heartbeat,
     /// When the last renewal began. Unlike an `Instant`, this ages while the host is suspended.
@@ -60,25 +62,14 @@ pub fn hold<T>(
 ) -> Result<T, BackupError> {
     let lock = Heartbeat::new(&locks_of(holder), "");
     let renewed = Mutex::new(SystemTime::now());
-    let lease = &Lease { repository, pinning, lock, renewed };
+    let lease = Lease { repository, pinning, lock, renewed };
     let key = lease.put_lock()?;
-    let outcome = lease.refuse_others(holder, &key).and_then(|()| {
-        pinning.map_or(Ok(()), Pinning::renew)?;
-        thread::scope(|scope| {
-            let (_running, ended) = mpsc::channel::<()>();
-            scope.spawn(move || {
-                while ended.recv_timeout(RENEW_EVERY) == Err(RecvTimeoutError::Timeout) {
-                    // Repeated failures show in `check`.
-                    let _ = lease.renew();
-                }
-            });
-            work(lease)
-        })
-    });
-    // After a failed request the list may still arrive, and its pin must not have lapsed by then.
-    // A full store needs the deletions that the pin would delay.
-    let may_arrive = matches!(&outcome, Err(BackupError::Bucket(error)) if !error.is_full());
-    if !may_arrive && let Some(pinning) = pinning {
+    let outcome = lease.refuse_others(holder, &key).and_then(|()| lease.renew_during(work));
+
+    // After a failed request the list may still arrive, so the pin stays until it expires. A full
+    // store is the exception, because it needs the deletions that the pin would delay.
+    let list_may_arrive = matches!(&outcome, Err(BackupError::Bucket(error)) if !error.is_full());
+    if !list_may_arrive && let Some(pinning) = pinning {
         pinning.release();
     }
     lease.lock.remove(&repository.bucket);
@@ -113,23 +104,57 @@ impl Lease<'_> {
         write: impl FnOnce(u64) -> Result<(), BackupError>,
     ) -> Result<u64, BackupError> {
         let bucket = &self.repository.bucket;
-        let key = |number: u64| format!("{CLAIMS}{number}");
-        let claimed = |key: &str| key.strip_prefix(CLAIMS)?.parse::<u32>().ok().map(u64::from);
-        let earlier = Vec::from_iter(bucket.list(CLAIMS)?.iter().filter_map(|it| claimed(&it.key)));
-        let number = earlier.iter().copied().fold(newest, u64::max) + 1;
-        bucket.put(&key(number), &[])?;
+        let claims = bucket.list(CLAIMS)?;
+        let mut claimed: Vec<u64> =
+            claims.iter().filter_map(|claim| claim_number(&claim.key)).collect();
+        let number = claimed.iter().copied().fold(newest, u64::max) + 1;
+        bucket.put(&claim_key(number), &[])?;
+        claimed.push(number);
+
         self.check()?;
         write(number)?;
-        // The list now keeps all these numbers from being used. The next run deletes any rest.
-        let _ = earlier.into_iter().chain([number]).try_for_each(|it| bucket.delete(&key(it)));
+
+        // The list now keeps all these numbers from being used, so the claims can go. The next run
+        // deletes any that stay.
+        for claimed_number in claimed {
+            if bucket.delete(&claim_key(claimed_number)).is_err() {
+                break;
+            }
+        }
         Ok(number)
+    }
+
+    /// Writes the pin, and runs `work` while another thread renews the lock and the pin.
+    fn renew_during<T>(
+        &self,
+        work: impl FnOnce(&Lease<'_>) -> Result<T, BackupError>,
+    ) -> Result<T, BackupError> {
+        self.renew_pin()?;
+        thread::scope(|scope| {
+            // Nothing is ever sent. The sender is dropped after `work`, which ends the thread.
+            let (_sender, receiver) = mpsc::channel::<()>();
+            scope.spawn(move || {
+                while receiver.recv_timeout(RENEW_EVERY) == Err(RecvTimeoutError::Timeout) {
+                    // If renewals keep failing, `check` reports that the lock has expired.
+                    let _ = self.renew();
+                }
+            });
+            work(self)
+        })
+    }
+
+    fn renew_pin(&self) -> Result<(), BackupError> {
+        match self.pinning {
+            Some(pinning) => pinning.renew(),
+            None => Ok(()),
+        }
     }
 
     fn renew(&self) -> Result<(), BackupError> {
         let began = SystemTime::now();
         self.check()?;
         self.put_lock()?;
-        self.pinning.map_or(Ok(()), Pinning::renew)?;
+        self.renew_pin()?;
         self.check()?;
         *self.renewed() = began;
         Ok(())
@@ -141,15 +166,19 @@ impl Lease<'_> {
         Ok(self.lock.renew(&self.repository.bucket, text.as_bytes())?)
     }
 
-    fn refuse_others(&self, holder: &str, key: &str) -> Result<(), BackupError> {
+    /// Fails if another run holds a lock, and deletes the locks of ended runs. `own_key` is the
+    /// lock that this run has just written.
+    fn refuse_others(&self, holder: &str, own_key: &str) -> Result<(), BackupError> {
         let bucket = &self.repository.bucket;
         let locks = bucket.list(LOCKS)?;
-        let own = locks.iter().find(|lock| lock.key == key);
-        let own = own.ok_or_else(|| BackupError::NotStored(self.repository.url(key)))?;
-        for other in locks.iter().filter(|lock| lock.key != key) {
-            refuse_if_held(self.repository, other, holder, own.modified_ms)?;
+        let Some(own_lock) = locks.iter().find(|lock| lock.key == own_key) else {
+            return Err(BackupError::NotStored(self.repository.url(own_key)));
+        };
+        let store_time_ms = own_lock.modified_ms;
+        for other_lock in locks.iter().filter(|lock| lock.key != own_key) {
+            refuse_if_held(self.repository, other_lock, holder, store_time_ms)?;
             // An expired lock does no harm if it stays.
-            let _ = bucket.delete(&other.key);
+            let _ = bucket.delete(&other_lock.key);
         }
         Ok(())
     }
@@ -159,12 +188,21 @@ impl Lease<'_> {
     }
 }
 
+fn claim_key(number: u64) -> String {
+    format!("{CLAIMS}{number}")
+}
+
+fn claim_number(key: &str) -> Option<u64> {
+    key.strip_prefix(CLAIMS)?.parse::<u32>().ok().map(u64::from)
+}
+
 /// The start of the keys of one holder's locks.
 fn locks_of(holder: &str) -> String {
     format!("{LOCKS}{holder}-")
 }
 
-/// Fails if a lock may belong to a living run. An earlier run of `holder` has ended.
+/// Fails if a lock may belong to a living run. A lock of `holder` does not: this run has that name
+/// now, so the earlier run has ended.
 fn refuse_if_held(
     repository: &Repository,
     lock: &Object,

@@ -21,13 +21,13 @@ use crate::format::properties::{self, MetaProperties};
 use crate::format::root_files::REMOTE_LOCATION;
 use crate::units::u64_of;
 
-/// A list with catalogs has [`TIERED_VERSION`] instead.
+/// The version of the format. A list that has tiered partitions has [`TIERED_VERSION`] instead.
 pub const VERSION: u64 = 1;
 
-/// The size of a list as JSON. A terabyte of segments of 1 GiB takes about 3 MB.
+/// The largest size of a list as JSON. A terabyte of segments of 1 GiB takes about 3 MB.
 pub const LIST_BYTES_MAX: u64 = 256 << 20;
 
-/// The size of each part of a file but the last. It belongs to the format.
+/// The size of each part of a file but the last. This size is fixed by the format.
 pub const PART_BYTES: u64 = 8 << 20;
 
 /// The prefix of the parts' keys.
@@ -39,14 +39,16 @@ pub const ROOT: &str = "";
 #[derive(Serialize, Deserialize)]
 pub struct FileList {
     pub version: u64,
-    /// How many backups its run has kept.
+    /// The number of backups that were to be kept when this backup was made.
     pub keep: NonZeroUsize,
-    /// Whether its run was allowed to back up a damaged source.
+    /// Whether the operator allowed this backup to be made from a damaged source.
     pub allows_damage: bool,
-    /// Whether another directory than its source owned the tiered prefix.
+    /// Whether the source was a copy of a data directory: another directory owned the tiered
+    /// prefix.
     #[serde(default)]
     pub is_of_copy: bool,
-    /// The URL that its run wrote to. A list in any other place is a copy. Older lists lack it.
+    /// The URL that the backup was written to. A list that lies in any other place was copied
+    /// there. Older lists lack the URL.
     #[serde(default)]
     pub destination: Option<String>,
     pub manifest: Manifest,
@@ -87,7 +89,7 @@ pub enum Content {
 /// and no upload changes an earlier backup.
 pub struct Part {
     pub key: String,
-    /// Its position in the file.
+    /// The position of the part in the file.
     pub at: u64,
     pub bytes: u64,
     pub hash: u64,
@@ -101,22 +103,27 @@ pub enum ListError {
 
 impl FileList {
     pub fn decode(object: &[u8]) -> Result<FileList, ListError> {
+        /// The only field that every later format is sure to have.
         #[derive(Deserialize)]
         struct Head {
             version: u64,
         }
+
         let mut json = Vec::new();
         let decoder = zstd::Decoder::new(object).map_err(|_| ListError::Damaged)?;
         decoder.take(LIST_BYTES_MAX + 1).read_to_end(&mut json).map_err(|_| ListError::Damaged)?;
-        if serde_json::from_slice(&json).is_ok_and(|it: Head| TIERED_VERSION < it.version) {
+        if let Ok(Head { version }) = serde_json::from_slice(&json)
+            && version > TIERED_VERSION
+        {
             return Err(ListError::Newer);
         }
-        serde_json::from_slice(&json).ok().filter(FileList::is_valid).ok_or(ListError::Damaged)
+        let list: FileList = serde_json::from_slice(&json).map_err(|_| ListError::Damaged)?;
+        if list.is_valid() { Ok(list) } else { Err(ListError::Damaged) }
     }
 
     pub fn encode(&self) -> Result<Vec<u8>, BackupError> {
         let json = serde_json::to_vec(self).expect("its keys are strings");
-        if LIST_BYTES_MAX < u64_of(json.len()) {
+        if u64_of(json.len()) > LIST_BYTES_MAX {
             return Err(BackupError::TooManyFiles(LIST_BYTES_MAX));
         }
         let encoded = zstd::Encoder::new(Vec::new(), 0).and_then(|mut encoder| {
@@ -143,8 +150,8 @@ impl FileList {
 
     /// Each file with the name of its folder and its own name.
     pub fn files(&self) -> impl Iterator<Item = (&str, &str, &File)> {
-        self.folders.iter().flat_map(|(folder, it)| {
-            it.files.iter().map(move |(name, file)| (folder.as_str(), name.as_str(), file))
+        self.folders.iter().flat_map(|(folder_name, folder)| {
+            folder.files.iter().map(move |(name, file)| (folder_name.as_str(), name.as_str(), file))
         })
     }
 
@@ -153,20 +160,23 @@ impl FileList {
     }
 
     pub fn partitions(&self) -> usize {
-        self.folders.keys().filter(|it| *it != ROOT).count()
+        self.folders.keys().filter(|name| *name != ROOT).count()
     }
 
     /// The size of all objects that the list names.
     pub fn bytes(&self) -> u64 {
-        self.parts().map(|it| it.bytes).sum()
+        self.parts().map(|part| part.bytes).sum()
     }
 
-    /// Names become paths, so none may lead out of its folder.
+    /// A restore turns the names into paths, so no name may lead out of its folder.
     fn is_valid(&self) -> bool {
-        let is_partition = |it: &str| is_name(it) && PartitionDirectory::parse(it).is_ok();
-        self.folders.keys().all(|it| it == ROOT || is_partition(it))
-            && self.manifest.partitions.keys().all(|it| it != ROOT && self.folders.contains_key(it))
-            && self.files().all(|(_, name, file)| is_name(name) && file.is_valid())
+        let is_folder_name = |name: &String| {
+            name == ROOT || (is_plain_name(name) && PartitionDirectory::parse(name).is_ok())
+        };
+        let has_folder = |name: &String| name != ROOT && self.folders.contains_key(name);
+        self.folders.keys().all(is_folder_name)
+            && self.manifest.partitions.keys().all(has_folder)
+            && self.files().all(|(_, name, file)| is_plain_name(name) && file.is_valid())
             && self.identity().is_some()
     }
 }
@@ -185,14 +195,17 @@ impl File {
         }
     }
 
+    /// The objects that hold the file's bytes. An inline file has none.
     pub fn parts(&self, folder: &str, name: &str) -> Vec<Part> {
-        let Content::Parts { bytes, hashes } = &self.content else { return Vec::new() };
-        let part = |(index, hash): (u64, &u64)| {
-            let key = key_of(folder, name, index, *hash);
+        let Content::Parts { bytes: file_bytes, hashes } = &self.content else { return Vec::new() };
+        let mut parts = Vec::with_capacity(hashes.len());
+        for (index, &hash) in (0..).zip(hashes) {
+            let key = key_of(folder, name, index, hash);
             let at = index * PART_BYTES;
-            Part { key, at, bytes: (bytes - at).min(PART_BYTES), hash: *hash }
-        };
-        (0..).zip(hashes).map(part).collect()
+            let bytes = (file_bytes - at).min(PART_BYTES);
+            parts.push(Part { key, at, bytes, hash });
+        }
+        parts
     }
 
     fn is_valid(&self) -> bool {
@@ -221,16 +234,14 @@ pub fn key_of(folder: &str, name: &str, index: u64, hash: u64) -> String {
 /// Whether [`key_of`] may have made this key. Other objects are never deleted.
 pub fn is_part(key: &str) -> bool {
     let Some(path) = key.strip_prefix(DATA) else { return false };
-    let ending = path.rsplit_once('.').and_then(|it| it.1.split_once('-'));
-    path.matches('/').count() <= 1
-        && ending.is_some_and(|(index, hash)| {
-            index.parse::<u64>().is_ok()
-                && hash.len() == 16
-                && u64::from_str_radix(hash, 16).is_ok()
-        })
+    let Some((_, ending)) = path.rsplit_once('.') else { return false };
+    let Some((index, hash)) = ending.split_once('-') else { return false };
+    let is_hash = hash.len() == 16 && u64::from_str_radix(hash, 16).is_ok();
+    path.matches('/').count() <= 1 && index.parse::<u64>().is_ok() && is_hash
 }
 
-fn is_name(name: &str) -> bool {
+/// Whether the name is one ordinary component of a path.
+fn is_plain_name(name: &str) -> bool {
     !["", ".", ".."].contains(&name) && !name.contains(['/', '\0'])
 }
 
@@ -241,7 +252,7 @@ mod tests {
     use crate::units::Timestamp;
 
     fn list_with(folder: &str, name: &str, bytes: u64) -> FileList {
-        let one = |name: &str, content| Folder {
+        let folder_with = |name: &str, content| Folder {
             files: [(name.to_owned(), File { mode: 0o600, modified_ns: 0, content })].into(),
             ..Folder::default()
         };
@@ -256,15 +267,18 @@ mod tests {
             manifest: Manifest::new("c", Timestamp(0), lineage),
             settings: SettingsRecord::of_backup(None),
             folders: BTreeMap::from([
-                (ROOT.to_owned(), one(properties::FILE_NAME, identity)),
-                (folder.to_owned(), one(name, Content::Parts { bytes, hashes: vec![10, 11] })),
+                (ROOT.to_owned(), folder_with(properties::FILE_NAME, identity)),
+                (
+                    folder.to_owned(),
+                    folder_with(name, Content::Parts { bytes, hashes: vec![10, 11] }),
+                ),
             ]),
         }
     }
 
     fn decoded(list: &FileList) -> Result<Vec<(String, u64)>, ListError> {
         let list = FileList::decode(&list.encode().expect("it is small"))?;
-        Ok(list.parts().map(|it| (it.key, it.bytes)).collect())
+        Ok(list.parts().map(|part| (part.key, part.bytes)).collect())
     }
 
     #[test]
@@ -294,8 +308,8 @@ mod tests {
             assert!(FileList::decode(&object[..at]).is_err(), "cut at {at}");
             let mut changed = object.clone();
             changed[at] ^= 1;
-            let again = FileList::decode(&changed).ok().and_then(|it| it.encode().ok());
-            assert!(again.is_none_or(|it| it == object), "flipped at {at}");
+            let again = FileList::decode(&changed).ok().and_then(|list| list.encode().ok());
+            assert!(again.is_none_or(|encoded| encoded == object), "flipped at {at}");
         }
     }
 }

@@ -10,6 +10,10 @@
 //!
 //! Records go from the source's files straight to the bucket, so a full disk can be backed up too.
 //! The bucket therefore has no indexes or checkpoints: the restore makes them.
+//!
+//! A source with tiered topics also has a *tiered prefix*, the place in a bucket where its server
+//! keeps their old segments. A backup leaves *pins* there, which keep the server from deleting the
+//! segments that the backup depends on.
 
 pub mod list;
 
@@ -42,16 +46,16 @@ use self::attempt::Attempt;
 use self::lease::{Exclusion, Lease, Unlocked};
 use self::list::FileList;
 use self::ownership::Role;
-use self::pinning::Pinning;
+use self::pinning::{Pinning, Unpinned};
 use self::prune::Pruned;
 use self::repository::{ListedParts, Repository};
-use self::uploader::Stock;
+use self::uploader::StoredParts;
 use self::work::WorkFolder;
 use super::comparison::{self, Regression};
 use super::error::BackupError;
 use super::job::Setup;
-use super::reuse::Known;
-use super::{BackupOptions, Summary, accept, dependencies};
+use super::reuse::KnownPieces;
+use super::{BackupOptions, Summary, check_regressions, dependencies};
 use crate::broker::files::{member, remote};
 use crate::bucket::{BucketError, Location};
 use crate::format::properties::MetaProperties;
@@ -63,17 +67,18 @@ struct Run<'a> {
     identity: &'a MetaProperties,
     repository: &'a Repository,
     work: &'a WorkFolder,
+    /// `None` if the source has no tiered prefix that this run can reach.
     pinning: Option<&'a Pinning>,
 }
 
 /// The backups in a destination that accepts the source.
-struct Existing {
-    /// Oldest first.
+struct ExistingBackups {
+    /// The numbers of the backups, oldest first.
     numbers: Vec<u64>,
     /// The newest list that can be read.
     previous: Option<FileList>,
     /// The warnings about losses that the operator has accepted.
-    accepted: Vec<String>,
+    loss_warnings: Vec<String>,
     /// See [`FileList::is_of_copy`].
     is_source_a_copy: bool,
 }
@@ -88,14 +93,16 @@ pub fn run(
     if repository.is_foreign()? {
         return Err(BackupError::Foreign(repository.path()));
     }
-    let opened = Pinning::open(options, location)?;
-    let pinning = opened.as_ref().ok();
-    let run = Run { options, identity, repository, work, pinning };
+    let pinning: Result<Pinning, Unpinned> = Pinning::open(options, location)?;
+
+    let run = Run { options, identity, repository, work, pinning: pinning.as_ref().ok() };
     let mut summary = match run.back_up_with_lock() {
         Err(BackupError::Bucket(error)) if error.is_full() => run.back_up_in_full_store(error)?,
         outcome => outcome?,
     };
-    if let (Err(why), Some(_)) = (&opened, &summary.tiered) {
+    if summary.tiered.is_some()
+        && let Err(why) = &pinning
+    {
         summary.warnings.push(format!(
             "the tiered segments of this backup are not protected from deletion ({why}); back up \
              to the bucket of the tiered topics, or raise uringlog.remote.delete.delay.ms"
@@ -131,14 +138,16 @@ impl Run<'_> {
         Ok(summary)
     }
 
-    /// Returns `None` if nothing was deleted. The new backup may still fail, so it does not count
-    /// as one of those to keep.
+    /// Deletes old backups and unused parts without taking the lock, which a full store would
+    /// refuse. Returns `None` if nothing was deleted.
+    ///
+    /// The new backup may still fail, so it does not count as one of those to keep.
     fn make_room(&self) -> Result<Option<Pruned>, BackupError> {
         let Some(keep) = self.options.keep else { return Ok(None) };
         let unlocked = Unlocked { repository: self.repository, holder: &self.work.holder };
         unlocked.check()?;
         let parts = self.repository.parts()?;
-        let Existing { numbers, previous, .. } = self.admit()?;
+        let ExistingBackups { numbers, previous, .. } = self.admit()?;
         // If the newest backup is incomplete, an older one may be the only one that is usable.
         let is_complete = previous.is_some_and(|list| parts.first_unusable(&list).is_none());
         if !is_complete {
@@ -149,7 +158,8 @@ impl Run<'_> {
         Ok(if pruned.backups + pruned.parts == 0 { None } else { Some(pruned) })
     }
 
-    /// An older backup may have the only readable copy of a segment that has left the disk since.
+    /// Checks that the source's tiered objects can be read, before older backups are deleted. An
+    /// older backup may have the only readable copy of a segment that has left the disk since.
     fn check_tiered_objects(&self) -> Result<(), BackupError> {
         let Run { options, identity, work, pinning, .. } = *self;
         if remote::location(&options.directory).is_none() {
@@ -158,31 +168,35 @@ impl Run<'_> {
         work.clear()?;
         let setup = Setup { options, identity, work: &work.path, has_backup: true };
         let job = &setup.job();
-        let source = job.open_source(&Known::of(None, Path::new("")))?;
+        let source = job.open_source(&KnownPieces::of(None, Path::new("")))?;
         match pinning {
             Some(pinning) => dependencies::check(job, &source.partitions, pinning.bucket()),
             None => dependencies::check_if_reachable(job, &source.partitions),
         }
     }
 
+    /// Uploads the new backup, writes its list, and deletes the backups that are not kept.
     fn back_up(&self, lease: &Lease<'_>) -> Result<Summary, BackupError> {
         let existing = self.admit()?;
-        // A run without the option must not delete the backups that an earlier run has kept.
-        let remembered = match &existing.previous {
+        // A run without `--keep` must not delete the backups that an earlier run has kept.
+        let previous_keep = match &existing.previous {
             Some(list) => list.keep,
             None => NonZeroUsize::new(existing.numbers.len()).unwrap_or(NonZeroUsize::MIN),
         };
-        let keep = self.options.keep.unwrap_or(remembered);
+        let keep = self.options.keep.unwrap_or(previous_keep);
+
         let (mut summary, list) = self.upload(lease, &existing, keep)?;
         let parts = self.repository.parts()?;
         if let Some(part) = parts.first_unusable(&list) {
             return Err(BackupError::NotStored(self.repository.url(&part.key)));
         }
-        let Existing { mut numbers, accepted, .. } = existing;
+
+        let ExistingBackups { mut numbers, loss_warnings, .. } = existing;
         let newest = numbers.last().copied().unwrap_or(0);
         let number = self.write_list(lease, newest, &list)?;
         numbers.push(number);
-        summary.warnings.extend(accepted);
+        summary.warnings.extend(loss_warnings);
+
         match self.prune(lease, &numbers, keep, parts) {
             Ok(pruned) => summary.warnings.extend(pruned.warning),
             Err(error) => summary.warnings.push(format!("old backups were not deleted: {error}")),
@@ -190,42 +204,45 @@ impl Run<'_> {
         Ok(Summary { number: Some(number), ..summary })
     }
 
-    /// Applies the refusals that need no copy of the source.
-    fn admit(&self) -> Result<Existing, BackupError> {
+    /// Finds the existing backups, and checks that the source may add to them. These are the checks
+    /// that need no copy of the source.
+    fn admit(&self) -> Result<ExistingBackups, BackupError> {
         let Run { options, identity, repository, pinning, .. } = *self;
         let numbers = repository.confirmed_numbers()?;
-        let (previous, regressions) = self.previous(&numbers)?;
+        let (previous, regressions) = self.read_previous(&numbers)?;
         let role = Role::find(options, identity, repository, pinning)?;
         role.admit(options, repository.bucket.location(), &numbers, previous.as_ref())?;
         if let Some(previous) = &previous {
             ownership::refuse_other_prefix(options, identity, repository, previous)?;
         }
-        let accepted = accept(options, &repository.path(), regressions)?;
-        Ok(Existing { numbers, previous, accepted, is_source_a_copy: role.is_copy() })
+        let loss_warnings = check_regressions(options, &repository.path(), regressions)?;
+        Ok(ExistingBackups { numbers, previous, loss_warnings, is_source_a_copy: role.is_copy() })
     }
 
     /// Uploads the parts of the new backup, and returns its list.
     fn upload(
         &self,
         lease: &Lease<'_>,
-        existing: &Existing,
+        existing: &ExistingBackups,
         keep: NonZeroUsize,
     ) -> Result<(Summary, FileList), BackupError> {
         let Run { options, identity, repository, work, pinning } = *self;
         let previous = existing.previous.as_ref();
         let is_of_copy = existing.is_source_a_copy;
-        let stock = &Stock::new(repository.parts()?);
+        let stored_parts = &StoredParts::new(repository.parts()?);
         let setup = Setup { options, identity, work: &work.path, has_backup: previous.is_some() };
-        let staged = setup.attempt(|job| {
-            Attempt { job, repository, work, stock, previous, keep, pinning, is_of_copy }.run()
+        let outcome = setup.attempt(|job| {
+            Attempt { job, repository, work, stored_parts, previous, keep, pinning, is_of_copy }
+                .run()
         });
-        let is_refused = matches!(staged, Err(BackupError::Worse(..) | BackupError::Damaged(_)));
+        let is_refused = matches!(outcome, Err(BackupError::Worse(..) | BackupError::Damaged(_)));
         if is_refused && previous.is_some() {
-            // A scheduled job would add parts with each refusal. The next backup deletes any rest.
-            let added = stock.added().into_iter().collect();
-            let _ = prune::run(repository, lease, &existing.numbers, NonZeroUsize::MAX, added);
+            // The new parts are deleted, or a scheduled job would add more with each refusal. If
+            // that fails, the next backup deletes them.
+            let new_parts = stored_parts.added().into_iter().collect();
+            let _ = prune::run(repository, lease, &existing.numbers, NonZeroUsize::MAX, new_parts);
         }
-        staged
+        outcome
     }
 
     /// Completes the backup, and returns its number.
@@ -236,7 +253,7 @@ impl Run<'_> {
         list: &FileList,
     ) -> Result<u64, BackupError> {
         let repository = self.repository;
-        // The source was not compared with such a backup.
+        // If a newer backup shows up only now, the source was not compared with it.
         if let Some(missed) = repository.numbers()?.pop().filter(|last| newest < *last) {
             return Err(BackupError::Unlisted(repository.url(&repository::list_key(missed))));
         }
@@ -264,37 +281,45 @@ impl Run<'_> {
         Ok(pruned)
     }
 
-    /// The newest list that can be read, and the reasons against the run that show before the copy.
-    fn previous(
+    /// Returns the newest list that can be read, and those reasons against replacing it that are
+    /// known before anything is copied.
+    fn read_previous(
         &self,
         numbers: &[u64],
     ) -> Result<(Option<FileList>, Vec<Regression>), BackupError> {
-        let own = self.identity;
-        let path = self.repository.path();
         let mut regressions = Vec::new();
-        for number in numbers.iter().rev() {
-            let Some(list) = self.repository.read_list(*number)? else {
-                let url = self.repository.url(&repository::list_key(*number));
-                if !self.options.accepts_loss {
-                    return Err(BackupError::DamagedList(url));
-                }
-                regressions.push(Regression::Unreadable(url));
-                continue;
-            };
-            let found = list.identity().expect("a decoded list has an identity");
-            if found.cluster_id != own.cluster_id {
-                let found = found.cluster_id;
-                let own = own.cluster_id.clone();
-                return Err(BackupError::OtherCluster { path, found, own });
+        for &number in numbers.iter().rev() {
+            if let Some(list) = self.repository.read_list(number)? {
+                regressions.extend(self.compare_identity(&list)?);
+                return Ok((Some(list), regressions));
             }
-            if member::is_member(&self.options.directory) && found.node_id != own.node_id {
-                return Err(BackupError::OtherBroker(path, found.node_id.0));
+            let url = self.repository.url(&repository::list_key(number));
+            if !self.options.accepts_loss {
+                return Err(BackupError::DamagedList(url));
             }
-            let is_real = list.manifest.source.is_none_or(|it| it.has_directory_id);
-            let id = found.directory_id.filter(|_| is_real);
-            regressions.extend(comparison::of_directory_ids(id, own.directory_id));
-            return Ok((Some(list), regressions));
+            regressions.push(Regression::Unreadable(url));
         }
         Ok((None, regressions))
+    }
+
+    /// Refuses the backup of another cluster or broker. Another directory id is only a regression.
+    fn compare_identity(&self, previous: &FileList) -> Result<Option<Regression>, BackupError> {
+        let source = self.identity;
+        let backup = previous.identity().expect("a decoded list has an identity");
+        let path = self.repository.path();
+        if backup.cluster_id != source.cluster_id {
+            return Err(BackupError::OtherCluster {
+                path,
+                backup_cluster: backup.cluster_id,
+                source_cluster: source.cluster_id.clone(),
+            });
+        }
+        if member::is_member(&self.options.directory) && backup.node_id != source.node_id {
+            return Err(BackupError::OtherBroker(path, backup.node_id.0));
+        }
+        if previous.manifest.has_made_up_directory_id() {
+            return Ok(None);
+        }
+        Ok(comparison::compare_directory_ids(backup.directory_id, source.directory_id))
     }
 }

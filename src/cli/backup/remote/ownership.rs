@@ -1,6 +1,8 @@
-//! Keeps a copy of a data directory from replacing the backups of the directory that owns the
-//! tiered prefix. The comparison of two backups cannot do that: a topic that the copy has deleted
-//! looks like one that the original has deleted.
+//! Keeps a copy of a data directory from replacing the backups of the original.
+//!
+//! The original is the directory that owns the *tiered prefix*, the place in a bucket that has the
+//! old segments of tiered topics. The comparison of two backups cannot recognize a copy: a topic
+//! that the copy has deleted looks like one that the original has deleted.
 
 use super::list::FileList;
 use super::pinning::{Pinning, has_pins};
@@ -30,16 +32,16 @@ impl Role {
     ) -> Result<Role, BackupError> {
         let destination = &repository.bucket;
         let tiered = pinning.map(Pinning::bucket);
-        let apart = tiered.filter(|bucket| bucket.location() != destination.location());
-        for bucket in [destination].into_iter().chain(apart) {
-            let Some(found) = Owner::read(bucket)? else { continue };
+        let separate_tiered = tiered.filter(|bucket| bucket.location() != destination.location());
+        for bucket in [destination].into_iter().chain(separate_tiered) {
+            let Some(decoded) = Owner::read(bucket)? else { continue };
+            let owner = decoded.as_ref().ok();
             // The same URL in another store may be the tiered prefix of an unrelated server.
-            let is_unrelated =
-                found.as_ref().is_ok_and(|owner| owner.cluster_id != identity.cluster_id);
+            let is_unrelated = owner.is_some_and(|owner| owner.cluster_id != identity.cluster_id);
             if is_unrelated && bucket.location() != destination.location() {
                 continue;
             }
-            if !is_owner(&options.directory, &identity.cluster_id, found.as_ref().ok()) {
+            if !is_owner(&options.directory, &identity.cluster_id, owner) {
                 return Ok(Role::Copy { owned: bucket.location().clone() });
             }
         }
@@ -57,8 +59,8 @@ impl Role {
         matches!(self, Role::Copy { .. })
     }
 
-    /// A copy may back up only to a prefix without an owner that is new, or whose newest readable
-    /// backup, `previous`, is that of a copy too.
+    /// Refuses a copy, unless the destination has no owner and is new or holds a copy's backups.
+    /// The newest readable backup, `previous`, tells whose backups those are.
     pub fn admit(
         &self,
         options: &BackupOptions,
@@ -67,8 +69,8 @@ impl Role {
         previous: Option<&FileList>,
     ) -> Result<(), BackupError> {
         let Role::Copy { owned } = self else { return Ok(()) };
-        let is_free = numbers.is_empty() || previous.is_some_and(|list| list.is_of_copy);
-        if is_free && owned != destination {
+        let is_open_to_copies = numbers.is_empty() || previous.is_some_and(|list| list.is_of_copy);
+        if is_open_to_copies && owned != destination {
             return Ok(());
         }
         Err(BackupError::NotOwner {
@@ -79,8 +81,9 @@ impl Role {
     }
 }
 
-/// Refuses a source with another tiered prefix than that of the newest backup, `previous`, while
-/// the backup's prefix has another owner. Such a source may well own a copy of that prefix.
+/// Refuses the source if the newest backup, `previous`, names another tiered prefix than the source
+/// does, and another directory owns that prefix. [`Role`] does not catch such a source, because the
+/// source may own a copy of that prefix.
 pub fn refuse_other_prefix(
     options: &BackupOptions,
     identity: &MetaProperties,
@@ -88,10 +91,12 @@ pub fn refuse_other_prefix(
     previous: &FileList,
 ) -> Result<(), BackupError> {
     let destination = repository.bucket.location();
-    let Some(named) = previous.tiered_prefix() else { return Ok(()) };
+    let Some(backup_prefix) = previous.tiered_prefix() else { return Ok(()) };
     // `Role` has checked the owners of the source's prefix and of the destination.
-    let own = remote::location(&options.directory);
-    if own.is_some_and(|own| own == named || own == *destination) || named == *destination {
+    let source_prefix = remote::location(&options.directory);
+    let is_checked = backup_prefix == *destination
+        || source_prefix.is_some_and(|prefix| prefix == backup_prefix || prefix == *destination);
+    if is_checked {
         return Ok(());
     }
     // The owner loses nothing if copied backups, or the backups of a copy, are replaced.
@@ -100,30 +105,31 @@ pub fn refuse_other_prefix(
     if is_copied || previous.is_of_copy {
         return Ok(());
     }
-    match is_of_other_owner(options, identity, &named, destination, previous) {
+    match is_of_other_owner(options, identity, &backup_prefix, destination, previous) {
         Ok(false) => Ok(()),
         Ok(true) => Err(BackupError::OtherPrefix {
             destination: destination.to_string(),
-            owned: named.to_string(),
+            owned: backup_prefix.to_string(),
         }),
         Err(error) if error.is_bucket_missing() || options.accepts_loss => Ok(()),
         Err(error) => Err(BackupError::UnknownOwner {
             destination: destination.to_string(),
-            owned: named.to_string(),
+            owned: backup_prefix.to_string(),
             error,
         }),
     }
 }
 
-/// Whether another directory of this cluster owns `named`, and has its backups in `destination`.
+/// Whether another directory of this cluster owns `backup_prefix`, and has its backups in
+/// `destination`.
 fn is_of_other_owner(
     options: &BackupOptions,
     identity: &MetaProperties,
-    named: &Location,
+    backup_prefix: &Location,
     destination: &Location,
     previous: &FileList,
 ) -> Result<bool, BucketError> {
-    let tiered = open_bucket(named, options.config.as_ref())?;
+    let tiered = open_bucket(backup_prefix, options.config.as_ref())?;
     let has_other_owner = match Owner::read(&tiered)? {
         None => false,
         // An unreadable object does not show that the source is the owner.
@@ -134,7 +140,8 @@ fn is_of_other_owner(
         }
     };
     if has_other_owner && previous.destination.is_none() {
-        // Only the pins tell whether such a list was written to its place, or copied there.
+        // An older list lacks its destination. Only the pins then tell whether the list was written
+        // to its present place or copied there.
         return has_pins(&tiered, destination);
     }
     Ok(has_other_owner)

@@ -1,4 +1,7 @@
-//! Writes and deletes the [pins](crate::tiered::pins) of the backups under one prefix.
+//! Writes and deletes the [pins](crate::tiered::pins) of the backups under one prefix. A pin is an
+//! object in the source's tiered prefix that keeps the server from deleting segments there.
+
+use std::collections::BTreeMap;
 
 use super::heartbeat::Heartbeat;
 use super::lease::Exclusion;
@@ -28,23 +31,35 @@ pub struct Pinning {
     running: Heartbeat,
 }
 
+/// The reason why a backup can pin nothing.
+#[derive(Debug, thiserror::Error)]
+pub enum Unpinned {
+    #[error("the source does not name its bucket")]
+    Unnamed,
+    /// The tiered prefix may be in another store.
+    #[error("this store has no {0}/{key}", key = owner::KEY)]
+    NoOwner(Location),
+    /// The tiered prefix is in another bucket, which may need other keys.
+    #[error(transparent)]
+    OtherBucket(BucketError),
+}
+
 impl Pinning {
-    /// The inner error says why nothing can be pinned: the tiered prefix may be in another store,
-    /// and another bucket may need other keys.
+    /// Opens the source's tiered prefix. The outer error fails the backup. After the inner error
+    /// the backup goes on without pins.
     pub fn open(
         options: &BackupOptions,
         backups: &Location,
-    ) -> Result<Result<Pinning, String>, BackupError> {
+    ) -> Result<Result<Pinning, Unpinned>, BackupError> {
         let Some(tiered) = remote::location(&options.directory) else {
-            return Ok(Err("the source does not name its bucket".to_owned()));
+            return Ok(Err(Unpinned::Unnamed));
         };
-        let opened = open_bucket(&tiered, options.config.as_ref());
-        Ok(match opened.and_then(|it| Ok(Owner::read(&it)?.map(|_| it))) {
-            Ok(Some(bucket)) => Ok(Pinning::new(bucket, backups)),
-            Ok(None) => Err(format!("this store has no {tiered}/{}", owner::KEY)),
-            Err(error) if tiered.bucket() == backups.bucket() => return Err(error.into()),
-            Err(error) => Err(error.to_string()),
-        })
+        match open_if_owned(&tiered, options) {
+            Ok(Some(bucket)) => Ok(Ok(Pinning::new(bucket, backups))),
+            Ok(None) => Ok(Err(Unpinned::NoOwner(tiered))),
+            Err(error) if tiered.bucket() == backups.bucket() => Err(error.into()),
+            Err(error) => Ok(Err(Unpinned::OtherBucket(error))),
+        }
     }
 
     fn new(bucket: Bucket, backups: &Location) -> Pinning {
@@ -64,22 +79,24 @@ impl Pinning {
         Ok(())
     }
 
-    /// A pin that stays behind expires.
+    /// Removes the pin of this run. If that fails, the pin expires.
     pub fn release(&self) {
         self.running.remove(&self.bucket);
     }
 
     /// Pins the segments of a backup whose list is about to be written.
     pub fn add(&self, number: u64, list: &FileList) -> Result<(), BackupError> {
-        let bases = |(folder, entry): (&String, &Entry)| {
-            let PartitionDirectory { topic, partition, .. } =
-                PartitionDirectory::parse(folder).ok()?;
-            let topic_id = TopicId(id::decode(entry.topic_id.as_ref()?).ok()?);
-            Some((RemotePartition { topic, topic_id, partition }.prefix(), entry.remote.clone()?))
-        };
-        let bases = list.manifest.partitions.iter().filter_map(bases).collect();
+        let mut bases = BTreeMap::new();
+        for (folder, entry) in &list.manifest.partitions {
+            if let Some(range) = &entry.remote
+                && let Some(partition) = remote_partition(folder, entry)
+            {
+                bases.insert(partition.prefix(), range.clone());
+            }
+        }
         let pin = Pin { destination: self.destination.clone(), list: list_key(number), bases };
-        Ok(self.bucket.put(&format!("{}{number:010}", self.stem), &document::encode(&pin))?)
+        let key = format!("{}{number:010}", self.stem);
+        Ok(self.bucket.put(&key, &document::encode(&pin))?)
     }
 
     /// Deletes the pins of deleted backups and of killed runs.
@@ -88,17 +105,19 @@ impl Pinning {
         repository: &Repository,
         exclusion: &dyn Exclusion,
     ) -> Result<(), BackupError> {
-        let kept = repository.numbers()?;
+        let kept_numbers = repository.numbers()?;
         let backups = &repository.bucket;
         for object in self.bucket.list(&self.stem)? {
             let key = object.key;
-            let is_over = match key[self.stem.len()..].parse() {
+            // The pin of a finished backup ends in that backup's number.
+            let is_obsolete = match key[self.stem.len()..].parse() {
                 Ok(number) => {
-                    !kept.contains(&number) && backups.lacks(backups.location(), &list_key(number))
+                    !kept_numbers.contains(&number)
+                        && backups.lacks(backups.location(), &list_key(number))
                 }
                 Err(_) => key.ends_with(RUNNING_SUFFIX) && !self.running.is_own(&key),
             };
-            if is_over {
+            if is_obsolete {
                 exclusion.check()?;
                 self.bucket.delete(&key)?;
             }
@@ -113,6 +132,23 @@ pub fn has_pins(tiered: &Bucket, backups: &Location) -> Result<bool, BucketError
     Ok(!pins.is_empty())
 }
 
+/// Opens a tiered prefix. Returns `None` if it lacks the object that names its owner.
+fn open_if_owned(
+    tiered: &Location,
+    options: &BackupOptions,
+) -> Result<Option<Bucket>, BucketError> {
+    let bucket = open_bucket(tiered, options.config.as_ref())?;
+    let has_owner = Owner::read(&bucket)?.is_some();
+    Ok(has_owner.then_some(bucket))
+}
+
+fn remote_partition(folder: &str, entry: &Entry) -> Option<RemotePartition> {
+    let PartitionDirectory { topic, partition, .. } = PartitionDirectory::parse(folder).ok()?;
+    let topic_id = TopicId(id::decode(entry.topic_id.as_ref()?).ok()?);
+    Some(RemotePartition { topic, topic_id, partition })
+}
+
+/// The start of the keys of one destination's pins.
 fn stem_of(destination: &str) -> String {
     format!("{PREFIX}{:016x}-", hash_of(destination.as_bytes()))
 }

@@ -10,9 +10,9 @@ use crate::backup::error::BackupError;
 use crate::internals::parallel;
 
 pub struct Pruned {
-    /// How many backups were deleted.
+    /// The number of backups that were deleted.
     pub backups: usize,
-    /// How many parts were deleted.
+    /// The number of parts that were deleted.
     pub parts: usize,
     /// Set if a damaged list has prevented the deletion of parts.
     pub warning: Option<String>,
@@ -39,13 +39,14 @@ pub fn run(
     keep: NonZeroUsize,
     parts: HashSet<String>,
 ) -> Result<Pruned, BackupError> {
-    let mut numbers = BTreeSet::from_iter(repository.numbers()?);
+    let mut numbers: BTreeSet<u64> = repository.numbers()?.into_iter().collect();
     numbers.extend(known);
     let read_parts = |number| -> Result<Option<Vec<String>>, BackupError> {
         let Some(list) = repository.read_list(number)? else { return Ok(None) };
         Ok(Some(list.parts().map(|part| part.key).collect()))
     };
     let Unneeded { backups, parts, damaged } = unneeded(numbers, parts, keep, &read_parts)?;
+
     let delete = |key: &String| -> Result<(), BackupError> {
         exclusion.check()?;
         Ok(repository.bucket.delete(key)?)
@@ -54,6 +55,7 @@ pub fn run(
         delete(&list_key(*number))?;
     }
     parallel::try_map(parts.iter(), THREADS, delete)?;
+
     let warning = damaged.map(|number| {
         format!(
             "{} is damaged, so no space is freed until that backup expires or you delete that \
@@ -64,6 +66,8 @@ pub fn run(
     Ok(Pruned { backups: backups.len(), parts: parts.len(), warning })
 }
 
+/// Removes the newest `keep` intact backups and their parts from the two sets, and returns the
+/// rest.
 fn unneeded(
     mut backups: BTreeSet<u64>,
     mut parts: HashSet<String>,
@@ -105,13 +109,13 @@ mod tests {
         };
         let stored = HashSet::from(["shared", "unnamed", "1", "2", "3", "4"].map(str::to_owned));
         let keep = NonZeroUsize::new(2).expect("it is not zero");
-        let found = unneeded(BTreeSet::from([1, 2, 3, 4]), stored, keep, &read_parts);
+        let outcome = unneeded(BTreeSet::from([1, 2, 3, 4]), stored, keep, &read_parts);
         let expected = Unneeded {
             backups: backups.iter().copied().collect(),
             parts: parts.iter().copied().map(str::to_owned).collect(),
             damaged,
         };
-        assert_eq!(found.expect("no read fails"), expected);
+        assert_eq!(outcome.expect("no read fails"), expected);
     }
 
     #[test]

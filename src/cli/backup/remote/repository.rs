@@ -1,4 +1,5 @@
-//! The lists and parts of the backups under one prefix.
+//! Reads and writes the objects of the backups under one prefix: each backup's file list, and the
+//! parts that hold the bytes of the files.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::path::PathBuf;
@@ -29,32 +30,35 @@ enum OnArchived {
     CountAsDamage,
 }
 
-/// The parts that a listing shows, by their keys.
-pub struct ListedParts(pub HashMap<String, Object>);
+/// The parts that a listing shows.
+pub struct ListedParts {
+    pub by_key: HashMap<String, Object>,
+}
 
 impl ListedParts {
     /// The first part of a backup that a restore could not download.
     pub fn first_unusable(&self, list: &FileList) -> Option<Part> {
-        list.parts().find(|part| match self.0.get(&part.key) {
+        list.parts().find(|part| match self.by_key.get(&part.key) {
             Some(object) => object.is_archived || object.bytes != part.bytes,
             None => true,
         })
     }
 
     pub fn into_keys(self) -> HashSet<String> {
-        self.0.into_keys().collect()
+        self.by_key.into_keys().collect()
     }
 }
 
 /// A downloaded part.
-pub struct Fetched {
-    /// As many bytes as the part should have. Missing ones are zeros.
+pub struct FetchedPart {
+    /// Exactly as many bytes as the part should have. Zeros stand in for missing bytes.
     pub bytes: Vec<u8>,
-    /// A sentence on how the object differs from the part, if it does.
+    /// A sentence that describes the damage, if the object differs from the part.
     pub damage: Option<String>,
 }
 
 impl Repository {
+    /// Opens the repository for a restore.
     pub fn open(
         location: &Location,
         config: Option<&ServerConfig>,
@@ -89,23 +93,24 @@ impl Repository {
 
     /// The numbers of the backups, oldest first.
     pub fn numbers(&self) -> Result<Vec<u64>, BackupError> {
-        let number = |key: &str| {
-            let number = key.strip_prefix(LISTS)?.strip_suffix(LIST_SUFFIX)?.parse().ok();
-            number.filter(|it| list_key(*it) == key)
-        };
         let objects = self.bucket.list(LISTS)?;
-        let mut numbers = Vec::from_iter(objects.iter().filter_map(|it| number(&it.key)));
+        let mut numbers: Vec<u64> =
+            objects.iter().filter_map(|object| list_number(&object.key)).collect();
         numbers.dyn_sort();
         numbers.dedup();
         Ok(numbers)
     }
 
-    /// Like [`Repository::numbers`], but right even if a listing is incomplete or lags.
+    /// Like [`Repository::numbers`], but right even if a listing is incomplete or lags. It merges
+    /// two listings, and then asks for the following lists by their keys.
     pub fn confirmed_numbers(&self) -> Result<Vec<u64>, BackupError> {
-        let listings = [self.numbers()?, self.numbers()?];
-        let mut numbers = Vec::from_iter(BTreeSet::from_iter(listings.concat()));
+        let mut listed = BTreeSet::new();
+        listed.extend(self.numbers()?);
+        listed.extend(self.numbers()?);
+
+        let mut numbers: Vec<u64> = listed.into_iter().collect();
         loop {
-            let next = numbers.last().map_or(1, |it| it + 1);
+            let next = numbers.last().map_or(1, |newest| newest + 1);
             if self.read_list(next)?.is_none() {
                 return Ok(numbers);
             }
@@ -113,13 +118,14 @@ impl Repository {
         }
     }
 
-    /// `None` if the list is damaged or gone.
+    /// Returns `None` if the list is damaged or gone.
     pub fn read_list(&self, number: u64) -> Result<Option<FileList>, BackupError> {
         let key = list_key(number);
-        match self.bucket.get(&key, LIST_BYTES_MAX)?.map(|it| FileList::decode(&it)) {
-            Some(Ok(list)) => Ok(Some(list)),
-            Some(Err(ListError::Newer)) => Err(BackupError::Newer(self.url(&key).into())),
-            Some(Err(ListError::Damaged)) | None => Ok(None),
+        let Some(object) = self.bucket.get(&key, LIST_BYTES_MAX)? else { return Ok(None) };
+        match FileList::decode(&object) {
+            Ok(list) => Ok(Some(list)),
+            Err(ListError::Newer) => Err(BackupError::Newer(self.url(&key).into())),
+            Err(ListError::Damaged) => Ok(None),
         }
     }
 
@@ -129,7 +135,7 @@ impl Repository {
         let object = list.encode()?;
         self.bucket.put(&key, &object)?;
         if self.bucket.get(&key, LIST_BYTES_MAX)? != Some(object) {
-            // As the newest list it would stop every backup and restore.
+            // A damaged newest list would stop every backup and restore.
             self.bucket.delete(&key)?;
             return Err(BackupError::NotStored(self.url(&key)));
         }
@@ -143,30 +149,35 @@ impl Repository {
                 parts.insert(object.key.clone(), object);
             }
         })?;
-        Ok(ListedParts(parts))
+        Ok(ListedParts { by_key: parts })
     }
 
-    pub fn fetch(&self, part: &Part) -> Result<Fetched, BackupError> {
+    /// Downloads a part, and checks its size and its hash.
+    pub fn fetch(&self, part: &Part) -> Result<FetchedPart, BackupError> {
         let object = match self.bucket.get(&part.key, part.bytes) {
             Err(error) if error.is_archived() && self.on_archived == OnArchived::CountAsDamage => {
                 let damage = format!("{} is archived", self.url(&part.key));
-                return Ok(Fetched { bytes: vec![0; usize_of(part.bytes)], damage: Some(damage) });
+                return Ok(FetchedPart {
+                    bytes: vec![0; usize_of(part.bytes)],
+                    damage: Some(damage),
+                });
             }
             outcome => outcome?,
         };
         let fault = match &object {
             None => Some("is missing".to_owned()),
-            Some(it) if u64_of(it.len()) < part.bytes => {
-                Some(format!("has {} of {} bytes", it.len(), part.bytes))
+            Some(bytes) if u64_of(bytes.len()) < part.bytes => {
+                Some(format!("has {} of {} bytes", bytes.len(), part.bytes))
             }
-            Some(it) if list::hash_of(it) != part.hash => {
+            Some(bytes) if list::hash_of(bytes) != part.hash => {
                 Some("has another checksum than it was written with".to_owned())
             }
             Some(_) => None,
         };
         let mut bytes = object.unwrap_or_default();
         bytes.resize(usize_of(part.bytes), 0);
-        Ok(Fetched { bytes, damage: fault.map(|it| format!("{} {it}", self.url(&part.key))) })
+        let damage = fault.map(|fault| format!("{} {fault}", self.url(&part.key)));
+        Ok(FetchedPart { bytes, damage })
     }
 }
 
@@ -174,9 +185,18 @@ pub fn open_bucket(
     location: &Location,
     config: Option<&ServerConfig>,
 ) -> Result<Bucket, BucketError> {
-    config.map_or_else(|| Bucket::open(location), |it| it.open_bucket(location))
+    match config {
+        Some(config) => config.open_bucket(location),
+        None => Bucket::open(location),
+    }
 }
 
 pub fn list_key(number: u64) -> String {
     format!("{LISTS}{number:010}{LIST_SUFFIX}")
+}
+
+/// The inverse of [`list_key`]. Returns `None` for any key that that function doesn't make.
+fn list_number(key: &str) -> Option<u64> {
+    let number = key.strip_prefix(LISTS)?.strip_suffix(LIST_SUFFIX)?.parse().ok()?;
+    (list_key(number) == key).then_some(number)
 }

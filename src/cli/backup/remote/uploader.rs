@@ -1,7 +1,7 @@
 //! Cuts files into parts, and uploads those that the bucket lacks on several threads.
 //!
-//! The queue has no capacity, so the memory in use is one part for each thread and one for the
-//! reader.
+//! The queue to the threads has no capacity. So the memory in use is one part for each uploading
+//! thread, and one part for the thread that reads the files.
 
 use std::collections::HashMap;
 use std::sync::mpsc::{self, SyncSender};
@@ -16,31 +16,33 @@ use crate::bucket::{Bucket, BucketError};
 use crate::units::{u64_of, usize_of};
 
 /// The parts in the bucket, as far as this run knows.
-pub struct Stock {
-    /// The size of each by its key; `None` for a part that is archived or damaged.
+pub struct StoredParts {
+    /// The size of each part by its key; `None` for a part that is archived or damaged.
     sizes: Mutex<HashMap<String, Option<u64>>>,
     /// The keys that this run has created.
     added: Mutex<Vec<String>>,
 }
 
 pub struct Uploader<'a> {
-    stock: &'a Stock,
+    stored_parts: &'a StoredParts,
     /// Whether a part is uploaded even if the bucket has an object of its key and size.
     overwrites: bool,
+    /// Hands the key and the bytes of a part to an uploading thread.
     queue: SyncSender<(String, Vec<u8>)>,
+    /// The error of a failed upload. No further upload begins once it is set.
     failure: &'a Mutex<Option<BucketError>>,
     /// The bytes that needed no upload.
     pub skipped_bytes: u64,
 }
 
-impl Stock {
-    pub fn new(parts: ListedParts) -> Stock {
+impl StoredParts {
+    pub fn new(parts: ListedParts) -> StoredParts {
         let mut sizes = HashMap::new();
-        for (key, object) in parts.0 {
+        for (key, object) in parts.by_key {
             let size = if object.is_archived { None } else { Some(object.bytes) };
             sizes.insert(key, size);
         }
-        Stock { sizes: Mutex::new(sizes), added: Mutex::default() }
+        StoredParts { sizes: Mutex::new(sizes), added: Mutex::default() }
     }
 
     pub fn has(&self, part: &Part) -> bool {
@@ -56,59 +58,71 @@ impl Stock {
     }
 
     fn note_upload(&self, key: String, bytes: u64) {
-        if locked(&self.sizes).insert(key.clone(), Some(bytes)).is_none() {
+        let previous_size = locked(&self.sizes).insert(key.clone(), Some(bytes));
+        if previous_size.is_none() {
             locked(&self.added).push(key);
         }
     }
 }
 
-/// Runs `work` with an uploader, and waits until all its parts are stored.
+/// Runs `work` with an uploader, and waits until all parts that `work` has queued are stored.
 pub fn with<T>(
     bucket: &Bucket,
-    stock: &Stock,
+    stored_parts: &StoredParts,
     overwrites: bool,
     work: impl FnOnce(&mut Uploader<'_>) -> Result<T, BackupError>,
 ) -> Result<T, BackupError> {
-    let (queue, parts) = mpsc::sync_channel::<(String, Vec<u8>)>(0);
-    let parts = Mutex::new(parts);
+    let (queue, receiver) = mpsc::sync_channel::<(String, Vec<u8>)>(0);
+    let receiver = Mutex::new(receiver);
     let failure = &Mutex::new(None);
-    let next = || locked(&parts).recv().ok();
-    let upload = || {
-        while let Some((key, bytes)) = next() {
+    let next_part = || locked(&receiver).recv().ok();
+    let upload_parts = || {
+        while let Some((key, bytes)) = next_part() {
+            // The queue is still drained after a failure, so that the sender doesn't block.
             if locked(failure).is_some() {
                 continue;
             }
             match bucket.put(&key, &bytes) {
-                Ok(()) => stock.note_upload(key, u64_of(bytes.len())),
+                Ok(()) => stored_parts.note_upload(key, u64_of(bytes.len())),
                 Err(error) => *locked(failure) = Some(error),
             }
         }
     };
-    let done = thread::scope(|scope| {
-        (0..THREADS).for_each(|_| drop(scope.spawn(upload)));
-        work(&mut Uploader { stock, overwrites, queue, failure, skipped_bytes: 0 })
+
+    let output = thread::scope(|scope| {
+        for _ in 0..THREADS {
+            scope.spawn(upload_parts);
+        }
+        // Dropping the uploader closes the queue, which ends the threads.
+        let mut uploader = Uploader { stored_parts, overwrites, queue, failure, skipped_bytes: 0 };
+        work(&mut uploader)
     })?;
-    locked(failure).take().map_or(Ok(done), |error| Err(error.into()))
+    if let Some(error) = locked(failure).take() {
+        return Err(error.into());
+    }
+    Ok(output)
 }
 
 impl Uploader<'_> {
-    /// Uploads a file of `bytes` bytes. `read` fills a buffer from a position on, front to back.
+    /// Uploads a file of `file_bytes` bytes. `read` fills a buffer from a position on, and is
+    /// called with ascending positions.
     pub fn upload(
         &mut self,
-        (folder, name): (&str, &str),
-        bytes: u64,
+        folder: &str,
+        name: &str,
+        file_bytes: u64,
         mut read: impl FnMut(u64, &mut [u8]) -> Result<(), BackupError>,
     ) -> Result<Content, BackupError> {
         let mut hashes = Vec::new();
-        for index in 0..bytes.div_ceil(PART_BYTES) {
+        for index in 0..file_bytes.div_ceil(PART_BYTES) {
             let at = index * PART_BYTES;
-            let mut buffer = vec![0; usize_of((bytes - at).min(PART_BYTES))];
+            let mut buffer = vec![0; usize_of((file_bytes - at).min(PART_BYTES))];
             read(at, &mut buffer)?;
             let hash = list::hash_of(&buffer);
             let bytes = u64_of(buffer.len());
             let part = Part { key: list::key_of(folder, name, index, hash), at, bytes, hash };
             hashes.push(hash);
-            if self.stock.has(&part) && !self.overwrites {
+            if self.stored_parts.has(&part) && !self.overwrites {
                 self.skipped_bytes += bytes;
             } else {
                 self.queue.send((part.key, buffer)).expect("the threads outlive the uploader");
@@ -117,7 +131,7 @@ impl Uploader<'_> {
                 return Err(error.into());
             }
         }
-        Ok(Content::Parts { bytes, hashes })
+        Ok(Content::Parts { bytes: file_bytes, hashes })
     }
 }
 

@@ -2,7 +2,7 @@
 //! a killed server's newest files.
 
 use std::fs::{self, File};
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -26,29 +26,30 @@ pub struct WorkFolder {
 }
 
 impl WorkFolder {
+    /// Makes and locks this user's work folder for the backups to `bucket`.
     pub fn lock(options: &BackupOptions, bucket: &Bucket) -> Result<WorkFolder, BackupError> {
         let source =
             options.directory.canonicalize().map_err(failed("find", &options.directory))?;
-        let given = options.work_parent.clone().unwrap_or_else(|| default_parent(&source));
-        let unusable = |error| BackupError::NoTemporaryFiles(given.clone(), error);
-        let parent = given.canonicalize().map_err(unusable)?;
+        let given_parent = options.work_parent.clone().unwrap_or_else(|| default_parent(&source));
+        let unusable = |error| BackupError::NoTemporaryFiles(given_parent.clone(), error);
+        let parent = given_parent.canonicalize().map_err(unusable)?;
         if parent.starts_with(&source) {
             return Err(BackupError::Nested(source, parent));
         }
+
         let user = rustix::process::geteuid().as_raw();
         let url = bucket.location().to_string();
-        // Two stores may have a bucket and a prefix of the same name.
-        let destination = hash_of(format!("{} {url}", bucket.address()).as_bytes());
-        let name = format!("uringlog-backup-{user}-{destination:016x}");
+        // The address counts too, because two stores may have a bucket and a prefix of the same
+        // name.
+        let destination_hash = hash_of(format!("{} {url}", bucket.address()).as_bytes());
+        let name = format!("uringlog-backup-{user}-{destination_hash:016x}");
         let path = parent.join(&name);
-        let place = parent.metadata().map_err(unusable)?;
-        let boot = fs::read("/proc/sys/kernel/random/boot_id").ok();
-        let system = rustix::system::uname();
-        // Two addresses may lead to one store, and their runs do not share a folder or its lock.
-        let holder = format!("{:?}", (boot, system.nodename(), place.dev(), place.ino(), name));
-        let _lock = destination::lock_folder(&path).map_err(unusable)?;
-        let _lock = _lock.ok_or_else(|| BackupError::Busy(url.into()))?;
-        Ok(WorkFolder { path, holder: format!("{:016x}", hash_of(holder.as_bytes())), _lock })
+        let holder = holder_name(&parent, &name).map_err(unusable)?;
+
+        let Some(_lock) = destination::lock_folder(&path).map_err(unusable)? else {
+            return Err(BackupError::Busy(url.into()));
+        };
+        Ok(WorkFolder { path, holder, _lock })
     }
 
     /// The folder for the metadata of the previous backup.
@@ -58,7 +59,8 @@ impl WorkFolder {
 
     /// Removes the files of an earlier attempt.
     pub fn clear(&self) -> Result<(), BackupError> {
-        for folder in [STAGE_NAME, SCRATCH_NAME, PREVIOUS_NAME].map(|it| self.path.join(it)) {
+        for name in [STAGE_NAME, SCRATCH_NAME, PREVIOUS_NAME] {
+            let folder = self.path.join(name);
             files::remove_folder(&folder)?;
             fs::create_dir(&folder).map_err(failed("make", &folder))?;
         }
@@ -82,10 +84,27 @@ impl Drop for WorkFolder {
     }
 }
 
-/// A minimal container has no `/tmp`, but its volume has room beside the data directory.
+/// Identifies the folder `name` in `parent`, on this host and since its last boot. The name counts
+/// too: two addresses may lead to one store, and their runs share neither a folder nor its lock.
+fn holder_name(parent: &Path, name: &str) -> io::Result<String> {
+    let metadata = parent.metadata()?;
+    let boot_id = fs::read("/proc/sys/kernel/random/boot_id").ok();
+    let system = rustix::system::uname();
+    let identity = (boot_id, system.nodename(), metadata.dev(), metadata.ino(), name);
+    let hash = hash_of(format!("{identity:?}").as_bytes());
+    Ok(format!("{hash:016x}"))
+}
+
+/// Chooses the system's temporary directory if it is writable. A minimal container has no `/tmp`,
+/// but its volume has room beside the data directory.
 fn default_parent(source: &Path) -> PathBuf {
-    let usual = std::env::temp_dir();
-    let is_writable = |it: &Path| access(it, Access::WRITE_OK).is_ok();
-    let beside = source.parent().filter(|it| !is_writable(&usual) && is_writable(it));
-    beside.map_or(usual, Path::to_owned)
+    let temp_dir = std::env::temp_dir();
+    let is_writable = |folder: &Path| access(folder, Access::WRITE_OK).is_ok();
+    if let Some(source_parent) = source.parent()
+        && !is_writable(&temp_dir)
+        && is_writable(source_parent)
+    {
+        return source_parent.to_owned();
+    }
+    temp_dir
 }

@@ -1,4 +1,4 @@
-//! Why nothing is restored.
+//! The errors of a restore.
 
 use std::path::PathBuf;
 
@@ -6,19 +6,19 @@ use crate::backup::error::{BackupError, listed};
 use crate::bucket::Location;
 use crate::inspect::verify::VerifyError;
 
-/// Why a restore ends early. The backup is as it was.
+/// The reason why a restore has failed. The backup is unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
-    /// The source has no manifest.
+    /// The directory that is named as the backup has no manifest.
     #[error(
         "{} is no backup: it has no uringlog-backup.json. The backup comes first, then the new \
          directory; `uringlog backup` copies a data directory", .0.display()
     )]
     NoBackup(PathBuf),
-    /// A backup was killed between its two renames.
+    /// A backup was killed between the two renames with which it replaces the previous backup.
     #[error("an interrupted run has left the backup in {}: restore that directory", .0.display())]
     MovedAside(PathBuf),
-    /// Somebody may write to the backup.
+    /// Another process has locked the backup, and may write to it.
     #[error(
         "{} is in use: wait for the backup to it, or stop the server that runs on it", .0.display()
     )]
@@ -32,7 +32,7 @@ pub enum RestoreError {
     /// The new directory would lie in the backup.
     #[error("{} lies inside the backup: name a place apart from it", .0.display())]
     Nested(PathBuf),
-    /// The new directory has somebody's files.
+    /// The new directory already has files.
     #[error(
         "{} is not empty (it has {name}), so it is left alone: name a new directory, or rename \
          this one. It may have newer records than the backup", directory.display()
@@ -40,7 +40,7 @@ pub enum RestoreError {
     NotEmpty {
         /// The new directory.
         directory: PathBuf,
-        /// One of the things in it.
+        /// The name of one of the directory's entries.
         name: String,
     },
     /// Another process writes to the new directory.
@@ -69,7 +69,7 @@ pub enum RestoreError {
          --list and --backup, or add --allow-damage to restore this one without the damaged records"
     )]
     DamagedObject(String),
-    /// A backup has run meanwhile.
+    /// A newer backup has deleted the chosen one during the restore.
     #[error(
         "a newer backup has replaced backup {0} during the restore: pause the backups or raise \
          their --keep, and run the command again"
@@ -78,7 +78,7 @@ pub enum RestoreError {
     /// The backup can't be checked at all.
     #[error(transparent)]
     Verify(#[from] VerifyError),
-    /// A file or folder.
+    /// A step that backups use too has failed, such as an operation on a file.
     #[error(transparent)]
     File(#[from] BackupError),
 }

@@ -1,8 +1,8 @@
 //! `uringlog restore`: verifies a backup and copies it into an empty directory. The backup is only
 //! read, so it may lie on a read-only mount.
 //!
-//! `verify` checks the batches, indexes and checkpoints. The manifest shows what that can't: that
-//! no folder or segment is missing, and that each segment has the bytes it was written with.
+//! `verify` checks the batches, indexes and checkpoints. The manifest allows two further checks:
+//! that no folder or segment is missing, and that each segment has the bytes it was written with.
 
 mod error;
 
@@ -21,7 +21,7 @@ use rustix::fs::{FlockOperation, fcntl_lock};
 use rustix::io::Errno;
 
 use super::error::{BackupError, failed};
-use super::manifest::{self, Manifest, Piece};
+use super::manifest::{self, Entry, Manifest, Piece};
 use super::meter::Meter;
 use super::{Dependency, THREADS, comparison, destination, files, inventory, served};
 use crate::broker::files::directory::topic_id_in;
@@ -60,7 +60,7 @@ const NOT_COPIED: [&str; 10] = [
 pub struct RestoreOptions {
     /// The backup: a directory, or `s3://BUCKET/PREFIX`.
     pub backup: PathBuf,
-    /// Which backup of a bucket; by default the newest.
+    /// The number of the backup in a bucket; by default the newest backup is chosen.
     pub number: Option<u64>,
     /// The new data directory.
     pub directory: PathBuf,
@@ -83,7 +83,7 @@ pub struct Restored {
     pub is_member: bool,
     /// Whether the backup is that of a store of the library.
     pub is_store: bool,
-    /// Those of internal topics and the metadata log included.
+    /// The number of partitions, including those of internal topics and the metadata log.
     pub partitions: usize,
     /// The size of all files together.
     pub bytes: u64,
@@ -95,18 +95,20 @@ pub struct Restored {
     pub warnings: Vec<String>,
 }
 
-/// The files and folders to copy, by paths below the backup.
+/// The files and folders to copy, by their paths relative to the backup.
 #[derive(Default)]
 struct Listing {
     folders: Vec<String>,
     files: Vec<PathBuf>,
     bytes: u64,
+    /// A warning for each entry that is not copied.
     left_out: Vec<String>,
 }
 
-struct Job<'a> {
+struct DirectoryRestore<'a> {
     options: &'a RestoreOptions,
-    /// `None` unless it describes the files: it may be damaged, or a server may have run since.
+    /// `None` if the manifest is damaged, or if a server has run on the backup since it was
+    /// written.
     manifest: Option<&'a Manifest>,
     meter: Meter,
 }
@@ -114,50 +116,67 @@ struct Job<'a> {
 /// Restores a backup.
 ///
 /// # Errors
-/// [`RestoreError`]; what was copied is removed again.
+/// [`RestoreError`]. The files that were copied are then removed again.
 pub fn run(options: &RestoreOptions) -> Result<Restored, RestoreError> {
-    let location = |path| Location::of(path).map_err(BackupError::from);
-    match (location(&options.backup)?, location(&options.directory)?) {
-        (_, Some(_)) => Err(BackupError::RemoteDirectory.into()),
-        (Some(location), None) => remote::run(options, &location),
-        (None, None) if options.number.is_some() => {
-            Err(BackupError::OnlyForBuckets("--backup").into())
-        }
-        (None, None) => from_directory(options),
+    let backup_location = Location::of(&options.backup).map_err(BackupError::from)?;
+    let directory_location = Location::of(&options.directory).map_err(BackupError::from)?;
+    if directory_location.is_some() {
+        return Err(BackupError::RemoteDirectory.into());
+    }
+    match backup_location {
+        Some(location) => remote::run(options, &location),
+        None if options.number.is_some() => Err(BackupError::OnlyForBuckets("--backup").into()),
+        None => from_directory(options),
     }
 }
 
 fn from_directory(options: &RestoreOptions) -> Result<Restored, RestoreError> {
     let root = &options.backup;
-    let _unchanging = lock_shared(root)?;
+    let _backup_lock = lock_shared(root)?;
     let manifest = Manifest::read(root)?;
-    let sign = served::sign(root, manifest.as_ref());
-    let has = |name: &str| root.join(name).exists();
-    if sign.is_some() && (!has(clean_shutdown::FILE_NAME) || has(journal_count::FILE_NAME)) {
+    let server_evidence = served::evidence(root, manifest.as_ref());
+    let was_served = server_evidence.is_some();
+    if was_served && !was_stopped_cleanly(root) {
         return Err(RestoreError::Crashed(root.clone()));
     }
     let listing = list(root)?;
     let target = Target::check(&options.directory, Some(root))?;
-    let meter = Meter::new("restore", None, options.shows_progress);
-    let job = Job { options, manifest: manifest.as_ref().filter(|_| sign.is_none()), meter };
-    job.meter.say("verifying the backup");
-    let mut damage = [job.missing(), job.findings(&listing)?].concat();
-    let found = SettingsRecord::read(root);
-    damage.extend(found.as_ref().err().map(ToString::to_string));
-    damage.extend(manifest.is_none().then(|| format!("{} is damaged", manifest::FILE_NAME)));
-    job.refuse(&damage)?;
-    let settings = SettingsRecord::of_backup(found.clone().ok().flatten());
-    let unfinished = target.begin(root.metadata().map_err(failed("read", root))?.mode())?;
-    damage.extend(job.copy(&listing, unfinished.path())?);
-    job.refuse(&damage)?;
-    if let Some(manifest) = job.manifest {
+    let restore = DirectoryRestore {
+        options,
+        manifest: if was_served { None } else { manifest.as_ref() },
+        meter: Meter::new("restore", None, options.shows_progress),
+    };
+
+    restore.meter.print("verifying the backup");
+    let mut damage = restore.find_missing();
+    damage.extend(restore.verify(&listing)?);
+    let recorded_settings = SettingsRecord::read(root);
+    let are_settings_readable = recorded_settings.is_ok();
+    if let Err(error) = &recorded_settings {
+        damage.push(error.to_string());
+    }
+    if manifest.is_none() {
+        damage.push(format!("{} is damaged", manifest::FILE_NAME));
+    }
+    restore.refuse_damage(&damage)?;
+    let settings = SettingsRecord::of_backup(recorded_settings.ok().flatten());
+
+    let backup_mode = root.metadata().map_err(failed("read", root))?.mode();
+    let unfinished = target.begin(backup_mode)?;
+    damage.extend(restore.copy(&listing, unfinished.path())?);
+    restore.refuse_damage(&damage)?;
+    if let Some(manifest) = restore.manifest {
         super::tiered::drop_all_misleading_epochs(unfinished.path(), manifest)?;
     }
-    // A server that has run on the backup has changed the settings. Lost ones keep their checksum,
-    // so that the first start is refused.
+
     let has_catalogs = manifest.as_ref().is_some_and(Manifest::has_catalogs);
-    let time = manifest.as_ref().map(|it| Timestamp(it.time_ms));
-    if let Some(manifest) = manifest.filter(|_| sign.is_some() && found.is_ok()) {
+    let time = manifest.as_ref().map(|manifest| Timestamp(manifest.time_ms));
+    // A server that has run on the backup has changed the settings, so the manifest needs their new
+    // checksum. If the settings are lost, the old checksum stays, and the first start is refused.
+    if was_served
+        && are_settings_readable
+        && let Some(manifest) = manifest
+    {
         unfinished.renew_manifest(manifest, &settings)?;
     }
     let is_store = store::is_store(root);
@@ -166,10 +185,13 @@ fn from_directory(options: &RestoreOptions) -> Result<Restored, RestoreError> {
     } else {
         unfinished.finish(root, &settings)?;
     }
+
     let mut warnings = [damage, listing.left_out].concat();
-    warnings.extend(sign.map(|it| {
-        format!("a server has run on the backup ({it}); what it has written is restored too")
-    }));
+    if let Some(evidence) = server_evidence {
+        warnings.push(format!(
+            "a server has run on the backup ({evidence}); what it has written is restored too"
+        ));
+    }
     Ok(Restored {
         number: None,
         time,
@@ -183,10 +205,13 @@ fn from_directory(options: &RestoreOptions) -> Result<Restored, RestoreError> {
     })
 }
 
-/// Keeps servers and `uringlog backup` out, without writing anything. A copy of a backup may lack
-/// the lock's file.
+fn was_stopped_cleanly(root: &Path) -> bool {
+    root.join(clean_shutdown::FILE_NAME).exists() && !root.join(journal_count::FILE_NAME).exists()
+}
+
+/// Checks that `root` is a backup, and keeps servers and `uringlog backup` out of it, without
+/// writing anything. Returns `None` if the lock file is absent, as it may be in a copy of a backup.
 fn lock_shared(root: &Path) -> Result<Option<File>, RestoreError> {
-    let path = root.join(LOCK_FILE);
     if let Some(aside) = destination::moved_aside(root) {
         return Err(RestoreError::MovedAside(aside));
     }
@@ -198,114 +223,133 @@ fn lock_shared(root: &Path) -> Result<Option<File>, RestoreError> {
         let identity = root.join(properties::FILE_NAME);
         identity.metadata().map_err(failed("read", &identity))?;
     }
+
+    let path = root.join(LOCK_FILE);
     let file = match File::open(&path) {
+        Ok(file) => file,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        opened => opened.map_err(failed("read", &path))?,
+        Err(error) => return Err(failed("read", &path)(error).into()),
     };
-    let is_held = matches!(
-        fcntl_lock(&file, FlockOperation::NonBlockingLockShared),
-        Err(Errno::ACCESS | Errno::AGAIN)
-    );
-    // A new backup may just have taken the place of the one whose file is open.
-    let inode = |found: std::io::Result<fs::Metadata>| found.ok().map(|it| it.ino());
-    match is_held || inode(file.metadata()) != inode(path.metadata()) {
-        true => Err(RestoreError::InUse(root.to_owned())),
-        false => Ok(Some(file)),
+    let outcome = fcntl_lock(&file, FlockOperation::NonBlockingLockShared);
+    if matches!(outcome, Err(Errno::ACCESS | Errno::AGAIN)) {
+        return Err(RestoreError::InUse(root.to_owned()));
     }
+
+    // A new backup may just have replaced the one whose lock file is open.
+    let locked_inode = file.metadata().ok().map(|metadata| metadata.ino());
+    let current_inode = path.metadata().ok().map(|metadata| metadata.ino());
+    if locked_inode != current_inode {
+        return Err(RestoreError::InUse(root.to_owned()));
+    }
+    Ok(Some(file))
 }
 
-/// Kafka refuses a directory with a folder that is no partition's, so those stay behind.
+/// Lists the files to copy. A folder that is no partition's is left out, because Kafka refuses a
+/// data directory that has one.
 fn list(root: &Path) -> Result<Listing, BackupError> {
     let mut listing = Listing::default();
     let mut paths = Vec::new();
     for name in files::names(root)? {
-        match PartitionDirectory::parse(&name).map(|it| it.state) {
-            Ok(DirectoryState::Deleted(_)) => {}
-            Ok(_) if root.join(&name).is_dir() => {
-                let inside = files::names(&root.join(&name))?;
-                paths.extend(inside.iter().map(|it| Path::new(&name).join(it)));
-                listing.folders.push(name);
+        let state = PartitionDirectory::parse(&name).ok().map(|directory| directory.state);
+        if matches!(state, Some(DirectoryState::Deleted(_))) {
+            continue;
+        }
+        if state.is_some() && root.join(&name).is_dir() {
+            for file_name in files::names(&root.join(&name))? {
+                paths.push(Path::new(&name).join(file_name));
             }
-            _ if NOT_COPIED.contains(&name.as_str()) || name == root_files::LOST_AND_FOUND => {}
-            _ => paths.push(name.into()),
+            listing.folders.push(name);
+        } else if !NOT_COPIED.contains(&name.as_str()) && name != root_files::LOST_AND_FOUND {
+            paths.push(name.into());
         }
     }
+
     for path in paths {
-        match root.join(&path).metadata() {
-            Ok(found) if found.is_file() => {
-                listing.bytes += found.len();
-                listing.files.push(path);
-            }
-            _ => listing
-                .left_out
-                .push(format!("{} is no file of a server, and is left out", path.display())),
+        if let Ok(metadata) = root.join(&path).metadata()
+            && metadata.is_file()
+        {
+            listing.bytes += metadata.len();
+            listing.files.push(path);
+        } else {
+            let warning = format!("{} is no file of a server, and is left out", path.display());
+            listing.left_out.push(warning);
         }
     }
     Ok(listing)
 }
 
-/// The manifest does not list the snapshot that stands for a running member's metadata log. A
-/// broker that has founded a cluster has no such log until it has joined.
+/// Describes the damage if the backup of a cluster's broker has no readable metadata. This needs a
+/// check of its own, because the manifest does not list the snapshot of a running broker's
+/// metadata.
 fn unreadable_metadata(root: &Path) -> Option<String> {
+    // A broker that has founded a cluster has no metadata log until it has joined that cluster.
     let has_joined = member::is_member(root) && !root.join(founding::FILE_NAME).exists();
-    (has_joined && inventory::image_in(root).is_none())
-        .then(|| format!("{} cannot be read", comparison::metadata_name()))
+    if has_joined && inventory::image_in(root).is_none() {
+        return Some(format!("{} cannot be read", comparison::metadata_folder_name()));
+    }
+    None
 }
 
-impl Job<'_> {
-    fn refuse(&self, damage: &[String]) -> Result<(), RestoreError> {
-        match damage.is_empty() || self.options.allows_damage {
-            true => Ok(()),
-            false => Err(RestoreError::Damaged(self.options.backup.clone(), damage.to_vec())),
-        }
+/// Adds a line to `damage` for each way in which a folder falls short of its manifest entry.
+fn check_folder(folder: &Path, entry: &Entry, damage: &mut Vec<String>) {
+    if !folder.is_dir() {
+        damage.push(format!("{} is missing", folder.display()));
+        return;
+    }
+    let topic_id = topic_id_in(folder).map(|topic_id| id::encode(topic_id.0));
+    if topic_id != entry.topic_id {
+        damage.push(format!("{} has lost its topic id", folder.display()));
+    }
+    let catalog = folder.join(CATALOG_NAME);
+    if entry.remote.is_some() && !catalog.is_file() {
+        damage.push(format!("{} is missing", catalog.display()));
     }
 
-    /// Names the files that the manifest lists and the backup lacks.
-    fn missing(&self) -> Vec<String> {
+    for piece in &entry.pieces {
+        let path = folder.join(piece.name(FileKind::Log));
+        match path.metadata().map(|metadata| metadata.len()) {
+            Ok(bytes) if bytes == piece.bytes => {}
+            Ok(bytes) => {
+                damage.push(format!("{} has {bytes} of {} bytes", path.display(), piece.bytes));
+            }
+            Err(error) => damage.push(format!("{}: {error}", path.display())),
+        }
+    }
+}
+
+impl DirectoryRestore<'_> {
+    /// Fails if there is any damage, unless the operator allows it.
+    fn refuse_damage(&self, damage: &[String]) -> Result<(), RestoreError> {
+        if damage.is_empty() || self.options.allows_damage {
+            return Ok(());
+        }
+        Err(RestoreError::Damaged(self.options.backup.clone(), damage.to_vec()))
+    }
+
+    /// Returns a line for each file that the backup should have, and lacks wholly or in part.
+    fn find_missing(&self) -> Vec<String> {
         let root = &self.options.backup;
-        let mut found = Vec::new();
-        for (name, entry) in self.manifest.iter().flat_map(|it| &it.partitions) {
-            let folder = root.join(name);
-            if !folder.is_dir() {
-                found.push(format!("{} is missing", folder.display()));
-                continue;
-            }
-            if topic_id_in(&folder).map(|it| id::encode(it.0)) != entry.topic_id {
-                found.push(format!("{} has lost its topic id", folder.display()));
-            }
-            if entry.remote.is_some() && !folder.join(CATALOG_NAME).is_file() {
-                found.push(format!("{} is missing", folder.join(CATALOG_NAME).display()));
-            }
-            for piece in &entry.pieces {
-                let path = folder.join(piece.name(FileKind::Log));
-                match path.metadata().map(|it| it.len()) {
-                    Ok(bytes) if bytes == piece.bytes => {}
-                    Ok(bytes) => {
-                        found.push(format!(
-                            "{} has {bytes} of {} bytes",
-                            path.display(),
-                            piece.bytes
-                        ));
-                    }
-                    Err(error) => found.push(format!("{}: {error}", path.display())),
-                }
+        let mut damage = Vec::new();
+        if let Some(manifest) = self.manifest {
+            for (name, entry) in &manifest.partitions {
+                check_folder(&root.join(name), entry, &mut damage);
             }
         }
-        found.extend(unreadable_metadata(root));
-        found
+        damage.extend(unreadable_metadata(root));
+        damage
     }
 
     /// The findings of `uringlog verify` in the files that are copied.
-    fn findings(&self, listing: &Listing) -> Result<Vec<String>, RestoreError> {
+    fn verify(&self, listing: &Listing) -> Result<Vec<String>, RestoreError> {
         let root = &self.options.backup;
         let threads = affinity::allowed_cores().len();
         let options =
             VerifyOptions { directory: root.clone(), threads, is_deep: false, json: false };
         let is_left_out = |path: &Path| {
-            let name = path.strip_prefix(root).ok().and_then(|it| it.iter().next());
-            name.is_some_and(|name| {
-                root.join(name).is_dir() && !listing.folders.iter().any(|it| name == it.as_str())
-            })
+            let Ok(relative) = path.strip_prefix(root) else { return false };
+            let Some(name) = relative.iter().next() else { return false };
+            root.join(name).is_dir()
+                && !listing.folders.iter().any(|folder| name == folder.as_str())
         };
         let mut problems = Vec::new();
         for finding in verify::findings(&options)? {
@@ -316,23 +360,30 @@ impl Job<'_> {
         Ok(problems)
     }
 
-    /// Returns the segments whose checksums differ from the manifest's.
+    /// Copies the listed files into `to`. Returns a line for each segment whose checksum differs
+    /// from the one in the manifest.
     fn copy(&self, listing: &Listing, to: &Path) -> Result<Vec<String>, BackupError> {
         let root = &self.options.backup;
-        self.meter.expect(listing.bytes);
+        self.meter.add_to_total(listing.bytes);
         for name in &listing.folders {
-            fs::create_dir(to.join(name)).map_err(failed("make", &to.join(name)))?;
+            let folder = to.join(name);
+            fs::create_dir(&folder).map_err(failed("make", &folder))?;
         }
-        let damaged = parallel::try_map(listing.files.iter(), THREADS, |path| {
-            let crc = self.copy_file(&root.join(path), &to.join(path))?;
-            let is_changed = self.piece_at(path).is_some_and(|it| it.crc != crc);
-            Ok::<_, BackupError>(is_changed.then(|| {
-                format!(
-                    "{} has another checksum than it was written with",
-                    root.join(path).display()
-                )
-            }))
+
+        let checksums = parallel::try_map(listing.files.iter(), THREADS, |path| {
+            self.copy_file(&root.join(path), &to.join(path))
         })?;
+        let mut damage = Vec::new();
+        for (path, crc) in listing.files.iter().zip(checksums) {
+            if self.piece_at(path).is_some_and(|piece| piece.crc != crc) {
+                let path = root.join(path);
+                damage.push(format!(
+                    "{} has another checksum than it was written with",
+                    path.display()
+                ));
+            }
+        }
+
         parallel::try_map(listing.folders.iter(), THREADS, |name| {
             let from = root.join(name);
             let to = to.join(name);
@@ -341,18 +392,20 @@ impl Job<'_> {
             files::set_access(&folder, &original, original.mode() | 0o700);
             folder.sync_all().map_err(failed("sync", &to))
         })?;
-        Ok(damaged.into_iter().flatten().collect())
+        Ok(damage)
     }
 
+    /// The manifest's description of the segment at a path of the form `FOLDER/BASE.log`.
     fn piece_at(&self, path: &Path) -> Option<&Piece> {
         let (folder, name) = path.to_str()?.split_once('/')?;
         let base: u64 = name.strip_suffix(".log")?.parse().ok()?;
         let pieces = &self.manifest?.partitions.get(folder)?.pieces;
-        pieces.binary_search_by_key(&base, |it| it.base).ok().map(|number| &pieces[number])
+        let index = pieces.binary_search_by_key(&base, |piece| piece.base).ok()?;
+        Some(&pieces[index])
     }
 
-    /// Returns the CRC-32C of the bytes. A served backup has journals and indexes that are mostly
-    /// zeros, which are not written.
+    /// Copies a file, and returns the CRC-32C of its bytes. Chunks of zeros are not written: a
+    /// backup on which a server has run has journals and indexes that are mostly zeros.
     fn copy_file(&self, from: &Path, to: &Path) -> Result<u32, BackupError> {
         let mut source = File::open(from).map_err(failed("read", from))?;
         let original = source.metadata().map_err(failed("read", from))?;
@@ -361,16 +414,17 @@ impl Job<'_> {
         let mut crc = 0;
         let mut buffer = Vec::new();
         while at < original.len() {
-            buffer.resize(usize_of(self.meter.read_bytes().min(original.len() - at)), 0);
+            buffer.resize(usize_of(self.meter.chunk_bytes().min(original.len() - at)), 0);
             source.read_exact(&mut buffer).map_err(failed("read", from))?;
             if buffer.iter().any(|byte| *byte != 0) {
                 target.write_all_at(&buffer, at).map_err(failed("write", to))?;
             }
-            self.meter.count(&buffer);
-            at = at + u64_of(buffer.len());
+            self.meter.count_and_throttle(&buffer);
+            at += u64_of(buffer.len());
             crc = crc32c::crc32c_append(crc, &buffer);
         }
-        let finished = target.set_len(at).and_then(|()| files::finish(&target, &original));
-        finished.map(|()| crc).map_err(failed("write", to))
+        target.set_len(at).map_err(failed("write", to))?;
+        files::finish_copy(&target, &original).map_err(failed("write", to))?;
+        Ok(crc)
     }
 }

@@ -1,8 +1,8 @@
 //! The directory that a restore fills.
 //!
-//! It may be a mount point, so it can't be put together elsewhere and renamed. Instead its
-//! `meta.properties` is a placeholder until all else is durable. No server starts on that, and the
-//! next restore knows from it that the files beside it are its own to remove.
+//! The directory may be a mount point, so it can't be put together elsewhere and renamed. Instead
+//! its `meta.properties` is a placeholder until all other files are durable. No server starts on
+//! the placeholder, and it tells the next restore that the files beside it may be removed.
 
 use std::fs::{self, File, Metadata};
 use std::io::Write;
@@ -27,18 +27,18 @@ pub const WORK_NAME: &str = "uringlog-restore.tmp";
 
 /// A directory that is absent, empty, or left by an interrupted restore.
 pub struct Target<'a> {
-    /// Without links.
+    /// The absolute path, with symbolic links resolved.
     path: PathBuf,
-    /// `None` for a backup in a bucket.
+    /// The directory of the backup; `None` for a backup in a bucket.
     backup: Option<&'a Path>,
 }
 
-/// The directory while it is filled. Dropping it removes what was copied.
+/// The directory while it is filled. Dropping this value removes the files that were copied.
 pub struct Unfinished<'a> {
     target: Target<'a>,
     /// The owner and mode that new files follow.
     access: Metadata,
-    /// The directory as it was, if somebody has prepared it for a user other than root.
+    /// The directory's original metadata, if it already belonged to a user other than root.
     prepared: Option<Metadata>,
     was_absent: bool,
     is_finished: bool,
@@ -46,42 +46,47 @@ pub struct Unfinished<'a> {
 }
 
 impl<'a> Target<'a> {
-    /// Refuses a directory that holds anything. Changes nothing.
+    /// Refuses a directory that holds anything but the files of an interrupted restore. Changes
+    /// nothing.
     pub fn check(path: &Path, backup: Option<&'a Path>) -> Result<Target<'a>, RestoreError> {
-        let resolved = std::path::absolute(path).and_then(|it| destination::resolve(&it));
-        let target = Target { path: resolved.map_err(failed("find", path))?, backup };
-        if let Some(backup) = backup
-            && target.path.starts_with(backup.canonicalize().map_err(failed("find", backup))?)
-        {
-            return Err(RestoreError::Nested(target.path));
+        let path = destination::resolve(path).map_err(failed("find", path))?;
+        if let Some(backup) = backup {
+            let backup = backup.canonicalize().map_err(failed("find", backup))?;
+            if path.starts_with(backup) {
+                return Err(RestoreError::Nested(path));
+            }
         }
-        target.leftovers().map(|_| target)
+        let target = Target { path, backup };
+        target.leftovers()?;
+        Ok(target)
     }
 
-    /// Locks the directory, and makes it one that no server starts on. It gets no permission
-    /// that `mode_max` lacks.
+    /// Locks the directory, and writes the placeholder on which no server starts. The group and
+    /// others get no permission that `mode_max` lacks.
     pub fn begin(self, mode_max: u32) -> Result<Unfinished<'a>, RestoreError> {
         let path = self.path.clone();
-        let was_absent = !self.path.exists();
-        // A bucket's backup may come from a host with other user ids, so the place decides.
-        let model =
-            self.backup.or_else(|| path.ancestors().find(|it| it.exists())).unwrap_or(&path);
-        let access = model.metadata().map_err(failed("read", model))?;
+        let was_absent = !path.exists();
+        let access_model = match self.backup {
+            Some(backup) => backup,
+            // A backup in a bucket may come from a host with other user ids. So the new files
+            // follow the directory itself, or its nearest parent that exists.
+            None => path.ancestors().find(|folder| folder.exists()).unwrap_or(&path),
+        };
+        let access = access_model.metadata().map_err(failed("read", access_model))?;
         let prepared = path.metadata().ok().filter(|folder| folder.uid() != 0);
+
         files::make_folders(&path, &access).map_err(failed("make", &path))?;
         let _lock = DirectoryLock::acquire(&path).map_err(|error| match error {
             LockError::Held { directory, .. } => RestoreError::Busy(directory),
             LockError::File { directory, error } => failed("write to", &directory)(error).into(),
         })?;
-        // A server may have come and gone since the first look.
+        // This checks the directory again, because a server may have run on it since `check`.
         self.remove_leftovers()?;
         let unfinished =
             Unfinished { target: self, access, prepared, was_absent, is_finished: false, _lock };
+
         let placeholder = path.join(properties::FILE_NAME);
-        let written = File::create(&placeholder).and_then(|mut file| {
-            file.write_all(UNFINISHED_RESTORE.as_bytes()).and_then(|()| file.sync_all())
-        });
-        written.map_err(failed("write", &placeholder))?;
+        write_placeholder(&placeholder).map_err(failed("write", &placeholder))?;
         let folder = File::open(&path).map_err(failed("read", &path))?;
         let mode = folder.metadata().map_err(failed("read", &path))?.mode();
         let owner = unfinished.prepared.as_ref().unwrap_or(&unfinished.access);
@@ -90,37 +95,46 @@ impl<'a> Target<'a> {
         Ok(unfinished)
     }
 
-    /// The names that an interrupted restore has left, without the placeholder.
+    /// The names that an interrupted restore has left, without the placeholder. Fails if the
+    /// directory has anything else.
     fn leftovers(&self) -> Result<Vec<String>, RestoreError> {
         let mut names = if self.path.exists() { files::names(&self.path)? } else { Vec::new() };
-        names.retain(|it| it != LOCK_FILE && it != LOST_AND_FOUND);
-        let identity = fs::read(self.path.join(properties::FILE_NAME));
-        // A kill may come between the creation of the placeholder and its first byte.
-        let is_interrupted = identity.is_ok_and(|it| {
-            it == UNFINISHED_RESTORE.as_bytes() || (it.is_empty() && names.len() == 1)
-        });
-        let is_copied = |name: &&String| {
-            is_interrupted
-                && (root_files::is_own(name)
-                    || PartitionDirectory::parse(name).is_ok()
-                    || *name == WORK_NAME
-                    || self.backup.is_some_and(|it| it.join(name).is_file()))
+        names.retain(|name| name != LOCK_FILE && name != LOST_AND_FOUND);
+
+        let is_interrupted = match fs::read(self.path.join(properties::FILE_NAME)) {
+            // A restore may be killed after it has created the placeholder, and before it writes to
+            // it.
+            Ok(bytes) if bytes.is_empty() => names.len() == 1,
+            Ok(bytes) => bytes == UNFINISHED_RESTORE.as_bytes(),
+            Err(_) => false,
         };
-        if let Some(name) = names.iter().find(|it| !is_copied(it)) {
-            return Err(RestoreError::NotEmpty {
-                directory: self.path.clone(),
-                name: name.clone(),
-            });
+        for name in &names {
+            if !is_interrupted || !self.may_come_from_restore(name) {
+                return Err(RestoreError::NotEmpty {
+                    directory: self.path.clone(),
+                    name: name.clone(),
+                });
+            }
         }
-        names.retain(|it| it != properties::FILE_NAME);
+
+        names.retain(|name| name != properties::FILE_NAME);
         Ok(names)
     }
 
+    fn may_come_from_restore(&self, name: &str) -> bool {
+        root_files::is_own(name)
+            || PartitionDirectory::parse(name).is_ok()
+            || name == WORK_NAME
+            || self.backup.is_some_and(|backup| backup.join(name).is_file())
+    }
+
     fn remove_leftovers(&self) -> Result<(), RestoreError> {
-        for path in self.leftovers()?.iter().map(|it| self.path.join(it)) {
-            match path.is_dir() {
-                true => files::remove_folder(&path)?,
-                false => fs::remove_file(&path).map_err(failed("remove", &path))?,
+        for name in self.leftovers()? {
+            let path = self.path.join(name);
+            if path.is_dir() {
+                files::remove_folder(&path)?;
+            } else {
+                fs::remove_file(&path).map_err(failed("remove", &path))?;
             }
         }
         Ok(())
@@ -140,7 +154,7 @@ impl Unfinished<'_> {
     ) -> Result<(), BackupError> {
         manifest.settings_crc = Some(settings.checksum());
         manifest.write(self.path())?;
-        files::give(&self.path().join(manifest::FILE_NAME), &self.access);
+        files::copy_owner(&self.path().join(manifest::FILE_NAME), &self.access);
         Ok(())
     }
 
@@ -149,18 +163,20 @@ impl Unfinished<'_> {
         let path = self.target.path.clone();
         let name = properties::FILE_NAME;
         let temporary = path.join(format!("{name}.tmp"));
-        // The backup may have such a file of its own.
+        // A file of that name may have been copied from the backup.
         let _ = fs::remove_file(&temporary);
         files::copy(&backup.join(name), &temporary)?;
         remote_guard::update(&path)?;
         if self.target.backup.is_none() {
             files::remove_folder(&path.join(WORK_NAME))?;
         }
-        // This syncs the directory, and with it the names of all that was copied.
+        // This syncs the directory, and with it the names of all copied files.
         settings.write(&path)?;
-        settings_record::NAMES.iter().for_each(|it| files::give(&path.join(it), &self.access));
+        for name in settings_record::NAMES {
+            files::copy_owner(&path.join(name), &self.access);
+        }
         restored::mark(&path)?;
-        files::give(&path.join(root_files::BACKUP_RESTORED), &self.access);
+        files::copy_owner(&path.join(root_files::BACKUP_RESTORED), &self.access);
         self.hand_over(|placeholder| fs::rename(&temporary, placeholder))
     }
 
@@ -172,44 +188,58 @@ impl Unfinished<'_> {
         self.hand_over(fs::remove_file)
     }
 
-    /// The directory is whole once `end_placeholder` has run.
+    /// Sets the owners, and calls `end_placeholder` to replace or remove the placeholder. That call
+    /// completes the restore.
     fn hand_over(
         mut self,
         end_placeholder: impl FnOnce(PathBuf) -> std::io::Result<()>,
     ) -> Result<(), BackupError> {
         let path = self.target.path.clone();
-        files::give(&path.join(LOCK_FILE), &self.access);
+        files::copy_owner(&path.join(LOCK_FILE), &self.access);
         // The backup may belong to another user than the one who is to serve the directory.
-        self.prepared.iter().try_for_each(|owner| give_all(&path, owner))?;
+        if let Some(owner) = &self.prepared {
+            copy_owner_recursively(&path, owner)?;
+        }
         end_placeholder(path.join(properties::FILE_NAME)).map_err(failed("write to", &path))?;
         self.is_finished = true;
         sync_directory(&path)?;
-        Ok(path.parent().filter(|_| self.was_absent).map_or(Ok(()), sync_directory)?)
+        if self.was_absent
+            && let Some(parent) = path.parent()
+        {
+            sync_directory(parent)?;
+        }
+        Ok(())
     }
 }
 
+fn write_placeholder(path: &Path) -> std::io::Result<()> {
+    let mut file = File::create(path)?;
+    file.write_all(UNFINISHED_RESTORE.as_bytes())?;
+    file.sync_all()
+}
+
 /// Gives the restored files and folders the owner of `owner`.
-fn give_all(folder: &Path, owner: &Metadata) -> Result<(), BackupError> {
+fn copy_owner_recursively(folder: &Path, owner: &Metadata) -> Result<(), BackupError> {
     for name in files::names(folder)?.iter().filter(|name| *name != LOST_AND_FOUND) {
         let path = folder.join(name);
-        if path.symlink_metadata().is_ok_and(|found| found.is_dir()) {
-            give_all(&path, owner)?;
+        if path.symlink_metadata().is_ok_and(|metadata| metadata.is_dir()) {
+            copy_owner_recursively(&path, owner)?;
         }
-        files::give(&path, owner);
+        files::copy_owner(&path, owner);
     }
     Ok(())
 }
 
 impl Drop for Unfinished<'_> {
-    /// The placeholder goes last, and stays if anything else does.
+    /// Removes the placeholder last, and keeps it if any other file can't be removed.
     fn drop(&mut self) {
-        let path = &self.target.path;
-        if self.is_finished
-            || self.target.remove_leftovers().is_err()
-            || sync_directory(path).is_err()
-        {
+        if self.is_finished {
             return;
         }
+        let path = &self.target.path;
+        let Ok(()) = self.target.remove_leftovers() else { return };
+        let Ok(()) = sync_directory(path) else { return };
+
         for name in [properties::FILE_NAME, LOCK_FILE] {
             let _ = fs::remove_file(path.join(name));
         }

@@ -18,8 +18,8 @@ impl Charset {
 
     /// Looks up an encoding by one of its names, in any case.
     pub fn named(name: &str) -> Option<Charset> {
-        let bare = name.to_ascii_lowercase().replace(['-', '_'], "");
-        let encoding = match bare.as_str() {
+        let bare_name = name.to_ascii_lowercase().replace(['-', '_'], "");
+        let by_alias = match bare_name.as_str() {
             // The standard reads ASCII as Windows-1252, which would garble mislabelled UTF-8.
             "ascii" | "usascii" => Some(UTF_8),
             "utf16" | "utf16le" => Some(UTF_16LE),
@@ -28,7 +28,7 @@ impl Charset {
             _ => None,
         };
         let by_label = |label: &str| Encoding::for_label_no_replacement(label.as_bytes());
-        encoding.or(by_label(name)).or(by_label(&bare)).map(Charset)
+        by_alias.or(by_label(name)).or(by_label(&bare_name)).map(Charset)
     }
 
     /// Whether the bytes mean the same in this encoding as in UTF-8.
@@ -38,12 +38,14 @@ impl Charset {
 }
 
 /// Converts an input that arrives in pieces. A byte order mark overrides the charset.
-pub struct Transcoder(encoding_rs::Decoder);
+pub struct Transcoder {
+    decoder: encoding_rs::Decoder,
+}
 
 impl Transcoder {
     /// A transcoder at the start of an input.
     pub fn new(charset: Charset) -> Transcoder {
-        Transcoder(charset.0.new_decoder())
+        Transcoder { decoder: charset.0.new_decoder() }
     }
 
     /// Appends the next piece to `text`, as UTF-8.
@@ -52,14 +54,16 @@ impl Transcoder {
     /// [`Cause::NotInCharset`], after the text before the invalid bytes has been appended.
     pub fn push(&mut self, piece: &[u8], is_last: bool, text: &mut Vec<u8>) -> Result<(), Cause> {
         let start = text.len();
-        let room = self.0.max_utf8_buffer_length_without_replacement(piece.len());
+        let room = self.decoder.max_utf8_buffer_length_without_replacement(piece.len());
         text.resize(start + room.expect("a piece is far smaller than the address space"), 0);
         let (result, _, written) =
-            self.0.decode_to_utf8_without_replacement(piece, &mut text[start..], is_last);
+            self.decoder.decode_to_utf8_without_replacement(piece, &mut text[start..], is_last);
         text.truncate(start + written);
         match result {
             DecoderResult::InputEmpty => Ok(()),
-            DecoderResult::Malformed(..) => Err(Cause::NotInCharset(self.0.encoding().name())),
+            DecoderResult::Malformed(..) => {
+                Err(Cause::NotInCharset(self.decoder.encoding().name()))
+            }
             DecoderResult::OutputFull => unreachable!("the buffer has room for the worst case"),
         }
     }

@@ -16,25 +16,35 @@ const FRAMING_BYTES: usize = 8;
 
 /// The meaning of the next bytes of an input.
 pub(super) enum Scan {
-    /// So many, at least one, stand between records.
+    /// This many bytes, at least one, stand between two records.
     Between(usize),
-    /// The record ends after so many.
+    /// The current record ends after this many bytes.
     End(usize),
-    /// All belong to a record that goes on.
+    /// All the bytes belong to a record that goes on after them.
     More,
 }
 
 /// The rule that finds the end of a record.
-enum Ends {
-    Nothing,
+enum Boundary {
+    /// The whole input is one record.
+    InputEnd,
     Newline,
-    /// A carriage return too.
+    /// A newline or a carriage return.
     AnyLineEnd,
     Value(Values),
     Row(Box<Rows>),
 }
 
-/// The line ends so far. Carriage returns count only as long as there is no newline.
+/// The place of some bytes in their record.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Part {
+    /// The record ends with these bytes.
+    Last,
+    /// More bytes of the record follow.
+    NotLast,
+}
+
+/// Counts the line ends so far. Carriage returns count only as long as there is no newline.
 #[derive(Clone, Copy, Default)]
 pub(super) struct LineCount {
     newlines: u64,
@@ -49,6 +59,7 @@ impl LineCount {
         }
     }
 
+    /// The number of the current line, counted from 1.
     pub(super) fn line(&self) -> u64 {
         1 + if self.newlines > 0 { self.newlines } else { self.returns }
     }
@@ -61,16 +72,16 @@ struct Oversize {
     is_reported: bool,
 }
 
-/// Reads an input whose reading has been decided.
+/// Reads the records of an input, once all its options are given or inferred.
 pub(super) struct Divider {
     options: Options,
-    ends: Ends,
+    boundary: Boundary,
     times: Times,
     lines: LineCount,
-    /// Where the current record begins.
-    line: u64,
-    /// The part of the current record that earlier pieces had, up to the size limit.
-    begun: Vec<u8>,
+    /// The line on which the current record begins.
+    record_line: u64,
+    /// The bytes of the current record that came in earlier pieces, up to the size limit.
+    buffered: Vec<u8>,
     oversize: Option<Oversize>,
 }
 
@@ -83,20 +94,20 @@ impl Divider {
         lines: LineCount,
         lacks_newlines: bool,
     ) -> Divider {
-        let ends = match (layout, options.format) {
-            (Some(layout), _) => Ends::Row(Box::new(Rows::new(layout))),
-            (None, Format::Lines) if !lacks_newlines => Ends::Newline,
-            (None, Format::Lines | Format::Ndjson | Format::Csv) => Ends::AnyLineEnd,
-            (None, Format::Json) => Ends::Value(Values::default()),
-            (None, Format::Binary) => Ends::Nothing,
+        let boundary = match (layout, options.format) {
+            (Some(layout), _) => Boundary::Row(Box::new(Rows::new(layout))),
+            (None, Format::Lines) if !lacks_newlines => Boundary::Newline,
+            (None, Format::Lines | Format::Ndjson | Format::Csv) => Boundary::AnyLineEnd,
+            (None, Format::Json) => Boundary::Value(Values::default()),
+            (None, Format::Binary) => Boundary::InputEnd,
         };
         Divider {
             options,
-            ends,
+            boundary,
             times,
             lines,
-            line: lines.line(),
-            begun: Vec::new(),
+            record_line: lines.line(),
+            buffered: Vec::new(),
             oversize: None,
         }
     }
@@ -108,7 +119,7 @@ impl Divider {
             times: self.times.describe(&self.options),
             skipped: Skipped::default(),
         };
-        if let Ends::Row(rows) = &self.ends {
+        if let Boundary::Row(rows) = &self.boundary {
             reading.table = Some(rows.describe());
             reading.skipped = rows.skipped.clone();
         }
@@ -116,7 +127,7 @@ impl Divider {
     }
 
     pub(super) fn take_skipped(&mut self) -> Skipped {
-        let Ends::Row(rows) = &mut self.ends else { return Skipped::default() };
+        let Boundary::Row(rows) = &mut self.boundary else { return Skipped::default() };
         std::mem::take(&mut rows.skipped)
     }
 
@@ -128,13 +139,15 @@ impl Divider {
         &mut self,
         each: &mut impl FnMut(Result<Parsed<'_>, Rejected<'_>>) -> Result<(), E>,
     ) -> Result<(), E> {
-        if !self.begun.is_empty() || self.options.format == Format::Binary {
-            self.take::<E>(&[], true, each)?;
+        if !self.buffered.is_empty() || self.options.format == Format::Binary {
+            self.add_part::<E>(&[], Part::Last, each)?;
         }
-        match &self.ends {
-            Ends::Value(values) => values.finish().map_err(|cause| self.here(cause).into()),
-            Ends::Row(rows) => Ok(rows.finish(&self.options)?),
-            Ends::Nothing | Ends::Newline | Ends::AnyLineEnd => Ok(()),
+        match &self.boundary {
+            Boundary::Value(values) => {
+                values.finish().map_err(|cause| self.error_here(cause).into())
+            }
+            Boundary::Row(rows) => Ok(rows.finish(&self.options)?),
+            Boundary::InputEnd | Boundary::Newline | Boundary::AnyLineEnd => Ok(()),
         }
     }
 
@@ -144,13 +157,19 @@ impl Divider {
         each: &mut impl FnMut(Result<Parsed<'_>, Rejected<'_>>) -> Result<(), E>,
     ) -> Result<(), E> {
         while !text.is_empty() {
-            if self.begun.is_empty() {
-                self.line = self.lines.line();
+            if self.buffered.is_empty() {
+                self.record_line = self.lines.line();
             }
-            let used = match self.scan(text).map_err(|cause| self.here(cause))? {
+            let used = match self.scan(text).map_err(|cause| self.error_here(cause))? {
                 Scan::Between(used) => used,
-                Scan::End(used) => self.take::<E>(&text[..used], true, each).map(|()| used)?,
-                Scan::More => self.take::<E>(text, false, each).map(|()| text.len())?,
+                Scan::End(used) => {
+                    self.add_part::<E>(&text[..used], Part::Last, each)?;
+                    used
+                }
+                Scan::More => {
+                    self.add_part::<E>(text, Part::NotLast, each)?;
+                    text.len()
+                }
             };
             self.lines.add(&text[..used]);
             text = &text[used..];
@@ -159,98 +178,109 @@ impl Divider {
     }
 
     fn scan(&mut self, text: &[u8]) -> Result<Scan, Cause> {
-        let last = match &mut self.ends {
-            Ends::Nothing => None,
-            Ends::Newline => memchr(b'\n', text),
-            Ends::AnyLineEnd => memchr2(b'\n', b'\r', text),
-            Ends::Row(rows) => rows.find_end(text, self.line),
-            Ends::Value(values) => return values.scan(text),
+        let last_byte_at = match &mut self.boundary {
+            Boundary::InputEnd => None,
+            Boundary::Newline => memchr(b'\n', text),
+            Boundary::AnyLineEnd => memchr2(b'\n', b'\r', text),
+            Boundary::Row(rows) => rows.find_end(text, self.record_line),
+            Boundary::Value(values) => return values.scan(text),
         };
-        Ok(last.map_or(Scan::More, |at| Scan::End(at + 1)))
+        Ok(last_byte_at.map_or(Scan::More, |at| Scan::End(at + 1)))
     }
 
-    /// Takes the next part of the current record.
-    fn take<E: From<ParseError>>(
+    /// Takes the next bytes of the current record, and hands the record on if it is complete.
+    fn add_part<E: From<ParseError>>(
         &mut self,
-        part: &[u8],
-        is_end: bool,
+        bytes: &[u8],
+        part: Part,
         each: &mut impl FnMut(Result<Parsed<'_>, Rejected<'_>>) -> Result<(), E>,
     ) -> Result<(), E> {
-        let room = self.options.record_bytes_max.saturating_add(FRAMING_BYTES) - self.begun.len();
-        if self.oversize.is_some() || part.len() > room {
-            let oversize = self.oversize.get_or_insert_with(|| Oversize {
-                bytes: self.begun.len(),
-                spans_lines: spans_lines(&self.begun),
-                is_reported: false,
-            });
-            oversize.bytes = oversize.bytes.saturating_add(part.len());
-            let has_line_end = is_end && self.options.format != Format::Json;
-            oversize.spans_lines |=
-                spans_lines(if has_line_end { without_line_end(part) } else { part });
-            self.begun.extend_from_slice(&part[..room.min(part.len())]);
-            return self.skip_oversize::<E>(is_end, each);
+        let buffer_bytes_max = self.options.record_bytes_max.saturating_add(FRAMING_BYTES);
+        let room = buffer_bytes_max - self.buffered.len();
+        if self.oversize.is_some() || bytes.len() > room {
+            self.count_oversize(bytes, part);
+            self.buffered.extend_from_slice(&bytes[..room.min(bytes.len())]);
+            return self.skip_oversize::<E>(part, each);
         }
-        if is_end && self.begun.is_empty() {
-            return self.record::<E>(part, each);
+
+        // A record that lies in one piece is not copied.
+        if part == Part::Last && self.buffered.is_empty() {
+            return self.emit_record::<E>(bytes, each);
         }
-        self.begun.extend_from_slice(part);
-        if is_end {
-            let whole = std::mem::take(&mut self.begun);
-            self.record::<E>(&whole, each)?;
+        self.buffered.extend_from_slice(bytes);
+        if part == Part::Last {
+            let record = std::mem::take(&mut self.buffered);
+            self.emit_record::<E>(&record, each)?;
         }
         Ok(())
     }
 
-    /// Reports a record that is too large at its end, or as soon as it seems to have no end.
+    /// Notes the next bytes of a record that is too large.
+    fn count_oversize(&mut self, bytes: &[u8], part: Part) {
+        let oversize = self.oversize.get_or_insert_with(|| Oversize {
+            bytes: self.buffered.len(),
+            spans_lines: spans_lines(&self.buffered),
+            is_reported: false,
+        });
+        oversize.bytes = oversize.bytes.saturating_add(bytes.len());
+        let has_line_end = part == Part::Last && self.options.format != Format::Json;
+        let content = if has_line_end { without_line_end(bytes) } else { bytes };
+        oversize.spans_lines |= spans_lines(content);
+    }
+
+    /// Reports a record that is too large. This waits for the record's end, unless the record has
+    /// grown so large that it seems to have none.
     fn skip_oversize<E: From<ParseError>>(
         &mut self,
-        is_end: bool,
+        part: Part,
         each: &mut impl FnMut(Result<Parsed<'_>, Rejected<'_>>) -> Result<(), E>,
     ) -> Result<(), E> {
-        let Some(oversize) = self.oversize.take_if(|it| is_end || it.bytes > RECORD_BYTES_MAX)
-        else {
-            return Ok(());
-        };
-        let of_quotes = match &self.ends {
-            Ends::Row(rows) if oversize.spans_lines => rows.quote_fault(&self.options),
+        let is_due =
+            |oversize: &mut Oversize| part == Part::Last || oversize.bytes > RECORD_BYTES_MAX;
+        let Some(oversize) = self.oversize.take_if(is_due) else { return Ok(()) };
+
+        let quote_fault = match &self.boundary {
+            Boundary::Row(rows) if oversize.spans_lines => rows.quote_fault(&self.options),
             _ => None,
         };
         let bytes_max = self.options.record_bytes_max;
-        let line = self.line;
-        let cause = of_quotes.unwrap_or(Cause::TooLarge(bytes_max));
+        let line = self.record_line;
+        let cause = quote_fault.unwrap_or(Cause::TooLarge(bytes_max));
         if !self.can_skip(oversize.spans_lines) {
             return Err(ParseError { line, cause }.into());
         }
         if !oversize.is_reported {
-            each(Err(Rejected { line, cause, bytes: &self.begun[..bytes_max] }))?;
+            each(Err(Rejected { line, cause, bytes: &self.buffered[..bytes_max] }))?;
         }
-        match is_end {
-            true => self.begun.clear(),
-            false => self.oversize = Some(Oversize { is_reported: true, ..oversize }),
+
+        match part {
+            Part::Last => self.buffered.clear(),
+            Part::NotLast => self.oversize = Some(Oversize { is_reported: true, ..oversize }),
         }
         Ok(())
     }
 
-    /// Whether the latest record may be left out for its fault. A record that spans lines needs a
-    /// certain end, because an unclosed quote or bracket takes in the good records after it.
+    /// Whether the latest record may be left out for its fault. If the record spans lines, its end
+    /// has to be certain, because an unclosed quote or bracket swallows the good records after it.
     fn can_skip(&self, spans_lines: bool) -> bool {
-        match &self.ends {
-            Ends::Nothing | Ends::Newline | Ends::AnyLineEnd => true,
-            Ends::Row(rows) => rows.can_skip(spans_lines),
-            Ends::Value(values) => values.can_skip(spans_lines),
+        match &self.boundary {
+            Boundary::InputEnd | Boundary::Newline | Boundary::AnyLineEnd => true,
+            Boundary::Row(rows) => rows.can_skip(spans_lines),
+            Boundary::Value(values) => values.can_skip(spans_lines),
         }
     }
 
-    fn record<E: From<ParseError>>(
+    /// Hands a complete record to `each`, as parsed or as rejected.
+    fn emit_record<E: From<ParseError>>(
         &mut self,
         mut bytes: &[u8],
         each: &mut impl FnMut(Result<Parsed<'_>, Rejected<'_>>) -> Result<(), E>,
     ) -> Result<(), E> {
         if self.options.format != Format::Binary {
-            // In any line, since `cat` leaves the marks of all files in its output.
+            // Any line may begin with a byte order mark, since `cat` keeps those of all its files.
             bytes = without_line_end(bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(bytes));
         }
-        let line = self.line;
+        let line = self.record_line;
         let bytes_max = self.options.record_bytes_max;
         let error = match self.interpret(bytes) {
             Ok(None) => return Ok(()),
@@ -265,23 +295,26 @@ impl Divider {
             let bytes = &bytes[..bytes.len().min(bytes_max)];
             return each(Err(Rejected { line, cause, bytes }));
         }
-        if matches!(&self.ends, Ends::Value(values) if values.is_top_level()) && spans_lines(bytes)
+        if let Boundary::Value(values) = &self.boundary
+            && values.is_top_level()
+            && spans_lines(bytes)
         {
-            return Err(json::overrun(bytes, line, self.options.spelling).unwrap_or(error).into());
+            let overrun = json::overrun_error(bytes, line, self.options.spelling);
+            return Err(overrun.unwrap_or(error).into());
         }
         Err(error.into())
     }
 
-    /// The value and the fields of a record; nothing for a blank line or a header.
+    /// The value and the fields of a record; `None` for a blank line or a header.
     fn interpret<'a>(
         &'a mut self,
         bytes: &'a [u8],
     ) -> Result<Option<(&'a [u8], KeyAndTimestamp<'a>)>, ParseError> {
         let options = &self.options;
-        let line = self.line;
-        let at = |cause| ParseError { line, cause };
-        if let Ends::Row(rows) = &mut self.ends {
-            return rows.convert(bytes, line, options, &mut self.times).map_err(at);
+        let line = self.record_line;
+        let on_line = |cause| ParseError { line, cause };
+        if let Boundary::Row(rows) = &mut self.boundary {
+            return rows.convert(bytes, line, options, &mut self.times).map_err(on_line);
         }
         match options.format {
             Format::Lines | Format::Json if bytes.is_empty() => Ok(None),
@@ -290,14 +323,15 @@ impl Divider {
             }
             Format::Lines | Format::Ndjson if bytes.trim_ascii().is_empty() => Ok(None),
             Format::Lines | Format::Ndjson | Format::Json | Format::Csv | Format::Binary => {
-                let text = encoding::text(bytes).map_err(at)?;
+                let text = encoding::text(bytes).map_err(on_line)?;
                 json::validate(text, line, options.format)?;
-                Ok(Some((bytes, fields::of_json(text, options, &mut self.times).map_err(at)?)))
+                let fields = fields::of_json(text, options, &mut self.times).map_err(on_line)?;
+                Ok(Some((bytes, fields)))
             }
         }
     }
 
-    pub(super) fn here(&self, cause: Cause) -> ParseError {
+    pub(super) fn error_here(&self, cause: Cause) -> ParseError {
         ParseError { line: self.lines.line(), cause }
     }
 }
@@ -306,7 +340,8 @@ fn spans_lines(bytes: &[u8]) -> bool {
     memchr2(b'\n', b'\r', bytes).is_some()
 }
 
-/// Python's csv module ends a line with two carriage returns on Windows.
+/// Removes all trailing carriage returns and newlines. There may be several: on Windows, Python's
+/// csv module ends a line with two carriage returns.
 fn without_line_end(mut line: &[u8]) -> &[u8] {
     while let [rest @ .., b'\n' | b'\r'] = line {
         line = rest;

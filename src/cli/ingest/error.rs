@@ -1,41 +1,41 @@
-//! Why an input is refused.
+//! The reasons why an input or one of its records is refused.
 
 use super::{CSV_COLUMNS_MAX, JSON_DEPTH_MAX, Spelling};
 
-/// Names that a message lists.
+/// The number of names that a message lists.
 const NAMES_MAX: usize = 20;
-/// Characters of a name or a time that a message repeats.
+/// The number of characters of a name or a time that a message repeats.
 const EXCERPT_CHARS_MAX: usize = 48;
 
-/// Where an input is wrong, and how.
+/// A fault in an input, with its place.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("line {line}: {cause}")]
 pub struct ParseError {
-    /// The line of the input, from 1.
+    /// The line of the input, counted from 1.
     pub line: u64,
-    /// What is wrong there.
+    /// The fault on that line.
     pub cause: Cause,
 }
 
-/// The fault of a record. A message quotes only the possible names and times in that record.
+/// The fault of a record. A message quotes nothing from the record but possible names and times.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Cause {
-    /// It is larger than this limit.
+    /// The record is larger than this limit.
     #[error("the record is larger than {0} bytes")]
     TooLarge(usize),
-    /// The input is of another kind, which the text names with the remedy.
+    /// The input is no text that can be read. The message names its kind and a remedy.
     #[error("{0}")]
     NotText(&'static str),
-    /// It is in another encoding.
+    /// The record is not valid UTF-8.
     #[error(
         "the text is not UTF-8; name its encoding, such as --encoding windows-1252 (over HTTP, \
          charset=windows-1252 in Content-Type)"
     )]
     NotUtf8,
-    /// It has bytes that are invalid in the encoding of this name.
+    /// The input has bytes that are invalid in the encoding of this name.
     #[error("the input begins as {0}, but here it is not valid {0}")]
     NotInCharset(&'static str),
-    /// It breaks JSON's grammar.
+    /// The record breaks JSON's grammar.
     #[error("invalid JSON: {0}")]
     Json(String),
     /// Arrays and objects are nested too deeply.
@@ -58,14 +58,14 @@ pub enum Cause {
     /// A row of CSV has too many columns.
     #[error("the row has more than {CSV_COLUMNS_MAX} columns")]
     TooManyColumns,
-    /// Two readings remain. The text names both, and the option that selects each.
+    /// The input can be read in two ways. The message names both, and the option that selects each.
     #[error("{0}")]
     Ambiguous(String),
     /// The sample ended before the header.
     #[error(
         "the table begins too late for its layout to be inferred; give {} and a separator, such \
          as {}",
-.0.option("header_row", "LINE"),
+        .0.option("header_row", "LINE"),
         .0.option("separator", "comma")
     )]
     BeyondSample(Spelling),
@@ -76,25 +76,25 @@ pub enum Cause {
     #[error("the header row is among the skipped lines; lines count from the start of the input")]
     SkippedHeader,
     /// A row of CSV doesn't fit the columns.
-    #[error("the row has {found} field(s), but {wanted}")]
+    #[error("the row has {found} field(s), but {expected}")]
     Ragged {
-        /// Fields of the row.
+        /// The number of fields in the row.
         found: usize,
-        /// The columns, and the options that change them.
-        wanted: String,
+        /// A description of the columns, and of the options that change them.
+        expected: String,
     },
     /// The key field or the time field isn't there.
     #[error("no field {field:?}; there are: {names}")]
     NoField {
-        /// What was asked for.
+        /// The name that the user has given.
         field: String,
-        /// What there is.
+        /// A list of the names that the record has.
         names: String,
     },
-    /// Several columns or members answer to this name.
+    /// Several columns or members match this name.
     #[error("more than one field is named {0:?}")]
     AmbiguousField(String),
-    /// This field was asked of a value that has no members.
+    /// This field can't be read, because the value is no object.
     #[error("no field {0:?}: the value is not a JSON object")]
     NoObject(String),
     /// The time field is `null` or empty.
@@ -126,7 +126,7 @@ pub enum Cause {
     BadTimeFormat {
         /// The format.
         format: String,
-        /// Its fault.
+        /// The fault of the format.
         why: String,
     },
     /// The time doesn't fit the format that was given.
@@ -136,7 +136,7 @@ pub enum Cause {
         text: String,
         /// The format.
         format: String,
-        /// Where they differ.
+        /// The way in which the time differs from the format.
         why: String,
     },
     /// Kafka has no negative timestamps.
@@ -166,6 +166,14 @@ pub(super) struct Names {
 }
 
 impl Names {
+    pub(super) fn of(names: &[&str]) -> Names {
+        let mut list = Names::default();
+        for name in names {
+            list.push(name);
+        }
+        list
+    }
+
     pub(super) fn push(&mut self, name: &str) {
         self.count += 1;
         if self.count <= NAMES_MAX {

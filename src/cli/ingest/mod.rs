@@ -1,8 +1,9 @@
-//! Files and request bodies with structure become records: lines, NDJSON, JSON and CSV.
+//! Parses files and request bodies into records. The formats are lines, NDJSON, JSON and CSV.
 //!
 //! `produce` and the REST port share this parser. It does no I/O: [`Parser`] takes the input in
-//! pieces of any size. It holds a bounded sample at the start, from which it infers the
-//! [`Reading`], and at most one record afterwards.
+//! pieces of any size. At the start it holds back a bounded *sample*, from which it infers the
+//! options that the user has not given, such as the separator. [`Reading`] describes the result.
+//! After the sample, the parser holds at most one record.
 //!
 //! ```text
 //! bytes -> encoding -> sample   -> where a record ends    -> its value   -> its key and its time
@@ -40,8 +41,8 @@ pub use self::csv::CSV_COLUMNS_MAX;
 pub use self::error::{Cause, ParseError};
 pub use self::json::JSON_DEPTH_MAX;
 pub use self::options::{
-    CSV_OPTIONS, HeaderRow, Options, Quoting, Spelling, charset, columns, header_row, quoting,
-    separator, time_format,
+    CSV_OPTIONS, HeaderRow, OptionError, Options, Quoting, Spelling, charset, columns, header_row,
+    quoting, separator, time_format,
 };
 pub use self::parser::{Parser, SAMPLE_BYTES_MAX, SAMPLE_LINES_MAX, parse, parse_each};
 pub use self::reading::Reading;
@@ -52,10 +53,10 @@ use crate::units::Timestamp;
 /// The default of [`Options::record_bytes_max`]: a broker's largest frame has no room for more.
 pub const RECORD_BYTES_MAX: usize = 64 << 20;
 
-/// How an input is divided into records.
+/// The format of an input. Each variant says which parts of the input are records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Format {
-    /// Each line that isn't empty. With a field option it has to be JSON.
+    /// Each line that isn't empty. With a key field or a time field, the record has to be JSON.
     Lines,
     /// Each line that isn't blank; it has to be one JSON value.
     Ndjson,
@@ -63,7 +64,7 @@ pub enum Format {
     Json,
     /// Each row after the header, as a JSON object of strings with the header's names.
     Csv,
-    /// The whole input. With a field option it has to be JSON.
+    /// The whole input. With a key field or a time field, the record has to be JSON.
     Binary,
 }
 
@@ -75,16 +76,16 @@ pub struct Parsed<'a> {
     pub key: Option<&'a [u8]>,
     /// The bytes as they were sent, or the object that a CSV row has become.
     pub value: &'a [u8],
-    /// The time field.
+    /// The value of the time field.
     pub timestamp: Option<Timestamp>,
-    /// The line on which it begins, from 1.
+    /// The line on which the record begins, counted from 1.
     pub line: u64,
 }
 
 /// A record with a fault that leaves the other records readable.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Rejected<'a> {
-    /// The line of the fault, from 1.
+    /// The line of the fault, counted from 1.
     pub line: u64,
     /// The fault.
     pub cause: Cause,

@@ -1,20 +1,49 @@
 //! The options that say how an input is read. An option that is absent is inferred.
 
-use super::{CSV_COLUMNS_MAX, Charset, Format, RECORD_BYTES_MAX, csv, time};
+use super::{CSV_COLUMNS_MAX, Cause, Charset, Format, RECORD_BYTES_MAX, csv, time};
 
 /// The names of the options that apply to CSV only. [`Options::set`] accepts them.
 pub const CSV_OPTIONS: &[&str] = &["separator", "header_row", "columns", "quoting", "skip_lines"];
 
+/// The reason why a user's text is no value of an option. Most variants hold that text.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum OptionError {
+    /// No option has this name.
+    #[error("there is no option {0:?}")]
+    Unknown(String),
+    /// The value of `separator` is invalid.
+    #[error("{0:?} is no separator; give one character such as ; or write tab")]
+    Separator(String),
+    /// The value of `header_row` is invalid.
+    #[error("the header row is a line number from 1, or none, but not {0:?}")]
+    HeaderRow(String),
+    /// The value of `columns` is invalid.
+    #[error("the columns are 1 to {CSV_COLUMNS_MAX} names between commas, such as id,item")]
+    Columns,
+    /// The value of `quoting` is invalid.
+    #[error("the quoting is double, single, backslash or none, not {0:?}")]
+    Quoting(String),
+    /// The value of `skip_lines` is invalid.
+    #[error("skip_lines is a number of lines, not {0:?}")]
+    SkipLines(String),
+    /// The value of `encoding` is invalid.
+    #[error("{0:?} is no known encoding; examples are windows-1252, shift_jis and utf-16le")]
+    Charset(String),
+    /// The value of `time_format` is invalid.
+    #[error(transparent)]
+    TimeFormat(Cause),
+}
+
 /// The description of an input.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Options {
-    /// How it is divided.
+    /// The format, which decides where a record ends.
     pub format: Format,
     /// The column, member or dotted path that has the key.
     pub key_field: Option<String>,
-    /// The one that has the time.
+    /// The column, member or dotted path that has the time.
     pub time_field: Option<String>,
-    /// How times are written, as [`super::event_time_as`] takes it.
+    /// The unit or the layout of the times, in the form that [`super::event_time_as`] takes.
     pub time_format: Option<String>,
     /// The separator of CSV.
     pub separator: Option<u8>,
@@ -32,14 +61,14 @@ pub struct Options {
     pub declares_tsv: bool,
     /// Whether the media type says `header=present`. `header_row` overrides it.
     pub declares_header: bool,
-    /// How messages spell these options.
+    /// The way in which messages spell these options.
     pub spelling: Spelling,
-    /// The largest record, in the input and as a value.
+    /// The size limit of a record, both in the input and as a value.
     pub record_bytes_max: usize,
 }
 
 impl Options {
-    /// Records without keys and times.
+    /// The default options for a format. The records have neither keys nor times.
     pub fn new(format: Format) -> Options {
         Options {
             format,
@@ -62,19 +91,19 @@ impl Options {
     /// Sets one of [`CSV_OPTIONS`], or `time_format`, from a user's text.
     ///
     /// # Errors
-    /// A message.
-    pub fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
+    /// [`OptionError`] if the text is invalid.
+    pub fn set(&mut self, name: &str, value: &str) -> Result<(), OptionError> {
         match name {
             "separator" => self.separator = Some(separator(value)?),
             "header_row" => self.header_row = Some(header_row(value)?),
             "columns" => self.columns = Some(columns(value)?),
             "quoting" => self.quoting = Some(quoting(value)?),
             "skip_lines" => {
-                let invalid = |_| format!("skip_lines is a number of lines, not {value:?}");
+                let invalid = |_| OptionError::SkipLines(value.to_owned());
                 self.skip_lines = value.trim().parse().map_err(invalid)?;
             }
             "time_format" => self.time_format = Some(time_format(value)?),
-            _ => return Err(format!("there is no option {name:?}")),
+            _ => return Err(OptionError::Unknown(name.to_owned())),
         }
         Ok(())
     }
@@ -127,11 +156,12 @@ pub enum Spelling {
 }
 
 impl Spelling {
-    /// Spells an option so that it can be pasted. The value is never a user's text.
+    /// Spells an option so that it can be pasted. The value must not be a user's text, because only
+    /// the characters of our own values are escaped.
     pub(super) fn option(self, name: &str, value: impl ToString) -> String {
         let flag = name.replace('_', "-");
         let value = value.to_string();
-        let is_word = value.bytes().all(|it| it.is_ascii_alphanumeric() || it == b',');
+        let is_word = value.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b',');
         match self {
             Spelling::Flag if is_word => format!("--{flag} {value}"),
             Spelling::Flag => format!("--{flag} '{value}'"),
@@ -147,11 +177,11 @@ impl Spelling {
     }
 }
 
-/// The separator of CSV that a user names: a character, `\t`, or a word such as `tab`.
+/// Parses the option `separator`: a character, `\t`, or a word such as `tab`.
 ///
 /// # Errors
-/// A message.
-pub fn separator(text: &str) -> Result<u8, String> {
+/// [`OptionError`] if the text is invalid.
+pub fn separator(text: &str) -> Result<u8, OptionError> {
     match text.to_ascii_lowercase().as_bytes() {
         b"tab" | br"\t" => Ok(b'\t'),
         b"comma" => Ok(b','),
@@ -161,7 +191,7 @@ pub fn separator(text: &str) -> Result<u8, String> {
         br"\x1f" => Ok(0x1f),
         b"space" => Ok(b' '),
         [byte] if csv::can_separate(*byte) => Ok(*byte),
-        _ => Err(format!("{text:?} is no separator; give one character such as ; or write tab")),
+        _ => Err(OptionError::Separator(text.to_owned())),
     }
 }
 
@@ -180,50 +210,51 @@ pub(super) fn separator_name(separator: u8) -> String {
 /// Parses the option `header_row`.
 ///
 /// # Errors
-/// A message.
-pub fn header_row(text: &str) -> Result<HeaderRow, String> {
+/// [`OptionError`] if the text is invalid.
+pub fn header_row(text: &str) -> Result<HeaderRow, OptionError> {
     match text.trim().parse() {
         Ok(line @ 1..) => Ok(HeaderRow::Line(line)),
         _ if text.trim().eq_ignore_ascii_case("none") => Ok(HeaderRow::None),
-        _ => Err(format!("the header row is a line number from 1, or none, but not {text:?}")),
+        _ => Err(OptionError::HeaderRow(text.to_owned())),
     }
 }
 
 /// Parses the option `quoting`.
 ///
 /// # Errors
-/// A message.
-pub fn quoting(text: &str) -> Result<Quoting, String> {
+/// [`OptionError`] if the text is invalid.
+pub fn quoting(text: &str) -> Result<Quoting, OptionError> {
     [Quoting::Double, Quoting::Single, Quoting::Backslash, Quoting::None]
         .into_iter()
-        .find(|it| it.name().eq_ignore_ascii_case(text.trim()))
-        .ok_or_else(|| format!("the quoting is double, single, backslash or none, not {text:?}"))
+        .find(|quoting| quoting.name().eq_ignore_ascii_case(text.trim()))
+        .ok_or_else(|| OptionError::Quoting(text.to_owned()))
 }
 
 /// Parses the option `columns`, which is one row of CSV.
 ///
 /// # Errors
-/// A message.
-pub fn columns(text: &str) -> Result<Box<[String]>, String> {
-    csv::names(text).filter(|names| names.iter().all(|it| !it.is_empty())).ok_or_else(|| {
-        format!("the columns are 1 to {CSV_COLUMNS_MAX} names between commas, such as id,item")
-    })
+/// [`OptionError`] if the text is invalid.
+pub fn columns(text: &str) -> Result<Box<[String]>, OptionError> {
+    let names = csv::names(text).ok_or(OptionError::Columns)?;
+    if names.iter().any(String::is_empty) {
+        return Err(OptionError::Columns);
+    }
+    Ok(names)
 }
 
 /// Parses the option `encoding`.
 ///
 /// # Errors
-/// A message.
-pub fn charset(text: &str) -> Result<Charset, String> {
-    Charset::named(text).ok_or_else(|| {
-        format!("{text:?} is no known encoding; examples are windows-1252, shift_jis and utf-16le")
-    })
+/// [`OptionError`] if the text is invalid.
+pub fn charset(text: &str) -> Result<Charset, OptionError> {
+    Charset::named(text).ok_or_else(|| OptionError::Charset(text.to_owned()))
 }
 
 /// Checks the option `time_format`.
 ///
 /// # Errors
-/// A message.
-pub fn time_format(text: &str) -> Result<String, String> {
-    time::check_format(text).map(|()| text.to_owned()).map_err(|cause| cause.to_string())
+/// [`OptionError`] if the text is invalid.
+pub fn time_format(text: &str) -> Result<String, OptionError> {
+    time::check_format(text).map_err(OptionError::TimeFormat)?;
+    Ok(text.to_owned())
 }

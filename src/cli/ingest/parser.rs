@@ -1,4 +1,5 @@
-//! Holds back a sample of an input, infers the reading from the sample, and then reads the input.
+//! The parser holds back a sample from the start of an input, and infers from it the options that
+//! are not given. It then passes the sample and the rest of the input to a [`Divider`].
 
 use memchr::{memchr, memchr2, memchr2_iter, memrchr2};
 
@@ -8,25 +9,30 @@ use super::encoding::Decoder;
 use super::time::{self, Times};
 use super::{Format, Options, ParseError, Parsed, Reading, Rejected, Skipped};
 
-/// The lines of a sample, without empty lines.
+/// The highest number of lines in a sample. Empty lines don't count.
 pub const SAMPLE_LINES_MAX: usize = 200;
-/// The size of a sample.
+/// The largest size of a sample.
 pub const SAMPLE_BYTES_MAX: usize = 128 << 10;
 
-/// Bytes that [`parse`] converts from UTF-16 at once.
+/// The size of the pieces into which [`parse`] cuts a body, which bounds the memory for converting
+/// an encoding such as UTF-16.
 const PIECE_BYTES: usize = 256 << 10;
 
 /// Hands each record of a body to `each`, and stops at the first error of either. The values of CSV
 /// repeat the header's names, so together they can be far larger than the body.
 ///
 /// # Errors
-/// [`ParseError`], or what `each` fails with.
+/// [`ParseError`], or the error of `each`.
 pub fn parse<E: From<ParseError>>(
     body: &[u8],
     options: &Options,
     mut each: impl FnMut(Parsed<'_>) -> Result<(), E>,
 ) -> Result<(), E> {
-    parse_each::<E>(body, options, |record| each(record.map_err(ParseError::from)?)).map(drop)
+    parse_each::<E>(body, options, |record| match record {
+        Ok(parsed) => each(parsed),
+        Err(rejected) => Err(ParseError::from(rejected).into()),
+    })?;
+    Ok(())
 }
 
 /// Hands each record of a body to `each`, whether it is good or bad, and returns the reading.
@@ -50,7 +56,9 @@ pub fn parse_each<E: From<ParseError>>(
 /// The reason why a sample ends.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum SampleEnd {
+    /// The input has ended.
     Input,
+    /// The sample has reached its limit of lines or bytes.
     Limit,
     /// The input is slow, or can't be decoded any further.
     Pause,
@@ -70,7 +78,7 @@ pub struct Parser {
     lines_before: LineCount,
     sample: Vec<u8>,
     sample_lines: usize,
-    /// Exists once the sample has ended.
+    /// `None` until the sample has ended.
     divider: Option<Divider>,
 }
 
@@ -91,7 +99,7 @@ impl Parser {
     /// Takes the next piece of the input.
     ///
     /// # Errors
-    /// A [`ParseError`] after which the next record can't be found, or what `each` fails with.
+    /// A [`ParseError`] after which the next record can't be found, or the error of `each`.
     pub fn push<E: From<ParseError>>(
         &mut self,
         piece: &[u8],
@@ -100,7 +108,8 @@ impl Parser {
         self.decode::<E>(piece, false, &mut each)
     }
 
-    /// Ends the sample early, because the input is slow. A sample without a record goes on.
+    /// Ends the sample early, because the input is slow. This does nothing while the sample has no
+    /// record.
     ///
     /// # Errors
     /// As [`Parser::push`].
@@ -124,10 +133,11 @@ impl Parser {
         mut each: impl FnMut(Result<Parsed<'_>, Rejected<'_>>) -> Result<(), E>,
     ) -> Result<(), E> {
         self.decode::<E>(&[], true, &mut each)?;
-        self.divider.as_mut().map_or(Ok(()), |divider| divider.finish::<E>(&mut each))
+        let Some(divider) = &mut self.divider else { return Ok(()) };
+        divider.finish::<E>(&mut each)
     }
 
-    /// The reading that was taken, once the sample has ended.
+    /// Describes how the input is read. Returns `None` until the sample has ended.
     pub fn reading(&self) -> Option<Reading> {
         self.divider.as_ref().map(Divider::reading)
     }
@@ -149,6 +159,7 @@ impl Parser {
         };
         let mut rest = &*text;
         let failure = self.decoder.failure();
+
         if self.divider.is_none() {
             if self.sample.is_empty() && self.options.skip_lines > 0 {
                 rest = self.skip_lines(rest);
@@ -164,11 +175,15 @@ impl Parser {
         }
         let Some(divider) = &mut self.divider else { return Ok(()) };
         divider.push::<E>(rest, each)?;
-        failure.map_or(Ok(()), |cause| Err(divider.here(cause).into()))
+        match failure {
+            Some(cause) => Err(divider.error_here(cause).into()),
+            None => Ok(()),
+        }
     }
 
-    /// Returns the text after the lines to skip. Line ends that follow those lines go with them,
-    /// because a carriage return and its newline must not be counted as two.
+    /// Drops the lines that [`Options::skip_lines`] asks for, and returns the rest. The line ends
+    /// directly after those lines are dropped too, so that a carriage return and its newline are
+    /// not counted as two line ends.
     fn skip_lines<'a>(&mut self, mut text: &'a [u8]) -> &'a [u8] {
         while let Some(first) = text.first() {
             let is_line_end = matches!(first, b'\n' | b'\r');
@@ -182,16 +197,20 @@ impl Parser {
         text
     }
 
-    /// Returns the part of the text for which the sample has no room.
+    /// Appends text to the sample, and returns the part for which the sample has no room.
     fn extend_sample<'a>(&mut self, text: &'a [u8]) -> &'a [u8] {
-        let is_needed = self.options.format == Format::Csv || Times::need_sample(&self.options);
-        if !is_needed || self.sample_lines == SAMPLE_LINES_MAX {
+        let needs_sample = self.options.format == Format::Csv || Times::need_sample(&self.options);
+        if !needs_sample || self.sample_lines == SAMPLE_LINES_MAX {
             return text;
         }
+
         let mut used = text.len().min(SAMPLE_BYTES_MAX - self.sample.len());
         for at in memchr2_iter(b'\n', b'\r', &text[..used]) {
-            let before = text[..at].last().or(self.sample.last());
-            self.sample_lines += usize::from(!matches!(before, None | Some(b'\n' | b'\r')));
+            let previous_byte = text[..at].last().or(self.sample.last());
+            let is_empty_line = matches!(previous_byte, None | Some(b'\n' | b'\r'));
+            if !is_empty_line {
+                self.sample_lines += 1;
+            }
             if self.sample_lines == SAMPLE_LINES_MAX {
                 used = at + 1;
                 break;
@@ -201,10 +220,13 @@ impl Parser {
         &text[used..]
     }
 
+    /// The sample up to its last line end.
     fn whole_lines(&self) -> &[u8] {
-        &self.sample[..memrchr2(b'\n', b'\r', &self.sample).map_or(0, |at| at + 1)]
+        let length = memrchr2(b'\n', b'\r', &self.sample).map_or(0, |at| at + 1);
+        &self.sample[..length]
     }
 
+    /// Infers the open options, and hands the records of the sample to `each`.
     fn end_sample<E: From<ParseError>>(
         &mut self,
         end: SampleEnd,
@@ -217,27 +239,30 @@ impl Parser {
             Format::Csv => Some(csv::infer(&self.sample, self.lines_before, end, &self.options)?),
             Format::Lines | Format::Ndjson | Format::Json | Format::Binary => None,
         };
-        let times = match Times::need_sample(&self.options) {
-            true => self.infer_times(layout.clone(), end),
-            false => Times::default(),
+        let times = if Times::need_sample(&self.options) {
+            self.infer_times(layout.clone(), end)
+        } else {
+            Times::default()
         };
+
         let divider = self.new_divider(layout, times);
-        self.divider.insert(divider).push::<E>(&std::mem::take(&mut self.sample), each)
+        let sample = std::mem::take(&mut self.sample);
+        self.divider.insert(divider).push::<E>(&sample, each)
     }
 
     fn new_divider(&self, layout: Option<Layout>, times: Times) -> Divider {
         Divider::new(self.options.clone(), layout, times, self.lines_before, self.lacks_newlines)
     }
 
-    /// Reads the sample once only to collect its times.
+    /// Makes a first pass over the sample, only to collect its times.
     fn infer_times(&self, layout: Option<Layout>, end: SampleEnd) -> Times {
-        let mut trial = self.new_divider(layout, Times::collecting());
-        // The second pass meets the same faults, and reports them in their order.
-        if trial.push::<ParseError>(&self.sample, &mut |_| Ok(())).is_ok()
-            && end == SampleEnd::Input
-        {
-            let _ = trial.finish::<ParseError>(&mut |_| Ok(()));
+        let mut first_pass = self.new_divider(layout, Times::collecting());
+        // Faults are ignored here. The second pass meets them again, and reports them in their
+        // order.
+        let outcome = first_pass.push::<ParseError>(&self.sample, &mut |_| Ok(()));
+        if outcome.is_ok() && end == SampleEnd::Input {
+            let _ = first_pass.finish::<ParseError>(&mut |_| Ok(()));
         }
-        trial.into_times().inferred()
+        first_pass.into_times().inferred()
     }
 }

@@ -4,13 +4,14 @@ use std::fmt;
 
 use super::{Format, Skipped};
 
-/// The format of an input, with all that was given or inferred. It is displayed as one line.
+/// The format of an input, with the options that were given or inferred. It is displayed as one
+/// line.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Reading {
     pub(super) format: Format,
-    /// The separator, the quoting and the header of CSV.
+    /// A description of the separator, the quoting and the header of CSV.
     pub(super) table: Option<String>,
-    /// The unit or the layout of the times.
+    /// A description of the unit or the layout of the times.
     pub(super) times: Option<String>,
     pub(super) skipped: Skipped,
 }

@@ -1,13 +1,13 @@
-//! Lists the lines of a table that were left out without an option that asks for it.
+//! Lists the lines of a table that were left out although no option asks for that.
 
 use std::fmt;
 
 use super::error::excerpt;
 
-/// The skipped lines that one message shows.
+/// The number of skipped lines that one message shows.
 const SHOWN_MAX: usize = 20;
 
-/// Titles, repeated headers and footers. The list is displayed as one line.
+/// The skipped titles, repeated headers and footers. The list is displayed as one line.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Skipped {
     shown: Vec<String>,

@@ -406,7 +406,10 @@ fn a_doubtful_time_names_the_format_that_reads_it() {
         ("%F %I:%M", "needs %p"),
         ("dd/MM", "a layout such as"),
     ] {
-        assert!(ingest::time_format(format).expect_err(format).contains(cause), "{format}");
+        assert!(
+            ingest::time_format(format).expect_err(format).to_string().contains(cause),
+            "{format}"
+        );
     }
 }
 

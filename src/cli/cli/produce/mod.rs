@@ -137,7 +137,7 @@ fn check(options: &Produce) -> Result<(), CommandError> {
         return Err(CommandError::Usage(format!("{name} is for --input-format csv or tsv")));
     }
     if let Some(format) = &options.structure.time_format {
-        ingest::time_format(format).map_err(CommandError::Usage)?;
+        ingest::time_format(format).map_err(|error| CommandError::Usage(error.to_string()))?;
     }
     options.files.iter().try_for_each(|input| {
         input::check(input).map_err(|error| hints::for_text_as_file(error, options))

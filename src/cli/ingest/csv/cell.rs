@@ -3,6 +3,7 @@
 /// A longer cell is text, whatever it holds.
 const CLASSIFIED_BYTES_MAX: usize = 256;
 
+// These four lists have their words between spaces.
 const MISSING: &str = r"na n/a #n/a nan null none nil unknown missing \N - -- ? .";
 const BOOLEANS: &str = "true false";
 const MONTHS: &str = "jan feb mar apr may jun jul aug sep oct nov dec";
@@ -70,10 +71,10 @@ pub(super) fn is_null(cell: &str) -> bool {
 
 /// Whether the line is the footer of a database shell, such as `(2 rows)`.
 pub(super) fn is_row_count(line: &str) -> bool {
-    line.strip_prefix('(').and_then(|it| it.split_once(' ')).is_some_and(|(count, rest)| {
-        count.parse::<u64>().is_ok()
-            && matches!(rest, "row)" | "rows)" | "row affected)" | "rows affected)")
-    })
+    let Some(text) = line.strip_prefix('(') else { return false };
+    let Some((count, rest)) = text.split_once(' ') else { return false };
+    count.parse::<u64>().is_ok()
+        && matches!(rest, "row)" | "rows)" | "row affected)" | "rows affected)")
 }
 
 pub(super) fn is_year(cell: &str) -> bool {
@@ -82,29 +83,42 @@ pub(super) fn is_year(cell: &str) -> bool {
 
 /// Whether two cells differ only in their digits, as `user1` and `user27` do.
 pub(super) fn is_same_series(one: &str, other: &str) -> bool {
-    let [left, right] = [one, other].map(|it| it.bytes().filter(|byte| !byte.is_ascii_digit()));
-    left.eq(right) && [one, other].iter().all(|it| it.bytes().any(|byte| byte.is_ascii_digit()))
+    let has_digit = |cell: &str| cell.bytes().any(|byte| byte.is_ascii_digit());
+    without_digits(one).eq(without_digits(other)) && has_digit(one) && has_digit(other)
+}
+
+fn without_digits(cell: &str) -> impl Iterator<Item = u8> {
+    cell.bytes().filter(|byte| !byte.is_ascii_digit())
 }
 
 fn is_among(word: &str, list: &str) -> bool {
-    list.split(' ').any(|it| it.eq_ignore_ascii_case(word))
+    list.split(' ').any(|entry| entry.eq_ignore_ascii_case(word))
 }
 
+/// Whether the cell is a number, perhaps with a currency, a percent sign or grouped digits.
 fn is_number(cell: &str) -> bool {
-    let bare = cell.trim_matches(|it| "+-−$€£¥%() \u{a0}".contains(it));
-    let is_grouped =
-        bare.chars().all(|it| it.is_ascii_digit() || ".,' \u{a0}\u{202f}".contains(it));
-    let has_thousands = || bare.split('.').nth(1).is_some_and(|group| group.len() == 3);
-    bare.parse::<f64>().is_ok()
-        || (is_grouped && (bare.matches('.').count() < 2 || has_thousands()))
+    let bare = cell.trim_matches(|character| "+-−$€£¥%() \u{a0}".contains(character));
+    if bare.parse::<f64>().is_ok() {
+        return true;
+    }
+    let is_digit_or_mark =
+        |character: char| character.is_ascii_digit() || ".,' \u{a0}\u{202f}".contains(character);
+    if !bare.chars().all(is_digit_or_mark) {
+        return false;
+    }
+    // Several dots have to group thousands, as in 1.234.567. A date such as 30.11.2026 is no
+    // number.
+    bare.matches('.').count() < 2 || bare.split('.').nth(1).is_some_and(|group| group.len() == 3)
 }
 
+/// Whether all words in the cell are months or, beside a clock, short words such as `PM` or `UTC`.
 fn is_date(cell: &str) -> bool {
-    let has_clock =
-        cell.as_bytes().windows(3).any(|it| matches!(it, [b'0'..=b'9', b':', b'0'..=b'9']));
+    let is_clock = |bytes: &[u8]| matches!(bytes, [b'0'..=b'9', b':', b'0'..=b'9']);
+    let has_clock = cell.as_bytes().windows(3).any(is_clock);
     let is_month = |word: &str| word.get(..3).is_some_and(|start| is_among(start, MONTHS));
-    let words = cell.split(|it: char| !it.is_alphabetic());
-    words.filter(|it| !it.is_empty()).all(|it| is_month(it) || (has_clock && it.len() <= 4))
+    cell.split(|character: char| !character.is_alphabetic())
+        .filter(|word| !word.is_empty())
+        .all(|word| is_month(word) || (has_clock && word.len() <= 4))
 }
 
 fn is_address(cell: &str) -> bool {

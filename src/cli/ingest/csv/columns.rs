@@ -15,10 +15,12 @@ pub(super) struct Columns {
     pub listed: String,
     /// Each column's name in JSON, with the colon.
     prefixes: Vec<String>,
-    /// Columns up to the last that has a name. The others come from separators at the line's end.
+    /// The number of columns up to the last that has a name. The others come from separators at the
+    /// end of the header.
     named: usize,
-    key: Option<usize>,
-    time: Option<usize>,
+    key_column: Option<usize>,
+    time_column: Option<usize>,
+    /// The buffer for the latest row's object.
     object: Vec<u8>,
 }
 
@@ -27,14 +29,14 @@ impl Columns {
         let column = |field: &Option<String>| {
             field.as_deref().map(|field| fields::column(names, field)).transpose()
         };
-        let mut listed = Names::default();
-        names.iter().for_each(|name| listed.push(name));
+        let listed = Names::of(names);
+
         Ok(Columns {
             listed: listed.text(),
             prefixes: prefixes(names),
             named: names.iter().rposition(|name| !name.is_empty()).map_or(0, |at| at + 1),
-            key: column(&options.key_field)?,
-            time: column(&options.time_field)?,
+            key_column: column(&options.key_field)?,
+            time_column: column(&options.time_field)?,
             object: Vec::new(),
         })
     }
@@ -45,7 +47,8 @@ impl Columns {
 
     /// Whether a row has a cell for each name, and no content beyond the last column.
     pub(super) fn fit(&self, cells: &StringRecord) -> bool {
-        self.named <= cells.len() && cells.iter().skip(self.count()).all(|it| it.trim().is_empty())
+        self.named <= cells.len()
+            && cells.iter().skip(self.count()).all(|cell| cell.trim().is_empty())
     }
 
     /// The object and the fields of a row that fits.
@@ -59,33 +62,40 @@ impl Columns {
         self.object.push(b'{');
         for (at, (prefix, cell)) in self.prefixes.iter().zip(cells).enumerate() {
             if at < self.named || !cell.is_empty() {
-                self.object.extend(&b","[..usize::from(self.object.len() > 1)]);
+                let is_first_member = self.object.len() == 1;
+                if !is_first_member {
+                    self.object.push(b',');
+                }
                 self.object.extend_from_slice(prefix.as_bytes());
                 serde_json::to_writer(&mut self.object, cell).expect("a vector takes any string");
             }
         }
         self.object.push(b'}');
         let cell = |at: usize| cells.get(at).unwrap_or_default();
-        let key = self.key.map(cell).filter(|key| !key.is_empty());
-        let timestamp = self.time.map(|at| times.read(cell(at), options)).transpose()?;
+        let key = self.key_column.map(cell).filter(|key| !key.is_empty());
+        let timestamp = self.time_column.map(|at| times.read(cell(at), options)).transpose()?;
         let key = key.map(|key| Cow::Borrowed(key.as_bytes()));
         Ok((self.object.as_slice(), KeyAndTimestamp { key, timestamp }))
     }
 }
 
-/// The names in JSON. A missing or repeated one gets the number of its column, so no cell is lost.
+/// Each name as a JSON string with a colon. An empty or repeated name gets the number of its
+/// column, so that no cell is lost.
 fn prefixes(names: &[&str]) -> Vec<String> {
-    let given: HashSet<&str> = names.iter().copied().collect();
-    let mut seen = HashSet::new();
-    let prefix = |(number, name): (usize, &str)| {
+    let given_names: HashSet<&str> = names.iter().copied().collect();
+    let mut earlier_names = HashSet::new();
+    let mut prefixes = Vec::new();
+    for (index, &name) in names.iter().enumerate() {
+        let is_repeated = !earlier_names.insert(name);
         let mut unique = name.to_owned();
-        if name.is_empty() || !seen.insert(name.to_owned()) {
-            unique = format!("{}_{number}", if name.is_empty() { "column" } else { name });
-            while given.contains(unique.as_str()) {
+        if name.is_empty() || is_repeated {
+            let stem = if name.is_empty() { "column" } else { name };
+            unique = format!("{stem}_{}", index + 1);
+            while given_names.contains(unique.as_str()) {
                 unique.push('_');
             }
         }
-        format!("{}:", serde_json::Value::String(unique))
-    };
-    (1..).zip(names.iter().copied()).map(prefix).collect()
+        prefixes.push(format!("{}:", serde_json::Value::String(unique)));
+    }
+    prefixes
 }

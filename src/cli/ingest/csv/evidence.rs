@@ -3,15 +3,16 @@
 use super::cell::{self, Kind};
 use super::sample::Row;
 
-/// The columns that are compared.
+/// The number of columns that are compared.
 const COLUMNS_COMPARED_MAX: usize = 64;
-/// The rows that a row is compared with.
+/// The number of rows that a row is compared with.
 const ROWS_COMPARED_MAX: usize = 32;
 
 /// The signs that a row has names, and the signs that it has data.
 #[derive(Default)]
 pub(super) struct Evidence<'a> {
-    /// Cells of another kind than the values below them, such as a word above numbers.
+    /// The number of cells of another kind than the values below them, such as a word above
+    /// numbers.
     pub contrasts: usize,
     /// Whether the row has numbers that name its columns, such as years.
     pub has_numeric_names: bool,
@@ -31,15 +32,17 @@ impl<'a> Evidence<'a> {
     pub(super) fn of(row: &'a Row<'_>, below: &[Row<'_>]) -> Evidence<'a> {
         // Joined files repeat their header, which says nothing about the columns.
         let below = below.iter().filter(|other| other.fits(row) && other.cells != row.cells);
-        let below = Vec::from_iter(below.take(ROWS_COMPARED_MAX));
+        let below: Vec<&Row<'_>> = below.take(ROWS_COMPARED_MAX).collect();
+
         let mut evidence = Evidence::default();
         let mut has_years_below = false;
         // A word above dates or numbers in the first column is the corner of a wide table.
         let mut has_corner_name = false;
+        // The first cell is a category if it recurs several times in its column.
         let mut is_category = false;
         for (at, cell) in row.cells.iter().enumerate().take(COLUMNS_COMPARED_MAX) {
             let column = below.iter().map(|other| other.cell(at));
-            let column = Vec::from_iter(column.filter(|value| !value.is_empty()));
+            let column: Vec<&str> = column.filter(|value| !value.is_empty()).collect();
             has_years_below |= cell::is_year(cell) && is_mostly(&column, cell::is_year);
             if at == 0 && cell.is_empty() && !below.is_empty() && column.len() == below.len() {
                 // pandas and R leave the column of their index without a name.
@@ -52,6 +55,8 @@ impl<'a> Evidence<'a> {
                 is_category = column.iter().filter(|value| **value == cell).count() > 1;
             }
         }
+
+        // Numbers that name the columns are no sign of data.
         let has_numbers = evidence.values.len() > 1
             && evidence.values.iter().all(|value| Kind::of(value) == Kind::Number);
         if (has_numbers && (has_corner_name || is_scale(row, &below)))
@@ -60,6 +65,8 @@ impl<'a> Evidence<'a> {
             evidence.has_numeric_names = !evidence.values.is_empty();
             evidence.values.clear();
         }
+
+        // The weak signs of data count only if nothing speaks for names.
         if !evidence.has_sign_of_names() {
             evidence.values.extend(evidence.null);
             if is_category || 2 * evidence.recurring.len() > row.filled() {
@@ -89,6 +96,7 @@ impl<'a> Evidence<'a> {
         self.contrasts + self.names > 0
     }
 
+    /// Compares one cell with the values below it. The first rule that applies decides.
     fn add(&mut self, cell: &'a str, column: &[&str]) {
         let kind = Kind::of(cell);
         let usual = usual_kind(column);
@@ -191,6 +199,7 @@ fn is_other_number(cell: &str, column: &[&str]) -> bool {
     is_far_longer || is_only_percentage
 }
 
+/// Whether the cell is a word in lower case above capitalized values.
 fn differs_in_case(cell: &str, column: &[&str]) -> bool {
     cell::is_lower_case_word(cell)
         && column.len() > 1
@@ -204,7 +213,7 @@ fn is_mostly(column: &[&str], test: impl Fn(&str) -> bool) -> bool {
 /// The kind of most values in a column, or text if they are mixed. An empty column has no kind.
 fn usual_kind(column: &[&str]) -> Option<Kind> {
     let kinds = column.iter().map(|cell| Kind::of(cell));
-    let mut kinds = Vec::from_iter(kinds.filter(|kind| *kind != Kind::Missing));
+    let mut kinds: Vec<Kind> = kinds.filter(|kind| *kind != Kind::Missing).collect();
     kinds.sort_unstable();
     let most = kinds.chunk_by(|one, next| one == next).max_by_key(|same| same.len())?;
     Some(if 2 * most.len() > kinds.len() { most[0] } else { Kind::Text })

@@ -2,6 +2,9 @@
 //!
 //! The first row is the header, unless it is plainly data or a title. Titles are skipped only if a
 //! later row clearly is the header. A first row that is neither header nor title is refused.
+//!
+//! A *title* is any line above the header. Spreadsheets *pad* a title with separators to the width
+//! of the table.
 
 use std::collections::HashSet;
 
@@ -13,7 +16,7 @@ use crate::ingest::error::excerpt;
 use crate::ingest::parser::SampleEnd;
 use crate::ingest::{Cause, HeaderRow, Options, ParseError, fields};
 
-/// The cells that a table of words needs to be told from a single column of lists.
+/// The number of cells from which a table of words can be told from a single column of lists.
 const GRID_CELLS_MIN: usize = 8;
 
 /// The start of a table.
@@ -80,47 +83,62 @@ fn without_header(table: &Table<'_>, options: &Options) -> Header {
 
 /// The index of the header among the rows.
 fn find(table: &Table<'_>, options: &Options) -> Result<usize, ParseError> {
+    // The candidate is the first row that fits the table and doesn't look like a title. If that is
+    // not the first row, the rest of this function decides between the two.
     let rows = table.rows.as_slice();
-    let is_above = |at: usize| is_misfit(table, at) || may_be_title(table, at, options);
-    let Some(start @ 1..) = (0..rows.len()).find(|at| !is_above(*at)) else { return Ok(0) };
+    let is_candidate = |&at: &usize| !is_misfit(table, at) && !may_be_title(table, at, options);
+    let Some(start @ 1..) = (0..rows.len()).find(is_candidate) else { return Ok(0) };
     let first = &rows[0];
-    let row = &rows[start];
-    let evidence = Evidence::of(row, &rows[start + 1..]);
-    let is_named = has_fields(row, options);
-    let is_data = evidence.data().is_some() && !is_named;
-    let can_be_header = !is_misfit(table, 0) && (first.cells.len() > 1 || !first.is_comment());
-    let is_first_named = has_fields(first, options) && !is_named;
-    // The rows that don't fit such a header are refused one by one.
-    if (is_data && first.cells.len() != 1 && start == 1)
-        || (is_first_named && (can_be_header || (first.used > 1 && !evidence.is_header())))
-    {
+    let candidate = &rows[start];
+    let above_candidate = &rows[start - 1];
+    let evidence = Evidence::of(candidate, &rows[start + 1..]);
+    let candidate_has_fields = has_fields(candidate, options);
+    let candidate_is_data = evidence.data().is_some() && !candidate_has_fields;
+    let first_can_be_header =
+        !is_misfit(table, 0) && (first.cells.len() > 1 || !first.is_comment());
+
+    // The first row is the header if data follows it at once, or if only it has the fields that the
+    // user has named. The rows that don't fit such a header are refused one by one.
+    if candidate_is_data && start == 1 && first.cells.len() != 1 {
         return Ok(0);
     }
-    let is_title_first = !can_be_header || is_heading(first, table);
-    if is_data && start > 1 && row.fits(&rows[start - 1]) && is_title_first {
+    let only_first_has_fields = has_fields(first, options) && !candidate_has_fields;
+    let first_is_plausible = first_can_be_header || (first.used > 1 && !evidence.is_header());
+    if only_first_has_fields && first_is_plausible {
+        return Ok(0);
+    }
+
+    // Between a title and the data, the last row is the header.
+    let first_is_title = !first_can_be_header || is_heading(first, table);
+    if candidate_is_data && start > 1 && candidate.fits(above_candidate) && first_is_title {
         return Ok(start - 1);
     }
-    let is_set_apart = row.follows_gap(&rows[start - 1]) || is_heading(first, table);
-    let may_be_names = !is_data && has_form_of_names(row);
-    let is_clear = is_named
+
+    // The candidate is the header if only comments are above it. If it clearly has names, titles
+    // may be above it too.
+    let is_set_apart = candidate.follows_gap(above_candidate) || is_heading(first, table);
+    let may_be_names = !candidate_is_data && has_form_of_names(candidate);
+    let is_clear = candidate_has_fields
         || evidence.is_header()
         || evidence.has_numeric_names
-        || (may_be_names && (is_set_apart || (!can_be_header && is_grid(&rows[start..]))));
-    let is_remark = |above: &Row<'_>| above.is_comment() && !row.fits(above);
-    let is_title = |above: &Row<'_>| above.is_comment() || above.filled() == 1 || is_label(above);
-    if rows[..start].iter().all(|above| is_remark(above) || (is_clear && is_title(above))) {
+        || (may_be_names && (is_set_apart || (!first_can_be_header && is_grid(&rows[start..]))));
+    let is_remark = |row: &Row<'_>| row.is_comment() && !candidate.fits(row);
+    let is_title = |row: &Row<'_>| row.is_comment() || row.filled() == 1 || is_label(row);
+    if rows[..start].iter().all(|row| is_remark(row) || (is_clear && is_title(row))) {
         return Ok(start);
     }
+
     // Above two columns, a padded title looks like a header whose second name is empty.
     let may_be_heading = first.text.starts_with(char::is_uppercase) && is_grid(&rows[start..]);
-    let is_padded = first.filled() == 1 && (first.cells.len() > 2 || may_be_heading);
-    if can_be_header && !is_clear && !(is_padded && may_be_names) {
+    let first_is_padded = first.filled() == 1 && (first.cells.len() > 2 || may_be_heading);
+    if first_can_be_header && !is_clear && !(first_is_padded && may_be_names) {
         return Ok(0);
     }
-    if is_data && table.width > 1 && first.cells.len() == 1 {
-        return Err(title_or_column(first, row, options));
+
+    if candidate_is_data && table.width > 1 && first.cells.len() == 1 {
+        return Err(title_or_column(first, candidate, options));
     }
-    Err(two_headers(first, row, options))
+    Err(two_headers(first, candidate, options))
 }
 
 /// Whether most of the table could not be read under this row.
@@ -198,6 +216,7 @@ fn is_label(row: &Row<'_>) -> bool {
     row.cell(0).ends_with(':') && row.used > 1 && !row.cell(1).ends_with(':')
 }
 
+/// Whether no cell of the row looks like data, such as a number or a date.
 fn is_words(row: &Row<'_>) -> bool {
     !row.cells.iter().any(|cell| Kind::of(cell).is_value())
 }
@@ -233,19 +252,24 @@ fn second_header(rows: &[Row<'_>], options: &Options) -> Result<Option<ParseErro
     Ok(None)
 }
 
+/// The error for a table in which either of two rows may be the header.
 fn two_headers(first: &Row<'_>, second: &Row<'_>, options: &Options) -> ParseError {
-    let [one, other] = [first, second].map(|row| options.spelling.option("header_row", row.line));
+    let first_option = options.spelling.option("header_row", first.line);
+    let second_option = options.spelling.option("header_row", second.line);
     let columns = options.spelling.option("columns", "a,b,c");
-    let one =
-        format!("line {} has the column names and all later rows are data ({one})", first.line);
+    let one = format!(
+        "line {} has the column names and all later rows are data ({first_option})",
+        first.line
+    );
     let other = format!(
-        "the header ends on line {}, below a title or other names ({other}; add {columns} to \
-         rename the columns)",
+        "the header ends on line {}, below a title or other names ({second_option}; add {columns} \
+         to rename the columns)",
         second.line
     );
     ParseError { line: first.line, cause: Cause::ambiguous("the header", one, other) }
 }
 
+/// The error for a single cell above wider rows of data.
 fn title_or_column(first: &Row<'_>, data: &Row<'_>, options: &Options) -> ParseError {
     let header_row = options.spelling.option("header_row", first.line);
     let skip_lines = options.spelling.option("skip_lines", data.line - 1);
@@ -255,6 +279,7 @@ fn title_or_column(first: &Row<'_>, data: &Row<'_>, options: &Options) -> ParseE
     ParseError { line: first.line, cause: Cause::ambiguous("the header", one, other) }
 }
 
+/// The error for a row that may be the header or data, with `cell` as an example of its content.
 /// `skip_lines` is the number of lines above the row, if they have content.
 fn names_or_data(
     row: &Row<'_>,

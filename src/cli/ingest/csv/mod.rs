@@ -30,7 +30,7 @@ use super::divider::LineCount;
 use super::parser::SampleEnd;
 use super::{Cause, HeaderRow, Options, ParseError, Quoting};
 
-/// Columns of a header: as many as a spreadsheet has.
+/// The highest number of columns. A spreadsheet has the same limit.
 pub const CSV_COLUMNS_MAX: usize = 16_384;
 
 /// The separators that are inferred.
@@ -80,28 +80,35 @@ pub(super) fn infer(
     })
 }
 
-/// Whether these first lines of a slow input seem to reach beyond the header.
+/// Whether these first lines of a slow input seem to reach beyond the header. A fault in the lines
+/// counts too, so that it is reported without a wait.
 pub(super) fn has_data(text: &[u8], lines_before: LineCount, options: &Options) -> bool {
     let Ok(sample) = Sample::new(text, lines_before, SampleEnd::Pause, options) else {
         return true;
     };
     let Ok(table) = separator::infer(&sample, options) else { return true };
-    // Of several comments, the last may be the header.
+
+    // Skip the leading comments. If data follows them, the last comment is the header.
     let comments = table.rows.iter().take_while(|row| row.text.starts_with("# ")).count();
     let is_data = |row: &Row<'_>| row.cells.iter().any(|cell| cell::Kind::of(cell).is_value());
-    let has_header = table.rows.get(comments).is_some_and(is_data);
-    let rows = table.rows.iter().skip(comments.saturating_sub(usize::from(has_header)));
+    let is_header_a_comment = table.rows.get(comments).is_some_and(is_data);
+    let skipped = if is_header_a_comment { comments.saturating_sub(1) } else { comments };
+
+    // Skip the titles. Even a single line with separators below lines without any may be a header.
     let is_divided = |row: &Row<'_>| {
         row.text.bytes().any(|byte| SEPARATORS.contains(&byte) || byte == table.dialect.separator)
     };
-    // A single line with separators below lines without any may be a header below a title.
-    let has_columns = table.width > 1
-        || (options.header_row.is_none()
-            && table.rows.last().is_some_and(|row| is_divided(row) && row.quotes.enclosed == 0));
-    let rows = rows.skip_while(|row| {
-        has_columns && (!is_divided(row) || (row.filled() == 1 && row.cells.len() > 2))
-    });
-    rows.count() > usize::from(!is_headerless(options))
+    let may_end_in_header = options.header_row.is_none()
+        && table.rows.last().is_some_and(|row| is_divided(row) && row.quotes.enclosed == 0);
+    let has_columns = table.width > 1 || may_end_in_header;
+    let is_title = |row: &&Row<'_>| {
+        let is_padded_title = row.filled() == 1 && row.cells.len() > 2;
+        has_columns && (!is_divided(row) || is_padded_title)
+    };
+
+    let table_rows = table.rows.iter().skip(skipped).skip_while(is_title).count();
+    let header_rows = if is_headerless(options) { 0 } else { 1 };
+    table_rows > header_rows
 }
 
 pub(super) fn can_separate(byte: u8) -> bool {

@@ -55,9 +55,11 @@ pub(super) fn infer<'a>(sample: &'a Sample<'_>, separator: u8, options: &Options
     }
     let double = read(Quoting::Double);
     for (mark, quoting) in [("\\\"", Quoting::Backslash), ("'", Quoting::Single)] {
-        if let Some(other) = sample.text.contains(mark).then(|| read(quoting))
-            && is_better(&other, &double)
-        {
+        if !sample.text.contains(mark) {
+            continue;
+        }
+        let other = read(quoting);
+        if is_better(&other, &double) {
             return other;
         }
     }
@@ -75,7 +77,7 @@ pub(super) fn check_single(table: &Table<'_>, options: &Options) -> Result<(), P
     let is_open = options.quoting.is_none()
         && table.dialect.quoting == Quoting::Double
         && table.rows.iter().all(|row| row.quotes.enclosed == 0);
-    let data = Vec::from_iter(table.regular().skip(1));
+    let data: Vec<&Row<'_>> = table.regular().skip(1).collect();
     if is_open && data.len() > 1 && has_column_in_single_quotes(table) {
         let cause = doubt(Quoting::Single, Quoting::Double, options.spelling);
         return Err(ParseError { line: data[0].line, cause });
@@ -88,12 +90,14 @@ fn has_column_in_single_quotes(table: &Table<'_>) -> bool {
     (0..table.width).any(|at| table.regular().skip(1).all(|row| is_enclosed(row.cell(at))))
 }
 
+/// The error for quotes that enclose a field in one quoting, and are text in the other.
 fn doubt(enclosing: Quoting, literal: Quoting, spelling: Spelling) -> Cause {
-    let [one, other] = [enclosing, literal].map(|style| spelling.option("quoting", style.name()));
+    let enclosing_option = spelling.option("quoting", enclosing.name());
+    let literal_option = spelling.option("quoting", literal.name());
     Cause::ambiguous(
         "the quoting",
-        format!("the quotes in this row enclose a field ({one})"),
-        format!("they are part of the text ({other})"),
+        format!("the quotes in this row enclose a field ({enclosing_option})"),
+        format!("they are part of the text ({literal_option})"),
     )
 }
 
@@ -129,6 +133,7 @@ fn is_better(other: &Table<'_>, double: &Table<'_>) -> bool {
     repaired > changed
 }
 
+/// Whether the text has several lines, nearly all of which could be rows of the table themselves.
 fn is_line_by_line(text: &str, table: &Table<'_>) -> bool {
     text.contains(['\r', '\n']) && lines_fit(text, table.dialect.separator, table.width)
 }
@@ -140,6 +145,8 @@ fn lines_fit(text: &str, separator: u8, width: usize) -> bool {
     4 * lines.clone().filter(fits).count() > 3 * lines.count()
 }
 
+/// Weighs the rows that have quotes as text against those that need quoting. `double` is the sample
+/// as it reads with double quotes.
 fn certainty_of_tsv(double: &Table<'_>, is_crlf: bool) -> Certainty {
     let width = double.width;
     if double.regular().next().is_some_and(|row| row.quotes.enclosed > 0 && !row.quotes.has_bare) {
@@ -165,7 +172,7 @@ fn is_left_open(double: &Table<'_>) -> bool {
     if !is_line_by_line(text, double) {
         return false;
     }
-    let lines = Vec::from_iter(text.split(['\r', '\n']).filter(|line| !line.is_empty()));
+    let lines: Vec<&str> = text.split(['\r', '\n']).filter(|line| !line.is_empty()).collect();
     let Some((first, later)) = lines.split_first() else { return false };
     if later.iter().any(|line| line.contains('"')) {
         return false;
@@ -182,9 +189,10 @@ fn is_left_open(double: &Table<'_>) -> bool {
 
 /// Whether a writer of TSV had a reason for the quotes in a row. Excel also quotes for a comma.
 fn proves_quoting(row: &str, quotes: Quotes, width: usize, is_crlf: bool) -> bool {
-    match row.contains(['\r', '\n']) {
-        // The lines of a stack trace begin with a tab, which doesn't make them rows.
-        true => !lines_fit(row, b'\t', width) || (row.contains("\n\t") && !row.starts_with('\t')),
-        false => quotes.has_inner || quotes.has_needed || (is_crlf && quotes.has_list),
+    if !row.contains(['\r', '\n']) {
+        return quotes.has_inner || quotes.has_needed || (is_crlf && quotes.has_list);
     }
+    // The lines of a stack trace begin with a tab, which doesn't make them rows.
+    let has_indented_lines = row.contains("\n\t") && !row.starts_with('\t');
+    has_indented_lines || !lines_fit(row, b'\t', width)
 }

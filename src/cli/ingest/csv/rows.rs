@@ -19,10 +19,11 @@ pub(in crate::ingest) struct Rows {
     splitter: Splitter,
     /// The first lines above the header. Files that were joined repeat them.
     titles: HashSet<Vec<u8>>,
+    /// The size of all lines above the header.
     title_bytes: usize,
     /// The header as the input has it. Files that were joined, and rotated logs, repeat it.
     header: StringRecord,
-    /// The header's names in small letters, if other headers are to be noticed.
+    /// The header's names in lower case, if other headers are to be noticed.
     known_names: HashSet<String>,
     /// Absent before the header, and after a row has shown that the header no longer applies.
     columns: Option<Columns>,
@@ -45,11 +46,13 @@ impl Rows {
         }
     }
 
-    /// The line end of the row that begins on `line`, if it is among these next bytes.
+    /// The position of the line end of the row that begins on `line`, if that is among these next
+    /// bytes.
     pub fn find_end(&mut self, text: &[u8], line: u64) -> Option<usize> {
-        match self.is_title(line) {
-            true => memchr::memchr2(b'\n', b'\r', text),
-            false => self.end.find(text, self.layout.dialect),
+        if self.is_title(line) {
+            memchr::memchr2(b'\n', b'\r', text)
+        } else {
+            self.end.find(text, self.layout.dialect)
         }
     }
 
@@ -65,7 +68,7 @@ impl Rows {
         self.columns.is_some() && (is_delimited || !spans_lines)
     }
 
-    /// The object and the fields of a row; nothing for a title, a header and an empty row.
+    /// The object and the fields of a row; `None` for a title, a header and an empty row.
     pub fn convert(
         &mut self,
         row: &[u8],
@@ -154,8 +157,7 @@ impl Rows {
             if options.header_row.is_none() {
                 self.header = names.iter().collect();
             }
-            self.columns =
-                Some(Columns::new(&Vec::from_iter(names.iter().map(String::as_str)), options)?);
+            self.columns = Some(Columns::new(&as_strs(names), options)?);
             return Ok(());
         }
         self.splitter.split(encoding::text(row)?).map_err(|fault| fault.cause(options.spelling))?;
@@ -170,8 +172,8 @@ impl Rows {
                 self.header.iter().filter(is_word).map(str::to_ascii_lowercase).collect();
         }
         let names = match &options.columns {
-            Some(names) => Vec::from_iter(names.iter().map(String::as_str)),
-            None => Vec::from_iter(&self.header),
+            Some(names) => as_strs(names),
+            None => self.header.iter().collect(),
         };
         let columns = Columns::new(&names, options)?;
         // A header that the user has placed and replaced may have any width, as R's has.
@@ -192,7 +194,8 @@ impl Rows {
             && self.splitter.cells.len() > 1
     }
 
-    /// In a single column of text, a value may well equal the name.
+    /// Whether the latest row is a repetition of the header. In a single column of text it is not
+    /// taken for one, because a value there may well equal the name.
     fn repeats_header(&self, line: u64) -> bool {
         let header = &self.layout.header;
         self.splitter.cells.iter().map(str::trim).eq(self.header.iter())
@@ -203,31 +206,38 @@ impl Rows {
 
     /// Fails for a row that contradicts the layout.
     fn check(&mut self, text: &str, line: u64, options: &Options) -> Result<(), Cause> {
-        let option = |line: u64| options.spelling.option("header_row", line);
-        let other_header = if self.layout.may_be_title
-            && text.bytes().any(|byte| SEPARATORS.contains(&byte))
-            && self.splitter.quotes.enclosed == 0
-        {
-            Some(format!("this row is a header below a title ({})", option(line)))
-        } else {
-            self.has_known_names().then(|| {
-                "this row begins a table with other columns (send each table separately)".to_owned()
-            })
-        };
-        if let Some(header) = other_header {
+        if let Some(as_header) = self.as_other_header(text, line, options) {
             self.columns = None;
-            let data = format!("it is data ({})", option(self.layout.header.line));
-            return Err(Cause::ambiguous("the header", header, data));
+            let option = options.spelling.option("header_row", self.layout.header.line);
+            return Err(Cause::ambiguous(
+                "the header",
+                as_header,
+                format!("it is data ({option})"),
+            ));
         }
         self.layout.certainty.check(text, &self.splitter, options.spelling)?;
-        match &self.columns {
-            Some(columns)
-                if !columns.fit(&self.splitter.cells) || self.divides_one_column(options) =>
-            {
-                Err(self.ragged(columns, options))
-            }
-            _ => Ok(()),
+
+        let Some(columns) = &self.columns else { return Ok(()) };
+        if !columns.fit(&self.splitter.cells) || self.divides_one_column(options) {
+            return Err(self.ragged(columns, options));
         }
+        Ok(())
+    }
+
+    /// If the latest row may be another header, this describes that reading for a message.
+    fn as_other_header(&self, text: &str, line: u64, options: &Options) -> Option<String> {
+        let may_follow_title = self.layout.may_be_title
+            && text.bytes().any(|byte| SEPARATORS.contains(&byte))
+            && self.splitter.quotes.enclosed == 0;
+        if may_follow_title {
+            let option = options.spelling.option("header_row", line);
+            return Some(format!("this row is a header below a title ({option})"));
+        }
+        if self.has_known_names() {
+            let reading = "this row begins a table with other columns (send each table separately)";
+            return Some(reading.to_owned());
+        }
+        None
     }
 
     /// Whether a guessed separator divides the row of a single column. It may be part of the cell,
@@ -257,6 +267,7 @@ impl Rows {
         known.len() >= needed.max(2)
     }
 
+    /// The error for a row that doesn't fit the columns.
     fn ragged(&self, columns: &Columns, options: &Options) -> Cause {
         let Layout { dialect, header, .. } = &self.layout;
         let source = match (&options.columns, &header.names) {
@@ -268,13 +279,19 @@ impl Rows {
             NO_SEPARATOR => String::new(),
             separator => format!(" (separated by {:?})", char::from(separator)),
         };
-        let row = options.header_row.is_none().then_some(("header_row", "LINE"));
-        let character = options.separator.is_none().then_some(("separator", "CHARACTER"));
-        let open = row.into_iter().chain(character);
-        let open = Vec::from_iter(open.map(|(name, value)| options.spelling.option(name, value)));
-        let mut wanted = format!("{source} has {}{separator}: {}", columns.count(), columns.listed);
-        if !open.is_empty() {
-            wanted = format!("{wanted}; if these columns are wrong, give {}", open.join(" or "));
+        let mut open_options = Vec::new();
+        if options.header_row.is_none() {
+            open_options.push(options.spelling.option("header_row", "LINE"));
+        }
+        if options.separator.is_none() {
+            open_options.push(options.spelling.option("separator", "CHARACTER"));
+        }
+
+        let mut expected =
+            format!("{source} has {}{separator}: {}", columns.count(), columns.listed);
+        if !open_options.is_empty() {
+            let remedy = open_options.join(" or ");
+            expected += &format!("; if these columns are wrong, give {remedy}");
         }
         let found = self.splitter.cells.len();
         if options.columns.is_none() && found > columns.count() {
@@ -282,8 +299,12 @@ impl Rows {
             if header.names.is_none() {
                 remedy += &format!(" with {}", options.spelling.option("header_row", header.line));
             }
-            wanted += &format!("; if names are missing, give {remedy}");
+            expected += &format!("; if names are missing, give {remedy}");
         }
-        Cause::Ragged { found, wanted }
+        Cause::Ragged { found, expected }
     }
+}
+
+fn as_strs(names: &[String]) -> Vec<&str> {
+    names.iter().map(String::as_str).collect()
 }

@@ -85,6 +85,7 @@ impl<'a> Sample<'a> {
         Ok(Sample { text: String::from_utf8_lossy(text), declared, lines_before, end })
     }
 
+    /// Splits the sample into rows and cells, as it reads in one dialect.
     pub(super) fn read(&self, dialect: Dialect) -> Table<'_> {
         let mut rest = &*self.text;
         let mut lines = self.lines_before;
@@ -148,6 +149,7 @@ impl<'a> Table<'a> {
 }
 
 impl<'a> Row<'a> {
+    /// Makes a row from the outcome of `splitter`. Returns `None` if the row has no content.
     fn new(
         text: &'a str,
         line: u64,
@@ -193,12 +195,16 @@ impl<'a> Row<'a> {
 /// The most frequent width. In a tie the largest counts, because titles are narrower than their
 /// table. If no width occurs twice, the first counts.
 fn usual_width(rows: &[Row<'_>]) -> usize {
-    let table = &rows[rows.iter().position(|row| !row.is_comment()).unwrap_or(0)..];
-    let table = if table.len() > 1 { table } else { rows };
-    let widths = Vec::from_iter(table.iter().map(|row| row.cells.len()).filter(|width| *width > 1));
-    let rank = |width: &usize| match widths.iter().filter(|other| *other == width).count() {
-        1 => Reverse((1, 0)),
-        count => Reverse((count, *width)),
+    let after_comments = &rows[rows.iter().position(|row| !row.is_comment()).unwrap_or(0)..];
+    let table = if after_comments.len() > 1 { after_comments } else { rows };
+    let widths: Vec<usize> =
+        table.iter().map(|row| row.cells.len()).filter(|width| *width > 1).collect();
+
+    // Among equal keys `min_by_key` returns the first, while `max_by_key` would return the last.
+    let rank = |width: &usize| {
+        let count = widths.iter().filter(|other| *other == width).count();
+        let tie_breaker = if count > 1 { *width } else { 0 };
+        Reverse((count, tie_breaker))
     };
     widths.iter().copied().min_by_key(rank).unwrap_or(1)
 }
@@ -207,14 +213,14 @@ fn usual_width(rows: &[Row<'_>]) -> usize {
 fn declared_separator(line: &[u8]) -> Option<u8> {
     let line = line.trim_ascii_start();
     let (word, rest) = line.strip_prefix(b"\"").unwrap_or(line).split_at_checked(4)?;
-    let (named, rest) = match rest {
+    let (separator, rest) = match rest {
         [b'\\', b't', rest @ ..] => (b'\t', rest),
-        [b' ', named, rest @ ..] if can_separate(*named) => (*named, rest),
-        [named, rest @ ..] => (*named, rest),
+        [b' ', byte, rest @ ..] if can_separate(*byte) => (*byte, rest),
+        [byte, rest @ ..] => (*byte, rest),
         [] => return None,
     };
     let is_padding =
-        |byte: &u8| *byte == named || SEPARATORS.contains(byte) || b"\" \r\n".contains(byte);
-    (word.eq_ignore_ascii_case(b"sep=") && can_separate(named) && rest.iter().all(is_padding))
-        .then_some(named)
+        |byte: &u8| *byte == separator || SEPARATORS.contains(byte) || b"\" \r\n".contains(byte);
+    (word.eq_ignore_ascii_case(b"sep=") && can_separate(separator) && rest.iter().all(is_padding))
+        .then_some(separator)
 }

@@ -37,37 +37,44 @@ pub(super) fn infer<'a>(
     if let Some(separator) = given {
         return Ok(quoting::infer(sample, separator, options));
     }
-    let present = SEPARATORS.into_iter().filter(|byte| sample.text.as_bytes().contains(byte));
-    let tables = present.map(|separator| quoting::infer(sample, separator, options));
-    let mut tables = Vec::from_iter(tables.filter(|table| is_credible(table, options)));
+
+    let mut tables: Vec<Table<'_>> = SEPARATORS
+        .into_iter()
+        .filter(|separator| sample.text.as_bytes().contains(separator))
+        .map(|separator| quoting::infer(sample, separator, options))
+        .filter(|table| is_credible(table, options))
+        .collect();
     tables.sort_by_cached_key(rank);
-    match (tables.pop(), tables.pop()) {
-        (Some(best), Some(second)) if rank(&best) == rank(&second) => {
-            let [one, other] = [&best, &second]
-                .map(|table| reading(table.dialect.separator, table.width, options));
-            Err(ParseError {
-                line: best.line,
-                cause: Cause::ambiguous("the separator", one, other),
-            })
-        }
-        (Some(best), _) => Ok(best),
-        (None, _) => {
-            // Unless the user has confirmed the single column, a later comma is a contradiction.
-            let is_confirmed = match (&options.columns, options.header_row) {
-                (Some(names), _) => names.len() == 1,
-                (None, Some(HeaderRow::Line(_))) => !sample.text.is_empty(),
-                (None, Some(HeaderRow::None) | None) => false,
-            };
-            let table =
-                quoting::infer(sample, if is_confirmed { NO_SEPARATOR } else { b',' }, options);
-            Ok(Table { width: 1, ..table })
-        }
+    let Some(best) = tables.pop() else { return Ok(single_column(sample, options)) };
+    if let Some(second) = tables.last()
+        && rank(second) == rank(&best)
+    {
+        let one = reading(best.dialect.separator, best.width, options);
+        let other = reading(second.dialect.separator, second.width, options);
+        let cause = Cause::ambiguous("the separator", one, other);
+        return Err(ParseError { line: best.line, cause });
     }
+    Ok(best)
+}
+
+/// Reads the sample as a table of one column.
+fn single_column<'a>(sample: &'a Sample<'_>, options: &Options) -> Table<'a> {
+    let is_confirmed = match (&options.columns, options.header_row) {
+        (Some(names), _) => names.len() == 1,
+        (None, Some(HeaderRow::Line(_))) => !sample.text.is_empty(),
+        (None, Some(HeaderRow::None) | None) => false,
+    };
+    // Unless the user has confirmed the single column, a later row with a comma is refused.
+    let separator = if is_confirmed { NO_SEPARATOR } else { b',' };
+    Table { width: 1, ..quoting::infer(sample, separator, options) }
 }
 
 /// Fails for a single column that looks like a table with an unexpected separator.
 pub(super) fn check_one_column(table: &Table<'_>, options: &Options) -> Result<(), ParseError> {
-    let ([header, data @ ..], 1) = (table.rows.as_slice(), table.width) else { return Ok(()) };
+    if table.width != 1 {
+        return Ok(());
+    }
+    let [header, data @ ..] = table.rows.as_slice() else { return Ok(()) };
     for separator in POSSIBLE_SEPARATORS.bytes() {
         let width = header.text.split(char::from(separator)).count();
         let is_divided = |row: &Row<'_>| {
@@ -89,6 +96,7 @@ pub(super) fn check_one_column(table: &Table<'_>, options: &Options) -> Result<(
     Ok(())
 }
 
+/// Describes the reading with one separator, for a message.
 fn reading(separator: u8, width: usize, options: &Options) -> String {
     let option = options.spelling.option("separator", separator_name(separator));
     format!("the rows have {width} columns ({option})")
@@ -150,7 +158,8 @@ fn lines_covered(table: &Table<'_>) -> usize {
 
 /// Whether the data has the character only as a decimal comma, or before a space as in a sentence.
 fn is_punctuation(table: &Table<'_>) -> bool {
-    let mut data = table.regular().skip(usize::from(table.rows.len() > 1));
+    let header_rows = if table.rows.len() > 1 { 1 } else { 0 };
+    let mut data = table.regular().skip(header_rows);
     data.all(|row| {
         let text = row.text.as_bytes();
         memchr::memchr_iter(table.dialect.separator, text).all(|at| {

@@ -15,12 +15,13 @@ pub(super) struct Dialect {
     pub quoting: Quoting,
 }
 
-/// Where in a cell a byte stands.
+/// The part of a cell that a byte stands in.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 enum State {
-    /// There have been spaces at most.
+    /// The cell has had nothing but spaces so far.
     #[default]
     Start,
+    /// In a cell without quotes around it.
     Plain,
     PlainEscape,
     Quoted,
@@ -94,7 +95,7 @@ pub(super) struct RowEnd {
 }
 
 impl RowEnd {
-    /// The line end of the current row, if it is among these next bytes.
+    /// The position of the current row's line end, if that is among these next bytes.
     pub(super) fn find(&mut self, text: &[u8], dialect: Dialect) -> Option<usize> {
         if self.has_ended {
             *self = RowEnd::default();
@@ -112,8 +113,13 @@ impl RowEnd {
 
     /// The fault in the quotes of the latest row, as far as that row was searched.
     pub(super) fn fault(&self) -> Option<Malformed> {
-        let unclosed = self.state.is_quoted().then_some(Malformed::UnclosedQuote);
-        self.has_stray_text.then_some(Malformed::TextAfterQuote).or(unclosed)
+        if self.has_stray_text {
+            Some(Malformed::TextAfterQuote)
+        } else if self.state.is_quoted() {
+            Some(Malformed::UnclosedQuote)
+        } else {
+            None
+        }
     }
 }
 
@@ -124,7 +130,7 @@ pub(super) struct Quotes {
     pub enclosed: usize,
     /// Whether a cell in quotes has a quote inside.
     pub has_inner: bool,
-    /// Whether a cell in quotes is empty or has the separator.
+    /// Whether a cell in quotes needs them, because it is empty or has the separator.
     pub has_needed: bool,
     /// Whether a cell in quotes has a comma or a semicolon.
     pub has_list: bool,
@@ -175,12 +181,13 @@ impl Splitter {
         }
     }
 
-    fn push(&mut self, mut cell: &str, last: State) -> Result<(), Malformed> {
+    /// Adds a cell as the row writes it. `last_state` is the state after the cell's last byte.
+    fn push(&mut self, mut cell: &str, last_state: State) -> Result<(), Malformed> {
         if self.cells.len() >= CSV_COLUMNS_MAX {
             return if cell.is_empty() { Ok(()) } else { Err(Malformed::TooManyColumns) };
         }
-        let is_enclosed = matches!(last, State::Closed | State::Padding);
-        let quote = self.dialect.quote().filter(|_| is_enclosed).map(char::from);
+        let is_enclosed = matches!(last_state, State::Closed | State::Padding);
+        let quote = if is_enclosed { self.dialect.quote().map(char::from) } else { None };
         let mut has_inner = false;
         if let Some(quote) = quote {
             cell = cell.trim_matches(' ');
@@ -203,11 +210,14 @@ impl Splitter {
         Ok(())
     }
 
+    /// Writes the cell without its escapes to `self.unescaped`.
+    ///
     /// A backslash before an ordinary character stays, because some writers escape only quotes.
     fn unescape(&mut self, cell: &str, quote: Option<char>) {
         let Dialect { separator, quoting } = self.dialect;
-        let is_special =
-            |it: &char| it.is_ascii() && ("\"\\\r\n".contains(*it) || *it == char::from(separator));
+        let is_special = |&next: &char| {
+            next.is_ascii() && ("\"\\\r\n".contains(next) || next == char::from(separator))
+        };
         self.unescaped.clear();
         let mut characters = cell.chars().peekable();
         while let Some(character) = characters.next() {

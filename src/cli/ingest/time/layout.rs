@@ -1,11 +1,12 @@
-//! Times in a layout of `strptime` that the user gives.
+//! Reads times in a *layout*: a format of `strptime`, such as `%d.%m.%Y`.
 
 use jiff::fmt::strtime::BrokenDownTime;
 use jiff::tz::Offset;
 
-use super::{ms, normalized};
+use super::{normalized, unix_ms};
 
-/// Each part of a time, with the directives that set it.
+/// The parts of a time from the largest to the smallest, each with the letters of the directives
+/// that set it.
 const PARTS: [(&str, &str); 6] = [
     ("year", "YyGgFDs"),
     ("month", "mbBhFDjUVWs"),
@@ -14,56 +15,100 @@ const PARTS: [(&str, &str); 6] = [
     ("minute", "MTRs"),
     ("second", "STs"),
 ];
-const CASE: &str = "%m is the month and %M the minute";
+/// The number of leading [`PARTS`] that every layout needs.
+const DATE_PARTS: usize = 3;
 
-/// Fails for a layout that would give wrong times, because `strptime` lets a later field overwrite
-/// an earlier one.
-pub(super) fn check(layout: &str) -> Result<(), String> {
-    let bare = layout.replace("%%", "");
-    let directives =
-        bare.split('%').skip(1).filter_map(|it| it.chars().find(char::is_ascii_alphabetic));
-    let count = |letters: &str| directives.clone().filter(|it| letters.contains(*it)).count();
-    if let Some((part, _)) = PARTS.iter().find(|(_, letters)| count(letters) > 1) {
-        let hint = if count("s") > 0 { "%S is the second and %s the whole time" } else { CASE };
-        return Err(format!("it has the {part} twice; {hint}"));
+const MONTH_HINT: &str = "%m is the month and %M the minute";
+const SECOND_HINT: &str = "%S is the second and %s the whole time";
+
+/// The reason why a layout would give wrong times.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum LayoutError {
+    #[error("it has the {part} twice; {hint}")]
+    RepeatedPart { part: &'static str, hint: &'static str },
+    #[error("it has no {0}; a whole layout is %Y-%m-%d %H:%M:%S")]
+    MissingPart(&'static str),
+    #[error("it has the month after the hour; {MONTH_HINT}")]
+    MonthAfterHour,
+    #[error("%I needs %p for AM or PM; %H is the hour from 0 to 23")]
+    MissingAmOrPm,
+}
+
+/// The reason why a text is no time in a layout.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ReadError {
+    #[error(transparent)]
+    Mismatch(#[from] jiff::Error),
+    #[error("%Y is a year of four digits, %y one of two")]
+    ShortYear,
+    #[error("a zone has to be an offset (%z), not a name")]
+    NamedZone,
+    #[error("it is too late")]
+    OutOfRange,
+}
+
+/// Fails for a layout that would give wrong times. `strptime` itself accepts such layouts: for
+/// example, it lets a later directive overwrite an earlier one.
+pub(super) fn check(layout: &str) -> Result<(), LayoutError> {
+    let unescaped = layout.replace("%%", "");
+    // Flags and a width may stand between a percent sign and its letter.
+    let directives = unescaped
+        .split('%')
+        .skip(1)
+        .filter_map(|after_percent| after_percent.chars().find(char::is_ascii_alphabetic));
+    let count =
+        |letters: &str| directives.clone().filter(|&letter| letters.contains(letter)).count();
+
+    for (part, letters) in PARTS {
+        if count(letters) > 1 {
+            let hint = if count("s") > 0 { SECOND_HINT } else { MONTH_HINT };
+            return Err(LayoutError::RepeatedPart { part, hint });
+        }
     }
-    let last = PARTS.iter().rposition(|(_, letters)| count(letters) > 0).unwrap_or(0);
-    if let Some((part, _)) = PARTS[..=last.max(2)].iter().find(|(_, letters)| count(letters) == 0) {
-        return Err(format!("it has no {part}; a whole layout is %Y-%m-%d %H:%M:%S"));
+
+    // A layout needs the whole date, and every part that is larger than its smallest one.
+    let smallest = PARTS.iter().rposition(|(_, letters)| count(letters) > 0).unwrap_or(0);
+    for (part, letters) in &PARTS[..DATE_PARTS.max(smallest + 1)] {
+        if count(letters) == 0 {
+            return Err(LayoutError::MissingPart(part));
+        }
     }
-    if bare.contains("%H:%m") || bare.contains("%I:%m") {
-        return Err(format!("it has the month after the hour; {CASE}"));
+
+    if unescaped.contains("%H:%m") || unescaped.contains("%I:%m") {
+        return Err(LayoutError::MonthAfterHour);
     }
     if count("Il") > 0 && count("pP") == 0 {
-        return Err("%I needs %p for AM or PM; %H is the hour from 0 to 23".to_owned());
+        return Err(LayoutError::MissingAmOrPm);
     }
     Ok(())
 }
 
-/// The milliseconds of a text whose spaces are [`normalized`].
-pub(super) fn read(text: &str, layout: &str) -> Result<i64, String> {
+/// Returns the milliseconds since 1970. The spaces in `text` must be [`normalized`].
+pub(super) fn read(text: &str, layout: &str) -> Result<i64, ReadError> {
     let layout = normalized(layout);
-    exactly(text, &layout).or_else(|why| {
+    let outcome = read_exactly(text, &layout);
+    if outcome.is_err() && layout.contains("%z") {
         // In C and Python, %z also takes +01:00 and Z.
-        let zones = ["%:z", "Z", "z"].into_iter().filter(|_| layout.contains("%z"));
-        zones
-            .map(|zone| layout.replace("%z", zone))
-            .find_map(|it| exactly(text, &it).ok())
-            .ok_or(why)
-    })
+        for zone in ["%:z", "Z", "z"] {
+            if let Ok(ms) = read_exactly(text, &layout.replace("%z", zone)) {
+                return Ok(ms);
+            }
+        }
+    }
+    outcome
 }
 
-fn exactly(text: &str, layout: &str) -> Result<i64, String> {
-    let parsed = BrokenDownTime::parse(layout, text).map_err(|error| error.to_string())?;
+fn read_exactly(text: &str, layout: &str) -> Result<i64, ReadError> {
+    let parsed = BrokenDownTime::parse(layout, text)?;
     if let Some(instant) = parsed.timestamp() {
         return Ok(instant.as_millisecond());
     }
-    let civil = parsed.to_datetime().map_err(|error| error.to_string())?;
+    let civil = parsed.to_datetime()?;
     if civil.year() < 1000 {
-        return Err("%Y is a year of four digits, %y one of two".to_owned());
+        return Err(ReadError::ShortYear);
     }
     if parsed.offset().is_none() && parsed.iana_time_zone().is_some() {
-        return Err("a zone has to be an offset (%z), not a name".to_owned());
+        return Err(ReadError::NamedZone);
     }
-    ms(civil, parsed.offset().unwrap_or(Offset::UTC)).ok_or_else(|| "it is too late".to_owned())
+    unix_ms(civil, parsed.offset().unwrap_or(Offset::UTC)).ok_or(ReadError::OutOfRange)
 }

@@ -9,10 +9,20 @@ const MILLISECONDS_MAX: i64 = 253_402_300_799_999;
 const DAY_MS: i64 = 86_400_000;
 /// September 2001, when the seconds since 1970 got their tenth digit.
 const TEN_DIGITS_MS: i64 = 1_000_000_000_000;
-/// A float with no more digits than these may be off by minutes. `%e` and R print so many.
+/// A float with up to this many digits may be off by minutes. `%e` and R print this many.
 const ROUNDED_DIGITS_MAX: usize = 7;
 
-/// Dates that have as many digits as a count since 1970, with their number of digits.
+/// The days to 1970 from day 0 of a spreadsheet, which is 30 December 1899.
+const SPREADSHEET_EPOCH_DAYS: i64 = 25_569;
+/// The days to 1970 from the start of the year 1.
+const TICKS_EPOCH_DAYS: i64 = 719_162;
+/// The days to 1970 from the start of 1601.
+const FILE_TIME_EPOCH_DAYS: i64 = 134_774;
+/// The days to 1970 from the start of 1900.
+const NTP_EPOCH_DAYS: i64 = 25_567;
+
+/// The layouts of dates without separators that have as many digits as a count since 1970. Each
+/// follows its number of digits.
 const COMPACT_LAYOUTS: &[(usize, &str)] = &[
     (10, "%Y%m%d%H"),
     (10, "%y%m%d%H%M"),
@@ -41,6 +51,14 @@ pub(super) enum Unit {
     Ticks,
     FileTime,
     Ntp,
+}
+
+/// A time that was read as a count since 1970.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Count {
+    pub unit: Unit,
+    /// The time in milliseconds since 1970.
+    pub ms: i64,
 }
 
 impl Unit {
@@ -88,7 +106,8 @@ impl Unit {
     }
 }
 
-/// A number in its digits: a float would round nanoseconds to another millisecond.
+/// A number that is kept as its digits, because a float would round a count of nanoseconds to
+/// another millisecond.
 pub(super) struct Decimal<'a> {
     text: &'a str,
     is_negative: bool,
@@ -102,7 +121,7 @@ impl<'a> Decimal<'a> {
         let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
         let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
         let (whole, fraction) = mantissa.split_once(['.', ',']).unwrap_or((mantissa, ""));
-        let is_number = whole.bytes().chain(fraction.bytes()).all(|it| it.is_ascii_digit());
+        let is_number = whole.bytes().chain(fraction.bytes()).all(|byte| byte.is_ascii_digit());
         let exponent = i32::from(exponent.parse::<i8>().ok()?);
         let is_negative = text.starts_with('-');
         let number = Decimal { text, is_negative, whole, fraction, exponent };
@@ -113,37 +132,46 @@ impl<'a> Decimal<'a> {
         self.whole.bytes().chain(self.fraction.bytes()).map(|digit| i64::from(digit - b'0'))
     }
 
-    /// How many of its digits stand before the point.
-    fn point(&self) -> Option<i32> {
+    /// The number of digits before the decimal point, once the exponent is applied.
+    fn whole_digits(&self) -> Option<i32> {
         Some(i32::try_from(self.whole.len()).ok()? + self.exponent)
     }
 
     /// The whole part of the number after a multiplication by this power of ten.
     fn scaled(&self, power: i32) -> Option<i64> {
-        let count = usize::try_from(self.point()? + power).unwrap_or(0);
+        let count = usize::try_from(self.whole_digits()? + power).unwrap_or(0);
         let mut digits = self.digits().chain(std::iter::repeat(0)).take(count);
         digits.try_fold(0_i64, |sum, digit| sum.checked_mul(10)?.checked_add(digit))
     }
 
     /// The milliseconds since 1970. They are negative for any earlier time.
     pub(super) fn ms(&self, unit: Unit) -> Option<i64> {
+        if self.is_negative {
+            return Some(-1);
+        }
         let ms = match unit {
-            _ if self.is_negative => -1,
             Unit::Seconds => self.scaled(3)?,
             Unit::Milliseconds => self.scaled(0)?,
             Unit::Microseconds => self.scaled(-3)?,
             Unit::Nanoseconds => self.scaled(-6)?,
-            Unit::SpreadsheetDays => {
-                // Fewer than eight decimals of a day can't express milliseconds.
-                let step = if self.fraction.len() < 8 { 1_000 } else { 1 };
-                let us = self.scaled(9)?.checked_mul(864)? / 10;
-                (us + 500 * step) / (1_000 * step) * step - 25_569 * DAY_MS
-            }
-            Unit::Ticks => self.scaled(-4)? - 719_162 * DAY_MS,
-            Unit::FileTime => self.scaled(-4)? - 134_774 * DAY_MS,
-            Unit::Ntp => self.scaled(3)? - 25_567 * DAY_MS,
+            Unit::SpreadsheetDays => self.days_in_ms()? - SPREADSHEET_EPOCH_DAYS * DAY_MS,
+            // These two count in steps of 100 nanoseconds.
+            Unit::Ticks => self.scaled(-4)? - TICKS_EPOCH_DAYS * DAY_MS,
+            Unit::FileTime => self.scaled(-4)? - FILE_TIME_EPOCH_DAYS * DAY_MS,
+            Unit::Ntp => self.scaled(3)? - NTP_EPOCH_DAYS * DAY_MS,
         };
         (ms <= MILLISECONDS_MAX).then_some(ms)
+    }
+
+    /// Converts a number of days to milliseconds. Fewer than eight decimals of a day can't express
+    /// milliseconds, so such a number is rounded to the nearest second.
+    fn days_in_ms(&self) -> Option<i64> {
+        // A billionth of a day has 86.4 microseconds.
+        let microseconds = self.scaled(9)?.checked_mul(864)? / 10;
+        let step_ms = if self.fraction.len() < 8 { 1_000 } else { 1 };
+        let step_microseconds = 1_000 * step_ms;
+        let steps = (microseconds + step_microseconds / 2) / step_microseconds;
+        Some(steps * step_ms)
     }
 
     /// Spreadsheets and `%g` shorten a long number: 1.79605E+12 is off by up to 83 minutes.
@@ -156,69 +184,96 @@ impl<'a> Decimal<'a> {
         self.exponent >= 8 && !self.is_rounded()
     }
 
-    /// The unit that puts the number between 1973 and 2286, and the milliseconds in that unit.
-    pub(super) fn by_size(&self) -> Option<(Unit, i64)> {
-        let zeros = self.digits().position(|digit| digit != 0)?;
-        let unit = match self.point()? - i32::try_from(zeros).ok()? {
+    /// Reads the number in the unit that puts it between 1973 and 2286, if there is such a unit.
+    pub(super) fn count_by_size(&self) -> Option<Count> {
+        let leading_zeros = self.digits().position(|digit| digit != 0)?;
+        let unit = match self.whole_digits()? - i32::try_from(leading_zeros).ok()? {
             9 | 10 => Unit::Seconds,
             12 | 13 => Unit::Milliseconds,
             15 | 16 => Unit::Microseconds,
             18 | 19 => Unit::Nanoseconds,
             _ => return None,
         };
-        Some((unit, self.ms(unit)?))
+        Some(Count { unit, ms: self.ms(unit)? })
     }
 
-    /// The `time_format` of a reading that is as likely as a count since 1970.
-    pub(super) fn other_reading(&self, is_compact: bool) -> Option<&'static str> {
-        if !is_compact && self.by_size().is_some_and(|(_, ms)| !is_unusual(ms)) {
+    /// The `time_format` of another reading that is as likely as a count since 1970, if there is
+    /// one.
+    pub(super) fn other_reading(&self, hints: Hints) -> Option<&'static str> {
+        if !hints.is_compact && self.count_by_size().is_some_and(|count| !is_unusual(count.ms)) {
             return None;
         }
-        let layout = COMPACT_LAYOUTS.iter().find(|it| fits(self.whole, it)).map(|it| it.1);
-        let epochs = [Unit::Ticks, Unit::FileTime, Unit::Ntp, Unit::SpreadsheetDays];
-        let is_usual = |unit: &Unit| self.ms(*unit).is_some_and(|ms| !is_unusual(ms));
-        let is_day = self.scaled(0).is_some_and(|days| (25_569..100_000).contains(&days));
-        let epoch = epochs.into_iter().find(is_usual).or(is_day.then_some(Unit::SpreadsheetDays));
-        epoch.map(Unit::option).or(layout)
+
+        for unit in [Unit::Ticks, Unit::FileTime, Unit::Ntp, Unit::SpreadsheetDays] {
+            if self.ms(unit).is_some_and(|ms| !is_unusual(ms)) {
+                return Some(unit.option());
+            }
+        }
+        let spreadsheet_days = SPREADSHEET_EPOCH_DAYS..100_000;
+        if self.scaled(0).is_some_and(|days| spreadsheet_days.contains(&days)) {
+            return Some(Unit::SpreadsheetDays.option());
+        }
+        let (_, layout) = COMPACT_LAYOUTS.iter().find(|layout| fits(self.whole, layout))?;
+        Some(layout)
     }
 
-    /// The milliseconds of a number for which no format is given.
+    /// The milliseconds since 1970 of a number for which no format is given.
     pub(super) fn inferred_ms(&self, hints: Hints, spelling: Spelling) -> Result<i64, Cause> {
-        if self.is_negative || self.digits().all(|digit| digit == 0) {
-            return Ok(-i64::from(self.is_negative));
+        if self.is_negative {
+            return Ok(-1);
         }
-        let date = match self.whole.len() {
-            8 => Some("%Y%m%d"),
-            14 => Some("%Y%m%d%H%M%S%.f"),
-            _ => None,
-        };
-        let date = date.filter(|_| self.text.starts_with("19") || self.text.starts_with("20"));
-        if let Some(ms) = date.and_then(|it| layout::read(self.text, it).ok()) {
+        if self.digits().all(|digit| digit == 0) {
+            return Ok(0);
+        }
+        if let Some(ms) = self.year_first_date_ms() {
             return Ok(ms);
         }
-        let sized = self.by_size();
-        let unit = sized.map_or(Unit::Seconds, |it| it.0);
-        let Some(other) = self.other_reading(hints.is_compact) else {
-            let unknown = || Cause::AmbiguousNumber(excerpt(self.text), spelling);
-            return sized.map(|it| it.1).ok_or_else(unknown);
+
+        let count = self.count_by_size();
+        let Some(other_format) = self.other_reading(hints) else {
+            return match count {
+                Some(count) => Ok(count.ms),
+                None => Err(Cause::AmbiguousNumber(excerpt(self.text), spelling)),
+            };
         };
-        if let Some((_, ms)) = sized.filter(|_| hints.old_unit == Some(unit) && !hints.is_compact) {
-            return Ok(ms);
+        // The number has two readings, but the sample may have decided between them.
+        if let Some(count) = count
+            && hints.old_unit == Some(count.unit)
+            && !hints.is_compact
+        {
+            return Ok(count.ms);
         }
-        let name = Unit::named(other).map_or("a date without separators", Unit::name);
-        let [one, count] = [other, unit.option()].map(|it| spelling.option("time_format", it));
+
+        let unit = count.map_or(Unit::Seconds, |count| count.unit);
+        let other_name = Unit::named(other_format).map_or("a date without separators", Unit::name);
+        let other_option = spelling.option("time_format", other_format);
+        let count_option = spelling.option("time_format", unit.option());
         Err(Cause::ambiguous(
             &format!("the time {:?}", excerpt(self.text)),
-            format!("it is {name} ({one})"),
-            format!("{} since 1970 ({count})", unit.name()),
+            format!("it is {other_name} ({other_option})"),
+            format!("{} since 1970 ({count_option})", unit.name()),
         ))
+    }
+
+    /// Reads a date such as 20261130 or 20261130140000. No count that is recognized by its size has
+    /// 8 or 14 digits.
+    fn year_first_date_ms(&self) -> Option<i64> {
+        let layout = match self.whole.len() {
+            8 => "%Y%m%d",
+            14 => "%Y%m%d%H%M%S%.f",
+            _ => return None,
+        };
+        if !self.text.starts_with("19") && !self.text.starts_with("20") {
+            return None;
+        }
+        layout::read(self.text, layout).ok()
     }
 }
 
 /// Whether a time is so old or so far ahead that its number may mean something else. The bound
 /// follows the clock, because a fixed year would one day refuse current times.
 pub(super) fn is_unusual(ms: i64) -> bool {
-    // The first comparison spares most records a reading of the clock.
+    // The comparison with this fixed time spares most records a reading of the clock.
     const YEAR_2027_MS: i64 = 1_798_761_600_000;
     ms < TEN_DIGITS_MS
         || (ms > YEAR_2027_MS && ms > jiff::Timestamp::now().as_millisecond() + 366 * DAY_MS)
@@ -231,6 +286,7 @@ pub(super) fn share_a_layout(texts: &[String]) -> bool {
         && COMPACT_LAYOUTS.iter().any(|layout| texts.iter().all(|text| fits(text, layout)))
 }
 
+/// Whether the text is a date between 1970 and 2100 in one of the [`COMPACT_LAYOUTS`].
 fn fits(text: &str, (digits, layout): &(usize, &str)) -> bool {
     const YEAR_2100_MS: i64 = 4_102_444_800_000;
     text.len() == *digits

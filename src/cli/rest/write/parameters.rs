@@ -65,7 +65,9 @@ impl Parameters {
             Options { key_field: text("key_field"), time_field, ..Options::new(Format::Lines) };
         for name in CSV_OPTIONS.iter().chain(&["time_format"]) {
             if let Some(value) = query.get(name) {
-                options.set(name, value).map_err(RestError::bad_request)?;
+                options
+                    .set(name, value)
+                    .map_err(|error| RestError::bad_request(error.to_string()))?;
             }
         }
         Ok(Parameters {

@@ -1,8 +1,8 @@
 //! Records of transactions that were aborted, which a reader of committed records leaves out.
 //!
-//! They stand in the log like any others. A broker that is asked for what is committed says with
-//! its batches which transactions were aborted: the producer, and the first offset. Such a one ends
-//! with the producer's next control batch.
+//! Such records are in the log like any others. A `read_committed` fetch returns, with its batches,
+//! the producer id and first offset of each aborted transaction. The transaction ends with that
+//! producer's next control batch.
 
 use std::collections::BTreeSet;
 
@@ -10,28 +10,29 @@ use crate::client::{AbortedTransaction, last_offset};
 use crate::format::batch::BatchHeader;
 use crate::sorting::DynSort;
 
-/// Tells the batches of one response apart, in their order.
+/// Decides which batches of one response are hidden. It must see the batches in offset order.
 #[derive(Clone, Debug)]
 pub struct Aborted {
-    /// Those that have not begun yet, the last one first.
-    later: Vec<AbortedTransaction>,
-    /// Producers in the middle of one.
+    /// The aborted transactions that have not begun yet, by descending first offset.
+    upcoming: Vec<AbortedTransaction>,
+    /// The producers that are in the middle of an aborted transaction.
     open: BTreeSet<i64>,
 }
 
 impl Aborted {
     #[doc(hidden)]
-    pub fn new(told: &[AbortedTransaction]) -> Aborted {
-        let mut later = told.to_vec();
-        later.dyn_sort_by_key(|one| std::cmp::Reverse(one.first_offset));
-        Aborted { later, open: BTreeSet::new() }
+    pub fn new(transactions: &[AbortedTransaction]) -> Aborted {
+        let mut upcoming = transactions.to_vec();
+        upcoming.dyn_sort_by_key(|transaction| std::cmp::Reverse(transaction.first_offset));
+        Aborted { upcoming, open: BTreeSet::new() }
     }
 
-    /// Whether the batch is not to be shown. Control batches never are.
+    /// Whether the batch must be hidden from the reader. Control batches are always hidden.
     #[doc(hidden)]
     pub fn is_hidden(&mut self, header: &BatchHeader) -> bool {
         let last = last_offset(header);
-        while let Some(begun) = self.later.pop_if(|one| one.first_offset <= last) {
+        while let Some(begun) = self.upcoming.pop_if(|transaction| transaction.first_offset <= last)
+        {
             self.open.insert(begun.producer_id);
         }
         let producer = header.producer_id.0;
@@ -66,10 +67,10 @@ mod tests {
 
     #[test]
     fn a_transaction_that_was_aborted_is_left_out_until_its_end() {
-        let told = [(7, 14), (7, 10), (8, 12)];
-        let told = told
+        let transactions = [(7, 14), (7, 10), (8, 12)];
+        let transactions = transactions
             .map(|(producer_id, first_offset)| AbortedTransaction { producer_id, first_offset });
-        let mut aborted = Aborted::new(&told);
+        let mut aborted = Aborted::new(&transactions);
         for (base, producer, attributes, hidden) in [
             // Before it begins, another transaction of the same producer.
             (9, 7, TRANSACTIONAL, false),

@@ -13,7 +13,7 @@ impl Client {
     /// The ACLs that a filter matches.
     ///
     /// # Errors
-    /// [`ClientError::Refused`] with the broker's reason, and what keeps the request from it.
+    /// [`ClientError::Refused`] with the broker's reason, or the failure to reach the broker.
     #[doc(hidden)]
     pub async fn acls(&self, filter: &AclFilter) -> Result<Vec<Acl>, ClientError> {
         let filter = on_wire(filter);
@@ -27,13 +27,20 @@ impl Client {
             .with_permission_type(filter.permission_type);
         let response = self.any_connection().await?.ask(&request).await?;
         check(response.error_code, response.error_message, "list ACLs")?;
-        let acls = response.resources.iter().flat_map(|of| {
-            of.acls.iter().map(|it| {
-                let codes = [of.resource_type, of.pattern_type, it.operation, it.permission_type];
-                acl([&of.resource_name, &it.principal, &it.host], codes).map_err(unknown)
-            })
-        });
-        acls.collect()
+        let mut acls = Vec::new();
+        for resource in &response.resources {
+            for entry in &resource.acls {
+                let texts: [&str; 3] = [&resource.resource_name, &entry.principal, &entry.host];
+                let codes = [
+                    resource.resource_type,
+                    resource.pattern_type,
+                    entry.operation,
+                    entry.permission_type,
+                ];
+                acls.push(acl(texts, codes).map_err(unknown)?);
+            }
+        }
+        Ok(acls)
     }
 
     /// Creates ACLs, in one request.
@@ -53,11 +60,14 @@ impl Client {
                 .with_permission_type(acl.permission.code())
         });
         let request = CreateAclsRequest::default().with_creations(creations.collect());
-        let mut results = self.any_connection().await?.ask(&request).await?.results.into_iter();
-        results.try_for_each(|it| check(it.error_code, it.error_message, "add ACLs"))
+        let response = self.any_connection().await?.ask(&request).await?;
+        for result in response.results {
+            check(result.error_code, result.error_message, "add ACLs")?;
+        }
+        Ok(())
     }
 
-    /// Deletes what the filters match, in one request, and returns it.
+    /// Deletes the ACLs that the filters match, in one request, and returns them.
     ///
     /// # Errors
     /// As [`Client::acls`].
@@ -68,11 +78,17 @@ impl Client {
         let mut deleted = Vec::new();
         for result in self.any_connection().await?.ask(&request).await?.filter_results {
             check(result.error_code, result.error_message, "remove ACLs")?;
-            for it in result.matching_acls {
-                check(it.error_code, it.error_message, "remove ACLs")?;
-                let codes = [it.resource_type, it.pattern_type, it.operation, it.permission_type];
+            for entry in result.matching_acls {
+                check(entry.error_code, entry.error_message, "remove ACLs")?;
+                let codes = [
+                    entry.resource_type,
+                    entry.pattern_type,
+                    entry.operation,
+                    entry.permission_type,
+                ];
                 deleted.push(
-                    acl([&it.resource_name, &it.principal, &it.host], codes).map_err(unknown)?,
+                    acl([&entry.resource_name, &entry.principal, &entry.host], codes)
+                        .map_err(unknown)?,
                 );
             }
         }
@@ -86,13 +102,15 @@ fn check(code: i16, message: Option<StrBytes>, what: &str) -> Result<(), ClientE
 
 fn on_wire(filter: &AclFilter) -> DeleteAclsFilter {
     DeleteAclsFilter::default()
-        .with_resource_type_filter(filter.resource_type.map_or(ANY, |it| it.code()))
+        .with_resource_type_filter(
+            filter.resource_type.map_or(ANY, |resource_type| resource_type.code()),
+        )
         .with_resource_name_filter(filter.name.clone().map(Into::into))
         .with_pattern_type_filter(filter.pattern.code())
         .with_principal_filter(filter.principal.clone().map(Into::into))
         .with_host_filter(filter.host.clone().map(Into::into))
-        .with_operation(filter.operation.map_or(ANY, |it| it.code()))
-        .with_permission_type(filter.permission.map_or(ANY, |it| it.code()))
+        .with_operation(filter.operation.map_or(ANY, |operation| operation.code()))
+        .with_permission_type(filter.permission.map_or(ANY, |permission| permission.code()))
 }
 
 fn acl(

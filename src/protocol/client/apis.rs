@@ -1,16 +1,16 @@
-//! The versions that the client speaks, and what it says of a broker that lacks them.
+//! The API versions that the client speaks, and the error for a broker that lacks them.
 
 use super::error::ClientError;
 use crate::wire::versions::{self, ApiRange, api};
 
-/// Versions and header forms of an API: the broker's, as far as the client goes.
+/// The versions of an API that the client speaks: those of our broker, with a few lower maxima.
 pub(super) fn range(api_key: i16) -> Option<ApiRange> {
     let max = match api_key {
         // From version 10 on topics are named by id, which the client has no use for.
         api::OFFSET_COMMIT | api::OFFSET_FETCH => Some(9),
         // `kafka-protocol` has no version 5.
         api::DESCRIBE_LOG_DIRS => Some(4),
-        // Nor has it version 2, which only a coordinator needs.
+        // `kafka-protocol` has no version 2, which only a coordinator needs.
         api::WRITE_TXN_MARKERS => Some(1),
         _ => None,
     };
@@ -25,12 +25,12 @@ pub fn api_name(api_key: i16) -> String {
     }
 }
 
-/// What to say of an API that a broker lacks, or has in other versions only.
+/// The error for an API without a common version. `theirs` is the broker's lowest and highest
+/// version, if it has the API at all.
 pub(super) fn unsupported(address: &str, api_key: i16, theirs: Option<(i16, i16)>) -> ClientError {
     let ours = range(api_key).map(|range| (range.served_min, range.max));
-    let versions = |(min, max): (i16, i16)| match min == max {
-        true => format!("version {min}"),
-        false => format!("versions {min} to {max}"),
+    let versions = |(min, max): (i16, i16)| {
+        if min == max { format!("version {min}") } else { format!("versions {min} to {max}") }
     };
     let name = api_name(api_key);
     let api = match (ours, theirs) {
@@ -61,13 +61,13 @@ mod tests {
             api::DESCRIBE_CONFIGS,
         ];
         let is_called = |key| guard::response_fields(key).is_some() && !elsewhere.contains(&key);
-        for one in versions::ADVERTISED.iter().filter(|it| is_called(it.key)) {
-            let key = kafka_protocol::messages::ApiKey::try_from(one.key).expect("known");
-            let range = range(one.key).expect("advertised");
+        for advertised in versions::ADVERTISED.iter().filter(|range| is_called(range.key)) {
+            let key = kafka_protocol::messages::ApiKey::try_from(advertised.key).expect("known");
+            let range = range(advertised.key).expect("advertised");
             let theirs = key.valid_versions();
             assert_eq!(range.min, theirs.min, "{key:?}");
             // Versions that name topics by id are not for a client that has names.
-            let by_id = [api::OFFSET_COMMIT, api::OFFSET_FETCH].contains(&one.key);
+            let by_id = [api::OFFSET_COMMIT, api::OFFSET_FETCH].contains(&advertised.key);
             assert_eq!(range.max, if by_id { 9 } else { theirs.max }, "{key:?}");
             for version in theirs.min..=theirs.max {
                 let flexible = range.is_flexible(version);

@@ -1,4 +1,4 @@
-//! A client of a whole cluster: connections, leaders, and another try when they change.
+//! A client of a whole cluster. It keeps connections, finds leaders, and retries when they change.
 
 use std::collections::HashMap;
 use std::future::poll_fn;
@@ -27,12 +27,12 @@ use crate::wire::StrBytes;
 use crate::wire::error::ErrorCode;
 use crate::wire::versions::api;
 
-/// How a client behaves.
+/// The settings of a [`Client`].
 #[derive(Clone, Debug)]
 pub struct ClientOptions {
-    /// How connections are made.
+    /// The settings of each connection.
     pub connection: ConnectionOptions,
-    /// How long a call may take, all tries together.
+    /// The time limit of a call, including all its retries.
     pub timeout: Duration,
     /// Pause before another try.
     pub retry_pause: Duration,
@@ -62,11 +62,11 @@ struct Inner {
     bootstrap: Vec<String>,
     options: ClientOptions,
     security: Security,
-    /// The connection that is asked for metadata, if it is a given one. Without `connect` it also
-    /// stands for every address.
+    /// The connection that was passed to [`Client::over`]. Metadata requests use it, and so do all
+    /// other requests if `connect` is `None`.
     given: Option<Connection>,
     connect: Option<Connect>,
-    /// Never held across a wait.
+    /// The lock is never held across an `.await`.
     state: Mutex<State>,
 }
 
@@ -81,7 +81,7 @@ impl std::fmt::Debug for Connect {
     }
 }
 
-/// A client that is not kept alive by this.
+/// A reference to a client that does not keep the client alive.
 pub(super) struct WeakClient(Weak<Inner>);
 
 impl WeakClient {
@@ -92,14 +92,14 @@ impl WeakClient {
 
 #[derive(Debug, Default)]
 struct State {
-    /// Where the last question for any broker went. Brokers learn of a change at different times,
-    /// so staying with one keeps the responses from going back.
-    asked: Option<String>,
+    /// The address that [`Client::any_connection`] chose last. Brokers learn of a change at
+    /// different times, so staying with one broker keeps the metadata from going back in time.
+    last_asked: Option<String>,
     /// Whether a response has ever named more than one broker.
     has_several_brokers: bool,
     /// Whether a task looks for connections that have gone silent.
     is_watched: bool,
-    /// By address.
+    /// The shared connections, by address.
     connections: HashMap<String, Connection>,
     /// Addresses of brokers, by their number.
     brokers: HashMap<i32, String>,
@@ -107,7 +107,7 @@ struct State {
     leaders: HashMap<String, HashMap<i32, String>>,
 }
 
-/// What a broker knows of its cluster.
+/// The cluster's metadata, as one broker reports it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Cluster {
     /// The cluster's id, if it has one.
@@ -136,7 +136,7 @@ pub struct Topic {
     pub name: String,
     /// Its id; all zero when the broker doesn't say.
     pub id: TopicId,
-    /// 0, or why nothing more is known.
+    /// The error code. Unless it is 0, nothing more is known about the topic.
     pub error_code: i16,
     /// Its partitions, by number.
     pub partitions: Vec<Partition>,
@@ -147,7 +147,7 @@ pub struct Topic {
 pub struct Partition {
     /// Its number.
     pub index: i32,
-    /// 0, or why it can't be used.
+    /// The error code. Unless it is 0, the partition can't be used.
     pub error_code: i16,
     /// The leader's number; -1 when there is none.
     pub leader: i32,
@@ -155,7 +155,7 @@ pub struct Partition {
     pub leader_epoch: i32,
     /// Brokers that hold it.
     pub replicas: Vec<i32>,
-    /// Those that are in sync.
+    /// The replicas that are in sync.
     pub in_sync: Vec<i32>,
 }
 
@@ -164,7 +164,7 @@ impl Client {
     /// answers. Has to be called on a tokio runtime with I/O and time.
     ///
     /// # Errors
-    /// [`ClientError::Argument`]; what the last of the brokers failed with.
+    /// [`ClientError::Argument`] for a malformed address, or the error of the last broker tried.
     pub async fn connect(bootstrap: &str, options: ClientOptions) -> Result<Client, ClientError> {
         Client::connect_secured(bootstrap, options, Security::default()).await
     }
@@ -179,7 +179,7 @@ impl Client {
         security: Security,
     ) -> Result<Client, ClientError> {
         let bootstrap: Vec<String> =
-            bootstrap.split(',').map(|one| one.trim().to_owned()).collect();
+            bootstrap.split(',').map(|address| address.trim().to_owned()).collect();
         for address in &bootstrap {
             check_address(address)?;
         }
@@ -190,8 +190,8 @@ impl Client {
         Ok(client)
     }
 
-    /// A client that asks this connection for metadata. Without `connect` it uses it for
-    /// everything, whatever addresses the broker tells.
+    /// A client that asks this connection for metadata. Without `connect`, the client sends all
+    /// requests there, whichever addresses the metadata names.
     #[doc(hidden)]
     pub fn over(
         connection: Connection,
@@ -220,7 +220,7 @@ impl Client {
         Ok(sibling)
     }
 
-    /// A connection that nobody shares, unless the client has only one.
+    /// Opens an unshared connection. A client that cannot connect returns its given connection.
     pub(super) async fn open(&self, address: &str) -> Result<Connection, ClientError> {
         let Inner { options, security, given, connect, .. } = &*self.inner;
         let opened = match (connect, given) {
@@ -244,42 +244,49 @@ impl Client {
         self.state().has_several_brokers
     }
 
-    /// Those that it was given, then those of the other brokers that it knows.
+    /// The bootstrap addresses, followed by those of the other known brokers.
     pub(super) fn addresses(&self) -> Vec<String> {
-        let mut all = self.inner.bootstrap.clone();
+        let mut addresses = self.inner.bootstrap.clone();
         let state = self.state();
         if state.has_several_brokers {
-            let mut others = Vec::from_iter(state.brokers.values().cloned());
-            others.retain(|it| !all.contains(it));
+            let mut others: Vec<String> = state.brokers.values().cloned().collect();
+            others.retain(|address| !addresses.contains(address));
             others.dyn_sort();
-            all.extend(others);
+            addresses.extend(others);
         }
-        all
+        addresses
     }
 
     pub(super) fn connections(&self) -> Vec<Connection> {
-        self.state().connections.values().filter(|it| !it.is_closed()).cloned().collect()
+        self.state()
+            .connections
+            .values()
+            .filter(|connection| !connection.is_closed())
+            .cloned()
+            .collect()
     }
 
-    /// The options that it was made with.
+    /// The options that the client was created with.
     pub fn options(&self) -> &ClientOptions {
         &self.inner.options
     }
 
-    /// Brokers and topics: all topics for `None`.
+    /// Returns the brokers and the named topics, or all topics if `topics` is `None`.
     ///
     /// # Errors
-    /// [`ClientError`]; that a topic is unknown is said by its own error code.
+    /// [`ClientError`]. An unknown topic does not fail the call: it has its own error code.
     pub async fn metadata(&self, topics: Option<&[&str]>) -> Result<Cluster, ClientError> {
         self.retried("asking for metadata".to_owned(), move || self.try_metadata(topics)).await
     }
 
     async fn try_metadata(&self, topics: Option<&[&str]>) -> Result<Cluster, ClientError> {
-        topics.unwrap_or_default().iter().try_for_each(|topic| check_topic(topic))?;
+        for topic in topics.unwrap_or_default() {
+            check_topic(topic)?;
+        }
         self.metadata_at(&self.any_connection().await?, topics).await
     }
 
-    /// What one broker says.
+    /// Asks one broker for metadata, and caches the addresses of brokers and leaders.
     pub(super) async fn metadata_at(
         &self,
         connection: &Connection,
@@ -292,7 +299,8 @@ impl Client {
         };
         let mut request = MetadataRequest::default();
         request.topics = topics.map(|topics| topics.iter().map(name).collect());
-        // Version 0 has no null, and no topics mean all of them; older versions always create.
+        // Version 0 has no null list: an empty list asks for all topics. Versions before 4 cannot
+        // turn off the creation of topics.
         if header.version == 0 {
             request.topics.get_or_insert_default();
         }
@@ -306,8 +314,8 @@ impl Client {
     /// A connection to the partition's leader.
     ///
     /// # Errors
-    /// [`ClientError::NoLeader`], [`ClientError::Refused`] for an unknown topic, and what keeps it
-    /// from connecting.
+    /// [`ClientError::NoLeader`], [`ClientError::Refused`] for an unknown topic, or the failure to
+    /// connect.
     pub async fn leader(&self, topic: &str, partition: i32) -> Result<Connection, ClientError> {
         self.connection_to(&self.leader_address(topic, partition).await?).await
     }
@@ -330,7 +338,7 @@ impl Client {
     /// A connection to the broker with this number.
     ///
     /// # Errors
-    /// [`ClientError::Argument`] when the cluster has none; what keeps it from connecting.
+    /// [`ClientError::Argument`] if the cluster has no such broker, or the failure to connect.
     pub async fn broker(&self, id: i32) -> Result<Connection, ClientError> {
         let known = self.state().brokers.get(&id).cloned();
         let address = match known {
@@ -356,10 +364,11 @@ impl Client {
     pub async fn controller(&self) -> Result<Connection, ClientError> {
         let cluster = self.try_metadata(Some(&[])).await?;
         match cluster.controller {
-            // No broker says so: each passes changes on.
+            // No controller is named. Every broker forwards changes to it.
             -1 => self.any_connection().await,
             id => match self.broker(id).await {
-                // With KRaft it is any broker, and one that has died is named until it is fenced.
+                // With KRaft the metadata names an arbitrary broker, even a dead one that is not
+                // fenced yet.
                 Err(ClientError::Connect { .. }) if self.has_several_brokers() => {
                     self.any_connection().await
                 }
@@ -376,23 +385,28 @@ impl Client {
     /// A connection to any broker.
     ///
     /// # Errors
-    /// What the last of the brokers failed with.
+    /// The error of the last broker tried.
     pub async fn any_connection(&self) -> Result<Connection, ClientError> {
         if let Some(given) = &self.inner.given {
             return unless_closed(given);
         }
-        let asked = self.state().asked.clone();
-        if let Some(connection) = asked.as_ref().and_then(|it| self.connected(it)) {
+        let last_asked = self.state().last_asked.clone();
+        if let Some(connection) = last_asked.as_ref().and_then(|address| self.connected(address)) {
             return Ok(connection);
         }
         let mut addresses = self.addresses();
-        // The one whose connection has ended may take long to refuse another.
-        addresses.dyn_sort_by_key(|it| (self.connected(it).is_none(), Some(it) == asked.as_ref()));
+        // Open connections come first. The broker that was asked last comes at the end: its
+        // connection has ended, and it may take long to refuse another.
+        addresses.dyn_sort_by_key(|address| {
+            let needs_connection = self.connected(address).is_none();
+            let was_asked_last = Some(address) == last_asked.as_ref();
+            (needs_connection, was_asked_last)
+        });
         let mut failed = None;
         for address in addresses {
             match self.connection_to(&address).await {
                 Ok(connection) => {
-                    self.state().asked = Some(address);
+                    self.state().last_asked = Some(address);
                     return Ok(connection);
                 }
                 Err(error) => failed = Some(error),
@@ -402,7 +416,7 @@ impl Client {
     }
 
     fn connected(&self, address: &str) -> Option<Connection> {
-        self.state().connections.get(address).filter(|one| !one.is_closed()).cloned()
+        self.state().connections.get(address).filter(|connection| !connection.is_closed()).cloned()
     }
 
     #[doc(hidden)]
@@ -422,7 +436,11 @@ impl Client {
     }
 
     fn watch(&self) {
-        if self.inner.given.is_none() && !std::mem::replace(&mut self.state().is_watched, true) {
+        if self.inner.given.is_some() {
+            return;
+        }
+        let was_watched = std::mem::replace(&mut self.state().is_watched, true);
+        if !was_watched {
             tasks::spawn(silence::watch(WeakClient(Arc::downgrade(&self.inner))));
         }
     }
@@ -430,8 +448,9 @@ impl Client {
     fn note(&self, cluster: &Cluster) {
         let addresses: HashMap<i32, &String> =
             cluster.brokers.iter().map(|broker| (broker.id, &broker.address)).collect();
-        let mut partitions = cluster.topics.iter().flat_map(|it| &it.partitions);
-        let has_several = 1 < cluster.brokers.len() || partitions.any(|it| 1 < it.replicas.len());
+        let mut partitions = cluster.topics.iter().flat_map(|topic| &topic.partitions);
+        let has_several =
+            1 < cluster.brokers.len() || partitions.any(|partition| 1 < partition.replicas.len());
         if has_several {
             self.watch();
         }
@@ -494,12 +513,12 @@ fn check_address(address: &str) -> Result<(), ClientError> {
     }
 }
 
-/// The tries of one call.
+/// The retry state of one call.
 pub(super) struct Tries<'a> {
     client: &'a Client,
     what: String,
     start: Instant,
-    /// What went wrong last.
+    /// The text of the last error.
     last: String,
 }
 
@@ -565,16 +584,18 @@ impl Tries<'_> {
         self.client.has_several_brokers()
     }
 
-    /// Waits before the next try, if there may be one after `error`.
+    /// Waits before the next try. Fails instead if `error` is permanent or the time is over.
     pub(super) async fn pause(&mut self, error: ClientError) -> Result<(), ClientError> {
         if !error.is_retriable()
             || self.client.inner.given.as_ref().is_some_and(Connection::is_closed)
         {
             return Err(error);
         }
-        let before = std::mem::replace(&mut self.last, error.to_string());
+        let previous_error = std::mem::replace(&mut self.last, error.to_string());
+        // A listener that requires SASL hangs up on a client that has not logged in. So if the
+        // connection is lost twice in the same way, ask the listener whether that is the cause.
         if let ClientError::Lost { address, .. } = &error
-            && before == self.last
+            && previous_error == self.last
             && self.client.inner.given.is_none()
             && self.client.inner.security.sasl.is_none()
             && let Ok(Some(refusal)) =

@@ -34,7 +34,7 @@ pub mod timestamp {
     pub const LATEST_TIERED: i64 = -5;
 }
 
-/// What DescribeConfigs calls a topic.
+/// The resource type of a topic in DescribeConfigs.
 const RESOURCE_TOPIC: i8 = 2;
 
 /// A topic to be created.
@@ -42,9 +42,9 @@ const RESOURCE_TOPIC: i8 = 2;
 pub struct NewTopic {
     /// Its name.
     pub name: String,
-    /// How many partitions; -1 leaves it to the broker.
+    /// The number of partitions; -1 leaves it to the broker.
     pub partitions: i32,
-    /// How many replicas; -1 leaves it to the broker.
+    /// The number of replicas; -1 leaves it to the broker.
     pub replication_factor: i16,
     /// Settings by Kafka's names.
     pub configs: Vec<(String, String)>,
@@ -79,7 +79,7 @@ pub struct FoundOffset {
     pub leader_epoch: i32,
 }
 
-/// Who an idempotent producer is.
+/// The identity of an idempotent producer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ProducerIdentity {
     /// Its id.
@@ -92,7 +92,7 @@ impl Client {
     /// Creates a topic and returns its id, all zero when the broker doesn't say.
     ///
     /// # Errors
-    /// [`ClientError::Refused`] with the broker's reason, and what keeps the request from it.
+    /// [`ClientError::Refused`] with the broker's reason, or the failure to reach the broker.
     pub async fn create_topic(&self, topic: &NewTopic) -> Result<TopicId, ClientError> {
         let mut tries = self.tries(format!("creating topic {:?}", topic.name));
         let mut storage_error = None;
@@ -102,7 +102,8 @@ impl Client {
                 Err(error) => error,
             };
             match (error.code(), &error) {
-                // A failed try may have left it half made, and its response has the cause.
+                // An earlier try may have failed with the topic half created. Its error is then the
+                // real cause.
                 (Some(ErrorCode::TopicAlreadyExists), _) => {
                     return Err(storage_error.unwrap_or(error));
                 }
@@ -145,11 +146,12 @@ impl Client {
     /// Deletes a topic.
     ///
     /// # Errors
-    /// [`ClientError::Refused`] with the broker's reason, and what keeps the request from it.
+    /// [`ClientError::Refused`] with the broker's reason, or the failure to reach the broker.
     pub async fn delete_topic(&self, name: &str) -> Result<(), ClientError> {
         check_topic(name)?;
         let tries = self.tries(format!("deleting topic {name:?}"));
-        // Not tried again: a topic that is gone by now would be reported as unknown.
+        // There is no retry: if the first try has deleted the topic, a second would report it as
+        // unknown.
         tries.limited(self.try_delete_topic(name)).await
     }
 
@@ -173,7 +175,7 @@ impl Client {
     /// All settings of a topic.
     ///
     /// # Errors
-    /// [`ClientError::Refused`] with the broker's reason, and what keeps the request from it.
+    /// [`ClientError::Refused`] with the broker's reason, or the failure to reach the broker.
     pub async fn describe_configs(&self, topic: &str) -> Result<Vec<ConfigEntry>, ClientError> {
         check_topic(topic)?;
         let mut tries = self.tries(format!("describing topic {topic:?}"));
@@ -280,10 +282,10 @@ pub(super) fn milliseconds(duration: Duration) -> i32 {
     i32::try_from(duration.as_millis()).unwrap_or(i32::MAX)
 }
 
-/// The only element of a response about one thing.
+/// Returns the only element of a list in a response, or fails if the list has another length.
 fn only<'a, T>(list: &'a [T], what: &'static str) -> Result<&'a T, WireError> {
     match list {
-        [one] => Ok(one),
+        [element] => Ok(element),
         _ => Err(WireError::Length { what, length: i64::try_from(list.len()).unwrap_or(-1) }),
     }
 }

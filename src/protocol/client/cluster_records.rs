@@ -1,4 +1,4 @@
-//! Producing and fetching at whoever leads the partition.
+//! Produces to and fetches from a partition's current leader.
 
 use bytes::Bytes;
 
@@ -13,14 +13,14 @@ use super::produce::{Acks, Produced, decode_produced, encode_produce};
 /// recognizes duplicates of only that many.
 pub const UNACKNOWLEDGED_MAX: usize = 5;
 
-/// Where a batch goes.
+/// The destination of a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Target<'a> {
     /// The topic's name.
     pub topic: &'a str,
     /// The partition.
     pub partition: i32,
-    /// What the response waits for.
+    /// The replicas that must have the batch before the leader responds.
     pub acks: Acks,
 }
 
@@ -37,13 +37,13 @@ impl Client {
     /// Sends one batch to the partition's leader and waits for its response; with [`Acks::None`]
     /// only until it is handed to the connection.
     ///
-    /// A batch is sent again when its leader has changed or the connection broke, and is then
-    /// perhaps stored twice, unless it carries a producer id and sequence number. Of calls that
-    /// run side by side each has its own fate, so a batch that was sent again may come to stand
-    /// behind a later one; whoever needs the order looks at [`Client::try_produce`].
+    /// A batch is sent again if its leader has changed or the connection broke. It may then be
+    /// stored twice, unless it carries a producer id and sequence number. Concurrent calls retry
+    /// independently, so a batch that was sent again may be stored after a later one. Use
+    /// [`Client::try_produce`] to keep the order.
     ///
     /// # Errors
-    /// [`ClientError::Refused`] with the broker's code and words, and what keeps the batch from it.
+    /// [`ClientError::Refused`] with the broker's code and message, or the failure to reach it.
     pub async fn produce(&self, to: Target<'_>, batch: Bytes) -> Result<Produced, ClientError> {
         let what = format!("producing to partition {} of topic {:?}", to.partition, to.topic);
         self.retried(what, move || self.try_produce(to, batch.clone())).await
@@ -70,14 +70,16 @@ impl Client {
         let connection = self.leader(topic, partition).await?;
         let request = encode_produce(&connection, (topic, partition), batch, (acks, timeout_ms))?;
         let version = request.header.version;
-        Ok(SentBatch { version, acks, response: connection.send(request).await?, connection })
+        let response = connection.send(request).await?;
+        Ok(SentBatch { connection, version, acks, response })
     }
 
-    /// Reads from one partition: what is there, or an empty response after `wait_max_ms`.
+    /// Reads the available records of one partition. If there are none, the response is empty and
+    /// comes after `wait_max_ms`.
     ///
     /// # Errors
-    /// [`ClientError::Refused`] with the broker's code (1 for an offset that isn't there), and what
-    /// keeps the request from it.
+    /// [`ClientError::Refused`] with the broker's code (1 for an offset out of range), or the
+    /// failure to reach the broker.
     pub async fn fetch(
         &self,
         from: &FetchFrom,
@@ -94,13 +96,13 @@ impl Client {
     ) -> Result<Fetched, ClientError> {
         let connection = self.leader(&from.topic, from.partition).await?;
         let fetched = connection.fetch(std::slice::from_ref(from), limits).await?;
-        let own = fetched.into_iter().find(|one| one.partition == from.partition);
-        let Some(own) = own else {
+        let partition = fetched.into_iter().find(|fetched| fetched.partition == from.partition);
+        let Some(partition) = partition else {
             let why = "it says nothing of the partition asked for".to_owned();
             return Err(ClientError::Lost { address: connection.address().to_owned(), why });
         };
-        own.check()?;
-        Ok(own)
+        partition.check()?;
+        Ok(partition)
     }
 
     /// The client's timeout, as a Produce request carries it.

@@ -1,8 +1,9 @@
-//! One connection: requests out in order, answers back in order.
+//! One connection to a broker, with pipelined requests.
 //!
-//! Two tasks serve it. One writes what comes through a bounded channel and notes what awaits a
-//! response; the other reads answers and hands each to whoever awaits it. A broker answers a
-//! connection's requests in their order, so a response with another correlation id ends it.
+//! Two tasks serve a connection. The writing task takes requests from a bounded channel, and queues
+//! those that expect a response. The reading task hands each response to the caller that awaits it.
+//! A broker responds in the order of the requests, so an unexpected correlation id ends the
+//! connection.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicI32, Ordering};
@@ -43,8 +44,8 @@ const BY_NAME_MAX: i16 = 12;
 /// A response up to this size is read without a share of a [`ReceiveBudget`].
 const UNCOUNTED_BYTES_MAX: u32 = 64 << 10;
 
-/// Bytes of the responses that several connections receive at once. The others wait in their
-/// sockets.
+/// Limits the total bytes of the responses that several connections receive at once. Responses
+/// beyond the limit wait in their sockets.
 #[derive(Clone, Debug)]
 pub struct ReceiveBudget {
     free: Arc<Semaphore>,
@@ -58,32 +59,36 @@ impl ReceiveBudget {
         ReceiveBudget { free: Arc::new(Semaphore::new(usize_of(u64::from(bytes)))), bytes }
     }
 
-    /// A response that is larger than the budget takes all of it.
+    /// Waits for `size` bytes of the budget. A small response needs none and gets `None`. A
+    /// response that is larger than the budget takes all of it.
     async fn take(&self, size: usize) -> Option<OwnedSemaphorePermit> {
-        let size = u32::try_from(size).ok().filter(|it| UNCOUNTED_BYTES_MAX < *it)?;
+        let size = u32::try_from(size).ok()?;
+        if size <= UNCOUNTED_BYTES_MAX {
+            return None;
+        }
         self.free.clone().acquire_many_owned(size.min(self.bytes)).await.ok()
     }
 }
 
-/// How a connection reads its responses.
+/// The way in which a connection reads its responses.
 #[derive(Debug)]
 pub(super) enum Receiving {
-    /// Each into memory of its own, as a client does.
+    /// Each response gets its own allocation. Ordinary clients read this way.
     Apart(Option<ReceiveBudget>),
-    /// As between brokers. A request that is given up ends the connection, because a silent peer
-    /// would otherwise keep its socket open.
+    /// All responses share one buffer. Brokers read from each other this way. A cancelled request
+    /// ends the connection, because a silent peer would otherwise keep its socket open.
     Ahead(ReadAhead),
 }
 
-/// How a connection is made.
+/// The settings of a [`Connection`].
 #[derive(Clone, Debug)]
 pub struct ConnectionOptions {
-    /// As the client calls itself in every request.
+    /// The client id in the header of every request.
     pub client_id: String,
     /// Requests that may be in flight at once; more wait in [`Connection::send`].
     pub in_flight_max: usize,
-    /// How long the connection and its first request may take. The lookup of the host's name has
-    /// the same time before that.
+    /// The time limit for connecting and for the first request together. The lookup of the host
+    /// name comes before them, and has a separate limit of the same length.
     pub connect_timeout: Duration,
 }
 
@@ -100,7 +105,7 @@ impl Default for ConnectionOptions {
 /// A request's frame, ready to be sent.
 #[derive(Debug)]
 pub struct Encoded {
-    /// The header that stands in it.
+    /// The header that is encoded in the frame.
     pub header: RequestHeader,
     /// The frame, size prefix included, in up to three pieces.
     pub parts: [Bytes; 3],
@@ -119,7 +124,7 @@ impl Encoded {
 #[derive(Clone, Debug)]
 pub struct Connection {
     inner: Arc<Inner>,
-    /// `None` unless its login has to be repeated.
+    /// The SASL session; `None` unless the login has to be repeated.
     session: Option<Arc<Mutex<Session>>>,
 }
 
@@ -132,16 +137,41 @@ struct Inner {
     next_id: AtomicI32,
     /// Highest common version of each API.
     versions: HashMap<i16, i16>,
-    /// What the broker said: API, lowest and highest version.
+    /// The APIs that the broker advertises: key, lowest and highest version.
     theirs: Vec<(i16, i16, i16)>,
     ending: Ending,
-    /// The one that writes and the one that reads.
+    /// The writing task and the reading task.
     tasks: [AbortHandle; 2],
 }
 
 /// Why the connection ended, once it has.
 type Ending = Arc<OnceLock<String>>;
 
+/// Why the reading task ends a connection. In the messages, "it" is the connection.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ReadError {
+    #[error("it was closed")]
+    Dropped,
+    #[error("the broker closed it")]
+    ClosedByBroker,
+    #[error("the broker closed it in the middle of an answer")]
+    Truncated,
+    #[error("an answer came that nobody asked for")]
+    Unsolicited,
+    #[error("a request was given up")]
+    Cancelled,
+    #[error("an answer to request {received} came, not to {expected}")]
+    WrongCorrelationId { received: i32, expected: i32 },
+    /// The text is one of [`OTHER_PROTOCOLS`].
+    #[error("{0}")]
+    OtherProtocol(&'static str),
+    #[error(transparent)]
+    FrameSize(WireError),
+    #[error("{}", explain(.0))]
+    Io(std::io::Error),
+}
+
+/// A request on its way to the writing task.
 #[derive(Debug)]
 struct Outgoing {
     parts: [Bytes; 3],
@@ -210,7 +240,8 @@ impl Connection {
         security: &Security,
         receiving: Receiving,
     ) -> Result<Connection, ClientError> {
-        // Before the broker's time begins, so that a slow provider is not blamed on the broker.
+        // The token is fetched before the timeout starts, so that a slow provider is not blamed on
+        // the broker.
         if let Some(Credentials::Token(tokens)) = security.sasl.as_deref() {
             tokens.current().await?;
         }
@@ -238,13 +269,13 @@ impl Connection {
         let failed = |source| ClientError::Connect { address: address.to_owned(), source };
         let stream = dialer.connect().await.map_err(failed)?;
         stream.set_nodelay(true).map_err(failed)?;
-        let inner = match security.tls.as_ref().map(|it| it.config()) {
+        let inner = match security.tls.as_ref().map(|tls| tls.config()) {
             None => {
                 let (read, write) = stream.into_split();
                 Inner::start(Box::new(read), Box::new(write), address, options, receiving)
             }
             Some(config) => {
-                let host = address.rsplit_once(':').map_or(address, |it| it.0);
+                let host = address.rsplit_once(':').map_or(address, |(host, _port)| host);
                 let stream = tls::connect(stream, host, config).await.map_err(failed)?;
                 let (read, write) = tokio::io::split(stream);
                 Inner::start(Box::new(read), Box::new(write), address, options, receiving)
@@ -280,13 +311,13 @@ impl Connection {
     /// Asks which versions the broker speaks.
     async fn greet(mut inner: Inner) -> Result<Connection, ClientError> {
         let address = inner.address.clone();
-        // Version 0 is answered by every broker, without tagged fields to be wary of.
+        // Every broker supports version 0, which has no tagged fields.
         inner.versions = HashMap::from([(api::API_VERSIONS, 0)]);
         let first = Connection { inner: Arc::new(inner), session: None };
         let response = first.call(&ApiVersionsRequest::default()).await?;
         ClientError::check(response.error_code, || format!("asking {address} for its versions"))?;
         let ranges = response.api_keys.iter();
-        let theirs = ranges.map(|one| (one.api_key, one.min_version, one.max_version));
+        let theirs = ranges.map(|range| (range.api_key, range.min_version, range.max_version));
         let mut inner = Arc::into_inner(first.inner).expect("the call above has ended");
         inner.theirs = theirs.collect();
         inner.versions = common_versions(inner.theirs.iter().copied());
@@ -308,12 +339,13 @@ impl Connection {
         self.inner.versions.contains_key(&api_key)
     }
 
-    /// Whether it has ended; what is sent from now on fails.
+    /// Whether the connection has ended, so that every further request fails.
     pub fn is_closed(&self) -> bool {
         self.inner.ending.get().is_some() || self.inner.outgoing.is_closed()
     }
 
-    /// Whether it is open, has no clone, and no response is due, not even one that nobody awaits.
+    /// Whether the connection is open, has no clone, and expects no response, not even to a
+    /// cancelled request.
     #[doc(hidden)]
     pub fn is_unused(&self) -> bool {
         // A session has a clone of its own.
@@ -322,9 +354,13 @@ impl Connection {
             && !self.is_closed()
     }
 
-    /// A number that stays the same for as long as a response is due and none comes.
+    /// Identifies the oldest outstanding response, if there is one. The number stays the same until
+    /// a response arrives.
     pub(super) fn awaited(&self) -> Option<i32> {
-        let due = i32::try_from(self.responses_due()).ok().filter(|it| *it != 0)?;
+        let due = i32::try_from(self.responses_due()).ok()?;
+        if due == 0 {
+            return None;
+        }
         Some(self.inner.next_id.load(Ordering::Relaxed).wrapping_sub(due))
     }
 
@@ -332,11 +368,13 @@ impl Connection {
         self.inner.outgoing.max_capacity() - self.inner.permits.available_permits()
     }
 
-    /// Ends it for all clones; whoever waits for a response gets [`ClientError::Lost`].
+    /// Ends the connection for all clones. Callers that await a response get [`ClientError::Lost`].
     pub(super) fn close(&self, why: &str) {
         let _ = self.inner.ending.set(why.to_owned());
         self.inner.permits.close();
-        self.inner.tasks.iter().for_each(AbortHandle::abort);
+        for task in &self.inner.tasks {
+            task.abort();
+        }
     }
 
     /// A header with a new correlation id, in the highest version that both sides know.
@@ -345,7 +383,7 @@ impl Connection {
     /// [`ClientError::Unsupported`].
     pub fn header(&self, api_key: i16) -> Result<RequestHeader, ClientError> {
         let Some(&version) = self.inner.versions.get(&api_key) else {
-            let theirs = self.inner.theirs.iter().find(|one| one.0 == api_key);
+            let theirs = self.inner.theirs.iter().find(|(key, _, _)| *key == api_key);
             let theirs = theirs.map(|(_, min, max)| (*min, *max));
             return Err(apis::unsupported(&self.inner.address, api_key, theirs));
         };
@@ -370,7 +408,8 @@ impl Connection {
         self.send_limited(request, has_tags, FRAME_BYTES_MAX).await
     }
 
-    /// `has_tags` is about the response's header, and `bytes_max` about its frame.
+    /// Like [`Connection::send`]. `has_tags` says whether the response's header has tagged fields.
+    /// `bytes_max` limits the response's frame with [`Receiving::Ahead`].
     pub(super) async fn send_limited(
         &self,
         request: Encoded,
@@ -420,8 +459,8 @@ impl Connection {
         control::decode_response(version, body).map_err(|source| self.wrong(source))
     }
 
-    /// Like [`Connection::call`] for the APIs that the client has a table of its own for: those
-    /// of groups, and of administration.
+    /// Like [`Connection::call`], for the group and admin APIs whose response layouts are in the
+    /// table of `wire::guard`.
     ///
     /// # Errors
     /// As [`Connection::call`].
@@ -477,7 +516,7 @@ impl Answering {
         Ok(reader.into_rest())
     }
 
-    /// The connection that it will come on.
+    /// The connection that the response will arrive on.
     pub fn connection(&self) -> &Connection {
         &self.connection
     }
@@ -493,10 +532,10 @@ impl Inner {
         options: &ConnectionOptions,
         receiving: Receiving,
     ) -> Inner {
-        // Just enough to notice an end while idle; frames go past the buffer.
+        // The buffer is just large enough to notice a close while idle. Frames bypass it.
         let read = BufReader::with_capacity(SIZE_BYTES, read);
         let (outgoing, requests) = mpsc::channel(options.in_flight_max.max(1));
-        // What awaits a response is bounded by the permits that it holds.
+        // This queue is bounded by the permits, since each entry holds one.
         let (sent, waiting) = mpsc::unbounded_channel();
         let permits = Arc::new(Semaphore::new(options.in_flight_max.max(1)));
         let ending = Ending::default();
@@ -548,12 +587,16 @@ async fn write_requests(
     ending: Ending,
 ) {
     while let Some(Outgoing { parts: [head, middle, tail], waiting }) = requests.recv().await {
-        if waiting.is_some_and(|waiting| sent.send(waiting).is_err()) {
+        if let Some(waiting) = waiting
+            && sent.send(waiting).is_err()
+        {
             return;
         }
         let mut frame = head.chain(middle).chain(tail);
-        if let Err(error) = stream.write_all_buf(&mut frame).await.and(stream.flush().await) {
-            // The first reason stands.
+        let written = stream.write_all_buf(&mut frame).await;
+        let flushed = stream.flush().await;
+        if let Err(error) = written.and(flushed) {
+            // An earlier reason is kept.
             let _ = ending.set(error.to_string());
             return;
         }
@@ -571,36 +614,34 @@ async fn read_responses(
 ) {
     let why = loop {
         let step = match next_event(&mut stream, &mut waiting).await {
-            Event::Waiting(one) => read_response(&mut stream, one, &mut receiving).await,
-            Event::Dropped => Err("it was closed".to_owned()),
-            Event::Idle(Ok(0)) => Err("the broker closed it".to_owned()),
-            // What is awaited is noted before it is sent.
-            Event::Idle(Ok(_)) if waiting.is_empty() => {
-                Err("an answer came that nobody asked for".to_owned())
-            }
+            Event::Waiting(request) => read_response(&mut stream, request, &mut receiving).await,
+            Event::Dropped => Err(ReadError::Dropped),
+            Event::Idle(Ok(0)) => Err(ReadError::ClosedByBroker),
+            // A request is queued in `waiting` before it is sent, so these bytes answer none.
+            Event::Idle(Ok(_)) if waiting.is_empty() => Err(ReadError::Unsolicited),
             Event::Idle(Ok(_)) => Ok(()),
-            Event::Idle(Err(error)) => Err(explain(&error)),
+            Event::Idle(Err(error)) => Err(ReadError::Io(error)),
         };
         if let Err(why) = step {
             break why;
         }
     };
-    let _ = ending.set(why);
+    let _ = ending.set(why.to_string());
     permits.close();
 }
 
-/// What the reading task acts upon.
+/// An event that wakes the reading task.
 enum Event {
     /// A response is due.
     Waiting(Waiting),
     /// The last clone of the connection is gone.
     Dropped,
-    /// Nothing is due, and the stream has so many bytes (none at its end).
+    /// No response is due, and the stream has this many bytes; 0 means that it has ended.
     Idle(std::io::Result<usize>),
 }
 
-/// Waits for a response to be due, or, as long as none is, for the broker to close the connection:
-/// that should be known before the next request is sent.
+/// Waits until a response is due. Meanwhile it watches the stream, so that a close by the broker is
+/// known before the next request is sent.
 async fn next_event(
     stream: &mut (impl AsyncBufRead + Unpin),
     waiting: &mut mpsc::UnboundedReceiver<Waiting>,
@@ -608,7 +649,7 @@ async fn next_event(
     let is_idle = waiting.is_empty();
     tokio::select! {
         biased;
-        one = waiting.recv() => one.map_or(Event::Dropped, Event::Waiting),
+        request = waiting.recv() => request.map_or(Event::Dropped, Event::Waiting),
         peeked = stream.fill_buf(), if is_idle => Event::Idle(peeked.map(<[u8]>::len)),
     }
 }
@@ -617,25 +658,26 @@ async fn read_response(
     stream: &mut (impl AsyncRead + Unpin),
     mut waiting: Waiting,
     receiving: &mut Receiving,
-) -> Result<(), String> {
+) -> Result<(), ReadError> {
     let (mut frame, share) = match receiving {
         Receiving::Apart(budget) => read_frame(stream, budget.as_ref()).await?,
         Receiving::Ahead(buffer) => tokio::select! {
             biased;
             frame = buffer.frame(stream, waiting.bytes_max) => (frame?, None),
-            () = waiting.reply.closed() => return Err("a request was given up".to_owned()),
+            () = waiting.reply.closed() => return Err(ReadError::Cancelled),
         },
     };
     let correlation_id = frame.get_i32();
     if correlation_id != waiting.correlation_id {
         let expected = waiting.correlation_id;
-        return Err(format!("an answer to request {correlation_id} came, not to {expected}"));
+        return Err(ReadError::WrongCorrelationId { received: correlation_id, expected });
     }
-    // Whoever no longer waits has given up.
+    // Sending fails only if the caller has cancelled the request.
     let _ = waiting.reply.send(frame);
     if share.is_some() {
-        // The caller counts or drops the frame when it runs. Until then the share is held, or all
-        // connections whose responses are complete in their sockets would take it in turn.
+        // Hold the share of the budget until the caller has run and has counted or dropped the
+        // frame. Otherwise all connections with a complete response in their sockets would take the
+        // share in turn.
         tokio::task::yield_now().await;
     }
     Ok(())
@@ -644,7 +686,7 @@ async fn read_response(
 async fn read_frame(
     stream: &mut (impl AsyncRead + Unpin),
     budget: Option<&ReceiveBudget>,
-) -> Result<(BytesMut, Option<OwnedSemaphorePermit>), String> {
+) -> Result<(BytesMut, Option<OwnedSemaphorePermit>), ReadError> {
     let mut prefix = [0; SIZE_BYTES];
     stream.read_exact(&mut prefix).await.map_err(read_failure)?;
     let size = response_size(prefix, FRAME_BYTES_MAX)?;
@@ -657,23 +699,25 @@ async fn read_frame(
         let left = size - frame.len();
         let read = stream.read_buf(&mut (&mut frame).limit(left)).await.map_err(read_failure)?;
         if read == 0 {
-            return Err("the broker closed it in the middle of an answer".to_owned());
+            return Err(ReadError::Truncated);
         }
     }
     Ok((frame, share))
 }
 
-pub(super) fn response_size(prefix: [u8; SIZE_BYTES], bytes_max: i32) -> Result<usize, String> {
-    if let Some((_, text)) = OTHER_PROTOCOLS.iter().find(|(first, _)| prefix.starts_with(first)) {
-        return Err((*text).to_owned());
+pub(super) fn response_size(prefix: [u8; SIZE_BYTES], bytes_max: i32) -> Result<usize, ReadError> {
+    for (first_bytes, text) in OTHER_PROTOCOLS {
+        if prefix.starts_with(first_bytes) {
+            return Err(ReadError::OtherProtocol(text));
+        }
     }
-    frame_size(prefix, bytes_max).map_err(|error| error.to_string())
+    frame_size(prefix, bytes_max).map_err(ReadError::FrameSize)
 }
 
-pub(super) fn read_failure(error: std::io::Error) -> String {
+pub(super) fn read_failure(error: std::io::Error) -> ReadError {
     match error.kind() {
-        std::io::ErrorKind::UnexpectedEof => "the broker closed it".to_owned(),
-        _ => explain(&error),
+        std::io::ErrorKind::UnexpectedEof => ReadError::ClosedByBroker,
+        _ => ReadError::Io(error),
     }
 }
 
@@ -692,7 +736,8 @@ mod tests {
     fn answers_have_a_limit() {
         let read = |bytes: &'static [u8]| {
             let runtime = tokio::runtime::Builder::new_current_thread().build().expect("plain");
-            runtime.block_on(async { read_frame(&mut &bytes[..], None).await })
+            let frame = runtime.block_on(async { read_frame(&mut &bytes[..], None).await });
+            frame.map_err(|error| error.to_string())
         };
         assert_eq!(read(&[0, 0, 0, 8, 1, 2, 3, 4, 5, 6, 7, 8]).expect("whole").0.len(), 8);
         assert!(read(&[0x7f, 0xff, 0xff, 0xff]).expect_err("too large").contains("allowed"));

@@ -61,11 +61,15 @@ impl<'a> Dialer<'a> {
     }
 }
 
-/// A connection that times out is dropped, so only this sees every outcome.
+/// A connection attempt that times out is dropped, so only `drop` sees every outcome.
 impl Drop for Dialer<'_> {
     fn drop(&mut self) {
         if 1 < self.candidates.len() {
-            let next = (self.current + usize::from(!self.has_succeeded)) % self.candidates.len();
+            let next = if self.has_succeeded {
+                self.current
+            } else {
+                (self.current + 1) % self.candidates.len()
+            };
             resolver::prefer(self.address, self.candidates[next]);
         }
     }

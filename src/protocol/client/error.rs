@@ -1,4 +1,4 @@
-//! What can go wrong between client and broker.
+//! The errors of the client.
 
 use std::time::Duration;
 
@@ -8,14 +8,15 @@ use crate::wire::error::{ErrorCode, WireError};
 
 const NO_TOKEN: &str = "no token";
 
-/// How the responses of other servers begin, and what is said then. No frame is that long.
+/// The first bytes that servers of other protocols send, each with its error text. Read as a size
+/// prefix, these bytes exceed the limit of a frame.
 pub(super) const OTHER_PROTOCOLS: &[(&[u8], &str)] = &[
     (b"HTTP", "it speaks HTTP, not Kafka's protocol"),
     (b"SSH-", "it speaks SSH, not Kafka's protocol"),
     (b"\x15\x03", "it speaks TLS, and this client plain text"),
 ];
 
-/// Why a call failed. Every text names the thing and the peer.
+/// Why a call failed. Every message names the operation and the peer.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// No connection could be made.
@@ -23,7 +24,7 @@ pub enum ClientError {
     Connect {
         /// Host and port.
         address: String,
-        /// As the system says.
+        /// The operating system's error.
         source: std::io::Error,
     },
     /// The connection ended before the response came.
@@ -31,15 +32,15 @@ pub enum ClientError {
     Lost {
         /// Host and port.
         address: String,
-        /// What happened to it.
+        /// The reason why the connection ended.
         why: String,
     },
-    /// The response isn't one.
+    /// The response is malformed.
     #[error("an answer of {address} is wrong: {source}")]
     Wire {
         /// Host and port.
         address: String,
-        /// What is wrong with it.
+        /// The fault in the response.
         source: WireError,
     },
     /// The request can't be put into bytes.
@@ -56,21 +57,21 @@ pub enum ClientError {
     /// The broker refuses.
     #[error("{what}: {}{}", code_name(*code), text_after(message))]
     Refused {
-        /// What was asked for.
+        /// The operation that was refused.
         what: String,
         /// The error code; see [`ErrorCode::from_wire`].
         code: i16,
-        /// The broker's own words; may be empty.
+        /// The broker's message, which may be empty.
         message: String,
     },
-    /// Time is up.
+    /// The call has timed out.
     #[error("{what}: no success within {} ms{}", after.as_millis(), text_after(last))]
     Timeout {
-        /// What was asked for.
+        /// The operation that has timed out.
         what: String,
-        /// How long it was tried.
+        /// The time limit.
         after: Duration,
-        /// What went wrong last; may be empty.
+        /// The text of the last error, which may be empty.
         last: String,
     },
     /// No broker leads the partition (yet).
@@ -96,7 +97,7 @@ fn code_name(code: i16) -> String {
     }
 }
 
-/// `UnknownMemberId` as `UNKNOWN_MEMBER_ID`.
+/// Converts `UnknownMemberId` to `UNKNOWN_MEMBER_ID`.
 fn screaming(camel: &str) -> String {
     let mut name = String::new();
     for character in camel.chars() {
@@ -113,7 +114,7 @@ fn text_after(text: &str) -> String {
 }
 
 impl ClientError {
-    /// Nothing when `code` is 0.
+    /// Succeeds if `code` is 0. `what` describes the operation for the error message.
     ///
     /// # Errors
     /// [`ClientError::Refused`] otherwise.
@@ -149,7 +150,7 @@ impl ClientError {
         }
     }
 
-    /// A login fails before it reaches the broker.
+    /// The error for a login that fails before it reaches the broker, for lack of a token.
     pub(super) fn no_token(message: String) -> ClientError {
         let code = ErrorCode::SaslAuthenticationFailed.to_wire();
         ClientError::Refused { what: NO_TOKEN.to_owned(), code, message }
@@ -167,7 +168,7 @@ impl ClientError {
         OTHER_PROTOCOLS.iter().any(|(_, text)| text == why)
     }
 
-    /// Whether another try, after a look at where the leaders are, may succeed.
+    /// Whether a retry with fresh metadata may succeed.
     pub fn is_retriable(&self) -> bool {
         match self {
             ClientError::Connect { .. }

@@ -22,31 +22,31 @@ pub struct FetchFrom {
     pub partition: i32,
     /// The first offset wanted.
     pub offset: i64,
-    /// Bound of this partition's bytes, but for a first batch that is larger.
+    /// The limit of this partition's bytes. Only a first batch may exceed it.
     pub bytes_max: i32,
 }
 
 /// Which records of transactions are wanted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Isolation {
-    /// All.
+    /// All records, whatever the state of their transactions.
     #[default]
     ReadUncommitted,
-    /// Those below the last stable offset; which of them are of transactions that were aborted is
-    /// told with them.
+    /// Records below the last stable offset. The response lists the aborted transactions among
+    /// them.
     ReadCommitted,
 }
 
 /// Bounds of a whole request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FetchLimits {
-    /// How long the broker waits for `bytes_min`, in milliseconds.
+    /// The longest time that the broker waits for `bytes_min`, in milliseconds.
     pub wait_max_ms: i32,
-    /// Answer as soon as there are so many bytes.
+    /// The broker responds as soon as it has this many bytes.
     pub bytes_min: i32,
-    /// Bound of the whole response, but for a first batch that is larger.
+    /// The limit of the whole response. Only a first batch may exceed it.
     pub bytes_max: i32,
-    /// Which records may be among them.
+    /// The isolation level.
     pub isolation: Isolation,
 }
 
@@ -57,7 +57,7 @@ impl Default for FetchLimits {
     }
 }
 
-/// What one partition gave.
+/// One partition's part of a Fetch response.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Fetched {
     /// The topic's name.
@@ -72,15 +72,15 @@ pub struct Fetched {
     pub last_stable: i64,
     /// First offset that can still be read; -1 when the version doesn't say.
     pub log_start: i64,
-    /// Transactions that were aborted and may have batches among the records; none unless it was
-    /// asked for what is committed.
+    /// The aborted transactions that may have batches in `records`. The list is empty unless the
+    /// isolation level is [`Isolation::ReadCommitted`].
     pub aborted: Vec<AbortedTransaction>,
     /// Whole batches; the first may begin before the offset asked for, the last may be cut.
     pub records: Bytes,
 }
 
 impl Fetched {
-    /// Nothing when the partition has no error.
+    /// Succeeds if the partition has no error.
     ///
     /// # Errors
     /// [`ClientError::Refused`].
@@ -91,7 +91,7 @@ impl Fetched {
     }
 }
 
-/// Encodes a request for the partitions of one broker; those of one topic should stand together.
+/// Encodes a request for the partitions of one broker. Those of a topic should be adjacent.
 ///
 /// # Errors
 /// [`ClientError::Unsupported`]; [`ClientError::Argument`] for a topic name that no broker can
@@ -101,7 +101,9 @@ pub fn encode_fetch(
     from: &[FetchFrom],
     limits: FetchLimits,
 ) -> Result<Encoded, ClientError> {
-    from.iter().try_for_each(|one| check_topic(&one.topic))?;
+    for partition in from {
+        check_topic(&partition.topic)?;
+    }
     let header = connection.header(api::FETCH)?;
     encode(header, from, limits).map_err(ClientError::Encode)
 }
@@ -111,13 +113,15 @@ fn encode(
     from: &[FetchFrom],
     limits: FetchLimits,
 ) -> Result<Encoded, WireError> {
-    const FIXED: usize = 48;
-    const EACH: usize = 48;
+    // These sizes only estimate the capacity of the buffer.
+    const FIXED_BYTES: usize = 48;
+    const PARTITION_BYTES: usize = 48;
     let version = header.version;
     let range = versions::check(api::FETCH, version)?;
-    let bytes = FIXED + from.iter().map(|one| EACH + one.topic.len()).sum::<usize>();
-    let mut writer = header.start(range, bytes);
-    writer.i32(-1);
+    let partition_bytes: usize =
+        from.iter().map(|partition| PARTITION_BYTES + partition.topic.len()).sum();
+    let mut writer = header.start(range, FIXED_BYTES + partition_bytes);
+    writer.i32(-1); // A consumer has no replica id.
     writer.i32(limits.wait_max_ms);
     writer.i32(limits.bytes_min);
     writer.i32(limits.bytes_max);
@@ -130,7 +134,7 @@ fn encode(
         writer.i32(0);
         writer.i32(-1);
     }
-    let topics = from.chunk_by(|one, next| one.topic == next.topic);
+    let topics = from.chunk_by(|left, right| left.topic == right.topic);
     writer.array(Some(topics.clone().count()));
     for partitions in topics {
         writer.text(Some(&partitions[0].topic));
@@ -141,10 +145,10 @@ fn encode(
         writer.no_tags();
     }
     if version >= 7 {
-        writer.array(Some(0));
+        writer.array(Some(0)); // No topics are forgotten.
     }
     if version >= 11 {
-        writer.text(Some(""));
+        writer.text(Some("")); // The client has no rack.
     }
     writer.no_tags();
     let frame = writer.finish(ByteCount(0))?.freeze();
@@ -154,24 +158,23 @@ fn encode(
 fn encode_partition(writer: &mut crate::wire::write::Writer, from: &FetchFrom, version: i16) {
     writer.i32(from.partition);
     if version >= 9 {
-        writer.i32(-1);
+        writer.i32(-1); // The current leader epoch is unknown.
     }
     writer.i64(from.offset);
     if version >= 12 {
-        writer.i32(-1);
+        writer.i32(-1); // The last fetched epoch is unknown.
     }
     if version >= 5 {
-        writer.i64(-1);
+        writer.i64(-1); // Only a follower has a log start offset.
     }
     writer.i32(from.bytes_max);
     writer.no_tags();
 }
 
-/// Reads the response to [`encode_fetch`]: what each partition gave, errors of single partitions
-/// included.
+/// Decodes the response to [`encode_fetch`]. Each partition has its own error code.
 ///
 /// # Errors
-/// [`ClientError::Wire`]; [`ClientError::Refused`] when the request as a whole is.
+/// [`ClientError::Wire`]; [`ClientError::Refused`] if the whole request is refused.
 pub fn decode_fetched(
     connection: &Connection,
     version: i16,

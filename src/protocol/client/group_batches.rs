@@ -26,8 +26,8 @@ pub type GroupOffsets = Option<(GroupDescription, Vec<Committed>)>;
 type ByName<T> = HashMap<String, Result<T, ClientError>>;
 
 impl Client {
-    /// Asks one broker for groups that it coordinates, once. Offsets that an open transaction is
-    /// about to change are told as they are.
+    /// Asks one broker for groups that it coordinates, without retries. It does not wait for open
+    /// transactions that are about to change the offsets.
     #[doc(hidden)]
     pub async fn try_group_offsets(
         &self,
@@ -35,17 +35,22 @@ impl Client {
         groups: &[&str],
     ) -> Result<ByName<GroupOffsets>, ClientError> {
         let connection = self.broker(broker).await?;
-        let ids = Vec::from_iter(groups.iter().map(|it| group_id(it)));
+        let ids: Vec<GroupId> = groups.iter().map(|group| group_id(group)).collect();
         let described = describe(&connection, ids.clone()).await?;
         let mut offsets = offsets(&connection, ids).await?;
-        let joined = described.into_iter().filter_map(|(name, described)| {
-            let outcome = match described {
-                Ok(Some(group)) => offsets.remove(&name)?.map(|offsets| Some((group, offsets))),
-                other => other.map(|_| None),
+        let mut outcomes = HashMap::new();
+        for (name, description) in described {
+            let outcome = match description {
+                Ok(Some(group)) => {
+                    let Some(committed) = offsets.remove(&name) else { continue };
+                    committed.map(|committed| Some((group, committed)))
+                }
+                Ok(None) => Ok(None),
+                Err(error) => Err(error),
             };
-            Some((name, outcome))
-        });
-        Ok(joined.collect())
+            outcomes.insert(name, outcome);
+        }
+        Ok(outcomes)
     }
 }
 
@@ -56,29 +61,29 @@ async fn describe(
     let check = |name: &str, code, message: Option<&str>| {
         ClientError::check_message(code, message, || format!("describe group {name:?}"))
     };
-    let mut found = HashMap::new();
+    let mut descriptions = HashMap::new();
     let mut absent = Vec::new();
     for group in connection.ask(&DescribeGroupsRequest::default().with_groups(ids)).await?.groups {
         let name = group.group_id.to_string();
         if group.error_code == GROUP_ID_NOT_FOUND || &*group.group_state == DEAD {
-            found.insert(name, Ok(None));
+            descriptions.insert(name, Ok(None));
             absent.push(group.group_id);
             continue;
         }
         let checked = check(&name, group.error_code, group.error_message.as_deref());
-        found.insert(name, checked.map(|()| Some(from_classic(connection, &group))));
+        descriptions.insert(name, checked.map(|()| Some(from_classic(connection, &group))));
     }
     if absent.is_empty() || !connection.speaks(ConsumerGroupDescribeRequest::KEY) {
-        return Ok(found);
+        return Ok(descriptions);
     }
     let request = ConsumerGroupDescribeRequest::default().with_group_ids(absent);
     let groups = connection.ask(&request).await?.groups;
-    for group in groups.iter().filter(|it| it.error_code != GROUP_ID_NOT_FOUND) {
+    for group in groups.iter().filter(|group| group.error_code != GROUP_ID_NOT_FOUND) {
         let name = group.group_id.to_string();
         let checked = check(&name, group.error_code, group.error_message.as_deref());
-        found.insert(name, checked.map(|()| Some(from_new(connection, group))));
+        descriptions.insert(name, checked.map(|()| Some(from_new(connection, group))));
     }
-    Ok(found)
+    Ok(descriptions)
 }
 
 async fn offsets(
@@ -103,7 +108,7 @@ async fn offsets(
     let read = |(id, response): (GroupId, OffsetFetchResponse)| {
         let name = id.to_string();
         let (code, mut committed) = read_committed(response);
-        committed.retain(|it| 0 <= it.offset);
+        committed.retain(|committed| 0 <= committed.offset);
         let checked = ClientError::check(code, || format!("ask for the offsets of group {name:?}"));
         (name, checked.map(|()| committed))
     };

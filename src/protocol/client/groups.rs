@@ -1,4 +1,4 @@
-//! Consumer groups seen from outside: who is in them, what they have committed, and changing that.
+//! Administration of consumer groups: lists their members, and reads and changes their offsets.
 
 use kafka_protocol::messages::describe_groups_response::DescribedGroupMember;
 use kafka_protocol::messages::offset_commit_request::{
@@ -30,10 +30,10 @@ use crate::wire::StrBytes;
 use crate::wire::error::ErrorCode;
 
 pub(super) const GROUP_ID_NOT_FOUND: i16 = ErrorCode::GroupIdNotFound.to_wire();
-/// What a coordinator calls a group that it doesn't know, before it had an error for that.
+/// The state that older coordinators report for an unknown group, in place of an error code.
 pub(super) const DEAD: &str = "Dead";
 
-/// What a coordinator is looked for.
+/// The kind of key that FindCoordinator looks up.
 #[derive(Clone, Copy)]
 pub(super) enum CoordinatorKind {
     Group,
@@ -89,7 +89,7 @@ pub struct GroupDescription {
 }
 
 impl GroupDescription {
-    /// Whether there is somebody in it who would overwrite what is committed from outside.
+    /// Whether the group has members, which would overwrite offsets that an operator commits.
     pub fn has_members(&self) -> bool {
         !self.members.is_empty()
     }
@@ -105,26 +105,26 @@ impl GroupDescription {
 pub struct GroupMember {
     /// The id that the coordinator gave it.
     pub id: String,
-    /// The name that it gave itself (static membership).
+    /// The instance id of a static member.
     pub instance: Option<String>,
-    /// As its client calls itself.
+    /// The member's client id.
     pub client_id: String,
-    /// Where it comes from.
+    /// The host that the member connects from.
     pub host: String,
-    /// What it reads.
+    /// The partitions that are assigned to the member.
     pub assigned: Vec<TopicPartition>,
 }
 
-/// An offset that a group has committed, or shall have.
+/// An offset that a group has committed, or that is to be committed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Committed {
-    /// Whose.
+    /// The partition.
     pub at: TopicPartition,
     /// The next offset to be read.
     pub offset: i64,
-    /// Epoch of the leader that the record before it was read from; -1 when not known.
+    /// The leader epoch of the record before `offset`; -1 if it is unknown.
     pub leader_epoch: i32,
-    /// What the member left with it.
+    /// The text that the member has committed with the offset.
     pub metadata: String,
 }
 
@@ -132,7 +132,7 @@ impl Client {
     /// A connection to the broker that coordinates the group.
     ///
     /// # Errors
-    /// [`ClientError`]; that there is no coordinator (yet) is tried again until time is up.
+    /// [`ClientError`]. While the group has no coordinator, the call retries until it times out.
     pub async fn coordinator(&self, group: &str) -> Result<Connection, ClientError> {
         let what = format!("looking for the coordinator of group {group:?}");
         self.retried(what, move || self.try_coordinator(group)).await
@@ -173,7 +173,12 @@ impl Client {
         };
         let response: FindCoordinatorResponse = connection.ask_with(header, &request).await?;
         let (code, message, host, port) = match response.coordinators.first() {
-            Some(one) => (one.error_code, &one.error_message, &one.host, one.port),
+            Some(coordinator) => (
+                coordinator.error_code,
+                &coordinator.error_message,
+                &coordinator.host,
+                coordinator.port,
+            ),
             None => (response.error_code, &response.error_message, &response.host, response.port),
         };
         let what = || format!("look for the coordinator of {noun} {key:?}");
@@ -184,7 +189,7 @@ impl Client {
     /// The groups of all brokers, by name.
     ///
     /// # Errors
-    /// [`ClientError`]; one broker that can't be asked is enough.
+    /// [`ClientError`], even if only one broker can't be asked.
     pub async fn list_groups(&self) -> Result<Vec<GroupListing>, ClientError> {
         self.retried_elsewhere("listing groups".to_owned(), move || self.try_list_groups()).await
     }
@@ -195,8 +200,8 @@ impl Client {
         for broker in &cluster.brokers {
             all.extend(self.groups_at(broker.id).await?);
         }
-        all.dyn_sort_by(|one, other| one.id.cmp(&other.id));
-        all.dedup_by(|one, other| one.id == other.id);
+        all.dyn_sort_by(|left, right| left.id.cmp(&right.id));
+        all.dedup_by(|left, right| left.id == right.id);
         Ok(all)
     }
 
@@ -205,11 +210,11 @@ impl Client {
     pub async fn groups_at(&self, broker: i32) -> Result<Vec<GroupListing>, ClientError> {
         let response = self.broker(broker).await?.ask(&ListGroupsRequest::default()).await?;
         ClientError::check(response.error_code, || format!("list groups of {broker}"))?;
-        let listed = response.groups.iter().map(|one| GroupListing {
-            id: one.group_id.to_string(),
-            protocol_type: one.protocol_type.to_string(),
-            state: one.group_state.to_string(),
-            kind: one.group_type.to_string(),
+        let listed = response.groups.iter().map(|group| GroupListing {
+            id: group.group_id.to_string(),
+            protocol_type: group.protocol_type.to_string(),
+            state: group.group_state.to_string(),
+            kind: group.group_type.to_string(),
             coordinator: broker,
         });
         Ok(listed.collect())
@@ -258,7 +263,7 @@ impl Client {
         Ok(Some(from_new(&connection, &described)))
     }
 
-    /// What the group has committed, by topic and partition.
+    /// The group's committed offsets, sorted by topic and partition.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -267,7 +272,7 @@ impl Client {
         self.retried(what, move || self.try_committed_offsets(group, None)).await
     }
 
-    /// What the group has committed of these partitions.
+    /// The group's committed offsets in these partitions.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -300,8 +305,8 @@ impl Client {
         let response = connection.ask_with(header, &request).await?;
         let (code, mut committed) = read_committed(response);
         ClientError::check(code, || format!("ask for the offsets of group {group:?}"))?;
-        committed.retain(|one| one.offset >= 0);
-        committed.dyn_sort_by(|one, other| one.at.cmp(&other.at));
+        committed.retain(|commit| commit.offset >= 0);
+        committed.dyn_sort_by(|left, right| left.at.cmp(&right.at));
         Ok(committed)
     }
 
@@ -328,8 +333,8 @@ impl Client {
         self.retried(what, attempt).await
     }
 
-    /// Forgets what the group has committed of these partitions; which of them were refused, and
-    /// why.
+    /// Deletes the group's committed offsets in these partitions. Returns an error code for each
+    /// partition, which is 0 on success.
     ///
     /// # Errors
     /// [`ClientError`] when nothing was done.
@@ -348,25 +353,28 @@ impl Client {
         partitions: &[TopicPartition],
     ) -> Result<Vec<(TopicPartition, i16)>, ClientError> {
         let connection = self.coordinator(group).await?;
-        let one = |one: &TopicPartition| {
-            OffsetDeleteRequestPartition::default().with_partition_index(one.partition)
+        let partition = |at: &TopicPartition| {
+            OffsetDeleteRequestPartition::default().with_partition_index(at.partition)
         };
-        let topic = |own: &[TopicPartition]| {
+        let topic = |of_topic: &[TopicPartition]| {
             OffsetDeleteRequestTopic::default()
-                .with_name(TopicName(text(&own[0].topic)))
-                .with_partitions(own.iter().map(one).collect())
+                .with_name(TopicName(text(&of_topic[0].topic)))
+                .with_partitions(of_topic.iter().map(partition).collect())
         };
-        let topics = partitions.chunk_by(|one, next| one.topic == next.topic).map(topic);
+        let topics = partitions.chunk_by(|left, right| left.topic == right.topic).map(topic);
         let request = OffsetDeleteRequest::default()
             .with_group_id(group_id(group))
             .with_topics(topics.collect());
         let response = connection.ask(&request).await?;
         ClientError::check(response.error_code, || format!("delete offsets of group {group:?}"))?;
-        let results = response.topics.iter().flat_map(|topic| {
-            let each = topic.partitions.iter();
-            each.map(|one| (TopicPartition::new(&topic.name, one.partition_index), one.error_code))
-        });
-        Ok(results.collect())
+        let mut error_codes = Vec::new();
+        for topic in &response.topics {
+            for partition in &topic.partitions {
+                let at = TopicPartition::new(&topic.name, partition.partition_index);
+                error_codes.push((at, partition.error_code));
+            }
+        }
+        Ok(error_codes)
     }
 
     /// Deletes a group without members, and what it has committed.
@@ -422,8 +430,8 @@ pub(super) fn from_new(
 ) -> GroupDescription {
     let assigned = |topic: &new_groups::TopicPartitions| {
         let name = topic.topic_name.to_string();
-        let one = move |partition: &i32| TopicPartition::new(&name, *partition);
-        topic.partitions.iter().map(one).collect::<Vec<_>>()
+        let named = move |partition: &i32| TopicPartition::new(&name, *partition);
+        topic.partitions.iter().map(named).collect::<Vec<_>>()
     };
     let member = |member: &new_groups::Member| GroupMember {
         id: member.member_id.to_string(),
@@ -443,12 +451,12 @@ pub(super) fn from_new(
 }
 
 fn offset_fetch_topics(wanted: &[TopicPartition]) -> Vec<OffsetFetchRequestTopic> {
-    let topic = |own: &[TopicPartition]| {
+    let topic = |of_topic: &[TopicPartition]| {
         OffsetFetchRequestTopic::default()
-            .with_name(TopicName(text(&own[0].topic)))
-            .with_partition_indexes(own.iter().map(|one| one.partition).collect())
+            .with_name(TopicName(text(&of_topic[0].topic)))
+            .with_partition_indexes(of_topic.iter().map(|at| at.partition).collect())
     };
-    wanted.chunk_by(|one, next| one.topic == next.topic).map(topic).collect()
+    wanted.chunk_by(|left, right| left.topic == right.topic).map(topic).collect()
 }
 
 /// Converts a topic of an OffsetFetch request to the form of versions 8 and later.
@@ -458,33 +466,41 @@ fn renamed(topic: OffsetFetchRequestTopic) -> OffsetFetchRequestTopics {
         .with_partition_indexes(topic.partition_indexes)
 }
 
-/// The group's error, or else the first partition's, and its offsets.
+/// Returns the first error code of the group or a partition (0 if none), and the offsets.
 pub(super) fn read_committed(response: OffsetFetchResponse) -> (i16, Vec<Committed>) {
     let mut code = response.error_code;
     let mut committed = Vec::new();
-    let mut add = |topic: &str, partition: i32, found: (i64, i32, Option<&str>)| {
-        committed.push(Committed {
-            at: TopicPartition::new(topic, partition),
-            offset: found.0,
-            leader_epoch: found.1,
-            metadata: found.2.unwrap_or_default().to_owned(),
-        });
+    let mut note_error = |error_code: i16| {
+        if code == 0 {
+            code = error_code;
+        }
     };
+
+    // Up to version 7 the response is about one group, and lists its topics directly.
     for topic in &response.topics {
-        for one in &topic.partitions {
-            code = if code == 0 { one.error_code } else { code };
-            let found = (one.committed_offset, one.committed_leader_epoch, one.metadata.as_deref());
-            add(&topic.name, one.partition_index, found);
+        for partition in &topic.partitions {
+            note_error(partition.error_code);
+            committed.push(Committed {
+                at: TopicPartition::new(&topic.name, partition.partition_index),
+                offset: partition.committed_offset,
+                leader_epoch: partition.committed_leader_epoch,
+                metadata: partition.metadata.as_deref().unwrap_or_default().to_owned(),
+            });
         }
     }
+
+    // Later versions have a list of groups.
     for group in &response.groups {
-        code = if code == 0 { group.error_code } else { code };
+        note_error(group.error_code);
         for topic in &group.topics {
-            for one in &topic.partitions {
-                code = if code == 0 { one.error_code } else { code };
-                let offset = one.committed_offset;
-                let epoch = one.committed_leader_epoch;
-                add(&topic.name, one.partition_index, (offset, epoch, one.metadata.as_deref()));
+            for partition in &topic.partitions {
+                note_error(partition.error_code);
+                committed.push(Committed {
+                    at: TopicPartition::new(&topic.name, partition.partition_index),
+                    offset: partition.committed_offset,
+                    leader_epoch: partition.committed_leader_epoch,
+                    metadata: partition.metadata.as_deref().unwrap_or_default().to_owned(),
+                });
             }
         }
     }
@@ -492,18 +508,18 @@ pub(super) fn read_committed(response: OffsetFetchResponse) -> (i16, Vec<Committ
 }
 
 pub(super) fn commit_topics(offsets: &[Committed]) -> Vec<OffsetCommitRequestTopic> {
-    let partition = |one: &Committed| {
+    let partition = |commit: &Committed| {
         OffsetCommitRequestPartition::default()
-            .with_partition_index(one.at.partition)
-            .with_committed_offset(one.offset)
-            .with_committed_metadata(Some(text(&one.metadata)))
+            .with_partition_index(commit.at.partition)
+            .with_committed_offset(commit.offset)
+            .with_committed_metadata(Some(text(&commit.metadata)))
     };
-    let topic = |own: &[Committed]| {
+    let topic = |of_topic: &[Committed]| {
         OffsetCommitRequestTopic::default()
-            .with_name(TopicName(text(&own[0].at.topic)))
-            .with_partitions(own.iter().map(partition).collect())
+            .with_name(TopicName(text(&of_topic[0].at.topic)))
+            .with_partitions(of_topic.iter().map(partition).collect())
     };
-    let topics = offsets.chunk_by(|one, next| one.at.topic == next.at.topic);
+    let topics = offsets.chunk_by(|left, right| left.at.topic == right.at.topic);
     topics.map(topic).collect()
 }
 
@@ -513,10 +529,10 @@ pub(super) fn check_commit(
     response: kafka_protocol::messages::OffsetCommitResponse,
 ) -> Result<(), ClientError> {
     for topic in &response.topics {
-        for one in &topic.partitions {
+        for partition in &topic.partitions {
             let name = &topic.name;
-            let index = one.partition_index;
-            ClientError::check(one.error_code, || {
+            let index = partition.partition_index;
+            ClientError::check(partition.error_code, || {
                 format!("commit for group {group:?} in partition {index} of topic {name:?}")
             })?;
         }
@@ -532,13 +548,13 @@ mod tests {
 
     #[test]
     fn commits_of_one_topic_stand_together() {
-        let one = |topic: &str, partition, offset| Committed {
+        let commit = |topic: &str, partition, offset| Committed {
             at: TopicPartition::new(topic, partition),
             offset,
             leader_epoch: -1,
             metadata: String::new(),
         };
-        let topics = commit_topics(&[one("a", 0, 5), one("a", 1, 6), one("b", 0, 7)]);
+        let topics = commit_topics(&[commit("a", 0, 5), commit("a", 1, 6), commit("b", 0, 7)]);
         let found: Vec<_> =
             topics.iter().map(|topic| (topic.name.to_string(), topic.partitions.len())).collect();
         assert_eq!(found, [("a".to_owned(), 2), ("b".to_owned(), 1)]);

@@ -1,10 +1,10 @@
-//! Which partition a key belongs to. That is the producer's decision, not the broker's: the same
-//! key meets the same partition whatever client sent it, as long as all take the same hash.
+//! Maps a key to a partition. The producer decides this, not the broker, so a key reaches the same
+//! partition from every client only if all clients use the same hash.
 
 use crate::units::{u64_of, usize_of};
 
-/// The partition of a key among so many, as Kafka's clients choose it: the hash without its sign,
-/// modulo the number of partitions.
+/// The partition of a key, as Kafka's clients choose it: the hash without its sign bit, modulo the
+/// number of partitions.
 ///
 /// # Panics
 /// Without a partition, and for a key of 2^31 bytes or more.

@@ -19,7 +19,7 @@ use crate::wire::error::ErrorCode;
 
 /// A login that has to be repeated.
 pub(super) struct Session {
-    /// Without a session of its own, so that the login's requests don't wait for the login.
+    /// This clone has no session, so that the login's own requests don't wait for the login.
     connection: Connection,
     credentials: Arc<Credentials>,
     renew_at: Option<Instant>,
@@ -31,11 +31,14 @@ impl std::fmt::Debug for Session {
     }
 }
 
-/// The refusal for a client without SASL, if the listener wants it. Such a listener just hangs up
-/// on requests, but names its mechanisms when it is asked for one that it lacks.
+/// Returns the error for a client without SASL if the listener requires a login. Such a listener
+/// hangs up on ordinary requests, but names its mechanisms when asked for one that it lacks.
 pub(super) async fn demand(connection: &Connection) -> Result<Option<ClientError>, ClientError> {
     let offered = connection.ask(&SaslHandshakeRequest::default()).await?.mechanisms;
-    Ok((!offered.is_empty()).then(|| ClientError::Refused {
+    if offered.is_empty() {
+        return Ok(None);
+    }
+    Ok(Some(ClientError::Refused {
         what: format!("connecting to {}", connection.address()),
         code: ErrorCode::SaslAuthenticationFailed.to_wire(),
         message: format!("the listener wants a SASL login, by one of {offered:?}"),
@@ -45,17 +48,20 @@ pub(super) async fn demand(connection: &Connection) -> Result<Option<ClientError
 type SessionGuard = OwnedMutexGuard<Session>;
 
 impl Session {
-    /// Logs in; `None` when that holds for ever.
+    /// Logs in. Returns `None` if the login never expires.
     pub async fn begin(
         connection: Connection,
         credentials: Arc<Credentials>,
     ) -> Result<Option<Arc<Mutex<Session>>>, ClientError> {
         let mut session = Session { connection, credentials, renew_at: None };
         session.log_in().await?;
-        Ok(session.renew_at.map(|_| Arc::new(Mutex::new(session))))
+        if session.renew_at.is_none() {
+            return Ok(None);
+        }
+        Ok(Some(Arc::new(Mutex::new(session))))
     }
 
-    /// The turn to send a request, in a session that isn't about to end.
+    /// Locks the session for sending a request. Logs in again first if the session is about to end.
     pub async fn turn(session: Arc<Mutex<Session>>) -> Result<SessionGuard, ClientError> {
         let turn = session.lock_owned().await;
         if turn.renew_at.is_none_or(|at| Instant::now() < at) {
@@ -65,7 +71,7 @@ impl Session {
         Session::renew(turn).await.map_err(|_| connection.lost())?
     }
 
-    /// In a task, so that a caller who gives up leaves no login half done.
+    /// Logs in again in a separate task, so that a cancelled caller leaves no login half done.
     fn renew(mut turn: SessionGuard) -> JoinHandle<Result<SessionGuard, ClientError>> {
         tasks::spawn(async move { turn.log_in().await.map(|()| turn) })
     }
@@ -90,9 +96,13 @@ impl Session {
                 self.bearer(format!("n,,\x01auth=Bearer {token}\x01\x01")).await?
             }
         };
-        let lifetime_ms = u64::try_from(last.session_lifetime_ms).ok().filter(|ms| *ms != 0);
-        let early = lifetime_ms.map(|ms| Duration::from_millis(ms) / 5 * 4);
-        self.renew_at = early.and_then(|it| Instant::now().checked_add(it));
+        self.renew_at = match u64::try_from(last.session_lifetime_ms) {
+            Ok(0) | Err(_) => None,
+            // The login is repeated after four fifths of the session's lifetime.
+            Ok(lifetime_ms) => {
+                Instant::now().checked_add(Duration::from_millis(lifetime_ms) / 5 * 4)
+            }
+        };
         Ok(())
     }
 

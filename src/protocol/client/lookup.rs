@@ -14,9 +14,9 @@ use super::fetch::Isolation;
 use super::groups::{TopicPartition, text};
 use crate::wire::error::ErrorCode;
 
-/// What a consumer sends for its replica id.
+/// The replica id of a consumer.
 const CONSUMER: BrokerId = BrokerId(-1);
-/// What Kafka calls a debugging consumer: it is shown what lies behind the high watermark too.
+/// The replica id of Kafka's debugging consumer, which also sees offsets above the high watermark.
 const DEBUGGING: BrokerId = BrokerId(-2);
 
 const NEW_TOPIC_WAIT: Duration = Duration::from_secs(10);
@@ -24,12 +24,12 @@ const NEW_TOPIC_WAIT: Duration = Duration::from_secs(10);
 /// Who asks for an offset.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Asker {
-    /// A consumer: what isn't below the high watermark isn't there.
+    /// A consumer, which sees only offsets below the high watermark.
     Consumer,
-    /// A consumer of whole transactions: what isn't below the last stable offset isn't there.
+    /// A `read_committed` consumer, which sees only offsets below the last stable offset.
     Committed,
-    /// Someone who looks for the log end offset. A broker that doesn't know this kind of asker
-    /// answers as for a consumer.
+    /// A tool that looks for the log end offset. A broker that doesn't support this responds as to
+    /// a consumer.
     Debugger,
 }
 
@@ -44,17 +44,17 @@ impl Asker {
     }
 }
 
-/// What was found for one partition.
+/// A partition with the result of its lookup.
 pub type Lookup = (TopicPartition, Result<FoundOffset, ClientError>);
 
 impl Client {
-    /// The first offset at or after `target` (milliseconds, or one of
-    /// [`timestamp`]'s) in each of the partitions. The partitions of one topic
-    /// should stand together; the responses come in their order.
+    /// The first offset at or after `target` (milliseconds, or one of [`timestamp`]'s) in each of
+    /// the partitions. The partitions of a topic should be adjacent. The results are in the order
+    /// of `wanted`.
     ///
     /// # Errors
-    /// [`ClientError`] when a leader can't be asked; that a partition has an error stands in its
-    /// place of the list.
+    /// [`ClientError`] if a leader can't be asked. The permanent error of a single partition is
+    /// returned in that partition's entry.
     pub async fn lookup_offsets(
         &self,
         wanted: &[TopicPartition],
@@ -62,18 +62,18 @@ impl Client {
         asker: Asker,
     ) -> Result<Vec<Lookup>, ClientError> {
         let what = "looking for offsets".to_owned();
-        let resolved = |lookup: Lookup| match lookup {
-            (_, Err(error)) if error.is_retriable() => Err(error),
-            lookup => Ok(lookup),
+        let attempt = move || async move {
+            let mut lookups = Vec::new();
+            for lookup in self.try_lookup_offsets(wanted, target, asker).await? {
+                match lookup {
+                    // A transient error of one partition repeats the whole call.
+                    (_, Err(error)) if error.is_retriable() => return Err(error),
+                    lookup => lookups.push(lookup),
+                }
+            }
+            Ok(lookups)
         };
-        let all = move || async move {
-            self.try_lookup_offsets(wanted, target, asker)
-                .await?
-                .into_iter()
-                .map(resolved)
-                .collect()
-        };
-        self.retried(what, all).await
+        self.retried(what, attempt).await
     }
 
     /// Looks up offsets once, without retrying transient errors. If one of several brokers can't be
@@ -87,18 +87,20 @@ impl Client {
     ) -> Result<Vec<Lookup>, ClientError> {
         let mut leaders = BTreeMap::<_, Vec<_>>::new();
         let mut found = Vec::new();
-        for one in wanted {
-            match self.leader_address(&one.topic, one.partition).await {
-                Ok(address) => leaders.entry(address).or_default().push(one.clone()),
-                Err(error) => found.extend(self.unreached(std::slice::from_ref(one), error)?),
+        for at in wanted {
+            match self.leader_address(&at.topic, at.partition).await {
+                Ok(address) => leaders.entry(address).or_default().push(at.clone()),
+                Err(error) => found.extend(self.unreached(std::slice::from_ref(at), error)?),
             }
         }
-        for (address, own) in &leaders {
-            let asking =
-                async { lookup_at(&self.connection_to(address).await?, own, target, asker).await };
-            found.extend(asking.await.or_else(|error| self.unreached(own, error))?);
+        for (address, partitions) in &leaders {
+            let asking = async {
+                lookup_at(&self.connection_to(address).await?, partitions, target, asker).await
+            };
+            found.extend(asking.await.or_else(|error| self.unreached(partitions, error))?);
         }
-        let places = BTreeMap::from_iter(wanted.iter().zip(0_usize..));
+        // Restore the order in which the caller listed the partitions.
+        let places: BTreeMap<_, _> = wanted.iter().zip(0_usize..).collect();
         found.sort_by_cached_key(|(at, _)| places.get(at).copied());
         Ok(found)
     }
@@ -122,27 +124,27 @@ impl Client {
         Ok(wanted.iter().map(|at| (at.clone(), Err(refusal(at)))).collect())
     }
 
-    /// Waits until every broker shows a new topic with at least so many partitions, and their
-    /// leaders serve them. The controller answers before the brokers have heard of it. Gives up
-    /// without an error, since the topic exists all the same.
+    /// Waits until every broker shows a new topic with at least `partitions` partitions, and their
+    /// leaders serve them. This is needed because the controller responds before the brokers know
+    /// the topic. A timeout is no error, since the topic exists all the same.
     #[doc(hidden)]
     pub async fn await_topic(&self, topic: &str, partitions: i32) {
         let shown = move || async move {
             let mut wanted = Vec::new();
             for broker in self.metadata(Some(&[])).await?.brokers {
-                // One that is down hears of it when it is back.
+                // A broker that is down learns of the topic when it is back.
                 let Ok(connection) = self.broker(broker.id).await else { continue };
                 let found = self.metadata_at(&connection, Some(&[topic])).await?.topics.pop();
                 let Some(found) = found else { continue };
                 ClientError::check(found.error_code, String::new)?;
                 let partition = partitions.max(1) - 1;
-                if !found.partitions.iter().any(|it| it.index == partition) {
+                if !found.partitions.iter().any(|shown| shown.index == partition) {
                     return Err(ClientError::NoLeader { topic: found.name, partition });
                 }
                 wanted = found
                     .partitions
                     .iter()
-                    .map(|it| TopicPartition::new(topic, it.index))
+                    .map(|shown| TopicPartition::new(topic, shown.index))
                     .collect();
             }
             self.lookup_offsets(&wanted, timestamp::EARLIEST, Asker::Consumer).await.map(drop)
@@ -156,7 +158,7 @@ impl Client {
     }
 }
 
-/// One request to one broker.
+/// Looks up the offsets with one request to one broker.
 pub async fn lookup_at(
     connection: &Connection,
     wanted: &[TopicPartition],
@@ -167,15 +169,15 @@ pub async fn lookup_at(
     let response = connection.call(&request).await?;
     let mut found = Vec::new();
     for topic in &response.topics {
-        for one in &topic.partitions {
-            let at = TopicPartition::new(&topic.name, one.partition_index);
+        for partition in &topic.partitions {
+            let at = TopicPartition::new(&topic.name, partition.partition_index);
             let what = || {
                 format!("look for an offset in partition {} of topic {:?}", at.partition, at.topic)
             };
-            let result = ClientError::check(one.error_code, what).map(|()| FoundOffset {
-                offset: one.offset,
-                timestamp: one.timestamp,
-                leader_epoch: one.leader_epoch,
+            let result = ClientError::check(partition.error_code, what).map(|()| FoundOffset {
+                offset: partition.offset,
+                timestamp: partition.timestamp,
+                leader_epoch: partition.leader_epoch,
             });
             found.push((at, result));
         }
@@ -184,18 +186,18 @@ pub async fn lookup_at(
 }
 
 fn request(wanted: &[TopicPartition], target: i64, asker: Asker) -> ListOffsetsRequest {
-    let partition = |one: &TopicPartition| {
+    let partition = |at: &TopicPartition| {
         ListOffsetsPartition::default()
-            .with_partition_index(one.partition)
+            .with_partition_index(at.partition)
             .with_current_leader_epoch(-1)
             .with_timestamp(target)
     };
-    let topic = |own: &[TopicPartition]| {
+    let topic = |partitions: &[TopicPartition]| {
         ListOffsetsTopic::default()
-            .with_name(TopicName(text(&own[0].topic)))
-            .with_partitions(own.iter().map(partition).collect())
+            .with_name(TopicName(text(&partitions[0].topic)))
+            .with_partitions(partitions.iter().map(partition).collect())
     };
-    let topics = wanted.chunk_by(|one, next| one.topic == next.topic).map(topic).collect();
+    let topics = wanted.chunk_by(|left, right| left.topic == right.topic).map(topic).collect();
     let (replica, isolation) = match asker {
         Asker::Consumer => (CONSUMER, 0),
         Asker::Committed => (CONSUMER, 1),
@@ -216,8 +218,11 @@ mod tests {
         let wanted = [("a", 0), ("a", 1), ("b", 0)].map(|(t, p)| TopicPartition::new(t, p));
         let request = request(&wanted, -1, Asker::Debugger);
         assert_eq!(request.replica_id, BrokerId(-2));
-        let topics: Vec<_> =
-            request.topics.iter().map(|it| (it.name.as_str(), it.partitions.len())).collect();
+        let topics: Vec<_> = request
+            .topics
+            .iter()
+            .map(|topic| (topic.name.as_str(), topic.partitions.len()))
+            .collect();
         assert_eq!(topics, [("a", 2), ("b", 1)]);
         assert_eq!(request.topics[0].partitions[1].timestamp, -1);
     }

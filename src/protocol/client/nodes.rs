@@ -23,7 +23,7 @@ pub struct ClusterDescription {
     pub brokers: Vec<Node>,
 }
 
-/// A broker with what is known beside its address.
+/// A broker, as DescribeCluster reports it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Node {
     /// Its number.
@@ -32,7 +32,7 @@ pub struct Node {
     pub address: String,
     /// Its rack, if it has one.
     pub rack: Option<String>,
-    /// Whether it is registered and not in use.
+    /// Whether the broker is fenced: registered, but not in use.
     pub fenced: bool,
 }
 
@@ -52,7 +52,7 @@ pub struct Feature {
 pub struct LogDirectory {
     /// Its path on the broker's host.
     pub path: String,
-    /// 0, or why it can't be used.
+    /// The error code. Unless it is 0, the directory can't be used.
     pub error_code: i16,
     /// Size of its file system in bytes; -1 when not known.
     pub total: i64,
@@ -90,11 +90,15 @@ impl Client {
             })
             .collect();
         brokers.dyn_sort_by_key(|broker| broker.id);
-        let id = Some(response.cluster_id.to_string()).filter(|id| !id.is_empty());
+        let id = if response.cluster_id.is_empty() {
+            None
+        } else {
+            Some(response.cluster_id.to_string())
+        };
         Ok(ClusterDescription { id, controller: response.controller_id.0, brokers })
     }
 
-    /// Before Kafka 2.8 Metadata has to do.
+    /// Uses Metadata, because brokers before Kafka 2.8 lack DescribeCluster.
     async fn describe_old_cluster(&self) -> Result<ClusterDescription, ClientError> {
         let cluster = self.metadata(Some(&[])).await?;
         let node = |broker: &super::Broker| Node {
@@ -117,23 +121,24 @@ impl Client {
         let response = connection.ask(&DescribeLogDirsRequest::default().with_topics(None)).await?;
         let what = || format!("describe the log directories of broker {broker}");
         ClientError::check(response.error_code, what)?;
-        let directories = response.results.iter().map(|one| LogDirectory {
-            path: one.log_dir.to_string(),
-            error_code: one.error_code,
-            total: one.total_bytes,
-            usable: one.usable_bytes,
-            partitions: one
-                .topics
-                .iter()
-                .flat_map(|topic| {
-                    topic.partitions.iter().map(|partition| {
-                        let at = TopicPartition::new(&topic.name, partition.partition_index);
-                        (at, partition.partition_size)
-                    })
-                })
-                .collect(),
-        });
-        Ok(directories.collect())
+        let mut directories = Vec::new();
+        for directory in &response.results {
+            let mut partitions = Vec::new();
+            for topic in &directory.topics {
+                for partition in &topic.partitions {
+                    let at = TopicPartition::new(&topic.name, partition.partition_index);
+                    partitions.push((at, partition.partition_size));
+                }
+            }
+            directories.push(LogDirectory {
+                path: directory.log_dir.to_string(),
+                error_code: directory.error_code,
+                total: directory.total_bytes,
+                usable: directory.usable_bytes,
+                partitions,
+            });
+        }
+        Ok(directories)
     }
 }
 
@@ -154,13 +159,13 @@ pub async fn features(connection: &Connection) -> Result<Vec<Feature>, ClientErr
     let response = connection.call_with(header, &request).await?;
     ClientError::check(response.error_code, || "ask for features".to_owned())?;
     let level = |name: &str| {
-        let found = response.finalized_features.iter().find(|one| &*one.name == name);
-        found.map_or(0, |one| one.max_version_level)
+        let finalized = response.finalized_features.iter().find(|feature| &*feature.name == name);
+        finalized.map_or(0, |feature| feature.max_version_level)
     };
-    let features = response.supported_features.iter().map(|one| Feature {
-        name: one.name.to_string(),
-        supported: (one.min_version, one.max_version),
-        level: level(&one.name),
+    let features = response.supported_features.iter().map(|feature| Feature {
+        name: feature.name.to_string(),
+        supported: (feature.min_version, feature.max_version),
+        level: level(&feature.name),
     });
     Ok(features.collect())
 }

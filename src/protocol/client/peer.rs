@@ -48,7 +48,10 @@ impl Peer {
             let demand =
                 tokio::time::timeout(options.connect_timeout, login::demand(&connection)).await;
             let late = |_| timeout(format!("connecting to {address}"), options.connect_timeout);
-            demand.map_err(late)??.map_or(Ok(()), Err)?;
+            let demand = demand.map_err(late)?;
+            if let Some(refusal) = demand? {
+                return Err(refusal);
+            }
         }
         Ok(Peer(connection))
     }
@@ -101,16 +104,17 @@ impl Peer {
         let body =
             async { self.0.send_limited(frame, has_tags, response_bytes_max).await?.body().await };
         let late = |_| timeout(format!("{} at {}", api.name, self.address()), limit);
-        Ok(Response { version, body: tokio::time::timeout(limit, body).await.map_err(late)?? })
+        let outcome = tokio::time::timeout(limit, body).await.map_err(late)?;
+        Ok(Response { version, body: outcome? })
     }
 
     pub(super) fn decode<C: Call>(&self, response: Response) -> Result<C::Response, ClientError> {
-        cluster::decode::<C>(response.body, response.version).map_err(|it| self.0.wrong(it))
+        cluster::decode::<C>(response.body, response.version).map_err(|error| self.0.wrong(error))
     }
 
     /// The highest version that both sides know.
     pub(super) fn version(&self, ours: &ApiRange) -> Result<i16, ClientError> {
-        let theirs = self.spoken().iter().find(|it| it.0 == ours.key);
+        let theirs = self.spoken().iter().find(|(key, _, _)| *key == ours.key);
         let ApiRange { name, min, max, .. } = *ours;
         let api = match theirs.copied() {
             None => format!("{name} at all"),

@@ -16,7 +16,7 @@ use super::groups::{TopicPartition, text};
 use crate::wire::cluster::{self, DescribeQuorum, DescribedQuorum};
 use crate::wire::versions::api;
 
-/// Kafka's default for the most that a broker answers.
+/// Kafka's default limit of the partitions in one DescribeTopicPartitions response.
 const PARTITIONS_PER_RESPONSE: i32 = 2_000;
 const TOPICS_PER_REQUEST: usize = 1_000;
 const RESOURCE_TOPIC: i8 = 2;
@@ -24,13 +24,13 @@ const RESOURCE_TOPIC: i8 = 2;
 /// A partition's leader and lists of brokers.
 #[derive(Clone, Debug, Default)]
 pub struct Assignment {
-    /// -1 for none.
+    /// The leader's id; -1 if there is none.
     pub leader: i32,
     pub replicas: Vec<i32>,
     pub in_sync: Vec<i32>,
     /// The eligible leader replicas.
     pub eligible: Vec<i32>,
-    /// Those on a fenced broker or in an offline directory.
+    /// The replicas on a fenced broker or in an offline directory.
     pub offline: Vec<i32>,
 }
 
@@ -43,26 +43,29 @@ impl Client {
     pub async fn assignments(&self) -> Result<BTreeMap<TopicPartition, Assignment>, ClientError> {
         let attempt = move || async move {
             let connection = self.any_connection().await?;
-            match connection.speaks(api::DESCRIBE_TOPIC_PARTITIONS) {
-                true => described(&connection).await,
-                false => self.assignments_by_metadata().await,
+            if connection.speaks(api::DESCRIBE_TOPIC_PARTITIONS) {
+                describe_partitions(&connection).await
+            } else {
+                self.assignments_by_metadata().await
             }
         };
         self.retried("describing partitions".to_owned(), attempt).await
     }
 
-    /// Before Kafka 3.8, which had no eligible leader replicas either.
+    /// The fallback for brokers before Kafka 3.8, which have no eligible leader replicas either.
     async fn assignments_by_metadata(
         &self,
     ) -> Result<BTreeMap<TopicPartition, Assignment>, ClientError> {
         let mut all = BTreeMap::new();
         for topic in self.metadata(None).await?.topics {
-            for it in topic.partitions {
-                let leader = it.leader;
-                let replicas = it.replicas;
-                let in_sync = it.in_sync;
-                let assignment = Assignment { leader, replicas, in_sync, ..Assignment::default() };
-                all.insert(TopicPartition::new(&topic.name, it.index), assignment);
+            for partition in topic.partitions {
+                let assignment = Assignment {
+                    leader: partition.leader,
+                    replicas: partition.replicas,
+                    in_sync: partition.in_sync,
+                    ..Assignment::default()
+                };
+                all.insert(TopicPartition::new(&topic.name, partition.index), assignment);
             }
         }
         Ok(all)
@@ -79,19 +82,19 @@ impl Client {
         ClientError::check_message(response.error_code, response.error_message.as_deref(), what)?;
         let mut all = BTreeMap::new();
         for topic in &response.topics {
-            for it in &topic.partitions {
-                let moving = (ids(&it.adding_replicas), ids(&it.removing_replicas));
-                all.insert(TopicPartition::new(&topic.name, it.partition_index), moving);
+            for partition in &topic.partitions {
+                let moving = (ids(&partition.adding_replicas), ids(&partition.removing_replicas));
+                all.insert(TopicPartition::new(&topic.name, partition.partition_index), moving);
             }
         }
         Ok(all)
     }
 
-    /// The leader of the controllers' quorum; `None` in a cluster without KRaft. In one with it,
-    /// what a broker calls the controller is only a broker that forwards.
+    /// The leader of the controllers' quorum; `None` in a cluster without KRaft. With KRaft, the
+    /// controller that Metadata names is only a broker that forwards requests.
     #[doc(hidden)]
     pub async fn active_controller(&self) -> Result<Option<i32>, ClientError> {
-        Ok(self.quorum().await?.map(|it| it.leader.0))
+        Ok(self.quorum().await?.map(|quorum| quorum.leader.0))
     }
 
     /// The voters and observers of the metadata log; `None` in a cluster without KRaft.
@@ -116,7 +119,7 @@ impl Client {
         self.retried(what(), attempt).await
     }
 
-    /// Some settings of many topics, by topic and name. Topics that refuse are left out.
+    /// The named settings of many topics, by topic and name. Topics with an error are left out.
     #[doc(hidden)]
     pub async fn settings_of_topics(
         &self,
@@ -127,29 +130,31 @@ impl Client {
             DescribeConfigsResource::default()
                 .with_resource_type(RESOURCE_TOPIC)
                 .with_resource_name(text(topic))
-                .with_configuration_keys(Some(names.iter().map(|it| text(it)).collect()))
+                .with_configuration_keys(Some(names.iter().map(|name| text(name)).collect()))
         };
         let mut all = BTreeMap::new();
         for topics in topics.chunks(TOPICS_PER_REQUEST) {
             let resources = topics.iter().map(resource).collect();
             let request = DescribeConfigsRequest::default().with_resources(resources);
             for topic in self.any_connection().await?.call(&request).await?.results {
-                for it in &topic.configs {
-                    let key = (topic.resource_name.to_string(), it.name.to_string());
-                    all.extend(it.value.as_ref().map(|value| (key, value.to_string())));
+                for config in &topic.configs {
+                    let Some(value) = &config.value else { continue };
+                    let key = (topic.resource_name.to_string(), config.name.to_string());
+                    all.insert(key, value.to_string());
                 }
             }
         }
         Ok(all)
     }
 
-    /// For a request that is forwarded: without a controller it holds up all that follow it.
+    /// Opens a separate connection for a request that the broker forwards. While there is no
+    /// controller, such a request blocks all later requests on its connection.
     async fn unshared(&self) -> Result<Connection, ClientError> {
         self.open(self.any_connection().await?.address()).await
     }
 }
 
-async fn described(
+async fn describe_partitions(
     connection: &Connection,
 ) -> Result<BTreeMap<TopicPartition, Assignment>, ClientError> {
     let mut all = BTreeMap::new();
@@ -161,15 +166,18 @@ async fn described(
         let response = connection.ask(&request).await?;
         for topic in &response.topics {
             let Some(name) = &topic.name else { continue };
-            for it in &topic.partitions {
+            for partition in &topic.partitions {
                 let assignment = Assignment {
-                    leader: it.leader_id.0,
-                    replicas: ids(&it.replica_nodes),
-                    in_sync: ids(&it.isr_nodes),
-                    eligible: ids(it.eligible_leader_replicas.as_deref().unwrap_or_default()),
-                    offline: ids(&it.offline_replicas),
+                    leader: partition.leader_id.0,
+                    replicas: ids(&partition.replica_nodes),
+                    in_sync: ids(&partition.isr_nodes),
+                    eligible: ids(partition
+                        .eligible_leader_replicas
+                        .as_deref()
+                        .unwrap_or_default()),
+                    offline: ids(&partition.offline_replicas),
                 };
-                all.insert(TopicPartition::new(name, it.partition_index), assignment);
+                all.insert(TopicPartition::new(name, partition.partition_index), assignment);
             }
         }
         let Some(next) = response.next_cursor else { return Ok(all) };
@@ -179,5 +187,5 @@ async fn described(
 }
 
 fn ids(brokers: &[BrokerId]) -> Vec<i32> {
-    brokers.iter().map(|it| it.0).collect()
+    brokers.iter().map(|broker| broker.0).collect()
 }

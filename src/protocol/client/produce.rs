@@ -10,19 +10,19 @@ use crate::wire::frame::RequestHeader;
 use crate::wire::read::Reader;
 use crate::wire::versions::{self, api};
 
-/// What a batch's response waits for.
+/// The replicas that must have a batch before the leader responds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Acks {
-    /// Nothing: there is no response.
+    /// The leader sends no response.
     None,
-    /// The leader has it.
+    /// The leader responds once it has the batch.
     Leader,
-    /// Every replica in sync has it.
+    /// The leader responds once every in-sync replica has the batch.
     All,
 }
 
 impl Acks {
-    /// As the request carries it.
+    /// The value of the request's `acks` field.
     pub fn to_wire(self) -> i16 {
         match self {
             Acks::None => 0,
@@ -32,19 +32,19 @@ impl Acks {
     }
 }
 
-/// Where a batch went.
+/// The broker's acknowledgement of a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Produced {
     /// Offset of its first record; -1 with [`Acks::None`].
     pub base_offset: i64,
-    /// The time that the broker gave it, -1 when it kept the producer's.
+    /// The timestamp that the broker gave the batch; -1 if it kept the producer's.
     pub log_append_time: i64,
     /// The partition's log start offset, -1 when the version doesn't say.
     pub log_start: i64,
 }
 
 impl Produced {
-    /// What is known of a batch that isn't answered.
+    /// The result for a batch that gets no response.
     pub const UNKNOWN: Produced = Produced { base_offset: -1, log_append_time: -1, log_start: -1 };
 }
 
@@ -71,8 +71,8 @@ pub fn encode_produce(
 ) -> Result<Encoded, ClientError> {
     check_topic(topic)?;
     let header = connection.header(api::PRODUCE)?;
-    let one = ProduceOne { topic, partition, batch, acks, timeout_ms };
-    encode(header, &one).map_err(ClientError::Encode)
+    let request = ProduceOne { topic, partition, batch, acks, timeout_ms };
+    encode(header, &request).map_err(ClientError::Encode)
 }
 
 pub(super) fn check_topic(topic: &str) -> Result<(), ClientError> {
@@ -85,27 +85,29 @@ pub(super) fn check_topic(topic: &str) -> Result<(), ClientError> {
     Err(ClientError::Argument(text))
 }
 
-pub(super) fn encode(header: RequestHeader, one: &ProduceOne) -> Result<Encoded, WireError> {
+pub(super) fn encode(header: RequestHeader, request: &ProduceOne) -> Result<Encoded, WireError> {
     /// Bytes that suffice for all the lengths and numbers of the body.
     const FIXED: usize = 64;
     let range = versions::check(api::PRODUCE, header.version)?;
-    let mut writer = header.start(range, FIXED + one.topic.len());
+    let mut writer = header.start(range, FIXED + request.topic.len());
     writer.text(None);
-    writer.i16(one.acks.to_wire());
-    writer.i32(one.timeout_ms);
+    writer.i16(request.acks.to_wire());
+    writer.i32(request.timeout_ms);
     writer.array(Some(1));
-    writer.text(Some(one.topic));
+    writer.text(Some(request.topic));
     writer.array(Some(1));
-    writer.i32(one.partition);
-    writer.records_length(byte_count(one.batch.len()))?;
+    writer.i32(request.partition);
+    writer.records_length(byte_count(request.batch.len()))?;
     let head_bytes = writer.len();
-    // The ends of partition, topic and body.
-    (0..3).for_each(|_| writer.no_tags());
-    let batch_bytes: ByteCount = byte_count(one.batch.len());
+    // The partition, the topic and the body each end with empty tagged fields.
+    for _ in 0..3 {
+        writer.no_tags();
+    }
+    let batch_bytes: ByteCount = byte_count(request.batch.len());
     let mut head = writer.finish(batch_bytes)?;
     let tail = head.split_off(head_bytes).freeze();
-    let parts = [head.freeze(), one.batch.clone(), tail];
-    Ok(Encoded { header, parts, is_answered: one.acks != Acks::None })
+    let parts = [head.freeze(), request.batch.clone(), tail];
+    Ok(Encoded { header, parts, is_answered: request.acks != Acks::None })
 }
 
 /// Reads the response to [`encode_produce`].
@@ -136,9 +138,9 @@ pub(super) struct OneResponse {
 pub(super) fn decode(version: i16, body: BytesMut) -> Result<OneResponse, WireError> {
     let range = versions::check(api::PRODUCE, version)?;
     let mut reader = Reader::new(body, range.is_flexible(version));
-    one(reader.array(1, "topics")?, "topics")?;
+    check_single(reader.array(1, "topics")?, "topics")?;
     let topic = reader.text("topic name")?.to_string();
-    one(reader.array(1, "partitions")?, "partitions")?;
+    check_single(reader.array(1, "partitions")?, "partitions")?;
     let index = reader.i32("partition index")?;
     let error_code = reader.i16("error code")?;
     let produced = Produced {
@@ -150,22 +152,25 @@ pub(super) fn decode(version: i16, body: BytesMut) -> Result<OneResponse, WireEr
     Ok(OneResponse { topic, index, error_code, message, produced })
 }
 
-/// The message for the batch, or else the first one for a record.
+/// Returns the error message for the batch or, if there is none, the first message for a record.
 fn decode_message(reader: &mut Reader<BytesMut>) -> Result<Option<String>, WireError> {
     let mut first = None;
     for _ in 0..reader.array(1, "record errors")? {
         let batch_index = reader.i32("batch index")?;
         let message = reader.nullable_text("record error message")?;
         reader.skip_tags("record error tags")?;
-        let text = |message| format!("record {batch_index}: {message}");
-        first = first.or_else(|| message.map(text));
+        if first.is_none()
+            && let Some(message) = message
+        {
+            first = Some(format!("record {batch_index}: {message}"));
+        }
     }
     let message = reader.nullable_text("error message")?;
     Ok(message.map(|message| message.to_string()).or(first))
 }
 
-/// Fails unless there is exactly one.
-fn one(count: usize, what: &'static str) -> Result<(), WireError> {
+/// Fails unless `count` is 1.
+fn check_single(count: usize, what: &'static str) -> Result<(), WireError> {
     if count == 1 {
         return Ok(());
     }
@@ -192,16 +197,18 @@ mod tests {
     fn the_broker_reads_what_the_client_writes() {
         for version in 3..=12 {
             let batch = Bytes::from(vec![9; 300]);
-            let one = ProduceOne {
+            let request = ProduceOne {
                 topic: "flights",
                 partition: 4,
                 batch: batch.clone(),
                 acks: Acks::All,
                 timeout_ms: 30,
             };
-            let encoded = encode(header(version), &one).expect("small");
+            let encoded = encode(header(version), &request).expect("small");
             let mut bytes = BytesMut::new();
-            encoded.parts.iter().for_each(|part| bytes.extend_from_slice(part));
+            for part in &encoded.parts {
+                bytes.extend_from_slice(part);
+            }
             let size = bytes.split_to(4);
             assert_eq!(&size[..], i32::try_from(bytes.len()).expect("small").to_be_bytes());
             let (header, body) = frame::split(bytes).expect("a header");

@@ -22,18 +22,17 @@ impl Client {
         let what = || "list quotas".to_owned();
         ClientError::check_message(response.error_code, response.error_message.as_deref(), what)?;
         let entries = response.entries.iter().flatten().map(|entry| {
-            let parts = entry.entity.iter().map(|it| {
-                (it.entity_type.to_string(), it.entity_name.as_deref().map(str::to_owned))
+            let parts = entry.entity.iter().map(|part| {
+                (part.entity_type.to_string(), part.entity_name.as_deref().map(str::to_owned))
             });
-            (
-                parts.collect(),
-                entry.values.iter().map(|it| (it.key.to_string(), it.value)).collect(),
-            )
+            let quotas = entry.values.iter().map(|quota| (quota.key.to_string(), quota.value));
+            (parts.collect(), quotas.collect())
         });
         Ok(entries.collect())
     }
 
-    /// Sets quotas of one entity, and removes those without a value; with `only_check` none at all.
+    /// Sets quotas of one entity, and removes those without a value. With `only_check` the broker
+    /// only validates the changes.
     #[doc(hidden)]
     pub async fn alter_quotas(
         &self,

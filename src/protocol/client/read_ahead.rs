@@ -8,17 +8,17 @@
 use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-use super::connection::{read_failure, response_size};
+use super::connection::{ReadError, read_failure, response_size};
 use crate::wire::frame::SIZE_BYTES;
 
 const CAPACITY_MIN: usize = 64 << 10;
 
-/// After so many frames in a row that fill less than a quarter of the buffer, it is given back.
+/// The buffer shrinks after this many frames in a row that fill less than a quarter of it.
 const SMALL_FRAMES_MAX: u32 = 64;
 
 #[derive(Debug)]
 pub(super) struct ReadAhead {
-    /// What has been read and belongs to no finished frame.
+    /// The bytes that have been read and belong to no finished frame.
     buffer: BytesMut,
     capacity: usize,
     small_frames: u32,
@@ -34,10 +34,12 @@ impl ReadAhead {
         &mut self,
         stream: &mut (impl AsyncRead + Unpin),
         bytes_max: i32,
-    ) -> Result<BytesMut, String> {
+    ) -> Result<BytesMut, ReadError> {
         self.fill(stream, SIZE_BYTES).await?;
-        let size = response_size(self.buffer.get_i32().to_be_bytes(), bytes_max)?;
-        // With room to spare, a read that leaves some tells tokio that the socket is drained.
+        let prefix = self.buffer.get_i32().to_be_bytes();
+        let size = response_size(prefix, bytes_max)?;
+        // Keep a spare byte: a read that does not fill the buffer tells tokio that the socket is
+        // drained.
         self.capacity = self.capacity.max((SIZE_BYTES + size + 1).next_power_of_two());
         self.fill(stream, size).await?;
         let frame = self.buffer.split_to(size);
@@ -49,13 +51,14 @@ impl ReadAhead {
         &mut self,
         stream: &mut (impl AsyncRead + Unpin),
         wanted: usize,
-    ) -> Result<(), String> {
+    ) -> Result<(), ReadError> {
         if self.buffer.is_empty() || self.buffer.capacity() < wanted {
             self.make_room();
         }
         while self.buffer.len() < wanted {
-            if stream.read_buf(&mut self.buffer).await.map_err(read_failure)? == 0 {
-                return Err(read_failure(std::io::ErrorKind::UnexpectedEof.into()));
+            let bytes_read = stream.read_buf(&mut self.buffer).await.map_err(read_failure)?;
+            if bytes_read == 0 {
+                return Err(ReadError::ClosedByBroker);
             }
         }
         Ok(())

@@ -30,23 +30,26 @@ pub enum Election {
 }
 
 impl Client {
-    /// Begins reassignments, and cancels those without replicas. The partitions of a topic follow
-    /// each other.
+    /// Begins reassignments, and cancels those whose replicas are `None`. The partitions of a topic
+    /// must be adjacent.
     #[doc(hidden)]
     pub async fn reassign(
         &self,
         wanted: &[(TopicPartition, Option<Vec<i32>>)],
     ) -> Result<(), ClientError> {
         let partition = |(at, replicas): &(TopicPartition, Option<Vec<i32>>)| {
-            ReassignablePartition::default().with_partition_index(at.partition).with_replicas(
-                replicas.as_ref().map(|it| it.iter().copied().map(BrokerId).collect()),
-            )
+            let replicas = replicas.as_ref().map(|ids| ids.iter().copied().map(BrokerId).collect());
+            ReassignablePartition::default()
+                .with_partition_index(at.partition)
+                .with_replicas(replicas)
         };
         for part in wanted.chunks(PARTITIONS_PER_REQUEST) {
-            let topics = part.chunk_by(|one, other| one.0.topic == other.0.topic).map(|all| {
+            let by_topic = part.chunk_by(|(left, _), (right, _)| left.topic == right.topic);
+            let topics = by_topic.map(|of_topic| {
+                let (first, _) = &of_topic[0];
                 ReassignableTopic::default()
-                    .with_name(TopicName(text(&all[0].0.topic)))
-                    .with_partitions(all.iter().map(partition).collect())
+                    .with_name(TopicName(text(&first.topic)))
+                    .with_partitions(of_topic.iter().map(partition).collect())
             });
             let request = AlterPartitionReassignmentsRequest::default()
                 .with_timeout_ms(milliseconds(self.options().timeout))
@@ -61,17 +64,21 @@ impl Client {
             for topic in &response.responses {
                 // A reassignment may end just before it is cancelled.
                 let ended = ErrorCode::NoReassignmentInProgress.to_wire();
-                for it in topic.partitions.iter().filter(|it| it.error_code != ended) {
+                for result in topic.partitions.iter().filter(|result| result.error_code != ended) {
                     let what =
-                        || format!("reassign {}-{}", topic.name.as_str(), it.partition_index);
-                    ClientError::check_message(it.error_code, it.error_message.as_deref(), what)?;
+                        || format!("reassign {}-{}", topic.name.as_str(), result.partition_index);
+                    ClientError::check_message(
+                        result.error_code,
+                        result.error_message.as_deref(),
+                        what,
+                    )?;
                 }
             }
         }
         Ok(())
     }
 
-    /// Asks for elections, and returns the refusals. The partitions of a topic follow each other.
+    /// Asks for elections, and returns the refusals. The partitions of a topic must be adjacent.
     #[doc(hidden)]
     pub async fn elect(
         &self,
@@ -80,10 +87,10 @@ impl Client {
     ) -> Result<BTreeMap<TopicPartition, ClientError>, ClientError> {
         let mut refusals = BTreeMap::new();
         for part in all.chunks(PARTITIONS_PER_REQUEST) {
-            let topics = part.chunk_by(|one, other| one.topic == other.topic).map(|all| {
+            let topics = part.chunk_by(|left, right| left.topic == right.topic).map(|all| {
                 TopicPartitions::default()
                     .with_topic(TopicName(text(&all[0].topic)))
-                    .with_partitions(all.iter().map(|it| it.partition).collect())
+                    .with_partitions(all.iter().map(|at| at.partition).collect())
             });
             let request = ElectLeadersRequest::default()
                 .with_election_type(i8::from(kind == Election::Unclean))
@@ -94,10 +101,14 @@ impl Client {
             ClientError::check(response.error_code, what)?;
             let needless = ErrorCode::ElectionNotNeeded.to_wire();
             for topic in &response.replica_election_results {
-                for it in topic.partition_result.iter().filter(|it| it.error_code != needless) {
-                    let message = it.error_message.as_deref();
-                    if let Err(error) = ClientError::check_message(it.error_code, message, what) {
-                        refusals.insert(TopicPartition::new(&topic.topic, it.partition_id), error);
+                for result in
+                    topic.partition_result.iter().filter(|result| result.error_code != needless)
+                {
+                    let message = result.error_message.as_deref();
+                    if let Err(error) = ClientError::check_message(result.error_code, message, what)
+                    {
+                        refusals
+                            .insert(TopicPartition::new(&topic.topic, result.partition_id), error);
                     }
                 }
             }
@@ -109,8 +120,9 @@ impl Client {
     #[doc(hidden)]
     pub async fn unregister(&self, id: i32) -> Result<(), ClientError> {
         // A broker that forwards its own removal may stop before it has answered.
-        let other = self.metadata(Some(&[])).await?.brokers.into_iter().find(|it| it.id != id);
-        let connection = match self.broker(other.map_or(id, |it| it.id)).await {
+        let other =
+            self.metadata(Some(&[])).await?.brokers.into_iter().find(|broker| broker.id != id);
+        let connection = match self.broker(other.map_or(id, |broker| broker.id)).await {
             Ok(connection) => connection,
             Err(_) => self.any_connection().await?,
         };

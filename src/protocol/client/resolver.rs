@@ -12,17 +12,17 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
 
-/// Names in the table. A full table forgets all that are not being looked up.
+/// The most names in the table. A full table forgets all names that are not being looked up.
 const HOST_NAMES_MAX: usize = 1024;
 
-/// How long addresses are used while later lookups fail or are slow, as in Java. They are not kept
-/// longer because an address may pass to another host.
+/// The time for which addresses stay in use while later lookups fail or are slow, as in Java. They
+/// are not kept longer because an address may pass to another host.
 const ADDRESSES_VALID_FOR: Duration = Duration::from_secs(30);
 
 /// The least time between two lookups of a name.
 const LOOKUP_PAUSE: Duration = Duration::from_millis(500);
 
-/// How long a caller that has valid addresses waits for newer ones.
+/// The longest time that a caller with valid addresses waits for newer ones.
 const REFRESH_WAIT_MAX: Duration = Duration::from_millis(50);
 
 static NAMES: Mutex<BTreeMap<String, watch::Sender<Name>>> = Mutex::new(BTreeMap::new());
@@ -36,7 +36,7 @@ struct Name {
     /// Why the last lookup failed.
     failure: Option<io::Error>,
     /// The result of the last lookup that succeeded, and when it came.
-    found: Option<(Vec<SocketAddr>, Instant)>,
+    last_success: Option<(Vec<SocketAddr>, Instant)>,
     /// The address that the next connection tries first.
     preferred: Option<SocketAddr>,
 }
@@ -49,23 +49,23 @@ pub(super) async fn resolve(address: &str, limit: Duration) -> io::Result<Vec<So
     let mut name = refresh(address)?;
     let known = name.borrow().addresses(Instant::now());
     let limit = if known.is_ok() { limit.min(REFRESH_WAIT_MAX) } else { limit };
-    drop(tokio::time::timeout(limit, name.wait_for(|it| !it.is_pending)).await);
+    drop(tokio::time::timeout(limit, name.wait_for(|state| !state.is_pending)).await);
     name.borrow().addresses(Instant::now()).or_else(|error| known.or(Err(error)))
 }
 
 /// Begins to look up a name that may be needed soon, unless it has valid addresses.
 pub(super) fn prefetch(address: &str) {
-    let is_known = |it: &watch::Sender<Name>| it.borrow().addresses(Instant::now()).is_ok();
+    let is_known = |name: &watch::Sender<Name>| name.borrow().addresses(Instant::now()).is_ok();
     if address.parse::<SocketAddr>().is_err() && !names().get(address).is_some_and(is_known) {
         // The connection that needs the name reports the failure.
         drop(refresh(address));
     }
 }
 
-/// Has the next connection to `address` begin with `first`.
+/// Makes the next connection to `address` try `first` before the other addresses.
 pub(super) fn prefer(address: &str, first: SocketAddr) {
     if let Some(name) = names().get(address) {
-        name.send_modify(|it| it.preferred = Some(first));
+        name.send_modify(|state| state.preferred = Some(first));
     }
 }
 
@@ -73,21 +73,22 @@ pub(super) fn prefer(address: &str, first: SocketAddr) {
 fn refresh(address: &str) -> io::Result<watch::Receiver<Name>> {
     let mut names = names();
     if HOST_NAMES_MAX <= names.len() && !names.contains_key(address) {
-        names.retain(|_, it| it.borrow().is_pending);
+        names.retain(|_, name| name.borrow().is_pending);
         if HOST_NAMES_MAX <= names.len() {
             return Err(io::Error::other(format!("{HOST_NAMES_MAX} names are being looked up")));
         }
     }
     let name = names.entry(address.to_owned()).or_default().clone();
-    if name.send_if_modified(|it| it.begin(Instant::now())) {
-        let own = name.clone();
+    let is_due = name.send_if_modified(|state| state.begin(Instant::now()));
+    if is_due {
+        let sender = name.clone();
         let address = address.to_owned();
         let look_up = move || {
-            let outcome = address.to_socket_addrs().map(Vec::from_iter);
-            own.send_modify(|it| it.complete(outcome, Instant::now()));
+            let outcome = address.to_socket_addrs().map(Iterator::collect);
+            sender.send_modify(|state| state.complete(outcome, Instant::now()));
         };
         if let Err(error) = std::thread::Builder::new().name("resolver".to_owned()).spawn(look_up) {
-            name.send_modify(|it| it.complete(Err(error), Instant::now()));
+            name.send_modify(|state| state.complete(Err(error), Instant::now()));
         }
     }
     Ok(name.subscribe())
@@ -100,7 +101,7 @@ fn names() -> MutexGuard<'static, BTreeMap<String, watch::Sender<Name>>> {
 impl Name {
     /// Returns whether the caller has to start a lookup.
     fn begin(&mut self, now: Instant) -> bool {
-        let is_due = !self.is_pending && self.ended.is_none_or(|it| it + LOOKUP_PAUSE <= now);
+        let is_due = !self.is_pending && self.ended.is_none_or(|ended| ended + LOOKUP_PAUSE <= now);
         self.is_pending |= is_due;
         is_due
     }
@@ -108,13 +109,19 @@ impl Name {
     fn complete(&mut self, outcome: io::Result<Vec<SocketAddr>>, now: Instant) {
         self.is_pending = false;
         self.ended = Some(now);
-        self.failure = outcome.map(|addresses| self.found = Some((addresses, now))).err();
+        match outcome {
+            Ok(addresses) => {
+                self.last_success = Some((addresses, now));
+                self.failure = None;
+            }
+            Err(error) => self.failure = Some(error),
+        }
     }
 
     fn addresses(&self, now: Instant) -> io::Result<Vec<SocketAddr>> {
-        match (&self.found, &self.failure) {
+        match (&self.last_success, &self.failure) {
             (Some((addresses, at)), _) if now < *at + ADDRESSES_VALID_FOR => {
-                let first = addresses.iter().position(|it| Some(*it) == self.preferred);
+                let first = addresses.iter().position(|address| Some(*address) == self.preferred);
                 let (before, after) = addresses.split_at(first.unwrap_or(0));
                 Ok([after, before].concat())
             }
@@ -144,7 +151,7 @@ mod tests {
 
     #[test]
     fn addresses_outlast_a_failed_lookup_for_a_limited_time() {
-        let [one, two] = [1, 2].map(|it| SocketAddr::from(([127, 0, 0, it], 9)));
+        let [one, two] = [1, 2].map(|host| SocketAddr::from(([127, 0, 0, host], 9)));
         let mut name = Name { preferred: Some(two), ..Name::default() };
         let start = Instant::now();
         name.complete(Ok(vec![one, two]), start);

@@ -1,4 +1,4 @@
-//! Settings of topics and brokers, more partitions, fewer records, and what a cluster consists of.
+//! Reads and changes settings, adds partitions, and deletes records.
 
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::delete_records_request::{
@@ -28,7 +28,7 @@ use crate::wire::versions::api;
 pub enum Resource {
     /// A topic, by its name.
     Topic(String),
-    /// A broker, by its number; `None` for what holds of all of them.
+    /// A broker, by its number; `None` for the defaults of all brokers.
     Broker(Option<i32>),
     /// A broker's loggers and their levels, by its number.
     Loggers(i32),
@@ -67,16 +67,16 @@ impl std::fmt::Display for Resource {
     }
 }
 
-/// A setting with where it comes from.
+/// A setting with its source.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Setting {
     /// Kafka's name.
     pub name: String,
     /// Its value; `None` when it is secret or unset.
     pub value: Option<String>,
-    /// Kafka's name of the place that it comes from.
+    /// Kafka's name for the source of the value.
     pub source: &'static str,
-    /// Whether it can only be set where the broker starts.
+    /// Whether the setting can be changed only by restarting the broker.
     pub read_only: bool,
     /// Whether its value isn't shown.
     pub sensitive: bool,
@@ -92,9 +92,9 @@ impl Setting {
 /// A change of one setting.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Alteration {
-    /// Gives it a value.
+    /// Sets the named setting to the value.
     Set(String, String),
-    /// Takes its value away, so that the default holds.
+    /// Removes the value of the named setting, so that the default applies.
     Unset(String),
 }
 
@@ -127,7 +127,7 @@ impl Client {
     /// All settings of a resource.
     ///
     /// # Errors
-    /// [`ClientError::Refused`] with the broker's reason, and what keeps the request from it.
+    /// [`ClientError::Refused`] with the broker's reason, or the failure to reach the broker.
     pub async fn settings(&self, resource: &Resource) -> Result<Vec<Setting>, ClientError> {
         let connection = self.in_charge_of(resource).await?;
         let header = connection.header(api::DESCRIBE_CONFIGS)?;
@@ -140,22 +140,23 @@ impl Client {
         let result = only(&connection, response.results, "results")?;
         let what = || format!("describe {resource}");
         ClientError::check_message(result.error_code, result.error_message.as_deref(), what)?;
-        let setting = |one: &DescribeConfigsResourceResult| Setting {
-            name: one.name.to_string(),
-            value: one.value.as_deref().map(str::to_owned),
-            source: source_name(one.config_source),
-            read_only: one.read_only,
-            sensitive: one.is_sensitive,
+        let setting = |config: &DescribeConfigsResourceResult| Setting {
+            name: config.name.to_string(),
+            value: config.value.as_deref().map(str::to_owned),
+            source: source_name(config.config_source),
+            read_only: config.read_only,
+            sensitive: config.is_sensitive,
         };
         let mut settings: Vec<_> = result.configs.iter().map(setting).collect();
-        settings.dyn_sort_by(|one, other| one.name.cmp(&other.name));
+        settings.dyn_sort_by(|left, right| left.name.cmp(&right.name));
         Ok(settings)
     }
 
-    /// Changes settings of a resource, all or none; with `only_check` none at all.
+    /// Changes settings of a resource atomically. With `only_check` the broker only validates the
+    /// changes.
     ///
     /// # Errors
-    /// [`ClientError::Refused`] with the broker's reason, and what keeps the request from it.
+    /// [`ClientError::Refused`] with the broker's reason, or the failure to reach the broker.
     pub async fn alter_settings(
         &self,
         resource: &Resource,
@@ -176,7 +177,8 @@ impl Client {
         ClientError::check_message(result.error_code, result.error_message.as_deref(), what)
     }
 
-    /// A broker's own settings are its own to tell and to change.
+    /// Connects to the broker that handles the resource's settings. Only a broker itself can report
+    /// and change its own settings.
     async fn in_charge_of(&self, resource: &Resource) -> Result<Connection, ClientError> {
         match resource {
             Resource::Broker(Some(id)) | Resource::Loggers(id) => self.broker(*id).await,
@@ -238,11 +240,11 @@ impl Client {
             .with_timeout_ms(milliseconds(self.options().timeout));
         let response = connection.ask(&request).await?;
         let topic = only(&connection, response.topics, "topics")?;
-        let one = only(&connection, topic.partitions, "partitions")?;
-        ClientError::check(one.error_code, || {
+        let partition = only(&connection, topic.partitions, "partitions")?;
+        ClientError::check(partition.error_code, || {
             format!("delete records of partition {} of topic {:?}", at.partition, at.topic)
         })?;
-        Ok(one.low_watermark)
+        Ok(partition.low_watermark)
     }
 }
 
@@ -280,8 +282,8 @@ pub(super) fn only<T>(
     what: &'static str,
 ) -> Result<T, ClientError> {
     let length = i64::try_from(list.len()).unwrap_or(-1);
-    match (list.pop(), list.is_empty()) {
-        (Some(one), true) => Ok(one),
+    match list.pop() {
+        Some(element) if list.is_empty() => Ok(element),
         _ => Err(connection.wrong(WireError::Length { what, length })),
     }
 }

@@ -1,4 +1,4 @@
-//! How a client encrypts and who it says it is, from the settings of Kafka's clients.
+//! A client's encryption and credentials, read from the settings of Kafka's clients.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -22,11 +22,11 @@ pub struct Security {
 }
 
 pub(super) enum Credentials {
-    /// With SCRAM, or else PLAIN.
+    /// A login by SCRAM, or by PLAIN if `scram` is `None`.
     Password { scram: Option<Scram>, user: String, password: String },
-    /// With OAUTHBEARER.
+    /// A login by OAUTHBEARER, with tokens from a file or a provider.
     Token(Tokens),
-    /// With OAUTHBEARER and a fixed token, which can't be renewed.
+    /// A login by OAUTHBEARER with a fixed token, which can't be renewed.
     GivenToken(String),
 }
 
@@ -48,7 +48,7 @@ impl Security {
         read(properties).map_err(|error| ClientError::Argument(error.to_string()))
     }
 
-    /// The stores, which all clones share.
+    /// The TLS key store and trust store, which all clones share.
     #[doc(hidden)]
     pub fn tls(&self) -> Option<Arc<ClientTls>> {
         self.tls.clone()
@@ -70,21 +70,25 @@ impl Security {
 
 fn read(properties: &BTreeMap<String, String>) -> Result<Security, SettingError> {
     let value = |name: &str| properties.get(name).map(String::as_str);
-    // Whoever has forgotten the protocol must not be served in plain text.
-    let is_meant = properties.keys().any(|it| it.starts_with("ssl.") || it.starts_with("sasl."));
-    let protocol = value(PROTOCOL).unwrap_or(if is_meant { "" } else { "PLAINTEXT" });
+    // A user who sets `ssl.*` or `sasl.*` but forgets the protocol gets an error, not plain text.
+    let has_security_settings =
+        properties.keys().any(|key| key.starts_with("ssl.") || key.starts_with("sasl."));
+    let protocol = value(PROTOCOL).unwrap_or(if has_security_settings { "" } else { "PLAINTEXT" });
     let protocol = SecurityProtocol::named(protocol).ok_or_else(|| {
         SettingError::new(PROTOCOL, "set it to SASL_SSL, SSL, SASL_PLAINTEXT or PLAINTEXT")
     })?;
-    let tls = protocol.has_tls.then(|| ClientTls::load(TlsSettings::read(value)));
-    Ok(Security {
-        tls: tls.transpose()?.map(Arc::new),
-        sasl: protocol.has_sasl.then(|| credentials(properties)).transpose()?.map(Arc::new),
-    })
+    let mut security = Security::default();
+    if protocol.has_tls {
+        security.tls = Some(Arc::new(ClientTls::load(TlsSettings::read(value))?));
+    }
+    if protocol.has_sasl {
+        security.sasl = Some(Arc::new(credentials(properties)?));
+    }
+    Ok(security)
 }
 
 fn credentials(properties: &BTreeMap<String, String>) -> Result<Credentials, SettingError> {
-    let jaas = properties.get(JAAS).map(|it| it.parse::<Jaas>()).transpose();
+    let jaas = properties.get(JAAS).map(|config| config.parse::<Jaas>()).transpose();
     let options = jaas.map_err(|why| SettingError::new(JAAS, why))?.unwrap_or_default().options;
     let find = |names: &[&str]| {
         names.iter().find_map(|name| options.get(*name).or(properties.get(*name))).cloned()

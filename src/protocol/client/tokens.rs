@@ -20,7 +20,8 @@ const URL: &str = "sasl.oauthbearer.token.endpoint.url";
 const URLENCODE: &str = "sasl.oauthbearer.header.urlencode";
 const EXTENSIONS: &str = "sasl.oauthbearer.extensions";
 
-/// Java's setting, which wins as it does there; its JAAS option; librdkafka's setting.
+/// The names of the client id, by precedence: Java's setting, Java's JAAS option, and librdkafka's
+/// setting.
 const CLIENT_ID: [&str; 3] =
     ["sasl.oauthbearer.client.credentials.client.id", "clientId", "sasl.oauthbearer.client.id"];
 const CLIENT_SECRET: [&str; 3] = [
@@ -29,32 +30,58 @@ const CLIENT_SECRET: [&str; 3] = [
     "sasl.oauthbearer.client.secret",
 ];
 
-/// What is assumed of a token that comes without an expiry.
+/// The assumed lifetime of a token that comes without an expiry.
 const LIFETIME_SECONDS_DEFAULT: i64 = 60;
 
 type Settings = BTreeMap<String, String>;
 
-/// Where a client's tokens come from, and the one that its connections share.
+/// Why no token could be obtained. `reasons` is the result of [`Tokens::reasons`].
+#[derive(Debug, thiserror::Error)]
+enum TokenError {
+    /// The blocking task of the request has panicked or was cancelled.
+    #[error(transparent)]
+    Task(#[from] tokio::task::JoinError),
+    /// The file could not be read, or the request to the provider has failed.
+    #[error("{cause}{reasons}")]
+    Fetch { cause: String, reasons: String },
+    #[error("it gives neither a token nor JSON with access_token or id_token{reasons}")]
+    NoToken { reasons: String },
+}
+
+impl TokenError {
+    fn fetch(cause: impl std::fmt::Display, reasons: String) -> TokenError {
+        TokenError::Fetch { cause: cause.to_string(), reasons }
+    }
+}
+
+/// A provider's token that later logins use again.
+struct CachedToken {
+    token: String,
+    replace_at: Instant,
+}
+
+/// The source of a client's tokens, and the token that its connections share.
 pub(super) struct Tokens {
     request: Arc<(Endpoint, Post)>,
-    /// To be kept out of the provider's error texts.
+    /// The client secret, which is removed from the provider's error texts.
     secret: String,
-    /// Each as `NAME=VALUE^A`.
+    /// The SASL extensions, each encoded as `NAME=VALUE^A`.
     extensions: String,
     /// The first pause before the provider is asked again. It doubles.
     pause: Duration,
     /// No try begins later than this after the first.
     retry_max: Duration,
-    /// With the time to replace it. Locked during a fetch, so that the others wait for its token.
-    shared: Mutex<Option<(String, Instant)>>,
+    /// The cached token. The lock is held during a fetch, so that other logins wait for its result.
+    shared: Mutex<Option<CachedToken>>,
 }
 
 impl Tokens {
-    /// `options` are those of the login module. Nothing is asked yet.
+    /// Reads the settings without fetching a token. `options` are those of the JAAS login module.
     pub fn new(properties: &Settings, options: &Settings) -> Result<Tokens, SettingError> {
         let find = |names: &[&str]| {
-            let values = names.iter().filter_map(|it| properties.get(*it).or(options.get(*it)));
-            values.map(|it| it.trim()).find(|it| !it.is_empty())
+            let values =
+                names.iter().filter_map(|name| properties.get(*name).or(options.get(*name)));
+            values.map(|value| value.trim()).find(|value| !value.is_empty())
         };
         let need = |names: &[&'static str]| {
             find(names).ok_or_else(|| SettingError::new(names[0], "it is not set"))
@@ -88,17 +115,22 @@ impl Tokens {
         Ok(format!("n,,\x01auth=Bearer {}\x01{}\x01", self.current().await?, self.extensions))
     }
 
-    /// A provider's token serves for half of its lifetime. A file is read each time.
+    /// Returns a valid token. A provider's token is reused for half of its lifetime, but a file is
+    /// read each time.
     pub async fn current(&self) -> Result<String, ClientError> {
         let mut shared = self.shared.lock().await;
-        if let Some((token, _)) = shared.as_ref().filter(|it| Instant::now() < it.1) {
-            return Ok(token.clone());
+        if let Some(cached) = shared.as_ref()
+            && Instant::now() < cached.replace_at
+        {
+            return Ok(cached.token.clone());
         }
         let granted = self.fetch().await.and_then(|text| self.granted(&text));
         let (token, lifetime) =
             granted.map_err(|why| ClientError::no_token(format!("{URL}: {why}")))?;
-        if let Endpoint::Http(..) = self.request.0 {
-            *shared = Instant::now().checked_add(lifetime / 2).map(|at| (token.clone(), at));
+        let (endpoint, _) = &*self.request;
+        if let Endpoint::Http(..) = endpoint {
+            let replace_at = Instant::now().checked_add(lifetime / 2);
+            *shared = replace_at.map(|replace_at| CachedToken { token: token.clone(), replace_at });
         }
         Ok(token)
     }
@@ -108,40 +140,51 @@ impl Tokens {
         *self.shared.lock().await = None;
     }
 
-    async fn fetch(&self) -> Result<String, String> {
+    async fn fetch(&self) -> Result<String, TokenError> {
         let started = Instant::now();
         let backoff = Backoff { first: self.pause, limit: Duration::MAX };
         let mut pause = backoff.first;
         loop {
             let request = self.request.clone();
-            let fetched = tasks::spawn_blocking(move || request.0.fetch(Some(&request.1))).await;
-            let HttpFailure { why, is_transient, body } =
-                match fetched.map_err(|it| it.to_string())? {
-                    Ok(text) => return Ok(text),
-                    Err(failure) => failure,
-                };
+            let fetching = tasks::spawn_blocking(move || {
+                let (endpoint, post) = &*request;
+                endpoint.fetch(Some(post))
+            });
+            let HttpFailure { why, is_transient, body } = match fetching.await? {
+                Ok(text) => return Ok(text),
+                Err(failure) => failure,
+            };
             if !is_transient || self.retry_max < started.elapsed() + pause {
-                return Err(why + &self.reasons(&serde_json::from_str(&body).unwrap_or_default()));
+                let response: Value = serde_json::from_str(&body).unwrap_or_default();
+                let reasons = self.reasons(&response);
+                return Err(TokenError::fetch(why, reasons));
             }
             tokio::time::sleep(pause).await;
             pause = backoff.after(pause);
         }
     }
 
-    /// The token in a text, and its lifetime. Nothing else of the text may reach a broker: it can
-    /// hold a refresh token.
-    fn granted(&self, text: &str) -> Result<(String, Duration), String> {
+    /// Extracts the token and its lifetime from a file or a provider's response. No other part of
+    /// the text may reach a broker, because it can hold a refresh token.
+    fn granted(&self, text: &str) -> Result<(String, Duration), TokenError> {
         let response: Value = serde_json::from_str(text).unwrap_or_default();
-        let field = |name: &str| response[name].as_str().map(str::trim).filter(|it| !it.is_empty());
-        let is_token = |it: &&str| !it.is_empty() && it.bytes().all(|it| it.is_ascii_graphic());
-        let is_bare = |it: &&str| !it.trim_end_matches('=').contains(['=', '"', '<', '{', '[']);
-        let token = field("access_token").or(field("id_token"));
-        let Some(token) = token.or(Some(text.trim()).filter(is_bare)).filter(is_token) else {
-            let why = "it gives neither a token nor JSON with access_token or id_token";
-            return Err(format!("{why}{}", self.reasons(&response)));
+        let field =
+            |name: &str| response[name].as_str().map(str::trim).filter(|value| !value.is_empty());
+        let is_token =
+            |token: &str| !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic());
+        // A bare token may end in Base64 padding, but does not look like a form, JSON or HTML.
+        let is_bare = |text: &str| !text.trim_end_matches('=').contains(['=', '"', '<', '{', '[']);
+        let token = match field("access_token").or(field("id_token")) {
+            Some(token) if is_token(token) => token,
+            None if is_bare(text.trim()) && is_token(text.trim()) => text.trim(),
+            _ => return Err(TokenError::NoToken { reasons: self.reasons(&response) }),
         };
-        let left = jwt::unverified_expiry(token).map(|it| it.saturating_sub(unix_seconds()));
-        let seconds = left.into_iter().chain(response["expires_in"].as_i64()).min();
+
+        // If both the token and the response state a lifetime, the shorter one counts.
+        let by_token =
+            jwt::unverified_expiry(token).map(|expiry| expiry.saturating_sub(unix_seconds()));
+        let by_response = response["expires_in"].as_i64();
+        let seconds = [by_token, by_response].into_iter().flatten().min();
         let seconds = u64::try_from(seconds.unwrap_or(LIFETIME_SECONDS_DEFAULT)).unwrap_or(0);
         Ok((token.to_owned(), Duration::from_secs(seconds)))
     }
@@ -161,7 +204,9 @@ impl Tokens {
 fn provider_tls(properties: &Settings, options: &Settings) -> TlsSettings {
     TlsSettings::read(|name| {
         let librdkafkas = match name {
-            "ssl.ca.location" => properties.get("https.ca.location").filter(|it| *it != "probe"),
+            "ssl.ca.location" => {
+                properties.get("https.ca.location").filter(|location| *location != "probe")
+            }
             "ssl.ca.pem" => properties.get("https.ca.pem"),
             _ => None,
         };
@@ -169,40 +214,57 @@ fn provider_tls(properties: &Settings, options: &Settings) -> TlsSettings {
     })
 }
 
-/// Unless it `encodes`, Kafka sends all three as they stand, so a scope may be encoded already.
+/// Builds the token request. Unless `encodes` is set, Kafka sends id, secret and scope as they are,
+/// so the scope may be percent-encoded already.
 fn grant(id: &str, secret: &str, scope: Option<&str>, encodes: bool) -> Post {
     const RESERVED: &AsciiSet =
         &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'*');
     let encoded = |text: &str| utf8_percent_encode(text, RESERVED).to_string().replace("%20", "+");
-    let (login, scope) = match encodes {
-        true => (format!("{}:{}", encoded(id), encoded(secret)), scope.map(encoded)),
-        false => (
-            format!("{id}:{secret}"),
-            scope.map(|it| utf8_percent_encode(it, CONTROLS).to_string().replace(' ', "+")),
-        ),
+    let login = if encodes {
+        format!("{}:{}", encoded(id), encoded(secret))
+    } else {
+        format!("{id}:{secret}")
     };
-    let scope = scope.map(|it| format!("&scope={it}")).unwrap_or_default();
+    let scope = scope.map(|scope| {
+        if encodes {
+            encoded(scope)
+        } else {
+            utf8_percent_encode(scope, CONTROLS).to_string().replace(' ', "+")
+        }
+    });
+    let scope = scope.map(|scope| format!("&scope={scope}")).unwrap_or_default();
     Post { login, form: format!("grant_type=client_credentials{scope}") }
 }
 
-/// From librdkafka's `list` of `NAME=VALUE`, in which `\,` is a comma, and from Java's options
-/// `extension_NAME`.
+/// Encodes the SASL extensions. They come from librdkafka's `list` of `NAME=VALUE`, in which `\,`
+/// is a comma, and from Java's options `extension_NAME`.
 fn extensions(list: &str, options: &Settings) -> Result<String, SettingError> {
+    // NUL stands for a separating comma, so that an escaped comma survives the split.
     let entries = list.replace(',', "\0").replace("\\\0", ",");
-    let listed = entries.split('\0').map(str::trim).filter(|it| !it.is_empty());
-    let listed = listed.map(|it| (EXTENSIONS, it.split_once('=').unwrap_or((it, ""))));
-    let javas = options.iter().filter_map(|(name, value)| {
-        Some(("sasl.jaas.config", (name.strip_prefix("extension_")?, value.as_str())))
-    });
-    let pair = |(setting, (name, value)): (&'static str, (&str, &str))| {
-        let is_name =
-            !["", "auth"].contains(&name) && name.bytes().all(|it| it.is_ascii_alphabetic());
-        let is_text = value.bytes().all(|it| it.is_ascii_graphic() || b" \t\r\n".contains(&it));
-        if is_name && is_text && !value.is_empty() {
-            return Ok(format!("{name}={value}\x01"));
+    let mut encoded = String::new();
+    for entry in entries.split('\0').map(str::trim) {
+        if entry.is_empty() {
+            continue;
         }
-        let why = "an extension needs a name of letters other than auth, and a value in ASCII";
-        Err(SettingError::new(setting, why))
-    };
-    listed.chain(javas).map(pair).collect()
+        let (name, value) = entry.split_once('=').unwrap_or((entry, ""));
+        encoded.push_str(&extension(EXTENSIONS, name, value)?);
+    }
+    for (option, value) in options {
+        if let Some(name) = option.strip_prefix("extension_") {
+            encoded.push_str(&extension("sasl.jaas.config", name, value)?);
+        }
+    }
+    Ok(encoded)
+}
+
+/// Checks and encodes one extension. An error names `setting` as its source.
+fn extension(setting: &'static str, name: &str, value: &str) -> Result<String, SettingError> {
+    let is_name =
+        !["", "auth"].contains(&name) && name.bytes().all(|byte| byte.is_ascii_alphabetic());
+    let is_text = value.bytes().all(|byte| byte.is_ascii_graphic() || b" \t\r\n".contains(&byte));
+    if is_name && is_text && !value.is_empty() {
+        return Ok(format!("{name}={value}\x01"));
+    }
+    let why = "an extension needs a name of letters other than auth, and a value in ASCII";
+    Err(SettingError::new(setting, why))
 }

@@ -1,4 +1,4 @@
-//! Transactions seen from outside: what coordinators and partitions know of them, and ending them.
+//! Administration of transactions: describes them at coordinators and partitions, and ends them.
 
 use kafka_protocol::messages::describe_producers_request::TopicRequest;
 use kafka_protocol::messages::describe_transactions_response::TransactionState;
@@ -29,7 +29,7 @@ pub struct TransactionDescription {
     pub id: String,
     /// The state of its latest transaction, in Kafka's words.
     pub state: String,
-    /// The producer that has it.
+    /// The producer that holds the transactional id.
     pub producer_id: i64,
     /// That producer's epoch.
     pub producer_epoch: i16,
@@ -37,7 +37,7 @@ pub struct TransactionDescription {
     pub timeout_ms: i32,
     /// When its latest transaction began, by the coordinator's clock.
     pub started_ms: Option<i64>,
-    /// Those of the transaction that have no marker yet.
+    /// The transaction's partitions that have no marker yet.
     pub partitions: Vec<TopicPartition>,
     /// Host and port of its coordinator.
     pub coordinator: String,
@@ -48,7 +48,7 @@ pub struct TransactionDescription {
 pub struct OpenTransaction {
     /// The partition.
     pub at: TopicPartition,
-    /// Whose it is.
+    /// The transaction's producer.
     pub producer_id: i64,
     /// The epoch that the partition knows of that producer.
     pub producer_epoch: i16,
@@ -59,11 +59,11 @@ pub struct OpenTransaction {
 }
 
 impl Client {
-    /// The transactional ids of all brokers that are in one of these states, or in any if none is
-    /// given, by name. Ids that the user may not describe are left out.
+    /// Lists the transactional ids of all brokers, sorted by name. Unless `states` is empty, only
+    /// ids in one of those states are listed. Ids that the user may not describe are left out.
     ///
     /// # Errors
-    /// [`ClientError`]; one broker that can't be asked is enough.
+    /// [`ClientError`], even if only one broker can't be asked.
     pub async fn list_transactions(
         &self,
         states: &[&str],
@@ -85,14 +85,14 @@ impl Client {
             let what = || format!("list the transactions of broker {}", broker.id);
             ClientError::check(response.error_code, what)?;
             for listed in response.transaction_states.chunks(DESCRIBED_AT_ONCE) {
-                let ids = listed.iter().map(|it| it.transactional_id.clone()).collect();
+                let ids = listed.iter().map(|listing| listing.transactional_id.clone()).collect();
                 all.extend(describe_at(&connection, ids).await?);
             }
         }
-        // Some have moved on between the two requests.
-        all.retain(|it| states.is_empty() || states.contains(&it.state.as_str()));
-        all.dyn_sort_by(|one, other| one.id.cmp(&other.id));
-        all.dedup_by(|one, other| one.id == other.id);
+        // A transaction may have changed its state between the two requests.
+        all.retain(|transaction| states.is_empty() || states.contains(&transaction.state.as_str()));
+        all.dyn_sort_by(|left, right| left.id.cmp(&right.id));
+        all.dedup_by(|left, right| left.id == right.id);
         Ok(all)
     }
 
@@ -158,16 +158,19 @@ impl Client {
         let found = only(&connection, topic.partitions, "partitions")?;
         let what = || format!("describe the producers of {}-{}", at.topic, at.partition);
         ClientError::check_message(found.error_code, found.error_message.as_deref(), what)?;
-        let open = found.active_producers.iter().filter(|it| 0 <= it.current_txn_start_offset);
-        let mut open = Vec::from_iter(open.map(|it| OpenTransaction {
-            at: at.clone(),
-            producer_id: it.producer_id.0,
-            // Epochs have 16 bits everywhere but in this response.
-            producer_epoch: i16::try_from(it.producer_epoch).unwrap_or(-1),
-            coordinator_epoch: it.coordinator_epoch,
-            first_offset: it.current_txn_start_offset,
-        }));
-        open.dyn_sort_by_key(|it| it.first_offset);
+        let open =
+            found.active_producers.iter().filter(|producer| 0 <= producer.current_txn_start_offset);
+        let mut open: Vec<_> = open
+            .map(|producer| OpenTransaction {
+                at: at.clone(),
+                producer_id: producer.producer_id.0,
+                // Epochs have 16 bits everywhere but in this response.
+                producer_epoch: i16::try_from(producer.producer_epoch).unwrap_or(-1),
+                coordinator_epoch: producer.coordinator_epoch,
+                first_offset: producer.current_txn_start_offset,
+            })
+            .collect();
+        open.dyn_sort_by_key(|transaction| transaction.first_offset);
         Ok(open)
     }
 
@@ -197,15 +200,15 @@ impl Client {
     }
 }
 
-/// Unknown ids are left out.
+/// Describes transactional ids at their coordinator. Unknown ids are left out.
 async fn describe_at(
     connection: &Connection,
     ids: Vec<TransactionalId>,
 ) -> Result<Vec<TransactionDescription>, ClientError> {
     let request = DescribeTransactionsRequest::default().with_transactional_ids(ids);
     let response = connection.ask(&request).await?;
-    let known = response.transaction_states.iter().filter(|it| it.error_code != NOT_FOUND);
-    known.map(|it| description(connection, it)).collect()
+    let known = response.transaction_states.iter().filter(|state| state.error_code != NOT_FOUND);
+    known.map(|state| description(connection, state)).collect()
 }
 
 fn description(
@@ -215,8 +218,8 @@ fn description(
     let id = state.transactional_id.0.to_string();
     ClientError::check(state.error_code, || format!("describe transactional id {id:?}"))?;
     let mut partitions = Vec::new();
-    for it in &state.topics {
-        partitions.extend(it.partitions.iter().map(|at| TopicPartition::new(&it.topic, *at)));
+    for topic in &state.topics {
+        partitions.extend(topic.partitions.iter().map(|at| TopicPartition::new(&topic.topic, *at)));
     }
     partitions.dyn_sort();
     Ok(TransactionDescription {
@@ -225,7 +228,8 @@ fn description(
         producer_id: state.producer_id.0,
         producer_epoch: state.producer_epoch,
         timeout_ms: state.transaction_timeout_ms,
-        started_ms: Some(state.transaction_start_time_ms).filter(|ms| 0 <= *ms),
+        started_ms: (0 <= state.transaction_start_time_ms)
+            .then_some(state.transaction_start_time_ms),
         partitions,
         coordinator: connection.address().to_owned(),
     })

@@ -1,8 +1,8 @@
 //! One connection to whichever controller is active.
 //!
-//! A request goes to the active controller as far as it is known, then to all others in turn. One
-//! that is not active is asked who is. Whenever any task of the process hears of a newer active
-//! controller, a request that still waits for the old one is sent there.
+//! A request goes first to the controller that is believed to be active, then to all others in
+//! turn. A standby is asked which controller is active. Whenever any task of the process hears of a
+//! newer active controller, a request that still waits for the old one is sent there.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::wire::error::ErrorCode;
 /// The pause after all controllers have been tried.
 const BACKOFF: Duration = Duration::from_millis(100);
 
-/// How long one controller may take for an administrative request, as at Kafka's brokers.
+/// The time that one controller may take for an administrative request, as at Kafka's brokers.
 const ADMINISTRATIVE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Sends requests to the active controller, one at a time.
@@ -75,7 +75,10 @@ impl ControllerClient {
     ) -> Result<C::Response, ControllerError> {
         let mut response = None;
         let mut decode = |peer: &Peer, raw_response: Response| {
-            Ok(C::is_misdirected(response.insert(peer.decode::<C>(raw_response)?)))
+            let decoded = peer.decode::<C>(raw_response)?;
+            let is_misdirected = C::is_misdirected(&decoded);
+            response = Some(decoded);
+            Ok(is_misdirected)
         };
         let encode = |peer: &Peer| peer.encode(call);
         let is_administrative = C::IS_ADMINISTRATIVE;
@@ -84,7 +87,7 @@ impl ControllerClient {
         Ok(response.expect("a search succeeds only with a response"))
     }
 
-    /// How long the next call may need before it can send: no time if it has a connection.
+    /// The time that the next call may need before it can send; zero if there is a connection.
     pub fn time_to_connect(&self) -> Duration {
         match &self.peer {
             Some(peer) if !peer.is_closed() => Duration::ZERO,
@@ -114,7 +117,8 @@ impl ControllerClient {
         }
         loop {
             let address = self.next_address();
-            self.interrupted = (!std::mem::take(&mut is_first)).then(|| address.clone());
+            self.interrupted = if is_first { None } else { Some(address.clone()) };
+            is_first = false;
             let outcome = self.attempt(&address, call).await;
             self.interrupted = None;
             let Some(outcome) = outcome else { continue };
@@ -126,11 +130,11 @@ impl ControllerClient {
                 permanent.push(address);
             }
             if error.is_permanent()
-                && self.controllers.addresses().iter().all(|it| permanent.contains(it))
+                && self.controllers.addresses().iter().all(|address| permanent.contains(address))
             {
                 return Err(error);
             }
-            if worst.as_ref().is_none_or(|it| it.fault <= error.fault) {
+            if worst.as_ref().is_none_or(|worst| worst.fault <= error.fault) {
                 *worst = Some(error.among_others());
             }
         }
@@ -142,19 +146,20 @@ impl ControllerClient {
 
     fn next_address(&mut self) -> String {
         let has_news = self.has_news();
-        let active = self.news.borrow_and_update().as_ref().map(|it| it.address.clone());
-        let is_stale = |it: &mut Peer| has_news && active.as_deref() != Some(it.address());
-        self.peer.take_if(|it| it.is_closed() || is_stale(it));
+        let active =
+            self.news.borrow_and_update().as_ref().map(|controller| controller.address.clone());
+        let is_stale = |peer: &mut Peer| has_news && active.as_deref() != Some(peer.address());
+        self.peer.take_if(|peer| peer.is_closed() || is_stale(peer));
         if has_news || self.untried.is_empty() {
-            let first = self.peer.as_ref().map(|it| it.address().to_owned()).or(active);
+            let first = self.peer.as_ref().map(|peer| peer.address().to_owned()).or(active);
             let mut others = self.controllers.addresses();
-            others.retain(|it| Some(it) != first.as_ref());
+            others.retain(|address| Some(address) != first.as_ref());
             self.untried = first.into_iter().chain(others).collect();
         }
         self.untried.pop_front().unwrap_or_default()
     }
 
-    /// `None` if another controller has become active meanwhile.
+    /// Tries one address. Returns `None` if another controller has become active meanwhile.
     async fn attempt(
         &mut self,
         address: &str,
@@ -163,7 +168,7 @@ impl ControllerClient {
         let mut news = self.news.clone();
         let moved = async {
             while news.changed().await.is_ok() {
-                if news.borrow().as_ref().is_some_and(|it| it.address != address) {
+                if news.borrow().as_ref().is_some_and(|active| active.address != address) {
                     return;
                 }
             }
@@ -173,10 +178,14 @@ impl ControllerClient {
             outcome = exchange(&self.controllers, self.peer.take(), address, call) => outcome,
             () = moved => return None,
         };
-        Some(outcome.map(|peer| {
-            self.peer = Some(peer);
-            self.untried.clear();
-        }))
+        match outcome {
+            Ok(peer) => {
+                self.peer = Some(peer);
+                self.untried.clear();
+                Some(Ok(()))
+            }
+            Err(error) => Some(Err(error)),
+        }
     }
 
     fn silence(&self, limit: Duration) -> ControllerError {
@@ -209,9 +218,10 @@ async fn exchange(
     Ok(peer)
 }
 
-/// Not every request is refused by a controller that isn't active, so the first connection of the
-/// process asks before it sends. Most requests name no cluster, and an address may pass to another
-/// cluster's controller, so every connection does once the cluster id is known.
+/// Connects, and in two cases asks which controller is active. While no active controller is known,
+/// it asks because a standby does not refuse every request. Once the cluster id is known, it asks
+/// in order to check that id: most requests name no cluster, and an address may pass to another
+/// cluster's controller.
 async fn connect(controllers: &Controllers, address: &str) -> Result<Peer, ControllerError> {
     let peer = controllers.connect(address).await?;
     if controllers.active().is_none() || controllers.cluster_id.get().is_some() {

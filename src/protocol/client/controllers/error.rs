@@ -2,7 +2,7 @@
 
 use crate::client::error::ClientError;
 
-/// The kinds of [`ControllerError`], from the one that says least to the one that says most.
+/// The kinds of [`ControllerError`], ordered from the least informative to the most informative.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum ControllerFault {
     /// No connection, or no response in time.
@@ -34,7 +34,7 @@ pub struct ControllerError {
 }
 
 impl ControllerError {
-    /// An error that is said as `text`.
+    /// An error whose message is `text`.
     pub fn new(fault: ControllerFault, text: String) -> ControllerError {
         ControllerError { fault, text, is_permanent: ControllerFault::NotAController <= fault }
     }
@@ -71,7 +71,7 @@ impl ControllerError {
         self.is_permanent
     }
 
-    /// The fault of one controller, where waiting for another may still help.
+    /// Marks the error as transient, because another controller may still respond.
     pub fn among_others(self) -> ControllerError {
         ControllerError { is_permanent: false, ..self }
     }

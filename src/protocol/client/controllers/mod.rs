@@ -1,7 +1,8 @@
 //! The controllers of a cluster, as its brokers reach them.
 //!
-//! [`Controllers`] is what a whole process knows of them. Each of its tasks that has requests for
-//! the active controller owns a [`ControllerClient`], so that none waits for another's response.
+//! [`Controllers`] holds the knowledge that the whole process shares. Each task that has requests
+//! for the active controller owns a [`ControllerClient`], so that no task waits for another's
+//! response.
 
 mod client;
 mod error;
@@ -28,13 +29,13 @@ use crate::wire::cluster::{
 use crate::wire::topics::NodeEndpoint;
 use crate::wire::versions::api;
 
-/// Addresses that are kept beside the bootstrap list; the oldest makes room.
+/// The most addresses that are kept besides the bootstrap list. The oldest is dropped first.
 const LEARNT_ADDRESSES_MAX: usize = 16;
 
 /// The versions that a controller speaks: the API's number, lowest and highest version.
 pub type ControllerApis = Arc<[(i16, i16, i16)]>;
 
-/// Where the controllers are, how to log in there, and which one is active.
+/// The controllers' addresses, the credentials for them, and the active controller.
 #[derive(Debug)]
 pub struct Controllers {
     bootstrap: Vec<String>,
@@ -99,10 +100,11 @@ impl Controllers {
         Controllers { voters, ..self }
     }
 
-    /// The addresses that were given, then those that controllers have named. Each may cost a
-    /// timeout during an election, so a standby that answers at its given address has only that.
+    /// The configured addresses, followed by those that controllers have advertised. Each address
+    /// may cost a timeout during an election, so the advertised address of a standby is left out if
+    /// its configured address works.
     pub fn addresses(&self) -> Vec<String> {
-        let active = self.active.borrow().as_ref().map(|it| it.id);
+        let active = self.active.borrow().as_ref().map(|controller| controller.id);
         let learnt = self.learnt();
         let named = learnt.addresses.iter().filter(|(id, _)| {
             !self.voters.contains_key(id) || learnt.unreached.contains(id) || active == Some(*id)
@@ -110,7 +112,7 @@ impl Controllers {
         self.bootstrap.iter().chain(named.map(|(_, address)| address)).cloned().collect()
     }
 
-    /// How long a controller may take to accept a connection, or to answer.
+    /// The time that a controller may take to accept a connection, or to respond.
     pub fn request_timeout(&self) -> Duration {
         self.options.connect_timeout
     }
@@ -120,7 +122,7 @@ impl Controllers {
         self.active.borrow().clone()
     }
 
-    /// What the active controller speaks, once one has answered.
+    /// The API versions of the active controller, once one has responded.
     pub fn apis(&self) -> Option<ControllerApis> {
         self.learnt().apis.clone()
     }
@@ -141,12 +143,12 @@ impl Controllers {
     /// Notes the active controller that a response to a Fetch of the metadata log names, if any.
     pub fn note_leader(&self, response: &ReplicaFetched) -> Option<ActiveController> {
         let leader = response.partitions.first()?.leader?;
-        let node = response.nodes.iter().find(|it| it.id == leader.id);
-        let advertised = node.map(|it| self.note_endpoint(it));
+        let node = response.nodes.iter().find(|node| node.id == leader.id);
+        let advertised = node.map(|node| self.note_endpoint(node));
         let address = self.voters.get(&leader.id).cloned().or(advertised)?;
         let named = ActiveController { id: leader.id, epoch: leader.epoch, address };
         self.active.send_if_modified(|active| {
-            let is_newer = active.as_ref().is_none_or(|it| it.epoch < named.epoch);
+            let is_newer = active.as_ref().is_none_or(|known| known.epoch < named.epoch);
             if is_newer {
                 *active = Some(named.clone());
             }
@@ -159,7 +161,9 @@ impl Controllers {
     /// try it first. No waiting request is woken, since it would reach the same controller twice.
     pub fn note_serving(&self, epoch: LeaderEpoch, address: &str) {
         self.active.send_if_modified(|active| {
-            if let Some(active) = active.as_mut().filter(|it| it.epoch == epoch) {
+            if let Some(active) = active
+                && active.epoch == epoch
+            {
                 address.clone_into(&mut active.address);
             }
             false
@@ -170,7 +174,9 @@ impl Controllers {
     pub fn note_endpoint(&self, node: &NodeEndpoint) -> String {
         let address = join_address(&node.host, node.port.into());
         let addresses = &mut self.learnt().addresses;
-        if !self.bootstrap.contains(&address) && addresses.iter().all(|it| it.1 != address) {
+        if !self.bootstrap.contains(&address)
+            && addresses.iter().all(|(_, known)| *known != address)
+        {
             if addresses.len() == LEARNT_ADDRESSES_MAX {
                 addresses.remove(0);
             }
@@ -184,11 +190,15 @@ impl Controllers {
     /// # Errors
     /// [`ControllerError`], also if the node is no controller that a broker can work with.
     pub async fn connect(&self, address: &str) -> Result<Peer, ControllerError> {
-        let voter = self.voters.iter().find(|it| it.1 == address).map(|it| *it.0);
-        self.learnt().unreached.extend(voter);
+        let voter =
+            self.voters.iter().find(|(_, configured)| *configured == address).map(|(id, _)| *id);
+        // The voter counts as unreached until the end, because this call may be cancelled.
+        if let Some(id) = voter {
+            self.learnt().unreached.insert(id);
+        }
         self.look_up(address).await?;
         let peer = Peer::open(address, &self.options, &self.security).await?;
-        let speaks = |key| peer.spoken().iter().any(|it| it.0 == key);
+        let speaks = |key| peer.spoken().iter().any(|(spoken_key, _, _)| *spoken_key == key);
         if speaks(api::PRODUCE) && !speaks(BrokerRegistration::API.key) {
             let text = format!(
                 "{address} is a broker, not a controller: name the port of the controllers' \
@@ -201,14 +211,16 @@ impl Controllers {
         {
             peer.version(&needed)?;
         }
-        self.learnt().unreached.retain(|it| Some(*it) != voter);
+        self.learnt().unreached.retain(|id| Some(*id) != voter);
         Ok(peer)
     }
 
     /// All names are looked up at once, so that a search waits for a slow name service only once.
     /// The wait is shorter than any call, whose error then names the lookup.
     async fn look_up(&self, address: &str) -> Result<(), ClientError> {
-        self.addresses().iter().for_each(|it| resolver::prefetch(it));
+        for controller in self.addresses() {
+            resolver::prefetch(&controller);
+        }
         let found = resolver::resolve(address, self.request_timeout() / 4).await;
         found.map(drop).map_err(|source| ClientError::Connect { address: address.into(), source })
     }

@@ -1,24 +1,24 @@
-//! Who reads which partition: what the leader of a group decides. Plain data in and out.
+//! The assignors, with which a group's leader distributes partitions. They do no I/O.
 //!
-//! - `range`: of each topic every member gets a run of neighbouring partitions; the first ones get
-//!   one more when they can't be shared evenly (Kafka's `RangeAssignor`).
-//! - `roundrobin`: all partitions are dispatched out in turn (`RoundRobinAssignor`).
-//! - `cooperative-sticky`: everyone keeps what it has as far as the shares stay even; what goes
-//!   from one to another is handed out in the round after its owner has let go of it (KIP-429).
+//! `range` (Kafka's `RangeAssignor`) gives every member consecutive partitions of each topic. The
+//! first members get one more if the partitions don't divide evenly. `roundrobin`
+//! (`RoundRobinAssignor`) deals all partitions to the members in turn. With `cooperative-sticky`
+//! (KIP-429) members keep their partitions as far as the balance allows, and a partition that moves
+//! is assigned only in the round after its owner has released it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::client::TopicPartition;
 use crate::sorting::DynSort;
 
-/// How partitions are shared out.
+/// A strategy for assigning partitions to members.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Assignor {
     /// Neighbouring partitions of each topic.
     Range,
-    /// One after the other.
+    /// All partitions are dealt to the members in turn.
     RoundRobin,
-    /// As few moves as possible, and no stop for what stays.
+    /// As few partitions as possible move, and the others are read without a pause.
     CooperativeSticky,
 }
 
@@ -43,17 +43,18 @@ impl Assignor {
 pub struct Subscriber {
     /// The id that the coordinator gave it.
     pub id: String,
-    /// The name that it gave itself; such members are put first, so that they keep their place.
+    /// The instance id of a static member. Static members sort first, so that they keep their
+    /// place.
     pub instance: Option<String>,
     /// The topics that it wants.
     pub topics: Vec<String>,
-    /// What it reads at the moment, in [`Subscriber::generation`].
+    /// The partitions that the member owns in [`Subscriber::generation`].
     pub owned: Vec<TopicPartition>,
     /// The generation that `owned` is of; -1 when it doesn't say.
     pub generation: i32,
 }
 
-/// Partitions of each member; every member has a place in it.
+/// The partitions of each member, by member id. Every member has an entry.
 pub type Assignment = BTreeMap<String, Vec<TopicPartition>>;
 
 /// Shares out all partitions of the subscribed topics; a topic without a count has none.
@@ -63,9 +64,10 @@ pub fn assign(
     counts: &BTreeMap<String, i32>,
 ) -> Assignment {
     let mut subscribers: Vec<&Subscriber> = subscribers.iter().collect();
-    // Kafka's order of members: those with a name of their own first, then by id.
-    subscribers
-        .dyn_sort_by_key(|one| (one.instance.is_none(), one.instance.clone(), one.id.clone()));
+    // Kafka orders static members first, by instance id, and then the others by member id.
+    subscribers.dyn_sort_by_key(|subscriber| {
+        (subscriber.instance.is_none(), subscriber.instance.clone(), subscriber.id.clone())
+    });
     match assignor {
         Assignor::Range => range(&subscribers, counts),
         Assignor::RoundRobin => round_robin(&subscribers, counts),
@@ -73,17 +75,21 @@ pub fn assign(
     }
 }
 
-fn nothing(subscribers: &[&Subscriber]) -> Assignment {
-    subscribers.iter().map(|one| (one.id.clone(), Vec::new())).collect()
+fn empty_assignment(subscribers: &[&Subscriber]) -> Assignment {
+    subscribers.iter().map(|subscriber| (subscriber.id.clone(), Vec::new())).collect()
 }
 
 fn give(assignment: &mut Assignment, member: &str, partition: TopicPartition) {
     assignment.get_mut(member).expect("every member has a place").push(partition);
 }
 
-/// All partitions of topics that somebody wants.
-fn wanted(subscribers: &[&Subscriber], counts: &BTreeMap<String, i32>) -> Vec<TopicPartition> {
-    let topics: BTreeSet<&String> = subscribers.iter().flat_map(|one| &one.topics).collect();
+/// All partitions of the subscribed topics.
+fn subscribed_partitions(
+    subscribers: &[&Subscriber],
+    counts: &BTreeMap<String, i32>,
+) -> Vec<TopicPartition> {
+    let topics: BTreeSet<&String> =
+        subscribers.iter().flat_map(|subscriber| &subscriber.topics).collect();
     let all = topics.into_iter().flat_map(|topic| {
         let count = counts.get(topic).copied().unwrap_or(0);
         (0..count).map(move |partition| TopicPartition::new(topic, partition))
@@ -92,17 +98,19 @@ fn wanted(subscribers: &[&Subscriber], counts: &BTreeMap<String, i32>) -> Vec<To
 }
 
 fn range(subscribers: &[&Subscriber], counts: &BTreeMap<String, i32>) -> Assignment {
-    let mut assignment = nothing(subscribers);
-    let topics: BTreeSet<&String> = subscribers.iter().flat_map(|one| &one.topics).collect();
+    let mut assignment = empty_assignment(subscribers);
+    let topics: BTreeSet<&String> =
+        subscribers.iter().flat_map(|subscriber| &subscriber.topics).collect();
     for topic in topics {
-        let readers: Vec<_> = subscribers.iter().filter(|one| one.topics.contains(topic)).collect();
+        let readers: Vec<_> =
+            subscribers.iter().filter(|subscriber| subscriber.topics.contains(topic)).collect();
         let count = counts.get(topic).copied().unwrap_or(0);
         let members = i32::try_from(readers.len()).unwrap_or(i32::MAX);
         let each = count / members;
-        let more = count % members;
+        let remainder = count % members;
         let mut next = 0;
         for (index, reader) in (0..).zip(readers) {
-            let share = each + i32::from(index < more);
+            let share = each + i32::from(index < remainder);
             for partition in next..next + share {
                 give(&mut assignment, &reader.id, TopicPartition::new(topic, partition));
             }
@@ -113,10 +121,10 @@ fn range(subscribers: &[&Subscriber], counts: &BTreeMap<String, i32>) -> Assignm
 }
 
 fn round_robin(subscribers: &[&Subscriber], counts: &BTreeMap<String, i32>) -> Assignment {
-    let mut assignment = nothing(subscribers);
+    let mut assignment = empty_assignment(subscribers);
     let mut turn = 0;
-    for partition in wanted(subscribers, counts) {
-        // Somebody wants it, so the search ends.
+    for partition in subscribed_partitions(subscribers, counts) {
+        // The topic has a subscriber, so the search ends.
         while !subscribers[turn % subscribers.len()].topics.contains(&partition.topic) {
             turn += 1;
         }
@@ -128,44 +136,46 @@ fn round_robin(subscribers: &[&Subscriber], counts: &BTreeMap<String, i32>) -> A
 
 fn cooperative(subscribers: &[&Subscriber], counts: &BTreeMap<String, i32>) -> Assignment {
     let owners = owners(subscribers, counts);
-    let mut assignment = nothing(subscribers);
-    let all = wanted(subscribers, counts);
+    let mut assignment = empty_assignment(subscribers);
+    let all = subscribed_partitions(subscribers, counts);
     for (partition, owner) in &owners {
         give(&mut assignment, owner, partition.clone());
     }
-    for partition in all.iter().filter(|one| !owners.contains_key(one)) {
-        let readers = subscribers.iter().filter(|one| one.topics.contains(&partition.topic));
-        let least = readers.min_by_key(|one| assignment[&one.id].len());
+    for partition in all.iter().filter(|partition| !owners.contains_key(partition)) {
+        let readers =
+            subscribers.iter().filter(|subscriber| subscriber.topics.contains(&partition.topic));
+        let least = readers.min_by_key(|subscriber| assignment[&subscriber.id].len());
         let least = least.expect("somebody wants it");
         give(&mut assignment, &least.id, partition.clone());
     }
     even_out(subscribers, &mut assignment);
-    // What changes hands is nobody's until its owner has let go of it.
-    for (member, own) in &mut assignment {
-        own.retain(|one| owners.get(one).is_none_or(|owner| owner == member));
-        own.dyn_sort();
+    // A partition that moves stays unassigned until its owner has released it.
+    for (member, partitions) in &mut assignment {
+        partitions.retain(|partition| owners.get(partition).is_none_or(|owner| owner == member));
+        partitions.dyn_sort();
     }
     assignment
 }
 
-/// Who has what, as far as it still wants it: of two who claim a partition the one with the newer
-/// generation, and neither when both are as new.
+/// The current owner of each partition, among the members that still subscribe to its topic. If
+/// several members claim a partition, the newest generation wins. After a tie it has no owner.
 fn owners(
     subscribers: &[&Subscriber],
     counts: &BTreeMap<String, i32>,
 ) -> BTreeMap<TopicPartition, String> {
     let mut claims: BTreeMap<&TopicPartition, Vec<&Subscriber>> = BTreeMap::new();
-    for one in subscribers {
-        for partition in &one.owned {
+    for subscriber in subscribers {
+        for partition in &subscriber.owned {
             let count = counts.get(&partition.topic).copied().unwrap_or(0);
-            if one.topics.contains(&partition.topic) && partition.partition < count {
-                claims.entry(partition).or_default().push(one);
+            if subscriber.topics.contains(&partition.topic) && partition.partition < count {
+                claims.entry(partition).or_default().push(subscriber);
             }
         }
     }
     let newest = |claims: Vec<&Subscriber>| {
-        let generation = claims.iter().map(|one| one.generation).max()?;
-        let mut newest = claims.into_iter().filter(|one| one.generation == generation);
+        let generation = claims.iter().map(|subscriber| subscriber.generation).max()?;
+        let mut newest =
+            claims.into_iter().filter(|subscriber| subscriber.generation == generation);
         let first = newest.next()?;
         newest.next().is_none().then(|| first.id.clone())
     };
@@ -173,26 +183,35 @@ fn owners(
     owners.filter_map(|(partition, claims)| Some((partition.clone(), newest(claims)?))).collect()
 }
 
-/// Moves partitions from who has most to who has least, until no move makes it more even. Each move
-/// makes the sum of the squares smaller, so it ends.
+/// Moves partitions from the most loaded to the least loaded members, until no move improves the
+/// balance. Each move lowers the sum of the squared loads, so the loop ends.
 fn even_out(subscribers: &[&Subscriber], assignment: &mut Assignment) {
-    while let Some((from, at, to)) = uneven(subscribers, assignment) {
-        let moved = assignment.get_mut(&from).expect("a member").remove(at);
+    while let Some(Move { from, index, to }) = next_move(subscribers, assignment) {
+        let moved = assignment.get_mut(&from).expect("a member").remove(index);
         give(assignment, &to, moved);
     }
 }
 
-/// A partition that somebody with at least two fewer wants too: its holder, its place there, the
-/// other.
-fn uneven(subscribers: &[&Subscriber], assignment: &Assignment) -> Option<(String, usize, String)> {
-    let load = |one: &Subscriber| assignment[&one.id].len();
+/// The move of a partition between two members, which are named by their ids.
+struct Move {
+    from: String,
+    /// The partition's index in the list of the member `from`.
+    index: usize,
+    to: String,
+}
+
+/// Finds a partition that can move to a subscriber of its topic with at least two partitions fewer.
+fn next_move(subscribers: &[&Subscriber], assignment: &Assignment) -> Option<Move> {
+    let load = |subscriber: &Subscriber| assignment[&subscriber.id].len();
     let mut by_load: Vec<&&Subscriber> = subscribers.iter().collect();
-    by_load.dyn_sort_by_key(|one| load(one));
+    by_load.dyn_sort_by_key(|subscriber| load(subscriber));
     for from in by_load.iter().rev() {
         for to in by_load.iter().take_while(|to| load(to) + 1 < load(from)) {
-            let place = assignment[&from.id].iter().rposition(|one| to.topics.contains(&one.topic));
-            if let Some(at) = place {
-                return Some((from.id.clone(), at, to.id.clone()));
+            let place = assignment[&from.id]
+                .iter()
+                .rposition(|partition| to.topics.contains(&partition.topic));
+            if let Some(index) = place {
+                return Some(Move { from: from.id.clone(), index, to: to.id.clone() });
             }
         }
     }
@@ -219,10 +238,10 @@ mod tests {
 
     /// `a: t0 t1; b: t2`
     fn shown(assignment: &Assignment) -> String {
-        let member = |(id, own): (&String, &Vec<TopicPartition>)| {
-            let own: Vec<_> =
-                own.iter().map(|one| format!(" {}{}", one.topic, one.partition)).collect();
-            format!("{id}:{}", own.concat())
+        let member = |(id, partitions): (&String, &Vec<TopicPartition>)| {
+            let partitions: Vec<_> =
+                partitions.iter().map(|at| format!(" {}{}", at.topic, at.partition)).collect();
+            format!("{id}:{}", partitions.concat())
         };
         assignment.iter().map(member).collect::<Vec<_>>().join("; ")
     }
@@ -307,10 +326,8 @@ mod tests {
                     assert_eq!(all.len(), given.values().map(Vec::len).sum::<usize>());
                     assert_eq!(i32::try_from(all.len()), Ok(count), "{assignor:?}");
                     let sizes: Vec<_> = given.values().map(Vec::len).collect();
-                    let min = sizes.iter().min();
-                    let max = sizes.iter().max();
-                    let min = min.expect("a member");
-                    let max = max.expect("a member");
+                    let min = sizes.iter().min().expect("a member");
+                    let max = sizes.iter().max().expect("a member");
                     assert!(max - min <= 1, "{assignor:?}: {sizes:?}");
                 }
             }

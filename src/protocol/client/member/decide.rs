@@ -1,4 +1,4 @@
-//! What a member does next: decisions on plain data, apart from what carries them out.
+//! Decides a member's next step. These functions do no I/O.
 
 use crate::client::TopicPartition;
 use crate::wire::error::ErrorCode;
@@ -12,15 +12,15 @@ pub enum Reaction {
     Rejoin,
     /// Join again with the id that came with the response.
     RejoinAs,
-    /// Join again: the partitions are somebody else's by now. The id stays.
+    /// Join again with the same id. The partitions belong to other members by now.
     Lost,
-    /// Join again as somebody new, and the partitions are somebody else's by now.
+    /// Join again with a new id. The partitions belong to other members by now.
     Forgotten,
     /// Look for the coordinator and try again.
     Elsewhere,
     /// Try again a little later.
     Wait,
-    /// There is no going on.
+    /// The member cannot continue.
     Fatal,
 }
 
@@ -31,7 +31,7 @@ pub use Reaction as Verdict;
 pub fn verdict(code: i16) -> Reaction {
     match ErrorCode::from_wire(code) {
         Some(ErrorCode::None) => Reaction::Fine,
-        // A stale epoch is told to a commit that crossed the heartbeat which brings the next one.
+        // A commit gets STALE_MEMBER_EPOCH if it crosses the heartbeat that brings the next epoch.
         Some(ErrorCode::RebalanceInProgress | ErrorCode::StaleMemberEpoch) => Reaction::Rejoin,
         Some(ErrorCode::MemberIdRequired) => Reaction::RejoinAs,
         Some(ErrorCode::IllegalGeneration | ErrorCode::FencedMemberEpoch) => Reaction::Lost,
@@ -42,26 +42,26 @@ pub fn verdict(code: i16) -> Reaction {
     }
 }
 
-/// What a new assignment changes.
+/// The difference between the old and the new assignment.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Change {
     /// Partitions to let go of.
     pub revoked: Vec<TopicPartition>,
     /// Partitions to begin with.
     pub added: Vec<TopicPartition>,
-    /// Whether to join once more, so that what was let go of finds its new reader (KIP-429).
+    /// Whether to join once more, so that the revoked partitions get a new owner (KIP-429).
     pub rejoin: bool,
 }
 
-/// Compares what a member has with what it shall have. One that is not cooperative has let go of
-/// everything before it joined.
+/// Compares a member's partitions with its new assignment. A member that is not cooperative has
+/// released all partitions before it joined.
 pub fn change(
     owned: &[TopicPartition],
     assigned: &[TopicPartition],
     is_cooperative: bool,
 ) -> Change {
     let without = |list: &[TopicPartition], other: &[TopicPartition]| {
-        list.iter().filter(|one| !other.contains(one)).cloned().collect::<Vec<_>>()
+        list.iter().filter(|partition| !other.contains(partition)).cloned().collect::<Vec<_>>()
     };
     let revoked = without(owned, assigned);
     let rejoin = is_cooperative && !revoked.is_empty();

@@ -1,5 +1,5 @@
-//! The task of a member by KIP-848's protocol: heartbeats, with which the coordinator hands out
-//! partitions and takes them back, and an epoch that tells which of the two has heard what.
+//! The task of a member in the protocol of KIP-848. The coordinator assigns and revokes partitions
+//! in its heartbeat responses, and the member epoch shows which assignment the member has seen.
 
 use std::time::Duration;
 
@@ -16,8 +16,8 @@ use crate::client::groups::{TopicPartition, group_id, text};
 use crate::sorting::DynSort;
 use crate::units::TopicId;
 
-/// Pause between heartbeats of one that has just joined and was given nothing yet: the coordinator
-/// may share out partitions a little later. So many times, then in the coordinator's own pace.
+/// The pause between the first `EAGER_BEATS` heartbeats of a member without partitions, which the
+/// coordinator may assign shortly after the join. Later heartbeats use the coordinator's interval.
 const EAGER_PAUSE: Duration = Duration::from_millis(500);
 const EAGER_BEATS: u32 = 10;
 /// Epochs with which a member joins, leaves, and leaves for a while (static membership).
@@ -29,14 +29,15 @@ pub(super) struct Epochs {
     link: Link,
     member_id: String,
     epoch: i32,
-    /// Whether the reader was told since the member joined, be it that there is nothing to read.
-    is_told: bool,
-    /// Heartbeats that may still come early.
-    eager: u32,
+    /// Whether the reader has received an assignment since the join, even an empty one.
+    has_told_reader: bool,
+    /// The number of heartbeats that may still be sent after only [`EAGER_PAUSE`].
+    eager_beats_left: u32,
     /// Names of the topics by id, as far as they were looked up.
     topics: Vec<(TopicId, String)>,
-    /// Whether the next heartbeat says everything: at first, and when the last one may be lost.
-    is_whole: bool,
+    /// Whether the next heartbeat carries all fields, as it must at first and if the last may be
+    /// lost.
+    needs_full_heartbeat: bool,
 }
 
 impl Epochs {
@@ -45,14 +46,14 @@ impl Epochs {
             link,
             member_id: uuid::Uuid::new_v4().to_string(),
             epoch: JOINING,
-            is_told: false,
-            eager: EAGER_BEATS,
+            has_told_reader: false,
+            eager_beats_left: EAGER_BEATS,
             topics: Vec::new(),
-            is_whole: true,
+            needs_full_heartbeat: true,
         }
     }
 
-    /// One heartbeat and what comes of it; how long to wait before the next one.
+    /// Sends one heartbeat and handles its response. Returns the pause before the next heartbeat.
     async fn beat(&mut self) -> Result<Duration, ClientError> {
         let connection = self.link.coordinator().await?;
         let response = connection.ask(&self.request(self.epoch)).await?;
@@ -68,66 +69,70 @@ impl Epochs {
                 ClientError::check_message(response.error_code, message, what)?;
             }
         }
-        self.is_whole = true;
+        self.needs_full_heartbeat = true;
         Ok(RETRY_PAUSE)
     }
 
-    /// Hands on what the coordinator has given. What was let go of is said at once: somebody may
-    /// wait for it.
+    /// Passes the coordinator's assignment to the reader, and returns the pause before the next
+    /// heartbeat. A change is acknowledged at once, because another member may be waiting for the
+    /// revoked partitions.
     async fn take(
         &mut self,
         response: ConsumerGroupHeartbeatResponse,
     ) -> Result<Duration, ClientError> {
-        self.is_whole = false;
+        self.needs_full_heartbeat = false;
         self.epoch = response.member_epoch;
         let identity = Identity { member_id: self.member_id.clone(), generation: self.epoch };
-        self.link.is_now(identity);
+        self.link.set_identity(identity);
         let pause = u64::try_from(response.heartbeat_interval_ms).unwrap_or_default();
         let pause = self.paced(RETRY_PAUSE.max(Duration::from_millis(pause)));
         let assigned = match response.assignment {
             Some(assignment) => self.named(&assignment).await?,
-            None if self.is_told => return Ok(pause),
+            None if self.has_told_reader => return Ok(pause),
             None => Vec::new(),
         };
         let Change { revoked, added, .. } = change(&self.link.owned, &assigned, true);
         let has_changed = !revoked.is_empty() || !added.is_empty();
         self.link.revoke(revoked).await;
-        if has_changed || !self.is_told {
-            self.is_told = true;
+        if has_changed || !self.has_told_reader {
+            self.has_told_reader = true;
             self.link.assign(assigned).await;
         }
-        self.is_whole |= has_changed;
+        self.needs_full_heartbeat |= has_changed;
         Ok(if has_changed { Duration::ZERO } else { pause })
     }
 
     fn paced(&mut self, pause: Duration) -> Duration {
-        if !self.link.owned.is_empty() || self.eager == 0 {
+        if !self.link.owned.is_empty() || self.eager_beats_left == 0 {
             return pause;
         }
-        self.eager -= 1;
+        self.eager_beats_left -= 1;
         pause.min(EAGER_PAUSE)
     }
 
-    /// The partitions by the names of their topics. One whose topic has no name (any more) is left
-    /// out: it was deleted, and the coordinator will take it back.
+    /// Resolves the topic ids of an assignment to names. A topic without a name is left out: it was
+    /// deleted, and the coordinator will revoke its partitions.
     async fn named(&mut self, given: &Assignment) -> Result<Vec<TopicPartition>, ClientError> {
-        let id_of = |bytes: [u8; 16]| TopicId(bytes);
-        let is_known = |topics: &[(TopicId, String)], id| topics.iter().any(|one| one.0 == id);
-        let mut ids = given.topic_partitions.iter().map(|one| id_of(one.topic_id.into_bytes()));
-        if ids.any(|id| !is_known(&self.topics, id)) {
+        let is_known = |id: TopicId| self.topics.iter().any(|(known_id, _)| *known_id == id);
+        let mut ids =
+            given.topic_partitions.iter().map(|topic| TopicId(topic.topic_id.into_bytes()));
+        if !ids.all(is_known) {
             let names: Vec<&str> = self.link.options.topics.iter().map(String::as_str).collect();
             let cluster = self.link.client.metadata(Some(&names)).await?;
-            self.topics = cluster.topics.into_iter().map(|one| (one.id, one.name)).collect();
+            self.topics = cluster.topics.into_iter().map(|topic| (topic.id, topic.name)).collect();
         }
-        let mut found = Vec::new();
-        for one in &given.topic_partitions {
-            let id = id_of(one.topic_id.into_bytes());
-            let topic = self.topics.iter().find(|known| known.0 == id);
-            let Some((_, topic)) = topic else { continue };
-            found.extend(one.partitions.iter().map(|number| TopicPartition::new(topic, *number)));
+
+        let mut partitions = Vec::new();
+        for topic in &given.topic_partitions {
+            let id = TopicId(topic.topic_id.into_bytes());
+            let known = self.topics.iter().find(|(known_id, _)| *known_id == id);
+            let Some((_, name)) = known else { continue };
+            for number in &topic.partitions {
+                partitions.push(TopicPartition::new(name, *number));
+            }
         }
-        found.dyn_sort();
-        Ok(found)
+        partitions.dyn_sort();
+        Ok(partitions)
     }
 
     fn request(&self, epoch: i32) -> ConsumerGroupHeartbeatRequest {
@@ -140,7 +145,7 @@ impl Epochs {
             .with_rebalance_timeout_ms(-1)
             .with_subscribed_topic_names(None)
             .with_topic_partitions(None);
-        if !self.is_whole || epoch < JOINING {
+        if !self.needs_full_heartbeat || epoch < JOINING {
             return request;
         }
         let Protocol::Consumer(assignor) = &self.link.options.protocol else { return request };
@@ -154,21 +159,21 @@ impl Epochs {
 
     fn owned_by_id(&self) -> Vec<TopicPartitions> {
         let of_topic = |(id, topic): &(TopicId, String)| {
-            let own = self.link.owned.iter().filter(|one| one.topic == *topic);
+            let owned = self.link.owned.iter().filter(|at| at.topic == *topic);
             TopicPartitions::default()
                 .with_topic_id(uuid::Uuid::from_bytes(id.0))
-                .with_partitions(own.map(|one| one.partition).collect())
+                .with_partitions(owned.map(|at| at.partition).collect())
         };
         let all = self.topics.iter().map(of_topic);
-        all.filter(|one| !one.partitions.is_empty()).collect()
+        all.filter(|topic| !topic.partitions.is_empty()).collect()
     }
 
-    /// The group has gone on without it.
+    /// Resets the member after the group has dropped it, so that the next heartbeat joins.
     async fn join_again(&mut self) {
         self.epoch = JOINING;
-        self.is_whole = true;
-        self.is_told = false;
-        self.eager = EAGER_BEATS;
+        self.needs_full_heartbeat = true;
+        self.has_told_reader = false;
+        self.eager_beats_left = EAGER_BEATS;
         self.link.lose().await;
     }
 }
@@ -180,17 +185,17 @@ impl Task for Epochs {
 
     /// Sends heartbeats.
     async fn live(&mut self) -> ClientError {
-        let mut heard = Instant::now();
+        let mut last_response = Instant::now();
         loop {
             let pause = match self.beat().await {
                 Ok(pause) => {
-                    heard = Instant::now();
+                    last_response = Instant::now();
                     pause
                 }
                 Err(error) if error.is_retriable() => {
                     self.link.forget_coordinator();
-                    self.is_whole = true;
-                    if heard.elapsed() > self.link.options.session_timeout {
+                    self.needs_full_heartbeat = true;
+                    if last_response.elapsed() > self.link.options.session_timeout {
                         self.join_again().await;
                     }
                     RETRY_PAUSE
@@ -201,7 +206,7 @@ impl Task for Epochs {
         }
     }
 
-    /// With a name of its own it leaves for a while, and is expected back.
+    /// A static member leaves only temporarily, and the coordinator expects it back.
     async fn leave(mut self) -> Result<(), ClientError> {
         if self.epoch == JOINING {
             return Ok(());

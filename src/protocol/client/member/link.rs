@@ -1,5 +1,5 @@
-//! What the tasks of both protocols share: the way to the coordinator, and to the reader of the
-//! partitions.
+//! The part of a member's task that both protocols share: the connection to the coordinator, and
+//! the channel to the reader, which is the code that consumes the partitions.
 
 use std::sync::PoisonError;
 use std::time::Duration;
@@ -19,11 +19,11 @@ pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 pub(super) struct Link {
     pub(super) client: Client,
     pub(super) options: MemberOptions,
-    /// Whose name commits are made in.
+    /// The member id and generation that commits carry.
     shared: Shared,
     happenings: mpsc::Sender<Happening>,
     coordinator: Option<Connection>,
-    /// What the reader was given last and has not let go of.
+    /// The partitions that the reader currently owns.
     pub(super) owned: Vec<TopicPartition>,
 }
 
@@ -39,7 +39,9 @@ impl Link {
 
     /// The connection to the coordinator; looked up where there is none or it has been closed.
     pub(super) async fn coordinator(&mut self) -> Result<Connection, ClientError> {
-        if let Some(connection) = self.coordinator.as_ref().filter(|one| !one.is_closed()) {
+        if let Some(connection) =
+            self.coordinator.as_ref().filter(|connection| !connection.is_closed())
+        {
             return Ok(connection.clone());
         }
         let connection = self.client.coordinator(&self.options.group).await?;
@@ -47,39 +49,39 @@ impl Link {
         Ok(connection)
     }
 
-    /// The connection that was used last, be it closed.
+    /// The connection that was used last, even if it is closed.
     pub(super) fn known_coordinator(&self) -> Option<&Connection> {
         self.coordinator.as_ref()
     }
 
-    /// Has the coordinator looked up again.
+    /// Makes the next request look up the coordinator again.
     pub(super) fn forget_coordinator(&mut self) {
         self.coordinator = None;
     }
 
-    /// Commits are made in this name from now on.
-    pub(super) fn is_now(&self, identity: Identity) {
+    /// Sets the identity that commits carry from now on.
+    pub(super) fn set_identity(&self, identity: Identity) {
         *self.shared.lock().unwrap_or_else(PoisonError::into_inner) = identity;
     }
 
-    /// These are all of the reader's partitions from now on.
+    /// Tells the reader its complete new assignment.
     pub(super) async fn assign(&mut self, assigned: Vec<TopicPartition>) {
         self.owned.clone_from(&assigned);
         self.tell(Happening::Assigned(assigned)).await;
     }
 
-    /// Has the reader let go of partitions, and waits until it has committed.
+    /// Tells the reader to release partitions, and waits until it has committed.
     pub(super) async fn revoke(&self, partitions: Vec<TopicPartition>) {
         if partitions.is_empty() {
             return;
         }
         let (done, waiting) = oneshot::channel();
         self.tell(Happening::Revoked(partitions, done)).await;
-        // A reader that takes too long finds its partitions with somebody else.
+        // A reader that takes too long loses its partitions to another member.
         let _ = tokio::time::timeout(self.options.rebalance_timeout, waiting).await;
     }
 
-    /// The group has gone on without the member.
+    /// Tells the reader that its partitions are lost, because the group has dropped the member.
     pub(super) async fn lose(&mut self) {
         if !self.owned.is_empty() {
             self.owned.clear();
@@ -87,28 +89,28 @@ impl Link {
         }
     }
 
-    /// The member's end.
+    /// Tells the reader that the membership has ended with an error.
     pub(super) async fn fail(&self, error: ClientError) {
         self.tell(Happening::Failed(error)).await;
     }
 
     async fn tell(&self, happening: Happening) {
-        // Whoever doesn't listen any more has ended, or is about to have the task leave.
+        // A reader that no longer listens has ended, or is about to make the task leave.
         let _ = self.happenings.send(happening).await;
     }
 }
 
-/// What speaks one of the protocols.
+/// The member's side of one group protocol.
 pub(super) trait Task: Send + 'static {
     /// Its link.
     fn link(&self) -> &Link;
-    /// Joins and keeps alive; returns what ends it.
+    /// Joins the group and sends heartbeats. Returns the error that ends the membership.
     fn live(&mut self) -> impl Future<Output = ClientError> + Send;
     /// Tells the coordinator that the member goes.
     fn leave(self) -> impl Future<Output = Result<(), ClientError>> + Send;
 }
 
-/// Lives until the sender of `leave` is dropped, then leaves.
+/// Runs the task until it fails, or until the sender of `leave` is dropped and the member leaves.
 pub(super) async fn run<T: Task>(
     mut task: T,
     mut leave: oneshot::Receiver<()>,

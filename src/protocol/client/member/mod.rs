@@ -1,10 +1,10 @@
-//! Being a member of a group: join, be told what to read, keep alive, let go when the group is
-//! rebalanced, leave. By the classic protocol (`rounds`) or by that of KIP-848 (`epochs`).
+//! Membership of a consumer group: joining, heartbeats, rebalances and leaving, by the classic
+//! protocol (`rounds`) or by that of KIP-848 (`epochs`).
 //!
-//! A task of its own does that, over connections of its own: a JoinGroup that waits for others
-//! would hold up every response behind it. The reader of the partitions hears from it through
-//! [`Member::next`] and stops, commits and goes on accordingly. Decisions are made in [`decide`]
-//! and [`assign`], messages written in `protocol`; here they are carried out.
+//! A separate task does this over its own connections, because a JoinGroup that waits for other
+//! members would block every later response. The reader, which is the code that consumes the
+//! partitions, gets events from [`Member::next`], and stops, commits and continues accordingly.
+//! [`decide`] and [`assign`] make the decisions, and `protocol` encodes the members' messages.
 
 pub mod assign;
 
@@ -35,36 +35,35 @@ use super::error::ClientError;
 use super::groups::{Committed, TopicPartition, check_commit, commit_topics, group_id, text};
 use crate::tasks;
 
-/// Happenings that wait to be looked at.
+/// The most events that may wait for the reader.
 const HAPPENINGS_MAX: usize = 8;
 
-/// How to be a member.
+/// The settings of a [`Member`].
 #[derive(Clone, Debug)]
 pub struct MemberOptions {
     /// The group.
     pub group: String,
-    /// A name of its own (static membership): a member with a name doesn't leave when it ends, but
-    /// finds its partitions when it comes back in time.
+    /// The instance id for static membership. A static member doesn't leave when it ends, and gets
+    /// its partitions back if it returns in time.
     pub instance: Option<String>,
     /// Topics to read.
     pub topics: Vec<String>,
-    /// How it speaks to the coordinator.
+    /// The group protocol.
     pub protocol: Protocol,
-    /// How long the coordinator waits for a sign of life.
+    /// The time that the coordinator waits for a heartbeat.
     pub session_timeout: Duration,
-    /// How long the coordinator waits for members to join when the group is rebalanced.
+    /// The time that the coordinator waits for members to join during a rebalance.
     pub rebalance_timeout: Duration,
-    /// Pause between signs of life.
+    /// The pause between heartbeats.
     pub heartbeat_pause: Duration,
 }
 
-/// How a group shares out partitions.
+/// The protocol by which a group assigns partitions.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Protocol {
-    /// One of the members does it, in rounds of joining: ways that this one takes part in, the best
-    /// one first.
+    /// The group's leader assigns them. The list has this member's assignors, the preferred first.
     Classic(Vec<Assignor>),
-    /// The coordinator does it, member by member (KIP-848): its way, where this member wants one.
+    /// The coordinator assigns them (KIP-848), with the named assignor if there is one.
     Consumer(Option<String>),
 }
 
@@ -89,7 +88,7 @@ impl MemberOptions {
         }
     }
 
-    /// What is on offer in the classic protocol.
+    /// The assignors that the member offers in the classic protocol.
     pub(super) fn assignors(&self) -> &[Assignor] {
         match &self.protocol {
             Protocol::Classic(assignors) => assignors,
@@ -99,24 +98,24 @@ impl MemberOptions {
 
     /// Whether partitions may be kept while the group is rebalanced.
     pub fn is_cooperative(&self) -> bool {
-        self.assignors().iter().all(|one| one.is_cooperative())
+        self.assignors().iter().all(|assignor| assignor.is_cooperative())
     }
 }
 
-/// What a member hears.
+/// An event in the life of a member.
 #[derive(Debug)]
 pub enum Happening {
     /// These are all of its partitions from now on.
     Assigned(Vec<TopicPartition>),
-    /// These go to somebody else: stop, commit, then drop the sender.
+    /// These partitions move to another member. Stop reading them, commit, then drop the sender.
     Revoked(Vec<TopicPartition>, oneshot::Sender<()>),
     /// All partitions are somebody else's already; commits would be refused.
     Lost,
-    /// It is no member any more.
+    /// The membership has ended with this error.
     Failed(ClientError),
 }
 
-/// Who the member is to the coordinator.
+/// The identity by which the coordinator knows the member.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Identity {
     member_id: String,
@@ -143,7 +142,7 @@ pub struct Member {
 }
 
 impl Member {
-    /// Begins to join; what comes of it is heard from [`Member::next`].
+    /// Begins to join the group. [`Member::next`] reports the outcome.
     ///
     /// # Errors
     /// [`ClientError`] when no broker can be reached.
@@ -158,11 +157,11 @@ impl Member {
     /// # Errors
     /// As [`Member::start`].
     pub async fn start_with(client: Client, options: MemberOptions) -> Result<Member, ClientError> {
-        let own = client.sibling(client.options().clone()).await?;
+        let task_client = client.sibling(client.options().clone()).await?;
         let identity = Arc::new(Mutex::new(Identity::nobody()));
         let (sender, happenings) = mpsc::channel(HAPPENINGS_MAX);
         let (leaving, leave) = oneshot::channel();
-        let link = link::Link::new(own, options.clone(), Arc::clone(&identity), sender);
+        let link = link::Link::new(task_client, options.clone(), Arc::clone(&identity), sender);
         let task = tasks::spawn(match options.protocol {
             Protocol::Classic(_) => link::run(Rounds::new(link), leave).boxed(),
             Protocol::Consumer(_) => link::run(Epochs::new(link), leave).boxed(),
@@ -170,7 +169,7 @@ impl Member {
         Ok(Member { client, options, identity, happenings, leaving: Some(leaving), task })
     }
 
-    /// What happens next. May be given up while it waits; nothing is lost.
+    /// Waits for the next event. Cancel-safe.
     pub async fn next(&mut self) -> Happening {
         match self.happenings.recv().await {
             Some(happening) => happening,
@@ -181,8 +180,8 @@ impl Member {
         }
     }
 
-    /// Commits in the member's name. Whether it was refused because the group is being rebalanced
-    /// or has gone on without the member is told by [`decide::verdict`] of the error's code.
+    /// Commits offsets as this member. After a refusal, [`decide::verdict`] of the error's code
+    /// tells whether the group is being rebalanced or has dropped the member.
     ///
     /// # Errors
     /// [`ClientError`].

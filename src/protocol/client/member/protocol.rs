@@ -1,5 +1,6 @@
-//! What members of a group tell each other through the coordinator, in the client's words: Kafka's
-//! `ConsumerProtocol` (`format::consumer_protocol`) has partitions by topic.
+//! Encodes and decodes the subscriptions and assignments that members exchange. It converts between
+//! lists of [`TopicPartition`] and Kafka's `ConsumerProtocol` (`format::consumer_protocol`), which
+//! groups partitions by topic.
 
 use std::collections::BTreeMap;
 
@@ -15,19 +16,19 @@ use crate::sorting::DynSort;
 /// The version that is written; members with an older client skip what they don't know.
 const ASSIGNMENT_VERSION: i16 = 1;
 
-/// What a member says of itself when it joins.
+/// Encodes the subscription that a member sends when it joins.
 pub fn write_subscription(topics: &[String], owned: &[TopicPartition], generation: i32) -> Bytes {
     let mut topics = topics.to_vec();
     topics.dyn_sort();
     encode_subscription(&topics, &by_topic(owned), generation).into()
 }
 
-/// What the leader tells a member.
+/// Encodes the assignment that the leader sends to a member.
 pub fn write_assignment(partitions: &[TopicPartition]) -> Bytes {
     encode_assignment(ASSIGNMENT_VERSION, &by_topic(partitions)).into()
 }
 
-/// What a member has said of itself; `None` when it isn't a consumer's subscription.
+/// Decodes a member's subscription; `None` if the bytes are not a consumer's subscription.
 pub fn read_subscription(id: &str, instance: Option<&str>, bytes: &Bytes) -> Option<Subscriber> {
     let Subscription { topics, owned, generation, .. } = Subscription::decode(bytes).ok()?;
     let id = id.to_owned();
@@ -35,8 +36,8 @@ pub fn read_subscription(id: &str, instance: Option<&str>, bytes: &Bytes) -> Opt
     Some(Subscriber { id, instance, topics, owned: one_by_one(&owned), generation })
 }
 
-/// What a member was told to read; `None` when it isn't a consumer's assignment. No bytes mean
-/// nothing to read.
+/// Decodes a member's assignment; `None` if the bytes are not a consumer's assignment. Empty bytes
+/// are an empty assignment.
 pub fn read_assignment(bytes: &Bytes) -> Option<Vec<TopicPartition>> {
     Assignment::decode(bytes).ok().map(|assigned| one_by_one(&assigned.partitions))
 }
@@ -51,11 +52,13 @@ fn one_by_one(partitions: &[(String, Vec<i32>)]) -> Vec<TopicPartition> {
 
 fn by_topic(partitions: &[TopicPartition]) -> NamedPartitions {
     let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
-    for one in partitions {
-        topics.entry(&one.topic).or_default().push(one.partition);
+    for at in partitions {
+        topics.entry(&at.topic).or_default().push(at.partition);
     }
-    topics.values_mut().for_each(|own| own.dyn_sort());
-    topics.into_iter().map(|(topic, own)| (topic.to_owned(), own)).collect()
+    for numbers in topics.values_mut() {
+        numbers.dyn_sort();
+    }
+    topics.into_iter().map(|(topic, numbers)| (topic.to_owned(), numbers)).collect()
 }
 
 #[cfg(test)]

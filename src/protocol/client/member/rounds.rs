@@ -1,4 +1,4 @@
-//! The task of a member: rounds of joining, and heartbeats in between.
+//! The task of a member in the classic protocol: rounds of joining, and heartbeats in between.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,19 +20,19 @@ use crate::client::error::ClientError;
 use crate::client::groups::{TopicPartition, group_id, text};
 
 const PROTOCOL_TYPE: &str = "consumer";
-/// How often a leader looks whether topics have got more partitions.
-const LOOK_PAUSE: Duration = Duration::from_secs(30);
+/// The interval at which the group's leader checks whether topics have gained partitions.
+const PARTITION_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 pub(super) struct Rounds {
     link: Link,
     identity: Identity,
-    /// What a leader has shared out: partitions of each topic. Others have none.
-    shared_out: Option<BTreeMap<String, i32>>,
+    /// The partition count of each topic at the last assignment; `None` unless this member made it.
+    assigned_counts: Option<BTreeMap<String, i32>>,
 }
 
 impl Rounds {
     pub(super) fn new(link: Link) -> Rounds {
-        Rounds { link, identity: Identity::nobody(), shared_out: None }
+        Rounds { link, identity: Identity::nobody(), assigned_counts: None }
     }
 
     /// Joins until there is an assignment that needs no other round.
@@ -70,7 +70,7 @@ impl Rounds {
         if verdict(joined.error_code) == Reaction::RejoinAs {
             self.identity.member_id = joined.member_id.to_string();
         }
-        if !self.goes_on(joined.error_code, "join").await? {
+        if !self.handle_code(joined.error_code, "join").await? {
             return Ok(None);
         }
         self.identity.member_id = joined.member_id.to_string();
@@ -78,10 +78,10 @@ impl Rounds {
         let assignments = self.assignments(&joined).await?;
         let request = self.sync_request(&joined, assignments);
         let synced = connection.ask(&request).await?;
-        if !self.goes_on(synced.error_code, "sync with").await? {
+        if !self.handle_code(synced.error_code, "sync with").await? {
             return Ok(None);
         }
-        self.link.is_now(self.identity.clone());
+        self.link.set_identity(self.identity.clone());
         let Some(assigned) = protocol::read_assignment(&synced.assignment) else {
             let text =
                 format!("group {:?} gave an assignment that is none", self.link.options.group);
@@ -90,8 +90,8 @@ impl Rounds {
         Ok(Some(assigned))
     }
 
-    /// Acts upon a response's code; whether what was asked for is done.
-    async fn goes_on(&mut self, code: i16, what: &str) -> Result<bool, ClientError> {
+    /// Handles a response's error code. Returns whether the request has succeeded.
+    async fn handle_code(&mut self, code: i16, what: &str) -> Result<bool, ClientError> {
         let verdict = verdict(code);
         match verdict {
             Reaction::Fine => return Ok(true),
@@ -116,10 +116,9 @@ impl Rounds {
     }
 
     fn join_request(&self) -> JoinGroupRequest {
-        let (owned, generation) = match self.link.options.is_cooperative() {
-            true => (self.link.owned.as_slice(), self.identity.generation),
-            false => (&[][..], -1),
-        };
+        let is_cooperative = self.link.options.is_cooperative();
+        let owned = if is_cooperative { self.link.owned.as_slice() } else { &[] };
+        let generation = if is_cooperative { self.identity.generation } else { -1 };
         let metadata = protocol::write_subscription(&self.link.options.topics, owned, generation);
         let protocols = self.link.options.assignors().iter().map(|assignor| {
             JoinGroupRequestProtocol::default()
@@ -151,12 +150,12 @@ impl Rounds {
             .with_assignments(assignments)
     }
 
-    /// What the leader has to say to the others; empty from everybody else.
+    /// Computes all members' assignments if this member is the leader. Otherwise the list is empty.
     async fn assignments(
         &mut self,
         joined: &JoinGroupResponse,
     ) -> Result<Vec<SyncGroupRequestAssignment>, ClientError> {
-        self.shared_out = None;
+        self.assigned_counts = None;
         if joined.leader != joined.member_id || joined.skip_assignment {
             return Ok(Vec::new());
         }
@@ -169,16 +168,17 @@ impl Rounds {
             })
             .collect();
         let topics: BTreeSet<String> =
-            subscribers.iter().flat_map(|one| one.topics.clone()).collect();
+            subscribers.iter().flat_map(|subscriber| subscriber.topics.clone()).collect();
         let counts = self.partition_counts(topics).await?;
         let chosen = joined.protocol_name.as_deref().unwrap_or_default();
-        let assignor = self.link.options.assignors().iter().find(|one| one.name() == chosen);
+        let assignor =
+            self.link.options.assignors().iter().find(|assignor| assignor.name() == chosen);
         let Some(&assignor) = assignor else {
             let text = format!("the coordinator chose {chosen:?}, which was not on offer");
             return Err(ClientError::Argument(text));
         };
         let shared = assign(assignor, &subscribers, &counts);
-        self.shared_out = Some(counts);
+        self.assigned_counts = Some(counts);
         let assignments = shared.iter().map(|(member, partitions)| {
             SyncGroupRequestAssignment::default()
                 .with_member_id(text(member))
@@ -200,28 +200,30 @@ impl Rounds {
         Ok(cluster.topics.iter().map(count).collect())
     }
 
-    /// Sends signs of life until it is time to join again.
+    /// Sends heartbeats until it is time to join again.
     async fn keep_alive(&mut self) -> Result<(), ClientError> {
-        let mut heard = Instant::now();
-        let mut looked = Instant::now();
+        let mut last_success = Instant::now();
+        let mut last_partition_check = Instant::now();
         loop {
             tokio::time::sleep(self.link.options.heartbeat_pause).await;
             match self.heartbeat().await {
-                Ok(code) if verdict(code) == Reaction::Fine => heard = Instant::now(),
+                Ok(code) if verdict(code) == Reaction::Fine => last_success = Instant::now(),
                 Ok(code) => {
-                    if !self.goes_on(code, "keep alive in").await? && !is_elsewhere(code) {
+                    if !self.handle_code(code, "keep alive in").await?
+                        && !is_coordinator_unavailable(code)
+                    {
                         return Ok(());
                     }
                 }
                 Err(error) if error.is_retriable() => self.link.forget_coordinator(),
                 Err(error) => return Err(error),
             }
-            if heard.elapsed() > self.link.options.session_timeout {
+            if last_success.elapsed() > self.link.options.session_timeout {
                 self.link.lose().await;
                 return Ok(());
             }
-            if looked.elapsed() > LOOK_PAUSE {
-                looked = Instant::now();
+            if last_partition_check.elapsed() > PARTITION_CHECK_INTERVAL {
+                last_partition_check = Instant::now();
                 if self.has_grown().await? {
                     return Ok(());
                 }
@@ -241,9 +243,9 @@ impl Rounds {
 
     /// Whether a topic has other partitions than those that this leader shared out.
     async fn has_grown(&self) -> Result<bool, ClientError> {
-        let Some(shared_out) = &self.shared_out else { return Ok(false) };
-        let counts = self.partition_counts(shared_out.keys().cloned().collect()).await?;
-        Ok(counts != *shared_out)
+        let Some(assigned_counts) = &self.assigned_counts else { return Ok(false) };
+        let counts = self.partition_counts(assigned_counts.keys().cloned().collect()).await?;
+        Ok(counts != *assigned_counts)
     }
 }
 
@@ -264,7 +266,7 @@ impl Task for Rounds {
         }
     }
 
-    /// A JoinGroup may still wait on the member's own connection, and would hold this up.
+    /// Leaves over a new connection, because a JoinGroup may still be blocking the usual one.
     async fn leave(self) -> Result<(), ClientError> {
         if self.link.options.instance.is_some() || self.identity.member_id.is_empty() {
             return Ok(());
@@ -286,6 +288,6 @@ impl Task for Rounds {
     }
 }
 
-fn is_elsewhere(code: i16) -> bool {
+fn is_coordinator_unavailable(code: i16) -> bool {
     matches!(verdict(code), Reaction::Elsewhere | Reaction::Wait)
 }

@@ -1,4 +1,4 @@
-//! Share groups seen from outside: their members and start offsets, and changes to the offsets.
+//! Administration of share groups: their members and start offsets, and changes to the offsets.
 
 use std::collections::HashMap;
 
@@ -34,13 +34,14 @@ impl Client {
         let attempt = move || async move {
             let connection = self.try_coordinator(group).await?;
             let response = call(&connection, &DescribeOffsets(&[group])).await?;
-            let found = only(&connection, response, "groups")?;
-            let own =
-                found.partitions.iter().filter(|it| is_needed(&it.topic)).map(|it| &it.status);
-            for status in std::iter::once(&found.status).chain(own) {
-                check(status, "ask for the offsets of", group)?;
+            let offsets = only(&connection, response, "groups")?;
+            check(&offsets.status, "ask for the offsets of", group)?;
+            for partition in &offsets.partitions {
+                if is_needed(&partition.topic) {
+                    check(&partition.status, "ask for the offsets of", group)?;
+                }
             }
-            Ok(found.partitions)
+            Ok(offsets.partitions)
         };
         self.retried(format!("asking for the offsets of share group {group:?}"), attempt).await
     }
@@ -54,11 +55,16 @@ impl Client {
         let connection = self.broker(broker).await?;
         let described = describe(&connection, groups).await?;
         let offsets = call(&connection, &DescribeOffsets(groups)).await?.into_iter();
-        let offsets = offsets.filter(|it| it.status.code == 0);
+        let offsets = offsets.filter(|group| group.status.code == 0);
         let mut offsets: HashMap<_, _> =
-            offsets.map(|it| (it.group.to_string(), it.partitions)).collect();
-        let join = |group: GroupDescription| offsets.remove(&group.id).map(|own| (group, own));
-        Ok(described.into_iter().flatten().filter_map(join).collect())
+            offsets.map(|group| (group.group.to_string(), group.partitions)).collect();
+        let mut groups_with_offsets = Vec::new();
+        for group in described.into_iter().flatten() {
+            if let Some(partitions) = offsets.remove(&group.id) {
+                groups_with_offsets.push((group, partitions));
+            }
+        }
+        Ok(groups_with_offsets)
     }
 
     /// Sets the start offsets of a group without members, and creates the group if it is missing.
@@ -67,11 +73,14 @@ impl Client {
         group: &str,
         offsets: &[Committed],
     ) -> Result<(), ClientError> {
-        let starts = Vec::from_iter(offsets.iter().map(|it| NewStart {
-            topic: &it.at.topic,
-            partition: it.at.partition,
-            offset: it.offset,
-        }));
+        let starts: Vec<_> = offsets
+            .iter()
+            .map(|start| NewStart {
+                topic: &start.at.topic,
+                partition: start.at.partition,
+                offset: start.offset,
+            })
+            .collect();
         let request = &AlterOffsets { group, starts: &starts };
         let attempt = move || async move {
             check(&call(&self.try_coordinator(group).await?, request).await?, "reset", group)
@@ -114,7 +123,7 @@ async fn describe(
     groups: &[&str],
 ) -> Result<Vec<Result<GroupDescription, ClientError>>, ClientError> {
     let response = call(coordinator, &DescribeGroups(groups)).await?;
-    Ok(Vec::from_iter(response.iter().map(|group| {
+    let descriptions = response.iter().map(|group| {
         check(&group.status, "describe", &group.id)?;
         Ok(GroupDescription {
             id: group.id.to_string(),
@@ -124,7 +133,8 @@ async fn describe(
             coordinator: coordinator.address().to_owned(),
             members: group.members.iter().map(member).collect(),
         })
-    })))
+    });
+    Ok(descriptions.collect())
 }
 
 fn member(member: &DescribedMember) -> GroupMember {

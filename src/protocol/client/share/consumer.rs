@@ -36,7 +36,7 @@ pub struct ShareConsumer {
 
 struct Leader {
     id: i32,
-    /// Sorted.
+    /// The partitions that this broker leads, sorted.
     partitions: Vec<PartitionKey>,
     session: Option<Session>,
 }
@@ -95,6 +95,7 @@ impl ShareConsumer {
         let wait = if self.is_idle { wait } else { Duration::ZERO };
         let acquired = self.ask_leaders(records_max, wait, &mut errors).await;
         self.is_idle = acquired.is_none();
+        // A permanent error takes precedence over a transient one, since `false < true`.
         let error = errors.into_iter().min_by_key(is_transient);
         let since = self.failing_since.take().unwrap_or_else(Instant::now);
         let options = self.client.options();
@@ -122,6 +123,7 @@ impl ShareConsumer {
         mut ranges: Vec<Acknowledgement>,
     ) -> Result<(), ClientError> {
         ranges.dyn_sort_by_key(|range| (range.key, range.first));
+        // Merge adjacent ranges that have the same verdict.
         ranges.dedup_by(|next, run| {
             let continues = (next.key, next.verdict) == (run.key, run.verdict)
                 && run.last.checked_add(1) == Some(next.first);
@@ -179,7 +181,9 @@ impl ShareConsumer {
                 let topic = self.topic_name(failed.key.topic);
                 let index = failed.key.index;
                 let action = format!("fetch from partition {index} of topic {topic:?} for");
-                errors.extend(check(&failed.status, &action, &self.group).err());
+                if let Err(error) = check(&failed.status, &action, &self.group) {
+                    errors.push(error);
+                }
             }
             acquired.partitions.retain(|partition| !partition.ranges.is_empty());
             if !acquired.partitions.is_empty() {
@@ -212,13 +216,15 @@ impl ShareConsumer {
 
     /// Finds the leaders, and notes in `errors` why a topic or partition cannot be read yet.
     async fn refresh(&mut self, errors: &mut Vec<ClientError>) -> Result<(), ClientError> {
-        let names = Vec::from_iter(self.names.iter().map(String::as_str));
+        let names: Vec<&str> = self.names.iter().map(String::as_str).collect();
         let cluster = self.client.metadata(Some(&names)).await?;
-        let mut led = BTreeMap::<i32, Vec<PartitionKey>>::new();
+        let mut partitions_by_leader = BTreeMap::<i32, Vec<PartitionKey>>::new();
         let mut has_asked = false;
         for topic in &cluster.topics {
             let what = || format!("look for topic {:?}", topic.name);
-            errors.extend(ClientError::check(topic.error_code, what).err());
+            if let Err(error) = ClientError::check(topic.error_code, what) {
+                errors.push(error);
+            }
             for partition in &topic.partitions {
                 let key = PartitionKey { topic: topic.id, index: partition.index };
                 if !self.initialized.contains(&key) && !has_asked {
@@ -229,7 +235,7 @@ impl ShareConsumer {
                 if !self.initialized.contains(&key) {
                     errors.push(uninitialized(&topic.name));
                 } else if cluster.brokers.iter().any(|broker| broker.id == partition.leader) {
-                    led.entry(partition.leader).or_default().push(key);
+                    partitions_by_leader.entry(partition.leader).or_default().push(key);
                 } else {
                     let topic = topic.name.clone();
                     errors.push(ClientError::NoLeader { topic, partition: key.index });
@@ -237,20 +243,26 @@ impl ShareConsumer {
             }
         }
         self.topics = cluster.topics;
-        self.set_leaders(led);
+        self.set_leaders(partitions_by_leader);
         Ok(())
     }
 
-    fn set_leaders(&mut self, mut led: BTreeMap<i32, Vec<PartitionKey>>) {
-        led.values_mut().for_each(|partitions| partitions.dyn_sort());
+    fn set_leaders(&mut self, mut partitions_by_leader: BTreeMap<i32, Vec<PartitionKey>>) {
+        for partitions in partitions_by_leader.values_mut() {
+            partitions.dyn_sort();
+        }
         let is_first = self.leaders.is_empty();
         for mut leader in std::mem::take(&mut self.leaders) {
-            match led.remove(&leader.id) {
+            match partitions_by_leader.remove(&leader.id) {
                 Some(partitions) => self.leaders.push(Leader { partitions, ..leader }),
                 None => leader.abandon_session(),
             }
         }
-        let new = led.into_iter().map(|(id, partitions)| Leader { id, partitions, session: None });
+        let new = partitions_by_leader.into_iter().map(|(id, partitions)| Leader {
+            id,
+            partitions,
+            session: None,
+        });
         self.leaders.extend(new);
         // Runs that take one record each must not all begin with the same leader.
         let random = usize::from(uuid::Uuid::new_v4().as_bytes()[0]);

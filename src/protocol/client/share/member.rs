@@ -1,5 +1,5 @@
-//! Membership of a share group. It has the coordinator initialize the topics, and keeps an operator
-//! from resetting the group under a running consumer.
+//! Membership of a share group. Joining makes the coordinator initialize the topics, and keeps an
+//! operator from resetting the group under a running consumer.
 
 use std::time::Duration;
 

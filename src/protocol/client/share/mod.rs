@@ -27,14 +27,16 @@ async fn call<C: Call>(connection: &Connection, request: &C) -> Result<C::Respon
     let version = version(connection, &C::API)?;
     let header = connection.header_in(C::API.key, version);
     let frame = cluster::encode(&header, request).map_err(ClientError::Encode)?;
+    // All versions of the share APIs are flexible, so the response's header has tagged fields.
+    let has_tags = true;
     let sent =
-        connection.send_limited(Encoded::whole(header, frame), true, FRAME_BYTES_MAX).await?;
-    cluster::decode::<C>(sent.body().await?, version).map_err(|it| connection.wrong(it))
+        connection.send_limited(Encoded::whole(header, frame), has_tags, FRAME_BYTES_MAX).await?;
+    cluster::decode::<C>(sent.body().await?, version).map_err(|error| connection.wrong(error))
 }
 
 /// The highest version that both sides know.
 fn version(connection: &Connection, ours: &ApiRange) -> Result<i16, ClientError> {
-    match connection.spoken().iter().find(|it| it.0 == ours.key) {
+    match connection.spoken().iter().find(|(key, _, _)| *key == ours.key) {
         Some(&(_, min, max)) if min <= ours.max && ours.min <= max => Ok(max.min(ours.max)),
         _ => Err(ClientError::Unsupported {
             address: connection.address().to_owned(),

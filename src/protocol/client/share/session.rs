@@ -24,7 +24,7 @@ pub(super) struct Session {
     member: String,
     /// The epoch of the next request.
     epoch: i32,
-    /// Sorted.
+    /// The partitions in the session, sorted.
     partitions: Vec<PartitionKey>,
 }
 

@@ -35,10 +35,12 @@ pub fn run(options: &args::Backup, out: &mut impl Write) -> Result<(), BackupErr
         rechecks: options.recheck,
         allows_damage: options.allow_damage,
         accepts_loss: options.accept_loss,
-        config: load(options.config.as_deref())?,
+        config: load_config(options.config.as_deref())?,
         shows_progress: !options.quiet,
     })?;
-    summary.warnings.iter().for_each(|it| output::say(&format!("warning: {it}")));
+    for warning in &summary.warnings {
+        output::say(&format!("warning: {warning}"));
+    }
     let seconds = began.elapsed().as_secs_f64();
     let copied = summary.bytes - summary.reused_bytes;
     let text = if options.json {
@@ -46,7 +48,7 @@ pub fn run(options: &args::Backup, out: &mut impl Write) -> Result<(), BackupErr
             "destination": options.dest.to_string_lossy(),
             "backup": summary.number,
             "source": summary.state.name(),
-            "cluster_broker": summary.member.map(|it| it.0),
+            "cluster_broker": summary.member.map(|broker| broker.0),
             "time_ms": summary.time.0,
             "partitions": summary.partitions,
             "bytes": summary.bytes,
@@ -59,7 +61,7 @@ pub fn run(options: &args::Backup, out: &mut impl Write) -> Result<(), BackupErr
         });
         format!("{json:#}")
     } else {
-        let number = summary.number.map(|it| format!(" {it}")).unwrap_or_default();
+        let number = summary.number.map(|number| format!(" {number}")).unwrap_or_default();
         let cloned = match summary.cloned_bytes {
             0 => String::new(),
             count => format!(" ({} as reflinks)", bytes(count)),
@@ -74,8 +76,8 @@ pub fn run(options: &args::Backup, out: &mut impl Write) -> Result<(), BackupErr
             bytes(summary.bytes),
             bytes(copied),
             bytes(summary.reused_bytes),
-            dependency(&summary).unwrap_or_default(),
-            summary.member.map(scope).unwrap_or_default(),
+            bucket_note(&summary).unwrap_or_default(),
+            summary.member.map(member_note).unwrap_or_default(),
         )
     };
     print(out, &text);
@@ -87,10 +89,14 @@ pub fn run(options: &args::Backup, out: &mut impl Write) -> Result<(), BackupErr
 /// # Errors
 /// [`RestoreError`].
 pub fn restore(options: &args::Restore, out: &mut impl Write) -> Result<(), RestoreError> {
-    let config = load(options.config.as_deref())?;
-    let Some(directory) = options.dir.as_ref().filter(|_| !options.list) else {
-        print(out, &listing(&restore::backups(&options.backup, config.as_ref())?, options.json));
-        return Ok(());
+    let config = load_config(options.config.as_deref())?;
+    let directory = match &options.dir {
+        Some(directory) if !options.list => directory,
+        _ => {
+            let backups = restore::backups(&options.backup, config.as_ref())?;
+            print(out, &listing(&backups, options.json));
+            return Ok(());
+        }
     };
     let began = Instant::now();
     let mut restored = restore::run(&RestoreOptions {
@@ -104,13 +110,15 @@ pub fn restore(options: &args::Restore, out: &mut impl Write) -> Result<(), Rest
     let advice = Advice::after_restore(directory, options.config.as_deref(), config.as_ref());
     restored.warnings.extend(advice.warnings);
     restored.warnings.extend(why_claim_needs_remote(directory, options.config.as_deref()));
-    restored.warnings.iter().for_each(|it| output::say(&format!("warning: {it}")));
+    for warning in &restored.warnings {
+        output::say(&format!("warning: {warning}"));
+    }
     let seconds = began.elapsed().as_secs_f64();
     let text = if options.json {
         let json = json!({
             "directory": directory.to_string_lossy(),
             "backup": restored.number,
-            "time_ms": restored.time.map(|it| it.0),
+            "time_ms": restored.time.map(|time| time.0),
             "partitions": restored.partitions,
             "bytes": restored.bytes,
             "retention": restored.settings.retention,
@@ -122,49 +130,61 @@ pub fn restore(options: &args::Restore, out: &mut impl Write) -> Result<(), Rest
         });
         format!("{json:#}")
     } else {
+        let as_of = restored.time.map(|time| format!(", as of {}", utc(time.0)));
+        let steps: String = next_steps(&restored).iter().map(|step| format!("\n{step}")).collect();
         format!(
-            "{}: restored {}, {}{}, in {seconds:.1} s{}",
+            "{}: restored {}, {}{}, in {seconds:.1} s{steps}",
             directory.display(),
             plural(restored.partitions, "partition"),
             bytes(restored.bytes),
-            restored.time.map(|it| format!(", as of {}", utc(it.0))).unwrap_or_default(),
-            String::from_iter(next_steps(&restored).iter().map(|it| format!("\n{it}"))),
+            as_of.unwrap_or_default(),
         )
     };
     print(out, &text);
     Ok(())
 }
 
-/// `URINGLOG_CONFIG` does not count, because backups may go to another store than tiered topics.
-fn load(file: Option<&Path>) -> Result<Option<ServerConfig>, BackupError> {
-    Ok(file.map(|it| super::doctor::settings(Some(it))).transpose()?)
+/// Loads the configuration file, if one is named. `URINGLOG_CONFIG` does not count, because backups
+/// may go to another object store than tiered topics.
+fn load_config(file: Option<&Path>) -> Result<Option<ServerConfig>, BackupError> {
+    if file.is_none() {
+        return Ok(None);
+    }
+    Ok(Some(super::doctor::settings(file)?))
 }
 
 fn listing(backups: &[Listed], is_json: bool) -> String {
-    let object = |it: &Listed| {
+    let object = |backup: &Listed| {
         json!({
-            "backup": it.number,
-            "time_ms": it.time.map(|time| time.0),
-            "partitions": it.partitions,
-            "bytes": it.bytes,
+            "backup": backup.number,
+            "time_ms": backup.time.map(|time| time.0),
+            "partitions": backup.partitions,
+            "bytes": backup.bytes,
         })
     };
-    let line = |it: &Listed| match it.time {
+    let line = |backup: &Listed| match backup.time {
         Some(time) => {
-            let partitions = plural(it.partitions, "partition");
-            format!("backup {}: {}, {partitions}, {}", it.number, utc(time.0), bytes(it.bytes))
+            let partitions = plural(backup.partitions, "partition");
+            format!(
+                "backup {}: {}, {partitions}, {}",
+                backup.number,
+                utc(time.0),
+                bytes(backup.bytes)
+            )
         }
-        None => format!("backup {}: its file list is damaged", it.number),
+        None => format!("backup {}: its file list is damaged", backup.number),
     };
-    match is_json {
-        true => format!("{:#}", json!(Vec::from_iter(backups.iter().map(object)))),
-        false => Vec::from_iter(backups.iter().map(line)).join("\n"),
+    if is_json {
+        format!("{:#}", backups.iter().map(object).collect::<serde_json::Value>())
+    } else {
+        backups.iter().map(line).collect::<Vec<_>>().join("\n")
     }
 }
 
-/// The work is done by now, so a summary that can't be written does not change the exit status.
+/// Prints a command's summary. The work is done by now, so a failure to print does not change the
+/// exit status.
 pub(super) fn print(out: &mut impl Write, text: &str) {
-    // Whoever has closed a pipe has seen enough.
+    // A reader that has closed the pipe wants no more output.
     if let Err(error) = writeln!(out, "{text}").and_then(|()| out.flush())
         && error.kind() != ErrorKind::BrokenPipe
     {
@@ -193,13 +213,8 @@ fn next_steps(restored: &Restored) -> Vec<String> {
         Some(changes) if changes.is_empty() => {}
         Some(changes) => lines.push(format!("Its server's retention was {}.", changes.join(", "))),
     }
-    if restored
-        .settings
-        .access
-        .iter()
-        .chain(&restored.settings.unaccepted)
-        .any(Access::is_protected)
-    {
+    let settings = &restored.settings;
+    if settings.access.iter().chain(&settings.unaccepted).any(Access::is_protected) {
         lines.push("Its server had TLS, logins or ACLs: serve it with the same.".to_owned());
     }
     if restored.is_member {
@@ -224,18 +239,21 @@ fn url(tiered: &Dependency) -> Option<String> {
     tiered.location.as_ref().map(ToString::to_string)
 }
 
-fn dependency(summary: &Summary) -> Option<String> {
+/// Names the bucket that the backup depends on, if it has tiered topics.
+fn bucket_note(summary: &Summary) -> Option<String> {
+    let tiered = summary.tiered.as_ref()?;
     let limit = match summary.number {
         Some(_) => "",
         None => " Deleted records stay there only for uringlog.remote.delete.delay.ms.",
     };
     Some(format!(
         "\nIt depends on {}, which has the older records of the tiered topics.{limit}",
-        url(summary.tiered.as_ref()?).as_deref().unwrap_or("the server's bucket")
+        url(tiered).as_deref().unwrap_or("the server's bucket")
     ))
 }
 
-fn scope(broker: BrokerId) -> String {
+/// Explains the limits of a backup of one broker of a cluster.
+fn member_note(broker: BrokerId) -> String {
     format!(
         "\nIt has the replicas of broker {broker}, as far as that had come, and the cluster's \
          topics, users and ACLs.\nIt is no backup of the cluster, and can't join one: a broker \

@@ -1,4 +1,5 @@
-//! `uringlog cluster found`, `seed`, `leave` and `accept`: what was done, and what comes next.
+//! `uringlog cluster found`, `seed`, `leave` and `accept`: conversions between a standalone
+//! server and a cluster. Each command prints what it has done and the operator's next steps.
 
 use std::io::Write;
 use std::path::Path;
@@ -21,8 +22,8 @@ const DRY_RUN: &str = "dry run, nothing was changed. A real one would say:";
 /// [`CommandError::Usage`] when it is refused, or a file can't be written.
 pub fn run(action: &Convert, out: &mut impl Write) -> Result<(), CommandError> {
     directory::enter_for_conversion(action)
-        .map_err(|wrong| CommandError::Usage(wrong.to_string()))?;
-    let lines = convert(action).map_err(|it| CommandError::Usage(it.to_string()))?;
+        .map_err(|error| CommandError::Usage(error.to_string()))?;
+    let lines = convert(action).map_err(|error| CommandError::Usage(error.to_string()))?;
     if let Convert::Found { dry_run: true, .. }
     | Convert::Leave { dry_run: true, .. }
     | Convert::Accept { dry_run: true, .. } = action
@@ -42,7 +43,7 @@ fn convert(action: &Convert) -> Result<Vec<String>, ConvertError> {
                 cluster_id,
                 is_dry_run: dry_run,
             };
-            Ok(founded(&options, &found(&options)?))
+            Ok(founded_lines(&options, &found(&options)?))
         }
         Convert::Seed { file, dir } => {
             let Seeded { cluster_id, contents } = seed(&file, &dir)?;
@@ -51,13 +52,13 @@ fn convert(action: &Convert) -> Result<Vec<String>, ConvertError> {
         Convert::Leave { dir, accept_loss, dry_run } => {
             let options =
                 LeaveOptions { directory: dir, accepts_loss: accept_loss, is_dry_run: dry_run };
-            Ok(left(&options.directory, &leave(&options)?))
+            Ok(left_lines(&options.directory, &leave(&options)?))
         }
-        Convert::Accept { dir, dry_run } => Ok(accepted(&dir, &accept(&dir, dry_run)?)),
+        Convert::Accept { dir, dry_run } => Ok(accepted_lines(&dir, &accept(&dir, dry_run)?)),
     }
 }
 
-fn accepted(directory: &Path, accepted: &Accepted) -> Vec<String> {
+fn accepted_lines(directory: &Path, accepted: &Accepted) -> Vec<String> {
     let directory = directory.display();
     let mut lines = Vec::new();
     if accepted.was_unreadable {
@@ -73,7 +74,7 @@ fn accepted(directory: &Path, accepted: &Accepted) -> Vec<String> {
         let folder = folder.display();
         lines.push(format!("the old metadata is now {folder}; `uringlog cluster image` reads it"));
     }
-    if let Some(first) = accepted.old_copy.first().map(|it| output::printable(it)) {
+    if let Some(first) = accepted.old_copy.first().map(|name| output::printable(name)) {
         let count = plural(u64_of(accepted.old_copy.len()), "partition");
         lines.push(format!(
             "{directory} is an old copy, and may now lead {count} (first: {first}); other replicas \
@@ -86,20 +87,20 @@ fn accepted(directory: &Path, accepted: &Accepted) -> Vec<String> {
     lines
 }
 
-fn founded(options: &FoundOptions, founded: &Founded) -> Vec<String> {
+fn founded_lines(options: &FoundOptions, founded: &Founded) -> Vec<String> {
     let Founded { cluster_id, node, contents, file, old_metadata, warnings } = founded;
     let directory = options.directory.display();
     let file = file.display();
     let mut lines =
         vec![format!("{directory} is broker {node} of cluster {cluster_id}: {contents}")];
-    lines.extend(warnings.iter().map(|it| format!("warning: {}", output::printable(it))));
-    lines.extend(old_metadata.iter().map(|it| {
-        format!(
-            "its standalone metadata is now {}; delete that once the cluster runs",
-            it.display()
-        )
-    }));
-    lines.extend(options.controllers.iter().map(|it| format!("seeded {}", it.display())));
+    lines.extend(warnings.iter().map(|warning| format!("warning: {}", output::printable(warning))));
+    if let Some(folder) = old_metadata {
+        let folder = folder.display();
+        lines.push(format!(
+            "its standalone metadata is now {folder}; delete that once the cluster runs"
+        ));
+    }
+    lines.extend(options.controllers.iter().map(|path| format!("seeded {}", path.display())));
     let which = if options.controllers.is_empty() { "each" } else { "each further" };
     lines.extend([
         format!("\nOn {which} controller, before any is started:"),
@@ -113,12 +114,12 @@ fn founded(options: &FoundOptions, founded: &Founded) -> Vec<String> {
     lines
 }
 
-fn left(directory: &Path, left: &Left) -> Vec<String> {
+fn left_lines(directory: &Path, left: &Left) -> Vec<String> {
     let Left { node, contents, left_out, losses, strays } = left;
     let directory = directory.display();
     let mut lines = vec![format!("{directory} is a standalone server's: {contents}")];
-    lines.extend(left_out.iter().map(|it| format!("left out: {it}")));
-    lines.extend(losses.iter().map(|it| format!("accepted: {}", output::printable(it))));
+    lines.extend(left_out.iter().map(|item| format!("left out: {item}")));
+    lines.extend(losses.iter().map(|loss| format!("accepted: {}", output::printable(loss))));
     if 0 < *strays {
         lines.push(format!("renamed to *-stray: {}", plural(u64_of(*strays), "partition folder")));
     }

@@ -13,8 +13,8 @@ use super::{propagation, wire_number};
 use crate::client::placement::Assignment;
 use crate::client::{Asker, Client, Election, TopicPartition, lookup_at, timestamp};
 
-/// How long a broker may take to tell where its logs end.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// The time that a broker may take to report its log end offsets.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A partition that needs an election.
 struct Row {
@@ -37,11 +37,14 @@ pub async fn run(options: &Elect, out: &mut impl Write) -> Result<(), CommandErr
         ));
     }
     let client = options.server.server.connect().await?;
-    let running = Vec::from_iter(client.metadata(Some(&[])).await?.brokers.iter().map(|it| it.id));
+    let brokers = client.metadata(Some(&[])).await?.brokers;
+    let running: Vec<_> = brokers.iter().map(|broker| broker.id).collect();
     let kind = if options.unclean { Election::Unclean } else { Election::Preferred };
     let mut rows = Vec::new();
-    for (at, before) in chosen(&client, options).await? {
-        rows.extend(expected(kind, &before, &running).map(|outcome| Row { at, before, outcome }));
+    for (at, before) in selected_partitions(&client, options).await? {
+        if let Some(outcome) = predict(kind, &before, &running) {
+            rows.push(Row { at, before, outcome });
+        }
     }
     if options.unclean {
         warn_of_loss(&client, &rows, &running).await;
@@ -50,7 +53,7 @@ pub async fn run(options: &Elect, out: &mut impl Write) -> Result<(), CommandErr
         elect(&client, kind, &mut rows).await?;
     }
     show(&rows, options, out)?;
-    match rows.iter().filter(|it| it.outcome.is_err()).count() {
+    match rows.iter().filter(|row| row.outcome.is_err()).count() {
         0 => Ok(()),
         count => Err(CommandError::Usage(format!(
             "no election for {}; `uringlog cluster` shows the replicas",
@@ -59,57 +62,83 @@ pub async fn run(options: &Elect, out: &mut impl Write) -> Result<(), CommandErr
     }
 }
 
-async fn chosen(
+async fn selected_partitions(
     client: &Client,
     options: &Elect,
 ) -> Result<BTreeMap<TopicPartition, Assignment>, CommandError> {
-    let mut all = client.assignments().await?;
-    let Some(topic) = &options.topic else { return Ok(all) };
-    all.retain(|at, _| at.topic == topic.as_str());
-    if all.is_empty() {
+    let mut assignments = client.assignments().await?;
+    let Some(topic) = &options.topic else { return Ok(assignments) };
+    assignments.retain(|at, _| at.topic == topic.as_str());
+    if assignments.is_empty() {
         return Err(CommandError::Usage(format!("there is no topic {topic}")));
     }
-    let Some(number) = options.partition.map(wire_number) else { return Ok(all) };
-    all.retain(|at, _| at.partition == number);
-    match all.is_empty() {
-        true => Err(CommandError::Usage(format!("topic {topic} has no partition {number}"))),
-        false => Ok(all),
+    let Some(number) = options.partition.map(wire_number) else { return Ok(assignments) };
+    assignments.retain(|at, _| at.partition == number);
+    if assignments.is_empty() {
+        return Err(CommandError::Usage(format!("topic {topic} has no partition {number}")));
     }
+    Ok(assignments)
 }
 
 /// Predicts the controller's choice; `None` if the partition needs no election.
-fn expected(kind: Election, it: &Assignment, running: &[i32]) -> Option<Result<i32, String>> {
-    let first = *it.replicas.first()?;
+fn predict(
+    kind: Election,
+    assignment: &Assignment,
+    running: &[i32],
+) -> Option<Result<i32, String>> {
+    let first = *assignment.replicas.first()?;
     match kind {
-        Election::Preferred if it.leader == first => None,
+        Election::Preferred if assignment.leader == first => None,
         Election::Preferred if !running.contains(&first) => {
             Some(Err(format!("broker {first} is down")))
         }
-        Election::Preferred if it.in_sync.contains(&first) => Some(Ok(first)),
+        Election::Preferred if assignment.in_sync.contains(&first) => Some(Ok(first)),
         Election::Preferred => Some(Err(format!("broker {first} is not in sync"))),
-        Election::Unclean if 0 <= it.leader => None,
+        Election::Unclean if 0 <= assignment.leader => None,
         Election::Unclean => {
-            let online =
-                it.replicas.iter().find(|id| running.contains(id) && !it.offline.contains(id));
+            let online = assignment
+                .replicas
+                .iter()
+                .find(|id| running.contains(id) && !assignment.offline.contains(id));
             Some(online.copied().ok_or_else(|| "no replica is online".to_owned()))
         }
     }
 }
 
-/// Says for each partition from which offset on records may be lost, and how to lose fewer.
-async fn warn_of_loss(client: &Client, rows: &[Row], running: &[i32]) {
+/// Asks the running brokers for the log end offsets of their replicas. The key is the partition and
+/// the broker's id. A replica whose broker fails to respond in time is left out.
+async fn log_ends(
+    client: &Client,
+    rows: &[Row],
+    running: &[i32],
+) -> BTreeMap<(TopicPartition, i32), i64> {
     let mut ends = BTreeMap::new();
-    let involved = BTreeSet::from_iter(rows.iter().flat_map(|it| &it.before.replicas));
-    for id in running.iter().filter(|it| involved.contains(it)) {
-        let held = rows.iter().filter(|it| it.before.replicas.contains(id));
-        let held = Vec::from_iter(held.map(|it| it.at.clone()));
-        let asking = tokio::time::timeout(PATIENCE, async {
-            lookup_at(&client.broker(*id).await?, &held, timestamp::LATEST, Asker::Debugger).await
-        });
-        for (at, found) in asking.await.ok().and_then(Result::ok).unwrap_or_default() {
-            ends.extend(found.ok().filter(|it| 0 <= it.offset).map(|it| ((at, *id), it.offset)));
+    let involved: BTreeSet<_> = rows.iter().flat_map(|row| &row.before.replicas).collect();
+    for id in running.iter().filter(|id| involved.contains(id)) {
+        let partitions: Vec<_> = rows
+            .iter()
+            .filter(|row| row.before.replicas.contains(id))
+            .map(|row| row.at.clone())
+            .collect();
+        let lookup = async {
+            let broker = client.broker(*id).await?;
+            lookup_at(&broker, &partitions, timestamp::LATEST, Asker::Debugger).await
+        };
+        let Ok(Ok(results)) = tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await else { continue };
+        for (at, result) in results {
+            if let Ok(end) = result
+                && 0 <= end.offset
+            {
+                ends.insert((at, *id), end.offset);
+            }
         }
     }
+    ends
+}
+
+/// Says for each partition from which offset on records may be lost, and how to lose fewer.
+async fn warn_of_loss(client: &Client, rows: &[Row], running: &[i32]) {
+    let ends = log_ends(client, rows, running).await;
     for Row { at, before, outcome } in rows {
         let Ok(leader) = outcome else { continue };
         let end = |id: &i32| ends.get(&(at.clone(), *id)).copied();
@@ -117,15 +146,17 @@ async fn warn_of_loss(client: &Client, rows: &[Row], running: &[i32]) {
             "warning: {}-{} loses the records that broker {leader} lacks, even acknowledged ones",
             at.topic, at.partition
         );
-        if let Some(own) = end(leader) {
-            text += &format!(": any from offset {own} on");
+        if let Some(leader_end) = end(leader) {
+            text += &format!(": any from offset {leader_end} on");
             let longest = before.replicas.iter().filter_map(|id| Some((end(id)?, id))).max();
-            if let Some((more, id)) = longest.filter(|(it, _)| own < *it) {
-                text += &format!("; the log of broker {id} goes on to offset {more}");
+            if let Some((longest_end, id)) = longest
+                && leader_end < longest_end
+            {
+                text += &format!("; the log of broker {id} goes on to offset {longest_end}");
             }
         }
         let mut complete = before.in_sync.iter().chain(&before.eligible);
-        if let Some(id) = complete.find(|it| !running.contains(it)) {
+        if let Some(id) = complete.find(|id| !running.contains(id)) {
             text += &format!("; broker {id}, which is down, had them all");
         }
         output::say(&text);
@@ -134,24 +165,29 @@ async fn warn_of_loss(client: &Client, rows: &[Row], running: &[i32]) {
 
 /// Replaces the predictions with the controller's results.
 async fn elect(client: &Client, kind: Election, rows: &mut [Row]) -> Result<(), CommandError> {
-    let asked = Vec::from_iter(rows.iter().filter(|it| it.outcome.is_ok()).map(|it| it.at.clone()));
-    let refusals = client.elect(kind, &asked).await?;
+    let partitions =
+        rows.iter().filter(|row| row.outcome.is_ok()).map(|row| row.at.clone()).collect::<Vec<_>>();
+    let refusals = client.elect(kind, &partitions).await?;
     for row in rows.iter_mut() {
         if let Some(error) = refusals.get(&row.at) {
             row.outcome = Err(error.to_string());
         }
     }
     propagation::wait(async || {
-        let now = client.assignments().await?;
-        let is_old = |row: &Row| now.get(&row.at).is_some_and(|it| it.leader == row.before.leader);
-        Ok(!rows.iter().any(|it| it.outcome.is_ok() && is_old(it)))
+        let assignments = client.assignments().await?;
+        let is_old = |row: &Row| {
+            assignments.get(&row.at).is_some_and(|current| current.leader == row.before.leader)
+        };
+        Ok(!rows.iter().any(|row| row.outcome.is_ok() && is_old(row)))
     })
     .await;
-    let now = client.assignments().await?;
-    for row in rows.iter_mut().filter(|it| it.outcome.is_ok()) {
-        let leader = now.get(&row.at).map(|it| it.leader);
-        let leader = leader.filter(|it| 0 <= *it && *it != row.before.leader);
-        row.outcome = leader.ok_or_else(|| "the elected broker has not taken over".to_owned());
+    let assignments = client.assignments().await?;
+    for row in rows.iter_mut().filter(|row| row.outcome.is_ok()) {
+        let leader = assignments.get(&row.at).map(|current| current.leader);
+        row.outcome = match leader {
+            Some(id) if 0 <= id && id != row.before.leader => Ok(id),
+            _ => Err("the elected broker has not taken over".to_owned()),
+        };
     }
     Ok(())
 }
@@ -162,8 +198,8 @@ fn show(rows: &[Row], options: &Elect, out: &mut impl Write) -> Result<(), Comma
     let mut partitions = Vec::<Value>::new();
     let success = if options.dry_run { "would be elected" } else { "elected" };
     for Row { at, before, outcome } in rows {
-        let from = Some(i64::from(before.leader)).filter(|it| 0 <= *it);
-        let to = outcome.as_ref().ok().map(|it| i64::from(*it));
+        let from = (0 <= before.leader).then_some(i64::from(before.leader));
+        let to = outcome.as_ref().ok().map(|id| i64::from(*id));
         let error = outcome.as_ref().err();
         table.row([
             Cell::from(at.topic.as_str()),
@@ -179,8 +215,9 @@ fn show(rows: &[Row], options: &Elect, out: &mut impl Write) -> Result<(), Comma
     let Elect { unclean, dry_run, server, .. } = options;
     let json = json!({"partitions": partitions, "unclean": unclean, "dry_run": dry_run});
     let state = if *unclean { "a leader" } else { "its preferred leader" };
-    match rows.is_empty() {
-        true => server.output().line(out, &format!("each partition has {state} already"), &json),
-        false => server.output().show(out, &table, &json),
+    if rows.is_empty() {
+        server.output().line(out, &format!("each partition has {state} already"), &json)
+    } else {
+        server.output().show(out, &table, &json)
     }
 }

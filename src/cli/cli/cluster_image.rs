@@ -20,19 +20,24 @@ use crate::units::{BrokerId, PartitionId};
 /// # Errors
 /// [`CommandError::Usage`] when the files can't be read.
 pub fn run(options: &ClusterImage, out: &mut impl Write) -> Result<(), CommandError> {
-    let found = image::read(&options.path).map_err(|it| CommandError::Usage(it.to_string()))?;
-    let StoredImage { image, warnings } = found;
-    warnings.iter().for_each(|it| output::say(&format!("warning: {it}")));
+    let StoredImage { image, warnings } =
+        image::read(&options.path).map_err(|error| CommandError::Usage(error.to_string()))?;
+    for warning in &warnings {
+        output::say(&format!("warning: {warning}"));
+    }
     let output = options.output();
     let text = if output.json { format!("{:#}\n", json(&image)) } else { text(&image, output) };
     output::print(out, &text)
 }
 
 fn text(image: &Image, output: Output) -> String {
-    let controllers = listed(&Vec::from_iter(image.controller_ids()));
-    let heading = format!("metadata before offset {}, controllers {controllers}\n", image.log_end);
-    let tables = [features_table(image), brokers_table(image), partitions_table(image)];
-    tables.iter().fold(heading, |text, it| text + "\n" + &it.render(output.colour, output.width))
+    let controllers = joined(image.controller_ids().map(|id| id.to_string()));
+    let mut text = format!("metadata before offset {}, controllers {controllers}\n", image.log_end);
+    for table in [features_table(image), brokers_table(image), partitions_table(image)] {
+        text.push('\n');
+        text += &table.render(output.colour, output.width);
+    }
+    text
 }
 
 fn features_table(image: &Image) -> Table {
@@ -53,7 +58,7 @@ fn brokers_table(image: &Image) -> Table {
         left("DIRECTORIES").optional(1),
     ]);
     for broker in image.brokers() {
-        let listener = |it: &Endpoint| format!("{}://{}", it.name, address(it));
+        let listener = |endpoint: &Endpoint| format!("{}://{}", endpoint.name, address(endpoint));
         table.row([
             Cell::from(broker.id.0),
             Cell::from(broker.epoch),
@@ -91,20 +96,20 @@ fn partitions_table(image: &Image) -> Table {
         left("DIRECTORIES").optional(4),
     ]);
     for topic in image.topics() {
-        for (number, it) in topic.partitions().zip(&topic.registrations) {
-            let leader = it.leader().map(|leader| Cell::from(leader.0));
+        for (number, partition) in topic.partitions().zip(&topic.registrations) {
+            let leader = partition.leader().map(|leader| Cell::from(leader.0));
             table.row([
                 Cell::from(topic.name.as_str()),
                 Cell::from(u64::from(number.0)),
                 leader.unwrap_or_else(|| Cell::from("none").toned(Tone::Bad)),
-                Cell::from(it.leader_epoch.0),
-                Cell::from(it.partition_epoch),
-                Cell::from(listed(it.replicas())),
-                Cell::from(listed(it.isr())),
-                Cell::from(listed(it.eligible())),
-                Cell::from(listed(it.adding())),
-                Cell::from(listed(it.removing())),
-                Cell::from(joined(directories(it))),
+                Cell::from(partition.leader_epoch.0),
+                Cell::from(partition.partition_epoch),
+                Cell::from(listed(partition.replicas())),
+                Cell::from(listed(partition.isr())),
+                Cell::from(listed(partition.eligible())),
+                Cell::from(listed(partition.adding())),
+                Cell::from(listed(partition.removing())),
+                Cell::from(joined(directories(partition))),
             ]);
         }
     }
@@ -116,14 +121,15 @@ fn json(image: &Image) -> Value {
     json!({
         "end_offset": image.log_end.0,
         "features": features.collect::<Value>(),
-        "controllers": ids(&Vec::from_iter(image.controller_ids())),
+        "controllers": ids(&image.controller_ids().collect::<Vec<_>>()),
         "brokers": image.brokers().map(broker_json).collect::<Value>(),
-        "topics": image.topics().map(|it| topic_json(it)).collect::<Value>(),
+        "topics": image.topics().map(|topic| topic_json(topic)).collect::<Value>(),
     })
 }
 
 fn broker_json(broker: &BrokerRegistration) -> Value {
-    let listeners = broker.endpoints.iter().map(|it| (it.name.as_str(), address(it)));
+    let listeners =
+        broker.endpoints.iter().map(|endpoint| (endpoint.name.as_str(), address(endpoint)));
     json!({
         "id": broker.id.0,
         "epoch": broker.epoch,
@@ -146,26 +152,30 @@ fn topic_json(topic: &Topic) -> Value {
     })
 }
 
-fn partition_json((number, it): (PartitionId, &Registration)) -> Value {
+fn partition_json((number, partition): (PartitionId, &Registration)) -> Value {
     json!({
         "partition": number.0,
-        "leader": it.leader().map(|leader| leader.0),
-        "leader_epoch": it.leader_epoch.0,
-        "partition_epoch": it.partition_epoch,
-        "recovering": it.recovery_state != 0,
-        "replicas": ids(it.replicas()),
-        "isr": ids(it.isr()),
-        "elr": ids(it.eligible()),
-        "last_known_elr": ids(it.last_known_eligible()),
-        "adding": ids(it.adding()),
-        "removing": ids(it.removing()),
-        "directories": directories(it).collect::<Value>(),
+        "leader": partition.leader().map(|leader| leader.0),
+        "leader_epoch": partition.leader_epoch.0,
+        "partition_epoch": partition.partition_epoch,
+        "recovering": partition.recovery_state != 0,
+        "replicas": ids(partition.replicas()),
+        "isr": ids(partition.isr()),
+        "elr": ids(partition.eligible()),
+        "last_known_elr": ids(partition.last_known_eligible()),
+        "adding": ids(partition.adding()),
+        "removing": ids(partition.removing()),
+        "directories": directories(partition).collect::<Value>(),
     })
 }
 
-/// In the order of the replicas.
+/// Returns the log directories of the partition's replicas, in the order of the replicas.
 fn directories(partition: &Registration) -> impl Iterator<Item = String> {
-    partition.replicas().iter().filter_map(|it| partition.directory_of(*it)).map(directory)
+    partition
+        .replicas()
+        .iter()
+        .filter_map(|replica| partition.directory_of(*replica))
+        .map(directory)
 }
 
 fn directory(id: DirectoryId) -> String {
@@ -182,7 +192,7 @@ fn address(endpoint: &Endpoint) -> String {
 }
 
 fn ids(brokers: &[BrokerId]) -> Value {
-    brokers.iter().map(|it| it.0).collect()
+    brokers.iter().map(|broker| broker.0).collect()
 }
 
 fn listed(brokers: &[BrokerId]) -> String {
@@ -190,6 +200,6 @@ fn listed(brokers: &[BrokerId]) -> String {
 }
 
 fn joined(words: impl Iterator<Item = String>) -> String {
-    let text = Vec::from_iter(words).join(",");
+    let text = words.collect::<Vec<_>>().join(",");
     if text.is_empty() { "-".to_owned() } else { text }
 }

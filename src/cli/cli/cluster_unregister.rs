@@ -22,7 +22,7 @@ pub async fn run(options: &Unregister, out: &mut impl Write) -> Result<(), Comma
     let id = options.id;
     let brokers = client.describe_cluster().await?.brokers;
     let mut held = client.assignments().await?;
-    held.retain(|_, it| it.replicas.contains(&id));
+    held.retain(|_, assignment| assignment.replicas.contains(&id));
     let mut objections = Vec::new();
     if let Some(at) = held.keys().next() {
         objections.push(format!(
@@ -33,7 +33,7 @@ pub async fn run(options: &Unregister, out: &mut impl Write) -> Result<(), Comma
             at.partition
         ));
     }
-    if brokers.iter().any(|it| it.id == id && !it.fenced) {
+    if brokers.iter().any(|broker| broker.id == id && !broker.fenced) {
         objections.push(format!(
             "broker {id} is running; stop it, and wait until `uringlog cluster` shows it as fenced"
         ));
@@ -50,14 +50,18 @@ pub async fn run(options: &Unregister, out: &mut impl Write) -> Result<(), Comma
         _ => error.into(),
     })?;
     if !held.is_empty() {
+        // The first objection is the one about the broker's replicas.
         output::say(&format!("warning: {}", objections[0]));
     }
     propagation::wait(async || {
-        Ok(client.describe_cluster().await?.brokers.iter().all(|it| it.id != id))
+        Ok(client.describe_cluster().await?.brokers.iter().all(|broker| broker.id != id))
     })
     .await;
-    let running = brokers.iter().filter(|broker| broker.id != id && !broker.fenced);
-    let running = Vec::from_iter(running.map(|broker| broker.id));
+    let running: Vec<_> = brokers
+        .iter()
+        .filter(|broker| broker.id != id && !broker.fenced)
+        .map(|broker| broker.id)
+        .collect();
     let pauses = retention_pauses::ask(&running, async |id| client.broker(id).await).await;
     for pause in &pauses {
         output::say(&format!("warning: {pause}"));

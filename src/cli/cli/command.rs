@@ -1,4 +1,5 @@
-//! What the client commands share: how they run, what ends them, what can go wrong.
+//! The parts that all client commands share: their errors with advice, their runtime, and their
+//! handling of signals.
 
 use std::io;
 use std::os::unix::net::UnixStream as Pipe;
@@ -26,9 +27,9 @@ pub enum CommandError {
     /// A client error for which the command has better advice than [`advice`].
     #[error("{error}")]
     Advised {
-        /// What happened.
+        /// The cause.
         error: ClientError,
-        /// What to do.
+        /// The remedy, for the user.
         advice: String,
     },
     /// The input can't be read.
@@ -36,13 +37,13 @@ pub enum CommandError {
     Input {
         /// A file's name, or "standard input".
         name: String,
-        /// As the system says.
+        /// The operating system's error.
         source: io::Error,
     },
     /// The output can't be written.
     #[error("cannot write to standard output: {0}")]
     Output(io::Error),
-    /// No runtime, no signal handler.
+    /// The runtime or a signal handler can't be set up.
     #[error("cannot start: {0}")]
     Start(io::Error),
     /// An argument, or the input, breaks a rule.
@@ -51,16 +52,16 @@ pub enum CommandError {
 }
 
 impl CommandError {
-    /// Whether the reader of our output has left, which is its right (`| head`).
+    /// Whether the reader of the output has closed the pipe, as `| head` does.
     pub fn is_broken_pipe(&self) -> bool {
         matches!(self, CommandError::Output(error) if error.kind() == io::ErrorKind::BrokenPipe)
     }
 }
 
-/// What to do about an error, in words for the person who typed the command; `None` when the error
-/// says all there is.
+/// Tells the user what to do about an error. Returns `None` if the error's message is enough.
 pub fn advice(error: &CommandError) -> Option<String> {
-    const KNOWN: &[(i16, &str)] = &[
+    /// The advice for each of Kafka's error codes.
+    const ADVICE_BY_CODE: &[(i16, &str)] = &[
         (3, "list topics with: uringlog topic list"),
         (15, "in a cluster, too few brokers may be up; see: uringlog cluster"),
         (23, "its members share out partitions in another way; choose theirs with --assignor"),
@@ -85,15 +86,23 @@ pub fn advice(error: &CommandError) -> Option<String> {
         CommandError::Advised { advice, .. } => return Some(advice.clone()),
         _ => return None,
     };
-    let for_profile = super::suggestion::profile_file().and_then(|it| profile_advice(error, it));
-    match error {
-        _ if error.is_no_token() => None,
-        _ if for_profile.is_some() => for_profile,
-        _ if error.is_other_protocol() => Some(
+    let for_profile =
+        super::suggestion::profile_file().and_then(|file| profile_advice(error, file));
+    if error.is_no_token() {
+        return None;
+    }
+    if for_profile.is_some() {
+        return for_profile;
+    }
+    if error.is_other_protocol() {
+        return Some(
             "--bootstrap wants the broker's Kafka port: that of serve --listen, usually 9092; \
              for TLS add --command-config"
                 .to_owned(),
-        ),
+        );
+    }
+
+    match error {
         ClientError::Connect { source, .. } if source.kind() == io::ErrorKind::InvalidData => {
             Some("see security.protocol and ssl.* in --command-config".to_owned())
         }
@@ -117,9 +126,10 @@ pub fn advice(error: &CommandError) -> Option<String> {
         ),
         error => {
             let code = error.wire_code()?;
-            let found = KNOWN.iter().find(|(known, _)| *known == code);
-            let found = found.map(|(_, text)| (*text).to_owned());
-            found.or_else(|| denial::advice(error, denial::ANY_OPERATION))
+            match ADVICE_BY_CODE.iter().find(|(known_code, _)| *known_code == code) {
+                Some((_, text)) => Some((*text).to_owned()),
+                None => denial::advice(error, denial::ANY_OPERATION),
+            }
         }
     }
 }
@@ -149,8 +159,8 @@ fn profile_advice(error: &ClientError, file: &Path) -> Option<String> {
     ))
 }
 
-/// The error, with this advice if it has this code: one code has several causes, and only the
-/// command knows which it can be.
+/// Attaches `advice` to the error if the error has `code`. One code has several causes, and only
+/// the command knows which of them applies.
 pub fn advise(error: CommandError, code: ErrorCode, advice: String) -> CommandError {
     match error {
         CommandError::Client(error) if error.code() == Some(code) => {
@@ -160,7 +170,7 @@ pub fn advise(error: CommandError, code: ErrorCode, advice: String) -> CommandEr
     }
 }
 
-/// A refusal of batches of up to `batch_bytes`, with what to do in the words of this program.
+/// Attaches advice to a broker's refusal of produced batches, which have up to `batch_bytes`.
 pub fn advise_producer(error: CommandError, topic: &TopicName, batch_bytes: usize) -> CommandError {
     let CommandError::Client(mut error) = error else { return error };
     let raise = |limit: &str| {
@@ -193,8 +203,7 @@ pub fn advise_producer(error: CommandError, topic: &TopicName, batch_bytes: usiz
     CommandError::Advised { error, advice }
 }
 
-/// Runs a command on a runtime of its own. That the reader of standard output has left is no
-/// failure.
+/// Runs a command on a runtime of its own. A broken pipe on standard output counts as success.
 ///
 /// # Errors
 /// The command's own; [`CommandError::Start`].
@@ -214,8 +223,8 @@ pub fn run(
     }
 }
 
-/// SIGINT and SIGTERM, once this exists, no longer end the process but [`Interrupt::wait`]; a
-/// second one ends the process after all, in case it hangs on its output.
+/// Catches SIGINT and SIGTERM, so that a signal wakes [`Interrupt::wait`] instead of ending the
+/// process. Once armed, a further signal does end the process, which may be blocked on its output.
 #[derive(Debug)]
 pub struct Interrupt {
     pipe: UnixStream,
@@ -230,7 +239,8 @@ impl Interrupt {
     /// [`CommandError::Start`].
     pub fn install() -> Result<Interrupt, CommandError> {
         let interrupt = Interrupt::install_unarmed()?;
-        // Handlers run in their order, so the first signal only arms the default action.
+        // Handlers run in the order of registration, so the first signal only arms the default
+        // action.
         for signal in [SIGINT, SIGTERM] {
             flag::register(signal, Arc::clone(&interrupt.is_armed)).map_err(CommandError::Start)?;
         }
@@ -261,7 +271,7 @@ impl Interrupt {
         self.is_armed.store(true, Ordering::SeqCst);
     }
 
-    /// Returns when one of them has come.
+    /// Waits for SIGINT or SIGTERM.
     pub async fn wait(&mut self) {
         // The other end is the handler's and stays open as long as the process lives.
         let _ = self.pipe.read_u8().await;

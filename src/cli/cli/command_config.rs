@@ -15,11 +15,11 @@ pub(super) const VARIABLES: [(&str, &str); 2] = [
     ("ssl.key.password", "URINGLOG_SSL_KEY_PASSWORD"),
 ];
 
-/// How to connect to `bootstrap`.
+/// Reads the settings for a connection to `bootstrap` from the file at `path`.
 pub(super) fn read(path: &Path, bootstrap: &str) -> Result<(ClientOptions, Security), ClientError> {
     let properties = properties(path)?;
     if bootstrap == ADDRESS_DEFAULT
-        && properties.get("bootstrap.servers").is_some_and(|it| it != bootstrap)
+        && properties.get("bootstrap.servers").is_some_and(|servers| servers != bootstrap)
     {
         say(&format!(
             "bootstrap.servers is not read: asking {bootstrap}; --bootstrap names another"
@@ -39,10 +39,11 @@ pub(super) fn settings(
         }
         options.connection.client_id = id;
     }
-    Ok((options, Security::from_properties(&properties).map_err(|it| it.to_string())?))
+    let security = Security::from_properties(&properties).map_err(|error| error.to_string())?;
+    Ok((options, security))
 }
 
-/// The `ssl.*` alone, for an HTTPS port.
+/// Reads only the `ssl.*` settings, for a connection to an HTTPS port.
 pub(super) fn tls(server: &Bootstrap) -> Result<Box<TlsSettings>, ClientError> {
     let properties = match (&server.command_config, &server.loaded) {
         (Some(path), _) => properties(path)?,
@@ -59,14 +60,15 @@ fn refusal(path: &Path, why: &str) -> ClientError {
 fn properties(path: &Path) -> Result<BTreeMap<String, String>, ClientError> {
     let fault = |why: String| refusal(path, &why);
     let mut properties = read_client_properties(path).map_err(fault)?;
-    // As a pipe is when it is read again; going on would mean plain text.
+    // A pipe is empty when it is read a second time. Without settings, the client would connect in
+    // plain text.
     if properties.is_empty() && !path.is_file() && path != "/dev/null" {
         return Err(fault("it is empty; a pipe can be read only once".to_owned()));
     }
     fill_placeholders(&mut properties).map_err(fault)?;
     for (name, variable) in VARIABLES {
-        if let (true, Ok(value)) =
-            (properties.contains_key("security.protocol"), std::env::var(variable))
+        if properties.contains_key("security.protocol")
+            && let Ok(value) = std::env::var(variable)
         {
             properties.entry(name.to_owned()).or_insert(value);
         }
@@ -74,15 +76,19 @@ fn properties(path: &Path) -> Result<BTreeMap<String, String>, ClientError> {
     Ok(properties)
 }
 
-/// Only in what is read here: the file may be an application's, with placeholders of its own.
+/// Fills the placeholders in the security settings. Other settings are left alone, because the file
+/// may belong to an application that has placeholders of its own.
 pub(super) fn fill_placeholders(properties: &mut BTreeMap<String, String>) -> Result<(), String> {
-    let variables = std::env::vars_os().filter_map(|it| Some((it.0.into_string().ok()?, it.1)));
-    let environment = BTreeMap::from_iter(variables);
-    let written = properties.clone();
-    let providers = Providers::new(written.iter().map(|it| (&**it.0, &**it.1)), &environment);
-    let is_read =
-        |name: &str| ["ssl.", "sasl.", "security.", "https."].iter().any(|it| name.starts_with(it));
-    for (name, value) in properties.iter_mut().filter(|it| is_read(it.0)) {
+    let environment: BTreeMap<_, _> = std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value)))
+        .collect();
+    let original = properties.clone();
+    let entries = original.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+    let providers = Providers::new(entries, &environment);
+    let is_read = |name: &str| {
+        ["ssl.", "sasl.", "security.", "https."].iter().any(|prefix| name.starts_with(prefix))
+    };
+    for (name, value) in properties.iter_mut().filter(|(name, _)| is_read(name)) {
         if let Some(filled) = providers.resolve(value).map_err(|why| format!("{name}: {why}"))? {
             *value = filled;
         }

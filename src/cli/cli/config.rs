@@ -14,14 +14,14 @@ use crate::config::{dynamic_equivalent, is_secret, read_properties, without_unit
 use crate::format::names::TopicName;
 use crate::wire::error::ErrorCode;
 
-/// What has settings, as it is written on the command line.
+/// A resource that has settings, as the command line names it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Target(pub Resource);
 
 impl FromStr for Target {
     type Err = String;
 
-    /// `topic/NAME`, `group/NAME`, `broker/ID`, `loggers/ID`, `brokers`.
+    /// Parses `topic/NAME`, `group/NAME`, `broker/ID`, `loggers/ID`, `brokers`.
     fn from_str(text: &str) -> Result<Target, String> {
         let resource = match text.split_once('/') {
             Some(("topic", name)) => {
@@ -69,39 +69,46 @@ pub async fn run(
             return output.show(out, &table(&settings), &json(&settings));
         }
         Action::Set { settings, file, dry_run, .. } => {
-            (wanted(settings, file.as_deref())?, *dry_run)
+            (alterations_to_set(settings, file.as_deref())?, *dry_run)
         }
         Action::Unset { settings, dry_run, .. } => {
             (settings.iter().cloned().map(Alteration::Unset).collect(), *dry_run)
         }
     };
     alter(&client, &target.0, &alterations, dry_run).await?;
-    let line = match dry_run {
-        true => format!("{} would be altered", target.0),
-        false => format!("altered {}", target.0),
+    let line = if dry_run {
+        format!("{} would be altered", target.0)
+    } else {
+        format!("altered {}", target.0)
     };
     let json = json!({"resource": target.0.to_string(), "altered": !dry_run});
     output.line(out, &line, &json)
 }
 
-/// The settings of the file and of the arguments, which beat it.
-fn wanted(
+/// Merges the settings of the file and of the arguments. An argument overrides the file.
+fn alterations_to_set(
     arguments: &[(String, String)],
     file: Option<&Path>,
 ) -> Result<Vec<Alteration>, CommandError> {
-    if let Some((name, _)) = arguments.iter().find(|it| is_secret(&it.0) && !it.1.is_empty()) {
+    let secret = arguments.iter().find(|(name, value)| is_secret(name) && !value.is_empty());
+    if let Some((name, _)) = secret {
         return Err(CommandError::Usage(format!(
             "{name:?} is refused: all users of the host see arguments; pass it by --file"
         )));
     }
     let read = |path| match read_properties(path) {
-        Ok(none) if none.is_empty() => Err(format!("{path:?} holds no setting")),
+        Ok(properties) if properties.is_empty() => Err(format!("{path:?} holds no setting")),
         other => other.map_err(|why| format!("{path:?}: {why}")),
     };
-    let mut filed = file.map(read).transpose().map_err(CommandError::Usage)?.unwrap_or_default();
-    filed.retain(|name, _| arguments.iter().all(|it| it.0 != *name));
-    let all = without_units(&Vec::from_iter(filed.into_iter().chain(arguments.iter().cloned())))?;
-    Ok(all.into_iter().map(|(name, value)| Alteration::Set(name, value)).collect())
+    let mut from_file = match file {
+        Some(path) => read(path).map_err(CommandError::Usage)?,
+        None => Default::default(),
+    };
+    from_file.retain(|name, _| arguments.iter().all(|(argument, _)| argument != name));
+
+    let settings: Vec<_> = from_file.into_iter().chain(arguments.iter().cloned()).collect();
+    let settings = without_units(&settings)?;
+    Ok(settings.into_iter().map(|(name, value)| Alteration::Set(name, value)).collect())
 }
 
 /// Converts spans and sizes to the plain numbers that brokers accept.
@@ -200,16 +207,16 @@ fn table(settings: &[Setting]) -> Table {
 }
 
 fn json(settings: &[Setting]) -> Value {
-    let setting = |one: &Setting| {
+    let setting_json = |setting: &Setting| {
         json!({
-            "name": one.name,
-            "value": one.value,
-            "source": one.source,
-            "read_only": one.read_only,
-            "sensitive": one.sensitive,
+            "name": setting.name,
+            "value": setting.value,
+            "source": setting.source,
+            "read_only": setting.read_only,
+            "sensitive": setting.sensitive,
         })
     };
-    settings.iter().map(setting).collect()
+    settings.iter().map(setting_json).collect()
 }
 
 #[cfg(test)]

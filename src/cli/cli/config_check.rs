@@ -47,27 +47,54 @@ pub fn run(options: &Check, out: &mut impl Write) -> Result<(), CommandError> {
     }
 }
 
-/// Reads their files as a start would, unless a refused setting would be missed then.
+/// Reads the TLS and SASL files as a starting server would.
 fn try_listeners(Review { config, notes, faults }: &mut Review) {
-    if !faults.iter().map(ToString::to_string).any(|it| it.contains("ssl.") || it.contains("sasl."))
-    {
-        let listeners = Listeners::load(config);
-        for listener in listeners.iter().flat_map(|it| &it.all) {
-            let tls = listener.policy.tls.iter();
-            notes.warnings.extend(tls.flat_map(|it| certificates::warnings(&listener.name, it)));
-        }
-        notes.warnings.extend(listeners.iter().flat_map(|it| it.warnings.clone()));
-        faults.extend(listeners.and_then(|_| certificates::of_http(config)).err());
-        let clients = config.cluster.iter().flat_map(|it| [&it.to_controllers, &it.to_leaders]);
-        faults.extend(clients.filter_map(|it| it.security().err()));
-        faults.dyn_sort_by(|one, other| one.origin().cmp(&other.origin()));
+    // If a security setting was refused, loading would only report that the setting is missing.
+    let is_about_security = |fault: &ConfigFault| {
+        let text = fault.to_string();
+        text.contains("ssl.") || text.contains("sasl.")
+    };
+    if faults.iter().any(is_about_security) {
+        return;
     }
+
+    match Listeners::load(config) {
+        Ok(listeners) => {
+            for listener in &listeners.all {
+                if let Some(tls) = &listener.policy.tls {
+                    notes.warnings.extend(certificates::warnings(&listener.name, tls));
+                }
+            }
+            notes.warnings.extend(listeners.warnings.clone());
+            if let Err(fault) = certificates::of_http(config) {
+                faults.push(fault);
+            }
+        }
+        Err(fault) => faults.push(fault),
+    }
+    if let Some(cluster) = &config.cluster {
+        for client in [&cluster.to_controllers, &cluster.to_leaders] {
+            if let Err(fault) = client.security() {
+                faults.push(fault);
+            }
+        }
+    }
+    faults.dyn_sort_by(|left, right| left.origin().cmp(&right.origin()));
 }
 
-/// Finds the endpoint and the keys as a start would. No request is sent.
+/// Finds the bucket's endpoint and keys as a starting server would. No request is sent.
 fn try_bucket(Review { config, faults, .. }: &mut Review) -> Option<Bucket> {
-    let opened = config.open_bucket(&config.remote().filter(|_| faults.is_empty())?);
-    opened.map_err(|error| faults.push(config.fault("uringlog.remote", &error.to_string()))).ok()
+    let location = config.remote()?;
+    if !faults.is_empty() {
+        return None;
+    }
+    match config.open_bucket(&location) {
+        Ok(bucket) => Some(bucket),
+        Err(error) => {
+            faults.push(config.fault("uringlog.remote", &error.to_string()));
+            None
+        }
+    }
 }
 
 fn text(
@@ -90,17 +117,18 @@ fn text(
         table.row(["memory budget", name, &format!("= {value}")].map(Cell::from));
     }
     let has_rows = !rows.is_empty() || config.fitted_to_memory().next().is_some();
-    let mut lines: Vec<_> = notes.warnings.iter().map(|it| format!("warning: {it}")).collect();
+    let mut lines: Vec<_> =
+        notes.warnings.iter().map(|warning| format!("warning: {warning}")).collect();
     lines.extend(faults.iter().map(|fault| format!("error: {fault}")));
-    lines.extend(bucket.map(|it| {
-        let location = it.location();
-        let endpoint = it.endpoint();
-        let source = it.credentials_source();
-        format!(
+    if let Some(bucket) = bucket {
+        let location = bucket.location();
+        let endpoint = bucket.endpoint();
+        let source = bucket.credentials_source();
+        lines.push(format!(
             "remote: {location} ({endpoint}) with credentials from {source}; uringlog doctor \
              --config FILE tries it"
-        )
-    }));
+        ));
+    }
     if faults.is_empty() {
         lines.extend(config.declared_topics.iter().map(|topic| topic_line(topic, config)));
         let directory = serve::directory(None, config);
@@ -115,8 +143,12 @@ fn text(
             serve::listeners::summary(config)
         ));
     }
-    let table = if has_rows { table.render(output.colour, None) } else { String::new() };
-    lines.iter().fold(table, |text, line| text + &output::printable(line) + "\n")
+    let mut text = if has_rows { table.render(output.colour, None) } else { String::new() };
+    for line in &lines {
+        text += &output::printable(line);
+        text.push('\n');
+    }
+    text
 }
 
 fn json(Review { config, notes, faults }: &Review, bucket: Option<&Bucket>) -> Value {
@@ -124,31 +156,31 @@ fn json(Review { config, notes, faults }: &Review, bucket: Option<&Bucket>) -> V
         let line = line(origin);
         json!({"name": name, "from": origin.to_string(), "line": line, "reason": why})
     };
-    let listener = |it: &ListenerConfig| {
+    let listener = |listener: &ListenerConfig| {
         json!({
-            "name": it.name,
-            "protocol": it.protocol.name(),
-            "address": it.address.to_string(),
-            "advertised": it.advertised.as_ref().map(ToString::to_string),
+            "name": listener.name,
+            "protocol": listener.protocol.name(),
+            "address": listener.address.to_string(),
+            "advertised": listener.advertised.as_ref().map(ToString::to_string),
         })
     };
     let error = |fault: &ConfigFault| {
         let line = fault.origin().and_then(line);
         json!({"line": line, "message": fault.to_string()})
     };
-    let cluster = |it: &ClusterConfig| {
+    let cluster = |cluster: &ClusterConfig| {
         json!({
-            "controllers": controllers(it),
-            "controller_protocol": it.to_controllers.protocol.name(),
-            "inter_broker_listener": it.inter_broker_listener,
-            "inter_broker_protocol": it.to_leaders.protocol.name(),
+            "controllers": controllers(cluster),
+            "controller_protocol": cluster.to_controllers.protocol.name(),
+            "inter_broker_listener": cluster.inter_broker_listener,
+            "inter_broker_protocol": cluster.to_leaders.protocol.name(),
         })
     };
-    let remote = |it: &Bucket| {
+    let remote = |bucket: &Bucket| {
         json!({
-            "location": it.location().to_string(),
-            "endpoint": it.endpoint(),
-            "credentials": it.credentials_source(),
+            "location": bucket.location().to_string(),
+            "endpoint": bucket.endpoint(),
+            "credentials": bucket.credentials_source(),
         })
     };
     json!({

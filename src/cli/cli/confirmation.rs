@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal, Write};
 
 use super::command::CommandError;
 
-/// Asks only a person at a terminal, so that scripts go on.
+/// Asks whether to go on. Without a terminal nothing is asked, so that scripts are not blocked.
 pub(super) fn confirm() -> Result<(), CommandError> {
     if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
         return Ok(());

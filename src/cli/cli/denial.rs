@@ -17,7 +17,8 @@ static NAMED: LazyLock<Regex> = LazyLock::new(|| {
 /// The options of `acl add` for a command that may need any operation.
 pub(super) const ANY_OPERATION: &str = "--operation OPERATION";
 
-/// The advice, if the error is a denial. `rights` are the options of `acl add` that name them.
+/// Returns the advice if the error is a denial. `rights` holds the options of `acl add` that grant
+/// the missing rights.
 pub(super) fn advice(error: &ClientError, rights: &str) -> Option<String> {
     let ClientError::Refused { what, .. } = error else { return None };
     let resource = match error.code()? {
@@ -44,9 +45,12 @@ pub(super) fn advise(error: CommandError, codes: &[ErrorCode], rights: &str) -> 
     }
 }
 
+/// Returns the option of `acl add` for the resource of type `noun` that the description `what`
+/// names. If it names none, the option has `placeholder` as its value.
 fn resource(what: &str, noun: &str, placeholder: &str) -> String {
-    let named = NAMED.captures_iter(what).find(|found| &found[1] == noun);
-    let name = named.as_ref().map_or(placeholder, |found| &found[2]);
+    let named = NAMED.captures_iter(what).find(|captures| &captures[1] == noun);
+    let name = named.as_ref().map_or(placeholder, |captures| &captures[2]);
+    // After a space, a name that begins with a dash would be taken for an option.
     let joint = if name.starts_with('-') { '=' } else { ' ' };
     format!("--{}{joint}{}", noun.replace(' ', "-"), shell_word(name))
 }

@@ -20,20 +20,23 @@ use crate::client::member::assign::Assignor;
 use crate::inspect::{dump, explain, flat, repair, verify};
 use crate::wire::error::ErrorCode;
 
-/// What a failed command exits with; clap's own errors exit with 2.
+/// The exit status of a failed command; clap's own errors exit with 2.
 const FAILURE: u8 = 1;
 
 pub(super) fn run(mut line: CommandLine, version: Version, log_levels: LogLevels) -> ExitCode {
     let checks_own_server = matches!(line.command, Command::Health(_))
         && line.origins.profile.is_none()
         && health::has_own_server();
-    let is_offline = matches!(&line.command, Command::Produce(it) if it.structure.dry_run);
-    let server = line.command.connection().filter(|_| !checks_own_server && !is_offline);
-    let applied = server.map(|server| profile::apply(server, line.origins));
-    let note = match applied.transpose() {
-        Ok(note) => note.flatten(),
-        Err(why) => return exit(Err(why)),
-    };
+    let is_offline =
+        matches!(&line.command, Command::Produce(produce) if produce.structure.dry_run);
+    let uses_profile = !checks_own_server && !is_offline;
+    let mut profile_note = None;
+    if uses_profile && let Some(server) = line.command.connection() {
+        match profile::apply(server, line.origins) {
+            Ok(note) => profile_note = note,
+            Err(why) => return exit(Err(why)),
+        }
+    }
     if let Some(server) = line.command.connection() {
         super::suggestion::remember(server, line.origins);
     }
@@ -43,7 +46,9 @@ pub(super) fn run(mut line: CommandLine, version: Version, log_levels: LogLevels
         return ExitCode::from(if is_repair { repair::NOT_REPAIRED } else { FAILURE });
     }
     let status = run_command(line.command, version, log_levels);
-    if let Some(note) = note.filter(|_| status == ExitCode::from(FAILURE)) {
+    if status == ExitCode::from(FAILURE)
+        && let Some(note) = profile_note
+    {
         output::say(&format!("  note: {note}"));
     }
     status
@@ -52,56 +57,70 @@ pub(super) fn run(mut line: CommandLine, version: Version, log_levels: LogLevels
 fn run_command(command: Command, version: Version, log_levels: LogLevels) -> ExitCode {
     let out = || io::BufWriter::new(io::stdout().lock());
     match command {
-        Command::Serve(own) => match serve::run(&own, version, log_levels) {
+        Command::Serve(options) => match serve::run(&options, version, log_levels) {
             Ok(()) => ExitCode::SUCCESS,
             Err(reason) => {
                 logging::fail(&reason.to_string());
                 ExitCode::from(FAILURE)
             }
         },
-        Command::Recover(own) => exit(recover::run(&own, &mut io::stdout().lock())),
-        Command::Backup(own) => exit(super::backup::run(&own, &mut io::stdout().lock())),
-        Command::Restore(own) => exit(super::backup::restore(&own, &mut io::stdout().lock())),
-        Command::Remote(own) => exit(super::remote::run(&own, &mut io::stdout().lock())),
-        Command::Topic(own) => run_client(topic::run(&own, &mut out())),
-        Command::Group(own) => run_client(group::run(&own, &mut out())),
-        Command::Transaction(own) => run_client(transaction::run(&own, &mut out())),
-        Command::Produce(own) => run_client(produce(&own)),
-        Command::Consume(own) => run_client(async {
+        Command::Recover(options) => exit(recover::run(&options, &mut io::stdout().lock())),
+        Command::Backup(options) => exit(super::backup::run(&options, &mut io::stdout().lock())),
+        Command::Restore(options) => {
+            exit(super::backup::restore(&options, &mut io::stdout().lock()))
+        }
+        Command::Remote(options) => exit(super::remote::run(&options, &mut io::stdout().lock())),
+        Command::Topic(options) => run_client(topic::run(&options, &mut out())),
+        Command::Group(options) => run_client(group::run(&options, &mut out())),
+        Command::Transaction(options) => run_client(transaction::run(&options, &mut out())),
+        Command::Produce(options) => run_client(produce(&options)),
+        Command::Consume(options) => run_client(async {
             let codes = [ErrorCode::TopicAuthorizationFailed, ErrorCode::GroupAuthorizationFailed];
-            consume(own).await.map_err(|error| denial::advise(error, &codes, "--operation Read"))
+            consume(options)
+                .await
+                .map_err(|error| denial::advise(error, &codes, "--operation Read"))
         }),
-        Command::Offsets(own) => run_client(offsets::run(&own, &mut out())),
-        Command::Config(Config::Check(own)) => exit_advised(config_check::run(&own, &mut out())),
-        Command::Config(Config::Live(own)) => run_client(config::run(&own, &mut out())),
-        Command::Acl(own) => run_client(acl::run(&own, &mut out())),
-        Command::Cluster(own) => match own.action().unwrap_or_else(|it| it.exit()) {
-            Cluster::Live(own) => run_with_status(cluster::run(&own, &mut out())),
-            Cluster::Image(own) => exit_advised(cluster_image::run(&own, &mut out())),
-            Cluster::Reassign(own) => run_client(super::cluster_reassign::run(&own, &mut out())),
-            Cluster::Rebalance(own) => run_client(super::cluster_rebalance::run(&own, &mut out())),
-            Cluster::Elect(own) => run_client(super::cluster_elect::run(&own, &mut out())),
-            Cluster::Unregister(own) => {
-                run_client(super::cluster_unregister::run(&own, &mut out()))
+        Command::Offsets(options) => run_client(offsets::run(&options, &mut out())),
+        Command::Config(Config::Check(options)) => {
+            exit_advised(config_check::run(&options, &mut out()))
+        }
+        Command::Config(Config::Live(options)) => run_client(config::run(&options, &mut out())),
+        Command::Acl(options) => run_client(acl::run(&options, &mut out())),
+        Command::Cluster(options) => match options.action().unwrap_or_else(|error| error.exit()) {
+            Cluster::Live(options) => run_with_status(cluster::run(&options, &mut out())),
+            Cluster::Image(options) => exit_advised(cluster_image::run(&options, &mut out())),
+            Cluster::Reassign(options) => {
+                run_client(super::cluster_reassign::run(&options, &mut out()))
             }
-            Cluster::Convert(own) => exit_advised(super::cluster_convert::run(&own, &mut out())),
+            Cluster::Rebalance(options) => {
+                run_client(super::cluster_rebalance::run(&options, &mut out()))
+            }
+            Cluster::Elect(options) => run_client(super::cluster_elect::run(&options, &mut out())),
+            Cluster::Unregister(options) => {
+                run_client(super::cluster_unregister::run(&options, &mut out()))
+            }
+            Cluster::Convert(options) => {
+                exit_advised(super::cluster_convert::run(&options, &mut out()))
+            }
         },
-        Command::User(own) => run_client(user::run(&own, &mut out())),
-        Command::Quota(own) => run_client(super::quota::run(&own, &mut out())),
-        Command::Health(own) => run_client(health::run(&own, &mut out())),
-        Command::Top(own) => run_client(top::run(&own, &mut out())),
-        Command::Bench(own) => run_client(bench::run(&own, &mut out())),
-        Command::Profile(own) => exit_advised(profile::run(&own, &mut out())),
-        Command::Completions(own) => exit_advised(manual::completions(own.shell, &mut out())),
-        Command::Man(own) => exit_advised(manual::pages(&own.dir, version).map(|pages| {
-            output::say(&format!("{pages} pages in {}", own.dir.display()));
+        Command::User(options) => run_client(user::run(&options, &mut out())),
+        Command::Quota(options) => run_client(super::quota::run(&options, &mut out())),
+        Command::Health(options) => run_client(health::run(&options, &mut out())),
+        Command::Top(options) => run_client(top::run(&options, &mut out())),
+        Command::Bench(options) => run_client(bench::run(&options, &mut out())),
+        Command::Profile(options) => exit_advised(profile::run(&options, &mut out())),
+        Command::Completions(options) => {
+            exit_advised(manual::completions(options.shell, &mut out()))
+        }
+        Command::Man(options) => exit_advised(manual::pages(&options.dir, version).map(|pages| {
+            output::say(&format!("{pages} pages in {}", options.dir.display()));
         })),
-        Command::Doctor(own) => run_doctor(&own),
-        Command::Dump(own) => run_dump(&own),
-        Command::Verify(own) => run_verify(&own),
-        Command::Explain(own) => run_explain(&own),
-        Command::Repair(own) => run_repair(&own),
-        Command::DecodeFlat(own) => run_decode_flat(&own),
+        Command::Doctor(options) => run_doctor(&options),
+        Command::Dump(options) => run_dump(&options),
+        Command::Verify(options) => run_verify(&options),
+        Command::Explain(options) => run_explain(&options),
+        Command::Repair(options) => run_repair(&options),
+        Command::DecodeFlat(options) => run_decode_flat(&options),
     }
 }
 
@@ -111,12 +130,15 @@ fn run_client(command: impl Future<Output = Result<(), CommandError>>) -> ExitCo
 
 /// Runs a client command that chooses its exit status unless it fails.
 fn run_with_status(command: impl Future<Output = Result<ExitCode, CommandError>>) -> ExitCode {
-    let mut chosen = None;
-    let otherwise = run_client(async { command.await.map(|status| chosen = Some(status)) });
-    chosen.unwrap_or(otherwise)
+    let mut chosen_status = None;
+    let default_status = run_client(async {
+        chosen_status = Some(command.await?);
+        Ok(())
+    });
+    chosen_status.unwrap_or(default_status)
 }
 
-/// Like [`exit`], with what to do about the error.
+/// Works like [`exit`], and also prints the advice for the error.
 fn exit_advised(outcome: Result<(), CommandError>) -> ExitCode {
     match outcome {
         // Whoever read the output has seen enough.
@@ -154,12 +176,8 @@ fn run_doctor(doctor: &args::Doctor) -> ExitCode {
         Ok(config) => config,
         Err(error) => return exit(Err(error.to_string())),
     };
-    match doctor::run(
-        &doctor.dir,
-        &config,
-        bucket.or(config.remote()).as_ref(),
-        &mut io::stdout().lock(),
-    ) {
+    let bucket = bucket.or(config.remote());
+    match doctor::run(&doctor.dir, &config, bucket.as_ref(), &mut io::stdout().lock()) {
         Ok(status) => ExitCode::from(status),
         // Whoever read the output has seen enough.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
@@ -168,7 +186,7 @@ fn run_doctor(doctor: &args::Doctor) -> ExitCode {
 }
 
 fn run_dump(dump: &args::Dump) -> ExitCode {
-    // A line at a time would be a system call each.
+    // Without the buffer, each line would cost a system call.
     let mut out = io::BufWriter::with_capacity(1 << 20, io::stdout().lock());
     match dump::run(&dump.options(), &mut out, &mut io::stderr().lock()) {
         Err(dump::DumpError::Output(error)) if error.kind() == io::ErrorKind::BrokenPipe => {
@@ -190,7 +208,11 @@ fn run_verify(verify: &args::Verify) -> ExitCode {
         Ok(bucket) => verify::run_with_bucket(&verify.options(), bucket.as_ref(), &mut out),
         Err(why) => return unseen(why),
     };
-    match outcome.and_then(|verdict| Ok(io::Write::flush(&mut out).map(|()| verdict)?)) {
+    let outcome = outcome.and_then(|verdict| {
+        io::Write::flush(&mut out)?;
+        Ok(verdict)
+    });
+    match outcome {
         Ok(verdict) => ExitCode::from(verdict.exit_status()),
         Err(verify::VerifyError::Output(error)) if error.kind() == io::ErrorKind::BrokenPipe => {
             ExitCode::SUCCESS
@@ -276,7 +298,7 @@ async fn consume(consume: args::Consume) -> Result<(), CommandError> {
     consume::share::run(&options, &ShareOptions { group, has_from, has_isolation, exec }).await
 }
 
-/// How to be a member; some ways of sharing out partitions belong to one of the protocols only.
+/// Chooses the group protocol and its assignor. Some assignors exist in only one protocol.
 fn protocol(
     protocol: Option<ProtocolChoice>,
     assignor: Option<AssignorChoice>,

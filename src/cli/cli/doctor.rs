@@ -1,7 +1,7 @@
 //! `uringlog doctor`: what this host offers, and which engine would run.
 //!
-//! Looking at kernel, limits and file system happens here; what a ring can do is probed by the ring
-//! layer and put into words as [`RingFindings`]. The report and the verdict are functions of both.
+//! This module examines the kernel, the limits and the file system. The ring layer probes io_uring,
+//! and [`RingFindings`] describes the result. The report and the verdict are computed from both.
 
 mod findings;
 mod remote;
@@ -38,7 +38,7 @@ pub const EXIT_DIRECTORY: u8 = 1;
 /// Exit status when `auto` would fall back to plain files.
 pub const EXIT_FALLBACK: u8 = 3;
 
-/// Capacity of the pipes that answers are spliced through, in bytes.
+/// Capacity of the pipes that responses are spliced through, in bytes.
 const PIPE_BYTES_WANTED: u64 = 1 << 20;
 /// Pipes of one shard.
 const PIPES_OF_SHARD: u64 = 16;
@@ -48,7 +48,7 @@ const SYNC_TIME_MAX: Duration = Duration::from_secs(2);
 /// Bytes written before each sync.
 const SYNC_WRITE_BYTES: usize = 4096;
 
-/// What the host is like.
+/// The properties and limits of the host.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Host {
     /// Release of the kernel.
@@ -59,11 +59,11 @@ pub struct Host {
     pub cores: usize,
     /// The memory budget that a server would have here, and the limits that follow from it.
     pub memory: Option<String>,
-    /// Soft limit of locked memory in bytes; `None` is none.
+    /// Soft limit of locked memory in bytes; `None` means unlimited.
     pub memlock: Option<u64>,
     /// Whether the process may lock memory without limit.
     pub may_lock_memory: bool,
-    /// Soft and hard limit of open files; `None` is none.
+    /// Soft and hard limit of open files; `None` means unlimited.
     pub open_files: (Option<u64>, Option<u64>),
     /// Largest pipe of an ordinary user, in bytes.
     pub pipe_bytes_max: Option<u64>,
@@ -73,26 +73,26 @@ pub struct Host {
     pub io_uring_disabled: Option<u32>,
 }
 
-/// What the directory's file system is like.
+/// The properties of the data directory and of its file system.
 #[derive(Clone, Debug)]
 pub struct Storage {
-    /// Who would write appends there.
+    /// The method by which a server would write appends there.
     pub writes: Writes,
     /// The directory that was asked for.
     pub asked: PathBuf,
-    /// Whether that exists.
+    /// Whether the directory `asked` exists.
     pub exists: bool,
     /// A file that stands where the directory or one of its parents would be created.
     pub file_in_path: Option<PathBuf>,
-    /// The directory that was looked at: itself or the nearest one above that exists.
+    /// The directory that was examined: `asked`, or its nearest ancestor that exists.
     pub directory: PathBuf,
-    /// Its mount.
+    /// The mount that holds `directory`.
     pub mount: Option<Mount>,
     /// Bytes free for this user and bytes in all.
     pub free: Option<(u64, u64)>,
     /// Times of appends of 4 KiB with their sync, sorted.
     pub syncs: Result<Vec<Duration>, String>,
-    /// What a commit journal would cost, or why `journal.enable=auto` does without.
+    /// The measured cost of a commit journal, or why `journal.enable=auto` would use none.
     pub journal: Result<JournalProbe, NoJournal>,
     /// Why segments would not be written directly, if the journal is not the reason.
     pub no_direct_writes: Option<NoDirectWrites>,
@@ -144,12 +144,15 @@ pub fn run(
     let storage = examine_storage(directory);
     let writes = punting(&storage.directory).map_err(|error| error.to_string());
     let findings = RingFindings::of(&probe(), writes);
-    let remote = bucket.map(|it| remote::examine(config, it)).unwrap_or_default();
+    let remote = bucket.map(|location| remote::examine(config, location)).unwrap_or_default();
     out.write_all(report(&examine_host(config), &storage, &findings, &remote).as_bytes())?;
     if verdict::obstacle(&storage).is_some() {
         return Ok(EXIT_DIRECTORY);
     }
-    Ok(if remote.failure.is_some() { EXIT_BUCKET } else { auto_engine(&findings).exit_status() })
+    if remote.failure.is_some() {
+        return Ok(EXIT_BUCKET);
+    }
+    Ok(auto_engine(&findings).exit_status())
 }
 
 /// Which engine `auto` takes.
@@ -195,7 +198,10 @@ pub fn examine_storage(asked: &Path) -> Storage {
     Storage {
         asked: asked.to_owned(),
         exists: asked.is_dir(),
-        file_in_path: asked.ancestors().find(|it| it.exists() && !it.is_dir()).map(PathBuf::from),
+        file_in_path: asked
+            .ancestors()
+            .find(|path| path.exists() && !path.is_dir())
+            .map(PathBuf::from),
         writes: Writes::best_in(&directory),
         no_direct_writes: try_direct_writes(&directory),
         directory,
@@ -272,10 +278,12 @@ fn report_host(out: &mut Lines, host: &Host) {
     match host.pipe_pages_max {
         None => {}
         Some(0) => out.line("pipe pages", "no limit"),
-        Some(pages) => out.line("pipe pages", &{
-            let shards = pages / (PIPES_OF_SHARD * PIPE_BYTES_WANTED / limits::page_bytes());
-            format!("{pages} for all pipes of a user, enough for {shards} shards")
-        }),
+        Some(pages) => {
+            let shard_pages = PIPES_OF_SHARD * PIPE_BYTES_WANTED / limits::page_bytes();
+            let shards = pages / shard_pages;
+            let text = format!("{pages} for all pipes of a user, enough for {shards} shards");
+            out.line("pipe pages", &text);
+        }
     }
     match host.io_uring_disabled {
         Some(0) => out.line("io_uring sysctl", "enabled"),
@@ -349,7 +357,8 @@ fn report_storage(out: &mut Lines, storage: &Storage) {
     out.line("durable segments", &segments);
 }
 
-/// The kernel answers only for a regular file. Where none can be made, there is no journal either.
+/// Returns why direct writes would not work. The kernel tells that only for a regular file. If no
+/// file can be created, the result is `None`, since the missing journal is then the reason.
 fn try_direct_writes(directory: &Path) -> Option<NoDirectWrites> {
     let path = directory.join(format!(".uringlog-doctor-{}", std::process::id()));
     File::create_new(&path).ok()?;
@@ -375,13 +384,14 @@ fn sync_times(times: &[Duration]) -> String {
     let shown = |time: Option<&Duration>| {
         time.map_or("-".to_owned(), |time| format!("{:.2} ms", time.as_secs_f64() * 1000.0))
     };
-    let [fastest, median, worst] =
-        [times.first(), times.get(times.len() / 2), times.last()].map(shown);
+    let fastest = shown(times.first());
+    let median = shown(times.get(times.len() / 2));
+    let worst = shown(times.last());
     let count = times.len();
     format!("median {median}, fastest {fastest}, worst {worst} of {count} appends of 4 KiB")
 }
 
-/// Bytes in the largest unit that divides readably.
+/// Formats `bytes` in the largest unit that is not larger than the value.
 fn size(bytes: u64) -> String {
     const UNITS: [(u64, &str); 3] = [(1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")];
     match UNITS.into_iter().find(|(unit, _)| bytes >= *unit) {
@@ -392,7 +402,7 @@ fn size(bytes: u64) -> String {
     }
 }
 
-/// CAP_IPC_LOCK among the effective capabilities.
+/// Whether CAP_IPC_LOCK is among the effective capabilities.
 fn has_ipc_lock() -> bool {
     const CAP_IPC_LOCK: u64 = 1 << 14;
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
@@ -401,7 +411,8 @@ fn has_ipc_lock() -> bool {
     mask.is_some_and(|mask| mask & CAP_IPC_LOCK != 0)
 }
 
-/// The directory itself, or the nearest one above that exists; links followed, as mounts need.
+/// Returns `asked`, or its nearest ancestor that exists. Links are resolved, because the mount is
+/// looked up by the real path.
 fn nearest_directory(asked: &Path) -> PathBuf {
     let absolute = std::path::absolute(asked).unwrap_or_else(|_| asked.to_owned());
     // A server can't create a directory in the place of a broken link or of an unreadable name.
@@ -416,13 +427,13 @@ fn nearest_directory(asked: &Path) -> PathBuf {
 fn time_syncs(directory: &Path) -> io::Result<Vec<Duration>> {
     let path = directory.join(format!(".uringlog-doctor-{}", std::process::id()));
     let file = File::options().write(true).create_new(true).open(&path)?;
-    // The name goes at once: an interrupted run leaves nothing behind.
+    // The file is unlinked at once, so that an interrupted run leaves nothing behind.
     fs::remove_file(&path)?;
     let bytes = [0x5a; SYNC_WRITE_BYTES];
     let start = Instant::now();
     let mut times = Vec::with_capacity(SYNC_SAMPLES);
     while times.len() < SYNC_SAMPLES && start.elapsed() < SYNC_TIME_MAX {
-        // With the write, as the journal's probe measures it.
+        // The time includes the write, as it does in the journal's probe.
         let before = Instant::now();
         (&file).write_all(&bytes)?;
         file.sync_data()?;

@@ -14,8 +14,10 @@ pub(super) fn warn_and_confirm(
     deletion: Deletion,
     is_confirmed: bool,
 ) -> Result<(), CommandError> {
-    let warnings = Vec::from_iter(names.iter().filter_map(warning));
-    warnings.iter().for_each(|warning| output::say(warning));
+    let warnings: Vec<_> = names.iter().filter_map(warning).collect();
+    for warning in &warnings {
+        output::say(warning);
+    }
     if warnings.is_empty() || deletion.dry_run || is_confirmed { Ok(()) } else { confirm() }
 }
 

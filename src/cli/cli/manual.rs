@@ -17,7 +17,7 @@ use super::command::CommandError;
 pub fn completions(shell: clap_complete::Shell, out: &mut impl Write) -> Result<(), CommandError> {
     let mut command = CommandLine::command();
     let name = command.get_name().to_owned();
-    // The generator panics when its writer fails; memory doesn't.
+    // The generator panics when its writer fails, so it writes to memory first.
     let mut text = Vec::new();
     clap_complete::generate(shell, &mut command, name, &mut text);
     out.write_all(&text).and_then(|()| out.flush()).map_err(CommandError::Output)
@@ -38,7 +38,7 @@ pub fn pages(directory: &Path, version: Version) -> Result<usize, CommandError> 
     Ok(count(&CommandLine::command()))
 }
 
-/// A command and all that is below it.
+/// Counts a command and its subcommands at every level.
 fn count(command: &clap::Command) -> usize {
     1 + command.get_subcommands().map(count).sum::<usize>()
 }

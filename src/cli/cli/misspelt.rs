@@ -1,10 +1,10 @@
-//! What was probably meant by the name of a topic or group that isn't there.
+//! Suggests the name that the user probably meant when a topic or group does not exist.
 
 use super::command::CommandError;
 use crate::client::{Client, ClientError};
 use crate::wire::error::ErrorCode;
 
-/// `; did you mean greetings?`, or nothing.
+/// Suggests the nearest topic, as in `; did you mean greetings?`, or returns an empty string.
 pub(super) async fn topic_hint(client: &Client, name: &str) -> String {
     let topics = client.metadata(None).await.map(|cluster| cluster.topics).unwrap_or_default();
     hint(name, topics.iter().map(|topic| topic.name.as_str()))
@@ -16,7 +16,8 @@ pub(super) async fn group_hint(client: &Client, name: &str) -> String {
     hint(name, groups.iter().map(|group| group.id.as_str()))
 }
 
-/// The result of a call about this topic or group; where that is unknown, with the nearest name.
+/// Passes on the result of a request about the topic or group `name`. If the broker does not know
+/// the name, the error gets advice that suggests the nearest one.
 pub(super) async fn advised<T>(
     client: &Client,
     name: &str,
@@ -39,13 +40,13 @@ pub(super) async fn advised<T>(
 pub(super) fn hint<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> String {
     /// The comparison is quadratic, and nobody types a longer name.
     const NAME_BYTES_MAX: usize = 255;
-    let wanted = name.to_lowercase();
-    let slips_max = (wanted.chars().count() / 3).min(3);
+    let lowercase = name.to_lowercase();
+    let distance_max = (lowercase.chars().count() / 3).min(3);
     known
         .filter(|known| *known != name && known.len() <= NAME_BYTES_MAX)
-        .map(|known| (strsim::osa_distance(&wanted, &known.to_lowercase()), known))
-        .filter(|(slips, _)| *slips <= slips_max)
-        .min_by_key(|(slips, known)| (*slips, strsim::osa_distance(name, known), *known))
+        .map(|known| (strsim::osa_distance(&lowercase, &known.to_lowercase()), known))
+        .filter(|(distance, _)| *distance <= distance_max)
+        .min_by_key(|(distance, known)| (*distance, strsim::osa_distance(name, known), *known))
         .map(|(_, known)| format!("; did you mean {}?", super::output::printable(known)))
         .unwrap_or_default()
 }

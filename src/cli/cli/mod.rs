@@ -109,7 +109,8 @@ pub fn main_of(version: Version) -> ExitCode {
     let line = CommandLine::read(version, std::env::args_os()).unwrap_or_else(|error| error.exit());
     let log_levels = match &line.command {
         Command::Serve(serve) => logging::start(serve.log_level(), serve.log_format),
-        // What a recovery logs is about files in the work folder. The backup names what matters.
+        // A backup runs a recovery, whose log lines are about temporary files in the work folder.
+        // The backup itself reports the important findings.
         Command::Backup(_) if std::env::var_os("RUST_LOG").is_none() => {
             logging::start(Some("off"), logging::LogFormat::Text)
         }

@@ -13,15 +13,22 @@ use crate::client::{Asker, Client, ClientError, TopicPartition, timestamp};
 use crate::sorting::DynSort;
 use crate::wire::error::ErrorCode;
 
-/// What one partition has.
+/// The offsets of one partition.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 struct Ends {
     earliest: Option<i64>,
     latest: Option<i64>,
-    /// Offset and time of the record with the largest timestamp.
-    newest: Option<(i64, i64)>,
-    /// For each time asked for: the offset, and its record's time.
-    at: Vec<Option<(i64, i64)>>,
+    /// The record with the largest timestamp.
+    newest: Option<TimedOffset>,
+    /// For each time of `--at`, the first record whose timestamp is not earlier.
+    at: Vec<Option<TimedOffset>>,
+}
+
+/// The offset and the timestamp of a record.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct TimedOffset {
+    offset: i64,
+    timestamp: i64,
 }
 
 /// Runs the command.
@@ -31,76 +38,90 @@ struct Ends {
 pub async fn run(options: &args::Offsets, out: &mut impl Write) -> Result<(), CommandError> {
     let output = options.server.output();
     let client = options.server.server.connect().await?;
-    let wanted = wanted(&client, options).await?;
+    let partitions = selected_partitions(&client, options).await?;
     let now = time::now_ms();
-    options.at.iter().for_each(|when| super::output::hint(when.unit_hint()));
+    for when in &options.at {
+        super::output::hint(when.unit_hint());
+    }
     let times: Vec<i64> = options.at.iter().map(|when| when.ms(now)).collect();
-    let mut offline = offline(&client, &wanted).await;
-    let online = Vec::from_iter(wanted.into_iter().filter(|at| !offline.contains_key(at)));
-    let ends = look(&client, &online, &times).await?;
+    let mut offline = offline(&client, &partitions).await;
+    let online: Vec<_> = partitions.into_iter().filter(|at| !offline.contains_key(at)).collect();
+    let ends = look_up_ends(&client, &online, &times).await?;
     let rows: Vec<_> = online.into_iter().zip(ends).collect();
     output.show(out, &table(&rows, &times), &json(&rows, &times))?;
-    offline.pop_first().map_or(Ok(()), |(_, error)| Err(error.into()))
+    match offline.pop_first() {
+        Some((_, error)) => Err(error.into()),
+        None => Ok(()),
+    }
 }
 
 /// The partitions whose leaders can't use their files. Waiting for those would hide the others.
 async fn offline(
     client: &Client,
-    wanted: &[TopicPartition],
+    partitions: &[TopicPartition],
 ) -> BTreeMap<TopicPartition, ClientError> {
-    let found = client.try_lookup_offsets(wanted, timestamp::EARLIEST, Asker::Consumer).await;
-    let failed = found.into_iter().flatten().filter_map(|(at, found)| Some((at, found.err()?)));
-    failed.filter(|(_, error)| error.code() == Some(ErrorCode::KafkaStorageError)).collect()
+    let results = client.try_lookup_offsets(partitions, timestamp::EARLIEST, Asker::Consumer).await;
+    let mut offline = BTreeMap::new();
+    for (at, result) in results.unwrap_or_default() {
+        if let Err(error) = result
+            && error.code() == Some(ErrorCode::KafkaStorageError)
+        {
+            offline.insert(at, error);
+        }
+    }
+    offline
 }
 
-async fn wanted(
+async fn selected_partitions(
     client: &Client,
     options: &args::Offsets,
 ) -> Result<Vec<TopicPartition>, CommandError> {
-    let mut wanted = Vec::new();
+    let mut partitions = Vec::new();
     for name in &options.topics {
         let found = topic::find(client, name.as_str()).await?;
-        wanted.extend(topic::partitions_of(&found, options.partition.map(super::wire_number))?);
+        partitions.extend(topic::partitions_of(&found, options.partition.map(super::wire_number))?);
     }
     if options.topics.is_empty() {
         for found in client.metadata(None).await?.topics {
             if !topic::is_internal(&found.name) {
-                wanted.extend(topic::partitions_of(&found, None)?);
+                partitions.extend(topic::partitions_of(&found, None)?);
             }
         }
     }
-    wanted.dyn_sort();
-    Ok(wanted)
+    partitions.dyn_sort();
+    Ok(partitions)
 }
 
-async fn look(
+async fn look_up_ends(
     client: &Client,
-    wanted: &[TopicPartition],
+    partitions: &[TopicPartition],
     times: &[i64],
 ) -> Result<Vec<Ends>, CommandError> {
-    let find = async |target| {
-        let found = client.lookup_offsets(wanted, target, Asker::Consumer).await?;
-        let pair = |(at, result): (TopicPartition, Result<_, ClientError>)| Ok((at, result?));
-        found.into_iter().map(pair).collect::<Result<BTreeMap<_, _>, ClientError>>()
+    let find = async |target| -> Result<BTreeMap<TopicPartition, TimedOffset>, ClientError> {
+        let mut offsets = BTreeMap::new();
+        for (at, result) in client.lookup_offsets(partitions, target, Asker::Consumer).await? {
+            let listed = result?;
+            // A negative offset means that there is no such record.
+            if listed.offset >= 0 {
+                offsets
+                    .insert(at, TimedOffset { offset: listed.offset, timestamp: listed.timestamp });
+            }
+        }
+        Ok(offsets)
     };
     let earliest = find(timestamp::EARLIEST).await?;
     let latest = find(timestamp::LATEST).await?;
-    // Brokers before Kafka 3.0 don't know this question.
+    // Brokers before Kafka 3.0 don't support this lookup.
     let newest = find(timestamp::MAX).await.unwrap_or_default();
     let mut by_time = Vec::new();
     for time in times {
         by_time.push(find(*time).await?);
     }
-    let known = |offset: i64| Some(offset).filter(|offset| *offset >= 0);
-    let ends = wanted.iter().map(|at| Ends {
-        earliest: earliest.get(at).and_then(|it| known(it.offset)),
-        latest: latest.get(at).and_then(|it| known(it.offset)),
-        newest: newest.get(at).filter(|it| it.offset >= 0).map(|it| (it.offset, it.timestamp)),
-        at: by_time
-            .iter()
-            .map(|found| found.get(at).filter(|it| it.offset >= 0))
-            .map(|found| found.map(|it| (it.offset, it.timestamp)))
-            .collect(),
+    let ends = partitions.iter().map(|at| Ends {
+        earliest: earliest.get(at).map(|record| record.offset),
+        latest: latest.get(at).map(|record| record.offset),
+        newest: newest.get(at).copied(),
+        at: by_time.iter().map(|offsets| offsets.get(at).copied()).collect(),
     });
     Ok(ends.collect())
 }
@@ -118,22 +139,22 @@ fn table(rows: &[(TopicPartition, Ends)], times: &[i64]) -> Table {
         let place = [Cell::from(at.topic.as_str()), Cell::from(at.partition)];
         if times.is_empty() {
             let span = ends.earliest.zip(ends.latest).map(|(first, end)| end - first);
-            let newest = ends.newest.map_or(-1, |(_, time)| time);
+            let newest = ends.newest.map_or(-1, |record| record.timestamp);
             let cells = [
                 Cell::known(ends.earliest),
                 Cell::known(ends.latest),
                 Cell::known(span),
-                Cell::known(ends.newest.map(|(offset, _)| offset)),
+                Cell::known(ends.newest.map(|record| record.offset)),
                 Cell::from(time::utc(newest)),
             ];
             table.row(place.into_iter().chain(cells));
             continue;
         }
-        for (time, found) in times.iter().zip(&ends.at) {
+        for (time, record) in times.iter().zip(&ends.at) {
             let cells = [
                 Cell::from(time::utc(*time)),
-                Cell::known(found.map(|(offset, _)| offset)),
-                Cell::from(time::utc(found.map_or(-1, |(_, time)| time))),
+                Cell::known(record.map(|record| record.offset)),
+                Cell::from(time::utc(record.map_or(-1, |record| record.timestamp))),
             ];
             table.row(place.clone().into_iter().chain(cells));
         }
@@ -142,11 +163,11 @@ fn table(rows: &[(TopicPartition, Ends)], times: &[i64]) -> Table {
 }
 
 fn json(rows: &[(TopicPartition, Ends)], times: &[i64]) -> Value {
-    let found = |(time, found): (&i64, &Option<(i64, i64)>)| {
+    let time_json = |(time, record): (&i64, &Option<TimedOffset>)| {
         json!({
             "time": time,
-            "offset": found.map(|(offset, _)| offset),
-            "timestamp": found.map(|(_, time)| time),
+            "offset": record.map(|record| record.offset),
+            "timestamp": record.map(|record| record.timestamp),
         })
     };
     let row = |(at, ends): &(TopicPartition, Ends)| {
@@ -155,10 +176,10 @@ fn json(rows: &[(TopicPartition, Ends)], times: &[i64]) -> Value {
             "partition": at.partition,
             "earliest": ends.earliest,
             "latest": ends.latest,
-            "max_timestamp": ends.newest.map(|(offset, time)| {
-                json!({"offset": offset, "timestamp": time})
+            "max_timestamp": ends.newest.map(|record| {
+                json!({"offset": record.offset, "timestamp": record.timestamp})
             }),
-            "at": times.iter().zip(&ends.at).map(found).collect::<Vec<_>>(),
+            "at": times.iter().zip(&ends.at).map(time_json).collect::<Vec<_>>(),
         })
     };
     rows.iter().map(row).collect()
@@ -172,8 +193,8 @@ mod tests {
         let full = Ends {
             earliest: Some(5),
             latest: Some(1_005),
-            newest: Some((1_004, 1_700_000_000_123)),
-            at: vec![Some((7, 1_700_000_000_000))],
+            newest: Some(TimedOffset { offset: 1_004, timestamp: 1_700_000_000_123 }),
+            at: vec![Some(TimedOffset { offset: 7, timestamp: 1_700_000_000_000 })],
         };
         let empty = Ends { earliest: Some(0), latest: Some(0), newest: None, at: vec![None] };
         vec![(TopicPartition::new("t", 0), full), (TopicPartition::new("t", 1), empty)]

@@ -5,13 +5,14 @@ use std::time::{Duration, Instant};
 
 use crate::client::ClientError;
 
-const LOOK_EVERY: Duration = Duration::from_millis(100);
-const PATIENCE: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The change is made either way, so neither an error nor the end of the wait is a failure.
+/// Polls `is_shown` until it returns true. The controller has made the change in any case, so an
+/// error or a timeout only ends the wait.
 pub async fn wait(is_shown: impl AsyncFn() -> Result<bool, ClientError>) {
     let start = Instant::now();
-    while matches!(is_shown().await, Ok(false)) && start.elapsed() < PATIENCE {
-        tokio::time::sleep(LOOK_EVERY).await;
+    while matches!(is_shown().await, Ok(false)) && start.elapsed() < TIMEOUT {
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -22,58 +22,76 @@ const KINDS: [&str; 3] = [part::USER, part::CLIENT_ID, part::IP];
 /// [`CommandError`].
 pub async fn run(command: &Quota, out: &mut impl Write) -> Result<(), CommandError> {
     match command {
-        Quota::List { entity, server } => list(&parts(entity), server, out).await,
+        Quota::List { entity, server } => list(&to_quota_entity(entity), server, out).await,
         Quota::Set { entity, quotas, dry_run, server } => {
-            let entity = required(entity)?;
-            let changes = checked(&entity, quotas)?;
+            let entity = required_entity(entity)?;
+            let changes = checked_changes(&entity, quotas)?;
             alter(&server.server.connect().await?, &entity, &changes, *dry_run).await?;
-            for (name, who) in NOT_ENFORCED.iter().filter(|it| changes.contains_key(it.0)) {
-                output::say(&format!("warning: only {who} enforce {name}"));
+            for (name, enforcers) in NOT_ENFORCED {
+                if changes.contains_key(name) {
+                    output::say(&format!("warning: only {enforcers} enforce {name}"));
+                }
             }
             let verb = if *dry_run { "would set" } else { "set" };
-            confirm(verb, &entity, &quotas.iter().cloned().collect(), *dry_run, server, out)
+            print_result(verb, &entity, &quotas.iter().cloned().collect(), *dry_run, server, out)
         }
         Quota::Delete { entity, names, dry_run, server } => {
-            let entity = required(entity)?;
+            let entity = required_entity(entity)?;
             let client = server.server.connect().await?;
             let mut quotas = client.quotas().await?.remove(&entity).unwrap_or_default();
-            let missing = names.iter().find(|it| !quotas.contains_key(*it)).map(String::as_str);
-            if let Some(name) = missing.or(quotas.is_empty().then_some("quota")) {
+            let missing = match names.iter().find(|name| !quotas.contains_key(*name)) {
+                Some(name) => Some(name.as_str()),
+                None if quotas.is_empty() => Some("quota"),
+                None => None,
+            };
+            if let Some(name) = missing {
                 let whom = described(&entity);
                 let text = format!("no {name} is set for {whom}; see `uringlog quota list`");
                 return Err(CommandError::Usage(text));
             }
             quotas.retain(|name, _| names.is_empty() || names.contains(name));
-            let changes = quotas.keys().map(|it| (it.clone(), None)).collect();
+            let changes = quotas.keys().map(|name| (name.clone(), None)).collect();
             alter(&client, &entity, &changes, *dry_run).await?;
             let verb = if *dry_run { "would delete" } else { "deleted" };
-            confirm(verb, &entity, &quotas, *dry_run, server, out)
+            print_result(verb, &entity, &quotas, *dry_run, server, out)
         }
     }
 }
 
-fn parts(entity: &Entity) -> QuotaEntity {
+/// Converts the options to Kafka's quota entity, in which a part without a name is the default.
+fn to_quota_entity(entity: &Entity) -> QuotaEntity {
     let given = [
         (entity.user.clone(), entity.default_user),
         (entity.client_id.clone(), entity.default_client_id),
         (entity.ip.clone(), entity.default_ip),
     ];
-    let named = KINDS.into_iter().zip(given).filter(|(_, (name, all))| name.is_some() || *all);
-    named.map(|(kind, (name, _))| (kind.to_owned(), name)).collect()
+    let mut parts = QuotaEntity::new();
+    for (kind, (name, is_default)) in KINDS.into_iter().zip(given) {
+        if name.is_some() || is_default {
+            parts.insert(kind.to_owned(), name);
+        }
+    }
+    parts
 }
 
-fn required(entity: &Entity) -> Result<QuotaEntity, CommandError> {
+fn required_entity(entity: &Entity) -> Result<QuotaEntity, CommandError> {
     let text = "say whose quota it is: --user, --client-id, --ip, --default-user, \
                 --default-client-id or --default-ip";
-    Some(parts(entity)).filter(|it| !it.is_empty()).ok_or_else(|| CommandError::Usage(text.into()))
+    let parts = to_quota_entity(entity);
+    if parts.is_empty() {
+        return Err(CommandError::Usage(text.into()));
+    }
+    Ok(parts)
 }
 
-fn checked(
+fn checked_changes(
     entity: &QuotaEntity,
     quotas: &[(String, f64)],
 ) -> Result<BTreeMap<String, Option<f64>>, CommandError> {
     let refuse = |text: String| Err(CommandError::Usage(text));
-    if let Some(bare) = entity.get(part::USER).and_then(|it| it.as_ref()?.strip_prefix("User:")) {
+    if let Some(Some(user)) = entity.get(part::USER)
+        && let Some(bare) = user.strip_prefix("User:")
+    {
         return refuse(format!("User: is for ACLs; the name is {bare:?}"));
     }
     let mut changes = BTreeMap::new();
@@ -106,7 +124,7 @@ async fn alter(
     Ok(())
 }
 
-fn confirm(
+fn print_result(
     verb: &str,
     entity: &QuotaEntity,
     quotas: &BTreeMap<String, f64>,
@@ -114,7 +132,7 @@ fn confirm(
     server: &Server,
     out: &mut impl Write,
 ) -> Result<(), CommandError> {
-    let pairs = Vec::from_iter(quotas.iter().map(|(name, value)| format!("{name}={value}")));
+    let pairs = quotas.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>();
     let mut json = json(entity, quotas);
     json["dry_run"] = is_dry_run.into();
     let line = format!("{verb} {} for {}", pairs.join(" and "), described(entity));
@@ -126,24 +144,30 @@ async fn list(
     server: &Server,
     out: &mut impl Write,
 ) -> Result<(), CommandError> {
-    let mut all = server.server.connect().await?.quotas().await?;
-    all.retain(|entity, _| filter.iter().all(|(kind, name)| entity.get(kind) == Some(name)));
+    let mut entities = server.server.connect().await?.quotas().await?;
+    entities.retain(|entity, _| filter.iter().all(|(kind, name)| entity.get(kind) == Some(name)));
     let columns = [left("USER"), left("CLIENT-ID"), left("IP"), left("QUOTA"), right("VALUE")];
     let mut table = Table::new(&columns);
-    for (entity, quotas) in &all {
-        let shown = |kind| entity.get(kind).map_or("-", |it| it.as_deref().unwrap_or("<default>"));
+    for (entity, quotas) in &entities {
+        let shown = |kind| match entity.get(kind) {
+            Some(Some(name)) => name.as_str(),
+            Some(None) => "<default>",
+            None => "-",
+        };
         let [user, client_id, ip] = KINDS.map(shown);
         for (name, value) in quotas {
             table.row([user, client_id, ip, name, &value.to_string()].map(Cell::from));
         }
     }
-    server.output().show(out, &table, &all.iter().map(|(entity, it)| json(entity, it)).collect())
+    let json = entities.iter().map(|(entity, quotas)| json(entity, quotas)).collect();
+    server.output().show(out, &table, &json)
 }
 
-/// A default has the name null, and a whole number has no fraction.
+/// In the JSON, a default entity has the name null, and a whole number has no fraction.
 fn json(entity: &QuotaEntity, quotas: &BTreeMap<String, f64>) -> Value {
-    let number = |it: f64| it.to_string().parse::<u64>().map_or(it.into(), Value::from);
-    let quotas = Map::from_iter(quotas.iter().map(|(name, it)| (name.clone(), number(*it))));
+    let number = |value: f64| value.to_string().parse::<u64>().map_or(value.into(), Value::from);
+    let quotas: Map<_, _> =
+        quotas.iter().map(|(name, value)| (name.clone(), number(*value))).collect();
     json!({"entity": entity, "quotas": quotas})
 }
 
@@ -152,5 +176,5 @@ fn described(entity: &QuotaEntity) -> String {
         Some(name) => Some(format!("{kind} {name:?}")),
         None => Some(format!("the default {kind}")),
     });
-    Vec::from_iter(parts).join(" with ")
+    parts.collect::<Vec<_>>().join(" with ")
 }

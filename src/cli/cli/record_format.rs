@@ -18,7 +18,7 @@ use crate::format::record::RecordView;
 pub use crate::query::record_json::Located;
 use crate::query::time;
 
-/// What is printed unless the user says otherwise: the value on a line of its own.
+/// The default format: the value on a line of its own.
 pub const DEFAULT: &str = "%s\\n";
 
 /// A parsed format.
@@ -71,23 +71,23 @@ impl RecordFormat {
     /// Prints one record.
     ///
     /// # Errors
-    /// What writing fails with.
-    pub fn print(&self, out: &mut impl Write, one: &Located<'_>) -> io::Result<()> {
-        self.pieces.iter().try_for_each(|piece| piece.print(out, one))
+    /// The error of `out`.
+    pub fn print(&self, out: &mut impl Write, located: &Located<'_>) -> io::Result<()> {
+        self.pieces.iter().try_for_each(|piece| piece.print(out, located))
     }
 }
 
-/// The bytes of a text with the escapes of a format. A backslash that begins none is itself.
+/// Replaces the format's escapes in `text`. A backslash that begins no escape is kept.
 pub fn unescaped(text: &str) -> Vec<u8> {
     let mut bytes = Vec::new();
     let mut rest = text.chars();
     while let Some(next) = rest.next() {
-        let mut behind = rest.clone();
+        let mut after_escape = rest.clone();
         if next == '\\'
-            && let Ok(byte) = parse_escape(&mut behind)
+            && let Ok(byte) = parse_escape(&mut after_escape)
         {
             bytes.push(byte);
-            rest = behind;
+            rest = after_escape;
         } else {
             bytes.extend(next.encode_utf8(&mut [0; 4]).as_bytes());
         }
@@ -132,9 +132,13 @@ fn parse_escape(rest: &mut std::str::Chars<'_>) -> Result<u8, CommandError> {
         Some('\\') => b'\\',
         Some('x') => {
             let digits: String = rest.take(2).collect();
-            let byte = u8::from_str_radix(&digits, 16).ok().filter(|_| digits.len() == 2);
-            let wrong = || format!("\\x{digits} in the format is no byte; write two hex digits");
-            return byte.ok_or_else(|| CommandError::Usage(wrong()));
+            if digits.len() == 2
+                && let Ok(byte) = u8::from_str_radix(&digits, 16)
+            {
+                return Ok(byte);
+            }
+            let text = format!("\\x{digits} in the format is no byte; write two hex digits");
+            return Err(CommandError::Usage(text));
         }
         other => {
             let escape = other.map(String::from).unwrap_or_default();
@@ -146,8 +150,8 @@ fn parse_escape(rest: &mut std::str::Chars<'_>) -> Result<u8, CommandError> {
 }
 
 impl Piece {
-    fn print(&self, out: &mut impl Write, one: &Located<'_>) -> io::Result<()> {
-        let record = &one.record;
+    fn print(&self, out: &mut impl Write, located: &Located<'_>) -> io::Result<()> {
+        let record = &located.record;
         match self {
             Piece::Literal(bytes) => out.write_all(bytes),
             Piece::Value => out.write_all(record.value.unwrap_or_default()),
@@ -155,9 +159,9 @@ impl Piece {
             Piece::Key => out.write_all(record.key.unwrap_or_default()),
             Piece::KeyLength => print_length(out, record.key),
             Piece::Headers => print_headers(out, record),
-            Piece::Topic => out.write_all(one.topic.as_bytes()),
-            Piece::Partition => write!(out, "{}", one.partition),
-            Piece::Offset => write!(out, "{}", one.offset),
+            Piece::Topic => out.write_all(located.topic.as_bytes()),
+            Piece::Partition => write!(out, "{}", located.partition),
+            Piece::Offset => write!(out, "{}", located.offset),
             Piece::Timestamp => write!(out, "{}", record.timestamp),
             Piece::Utc => out.write_all(time::utc(record.timestamp.0).as_bytes()),
         }

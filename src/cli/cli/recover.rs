@@ -18,13 +18,13 @@ const NOT_FOR_KAFKA: &str = "not ready for Apache Kafka: some records are only i
 /// Why the command fails.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverCommandError {
-    /// A setting.
+    /// A setting is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The directory.
+    /// The directory can't be recovered.
     #[error(transparent)]
     Recover(#[from] RecoverError),
-    /// The directory is in order, but lacks something.
+    /// The directory is recovered, but some data was lost.
     #[error("recovered, but not everything could be kept: see the report")]
     Lossy,
     /// The report can't be written; the directory is in order.
@@ -43,7 +43,7 @@ pub fn run(options: &args::Recover, out: &mut impl Write) -> Result<(), RecoverC
     limits::raise_nofile();
     let recovery = recover(ServerOptions {
         directory: options.dir.clone(),
-        // Nobody listens.
+        // A recovery opens no listener, so the address is a placeholder.
         listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into(),
         advertise: None,
         shards,

@@ -39,15 +39,18 @@ pub fn run(command: &Remote, out: &mut impl Write) -> Result<(), String> {
     let bucket = bucket.as_ref();
     let mut show = |lines: Vec<String>, mut json: Value| {
         json["directory"] = json!(dir.to_string_lossy());
-        json["remote"] = json!(bucket.map(|it| it.location().to_string()));
-        backup::print(out, &if *is_json { format!("{json:#}") } else { lines.join("\n") });
+        json["remote"] = json!(bucket.map(|bucket| bucket.location().to_string()));
+        let text = if *is_json { format!("{json:#}") } else { lines.join("\n") };
+        backup::print(out, &text);
     };
     match command.clone() {
         Remote::Claim(_) => {
             let bucket = bucket.ok_or_else(|| RemoteError::NoBucket.to_string())?;
             let line = claim_prefix(target, bucket)?;
             let advice = Advice::new(dir, target.config.as_deref(), bucket);
-            advice.warnings.iter().for_each(|line| output::say(&format!("warning: {line}")));
+            for warning in &advice.warnings {
+                output::say(&format!("warning: {warning}"));
+            }
             let Advice { newer_records, warnings } = advice;
             let json =
                 json!({"message": line, "newer_records": newer_records, "warnings": warnings});
@@ -56,18 +59,20 @@ pub fn run(command: &Remote, out: &mut impl Write) -> Result<(), String> {
         Remote::TakeOver { topic: topics, accept_loss: accepts_loss, .. } => {
             let bucket = bucket.ok_or_else(|| RemoteError::NoBucket.to_string())?;
             let options = TakeoverOptions { directory, bucket, config, topics, accepts_loss };
-            let done = take_over(&options).map_err(|error| error.to_string())?;
-            show(takeover::lines(&done), takeover::json(&done));
-            if !done.faults.is_empty() {
+            let report = take_over(&options).map_err(|error| error.to_string())?;
+            show(takeover::lines(&report), takeover::json(&report));
+            if !report.faults.is_empty() {
                 return Err("some records are not taken over; see above".to_owned());
             }
         }
         Remote::Download { topic: topics, quiet, .. } => {
             let options =
                 DownloadOptions { directory, bucket, config, topics, shows_progress: !quiet };
-            let done = download(&options).map_err(|it| it.to_string())?;
-            done.warnings.iter().for_each(|it| output::say(&format!("warning: {it}")));
-            show(download_lines(dir, &done), download_json(&done));
+            let report = download(&options).map_err(|error| error.to_string())?;
+            for warning in &report.warnings {
+                output::say(&format!("warning: {warning}"));
+            }
+            show(download_lines(dir, &report), download_json(&report));
         }
         Remote::Repair { topic, accept_loss, recheck, prefer, .. } => {
             let options = RepairOptions {
@@ -79,13 +84,14 @@ pub fn run(command: &Remote, out: &mut impl Write) -> Result<(), String> {
                 accepts_loss: accept_loss,
                 rechecks: recheck,
             };
-            let done = repair(&options).map_err(|it| it.to_string())?;
-            let partitions = Vec::from_iter(done.iter().map(repair_json));
-            show(repair_lines(&done), json!({"partitions": partitions}));
-            if accept_loss && !recheck && done.iter().all(Repaired::is_uneventful) {
+            let report = repair(&options).map_err(|error| error.to_string())?;
+            let partitions: Vec<_> = report.iter().map(repair_json).collect();
+            show(repair_lines(&report), json!({"partitions": partitions}));
+            if accept_loss && !recheck && report.iter().all(Repaired::is_uneventful) {
                 output::say("the listing shows no fault; --recheck also downloads every object");
             }
-            if let count @ 1.. = done.iter().filter(|it| !it.faults.is_empty()).count() {
+            let count = report.iter().filter(|partition| !partition.faults.is_empty()).count();
+            if count > 0 {
                 return Err(format!("faults remain in {}; see above", plural(count, "partition")));
             }
         }
@@ -134,21 +140,24 @@ pub(super) fn bucket_to_verify(verify: &Verify) -> Result<Option<Bucket>, String
 fn load_config(file: Option<&Path>) -> Result<ServerConfig, String> {
     let mut sources = sources_of_environment();
     sources.file = file.map(Path::to_owned).or(sources.file);
-    // Nobody listens, so the server's address must not stand in the way.
+    // No listener is opened, so the server's listen address must not make the load fail.
     sources.flags.push(("--listen", "127.0.0.1:0".to_owned()));
-    ServerConfig::load(&sources).map_err(|it| it.to_string())
+    ServerConfig::load(&sources).map_err(|error| error.to_string())
 }
 
-/// The bucket that the option names, or else the one of the directory and the settings.
+/// Opens the bucket that `--remote` names. Without that option, it opens the bucket that the
+/// directory last used or that the settings name; the two must not differ.
 fn open_bucket(
     root: &Path,
     url: Option<&Path>,
     config: &ServerConfig,
 ) -> Result<Option<Bucket>, String> {
     // The option is checked here because clap would repeat a refused URL, which may hold keys.
-    let location = match url.map(Location::of).transpose().map_err(|it| it.to_string())? {
-        Some(None) => return Err("write --remote as s3://BUCKET/PREFIX".to_owned()),
-        Some(named) => named,
+    let location = match url {
+        Some(url) => match Location::of(url).map_err(|error| error.to_string())? {
+            Some(location) => Some(location),
+            None => return Err("write --remote as s3://BUCKET/PREFIX".to_owned()),
+        },
         None => match (location(root), config.remote()) {
             (Some(used), Some(set)) if used != set => {
                 return Err(format!(
@@ -159,72 +168,78 @@ fn open_bucket(
             (used, set) => used.or(set),
         },
     };
-    location.map(|it| config.open_bucket(&it)).transpose().map_err(|it| it.to_string())
+    let Some(location) = location else { return Ok(None) };
+    let bucket = config.open_bucket(&location).map_err(|error| error.to_string())?;
+    Ok(Some(bucket))
 }
 
-fn download_lines(directory: &Path, done: &Downloaded) -> Vec<String> {
+fn download_lines(directory: &Path, report: &Downloaded) -> Vec<String> {
     let mut lines = vec![format!(
         "{}: downloaded {} of {}, {}",
         directory.display(),
-        plural(done.segments, "segment"),
-        plural(done.partitions, "partition"),
-        backup::bytes(done.bytes),
+        plural(report.segments, "segment"),
+        plural(report.partitions, "partition"),
+        backup::bytes(report.bytes),
     )];
-    if !done.switched_off.is_empty() {
-        lines.push(format!("tiering is now off for {}", names(&done.switched_off).join(", ")));
+    if !report.switched_off.is_empty() {
+        lines.push(format!("tiering is now off for {}", names(&report.switched_off).join(", ")));
         lines.push("a topic's objects stay until you set remote.log.delete.on.disable=true".into());
     }
-    let tiered = names(&done.still_tiered).join(", ");
-    lines.push(match (done.is_ready_for_kafka, tiered.is_empty() || !done.is_member) {
-        (true, _) => "all records are on the disk, and Apache Kafka can serve them".to_owned(),
-        (false, true) => {
-            "Apache Kafka refuses the directory until all topics are downloaded".into()
-        }
-        (false, false) => format!(
+    let tiered = names(&report.still_tiered).join(", ");
+    let readiness = if report.is_ready_for_kafka {
+        "all records are on the disk, and Apache Kafka can serve them".to_owned()
+    } else if tiered.is_empty() || !report.is_member {
+        "Apache Kafka refuses the directory until all topics are downloaded".to_owned()
+    } else {
+        format!(
             "Apache Kafka refuses topics that are still tiered: {tiered}\nOnly after EVERY replica \
              of a topic has downloaded it, switch its tiering off:\n  uringlog topic alter TOPIC \
              -c remote.storage.enable=false -c remote.log.delete.on.disable=true"
-        ),
-    });
+        )
+    };
+    lines.push(readiness);
     lines
 }
 
-fn download_json(done: &Downloaded) -> Value {
+fn download_json(report: &Downloaded) -> Value {
     json!({
-        "partitions": done.partitions,
-        "segments": done.segments,
-        "bytes": done.bytes,
-        "switched_off": names(&done.switched_off),
-        "still_tiered": names(&done.still_tiered),
-        "ready_for_kafka": done.is_ready_for_kafka,
-        "warnings": done.warnings,
+        "partitions": report.partitions,
+        "segments": report.segments,
+        "bytes": report.bytes,
+        "switched_off": names(&report.switched_off),
+        "still_tiered": names(&report.still_tiered),
+        "ready_for_kafka": report.is_ready_for_kafka,
+        "warnings": report.warnings,
     })
 }
 
-fn repair_lines(done: &[Repaired]) -> Vec<String> {
+fn repair_lines(report: &[Repaired]) -> Vec<String> {
     let mut lines = Vec::new();
-    for Repaired { partition, changes, faults, notes, .. } in done {
-        lines.extend(changes.iter().map(|it| format!("{partition}: {it}")));
-        lines.extend(faults.iter().map(|it| format!("{partition}: not repaired: {it}")));
+    for Repaired { partition, changes, faults, notes, .. } in report {
+        lines.extend(changes.iter().map(|change| format!("{partition}: {change}")));
+        lines.extend(faults.iter().map(|fault| format!("{partition}: not repaired: {fault}")));
         lines.extend(notes.iter().map(|note| format!("{partition}: {note}")));
     }
     lines.push(format!(
         "{}: {} changed, {} with losses",
-        plural(done.len(), "tiered partition"),
-        done.iter().filter(|it| !it.changes.is_empty()).count(),
-        done.iter().filter(|it| !it.lost.is_empty()).count(),
+        plural(report.len(), "tiered partition"),
+        report.iter().filter(|partition| !partition.changes.is_empty()).count(),
+        report.iter().filter(|partition| !partition.lost.is_empty()).count(),
     ));
     lines
 }
 
-fn repair_json(done: &Repaired) -> Value {
-    let lost = done.lost.iter().map(|it| json!({"from_offset": it.start.0, "to_offset": it.end.0}));
+fn repair_json(report: &Repaired) -> Value {
+    let lost = report
+        .lost
+        .iter()
+        .map(|range| json!({"from_offset": range.start.0, "to_offset": range.end.0}));
     json!({
-        "partition": done.partition,
-        "changes": done.changes,
-        "lost": Vec::from_iter(lost),
-        "notes": done.notes,
-        "faults": done.faults,
+        "partition": report.partition,
+        "changes": report.changes,
+        "lost": lost.collect::<Vec<_>>(),
+        "notes": report.notes,
+        "faults": report.faults,
     })
 }
 

@@ -16,6 +16,8 @@ use crate::coordinator::group::beyond_end::shell_word;
 /// A process runs one command, so it has one connection.
 static CONNECTION: OnceLock<Connection> = OnceLock::new();
 
+/// Matches a suggested command. Its three groups are the delimiter before the command, the command
+/// up to the place where options can be added, and the text that ends it.
 static COMMAND: LazyLock<Regex> = LazyLock::new(|| {
     let names = "acl|cluster|config|consume|group|offsets|produce|quota|topic|transaction|user";
     let word = r"(?:[^ '`;()\\]|\\'|'[^']*')+";
@@ -37,7 +39,7 @@ struct Connection {
 
 /// Records the connection of the running command, after its profile has been applied.
 pub(super) fn remember(server: &Bootstrap, origins: Origins) {
-    let file = server.command_config.as_ref().map(|it| it.to_string_lossy());
+    let file = server.command_config.as_ref().map(|path| path.to_string_lossy());
     let mut options = String::new();
     for (name, origin, value) in [
         ("-b", origins.bootstrap, Some(server.bootstrap.as_str())),
@@ -49,7 +51,11 @@ pub(super) fn remember(server: &Bootstrap, origins: Origins) {
             options += &format!(" {name}{joint}{}", shell_word(value));
         }
     }
-    let profile_file = server.loaded.as_ref().filter(|_| file.is_none()).map(|it| it.path.clone());
+    // `--command-config` overrides the security settings of a profile.
+    let profile_file = match &server.loaded {
+        Some(profile) if file.is_none() => Some(profile.path.clone()),
+        _ => None,
+    };
     let is_typed = [origins.bootstrap, origins.profile].contains(&Some(ValueSource::CommandLine));
     let address =
         if is_typed { format!(" -b {}", shell_word(&server.bootstrap)) } else { String::new() };
@@ -63,18 +69,27 @@ pub(super) fn profile_file() -> Option<&'static Path> {
 
 /// Adds the typed connection options to each client command that the line suggests.
 pub(super) fn with_connection(line: &str) -> String {
-    match CONNECTION.get().filter(|_| line.contains("uringlog ")) {
-        Some(connection) => with_options(line, &connection.options, &connection.address),
-        None => line.to_owned(),
+    match CONNECTION.get() {
+        Some(connection) if line.contains("uringlog ") => {
+            with_options(line, &connection.options, &connection.address)
+        }
+        _ => line.to_owned(),
     }
 }
 
 fn with_options(line: &str, options: &str, address: &str) -> String {
-    let add = |it: &Captures<'_>| match Vec::from_iter(it[2].split(' '))[..] {
-        [_, "cluster" | "config", name, ..] if OFFLINE.contains(&name) => it[0].to_owned(),
-        // Only a denial suggests this, and a denied user can't grant the right.
-        [_, "acl", "add", ..] => format!("{}{}{address}{}", &it[1], &it[2], &it[3]),
-        _ => format!("{}{}{options}{}", &it[1], &it[2], &it[3]),
+    let add = |captures: &Captures<'_>| {
+        let before = &captures[1];
+        let command = &captures[2];
+        let after = &captures[3];
+        let words: Vec<_> = command.split(' ').collect();
+        let addition = match words[..] {
+            [_, "cluster" | "config", name, ..] if OFFLINE.contains(&name) => "",
+            // Only a denial suggests this command, and a denied user can't grant the right.
+            [_, "acl", "add", ..] => address,
+            _ => options,
+        };
+        format!("{before}{command}{addition}{after}")
     };
     COMMAND.replace_all(line, add).into_owned()
 }

@@ -1,4 +1,4 @@
-//! The words about a bucket's records that are newer than a directory: the warnings of `restore`
+//! Messages about a bucket's records that are newer than a directory: the warnings of `restore`
 //! and `remote claim`, and the report of `remote take-over`.
 
 use std::fmt::Display;
@@ -13,7 +13,7 @@ use crate::coordinator::group::beyond_end::shell_word;
 use crate::inspect::remote::takeover::{Aborted, AbsentTopic, Survey, TakenOver, Takeover, survey};
 use crate::inspect::words::plural;
 
-const STILL_THE_BACKUPS: &str = "Consumer offsets are still the backup's, so groups read these \
+const OLD_STATE_WARNING: &str = "Consumer offsets are still the backup's, so groups read these \
     records again. So are the topics' configs, whose retention applies to these records too.";
 
 /// The result of comparing a directory with its bucket.
@@ -42,14 +42,16 @@ impl Advice {
         }
     }
 
-    /// The command's own work is done by now, so a failure is only a warning.
+    /// Compares a directory with `bucket`. The command's own work is done by now, so a failure is
+    /// only a warning.
     pub fn new(directory: &Path, config_file: Option<&Path>, bucket: &Bucket) -> Advice {
         let command = command(directory, config_file);
         match survey(directory, bucket) {
             Ok(survey) => {
-                let of_absent: u64 = survey.absent_topics.iter().map(|topic| topic.records).sum();
+                let absent_records: u64 =
+                    survey.absent_topics.iter().map(|topic| topic.records).sum();
                 Advice {
-                    newer_records: Some(survey.records + of_absent),
+                    newer_records: Some(survey.records + absent_records),
                     warnings: warnings(&survey, bucket.location(), &command),
                 }
             }
@@ -73,9 +75,10 @@ fn command(directory: &Path, config_file: Option<&Path>) -> String {
 }
 
 fn warnings(survey: &Survey, location: &Location, command: &str) -> Vec<String> {
-    let condition = match survey.is_member {
-        true => "A cluster's broker cannot take them over. After `uringlog cluster leave`, and",
-        false => "With the server stopped, and",
+    let condition = if survey.is_member {
+        "A cluster's broker cannot take them over. After `uringlog cluster leave`, and"
+    } else {
+        "With the server stopped, and"
     };
     let mut lines = Vec::new();
     if 0 < survey.records {
@@ -87,9 +90,10 @@ fn warnings(survey: &Survey, location: &Location, command: &str) -> Vec<String> 
         ));
     }
     for AbsentTopic { name, records, is_name_taken } in &survey.absent_topics {
-        let step = match is_name_taken {
-            true => "once you have deleted the directory's other topic of that name",
-            false => "unless it was deleted on purpose",
+        let step = if *is_name_taken {
+            "once you have deleted the directory's other topic of that name"
+        } else {
+            "unless it was deleted on purpose"
         };
         lines.push(format!(
             "{location} has {} of a topic {name} that is newer than the backup. {condition} \
@@ -101,9 +105,10 @@ fn warnings(survey: &Survey, location: &Location, command: &str) -> Vec<String> 
     lines
 }
 
-pub(super) fn lines(done: &Takeover) -> Vec<String> {
+pub(super) fn lines(report: &Takeover) -> Vec<String> {
     let mut lines = Vec::new();
-    for TakenOver { partition, records, log_start, log_end, aborted, notes, .. } in &done.partitions
+    for TakenOver { partition, records, log_start, log_end, aborted, notes, .. } in
+        &report.partitions
     {
         lines.push(format!(
             "{partition}: took over {}; the log has the offsets {log_start} to before {log_end}",
@@ -112,45 +117,45 @@ pub(super) fn lines(done: &Takeover) -> Vec<String> {
         lines.extend(aborted.iter().map(|transaction| format!("{partition}: {transaction}")));
         lines.extend(notes.iter().map(|note| format!("{partition}: {note}")));
     }
-    lines.extend(done.notes.iter().cloned());
-    lines.extend(done.faults.iter().cloned());
+    lines.extend(report.notes.iter().cloned());
+    lines.extend(report.faults.iter().cloned());
     lines.push(format!(
         "took over {} in {}",
-        plural(records(done), "record"),
-        plural(done.partitions.len(), "partition")
+        plural(records(report), "record"),
+        plural(report.partitions.len(), "partition")
     ));
-    if !done.partitions.is_empty() {
-        lines.push(STILL_THE_BACKUPS.to_owned());
+    if !report.partitions.is_empty() {
+        lines.push(OLD_STATE_WARNING.to_owned());
     }
     lines
 }
 
-pub(super) fn json(done: &Takeover) -> Value {
-    let warnings: &[&str] = if done.partitions.is_empty() { &[] } else { &[STILL_THE_BACKUPS] };
+pub(super) fn json(report: &Takeover) -> Value {
+    let warnings: &[&str] = if report.partitions.is_empty() { &[] } else { &[OLD_STATE_WARNING] };
     json!({
         "warnings": warnings,
-        "records": records(done),
-        "partitions": Vec::from_iter(done.partitions.iter().map(partition_json)),
-        "notes": done.notes,
-        "faults": done.faults,
+        "records": records(report),
+        "partitions": report.partitions.iter().map(partition_json).collect::<Vec<_>>(),
+        "notes": report.notes,
+        "faults": report.faults,
     })
 }
 
-fn partition_json(done: &TakenOver) -> Value {
-    let aborted = done.aborted.iter().map(|Aborted { producer_id, first_offset }| {
+fn partition_json(report: &TakenOver) -> Value {
+    let aborted = report.aborted.iter().map(|Aborted { producer_id, first_offset }| {
         json!({"producer_id": producer_id.0, "first_offset": first_offset.0})
     });
     json!({
-        "partition": done.partition,
-        "records": done.records,
-        "log_start": done.log_start.0,
-        "log_end": done.log_end.0,
-        "leader_epoch": done.leader_epoch.0,
-        "aborted": Vec::from_iter(aborted),
-        "notes": done.notes,
+        "partition": report.partition,
+        "records": report.records,
+        "log_start": report.log_start.0,
+        "log_end": report.log_end.0,
+        "leader_epoch": report.leader_epoch.0,
+        "aborted": aborted.collect::<Vec<_>>(),
+        "notes": report.notes,
     })
 }
 
-fn records(done: &Takeover) -> u64 {
-    done.partitions.iter().map(|partition| partition.records).sum()
+fn records(report: &Takeover) -> u64 {
+    report.partitions.iter().map(|partition| partition.records).sum()
 }

@@ -122,9 +122,10 @@ async fn delete_one<W: Write>(
     output: &Output,
     out: &mut W,
 ) -> Result<(), CommandError> {
-    let result = match deletion.dry_run {
-        true => look_up(client, name).await.map(drop),
-        false => client.delete_topic(name).await,
+    let result = if deletion.dry_run {
+        look_up(client, name).await.map(drop)
+    } else {
+        client.delete_topic(name).await
     };
     let (line, deleted) = match result {
         Err(error) if if_exists && error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
@@ -172,7 +173,7 @@ async fn list<W: Write>(
 ) -> Result<(), CommandError> {
     let mut topics = client.metadata(None).await?.topics;
     topics.retain(|topic| internal || !is_internal(&topic.name));
-    topics.dyn_sort_by(|one, other| one.name.cmp(&other.name));
+    topics.dyn_sort_by(|first, second| first.name.cmp(&second.name));
     output.show(out, &topics_table(&topics), &topics.iter().map(summary).collect())
 }
 
@@ -246,20 +247,21 @@ async fn describe<W: Write>(
     Ok(())
 }
 
-/// What a partition tells of its offsets.
+/// The offsets of a partition, as its leader reports them.
 #[derive(Default)]
 struct Ends {
     log_start: Option<i64>,
-    /// Why its leader tells none.
+    /// The leader's error, if the lookup of the log start offset has failed.
     error: Option<ErrorCode>,
     stability: Option<Stability>,
     transaction: Option<Oldest>,
-    /// This and the next are asked only of a tiered topic.
+    /// `local_start` and `last_tiered` are looked up only for a tiered topic.
     local_start: Option<i64>,
     last_tiered: Option<i64>,
 }
 
 impl Ends {
+    /// Whether an open transaction hides records from `read_committed` consumers.
     fn is_held(&self) -> bool {
         self.stability.is_some_and(Stability::is_held)
     }
@@ -269,50 +271,59 @@ impl Ends {
     }
 }
 
-/// One for each partition.
+/// Looks up the offsets of each partition, in the order of `topic.partitions`.
 async fn ends(client: &Client, topic: &Topic) -> Result<Vec<Ends>, CommandError> {
-    let wanted = partitions::led(std::slice::from_ref(topic));
-    let starts = log_starts(client, &wanted).await?;
-    let stability = partitions::stability(client, &wanted).await?;
-    let held = stability.iter().filter(|(_, it)| it.is_held()).map(|(at, _)| at.clone());
-    let mut oldest = partitions::oldest(client, &Vec::from_iter(held)).await;
-    let each = topic.partitions.iter().map(|one| {
-        let at = TopicPartition::new(&topic.name, one.index);
-        let start = starts.iter().find(|(it, _)| it.partition == one.index);
-        Ends {
-            log_start: start.and_then(|(_, found)| found.as_ref().ok()).map(|it| it.offset),
-            error: start.and_then(|(_, found)| found.as_ref().err()?.code()),
+    let led_partitions = partitions::led(std::slice::from_ref(topic));
+    let starts = log_starts(client, &led_partitions).await?;
+    let stability = partitions::stability(client, &led_partitions).await?;
+    let held =
+        stability.iter().filter(|(_, stability)| stability.is_held()).map(|(at, _)| at.clone());
+    let held: Vec<_> = held.collect();
+    let mut oldest = partitions::oldest(client, &held).await;
+
+    let mut all_ends = Vec::new();
+    for partition in &topic.partitions {
+        let at = TopicPartition::new(&topic.name, partition.index);
+        let mut ends = Ends {
             stability: stability.get(&at).copied(),
             transaction: oldest.remove(&at),
             ..Ends::default()
+        };
+        match starts.iter().find(|(start_at, _)| start_at.partition == partition.index) {
+            Some((_, Ok(start))) => ends.log_start = Some(start.offset),
+            Some((_, Err(error))) => ends.error = error.code(),
+            None => {}
         }
-    });
-    Ok(each.collect())
+        all_ends.push(ends);
+    }
+    Ok(all_ends)
 }
 
 /// Waits briefly for a leader that is changing, and not at all for a partition that is offline.
 async fn log_starts(
     client: &Client,
-    wanted: &[TopicPartition],
+    led_partitions: &[TopicPartition],
 ) -> Result<Vec<Lookup>, ClientError> {
     const TRIES: u32 = 20;
     const PAUSE: Duration = Duration::from_millis(100);
-    let ask =
-        async || client.try_lookup_offsets(wanted, timestamp::EARLIEST, Asker::Consumer).await;
-    let may_pass = |error: &ClientError| {
+    let ask = async || {
+        client.try_lookup_offsets(led_partitions, timestamp::EARLIEST, Asker::Consumer).await
+    };
+    let is_transient = |error: &ClientError| {
         error.is_retriable() && error.code() != Some(ErrorCode::KafkaStorageError)
     };
     for _ in 1..TRIES {
-        let found = ask().await;
-        let is_waiting = match &found {
-            Ok(all) => all.iter().any(|(_, start)| start.as_ref().is_err_and(may_pass)),
-            Err(error) => may_pass(error),
+        let result = ask().await;
+        let is_waiting = match &result {
+            Ok(starts) => starts.iter().any(|(_, start)| start.as_ref().is_err_and(is_transient)),
+            Err(error) => is_transient(error),
         };
         if !is_waiting {
-            return found;
+            return result;
         }
         // The response replaces the leaders that the client remembers.
-        client.metadata(Some(&Vec::from_iter(wanted.first().map(|at| &*at.topic)))).await?;
+        let topics: Vec<_> = led_partitions.iter().take(1).map(|at| &*at.topic).collect();
+        client.metadata(Some(&topics)).await?;
         tokio::time::sleep(PAUSE).await;
     }
     ask().await
@@ -320,7 +331,7 @@ async fn log_starts(
 
 fn enables_tiering(setting: &Setting) -> bool {
     setting.name == "remote.storage.enable"
-        && setting.value.as_ref().is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
+        && setting.value.as_ref().is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
 }
 
 /// An older broker refuses these lookups, which leaves the offsets unknown.
@@ -329,17 +340,24 @@ async fn add_tiered_ends(
     topic: &Topic,
     ends: &mut [Ends],
 ) -> Result<(), ClientError> {
-    let wanted = partitions::led(std::slice::from_ref(topic));
+    let led_partitions = partitions::led(std::slice::from_ref(topic));
     let find = async |target| -> Result<BTreeMap<i32, i64>, ClientError> {
-        let found = client.try_lookup_offsets(&wanted, target, Asker::Consumer).await?;
-        let found = found.into_iter().filter_map(|(at, it)| Some((at.partition, it.ok()?.offset)));
-        Ok(found.filter(|(_, offset)| 0 <= *offset).collect())
+        let results = client.try_lookup_offsets(&led_partitions, target, Asker::Consumer).await?;
+        let mut offsets = BTreeMap::new();
+        for (at, result) in results {
+            if let Ok(listed) = result
+                && 0 <= listed.offset
+            {
+                offsets.insert(at.partition, listed.offset);
+            }
+        }
+        Ok(offsets)
     };
     let local = find(timestamp::EARLIEST_LOCAL).await?;
     let tiered = find(timestamp::LATEST_TIERED).await?;
-    for (one, ends) in topic.partitions.iter().zip(ends) {
-        ends.local_start = local.get(&one.index).copied();
-        ends.last_tiered = tiered.get(&one.index).copied();
+    for (partition, ends) in topic.partitions.iter().zip(ends) {
+        ends.local_start = local.get(&partition.index).copied();
+        ends.last_tiered = tiered.get(&partition.index).copied();
     }
     Ok(())
 }
@@ -354,7 +372,8 @@ fn heading(topic: &Topic, settings: &[Setting]) -> String {
     text
 }
 
-/// The columns of transactions are there while one holds records back.
+/// Builds the table of partitions. The columns for transactions, tiering and errors appear only if
+/// some partition has a value for them.
 fn partitions_table(topic: &Topic, ends: &[Ends]) -> Table {
     let mut columns = vec![
         right("PARTITION"),
@@ -368,33 +387,35 @@ fn partitions_table(topic: &Topic, ends: &[Ends]) -> Table {
     if ends.iter().any(Ends::is_held) {
         columns.extend([right("LAST-STABLE"), right("TRANSACTION-AGE")]);
     }
-    let common = columns.len();
-    if ends.iter().any(|it| it.local_start.is_some()) {
+    let columns_before_tiered = columns.len();
+    if ends.iter().any(|ends| ends.local_start.is_some()) {
         columns.extend([right("LOCAL-START"), right("LAST-TIERED")]);
     }
-    let without_state = columns.len();
+    let columns_before_state = columns.len();
     if ends.iter().any(|ends| ends.error.is_some()) {
         columns.push(left("STATE"));
     }
     let mut table = Table::new(&columns);
-    for (one, ends) in topic.partitions.iter().zip(ends) {
-        let has_leader = one.leader >= 0;
-        let is_whole = one.in_sync.len() == one.replicas.len();
+    for (partition, ends) in topic.partitions.iter().zip(ends) {
+        let has_leader = partition.leader >= 0;
+        let all_in_sync = partition.in_sync.len() == partition.replicas.len();
         let cells = [
-            Cell::from(one.index),
-            match has_leader {
-                true => Cell::from(one.leader),
-                false => Cell::from("none").toned(Tone::Bad),
+            Cell::from(partition.index),
+            if has_leader {
+                Cell::from(partition.leader)
+            } else {
+                Cell::from("none").toned(Tone::Bad)
             },
-            Cell::known(Some(i64::from(one.leader_epoch)).filter(|epoch| *epoch >= 0)),
-            Cell::from(numbers(&one.replicas)),
-            Cell::from(numbers(&one.in_sync)).toned(match is_whole {
-                true => Tone::Plain,
-                false => Tone::Warning,
+            Cell::known((partition.leader_epoch >= 0).then_some(i64::from(partition.leader_epoch))),
+            Cell::from(numbers(&partition.replicas)),
+            Cell::from(numbers(&partition.in_sync)).toned(if all_in_sync {
+                Tone::Plain
+            } else {
+                Tone::Warning
             }),
             Cell::known(ends.log_start),
-            Cell::known(ends.stability.map(|it| it.high_watermark)),
-            Cell::known(ends.stability.map(|it| it.last_stable)),
+            Cell::known(ends.stability.map(|stability| stability.high_watermark)),
+            Cell::known(ends.stability.map(|stability| stability.last_stable)),
             match ends.transaction_age_ms() {
                 Some(ms) => Cell::from(coordinated::short_span(ms)),
                 None if ends.is_held() => Cell::from("unknown").toned(Tone::Warning),
@@ -407,7 +428,9 @@ fn partitions_table(topic: &Topic, ends: &[Ends]) -> Table {
             Some(code) => Cell::from(code.name()).toned(Tone::Bad),
             None => Cell::known(None),
         };
-        let cells = cells.into_iter().take(common).chain(tiered).take(without_state);
+        // Each `take` drops the cells of a group of columns that is not shown.
+        let cells = cells.into_iter().take(columns_before_tiered);
+        let cells = cells.chain(tiered).take(columns_before_state);
         table.row(cells.chain([state]).take(columns.len()));
     }
     table
@@ -418,37 +441,37 @@ fn numbers(ids: &[i32]) -> String {
 }
 
 fn detail(topic: &Topic, settings: &[Setting], ends: &[Ends]) -> Value {
-    let transaction = |it: &Oldest| {
+    let transaction = |oldest: &Oldest| {
         json!({
-            "transactional_id": it.owner.as_ref().map(|owner| owner.id.as_str()),
-            "producer_id": it.open.producer_id,
-            "first_offset": it.open.first_offset,
+            "transactional_id": oldest.owner.as_ref().map(|owner| owner.id.as_str()),
+            "producer_id": oldest.open.producer_id,
+            "first_offset": oldest.open.first_offset,
         })
     };
-    let partition = |(one, ends): (&crate::client::Partition, &Ends)| {
+    let partition_json = |(partition, ends): (&crate::client::Partition, &Ends)| {
         json!({
-            "partition": one.index,
-            "leader": one.leader,
-            "leader_epoch": one.leader_epoch,
-            "replicas": one.replicas,
-            "in_sync": one.in_sync,
+            "partition": partition.index,
+            "leader": partition.leader,
+            "leader_epoch": partition.leader_epoch,
+            "replicas": partition.replicas,
+            "in_sync": partition.in_sync,
             "error": ends.error.map(ErrorCode::name),
             "log_start_offset": ends.log_start,
             "local_start_offset": ends.local_start,
             "last_tiered_offset": ends.last_tiered,
-            "high_watermark": ends.stability.map(|it| it.high_watermark),
-            "last_stable_offset": ends.stability.map(|it| it.last_stable),
+            "high_watermark": ends.stability.map(|stability| stability.high_watermark),
+            "last_stable_offset": ends.stability.map(|stability| stability.last_stable),
             "oldest_open_transaction_age_ms": ends.transaction_age_ms(),
             "oldest_open_transaction": ends.transaction.as_ref().map(transaction),
         })
     };
     let configs: serde_json::Map<String, Value> =
-        settings.iter().map(|one| (one.name.clone(), json!(one.value))).collect();
+        settings.iter().map(|setting| (setting.name.clone(), json!(setting.value))).collect();
     json!({
         "topic": topic.name,
         "id": topic.id.to_string(),
         "configs": configs,
-        "partitions": topic.partitions.iter().zip(ends).map(partition).collect::<Vec<_>>(),
+        "partitions": topic.partitions.iter().zip(ends).map(partition_json).collect::<Vec<_>>(),
     })
 }
 
@@ -479,38 +502,40 @@ async fn trim<W: Write>(
     let mut total = 0;
     let mut cuts = Vec::new();
     // No partition is trimmed unless the offset suits all of them.
-    for one in partitions_of(&topic, partition)? {
-        let find = async |target| client.list_offsets(name, one.partition, target).await;
+    for at in partitions_of(&topic, partition)? {
+        let find = async |target| client.list_offsets(name, at.partition, target).await;
         let first = find(timestamp::EARLIEST).await?.offset;
         let offset = match before {
             From::Earliest => first,
             From::Latest => -1,
             From::Offset(offset) => offset,
-            // No record is that young: all of them go.
+            // If no record is that recent, the lookup returns -1, and all records are deleted.
             From::Time(when) => find(when.ms(time::now_ms())).await?.offset,
         };
         let end = find(timestamp::LATEST).await?.offset;
         if first < offset {
-            in_range(offset, one.partition, first, end)
+            in_range(offset, at.partition, first, end)
                 .map_err(|why| CommandError::Usage(why.to_string()))?;
         }
-        cuts.push(Cut { at: one, offset, first, end });
+        cuts.push(Cut { at, offset, first, end });
     }
-    for Cut { at: one, offset, first, end } in cuts {
-        let start = match deletion.dry_run {
-            true if offset == -1 => end,
-            true => offset.max(first),
-            false => client.delete_records(&one, offset).await?,
+    for Cut { at, offset, first, end } in cuts {
+        let start = if !deletion.dry_run {
+            client.delete_records(&at, offset).await?
+        } else if offset == -1 {
+            end
+        } else {
+            offset.max(first)
         };
         total += start - first;
-        table.row([Cell::from(name), Cell::from(one.partition), Cell::from(start)]);
+        table.row([Cell::from(name), Cell::from(at.partition), Cell::from(start)]);
         json.push(json!({
-            "topic": name, "partition": one.partition, "log_start_offset": start,
+            "topic": name, "partition": at.partition, "log_start_offset": start,
         }));
     }
     output.show(out, &table, &Value::Array(json))?;
     if !output.json {
-        // Offsets, since compaction leaves gaps.
+        // The total counts offsets, not records, since compaction leaves gaps.
         let count = output::plural(total, "offset");
         output::say(&format!("{} the records at {count}", deletion.verb()));
     }
@@ -525,17 +550,16 @@ pub(super) fn partitions_of(
     topic: &Topic,
     only: Option<i32>,
 ) -> Result<Vec<TopicPartition>, CommandError> {
-    let indexes = topic.partitions.iter().map(|one| one.index);
-    let wanted = indexes.filter(|index| only.is_none_or(|only| only == *index));
-    let found: Vec<_> = wanted.map(|index| TopicPartition::new(&topic.name, index)).collect();
+    let indexes = topic.partitions.iter().map(|partition| partition.index);
+    let indexes = indexes.filter(|index| only.is_none_or(|only| only == *index));
+    let selected: Vec<_> = indexes.map(|index| TopicPartition::new(&topic.name, index)).collect();
     match only {
-        Some(partition) if found.is_empty() => {
-            let (topic, count) = (&topic.name, topic.partitions.len());
-            let count = output::plural(count, "partition");
-            let text = format!("topic {topic} has {count}, none is {partition}");
+        Some(partition) if selected.is_empty() => {
+            let count = output::plural(topic.partitions.len(), "partition");
+            let text = format!("topic {} has {count}, none is {partition}", topic.name);
             Err(CommandError::Usage(text))
         }
-        _ => Ok(found),
+        _ => Ok(selected),
     }
 }
 
@@ -559,23 +583,25 @@ async fn look_up(client: &Client, name: &str) -> Result<Topic, ClientError> {
     Ok(topic)
 }
 
-/// Like [`find`], but has a missing topic created where the broker allows that, and says so: the
-/// name may be a slip.
+/// Works like [`find`], but lets the broker create a missing topic if it allows that. The creation
+/// is reported, because the name may be a typo.
 ///
 /// # Errors
-/// As [`find`], once waiting is no use.
+/// The errors of [`find`], if the topic does not appear in time.
 pub(super) async fn find_or_create(client: &Client, name: &str) -> Result<Topic, CommandError> {
     const TRIES: u32 = 50;
     const PAUSE: Duration = Duration::from_millis(100);
     let is_new = match look_up(client, name).await {
-        Err(error) if is_coming(&error) => error.code() != Some(ErrorCode::LeaderNotAvailable),
+        Err(error) if may_be_in_creation(&error) => {
+            error.code() != Some(ErrorCode::LeaderNotAvailable)
+        }
         other => return Ok(other?),
     };
     let creating = ClientOptions { auto_create: true, ..client.options().clone() };
     let creating = client.sibling(creating).await?;
     for _ in 0..TRIES {
         match look_up(&creating, name).await {
-            Err(error) if is_coming(&error) => tokio::time::sleep(PAUSE).await,
+            Err(error) if may_be_in_creation(&error) => tokio::time::sleep(PAUSE).await,
             Ok(_) | Err(_) => break,
         }
     }
@@ -593,7 +619,7 @@ pub(super) async fn find_or_create(client: &Client, name: &str) -> Result<Topic,
     Ok(topic)
 }
 
-fn is_coming(error: &ClientError) -> bool {
+fn may_be_in_creation(error: &ClientError) -> bool {
     let coming = [ErrorCode::UnknownTopicOrPartition, ErrorCode::LeaderNotAvailable];
     error.code().is_some_and(|code| coming.contains(&code))
 }

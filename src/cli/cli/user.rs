@@ -39,7 +39,7 @@ pub async fn run(command: &User, out: &mut impl Write) -> Result<(), CommandErro
         }
         User::Delete(account) => (account, "deleted", delete(account).await?),
     };
-    let names = Vec::from_iter(changed.into_iter().map(|it| Mechanism::Scram(it).name()));
+    let names: Vec<_> = changed.into_iter().map(|scram| Mechanism::Scram(scram).name()).collect();
     let line = format!("{verb} the password of user {name:?} for {}", names.join(" and "));
     server.output().line(out, &line, &json!({"user": name, verb: names}))
 }
@@ -51,7 +51,7 @@ pub(super) fn password(file: Option<&Path>, variable: &str) -> Result<String, St
         terminal
             .write_str(prompt)
             .and_then(|()| terminal.read_secure_line())
-            .map_err(|it| it.to_string())
+            .map_err(|error| error.to_string())
     };
     let warn = |text: String| super::output::say(&format!("warning: {text}"));
     let password = match (file, std::env::var_os(variable)) {
@@ -62,7 +62,10 @@ pub(super) fn password(file: Option<&Path>, variable: &str) -> Result<String, St
         _ if io::stdin().is_terminal() => {
             let first = ask("password: ")?;
             let second = ask("again: ")?;
-            (first == second).then_some(first).ok_or("the two passwords differ")?
+            if first != second {
+                return Err("the two passwords differ".to_owned());
+            }
+            first
         }
         _ => read_password(Path::new("/dev/stdin"), warn)
             .map_err(|why| format!("{why}; or use --password-file or {variable}"))?,
@@ -70,11 +73,12 @@ pub(super) fn password(file: Option<&Path>, variable: &str) -> Result<String, St
     if password.is_empty() { Err("the password is empty".to_owned()) } else { Ok(password) }
 }
 
-fn chosen(account: &Account) -> Vec<Scram> {
-    account.mechanism.map_or(Scram::ALL.to_vec(), |one| vec![one])
+fn mechanisms(account: &Account) -> Vec<Scram> {
+    account.mechanism.map_or(Scram::ALL.to_vec(), |scram| vec![scram])
 }
 
-/// A request for each mechanism: Kafka refuses one that names a user twice.
+/// Sets the password, with one request for each mechanism, because Kafka refuses a request that
+/// names a user twice.
 async fn add(
     account: &Account,
     password: &str,
@@ -84,7 +88,7 @@ async fn add(
         return Err(CommandError::Usage(format!("User: is for ACLs; the name is {bare:?}")));
     }
     let connection = account.server.server.connect().await?.controller().await?;
-    for scram in chosen(account) {
+    for scram in mechanisms(account) {
         let salt = scram::random_word();
         let change = ScramCredentialUpsertion::default()
             .with_name(account.name.clone().into())
@@ -94,14 +98,14 @@ async fn add(
             .with_salt(salt.into());
         alter(&connection, &Alter::default().with_upsertions(vec![change])).await?;
     }
-    Ok(chosen(account))
+    Ok(mechanisms(account))
 }
 
 async fn delete(account: &Account) -> Result<Vec<Scram>, CommandError> {
     let connection = account.server.server.connect().await?.controller().await?;
     let mut deleted = Vec::new();
     let mut missing = None;
-    for scram in chosen(account) {
+    for scram in mechanisms(account) {
         let change = ScramCredentialDeletion::default()
             .with_name(account.name.clone().into())
             .with_mechanism(scram.code());
@@ -113,16 +117,21 @@ async fn delete(account: &Account) -> Result<Vec<Scram>, CommandError> {
             Err(error) => return Err(error.into()),
         }
     }
-    let advice = "list users with: uringlog user list".to_owned();
-    missing
-        .filter(|_| deleted.is_empty())
-        .map_or(Ok(deleted), |error| Err(CommandError::Advised { error, advice }))
+    if deleted.is_empty()
+        && let Some(error) = missing
+    {
+        let advice = "list users with: uringlog user list".to_owned();
+        return Err(CommandError::Advised { error, advice });
+    }
+    Ok(deleted)
 }
 
 async fn alter(connection: &Connection, request: &Alter) -> Result<(), ClientError> {
-    connection.ask(request).await?.results.into_iter().try_for_each(|result| {
-        check(result.error_code, result.error_message, format!("changing user {:?}", &*result.user))
-    })
+    for result in connection.ask(request).await?.results {
+        let what = format!("changing user {:?}", &*result.user);
+        check(result.error_code, result.error_message, what)?;
+    }
+    Ok(())
 }
 
 fn check(code: i16, message: Option<StrBytes>, what: String) -> Result<(), ClientError> {
@@ -134,16 +143,20 @@ async fn list(server: &Server, out: &mut impl Write) -> Result<(), CommandError>
     let connection = server.server.connect().await?.any_connection().await?;
     let response = connection.ask(&Describe::default().with_users(None)).await?;
     check(response.error_code, response.error_message, "listing users".to_owned())?;
-    let name = |code| Scram::of_code(code).map_or("unknown", |it| Mechanism::Scram(it).name());
-    let mut rows = Vec::from_iter(response.results.iter().flat_map(|result| {
-        result.credential_infos.iter().map(|it| (&*result.user, name(it.mechanism), it.iterations))
-    }));
+    let name =
+        |code| Scram::of_code(code).map_or("unknown", |scram| Mechanism::Scram(scram).name());
+    let mut rows = Vec::new();
+    for result in &response.results {
+        for credential in &result.credential_infos {
+            rows.push((&*result.user, name(credential.mechanism), credential.iterations));
+        }
+    }
     rows.dyn_sort();
     let mut table = Table::new(&[left("USER"), left("MECHANISM"), right("ITERATIONS")]);
-    let mut all = Vec::new();
+    let mut entries = Vec::new();
     for (user, mechanism, iterations) in rows {
         table.row([user, mechanism, &iterations.to_string()].map(Cell::from));
-        all.push(json!({"user": user, "mechanism": mechanism, "iterations": iterations}));
+        entries.push(json!({"user": user, "mechanism": mechanism, "iterations": iterations}));
     }
-    server.output().show(out, &table, &all.into())
+    server.output().show(out, &table, &entries.into())
 }

@@ -11,9 +11,10 @@ pub struct Version {
 }
 
 impl Version {
-    /// From git's log of HEAD, whose lines begin `OLD NEW`. Constant, so that the log itself, with
-    /// its names and addresses, stays out of the program.
+    /// Takes the commit from git's reflog of HEAD, whose lines begin `OLD NEW`. The function is
+    /// `const`, so that the reflog, with its names and addresses, stays out of the binary.
     pub const fn from_head_log(log: &[u8]) -> Version {
+        // Find the start of the last line, and then the space before `NEW`.
         let mut at = log.trim_ascii_end().len();
         while at > 0 && log[at - 1] != b'\n' {
             at -= 1;
@@ -21,14 +22,18 @@ impl Version {
         while at < log.len() && log[at] != b' ' {
             at += 1;
         }
-        Version { commit: log.split_at(at).1.trim_ascii().first_chunk().copied() }
+        let (_, rest) = log.split_at(at);
+        Version { commit: rest.trim_ascii().first_chunk().copied() }
     }
 }
 
 impl fmt::Display for Version {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(env!("CARGO_PKG_VERSION"))?;
-        self.commit.map_or(Ok(()), |commit| write!(f, " ({})", commit.escape_ascii()))
+        if let Some(commit) = self.commit {
+            write!(f, " ({})", commit.escape_ascii())?;
+        }
+        Ok(())
     }
 }
 

@@ -1,4 +1,4 @@
-//! `uringlog acl`: who may do what.
+//! `uringlog acl`: lists, adds and removes the entries of access control lists (ACLs).
 
 mod selection;
 
@@ -33,12 +33,13 @@ pub async fn run(action: &args::Acl, out: &mut impl Write) -> Result<(), Command
             (change, acls, "added")
         }
         args::Acl::Remove { principal, if_exists, change } => {
-            let filters = doomed(change, principal).map_err(CommandError::Usage)?;
-            let acls = match change.dry_run {
-                true => find(&change.server, &filters).await?,
-                false => change.server.server.connect().await?.delete_acls(&filters).await?,
+            let filters = removal_filters(change, principal).map_err(CommandError::Usage)?;
+            let acls = if change.dry_run {
+                find(&change.server, &filters).await?
+            } else {
+                change.server.server.connect().await?.delete_acls(&filters).await?
             };
-            // Whoever takes a right away must not believe it gone when it isn't.
+            // A removal that matches nothing fails, so that nobody believes that a right is gone.
             if acls.is_empty() && !if_exists {
                 let why = "no ACL has exactly this resource, pattern, principal, host and \
                            operation; see `uringlog acl list`, or use --if-exists";
@@ -49,12 +50,15 @@ pub async fn run(action: &args::Acl, out: &mut impl Write) -> Result<(), Command
     };
     let acls = BTreeSet::from_iter(acls);
     show(&change.server, &acls, out)?;
-    let mood = if change.dry_run { "would be " } else { "" };
-    output::say(&format!("{} {mood}{verb}", output::plural(acls.len(), "ACL")));
+    let conditional = if change.dry_run { "would be " } else { "" };
+    output::say(&format!("{} {conditional}{verb}", output::plural(acls.len(), "ACL")));
     Ok(())
 }
 
-fn doomed(change: &args::acl::Change, principals: &[String]) -> Result<Vec<AclFilter>, String> {
+fn removal_filters(
+    change: &args::acl::Change,
+    principals: &[String],
+) -> Result<Vec<AclFilter>, String> {
     if !change.allow_principal.is_empty() || !change.deny_principal.is_empty() {
         return selection::removals(change);
     }
@@ -67,11 +71,11 @@ fn doomed(change: &args::acl::Change, principals: &[String]) -> Result<Vec<AclFi
 
 async fn find(server: &Server, filters: &[AclFilter]) -> Result<Vec<Acl>, CommandError> {
     let client = server.server.connect().await?;
-    let mut found = Vec::new();
+    let mut acls = Vec::new();
     for filter in filters {
-        found.extend(client.acls(filter).await?);
+        acls.extend(client.acls(filter).await?);
     }
-    Ok(found)
+    Ok(acls)
 }
 
 fn show(server: &Server, acls: &BTreeSet<Acl>, out: &mut impl Write) -> Result<(), CommandError> {

@@ -1,5 +1,5 @@
-//! From options to the ACLs that they mean. A broker stores any text, so what could never match a
-//! client is refused here.
+//! Translates command-line options into ACLs and ACL filters. A broker stores any text, so this
+//! module refuses ACLs that could never match a client.
 
 use std::net::IpAddr;
 
@@ -11,7 +11,8 @@ use crate::format::acl::{
 };
 use crate::format::names::TopicName;
 
-/// All ACLs of these resources and principals; none of either means any.
+/// Returns filters for all ACLs of these resources and principals. An empty list of resources or of
+/// principals matches any.
 pub fn all_of(resources: &Resources, principals: &[String]) -> Vec<AclFilter> {
     let of_resource = |(kind, name): (_, &str)| AclFilter {
         resource_type: Some(kind),
@@ -26,10 +27,13 @@ pub fn all_of(resources: &Resources, principals: &[String]) -> Vec<AclFilter> {
     if principals.is_empty() {
         return filters;
     }
-    let each = principals.iter().flat_map(|principal| {
-        filters.iter().map(|it| AclFilter { principal: Some(principal.clone()), ..it.clone() })
-    });
-    each.collect()
+    let mut per_principal = Vec::new();
+    for principal in principals {
+        for filter in &filters {
+            per_principal.push(AclFilter { principal: Some(principal.clone()), ..filter.clone() });
+        }
+    }
+    per_principal
 }
 
 /// The ACLs to add.
@@ -41,18 +45,21 @@ pub fn additions(change: &Change) -> Result<Vec<Acl>, String> {
         let acl = Acl { pattern, host: host(&acl.host)?, ..acl };
         check(&acl).map(|()| acl)
     };
-    spelled_out(change)?.into_iter().map(finish).collect()
+    expand(change)?.into_iter().map(finish).collect()
 }
 
 /// The filters for the ACLs to remove. They aren't validated, as other tools may have added
 /// anything.
 pub fn removals(change: &Change) -> Result<Vec<AclFilter>, String> {
     let mut filters = Vec::new();
-    for acl in spelled_out(change)? {
-        let as_added = host(&acl.host).ok().filter(|it| *it != acl.host);
-        let filter =
-            AclFilter { pattern: pattern(&change.resources, acl.resource_type), ..acl.into() };
-        filters.extend(as_added.map(|it| AclFilter { host: Some(it), ..filter.clone() }));
+    for acl in expand(change)? {
+        // `acl add` stores a host in its normalized form, so both spellings are removed.
+        let other_spelling = host(&acl.host).ok().filter(|normalized| *normalized != acl.host);
+        let pattern = pattern(&change.resources, acl.resource_type);
+        let filter = AclFilter { pattern, ..acl.into() };
+        if let Some(host) = other_spelling {
+            filters.push(AclFilter { host: Some(host), ..filter.clone() });
+        }
         filters.push(filter);
     }
     Ok(filters)
@@ -67,12 +74,15 @@ pub fn named(resources: &Resources) -> impl Iterator<Item = (ResourceType, &str)
         (ResourceType::DelegationToken, &resources.delegation_token),
         (ResourceType::User, &resources.user_principal),
     ];
-    let each =
-        lists.into_iter().flat_map(|(kind, all)| all.iter().map(move |it| (kind, it.trim())));
-    each.chain(resources.cluster.first().map(|_| (ResourceType::Cluster, CLUSTER_NAME)))
+    let by_name = lists
+        .into_iter()
+        .flat_map(|(kind, names)| names.iter().map(move |name| (kind, name.trim())));
+    let has_cluster = !resources.cluster.is_empty();
+    by_name.chain(has_cluster.then_some((ResourceType::Cluster, CLUSTER_NAME)))
 }
 
-/// The cluster has one name, which is no prefix.
+/// Returns the pattern for a kind of resource. The cluster has only one name, so its ACLs are never
+/// prefixed.
 fn pattern(resources: &Resources, kind: ResourceType) -> PatternFilter {
     match (kind, resources.pattern) {
         (ResourceType::Cluster, PatternFilter::Only(_)) => {
@@ -82,8 +92,8 @@ fn pattern(resources: &Resources, kind: ResourceType) -> PatternFilter {
     }
 }
 
-/// Each resource with each of its operations, for each principal and host; all of them literal.
-fn spelled_out(change: &Change) -> Result<Vec<Acl>, String> {
+/// Returns a literal ACL for each combination of resource, operation, principal and host.
+fn expand(change: &Change) -> Result<Vec<Acl>, String> {
     let anywhere = [WILDCARD.to_owned()];
     let mut subjects = Vec::new();
     let mut acls = Vec::new();
@@ -91,7 +101,8 @@ fn spelled_out(change: &Change) -> Result<Vec<Acl>, String> {
         (Permission::Allow, &change.allow_principal, &change.allow_host[..]),
         (Permission::Deny, &change.deny_principal, &change.deny_host[..]),
     ] {
-        for host in if hosts.is_empty() { &anywhere } else { hosts } {
+        let hosts = if hosts.is_empty() { &anywhere } else { hosts };
+        for host in hosts {
             subjects.extend(principals.iter().map(|principal| (permission, principal, host)));
         }
     }
@@ -130,7 +141,7 @@ fn operations(change: &Change, kind: ResourceType) -> Result<&[Operation], Strin
     })
 }
 
-/// As Java prints it: Kafka compares the text.
+/// Normalizes a host to the form that Java prints, because Kafka compares hosts as text.
 fn host(text: &str) -> Result<String, String> {
     match text.parse::<IpAddr>() {
         Ok(address) => Ok(java_address(address)),
@@ -139,12 +150,13 @@ fn host(text: &str) -> Result<String, String> {
     }
 }
 
-fn check(
-    Acl { resource_type, name, pattern, principal, operation, .. }: &Acl,
-) -> Result<(), String> {
+/// Refuses an ACL that could never match a request.
+fn check(acl: &Acl) -> Result<(), String> {
+    let Acl { resource_type, name, pattern, principal, operation, .. } = acl;
     let possible = resource_type.operations();
     if *operation != Operation::All && !possible.contains(operation) {
-        let names = Vec::from_iter(possible.iter().map(|it| it.name())).join(", ");
+        let names: Vec<_> = possible.iter().map(|operation| operation.name()).collect();
+        let names = names.join(", ");
         return Err(format!(
             "a {} has no {}, only {names}",
             resource_type.name(),
@@ -152,10 +164,8 @@ fn check(
         ));
     }
     let (kind, user) = principal.split_once(':').expect("it was parsed");
-    if user.is_empty()
-        || user.contains("User:")
-        || (kind != "User" && kind.eq_ignore_ascii_case("User"))
-    {
+    let has_wrong_case = kind != "User" && kind.eq_ignore_ascii_case("User");
+    if user.is_empty() || user.contains("User:") || has_wrong_case {
         return Err(format!("{principal:?} would match no client: write one User:NAME an option"));
     }
     if name == WILDCARD && *pattern == PatternType::Literal {

@@ -1,5 +1,5 @@
-//! `uringlog bench consume`: one fetch in flight at each leader, from the beginning to the end that
-//! the topic has at the start.
+//! `uringlog bench consume`: reads a topic from its beginning to the end that it had when the run
+//! started. One fetch is in flight at each leader.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -18,61 +18,61 @@ use crate::client::{
 };
 use crate::units::u64_of;
 
-/// Responses that wait to be counted.
+/// The number of responses that may wait to be counted.
 const RESPONSES_MAX: usize = 16;
 
-/// What a response brought.
-struct Counted {
+/// The measurements of one fetch response.
+struct FetchStats {
     records: u64,
     bytes: u64,
     latency: Duration,
 }
 
-/// A partition with the offset where it is done.
-struct Place {
+/// The next fetch of a partition, and the offset at which reading ends.
+struct Cursor {
     from: FetchFrom,
     end: i64,
 }
 
-/// The places of each leader, by its address.
-type Leaders = BTreeMap<String, Vec<Place>>;
+/// The cursors of each leader's partitions, by the leader's address.
+type Leaders = BTreeMap<String, Vec<Cursor>>;
 
 pub(super) async fn run(client: &Client, options: &BenchConsume) -> Result<Summary, CommandError> {
     let mut interrupt = Interrupt::install()?;
-    let found = topic::find(client, options.topic.as_str()).await?;
-    let wanted = topic::partitions_of(&found, None)?;
-    let (leaders, held) = places(client, &wanted, options.partition_bytes).await?;
+    let metadata = topic::find(client, options.topic.as_str()).await?;
+    let wanted = topic::partitions_of(&metadata, None)?;
+    let (leaders, offset_count) = cursors(client, &wanted, options.partition_bytes).await?;
     let (sender, mut responses) = mpsc::channel(RESPONSES_MAX);
     let start = Instant::now();
     let mut tasks: JoinSet<Result<(), ClientError>> = JoinSet::new();
-    for places in leaders.into_values() {
-        tasks.spawn(read(client.clone(), places, sender.clone()));
+    for cursors in leaders.into_values() {
+        tasks.spawn(read(client.clone(), cursors, sender.clone()));
     }
     drop(sender);
     let limit = options.duration.map_or(Duration::MAX, |span| {
         Duration::from_millis(u64::try_from(span.0).expect("a span is not negative"))
     });
-    let wanted = options.records.unwrap_or(held);
+    let wanted = options.records.unwrap_or(offset_count);
     let bar = output::progress(Some(wanted));
     let mut records = 0;
     let mut bytes = 0;
     let mut latencies = Latencies::new();
     while records < wanted && start.elapsed() < limit {
-        let counted = tokio::select! {
-            counted = responses.recv() => counted,
+        let stats = tokio::select! {
+            stats = responses.recv() => stats,
             () = interrupt.wait() => None,
         };
-        let Some(Counted { records: more, bytes: size, latency }) = counted else { break };
-        records += more;
-        bytes += size;
-        latencies.record(latency, 1);
+        let Some(stats) = stats else { break };
+        records += stats.records;
+        bytes += stats.bytes;
+        latencies.record(stats.latency, 1);
         bar.set_message(output::byte_rate(bytes, start.elapsed()));
         bar.set_position(records);
     }
     let elapsed = start.elapsed();
     bar.finish_and_clear();
-    while let Some(Some(ended)) = tasks.try_join_next().map(Some) {
-        ended.expect("a task neither panics nor is cancelled")?;
+    while let Some(outcome) = tasks.try_join_next() {
+        outcome.expect("a task neither panics nor is cancelled")?;
     }
     let settings = json!({
         "topic": options.topic.as_str(), "partition_bytes": options.partition_bytes,
@@ -82,8 +82,8 @@ pub(super) async fn run(client: &Client, options: &BenchConsume) -> Result<Summa
     Ok(Summary { what, latency_of, records, bytes, elapsed, latencies, settings })
 }
 
-/// Where to read, and how many offsets that is in all.
-async fn places(
+/// Returns a cursor at the start of each partition, and the total number of offsets to read.
+async fn cursors(
     client: &Client,
     wanted: &[TopicPartition],
     bytes_max: i32,
@@ -91,41 +91,41 @@ async fn places(
     let starts = client.lookup_offsets(wanted, timestamp::EARLIEST, Asker::Consumer).await?;
     let ends = client.lookup_offsets(wanted, timestamp::LATEST, Asker::Consumer).await?;
     let mut leaders: Leaders = BTreeMap::new();
-    let mut held: u64 = 0;
+    let mut offset_count: u64 = 0;
     for ((at, start), (_, end)) in starts.into_iter().zip(ends) {
         let start = start?.offset;
         let end = end?.offset;
-        held += u64::try_from(end - start).unwrap_or(0);
+        offset_count += u64::try_from(end - start).unwrap_or(0);
         let topic = at.topic;
         let partition = at.partition;
         let leader = client.leader_address(&topic, partition).await?;
         let from = FetchFrom { topic, partition, offset: start, bytes_max };
-        leaders.entry(leader).or_default().push(Place { from, end });
+        leaders.entry(leader).or_default().push(Cursor { from, end });
     }
-    Ok((leaders, held))
+    Ok((leaders, offset_count))
 }
 
 async fn read(
     client: Client,
-    mut places: Vec<Place>,
-    responses: mpsc::Sender<Counted>,
+    mut cursors: Vec<Cursor>,
+    responses: mpsc::Sender<FetchStats>,
 ) -> Result<(), ClientError> {
-    let mut progress = Instant::now();
+    let mut last_success = Instant::now();
     loop {
-        places.retain(|place| place.from.offset < place.end);
-        if places.is_empty() {
+        cursors.retain(|cursor| cursor.from.offset < cursor.end);
+        if cursors.is_empty() {
             return Ok(());
         }
-        match fetch(&client, &mut places).await {
-            Ok(counted) => {
-                progress = Instant::now();
-                if responses.send(counted).await.is_err() {
+        match fetch(&client, &mut cursors).await {
+            Ok(stats) => {
+                last_success = Instant::now();
+                if responses.send(stats).await.is_err() {
                     return Ok(());
                 }
             }
             Err(error) => {
                 let may_move = client.has_several_brokers() && error.is_retriable();
-                if !may_move || client.options().timeout < progress.elapsed() {
+                if !may_move || client.options().timeout < last_success.elapsed() {
                     return Err(error);
                 }
                 client.forget_leaders();
@@ -135,13 +135,14 @@ async fn read(
     }
 }
 
-/// Asks the leader of the first place for those that it leads: all, unless some have moved.
-async fn fetch(client: &Client, places: &mut [Place]) -> Result<Counted, ClientError> {
-    let leader = client.leader_address(&places[0].from.topic, places[0].from.partition).await?;
-    let mut from = Vec::with_capacity(places.len());
-    for place in places.iter() {
-        if client.leader_address(&place.from.topic, place.from.partition).await? == leader {
-            from.push(place.from.clone());
+/// Fetches from the leader of the first cursor all partitions that it leads, and advances their
+/// cursors. That covers every cursor unless leaders have moved.
+async fn fetch(client: &Client, cursors: &mut [Cursor]) -> Result<FetchStats, ClientError> {
+    let leader = client.leader_address(&cursors[0].from.topic, cursors[0].from.partition).await?;
+    let mut from = Vec::with_capacity(cursors.len());
+    for cursor in cursors.iter() {
+        if client.leader_address(&cursor.from.topic, cursor.from.partition).await? == leader {
+            from.push(cursor.from.clone());
         }
     }
     let connection = client.connection_to(&leader).await?;
@@ -149,20 +150,23 @@ async fn fetch(client: &Client, places: &mut [Place]) -> Result<Counted, ClientE
     let request = encode_fetch(&connection, &from, FetchLimits::default())?;
     let version = request.header.version;
     let body = connection.exchange(request).await?;
-    let mut counted = Counted { records: 0, bytes: 0, latency: sent.elapsed() };
-    let all = decode_fetched(&connection, version, body)?;
-    all.iter().try_for_each(|it| it.check())?;
-    for fetched in all {
-        counted.bytes += u64_of(fetched.records.len());
-        let own = places.iter_mut().find(|place| place.from.partition == fetched.partition);
-        let Some(place) = own else { continue };
+    let mut stats = FetchStats { records: 0, bytes: 0, latency: sent.elapsed() };
+    let partitions = decode_fetched(&connection, version, body)?;
+    for fetched in &partitions {
+        fetched.check()?;
+    }
+
+    for fetched in partitions {
+        stats.bytes += u64_of(fetched.records.len());
+        let matching = cursors.iter_mut().find(|cursor| cursor.from.partition == fetched.partition);
+        let Some(cursor) = matching else { continue };
         for batch in Batches::new(&fetched.records) {
             let (header, _) = batch.map_err(|error| {
                 ClientError::Argument(format!("partition {}: {error}", fetched.partition))
             })?;
-            counted.records += u64::try_from(header.record_count).unwrap_or(0);
-            place.from.offset = place.from.offset.max(last_offset(&header).saturating_add(1));
+            stats.records += u64::try_from(header.record_count).unwrap_or(0);
+            cursor.from.offset = cursor.from.offset.max(last_offset(&header).saturating_add(1));
         }
     }
-    Ok(counted)
+    Ok(stats)
 }

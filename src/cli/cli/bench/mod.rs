@@ -1,4 +1,4 @@
-//! `uringlog bench`: how fast a broker takes and gives records, from one client on one thread.
+//! `uringlog bench`: measures how fast one client on one thread can produce and consume.
 
 mod consume;
 
@@ -14,10 +14,10 @@ use super::args;
 use super::command::{self, CommandError};
 use crate::units::usize_of;
 
-/// What a batch of one record holds beside the value.
+/// The bytes that a batch of one record needs in addition to the value.
 const FRAMING_BYTES_MAX: u32 = 100;
 
-/// Runs the command; SIGINT ends the measurement and shows what there is.
+/// Runs the command. SIGINT ends the measurement early and shows the results so far.
 ///
 /// # Errors
 /// [`CommandError`].

@@ -18,19 +18,24 @@ use crate::client::{Acks, Client, ClientError, Target};
 use crate::format::record::{BatchBuilder, NewRecord};
 use crate::units::{Timestamp, usize_of};
 
-/// Records, unless number or duration are said.
+/// The number of records to send if neither a number nor a duration is given.
 const RECORDS_DEFAULT: u64 = 1_000_000;
 
-/// A batch on its way.
-struct Sent {
+/// A batch that awaits its response.
+struct SentBatch {
     first: u64,
     records: u64,
-    /// When it was handed to the client, from the start.
+    /// The time at which the batch was handed to the client, from the start of the run.
     at: Duration,
 }
 
-/// What has become of a batch, and when.
-type Answered = (Sent, Duration, Result<(), ClientError>);
+/// The outcome of a produce request.
+struct Completion {
+    batch: SentBatch,
+    /// The time of the response, from the start of the run.
+    at: Duration,
+    result: Result<(), ClientError>,
+}
 
 struct Run<'a> {
     client: &'a Client,
@@ -43,14 +48,14 @@ struct Run<'a> {
     batches: usize,
     acknowledged: u64,
     latencies: Latencies,
-    requests: JoinSet<Answered>,
+    requests: JoinSet<Completion>,
     bar: ProgressBar,
 }
 
 pub(super) async fn run(client: &Client, options: &BenchProduce) -> Result<Summary, CommandError> {
     let mut interrupt = Interrupt::install()?;
     let topic = topic::find(client, options.topic.as_str()).await?;
-    let partitions = topic.partitions.iter().map(|one| one.index).collect();
+    let partitions = topic.partitions.iter().map(|partition| partition.index).collect();
     let value = value(usize_of(u64::from(options.size)));
     let record_bytes = NewRecord::value(Timestamp(0), &value).bytes_max();
     let records = match (options.records, options.duration) {
@@ -116,23 +121,24 @@ impl Run<'_> {
         tokio::select! {
             biased;
             () = tokio::time::sleep_until(until) => Ok(()),
-            answered = self.requests.join_next(), if !self.requests.is_empty() => {
-                self.take(answered)
+            completion = self.requests.join_next(), if !self.requests.is_empty() => {
+                self.complete(completion)
             }
         }
     }
 
     async fn await_response(&mut self) -> Result<(), CommandError> {
-        let answered = self.requests.join_next().await;
-        self.take(answered)
+        let completion = self.requests.join_next().await;
+        self.complete(completion)
     }
 
-    fn take(
+    fn complete(
         &mut self,
-        answered: Option<Result<Answered, tokio::task::JoinError>>,
+        completion: Option<Result<Completion, tokio::task::JoinError>>,
     ) -> Result<(), CommandError> {
-        let Some(answered) = answered else { return Ok(()) };
-        let (sent, done, result) = answered.expect("a task neither panics nor is cancelled");
+        let Some(completion) = completion else { return Ok(()) };
+        let Completion { batch: sent, at: done, result } =
+            completion.expect("a task neither panics nor is cancelled");
         result?;
         self.acknowledged += sent.records;
         if self.schedule.rate.is_none() {
@@ -152,7 +158,7 @@ impl Run<'_> {
         let at = self.start.elapsed();
         let batch = self.batch(records);
         let partition = self.partitions[self.batches % self.partitions.len()];
-        let sent = Sent { first: self.sent, records, at };
+        let sent = SentBatch { first: self.sent, records, at };
         self.sent += records;
         self.batches += 1;
         let client = self.client.clone();
@@ -162,14 +168,16 @@ impl Run<'_> {
         self.requests.spawn(async move {
             let target = Target { topic: topic.as_str(), partition, acks };
             let result = client.produce(target, batch).await.map(drop);
-            (sent, start.elapsed(), result)
+            Completion { batch: sent, at: start.elapsed(), result }
         });
     }
 
     fn batch(&self, records: u64) -> Bytes {
         let mut builder = BatchBuilder::new(self.options.codec.into());
         let record = NewRecord::value(Timestamp(time::now_ms()), &self.value);
-        (0..records).for_each(|_| builder.push(&record));
+        for _ in 0..records {
+            builder.push(&record);
+        }
         builder.build().freeze()
     }
 
@@ -202,7 +210,7 @@ impl Run<'_> {
     }
 }
 
-/// Letters that look random and are the same in every run.
+/// Returns a record value of letters that look random but are the same in every run.
 fn value(bytes: usize) -> Vec<u8> {
     const LETTERS: &[u8; 32] = b"abcdefghijklmnopqrstuvwxyz012345";
     let mut state = 0x2545_f491_4f6c_dd1d_u64;

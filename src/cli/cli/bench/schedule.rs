@@ -1,64 +1,64 @@
-//! When a record is due, and when a batch goes out: plain arithmetic on a clock that is given.
+//! Computes when a record is due and when a batch is sent. The caller supplies the time.
 //!
-//! With a rate, record i is due i/rate seconds after the start, whether or not those before it have
-//! been taken: an open loop. A broker that stalls then shows in the latency of every record that
-//! was due meanwhile, and not only of the one that waited.
+//! With a rate, the load is an open loop: record i is due i/rate seconds after the start, whether
+//! or not earlier records have been acknowledged. A broker's stall then shows in the latency of
+//! every record that was due meanwhile, and not only of the record that waited.
 
 use std::time::Duration;
 
 use crate::units::u64_of;
 
-/// How records follow each other.
+/// The pace and the size of a run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Schedule {
-    /// Records a second; without one the next record is always due.
+    /// The records per second. Without a rate, the next record is always due.
     pub rate: Option<u64>,
-    /// How long a record may wait for its batch to fill.
+    /// The longest time that a record waits for its batch to fill.
     pub linger: Duration,
-    /// Records of a full batch.
+    /// The number of records in a full batch.
     pub batch_records: u64,
-    /// Records in all; the end is the clock's, without a number.
+    /// The total number of records. With `None`, the caller ends the run after a duration.
     pub records: Option<u64>,
 }
 
-/// What to do now.
+/// The producer's next step.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Action {
     /// Send a batch of so many records.
     Send(u64),
-    /// Nothing before this time.
+    /// Wait until this time, from the start of the run.
     Wait(Duration),
-    /// All have been sent.
+    /// All records have been sent.
     Done,
 }
 
 impl Schedule {
-    /// When a record is due, from the start.
+    /// Returns the time at which a record is due, from the start of the run.
     pub(super) fn due(&self, index: u64) -> Duration {
         let Some(rate) = self.rate else { return Duration::ZERO };
         let nanos = u128::from(index) * 1_000_000_000 / u128::from(rate);
         Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
     }
 
-    /// What to do `now`, with so many records sent before.
+    /// Returns the next step at the time `now`, after `sent` records have been sent.
     pub(super) fn action(&self, now: Duration, sent: u64) -> Action {
         let left = self.records.map_or(u64::MAX, |records| records.saturating_sub(sent));
         if left == 0 {
             return Action::Done;
         }
-        let wanted = self.batch_records.min(left);
-        let full_at = self.due(sent.saturating_add(wanted - 1));
+        let next_batch = self.batch_records.min(left);
+        let full_at = self.due(sent.saturating_add(next_batch - 1));
         if full_at <= now {
-            return Action::Send(wanted);
+            return Action::Send(next_batch);
         }
-        let patience = self.due(sent).saturating_add(self.linger);
-        if patience <= now {
-            return Action::Send(self.due_by(now, sent).min(wanted));
+        let linger_end = self.due(sent).saturating_add(self.linger);
+        if linger_end <= now {
+            return Action::Send(self.due_by(now, sent).min(next_batch));
         }
-        Action::Wait(patience.min(full_at))
+        Action::Wait(linger_end.min(full_at))
     }
 
-    /// Records due by `now` and not sent; at least the next one.
+    /// Counts the unsent records that are due by `now`. The result is at least 1.
     fn due_by(&self, now: Duration, sent: u64) -> u64 {
         let rate = self.rate.unwrap_or(u64::MAX);
         let due = now.as_nanos() * u128::from(rate) / 1_000_000_000;
@@ -67,7 +67,7 @@ impl Schedule {
     }
 }
 
-/// Records of this size that fit into a batch of so many bytes; one fits always.
+/// Returns how many records of this size fit into a batch. The result is at least 1.
 pub(super) fn records_of_batch(batch_bytes: u64, record_bytes: usize) -> u64 {
     let room = batch_bytes.saturating_sub(u64_of(crate::format::batch::HEADER_BYTES));
     (room / u64_of(record_bytes).max(1)).max(1)

@@ -1,4 +1,4 @@
-//! What a measurement shows.
+//! Prints the results of a benchmark.
 
 use std::io::Write;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::cli::command::CommandError;
 use crate::cli::output::{self, Cell, Output, Table, float, left, right};
 
-/// Longest latency that is told from longer ones.
+/// Longer latencies are recorded as this value.
 const LATENCY_US_MAX: u64 = 600_000_000;
 const QUANTILES: &[(&str, f64)] =
     &[("p50", 0.5), ("p90", 0.9), ("p99", 0.99), ("p99.9", 0.999), ("p99.99", 0.9999)];
@@ -24,7 +24,7 @@ impl Latencies {
         Latencies(histogram.expect("the bounds are constants that hdrhistogram takes"))
     }
 
-    /// Adds a latency of so many records.
+    /// Records the same latency for each of `records` records.
     pub(super) fn record(&mut self, latency: Duration, records: u64) {
         let us = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
         self.0.saturating_record_n(us.clamp(1, LATENCY_US_MAX), records);
@@ -39,11 +39,11 @@ pub(super) struct Summary {
     /// The name of the operation whose latency is measured.
     pub latency_of: &'static str,
     pub records: u64,
-    /// Bytes of values, or of batches as they were read.
+    /// The bytes of the produced values, or of the consumed batches.
     pub bytes: u64,
     pub elapsed: Duration,
     pub latencies: Latencies,
-    /// What the measurement was made with, for the reader of the JSON.
+    /// The settings of the run, which only the JSON shows.
     pub settings: Value,
 }
 
@@ -96,7 +96,7 @@ impl Summary {
         })
     }
 
-    /// Prints it.
+    /// Prints the summary as text or as JSON.
     pub(super) fn show<W: Write>(&self, output: &Output, out: &mut W) -> Result<(), CommandError> {
         if !output.json {
             output::print(out, &self.line())?;
@@ -105,7 +105,7 @@ impl Summary {
     }
 }
 
-/// Microseconds as milliseconds with as many digits as they deserve.
+/// Formats microseconds as milliseconds, with fewer decimals for larger values.
 fn milliseconds(us: u64) -> String {
     match us {
         0..=9_999 => format!("{:.3} ms", float(us) / 1e3),

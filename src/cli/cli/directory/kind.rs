@@ -11,12 +11,12 @@ use crate::format::store::MARKER_NAME;
 use crate::format::{checkpoint, checksums, clean_shutdown, properties, root_files};
 use crate::inspect::places::{is_root, named};
 
-/// What a directory is.
+/// The kinds of directory that commands tell apart.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
-    /// It is missing, or has nothing in it.
+    /// The directory is missing or empty.
     Empty,
-    /// It has files, but no `meta.properties`.
+    /// The directory has files, but no `meta.properties`.
     Foreign,
     /// The folder of one partition.
     Partition,
@@ -24,7 +24,7 @@ pub enum Kind {
     Kafka,
     /// An Apache Kafka controller has run on it, and no broker.
     Controller,
-    /// A standalone server's.
+    /// The data directory of a standalone server.
     Standalone,
     /// A store of the library.
     Store,
@@ -38,7 +38,7 @@ pub enum Kind {
     ServedBackup,
     /// The work folder of a backup, or a folder in it.
     UnfinishedBackup,
-    /// A standalone server's, restored from a backup.
+    /// The data directory of a standalone server, restored from a backup.
     Restored,
     /// A restored backup of a cluster's broker, which has not left that cluster yet.
     RestoredMember,
@@ -52,7 +52,7 @@ impl Kind {
             return Ok(Kind::UnfinishedBackup);
         }
         let names = names_in(directory)?;
-        let has = |name: &str| names.iter().any(|found| found == name);
+        let has = |name: &str| names.iter().any(|entry| entry == name);
         if has(root_files::BACKUP_MANIFEST) || has(properties::FILE_NAME) || has(MARKER_NAME) {
             let identity = fs::read(directory.join(properties::FILE_NAME));
             if identity.is_ok_and(|bytes| bytes == properties::UNFINISHED_RESTORE.as_bytes()) {
@@ -72,7 +72,7 @@ impl Kind {
     }
 
     fn of_node(directory: &Path, names: &[String]) -> Kind {
-        let has = |name: &str| names.iter().any(|found| found == name);
+        let has = |name: &str| names.iter().any(|entry| entry == name);
         let is_member = has(root_files::CLUSTER_MEMBER);
         if has(root_files::BACKUP_MANIFEST) {
             if has(root_files::BACKUP_RESTORED) {
@@ -84,7 +84,8 @@ impl Kind {
             if has(root_files::BACKUP_SERVED) {
                 return Kind::ServedBackup;
             }
-            // Release 0.4.0 and earlier mark no restored directory. It is one in use.
+            // Release 0.4.0 and earlier do not mark a restored directory, so this one is treated as
+            // a data directory in use.
         }
         if has(MARKER_NAME) {
             return if has(properties::FILE_NAME) { Kind::UnfinishedTakeover } else { Kind::Store };
@@ -125,8 +126,8 @@ impl Kind {
     }
 }
 
-/// The data directory or backup in which a new directory would lie, also by way of a partition's
-/// folder.
+/// Returns the data directory or backup that would contain the directory `new`, either directly or
+/// within a partition's folder.
 pub fn enclosing(new: &Path) -> Option<PathBuf> {
     let path = named(new);
     let nearest = path.ancestors().skip(1).find_map(|above| above.canonicalize().ok())?;
@@ -135,7 +136,7 @@ pub fn enclosing(new: &Path) -> Option<PathBuf> {
     is_root(root).then(|| root.to_owned())
 }
 
-/// A data directory or backup directly below a directory that is none.
+/// Returns a data directory or backup that lies directly in `directory`, which is itself neither.
 pub fn enclosed(directory: &Path) -> Option<PathBuf> {
     let paths = names_in(directory).ok()?.into_iter().map(|name| directory.join(name));
     paths.filter(|path| is_root(path)).min()

@@ -30,9 +30,9 @@ pub enum WrongDirectory {
     Kind {
         /// The directory.
         path: PathBuf,
-        /// What it is.
+        /// The kind of the directory, in words.
         description: &'static str,
-        /// What to do instead.
+        /// Advice on what to do instead.
         remedy: String,
     },
     /// A new directory would lie in a data directory or a backup.
@@ -45,7 +45,7 @@ pub enum WrongDirectory {
         path: PathBuf,
         /// The directory that would hold it.
         outer: PathBuf,
-        /// What that one is.
+        /// The kind of the outer directory, in words.
         description: &'static str,
     },
     /// The directory can't be listed.
@@ -53,7 +53,7 @@ pub enum WrongDirectory {
     Unreadable {
         /// The directory.
         path: PathBuf,
-        /// As the system says.
+        /// The error of the system call.
         error: io::Error,
     },
     /// Root may not take the owner's id, as in a container without that capability.
@@ -66,7 +66,7 @@ pub enum WrongDirectory {
         path: PathBuf,
         /// Its owner.
         user: u32,
-        /// As the system says.
+        /// The error of the system call.
         error: io::Error,
     },
 }
@@ -82,7 +82,7 @@ pub(super) fn enter(command: &Command) -> Result<(), WrongDirectory> {
             | Remote::Repair { target, .. }
             | Remote::TakeOver { target, .. },
         ) => enter_as_owner(Purpose::Remote, &target.dir),
-        // These two give each copy the owner of its original.
+        // `backup` and `restore` give each copied file the owner of its original.
         Command::Backup(backup) => {
             if is_local(&backup.dir) {
                 check(Purpose::CopyFrom, &backup.dir)?;
@@ -99,11 +99,13 @@ pub(super) fn enter(command: &Command) -> Result<(), WrongDirectory> {
 }
 
 /// Prepares `cluster found`, `seed`, `leave` or `accept`. One run may write to the directories of
-/// several users, so these commands give each file away themselves.
+/// several users, so these commands set the owner of each file themselves.
 pub(super) fn enter_for_conversion(action: &Convert) -> Result<(), WrongDirectory> {
     let (purpose, directory) = match action {
         Convert::Found { dir, controller, .. } => {
-            controller.iter().try_for_each(|path| check(Purpose::Seed, path).map(drop))?;
+            for path in controller {
+                check(Purpose::Seed, path)?;
+            }
             (Purpose::Found, dir)
         }
         Convert::Seed { dir, .. } => (Purpose::Seed, dir),
@@ -111,7 +113,9 @@ pub(super) fn enter_for_conversion(action: &Convert) -> Result<(), WrongDirector
         Convert::Accept { dir, .. } => (Purpose::Accept, dir),
     };
     check(purpose, directory)?;
-    Access::of(directory).into_iter().for_each(Access::set_umask);
+    if let Ok(access) = Access::of(directory) {
+        access.set_umask();
+    }
     Ok(())
 }
 
@@ -124,8 +128,9 @@ pub(super) struct Served {
 impl Served {
     /// Refuses a directory that no server may run on, and warns of a backup.
     pub fn check(path: &Path, joins: bool) -> Result<Served, WrongDirectory> {
-        let kind = match check(if joins { Purpose::Join } else { Purpose::Serve }, path) {
-            // The start meets the same error, and knows the remedies.
+        let purpose = if joins { Purpose::Join } else { Purpose::Serve };
+        let kind = match check(purpose, path) {
+            // The server's start runs into the same error, and reports it with a remedy.
             Err(WrongDirectory::Unreadable { .. }) => Kind::Foreign,
             checked => checked?,
         };
@@ -150,7 +155,8 @@ impl Served {
         Ok(Served { path: path.to_owned(), is_backup })
     }
 
-    /// Lets the next start know a backup, which by now looks like any data directory.
+    /// Marks a served backup, so that the next start recognizes it. Without the mark, the backup
+    /// would look like any data directory.
     pub fn note_start(self) {
         const TEXT: &str = "A server has run on this backup, and warns while this file exists.\n";
         if self.is_backup
@@ -196,21 +202,23 @@ fn enter_for_copy(purpose: Purpose, from: &Path, to: &Path) -> Result<(), WrongD
     if is_local(to) {
         check_destination(purpose, from, to)?;
     }
-    // The files from a bucket follow the directory that they are restored into.
+    // Files from a bucket take their permissions from the directory that they are restored into.
     let model = if is_local(from) { Some(from) } else { to.ancestors().find(|path| path.exists()) };
-    Access::of(model.unwrap_or(Path::new("."))).into_iter().for_each(Access::set_umask);
+    if let Ok(access) = Access::of(model.unwrap_or(Path::new("."))) {
+        access.set_umask();
+    }
     Ok(())
 }
 
 fn check_destination(purpose: Purpose, from: &Path, to: &Path) -> Result<(), WrongDirectory> {
     match check(purpose, to) {
         Ok(Kind::Empty) => {}
-        // The command says what it could not do with such a path.
+        // The command itself reports why it cannot use such a path.
         Ok(_) | Err(WrongDirectory::Unreadable { .. }) => return Ok(()),
         Err(wrong) => return Err(wrong),
     }
     match kind::enclosing(to) {
-        // Each command has its own words for a copy inside its source.
+        // Each command has its own message for a copy inside its source.
         Some(outer) if from.canonicalize().is_ok_and(|source| source == outer) => Ok(()),
         Some(outer) => Err(inside(to, outer)),
         None => Ok(()),
@@ -222,7 +230,8 @@ fn inside(path: &Path, outer: PathBuf) -> WrongDirectory {
     WrongDirectory::Inside { path: path.to_owned(), outer, description }
 }
 
-/// A malformed URL is no path either. It may hold keys, so no message here repeats it.
+/// Whether `path` is a local path and not a bucket's URL. A malformed URL is not local either: it
+/// may contain keys, so no message of this module may repeat it.
 fn is_local(path: &Path) -> bool {
     matches!(Location::of(path), Ok(None))
 }

@@ -1,4 +1,4 @@
-//! Which command may write to which kind of directory, and what to do instead.
+//! Decides which command may write to which kind of directory, and advises what to do instead.
 //!
 //! A kind that passes here may still fail the command's own checks, such as a cluster id's.
 
@@ -7,7 +7,7 @@ use std::path::Path;
 use super::kind::{self, Kind};
 use crate::coordinator::group::beyond_end::shell_word;
 
-/// What a command is about to do with a directory.
+/// The use that a command is about to make of a directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Purpose {
     Serve,

@@ -1,14 +1,14 @@
-//! The ring layer's probe in words.
+//! Describes the results of the io_uring probe in words.
 
 use crate::ring::probe::{Features, Probe, Punting};
 use crate::ring::{Links, SetupFlags};
 
-/// What the ring layer found by trying.
+/// The results of probing io_uring on this host.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RingFindings {
     /// Why the ring engine can't run: errno and remedy. `None` when it can.
     pub refusal: Option<String>,
-    /// Features one by one; none when it can't run.
+    /// The probed features. The list is empty if the ring engine can't run.
     pub features: Vec<RingFeature>,
     /// Where buffered writes of a ring are carried out in the directory, or why that wasn't tried.
     pub buffered_writes: Result<Punting, String>,
@@ -17,18 +17,18 @@ pub struct RingFindings {
 /// One thing that a ring can or can't do here.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RingFeature {
-    /// What it is.
+    /// The feature's name in the report.
     pub name: String,
     /// Whether it works.
     pub works: bool,
     /// Whether the ring engine can't run without it.
     pub is_needed: bool,
-    /// What the probe saw: errno, time, or how to get the feature.
+    /// The probe's observation, such as an errno or a time, or advice on how to get the feature.
     pub detail: String,
 }
 
 impl RingFindings {
-    /// What a probe found, and what a write in the directory showed.
+    /// Combines the results of the probe and of a test write in the directory.
     pub fn of(probe: &Probe, buffered_writes: Result<Punting, String>) -> RingFindings {
         match &probe.ring {
             Ok(found) => RingFindings { refusal: None, features: features(found), buffered_writes },
@@ -160,6 +160,6 @@ mod tests {
     fn this_host_is_found_usable() {
         let found = RingFindings::of(&probe(), Ok(Punting::Never));
         assert_eq!(found.refusal, None);
-        assert!(found.features.iter().all(|it| it.works || !it.is_needed));
+        assert!(found.features.iter().all(|feature| feature.works || !feature.is_needed));
     }
 }

@@ -1,4 +1,5 @@
-//! `doctor --remote`: tries each request of backups and tiered topics, on an object of its own.
+//! `doctor --remote`: tries each kind of request that backups and tiered topics send to a bucket,
+//! on a temporary object.
 
 use std::error::Error;
 
@@ -26,14 +27,14 @@ pub(super) fn examine(config: &ServerConfig, location: &Location) -> Remote {
         Some(_) => config.open_bucket(location),
         None => Bucket::open(location),
     };
-    let tried = opened.map_err(Box::from).and_then(|bucket| {
-        let tried = probe(&bucket);
+    let outcome = opened.map_err(Box::from).and_then(|bucket| {
+        let outcome = probe(&bucket);
         out.line("  endpoint", &bucket.endpoint());
         out.line("  credentials", &format!("from {}", bucket.credentials_source()));
-        tried
+        outcome
     });
-    out.line("  probe", if tried.is_ok() { "put, get, list and delete work" } else { "FAILED" });
-    Remote { lines: out.0, failure: tried.err().map(|it| it.to_string()) }
+    out.line("  probe", if outcome.is_ok() { "put, get, list and delete work" } else { "FAILED" });
+    Remote { lines: out.0, failure: outcome.err().map(|error| error.to_string()) }
 }
 
 fn probe(bucket: &Bucket) -> Result<(), Box<dyn Error>> {
@@ -60,7 +61,7 @@ fn read_back(bucket: &Bucket, key: &str) -> Result<(), Box<dyn Error>> {
         "return"
     } else if bucket.get_range(key, 1..9)?.as_deref() != key.as_bytes().get(1..9) {
         "return a range of"
-    } else if !bucket.list(PROBES)?.iter().any(|it| it.key == key) {
+    } else if !bucket.list(PROBES)?.iter().any(|object| object.key == key) {
         "list"
     } else {
         return Ok(());

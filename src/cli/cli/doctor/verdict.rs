@@ -8,9 +8,9 @@ use super::{AutoEngine, Host, PIPE_BYTES_WANTED, Remote, Storage, size};
 use crate::inspect::words::plural;
 use crate::server::mounts::Mount;
 
-/// Open files that a server with many partitions and connections wants.
+/// The limit on open files that a server with many partitions and connections needs.
 const OPEN_FILES_WANTED: u64 = 65_536;
-/// Locked memory that the journals' buffers of four shards are charged with.
+/// The locked memory that the journal buffers of four shards need.
 const MEMLOCK_BYTES_WANTED: u64 = 8 << 20;
 /// With less free space, one segment of the default size fills the disk.
 const FREE_BYTES_WANTED: u64 = 1 << 30;
@@ -24,7 +24,9 @@ pub(super) fn text(host: &Host, storage: &Storage, engine: &AutoEngine, remote: 
         (None, AutoEngine::Ring) => "uringlog can run here with the io_uring engine",
         (None, AutoEngine::PlainFile(_)) => "uringlog can run here with the plain-file engine",
     };
-    let warnings = [Vec::from_iter(obstacle), of_storage(storage), of_host(host, engine)].concat();
+    let mut warnings: Vec<String> = obstacle.into_iter().collect();
+    warnings.extend(of_storage(storage));
+    warnings.extend(of_host(host, engine));
     let count = match warnings.len() {
         0 => "no warnings".to_owned(),
         count => plural(count, "warning"),
@@ -56,41 +58,46 @@ pub(super) fn obstacle(storage: &Storage) -> Option<String> {
 
 fn of_storage(storage: &Storage) -> Vec<String> {
     let risks = storage.mount.iter().flat_map(Mount::risks);
-    let mut all = Vec::from_iter(risks.map(|it| warning(it.problem, it.remedy)));
+    let mut warnings: Vec<_> = risks.map(|risk| warning(risk.problem, risk.remedy)).collect();
     if let Some((free @ 0..FREE_BYTES_WANTED, 1..)) = storage.free {
         let problem = format!("the file system has only {} free", size(free));
-        all.push(warning(&problem, "free some space, or use a larger disk"));
+        warnings.push(warning(&problem, "free some space, or use a larger disk"));
     }
-    all
+    warnings
 }
 
 fn of_host(host: &Host, engine: &AutoEngine) -> Vec<String> {
-    let mut all = Vec::new();
+    let mut warnings = Vec::new();
     if let AutoEngine::PlainFile(why) = engine {
         let how = match host.io_uring_disabled {
             Some(1..) => "run sysctl -w kernel.io_uring_disabled=0",
             _ => "see docs/troubleshooting.md",
         };
-        all.push(warning(why, &format!("keep the plain-file engine, or {how} to enable io_uring")));
+        warnings.push(warning(
+            why,
+            &format!("keep the plain-file engine, or {how} to enable io_uring"),
+        ));
     }
     // `serve` raises the soft limit to the hard limit, so only the hard limit matters.
     if let (_, Some(hard @ 0..OPEN_FILES_WANTED)) = host.open_files {
-        all.push(warning(
+        warnings.push(warning(
             &format!("the limit of {hard} open files is low for many partitions and connections"),
             &format!("set LimitNOFILE={OPEN_FILES_WANTED} in systemd, or raise ulimit -Hn as root"),
         ));
     }
-    if let (Some(bytes @ 0..MEMLOCK_BYTES_WANTED), false) = (host.memlock, host.may_lock_memory) {
-        all.push(warning(
+    if !host.may_lock_memory
+        && let Some(bytes @ 0..MEMLOCK_BYTES_WANTED) = host.memlock
+    {
+        warnings.push(warning(
             &format!("the limit of {} of locked memory is low for io_uring", size(bytes)),
             &format!("set LimitMEMLOCK={MEMLOCK_BYTES_WANTED} in systemd, or raise ulimit -l"),
         ));
     }
     if let Some(bytes @ 0..PIPE_BYTES_WANTED) = host.pipe_bytes_max {
-        all.push(warning(
+        warnings.push(warning(
             &format!("pipes hold only {}, so large fetches need more system calls", size(bytes)),
             &format!("run sysctl -w fs.pipe-max-size={PIPE_BYTES_WANTED}"),
         ));
     }
-    all
+    warnings
 }

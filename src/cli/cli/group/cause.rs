@@ -1,4 +1,4 @@
-//! A group for a diagnosis, as far as Kafka's protocol tells of it.
+//! Builds the input of a lag diagnosis from what Kafka's protocol reveals about a group.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,7 +8,7 @@ use crate::cli::transaction::coordinated::{OPEN_STATES, age_ms, owner};
 use crate::client::{Client, ClientError, GroupDescription, TopicPartition};
 use crate::monitor::diagnosis::{Group, LogOffsets, Member, Partition, Sharing, Transaction};
 
-/// Each takes a request.
+/// Limits the search for blocking transactions, which costs one request for each partition.
 const PARTITIONS_ASKED_MAX: usize = 100;
 const TRANSACTIONS_WAIT: Duration = Duration::from_secs(2);
 
@@ -20,45 +20,48 @@ pub(in crate::cli) struct Blocking {
     pub age_ms: i64,
 }
 
-/// Names the transactions that groups stand at, as far as the broker tells them in time. A user may
-/// have the right to see a group and not these.
+/// Adds to each row the open transaction that blocks the group, if the broker responds in time.
+/// Errors are ignored, because a user may have the right to see a group but not transactions.
 pub(in crate::cli) async fn add_transactions(
     client: &Client,
     groups: &mut [(GroupDescription, Vec<Lag>)],
 ) {
     let is_held = |row: &&Lag| row.has_open_transaction() && row.committed <= row.last_stable;
-    let held =
-        BTreeSet::from_iter(groups.iter().flat_map(|(_, rows)| rows).filter(is_held).map(Lag::at));
+    let held: BTreeSet<_> =
+        groups.iter().flat_map(|(_, rows)| rows).filter(is_held).map(Lag::at).collect();
     if held.is_empty() {
         return;
     }
-    let mut found = BTreeMap::new();
-    let _ = tokio::time::timeout(TRANSACTIONS_WAIT, ask(client, held, &mut found)).await;
+    let mut blockers = BTreeMap::new();
+    let _ =
+        tokio::time::timeout(TRANSACTIONS_WAIT, find_blockers(client, held, &mut blockers)).await;
     for lag in groups.iter_mut().flat_map(|(_, rows)| rows) {
-        lag.transaction = found.get(&lag.at()).cloned();
+        lag.transaction = blockers.get(&lag.at()).cloned();
     }
 }
 
-async fn ask(
+async fn find_blockers(
     client: &Client,
     held: BTreeSet<TopicPartition>,
-    found: &mut BTreeMap<TopicPartition, Blocking>,
+    blockers: &mut BTreeMap<TopicPartition, Blocking>,
 ) -> Result<(), ClientError> {
     let unfinished = client.list_transactions(&OPEN_STATES).await?;
     for at in held.into_iter().take(PARTITIONS_ASKED_MAX) {
         let open = client.open_transactions(&at).await.unwrap_or_default();
-        let Some(known) = open.first().and_then(|transaction| owner(transaction, &unfinished))
+        let Some(transaction) =
+            open.first().and_then(|transaction| owner(transaction, &unfinished))
         else {
             continue;
         };
-        let id = known.id.clone();
-        let producer_id = known.producer_id;
-        found.insert(at, Blocking { id, producer_id, age_ms: age_ms(known).unwrap_or(0) });
+        let id = transaction.id.clone();
+        let producer_id = transaction.producer_id;
+        blockers.insert(at, Blocking { id, producer_id, age_ms: age_ms(transaction).unwrap_or(0) });
     }
     Ok(())
 }
 
-/// The protocol tells neither the times of commits nor subscriptions.
+/// Converts a group into the input of a diagnosis. Kafka's protocol reveals neither the times of
+/// commits nor subscriptions.
 pub(in crate::cli) fn group<'a>(group: &'a GroupDescription, lags: &'a [Lag]) -> Group<'a> {
     let members = group.members.iter();
     let members = members.map(|member| Member {
@@ -84,7 +87,7 @@ fn partition(lag: &Lag) -> Partition<'_> {
         start: lag.log_start.unwrap_or(0),
         stable: lag.last_stable.unwrap_or(end),
         end,
-        // Any log may end in a marker.
+        // The last offset of any log may be a transaction marker, which consumers skip.
         skipped: 1,
     });
     let transaction = lag.transaction.as_ref().map(|blocking| Transaction {
@@ -113,7 +116,7 @@ fn partition(lag: &Lag) -> Partition<'_> {
     }
 }
 
-/// Each of a diagnosis' findings as lines of text, not yet printable.
+/// Formats the findings of a diagnosis as lines. The caller must escape control characters.
 pub(in crate::cli) fn lines(findings: &serde_json::Value) -> Vec<String> {
     let mut lines = Vec::new();
     for finding in findings.as_array().into_iter().flatten() {

@@ -1,9 +1,9 @@
-//! `uringlog group describe`: how far a group is, partition by partition.
+//! `uringlog group describe`: shows a group's progress in each partition.
 //!
-//! Five offsets: the log start offset, what the group has committed, the position of its reader
-//! where that is known, the high watermark, and the log end offset. A broker isn't told positions
-//! between commits, so a process knows those of its own reading only: `consume --group --lag` shows
-//! them, and from outside there is a dash.
+//! A row has five offsets: the log start offset, the committed offset, the consumer's position, the
+//! high watermark and the log end offset. A broker does not know positions between commits, so only
+//! the consuming process has them: `consume --group --lag` shows them, and other commands show a
+//! dash.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,7 +34,7 @@ pub(in crate::cli) struct Lag {
     pub log_end: Option<i64>,
     pub last_stable: Option<i64>,
     pub transaction: Option<Blocking>,
-    /// The member that reads it, and where that comes from.
+    /// The id and the host of the member that reads the partition.
     pub reader: Option<(String, String)>,
     /// Present for a share group, whose start offset is in `committed`.
     pub share: Option<ShareLag>,
@@ -52,11 +52,14 @@ pub(in crate::cli) struct ShareLag {
 }
 
 impl Lag {
-    /// Records that can be read and that the group hasn't committed.
+    /// Counts the readable records that the group hasn't committed.
     pub(in crate::cli) fn lag(&self) -> Option<i64> {
         let from = self.committed?.max(self.log_start.unwrap_or(0));
         let span = (self.high_watermark? - from).max(0);
-        self.share.as_ref().map_or(Some(span), |share| Some(share.lag?.min(span)))
+        match &self.share {
+            Some(share) => Some(share.lag?.min(span)),
+            None => Some(span),
+        }
     }
 
     /// The number of offsets after a share group's start offset that are finished or deleted.
@@ -71,9 +74,9 @@ impl Lag {
 
     /// The committed offset and the log's end, if the first is beyond the second.
     pub(super) fn beyond_end(&self) -> Option<(i64, i64)> {
-        self.committed
-            .zip(self.high_watermark.max(self.log_end))
-            .filter(|(committed, end)| end < committed)
+        let committed = self.committed?;
+        let end = self.high_watermark.max(self.log_end)?;
+        (end < committed).then_some((committed, end))
     }
 
     /// Whether an open transaction keeps `read_committed` consumers from its end.
@@ -95,7 +98,7 @@ impl Lag {
 pub(in crate::cli) struct Total {
     /// The sum over the partitions whose lag is known; `None` if there are none.
     pub known: Option<i64>,
-    /// Whether the others are empty.
+    /// Whether all partitions with an unknown lag are empty.
     is_complete: bool,
     /// Whether an offset is beyond its log's end.
     pub is_beyond_end: bool,
@@ -103,20 +106,20 @@ pub(in crate::cli) struct Total {
 
 impl Total {
     pub(in crate::cli) fn of(lags: &[Lag]) -> Total {
-        let is_empty = |one: &Lag| one.log_start.is_some() && one.log_start == one.high_watermark;
+        let is_empty = |row: &Lag| row.log_start.is_some() && row.log_start == row.high_watermark;
         Total {
             known: lags.iter().filter_map(Lag::lag).reduce(i64::saturating_add),
-            is_complete: lags.iter().all(|one| one.lag().is_some() || is_empty(one)),
-            is_beyond_end: lags.iter().any(|one| one.beyond_end().is_some()),
+            is_complete: lags.iter().all(|row| row.lag().is_some() || is_empty(row)),
+            is_beyond_end: lags.iter().any(|row| row.beyond_end().is_some()),
         }
     }
 
-    /// None where a part is unknown: a sum without it would keep an alert quiet.
+    /// Returns the total, or `None` if a part is unknown: a partial sum could keep an alert quiet.
     pub(in crate::cli) fn exact(self) -> Option<i64> {
         if self.is_complete { self.known } else { None }
     }
 
-    /// `60`, `60+` for at least so many, a dash, or `beyond-end`.
+    /// Formats the total as `60`, as `60+` for a lower bound, as a dash, or as `beyond-end`.
     pub(super) fn cell(self) -> Cell {
         match (self.known, self.is_complete) {
             _ if self.is_beyond_end => Cell::from("beyond-end").toned(Tone::Bad),
@@ -128,7 +131,7 @@ impl Total {
     }
 }
 
-/// What the group reads or has offsets of, with the offsets as they are now.
+/// Returns a row with current offsets for each partition that the group reads or has committed.
 ///
 /// # Errors
 /// [`CommandError`].
@@ -137,13 +140,18 @@ pub(in crate::cli) async fn lags(
     group: &GroupDescription,
 ) -> Result<Vec<Lag>, CommandError> {
     let mut rows = ask_rows(client, group).await?;
-    // After the committed offsets, so that none seems beyond an end that has moved meanwhile.
-    let wanted = with_leader(client, rows.iter().map(Lag::at).collect()).await?;
-    for (target, asker, set) in QUESTIONS {
-        let found = BTreeMap::from_iter(client.lookup_offsets(&wanted, *target, *asker).await?);
+    // The logs' offsets are fetched after the committed offsets. Otherwise a new commit could seem
+    // to lie beyond an outdated log end.
+    let partitions = with_leader(client, rows.iter().map(Lag::at).collect()).await?;
+    for (target, asker, set) in OFFSET_QUERIES {
+        let responses = client.lookup_offsets(&partitions, *target, *asker).await?;
+        let responses: BTreeMap<_, _> = responses.into_iter().collect();
         for row in &mut rows {
-            let found = found.get(&row.at()).and_then(|response| response.as_ref().ok());
-            set(row, found.map(|found| found.offset).filter(|offset| *offset >= 0));
+            let offset = match responses.get(&row.at()) {
+                Some(Ok(response)) if response.offset >= 0 => Some(response.offset),
+                _ => None,
+            };
+            set(row, offset);
         }
     }
     Ok(rows)
@@ -154,20 +162,21 @@ pub(super) async fn ask_rows(
     client: &Client,
     group: &GroupDescription,
 ) -> Result<Vec<Lag>, ClientError> {
-    Ok(match group.is_share() {
-        true => share_rows(group, &client.share_offsets(&group.id).await?),
-        false => rows(group, &client.committed_offsets(&group.id).await?),
+    Ok(if group.is_share() {
+        share_rows(group, &client.share_offsets(&group.id).await?)
+    } else {
+        rows(group, &client.committed_offsets(&group.id).await?)
     })
 }
 
 /// Like [`rows`], for a share group.
 pub(super) fn share_rows(group: &GroupDescription, offsets: &[PartitionOffset]) -> Vec<Lag> {
     let mut rows = BTreeMap::new();
-    for one in offsets {
-        let row = entry(&mut rows, &TopicPartition::new(&one.topic, one.key.index));
-        row.committed = one.start;
-        let is_lost = one.status.message.as_deref() == Some(STATE_LOST);
-        row.share = Some(ShareLag { lag: one.lag, is_lost, ..ShareLag::default() });
+    for offset in offsets {
+        let row = entry(&mut rows, &TopicPartition::new(&offset.topic, offset.key.index));
+        row.committed = offset.start;
+        let is_lost = offset.status.message.as_deref() == Some(STATE_LOST);
+        row.share = Some(ShareLag { lag: offset.lag, is_lost, ..ShareLag::default() });
     }
     with_readers(group, rows)
 }
@@ -175,8 +184,8 @@ pub(super) fn share_rows(group: &GroupDescription, offsets: &[PartitionOffset]) 
 /// A sorted row for each committed or assigned partition, still without the log's offsets.
 pub(super) fn rows(group: &GroupDescription, committed: &[Committed]) -> Vec<Lag> {
     let mut rows: BTreeMap<TopicPartition, Lag> = BTreeMap::new();
-    for one in committed {
-        entry(&mut rows, &one.at).committed = Some(one.offset);
+    for commit in committed {
+        entry(&mut rows, &commit.at).committed = Some(commit.offset);
     }
     with_readers(group, rows)
 }
@@ -205,14 +214,16 @@ pub(in crate::cli) fn beyond_ends(
     found.flatten().map(|finding| finding.sentence(usize::MAX))
 }
 
-/// What is asked for each partition, and where the response goes.
+/// A ListOffsets query: its timestamp, its kind of requester, and a function that stores the
+/// resulting offset in a row.
 pub(super) type Question = (i64, Asker, fn(&mut Lag, Option<i64>));
 
-pub(super) const QUESTIONS: &[Question] = &[
+pub(super) const OFFSET_QUERIES: &[Question] = &[
     (timestamp::EARLIEST, Asker::Consumer, |lag, offset| lag.log_start = offset),
     (timestamp::LATEST, Asker::Consumer, |lag, offset| lag.high_watermark = offset),
     (timestamp::LATEST, Asker::Debugger, |lag, offset| lag.log_end = offset),
-    // After the high watermark, so that records which came meanwhile don't pass for a transaction.
+    // The last stable offset is fetched after the high watermark, so that records which arrive in
+    // between are not mistaken for an open transaction.
     (timestamp::LATEST, Asker::Committed, |lag, offset| {
         lag.last_stable = offset.min(lag.high_watermark)
     }),
@@ -223,32 +234,32 @@ fn entry<'a>(rows: &'a mut BTreeMap<TopicPartition, Lag>, at: &TopicPartition) -
     rows.entry(at.clone()).or_insert_with(new)
 }
 
-/// Those whose leader can be asked: a topic may be gone while the group still has its offsets.
+/// Keeps the partitions that have a leader. A topic may be gone while the group still has its
+/// offsets.
 pub(super) async fn with_leader(
     client: &Client,
-    all: Vec<TopicPartition>,
+    partitions: Vec<TopicPartition>,
 ) -> Result<Vec<TopicPartition>, ClientError> {
-    let names: Vec<&str> = all
-        .chunk_by(|one, next| one.topic == next.topic)
-        .map(|own| own[0].topic.as_str())
-        .collect();
+    let mut names: Vec<&str> = partitions.iter().map(|at| at.topic.as_str()).collect();
+    names.dedup();
     if names.is_empty() {
         return Ok(Vec::new());
     }
     let cluster = client.metadata(Some(&names)).await?;
-    let led: BTreeSet<_> = cluster
-        .topics
-        .iter()
-        .flat_map(|topic| topic.partitions.iter().map(move |one| (topic, one)))
-        .filter(|(_, one)| one.leader >= 0)
-        .map(|(topic, one)| TopicPartition::new(&topic.name, one.index))
-        .collect();
-    Ok(all.into_iter().filter(|at| led.contains(at)).collect())
+    let mut led = BTreeSet::new();
+    for topic in &cluster.topics {
+        for partition in &topic.partitions {
+            if partition.leader >= 0 {
+                led.insert(TopicPartition::new(&topic.name, partition.index));
+            }
+        }
+    }
+    Ok(partitions.into_iter().filter(|at| led.contains(at)).collect())
 }
 
 /// The table of one group or of several.
 pub(in crate::cli) fn table(groups: &[(GroupDescription, Vec<Lag>)]) -> Table {
-    let has_positions = groups.iter().flat_map(|(_, rows)| rows).any(|one| one.position.is_some());
+    let has_positions = groups.iter().flat_map(|(_, rows)| rows).any(|row| row.position.is_some());
     let has_transactions = groups.iter().flat_map(|(_, rows)| rows).any(Lag::has_open_transaction);
     let mut columns = vec![
         left("GROUP"),
@@ -263,28 +274,31 @@ pub(in crate::cli) fn table(groups: &[(GroupDescription, Vec<Lag>)]) -> Table {
         left("MEMBER").optional(4).shortened(),
         left("HOST").optional(5),
     ];
-    // At the end, so that the other columns keep their places.
-    columns.extend(has_transactions.then_some(right("LAST-STABLE").optional(3)));
+    // This column comes last, so that the other columns keep their places.
+    if has_transactions {
+        columns.push(right("LAST-STABLE").optional(3));
+    }
     let mut table = Table::new(&columns);
     for (group, lags) in groups {
-        for one in lags {
-            let (member, host) = one.reader.clone().unwrap_or(("-".to_owned(), "-".to_owned()));
-            let cells = [
+        for row in lags {
+            let (member, host) = row.reader.clone().unwrap_or(("-".to_owned(), "-".to_owned()));
+            let mut cells = vec![
                 Cell::from(group.id.as_str()),
-                Cell::from(one.topic.as_str()),
-                Cell::from(one.partition),
-                Cell::known(one.log_start),
-                Cell::known(one.committed),
-                Cell::known(one.position),
-                Cell::known(one.high_watermark),
-                Cell::known(one.log_end),
-                Total::of(std::slice::from_ref(one)).cell(),
+                Cell::from(row.topic.as_str()),
+                Cell::from(row.partition),
+                Cell::known(row.log_start),
+                Cell::known(row.committed),
+                Cell::known(row.position),
+                Cell::known(row.high_watermark),
+                Cell::known(row.log_end),
+                Total::of(std::slice::from_ref(row)).cell(),
                 Cell::from(member),
                 Cell::from(host),
             ];
-            table.row(
-                cells.into_iter().chain(has_transactions.then(|| Cell::known(one.last_stable))),
-            );
+            if has_transactions {
+                cells.push(Cell::known(row.last_stable));
+            }
+            table.row(cells);
         }
     }
     table
@@ -292,29 +306,29 @@ pub(in crate::cli) fn table(groups: &[(GroupDescription, Vec<Lag>)]) -> Table {
 
 /// The groups and their lags as JSON.
 pub(in crate::cli) fn json(groups: &[(GroupDescription, Vec<Lag>)], brokers: &[Broker]) -> Value {
-    let partition = |group: &str, (one, cause): (&Lag, &Option<Cause>)| {
+    let partition = |group: &str, (row, cause): (&Lag, &Option<Cause>)| {
         json!({
-            "topic": one.topic,
-            "partition": one.partition,
-            "log_start_offset": one.log_start,
-            "committed_offset": one.committed,
-            "position": one.position,
-            "high_watermark": one.high_watermark,
-            "log_end_offset": one.log_end,
-            "last_stable_offset": one.last_stable,
-            "lag": one.lag(),
+            "topic": row.topic,
+            "partition": row.partition,
+            "log_start_offset": row.log_start,
+            "committed_offset": row.committed,
+            "position": row.position,
+            "high_watermark": row.high_watermark,
+            "log_end_offset": row.log_end,
+            "last_stable_offset": row.last_stable,
+            "lag": row.lag(),
             "cause": cause.map(Cause::name),
-            "beyond_end": one.beyond_end().is_some(),
-            "state_lost": lost_state::is_lost(one),
-            "reset_command": one.finding(group).and_then(|finding| finding.command()),
-            "member": one.reader.as_ref().map(|(member, _)| member),
-            "host": one.reader.as_ref().map(|(_, host)| host),
+            "beyond_end": row.beyond_end().is_some(),
+            "state_lost": lost_state::is_lost(row),
+            "reset_command": row.finding(group).and_then(|finding| finding.command()),
+            "member": row.reader.as_ref().map(|(member, _)| member),
+            "host": row.reader.as_ref().map(|(_, host)| host),
         })
     };
     let group = |(group, lags): &(GroupDescription, Vec<Lag>)| {
         let observed = cause::group(group, lags);
         let diagnosis = Diagnosis::of(&observed, None);
-        let partitions = lags.iter().zip(diagnosis.causes()).map(|one| partition(&group.id, one));
+        let partitions = lags.iter().zip(diagnosis.causes()).map(|row| partition(&group.id, row));
         json!({
             "group": group.id,
             "type": group.kind,

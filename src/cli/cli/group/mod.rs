@@ -35,9 +35,9 @@ use crate::sorting::DynSort;
 use crate::wire::error::ErrorCode;
 
 const NOT_FOUND: i16 = ErrorCode::GroupIdNotFound.to_wire();
-/// How long a list waits for one response about lags.
+/// The time that `group list` waits for one response about lags.
 const LAG_WAIT: Duration = Duration::from_secs(5);
-/// Warnings of one kind after a list; the others are counted.
+/// The most warnings of one kind that follow a list. Further ones are only counted.
 const WARNINGS_MAX: usize = 10;
 
 /// Runs the command.
@@ -53,24 +53,24 @@ pub async fn run(action: &args::Group, out: &mut impl Write) -> Result<(), Comma
         Action::List { state, .. } => list(&client, state.as_deref(), &output, out).await,
         Action::Describe { groups, .. } => describe(&client, groups, &output, out).await,
         Action::Members { group, .. } => {
-            let found = find(&client, group).await?;
+            let description = find(&client, group).await?;
             if !output.json {
-                output::print(out, &heading(&found))?;
+                output::print(out, &heading(&description))?;
             }
             output.show(
                 out,
-                &members_table(&found),
-                &members_json(&found, &brokers(&client).await?),
+                &members_table(&description),
+                &members_json(&description, &brokers(&client).await?),
             )
         }
         Action::Reset(options) => reset::run(&client, options, &output, out).await,
         Action::Delete { groups, deletion, .. } => {
             for group in groups {
-                match deletion.dry_run {
-                    true => check_empty(&find(&client, group).await?)?,
-                    false => {
-                        misspelt::advised(&client, group, client.delete_group(group).await).await?
-                    }
+                if deletion.dry_run {
+                    check_empty(&find(&client, group).await?)?;
+                } else {
+                    let outcome = client.delete_group(group).await;
+                    misspelt::advised(&client, group, outcome).await?;
                 }
                 let line = format!("{} group {group}", deletion.verb());
                 output.line(out, &line, &json!({"group": group, "deleted": !deletion.dry_run}))?;
@@ -80,8 +80,8 @@ pub async fn run(action: &args::Group, out: &mut impl Write) -> Result<(), Comma
         Action::DeleteOffsets { group, topic, deletion, .. } => {
             let partitions = reset::selected(&client, topic).await?;
             let deleted = match client.describe_group(group).await {
-                Ok(Some(found)) if found.is_share() => {
-                    share::delete_offsets(&client, &found, topic, *deletion).await?;
+                Ok(Some(description)) if description.is_share() => {
+                    share::delete_offsets(&client, &description, topic, *deletion).await?;
                     Ok(partitions.into_iter().map(|at| (at, 0)).collect())
                 }
                 _ if deletion.dry_run => Ok(deletable(&find(&client, group).await?, partitions)),
@@ -99,8 +99,11 @@ fn check_empty(group: &GroupDescription) -> Result<(), ClientError> {
     ClientError::check(code.to_wire(), || format!("delete group {:?}", group.id))
 }
 
-/// The codes that deleting these offsets would be answered with.
-fn deletable(group: &GroupDescription, wanted: Vec<TopicPartition>) -> Vec<(TopicPartition, i16)> {
+/// Predicts, for a dry run, the error code with which the broker would respond for each partition.
+fn deletable(
+    group: &GroupDescription,
+    partitions: Vec<TopicPartition>,
+) -> Vec<(TopicPartition, i16)> {
     let response = |at: TopicPartition| {
         let is_read = group
             .members
@@ -109,7 +112,7 @@ fn deletable(group: &GroupDescription, wanted: Vec<TopicPartition>) -> Vec<(Topi
             .any(|assigned| assigned.topic == at.topic);
         (at, if is_read { ErrorCode::GroupSubscribedToTopic.to_wire() } else { 0 })
     };
-    wanted.into_iter().map(response).collect()
+    partitions.into_iter().map(response).collect()
 }
 
 fn server_of(action: &args::Group) -> &args::Server {
@@ -128,7 +131,8 @@ fn server_of(action: &args::Group) -> &args::Server {
 async fn find(client: &Client, group: &str) -> Result<GroupDescription, CommandError> {
     let what = || format!("describe group {group:?}");
     let absent = || ClientError::check(NOT_FOUND, what).expect_err("not 0");
-    misspelt::advised(client, group, client.describe_group(group).await?.ok_or_else(absent)).await
+    let description = client.describe_group(group).await?.ok_or_else(absent);
+    misspelt::advised(client, group, description).await
 }
 
 async fn brokers(client: &Client) -> Result<Vec<Broker>, ClientError> {
@@ -146,27 +150,30 @@ async fn list<W: Write>(
     out: &mut W,
 ) -> Result<(), CommandError> {
     let mut groups = client.list_groups().await?;
-    groups.retain(|one| state.is_none_or(|state| one.state.eq_ignore_ascii_case(state)));
-    let found = listed::lags(client, &groups, LAG_WAIT).await;
-    let totals = found.groups.iter().map(|(group, lags)| (group.id.as_str(), Total::of(lags)));
+    groups.retain(|listing| state.is_none_or(|state| listing.state.eq_ignore_ascii_case(state)));
+    let described = listed::lags(client, &groups, LAG_WAIT).await;
+    let totals = described.groups.iter().map(|(group, lags)| (group.id.as_str(), Total::of(lags)));
     let totals: HashMap<_, _> = totals.collect();
-    let with_total = |one: GroupListing| {
-        let total = totals.get(one.id.as_str()).copied().unwrap_or_default();
-        (one, total)
+    let with_total = |listing: GroupListing| {
+        let total = totals.get(listing.id.as_str()).copied().unwrap_or_default();
+        (listing, total)
     };
-    let groups = Vec::from_iter(groups.into_iter().map(with_total));
+    let groups: Vec<_> = groups.into_iter().map(with_total).collect();
     // Only the form that is shown is built: there may be 100,000 groups.
-    match output.json {
-        true => output.line(out, "", &groups_json(&groups, &brokers(client).await?))?,
-        false => output.show(out, &groups_table(&groups), &Value::Null)?,
+    if output.json {
+        output.line(out, "", &groups_json(&groups, &brokers(client).await?))?;
+    } else {
+        output.show(out, &groups_table(&groups), &Value::Null)?;
     }
-    warn(found.failures.iter().map(|error| format!("warning: a lag is unknown: {error}")));
-    warn(lag::warnings(&found.groups));
+    warn(described.failures.iter().map(|error| format!("warning: a lag is unknown: {error}")));
+    warn(lag::warnings(&described.groups));
     Ok(())
 }
 
 fn warn(mut lines: impl Iterator<Item = String>) {
-    lines.by_ref().take(WARNINGS_MAX).for_each(|line| output::say(&line));
+    for line in lines.by_ref().take(WARNINGS_MAX) {
+        output::say(&line);
+    }
     if let more @ 1.. = lines.count() {
         output::say(&format!("warning: {more} more like these"));
     }
@@ -182,13 +189,13 @@ fn groups_table(groups: &[(GroupListing, Total)]) -> Table {
         right("LAG"),
     ]);
     let or_dash = |text: &str| Cell::from(if text.is_empty() { "-" } else { text });
-    for (one, total) in groups {
+    for (listing, total) in groups {
         table.row([
-            Cell::from(one.id.as_str()),
-            or_dash(&one.state).toned(tone(&one.state)),
-            or_dash(&one.kind),
-            or_dash(&one.protocol_type),
-            Cell::from(one.coordinator),
+            Cell::from(listing.id.as_str()),
+            or_dash(&listing.state).toned(tone(&listing.state)),
+            or_dash(&listing.kind),
+            or_dash(&listing.protocol_type),
+            Cell::from(listing.coordinator),
             total.cell(),
         ]);
     }
@@ -204,16 +211,16 @@ fn tone(state: &str) -> Tone {
 }
 
 fn groups_json(groups: &[(GroupListing, Total)], brokers: &[Broker]) -> Value {
-    let known = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());
-    let group = |(one, total): &(GroupListing, Total)| {
-        let coordinator = brokers.iter().find(|broker| broker.id == one.coordinator);
+    let known = |text: &str| (!text.is_empty()).then(|| text.to_owned());
+    let group = |(listing, total): &(GroupListing, Total)| {
+        let coordinator = brokers.iter().find(|broker| broker.id == listing.coordinator);
         json!({
-            "group": one.id,
-            "state": known(&one.state),
-            "type": known(&one.kind),
-            "protocol_type": known(&one.protocol_type),
-            "coordinator": one.coordinator,
-            "coordinator_id": one.coordinator,
+            "group": listing.id,
+            "state": known(&listing.state),
+            "type": known(&listing.kind),
+            "protocol_type": known(&listing.protocol_type),
+            "coordinator": listing.coordinator,
+            "coordinator_id": listing.coordinator,
             "coordinator_address": coordinator.map(|broker| &broker.address),
             "lag": total.exact(),
             "known_lag": total.known,
@@ -232,9 +239,11 @@ async fn describe<W: Write>(
     let mut groups = Vec::new();
     if names.is_empty() {
         let all = client.list_groups().await?;
-        let found = listed::lags(client, &all, client.options().timeout).await;
-        found.failures.into_iter().next().map_or(Ok(()), Err)?;
-        groups = found.groups;
+        let described = listed::lags(client, &all, client.options().timeout).await;
+        if let Some(error) = described.failures.into_iter().next() {
+            return Err(error.into());
+        }
+        groups = described.groups;
     }
     for name in names {
         let group = find(client, name).await?;
@@ -256,21 +265,21 @@ async fn describe<W: Write>(
         [(group, lags)] => {
             cause::lines(&Diagnosis::of(&cause::group(group, lags), None).findings())
         }
-        several => Vec::from_iter(several.iter().filter_map(|(group, lags)| {
-            Diagnosis::of(&cause::group(group, lags), None).sentence()
-        })),
+        several => several
+            .iter()
+            .filter_map(|(group, lags)| Diagnosis::of(&cause::group(group, lags), None).sentence())
+            .collect(),
     };
     if names.is_empty() {
         // Scripts read this form as one table, and many groups have no members.
-        std::mem::take(&mut lines).iter().for_each(|line| output::say(&output::printable(line)));
+        for line in lines.drain(..) {
+            output::say(&output::printable(&line));
+        }
     }
     lines.extend(lag::warnings(&groups));
-    output::print(
-        out,
-        &String::from_iter(
-            lines.iter().map(|line| output::printable(&with_connection(line)) + "\n"),
-        ),
-    )
+    let text: String =
+        lines.iter().map(|line| output::printable(&with_connection(line)) + "\n").collect();
+    output::print(out, &text)
 }
 
 fn heading(group: &GroupDescription) -> String {
@@ -295,45 +304,45 @@ fn members_table(group: &GroupDescription) -> Table {
         right("PARTITIONS").optional(4),
         left("ASSIGNED"),
     ]);
-    for one in &group.members {
+    for member in &group.members {
         table.row([
-            Cell::from(one.id.as_str()),
-            Cell::from(one.instance.as_deref().unwrap_or("-")),
-            Cell::from(one.client_id.as_str()),
-            Cell::from(one.host.as_str()),
-            Cell::from(one.assigned.len()),
-            Cell::from(short(&one.assigned)),
+            Cell::from(member.id.as_str()),
+            Cell::from(member.instance.as_deref().unwrap_or("-")),
+            Cell::from(member.client_id.as_str()),
+            Cell::from(member.host.as_str()),
+            Cell::from(member.assigned.len()),
+            Cell::from(partition_ranges(&member.assigned)),
         ]);
     }
     table
 }
 
-/// `flights:0-2,5 weather:0`
-fn short(partitions: &[TopicPartition]) -> String {
+/// Formats partitions as ranges, such as `flights:0-2,5 weather:0`.
+fn partition_ranges(partitions: &[TopicPartition]) -> String {
     let mut sorted = partitions.to_vec();
     sorted.dyn_sort();
-    let topics = sorted.chunk_by(|one, next| one.topic == next.topic);
-    let topic = |own: &[TopicPartition]| {
-        let runs = own.chunk_by(|one, next| one.partition + 1 == next.partition);
+    let topics = sorted.chunk_by(|at, next| at.topic == next.topic);
+    let topic = |of_topic: &[TopicPartition]| {
+        let runs = of_topic.chunk_by(|at, next| at.partition + 1 == next.partition);
         let run = |run: &[TopicPartition]| match run {
-            [one] => one.partition.to_string(),
+            [at] => at.partition.to_string(),
             [first, .., last] => format!("{}-{}", first.partition, last.partition),
             [] => String::new(),
         };
-        format!("{}:{}", own[0].topic, runs.map(run).collect::<Vec<_>>().join(","))
+        format!("{}:{}", of_topic[0].topic, runs.map(run).collect::<Vec<_>>().join(","))
     };
     topics.map(topic).collect::<Vec<_>>().join(" ")
 }
 
 fn members_json(group: &GroupDescription, brokers: &[Broker]) -> Value {
     let partition = |at: &TopicPartition| json!({"topic": at.topic, "partition": at.partition});
-    let member = |one: &GroupMember| {
+    let member = |member: &GroupMember| {
         json!({
-            "member": one.id,
-            "instance": one.instance,
-            "client": one.client_id,
-            "host": one.host,
-            "assigned": one.assigned.iter().map(partition).collect::<Vec<_>>(),
+            "member": member.id,
+            "instance": member.instance,
+            "client": member.client_id,
+            "host": member.host,
+            "assigned": member.assigned.iter().map(partition).collect::<Vec<_>>(),
         })
     };
     json!({
@@ -348,7 +357,7 @@ fn members_json(group: &GroupDescription, brokers: &[Broker]) -> Value {
     })
 }
 
-/// Prints what was forgotten; fails with the first that was refused.
+/// Prints the partitions whose offsets were deleted, or fails with the first refusal.
 fn show_deleted<W: Write>(
     group: &str,
     deleted: &[(TopicPartition, i16)],
@@ -364,7 +373,7 @@ fn show_deleted<W: Write>(
     let all: Vec<_> = deleted.iter().map(|(at, _)| at.clone()).collect();
     let json: Vec<_> =
         all.iter().map(|at| json!({"topic": at.topic, "partition": at.partition})).collect();
-    let line = format!("{} offsets of group {group}: {}", deletion.verb(), short(&all));
+    let line = format!("{} offsets of group {group}: {}", deletion.verb(), partition_ranges(&all));
     let field = if deletion.dry_run { "would_delete" } else { "deleted" };
     output.line(out, &line, &json!({"group": group, field: json}))
 }
@@ -383,7 +392,7 @@ mod tests {
             coordinator: 1,
         };
         let groups = [listing("flights", "Stable", "classic"), listing("old", "", "")];
-        let groups = groups.map(|one| (one, Total::default()));
+        let groups = groups.map(|listing| (listing, Total::default()));
         let expected = "\
 GROUP    STATE   TYPE     PROTOCOL  COORDINATOR  LAG
 flights  Stable  classic  consumer            1    -
@@ -397,8 +406,8 @@ old      -       -        consumer            1    -
     fn assignments_are_short() {
         let all = [("b", 1), ("a", 5), ("a", 0), ("a", 1), ("a", 2)];
         let all = all.map(|(topic, partition)| TopicPartition::new(topic, partition));
-        assert_eq!(short(&all), "a:0-2,5 b:1");
-        assert_eq!(short(&[]), "");
+        assert_eq!(partition_ranges(&all), "a:0-2,5 b:1");
+        assert_eq!(partition_ranges(&[]), "");
     }
 
     #[test]

@@ -31,21 +31,21 @@ enum Goal {
 
 /// The offsets of a partition from which its target follows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Known {
+struct PartitionOffsets {
     log_start: i64,
     high_watermark: i64,
     committed: Option<i64>,
-    /// Offset of the goal's time, when there is a record that young.
+    /// The offset of the first record at or after the goal's time, if there is such a record.
     by_time: Option<i64>,
 }
 
 /// The change of one partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
-struct Planned {
+struct PlannedReset {
     at: TopicPartition,
     before: Option<i64>,
     after: i64,
-    /// The reason why the target differs from the goal, or nothing.
+    /// The reason why the new offset differs from the goal. It is empty if they agree.
     note: &'static str,
     effect: Effect,
 }
@@ -53,7 +53,7 @@ struct Planned {
 /// The effect of a reset on the records that a share group has finished.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Effect {
-    /// The group is a consumer group, whose offset tells all.
+    /// The group is a consumer group, whose offset is its whole progress.
     OffsetOnly,
     /// The partition is left alone, and so keeps its finished records.
     Unchanged,
@@ -93,7 +93,7 @@ impl Progress {
     }
 }
 
-impl Planned {
+impl PlannedReset {
     /// The greatest number of finished records that come again, if it is known.
     fn repeated(&self) -> Option<i64> {
         match self.effect {
@@ -128,14 +128,15 @@ const BEYOND_END: &str = "wanted is beyond the high watermark";
 const NO_RECORD: &str = "no record is that young";
 const NEVER_COMMITTED: &str = "nothing was committed";
 
-/// The offset that a goal means, moved into what the partition has; why it can't be found.
-fn target(goal: Goal, known: Known) -> Result<(i64, &'static str), &'static str> {
-    let wanted = match goal {
+/// Resolves a goal to an offset between the log start offset and the high watermark. Returns the
+/// offset with a note on any adjustment, or else the reason why there is no such offset.
+fn target(goal: Goal, known: PartitionOffsets) -> Result<(i64, &'static str), &'static str> {
+    let requested = match goal {
         Goal::Earliest => known.log_start,
         Goal::Latest => known.high_watermark,
         Goal::Current => match known.committed {
             Some(committed) => committed,
-            // As Kafka's tool does.
+            // Kafka's tool also falls back to the end.
             None => return Ok((known.high_watermark, NEVER_COMMITTED)),
         },
         Goal::Offset(offset) => offset,
@@ -148,19 +149,19 @@ fn target(goal: Goal, known: Known) -> Result<(i64, &'static str), &'static str>
             committed.saturating_add(by)
         }
     };
-    Ok(if wanted < known.log_start {
+    Ok(if requested < known.log_start {
         (known.log_start, BELOW_START)
-    } else if wanted > known.high_watermark {
+    } else if requested > known.high_watermark {
         (known.high_watermark, BEYOND_END)
     } else {
-        (wanted, "")
+        (requested, "")
     })
 }
 
 /// Whether a group's offsets may be set from outside.
 ///
 /// # Errors
-/// [`CommandError::Usage`] for one with members, who would commit over it.
+/// [`CommandError::Usage`] if the group has members, whose commits would overwrite the new offsets.
 pub(super) fn check_idle(group: &GroupDescription) -> Result<(), CommandError> {
     if !group.has_members() {
         return Ok(());
@@ -204,8 +205,8 @@ pub(super) async fn run<W: Write>(
         return Err(CommandError::Usage(text));
     }
     let planned = plan(client, &goals, &progress).await?;
-    let changed = planned.iter().filter(|one| one.effect != Effect::Unchanged);
-    let offsets = Vec::from_iter(changed.map(|one| commit(&one.at, one.after)));
+    let changed = planned.iter().filter(|reset| reset.effect != Effect::Unchanged);
+    let offsets: Vec<_> = changed.map(|reset| commit(&reset.at, reset.after)).collect();
     if options.execute && !offsets.is_empty() {
         if is_share {
             let outcome = client.alter_share_offsets(&options.group, &offsets).await;
@@ -221,9 +222,10 @@ pub(super) async fn run<W: Write>(
     output.show(out, &table(&planned), &json(&options.group, &planned, options.execute))?;
     if !output.json {
         warn_of_repeats(&planned);
-        output::say(&match options.execute {
-            true => format!("{} set", output::plural(offsets.len(), "offset")),
-            false => "nothing was changed; add --execute to do it".to_owned(),
+        output::say(&if options.execute {
+            format!("{} set", output::plural(offsets.len(), "offset"))
+        } else {
+            "nothing was changed; add --execute to do it".to_owned()
         });
     }
     Ok(())
@@ -236,10 +238,14 @@ async fn share_progress(client: &Client, options: &Reset) -> Result<Progress, Co
     let offsets = client.checked_share_offsets(&options.group, &is_needed).await;
     let offsets = offsets.map_err(|error| share::advised(error.into(), &options.group))?;
     let mut progress = Progress { is_share: true, ..Progress::default() };
-    for one in offsets {
-        let at = TopicPartition::new(&one.topic, one.key.index);
-        progress.offsets.extend(one.start.map(|start| (at.clone(), start)));
-        progress.lags.extend(one.lag.map(|lag| (at.clone(), lag)));
+    for entry in offsets {
+        let at = TopicPartition::new(&entry.topic, entry.key.index);
+        if let Some(start) = entry.start {
+            progress.offsets.insert(at.clone(), start);
+        }
+        if let Some(lag) = entry.lag {
+            progress.lags.insert(at.clone(), lag);
+        }
         progress.partitions.push(at);
     }
     Ok(progress)
@@ -247,20 +253,20 @@ async fn share_progress(client: &Client, options: &Reset) -> Result<Progress, Co
 
 async fn consumer_progress(client: &Client, group: &str) -> Result<Progress, ClientError> {
     let mut progress = Progress::default();
-    for one in client.committed_offsets(group).await? {
-        progress.offsets.insert(one.at.clone(), one.offset);
-        progress.partitions.push(one.at);
+    for entry in client.committed_offsets(group).await? {
+        progress.offsets.insert(entry.at.clone(), entry.offset);
+        progress.partitions.push(entry.at);
     }
     Ok(progress)
 }
 
-fn warn_of_repeats(planned: &[Planned]) {
-    let records = planned.iter().filter_map(Planned::repeated).fold(0, i64::saturating_add);
+fn warn_of_repeats(planned: &[PlannedReset]) {
+    let records = planned.iter().filter_map(PlannedReset::repeated).fold(0, i64::saturating_add);
     if records != 0 {
         let records = finished(records);
         output::say(&format!("warning: this reset delivers up to {records} again"));
     }
-    let unknown = planned.iter().filter(|one| one.effect == Effect::MayRepeat).count();
+    let unknown = planned.iter().filter(|reset| reset.effect == Effect::MayRepeat).count();
     if unknown != 0 {
         output::say(&format!(
             "warning: no progress is stored for {}; if the group has accepted records there, \
@@ -274,7 +280,7 @@ fn warn_of_repeats(planned: &[Planned]) {
 async fn check_group(client: &Client, options: &Reset) -> Result<bool, CommandError> {
     let name = &options.group;
     let Some(group) = client.describe_group(name).await? else {
-        // Offsets may be set for a group that is still to come, but the name may be a slip.
+        // Offsets may be set for a group that does not exist yet, but the name may also be a typo.
         let hint = misspelt::group_hint(client, name).await;
         output::say(&format!("there is no group {name} yet{hint}"));
         if !options.share && client.check_share_support(name).await.is_ok() {
@@ -311,7 +317,7 @@ fn goal(options: &Reset, now: i64) -> Option<Goal> {
 async fn goals(
     client: &Client,
     options: &Reset,
-    known: Vec<TopicPartition>,
+    group_partitions: Vec<TopicPartition>,
 ) -> Result<Vec<(TopicPartition, Goal)>, CommandError> {
     if let Some(path) = &options.from_file {
         let text = std::fs::read_to_string(path)
@@ -321,10 +327,10 @@ async fn goals(
         return Ok(plan.into_iter().map(|(at, offset)| (at, Goal::Offset(offset))).collect());
     }
     let goal = goal(options, time::now_ms()).expect("the command line asks for one of them");
-    let mut partitions = known;
+    let mut partitions = group_partitions;
     if !options.topic.is_empty() {
         partitions = selected(client, &options.topic).await?;
-    } else if !options.all_topics && topics(&partitions) > 1 {
+    } else if !options.all_topics && topic_count(&partitions) > 1 {
         let text = "the group has offsets in several topics; name them with --topic, or say \
                     --all-topics";
         return Err(CommandError::Usage(text.to_owned()));
@@ -334,11 +340,11 @@ async fn goals(
     Ok(partitions.into_iter().map(|at| (at, goal)).collect())
 }
 
-fn topics(partitions: &[TopicPartition]) -> usize {
-    partitions.chunk_by(|one, next| one.topic == next.topic).count()
+fn topic_count(partitions: &[TopicPartition]) -> usize {
+    partitions.chunk_by(|at, next| at.topic == next.topic).count()
 }
 
-/// The partitions that are meant.
+/// Expands the selections into partitions.
 ///
 /// # Errors
 /// [`CommandError`] for a topic or partition that isn't there.
@@ -346,42 +352,42 @@ pub(super) async fn selected(
     client: &Client,
     selections: &[Selection],
 ) -> Result<Vec<TopicPartition>, CommandError> {
-    let mut found = Vec::new();
+    let mut selected = Vec::new();
     for selection in selections {
         let topic = topic::find(client, &selection.topic).await?;
         match &selection.partitions {
-            None => found.extend(topic::partitions_of(&topic, None)?),
+            None => selected.extend(topic::partitions_of(&topic, None)?),
             Some(partitions) => {
                 for partition in partitions {
-                    found.extend(topic::partitions_of(&topic, Some(*partition))?);
+                    selected.extend(topic::partitions_of(&topic, Some(*partition))?);
                 }
             }
         }
     }
-    Ok(found)
+    Ok(selected)
 }
 
 async fn plan(
     client: &Client,
     goals: &[(TopicPartition, Goal)],
     progress: &Progress,
-) -> Result<Vec<Planned>, CommandError> {
+) -> Result<Vec<PlannedReset>, CommandError> {
     check_topics(client, goals).await?;
-    let wanted: Vec<_> = goals.iter().map(|(at, _)| at.clone()).collect();
-    let starts = offsets(client, &wanted, timestamp::EARLIEST).await?;
-    let ends = offsets(client, &wanted, timestamp::LATEST).await?;
+    let requested: Vec<_> = goals.iter().map(|(at, _)| at.clone()).collect();
+    let starts = offsets(client, &requested, timestamp::EARLIEST).await?;
+    let ends = offsets(client, &requested, timestamp::LATEST).await?;
     let time = goals.iter().find_map(|(_, goal)| match goal {
         Goal::Time(time) => Some(*time),
         _ => None,
     });
     let by_time = match time {
-        Some(time) => offsets(client, &wanted, time).await?,
+        Some(time) => offsets(client, &requested, time).await?,
         None => BTreeMap::new(),
     };
     let mut planned = Vec::new();
     for (at, goal) in goals {
         let committed = progress.offsets.get(at).copied();
-        let known = Known {
+        let known = PartitionOffsets {
             log_start: starts.get(at).map_or(0, |found| found.offset),
             high_watermark: ends.get(at).map_or(0, |found| found.offset),
             committed,
@@ -393,19 +399,21 @@ async fn plan(
             CommandError::Usage(format!("partition {partition} of topic {topic}: {why}"))
         })?;
         let effect = progress.effect(at, *goal, known.high_watermark, after);
-        planned.push(Planned { at: at.clone(), before: committed, after, note, effect });
+        planned.push(PlannedReset { at: at.clone(), before: committed, after, note, effect });
     }
     Ok(planned)
 }
 
-/// Fails for a topic or partition that isn't there, which would else be asked for until time is up.
+/// Fails for a topic or partition that doesn't exist. Otherwise the lookup of its offsets would be
+/// retried until the timeout.
 async fn check_topics(
     client: &Client,
     goals: &[(TopicPartition, Goal)],
 ) -> Result<(), CommandError> {
-    for own in goals.chunk_by(|one, next| one.0.topic == next.0.topic) {
-        let topic = topic::find(client, &own[0].0.topic).await?;
-        for (at, _) in own {
+    for of_topic in goals.chunk_by(|(at, _), (next, _)| at.topic == next.topic) {
+        let (first, _) = &of_topic[0];
+        let topic = topic::find(client, &first.topic).await?;
+        for (at, _) in of_topic {
             topic::partitions_of(&topic, Some(at.partition))?;
         }
     }
@@ -414,22 +422,24 @@ async fn check_topics(
 
 async fn offsets(
     client: &Client,
-    wanted: &[TopicPartition],
+    requested: &[TopicPartition],
     target: i64,
 ) -> Result<BTreeMap<TopicPartition, FoundOffset>, CommandError> {
     let mut found = BTreeMap::new();
-    for (at, result) in client.lookup_offsets(wanted, target, Asker::Consumer).await? {
+    for (at, result) in client.lookup_offsets(requested, target, Asker::Consumer).await? {
         found.insert(at, result?);
     }
     Ok(found)
 }
 
-fn csv(planned: &[Planned]) -> String {
-    let line = |one: &Planned| format!("{},{},{}\n", one.at.topic, one.at.partition, one.after);
+fn csv(planned: &[PlannedReset]) -> String {
+    let line = |reset: &PlannedReset| {
+        format!("{},{},{}\n", reset.at.topic, reset.at.partition, reset.after)
+    };
     planned.iter().map(line).collect()
 }
 
-fn table(planned: &[Planned]) -> Table {
+fn table(planned: &[PlannedReset]) -> Table {
     let mut table = Table::new(&[
         left("TOPIC"),
         right("PARTITION"),
@@ -438,34 +448,35 @@ fn table(planned: &[Planned]) -> Table {
         right("CHANGE").optional(1),
         left("NOTE"),
     ]);
-    for one in planned {
-        let change = one.before.map(|before| one.after - before);
+    for reset in planned {
+        let change = reset.before.map(|before| reset.after - before);
         let shown = match change {
             Some(0) => Cell::from("0").toned(Tone::Dim),
             Some(change) => Cell::from(format!("{change:+}")),
             None => Cell::known(None),
         };
         table.row([
-            Cell::from(one.at.topic.as_str()),
-            Cell::from(one.at.partition),
-            Cell::known(one.before),
-            Cell::from(one.after),
+            Cell::from(reset.at.topic.as_str()),
+            Cell::from(reset.at.partition),
+            Cell::known(reset.before),
+            Cell::from(reset.after),
             shown,
-            Cell::from(one.remarks()).toned(Tone::Warning),
+            Cell::from(reset.remarks()).toned(Tone::Warning),
         ]);
     }
     table
 }
 
-fn json(group: &str, planned: &[Planned], executed: bool) -> Value {
-    let partition = |one: &Planned| {
+fn json(group: &str, planned: &[PlannedReset], executed: bool) -> Value {
+    let partition = |reset: &PlannedReset| {
+        let remarks = reset.remarks();
         json!({
-            "topic": one.at.topic,
-            "partition": one.at.partition,
-            "before": one.before,
-            "after": one.after,
-            "note": Some(one.remarks()).filter(|note| !note.is_empty()),
-            "repeated_records_max": one.repeated(),
+            "topic": reset.at.topic,
+            "partition": reset.at.partition,
+            "before": reset.before,
+            "after": reset.after,
+            "note": (!remarks.is_empty()).then_some(remarks),
+            "repeated_records_max": reset.repeated(),
         })
     };
     json!({
@@ -480,8 +491,12 @@ mod tests {
     use super::*;
     use crate::client::GroupMember;
 
-    const KNOWN: Known =
-        Known { log_start: 10, high_watermark: 100, committed: Some(40), by_time: Some(70) };
+    const KNOWN: PartitionOffsets = PartitionOffsets {
+        log_start: 10,
+        high_watermark: 100,
+        committed: Some(40),
+        by_time: Some(70),
+    };
 
     #[test]
     fn goals_are_moved_into_what_there_is() {
@@ -507,7 +522,7 @@ mod tests {
 
     #[test]
     fn what_was_never_committed_or_is_not_there_yet() {
-        let never = Known { committed: None, by_time: None, ..KNOWN };
+        let never = PartitionOffsets { committed: None, by_time: None, ..KNOWN };
         assert_eq!(target(Goal::Current, never), Ok((100, NEVER_COMMITTED)));
         assert_eq!(target(Goal::Time(5), never), Ok((100, NO_RECORD)));
         target(Goal::Shift(1), never).expect_err("nothing to shift");
@@ -537,7 +552,7 @@ mod tests {
 
     #[test]
     fn plans_are_shown_and_can_be_read_again() {
-        let one = |partition, before, after, note| Planned {
+        let reset = |partition, before, after, note| PlannedReset {
             at: TopicPartition::new("t", partition),
             before,
             after,
@@ -545,7 +560,7 @@ mod tests {
             effect: Effect::OffsetOnly,
         };
         let planned =
-            [one(0, Some(40), 10, ""), one(1, None, 100, NO_RECORD), one(2, Some(7), 7, "")];
+            [reset(0, Some(40), 10, ""), reset(1, None, 100, NO_RECORD), reset(2, Some(7), 7, "")];
         let expected = "\
 TOPIC  PARTITION  BEFORE  AFTER  CHANGE  NOTE
 t              0      40     10     -30
@@ -554,7 +569,8 @@ t              2       7      7       0
 ";
         assert_eq!(table(&planned).render(false, None), expected);
         let read = parse_plan(&csv(&planned), "g").expect("it reads what it writes");
-        let expected: Vec<_> = planned.iter().map(|one| (one.at.clone(), one.after)).collect();
+        let expected: Vec<_> =
+            planned.iter().map(|reset| (reset.at.clone(), reset.after)).collect();
         assert_eq!(read, expected);
     }
 }

@@ -15,7 +15,7 @@ pub struct Selection {
     pub partitions: Option<Vec<i32>>,
 }
 
-/// Most partitions that one selection may name; a topic has fewer.
+/// The most partitions that one selection may name. Every topic has fewer.
 const PARTITIONS_MAX: usize = 100_000;
 
 impl FromStr for Selection {
@@ -36,7 +36,7 @@ fn parse_list(list: &str) -> Result<Vec<i32>, String> {
         let number = text.trim().parse::<i32>().ok().filter(|number| *number >= 0);
         number.ok_or_else(|| format!("{text:?} is no partition; write 0, or 0,2-4"))
     };
-    let mut found = Vec::new();
+    let mut partitions = Vec::new();
     for part in list.split(',') {
         let (first, last) = match part.split_once('-') {
             Some((first, last)) => (number(first)?, number(last)?),
@@ -45,15 +45,15 @@ fn parse_list(list: &str) -> Result<Vec<i32>, String> {
         if last < first {
             return Err(format!("{part:?} ends before it begins"));
         }
-        let room = PARTITIONS_MAX - found.len();
+        let room = PARTITIONS_MAX - partitions.len();
         if i64::from(last - first) >= i64::try_from(room).unwrap_or(i64::MAX) {
             return Err(format!("more than {PARTITIONS_MAX} partitions"));
         }
-        found.extend(first..=last);
+        partitions.extend(first..=last);
     }
-    found.dyn_sort();
-    found.dedup();
-    Ok(found)
+    partitions.dyn_sort();
+    partitions.dedup();
+    Ok(partitions)
 }
 
 impl Selection {
@@ -64,8 +64,9 @@ impl Selection {
     }
 }
 
-/// Reads lines `TOPIC,PARTITION,OFFSET`; empty ones and those that begin with `#` say nothing. A
-/// field in front, as Kafka's tool writes it for several groups, has to be the group.
+/// Parses lines of the form `TOPIC,PARTITION,OFFSET`, and skips empty lines and those that begin
+/// with `#`. Kafka's tool puts a group's name in front when it exports several groups; that name
+/// must be `group`.
 ///
 /// # Errors
 /// What is wrong, and in which line.

@@ -27,15 +27,17 @@ pub(super) async fn delete_offsets(
     super::reset::check_idle(group)?;
     // A broker refuses a topic without state, whereas for a consumer group that is no error.
     let offsets = client.share_offsets(&group.id).await?;
-    let mut topics = BTreeSet::from_iter(offsets.iter().map(|offset| &*offset.topic));
+    let mut topics: BTreeSet<_> = offsets.iter().map(|offset| &*offset.topic).collect();
     topics.retain(|topic| selections.iter().any(|selection| selection.topic == *topic));
     if !deletion.dry_run && !topics.is_empty() {
-        client.delete_share_offsets(&group.id, &Vec::from_iter(topics)).await?;
+        let topics: Vec<_> = topics.into_iter().collect();
+        client.delete_share_offsets(&group.id, &topics).await?;
     }
     Ok(())
 }
 
-/// A group's settings in lower case. There are none if the user may not read them.
+/// Returns a group's settings with their values in lower case, or none if the user may not read
+/// them.
 pub(in crate::cli) async fn settings(client: &Client, group: &str) -> BTreeMap<String, String> {
     let all = client.settings(&Resource::Group(group.to_owned())).await.unwrap_or_default();
     all.into_iter()
@@ -53,15 +55,16 @@ pub(in crate::cli) async fn add_configs(
         {
             continue;
         }
-        let own = settings(client, &group.id).await;
-        let mut config = ShareSettings::default().of_group(&own);
+        let group_settings = settings(client, &group.id).await;
+        let mut config = ShareSettings::default().of_group(&group_settings);
         // The broker's bounds may be wider than the default ones, which `of_group` has applied.
-        let number = |name: &str| own.get(name)?.parse::<i32>().ok();
+        let number = |name: &str| group_settings.get(name)?.parse::<i32>().ok();
         let locks_max = number("share.partition.max.record.locks").map(i32::unsigned_abs);
         let lock_duration_ms = number("share.record.lock.duration.ms");
-        // An unknown window is never full, and an unknown isolation level may be either one.
+        // The window is the range of offsets that may be locked at once. If its size is unknown, it
+        // never counts as full. An unknown isolation level may be `read_committed`.
         config.locks_max = locks_max.unwrap_or(u32::MAX);
-        config.is_committed |= own.is_empty();
+        config.is_committed |= group_settings.is_empty();
         config.lock_duration_ms = lock_duration_ms.unwrap_or(config.lock_duration_ms);
         for share in rows.iter_mut().flat_map(|row| &mut row.share) {
             share.config = config;
@@ -107,9 +110,10 @@ pub(super) fn other_kind(group: &str) -> String {
 
 /// A `group` command for a shell. Each of the `options` has a space before it.
 pub(in crate::cli) fn command(action: &str, group: &str, options: &str) -> String {
-    match group.starts_with('-') {
-        true => format!("uringlog group {action}{options} -- {}", shell_word(group)),
-        false => format!("uringlog group {action} {}{options}", shell_word(group)),
+    if group.starts_with('-') {
+        format!("uringlog group {action}{options} -- {}", shell_word(group))
+    } else {
+        format!("uringlog group {action} {}{options}", shell_word(group))
     }
 }
 

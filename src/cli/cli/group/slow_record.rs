@@ -1,8 +1,9 @@
 //! Finds the partitions of share groups that an unfinished record holds up.
 //!
 //! Kafka's protocol shows no locks, only the start offset and the lag. The number of finished
-//! records after the start offset follows from those and the log's end. A partition is held up if
-//! they fill most of the group's window, and later looks find no progress.
+//! records after the start offset follows from those two and the log's end. A group's *window* is
+//! the range of offsets after the start offset that may be locked at once. A partition is held up
+//! if finished records fill most of the window, and later samples show no progress.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,13 +16,13 @@ use super::share;
 use crate::client::{Asker, Client, GroupDescription, TopicPartition, timestamp};
 use crate::monitor::diagnosis::is_slow_record;
 
-/// The time between two looks.
+/// The time between two samples.
 const PAUSE: Duration = Duration::from_secs(2);
-/// If only so many records of a window are unfinished, one pause decides. More may be a consumer's
-/// ordinary batch, which gets as much time as on the status page.
+/// If at most this many records of a window are unfinished, one pause without progress decides.
+/// More records may be a consumer's ordinary batch, which gets as much time as on the status page.
 const FEW_RECORDS: i64 = 10;
 
-/// A share-partition at one look.
+/// One sample of a share group's progress in a partition.
 #[derive(Clone, Copy)]
 struct Window {
     start: i64,
@@ -51,7 +52,7 @@ impl Window {
     }
 }
 
-/// Marks the rows that are held up. It takes time only while some row seems to be.
+/// Marks the rows that are held up. This waits only while some row seems to be held up.
 pub(super) async fn mark(client: &Client, groups: &mut [(GroupDescription, Vec<Lag>)]) {
     let groups = groups.iter_mut().filter(|(group, _)| group.is_share() && group.has_members());
     join_all(groups.map(|(group, rows)| watch(client, &group.id, rows))).await;
@@ -62,8 +63,8 @@ async fn watch(client: &Client, group: &str, rows: &mut [Lag]) {
     let locks_max = i64::from(config.locks_max);
     let began = Instant::now();
     let suspects = rows.iter_mut().filter_map(|row| Some((Window::of(row)?, row)));
-    let mut suspects =
-        Vec::from_iter(suspects.filter(|(window, _)| window.is_mostly_done(locks_max)));
+    let mut suspects: Vec<_> =
+        suspects.filter(|(window, _)| window.is_mostly_done(locks_max)).collect();
     // Records in an open transaction do not wait for the window.
     suspects.retain(|(window, row)| {
         !config.is_committed
@@ -71,13 +72,14 @@ async fn watch(client: &Client, group: &str, rows: &mut [Lag]) {
     });
     while !suspects.is_empty() {
         tokio::time::sleep(PAUSE).await;
-        let wanted = Vec::from_iter(suspects.iter().map(|(_, row)| row.at()));
-        let windows = look_again(client, group, &wanted).await.unwrap_or_default();
+        let partitions: Vec<_> = suspects.iter().map(|(_, row)| row.at()).collect();
+        let windows = sample_windows(client, group, &partitions).await.unwrap_or_default();
         let quiet_ms = i64::try_from(began.elapsed().as_millis()).unwrap_or(i64::MAX);
         suspects.retain_mut(|(before, row)| {
             let now =
                 windows.get(&row.at()).filter(|window| window.is_held_since(*before, locks_max));
-            let (Some(now), Some(share)) = (now, &mut row.share) else { return false };
+            let Some(now) = now else { return false };
+            let Some(share) = &mut row.share else { return false };
             share.is_held_up = (1..=FEW_RECORDS).contains(&(locks_max - now.done()))
                 || is_slow_record(config.locks_max, now.done(), quiet_ms);
             !share.is_held_up
@@ -85,7 +87,7 @@ async fn watch(client: &Client, group: &str, rows: &mut [Lag]) {
     }
 }
 
-/// The windows of each group at the previous look of `top`.
+/// The windows of each group in the previous sample of `top`.
 #[derive(Default)]
 pub(in crate::cli) struct Windows(BTreeMap<String, BTreeMap<TopicPartition, Window>>);
 
@@ -107,14 +109,16 @@ impl Windows {
                 let new = Window::of(row)?;
                 (old.start == new.start && old.end < new.end).then_some((old, new))
             };
-            let wanted =
-                Vec::from_iter(rows.iter().filter(|row| doubtful(row).is_some()).map(Lag::at));
-            if !wanted.is_empty() {
-                let sure = look_again(client, &group.id, &wanted).await.unwrap_or_default();
+            let partitions: Vec<_> =
+                rows.iter().filter(|row| doubtful(row).is_some()).map(Lag::at).collect();
+            if !partitions.is_empty() {
+                let resampled =
+                    sample_windows(client, &group.id, &partitions).await.unwrap_or_default();
                 for row in rows.iter_mut() {
-                    if let (Some((old, new)), Some(sure)) = (doubtful(row), sure.get(&row.at()))
-                        && sure.start == old.start
-                        && sure.done() <= old.done()
+                    if let Some((old, new)) = doubtful(row)
+                        && let Some(resampled) = resampled.get(&row.at())
+                        && resampled.start == old.start
+                        && resampled.done() <= old.done()
                         && let Some(share) = &mut row.share
                     {
                         share.lag = Some(old.lag.saturating_add(new.end - old.end));
@@ -127,20 +131,23 @@ impl Windows {
     }
 }
 
-/// Asks for the ends first, so that new records are not mistaken for finished ones.
-async fn look_again(
+/// Samples the windows again. The logs' ends are fetched first, so that new records are not
+/// mistaken for finished ones.
+async fn sample_windows(
     client: &Client,
     group: &str,
-    wanted: &[TopicPartition],
+    partitions: &[TopicPartition],
 ) -> Option<BTreeMap<TopicPartition, Window>> {
-    let ends = client.try_lookup_offsets(wanted, timestamp::LATEST, Asker::Consumer).await.ok()?;
+    let ends =
+        client.try_lookup_offsets(partitions, timestamp::LATEST, Asker::Consumer).await.ok()?;
     let ends = BTreeMap::from_iter(ends);
     let offsets = client.share_offsets(group).await.ok()?;
-    Some(BTreeMap::from_iter(offsets.iter().filter_map(|offset| {
+    let windows = offsets.iter().filter_map(|offset| {
         let at = TopicPartition::new(&offset.topic, offset.key.index);
         let end = ends.get(&at)?.as_ref().ok()?.offset.max(0);
         Some((at, Window { start: offset.start?, end, lag: offset.lag? }))
-    })))
+    });
+    Some(windows.collect())
 }
 
 #[cfg(test)]

@@ -16,11 +16,13 @@ use super::args;
 use super::command::CommandError;
 use crate::client::{Client, ClientError, Connection, ConnectionOptions};
 
-/// How long an address of a list is tried alone, before the next is tried beside it.
+/// The time for which an address of a list is tried alone, before the next one is tried in
+/// parallel.
 pub(super) const HEAD_START: Duration = Duration::from_millis(250);
 
-/// Asks the broker for its metadata or, without a login on a locked port, for what it tells
-/// anybody. The advertised address is not used: from inside a container it often leads nowhere.
+/// Asks the broker for its metadata. A port that demands TLS or a login is called *locked*; without
+/// credentials, such a port is only probed. The advertised address is not used, because it is often
+/// unreachable from inside a container.
 ///
 /// # Errors
 /// [`CommandError::Client`] when no response comes in time.
@@ -36,17 +38,17 @@ pub async fn run(options: &args::Health, out: &mut impl Write) -> Result<(), Com
         Err(ClientError::Timeout { what, after, last })
     });
     let took = start.elapsed();
-    let address = response.as_ref().map_or(address.as_str(), |it| it.address);
+    let address = response.as_ref().map_or(address.as_str(), |broker| broker.address);
     let json = json!({
         "healthy": response.is_ok(),
         "address": address,
-        "cluster_id": response.as_ref().ok().map(|it| &it.cluster_id),
+        "cluster_id": response.as_ref().ok().map(|broker| &broker.cluster_id),
         "seconds": took.as_secs_f64(),
         "error": response.as_ref().err().map(ToString::to_string),
     });
     if response.is_ok() || output.json {
         let line = format!("healthy: {address} answered in {} ms", took.as_millis());
-        // The verdict is the exit status, whether anybody reads this or not.
+        // The exit status carries the verdict, so a failure to print is ignored.
         let _ = output.line(out, &line, &json);
     }
     Ok(response.map(drop)?)
@@ -55,7 +57,7 @@ pub async fn run(options: &args::Health, out: &mut impl Write) -> Result<(), Com
 /// The broker that has answered.
 struct RespondingBroker<'a> {
     address: &'a str,
-    /// A locked port doesn't tell it.
+    /// The id is `None` if the port is locked.
     cluster_id: Option<String>,
 }
 
@@ -76,7 +78,7 @@ async fn ask_any(
                 client
                     .metadata(Some(&[]))
                     .await
-                    .map(|it| RespondingBroker { address, cluster_id: it.id })
+                    .map(|cluster| RespondingBroker { address, cluster_id: cluster.id })
             })
         });
     select_ok(attempts).await.map(|(response, _)| response)
@@ -94,7 +96,8 @@ async fn probe_locked(address: &str, lock: Lock) -> Result<bool, ClientError> {
     Ok(true)
 }
 
-/// TLS ends a plain connection at its first request, and SASL at the first that needs a login.
+/// Detects a locked port by the way it closes a plain connection: a TLS port closes it at the first
+/// request, and a SASL port at the first request that needs a login.
 async fn is_locked_and_served(address: &str) -> bool {
     let request = MetadataRequest::default().with_topics(Some(Vec::new()));
     match Connection::open(address, &ConnectionOptions::default()).await {

@@ -1,4 +1,4 @@
-//! What can be asked of a locked port without credentials.
+//! Probes a port that demands TLS or a login, without credentials.
 
 use std::io;
 use std::sync::Arc;
@@ -11,14 +11,14 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-/// Size, ApiVersions in version 0, correlation id 1, no client id.
+/// An ApiVersions request in version 0, with its size prefix, correlation id 1 and no client id.
 const REQUEST: [u8; 14] = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0xff, 0xff];
-/// What follows the size: the correlation id, and no error.
+/// The expected bytes after the response's size: correlation id 1 and error code 0.
 const RESPONSE_START: [u8; 6] = [0, 0, 0, 1, 0, 0];
-/// A version takes 6 bytes, and Kafka has about a hundred APIs.
+/// An API's entry takes 6 bytes, and Kafka has about a hundred APIs.
 const RESPONSE_BYTES_MAX: usize = 4096;
 
-/// ApiVersions, which is answered before a login.
+/// Sends ApiVersions in plain text. A broker responds to that request before a login.
 pub(super) async fn plain(address: &str) -> io::Result<()> {
     ask_versions(TcpStream::connect(address).await?).await
 }
@@ -27,11 +27,13 @@ pub(super) async fn plain(address: &str) -> io::Result<()> {
 pub(super) async fn tls(address: &str) -> io::Result<()> {
     let stream = TcpStream::connect(address).await?;
     let name = ServerName::from(stream.peer_addr()?.ip());
-    let asked = async { ask_versions(connector().connect(name, stream).await?).await };
-    asked.await.or_else(|error| match error.get_ref().and_then(|it| it.downcast_ref::<Error>()) {
+    let exchange = async { ask_versions(connector().connect(name, stream).await?).await };
+    let Err(error) = exchange.await else { return Ok(()) };
+    let tls_error = error.get_ref().and_then(|cause| cause.downcast_ref::<Error>());
+    match tls_error {
         Some(Error::AlertReceived(AlertDescription::CertificateRequired)) => Ok(()),
         _ => Err(error),
-    })
+    }
 }
 
 /// Sends nothing and waits for the server to close the connection, which only a running process
@@ -49,9 +51,10 @@ async fn ask_versions(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> io::Re
     stream.write_all(&REQUEST).await?;
     stream.flush().await?;
     let size = usize::try_from(stream.read_u32().await?).ok();
-    let mut response = vec![0; size.filter(|it| *it <= RESPONSE_BYTES_MAX).ok_or_else(not_kafka)?];
+    let size = size.filter(|size| *size <= RESPONSE_BYTES_MAX).ok_or_else(not_kafka)?;
+    let mut response = vec![0; size];
     stream.read_exact(&mut response).await?;
-    // The response has come, whatever becomes of the connection.
+    // The response has arrived, so a failure to close the connection doesn't matter.
     let _ = stream.shutdown().await;
     if response.starts_with(&RESPONSE_START) { Ok(()) } else { Err(not_kafka()) }
 }

@@ -1,15 +1,16 @@
-//! Which port a health check asks, and how it is locked. A container runs the check with the
-//! server's environment, so the server's settings say both.
+//! Determines which port a health check asks, and which credentials that port demands. A container
+//! runs the check with the server's environment, so the server's settings tell both.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use crate::cli::args;
 use crate::config::{HostPort, ListenerConfig, ServerConfig};
 
-/// What keeps a client without credentials out; the less, the more a check can see.
+/// The barrier that a client without credentials meets. The variants go from the weakest to the
+/// strongest, and a check can verify more behind a weaker one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Lock {
-    /// Nothing, as far as the settings say.
+    /// The settings show no barrier.
     Unknown,
     /// A login in plain text.
     Sasl,
@@ -30,16 +31,20 @@ impl Target {
         if server.has_settings() {
             return Target { server, lock: Lock::Unknown };
         }
-        // Faults are the server's to report; its secrets may not even be readable from here.
+        // Invalid settings are ignored: the server reports them, and this process may not even be
+        // able to read the server's secrets.
         let config = ServerConfig::review(&args::serve::sources_of_environment()).config;
-        let lock = |it: &ListenerConfig| lock_of(&config, it);
+        let lock = |listener: &ListenerConfig| lock_of(&config, listener);
         let listener = if options.has_address {
             let address = server.bootstrap.parse::<HostPort>().ok();
             address.and_then(|address| listener_at(&config, &address))
         } else {
-            let known = config.listeners.iter().filter(|it| it.address.port != 0);
-            let least = known.min_by_key(|it| lock(it));
-            least.inspect(|it| server.bootstrap = reachable(&it.address).to_string())
+            let known = config.listeners.iter().filter(|listener| listener.address.port != 0);
+            let least_locked = known.min_by_key(|listener| lock(listener));
+            if let Some(listener) = least_locked {
+                server.bootstrap = reachable(&listener.address).to_string();
+            }
+            least_locked
         };
         Target { server, lock: listener.map_or(Lock::Unknown, lock) }
     }
@@ -49,8 +54,9 @@ impl Target {
 /// profile's.
 pub(in crate::cli) fn has_own_server() -> bool {
     let sources = args::serve::sources_of_environment();
-    let addresses =
-        |it: ServerConfig| Vec::from_iter(it.listeners.into_iter().map(|it| it.address));
+    let addresses = |config: ServerConfig| -> Vec<HostPort> {
+        config.listeners.into_iter().map(|listener| listener.address).collect()
+    };
     sources.file.is_some()
         || addresses(ServerConfig::review(&sources).config) != addresses(ServerConfig::defaults())
 }
@@ -66,14 +72,14 @@ fn lock_of(config: &ServerConfig, listener: &ListenerConfig) -> Lock {
     }
 }
 
-/// A lone listener on port 0 may have got any port.
+/// Finds the listener at an address. A lone listener on port 0 may have been given any port.
 fn listener_at<'a>(config: &'a ServerConfig, address: &HostPort) -> Option<&'a ListenerConfig> {
     let is_loopback = address.host == "localhost"
-        || address.host.parse().is_ok_and(|it: IpAddr| it.is_loopback());
-    config.listeners.iter().find(|it| {
-        let is_any_port = it.address.port == 0 && config.listeners.len() == 1;
-        (is_loopback || it.address.host == address.host)
-            && (is_any_port || it.address.port == address.port)
+        || address.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    config.listeners.iter().find(|listener| {
+        let is_any_port = listener.address.port == 0 && config.listeners.len() == 1;
+        (is_loopback || listener.address.host == address.host)
+            && (is_any_port || listener.address.port == address.port)
     })
 }
 

@@ -17,11 +17,11 @@ use crate::internals::text::is_unprintable;
 const TEXT_BYTES_MAX: usize = 4096;
 const ESCAPE_BYTES_MAX: usize = r"\u{2028}".len();
 
-/// How lines look.
+/// The format of log lines.
 #[derive(Clone, Copy, Default)]
 pub struct Style {
     pub is_json: bool,
-    /// `<4>` in front, which journald takes off.
+    /// Whether a line begins with a syslog priority such as `<4>`, which journald removes.
     pub has_priority: bool,
     pub has_colour: bool,
 }
@@ -42,7 +42,7 @@ impl Event {
         Event { time, level, target, message: bounded(message), fields: Vec::new() }
     }
 
-    /// With its line end.
+    /// Formats the event as one line, including the newline.
     pub fn line(&self, style: Style) -> String {
         let plain = console::Style::new().force_styling(style.has_colour);
         let (priority, colour) = match self.level {
@@ -72,23 +72,29 @@ impl Event {
     }
 
     fn json(&self) -> String {
-        let own = [
+        let standard_fields = [
             ("time", self.time.as_str()),
             ("level", self.level.as_str()),
             ("target", self.target),
             ("message", &self.message),
         ];
-        let pairs = own.iter().map(|(name, text)| format!("\"{name}\":{}", Value::from(*text)));
+        let pairs =
+            standard_fields.iter().map(|(name, text)| format!("\"{name}\":{}", Value::from(*text)));
         let fields = self.fields.iter().map(|(name, value)| {
-            let apart = if own.iter().any(|it| it.0 == *name) { "_" } else { "" };
-            format!("\"{name}{apart}\":{value}")
+            let is_taken = standard_fields.iter().any(|(standard, _)| standard == name);
+            let suffix = if is_taken { "_" } else { "" };
+            format!("\"{name}{suffix}\":{value}")
         });
+        let members: Vec<String> = pairs.chain(fields).collect();
+
         let mut line = String::from("{");
-        // JSON asks for escapes below U+0020 only; terminals and readers of lines heed more.
-        for character in Vec::from_iter(pairs.chain(fields)).join(",").chars() {
-            match is_unprintable(character) {
-                true => line += &format!("\\u{:04x}", u32::from(character)),
-                false => line.push(character),
+        // JSON requires escapes only below U+0020, but terminals and line-based tools interpret
+        // further characters.
+        for character in members.join(",").chars() {
+            if is_unprintable(character) {
+                line += &format!("\\u{:04x}", u32::from(character));
+            } else {
+                line.push(character);
             }
         }
         line + "}"
@@ -124,22 +130,23 @@ impl Visit for Event {
     }
 }
 
-/// Both ends stay: a long name must not push the reason out of its line.
+/// Cuts the middle out of a text that is too long. Both ends stay, so that a long name cannot push
+/// the reason out of the line.
 fn bounded(text: &str) -> String {
-    let head = fitting(text.chars());
-    let tail = fitting(text.chars().rev());
+    let head = bytes_that_fit(text.chars());
+    let tail = bytes_that_fit(text.chars().rev());
     match text.len().saturating_sub(head + tail) {
         0 => text.to_owned(),
         cut => format!("{}[{cut} bytes cut]{}", &text[..head], &text[head + cut..]),
     }
 }
 
-/// Bytes of as many characters as fill half the limit once they are escaped.
-fn fitting(characters: impl Iterator<Item = char>) -> usize {
+/// Returns the unescaped size of the leading characters that fit into half the limit when escaped.
+fn bytes_that_fit(characters: impl Iterator<Item = char>) -> usize {
     let mut written = 0;
-    let fits = |it: &char| {
-        let is_escaped = is_unprintable(*it) || matches!(it, '"' | '\\');
-        written += if is_escaped { ESCAPE_BYTES_MAX } else { it.len_utf8() };
+    let fits = |character: &char| {
+        let is_escaped = is_unprintable(*character) || matches!(character, '"' | '\\');
+        written += if is_escaped { ESCAPE_BYTES_MAX } else { character.len_utf8() };
         written <= TEXT_BYTES_MAX / 2
     };
     characters.take_while(fits).map(char::len_utf8).sum()

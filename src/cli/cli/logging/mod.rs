@@ -1,4 +1,4 @@
-//! What the process logs, and where: one line an event, on standard error.
+//! Sets up logging: each event becomes one line on standard error.
 
 mod line;
 mod writer;
@@ -35,11 +35,12 @@ pub enum LogFormat {
 
 static STYLE: OnceLock<Style> = OnceLock::new();
 
-/// Only a server has one. Any other command may as well wait for its reader.
+/// The background writer. Only a server has one; other commands can afford to block on their
+/// reader.
 static WRITER: OnceLock<Writer> = OnceLock::new();
 
-/// Logs from this level on; without one as `RUST_LOG` says, or else warnings, the audit log
-/// and the deletions by retention.
+/// Starts logging at `level`. Without a level, `RUST_LOG` applies, and without that the log has
+/// warnings, the audit log and the deletions by retention.
 pub(super) fn start(level: Option<&str>, format: LogFormat) -> LogLevels {
     STYLE.get_or_init(|| Style {
         is_json: format == LogFormat::Json,
@@ -60,7 +61,8 @@ pub(super) fn start(level: Option<&str>, format: LogFormat) -> LogLevels {
     LogLevels::new(base, Box::new(apply))
 }
 
-/// From here on no thread waits for a standard error that nobody reads.
+/// Moves writing to a background thread, so that no other thread blocks on a standard error that
+/// nobody reads.
 pub(super) fn detach() -> io::Result<()> {
     let describe = |count| {
         let text = format!("{count} log lines were dropped, because standard error was not read");
@@ -88,31 +90,34 @@ pub(super) fn print(lines: &[String]) {
             writer.write(text);
             writer.flush();
         }
-        // A script that has seen its line may have left.
+        // A write error is ignored, because a script may exit as soon as it has seen its line.
         Err(_) => drop(io::stdout().write_all(text.as_bytes())),
     }
 }
 
-/// An event of the server's start or stop, said at any level: bare on a terminal.
+/// Logs an event of the server's start or stop, whatever the log level. On a terminal, the text
+/// appears without time and level.
 pub(super) fn say(text: &str) {
-    match is_for_people() && io::stderr().is_terminal() {
-        true => emit(output::lines(&output::printable(text))),
-        false => write(&Event::new(Level::INFO, "uringlog", text)),
+    if is_for_people() && io::stderr().is_terminal() {
+        emit(output::lines(&output::printable(text)));
+    } else {
+        write(&Event::new(Level::INFO, "uringlog", text));
     }
 }
 
-/// Advice of several lines, which is no event.
+/// Prints advice of several lines, but only if the log's format is meant for people.
 pub(super) fn advise(text: &str) {
     if is_for_people() {
         emit(output::lines(text));
     }
 }
 
-/// Why the server ends.
+/// Logs the reason why the server exits.
 pub(super) fn fail(reason: &str) {
-    match is_for_people() {
-        true => emit(output::lines(&format!("uringlog: {reason}"))),
-        false => write(&Event::new(Level::ERROR, "uringlog", reason)),
+    if is_for_people() {
+        emit(output::lines(&format!("uringlog: {reason}")));
+    } else {
+        write(&Event::new(Level::ERROR, "uringlog", reason));
     }
 }
 
@@ -129,22 +134,22 @@ fn style() -> Style {
     STYLE.get().copied().unwrap_or_default()
 }
 
-/// Children inherit the variable, so it counts only if it names our own standard error
-/// (systemd.exec(5)).
+/// Whether standard error is connected to journald. Child processes inherit `JOURNAL_STREAM`, so
+/// the variable counts only if it names this process's standard error (systemd.exec(5)).
 fn is_journal() -> bool {
-    let own = rustix::fs::fstat(io::stderr()).map(|it| format!("{}:{}", it.st_dev, it.st_ino));
-    own.is_ok_and(|own| std::env::var("JOURNAL_STREAM") == Ok(own))
+    let identity =
+        rustix::fs::fstat(io::stderr()).map(|stat| format!("{}:{}", stat.st_dev, stat.st_ino));
+    identity.is_ok_and(|identity| std::env::var("JOURNAL_STREAM") == Ok(identity))
 }
 
 fn log_panic(panic: &PanicHookInfo<'_>) {
     let thread = std::thread::current();
     let name = thread.name().unwrap_or("?");
     let trace = Backtrace::capture();
-    match is_for_people() {
-        true => emit(format!("thread '{name}' {panic}\n{trace}\n")),
-        false => {
-            write(&Event::new(Level::ERROR, "uringlog", &format!("thread {name} {panic}; {trace}")))
-        }
+    if is_for_people() {
+        emit(format!("thread '{name}' {panic}\n{trace}\n"));
+    } else {
+        write(&Event::new(Level::ERROR, "uringlog", &format!("thread {name} {panic}; {trace}")));
     }
     flush();
 }
@@ -153,7 +158,8 @@ fn write(event: &Event) {
     emit(event.line(style()));
 }
 
-/// In one write, so that no other thread's line lands inside. That nobody listens is no failure.
+/// Writes the text in one piece, so that no other thread's line lands inside it. Write errors are
+/// ignored.
 fn emit(text: String) {
     match WRITER.get() {
         Some(writer) => writer.write(text),

@@ -17,11 +17,11 @@ const FLUSH_WAIT_MAX: Duration = Duration::from_secs(1);
 /// A handle on the writing thread.
 pub struct Writer(Arc<Shared>);
 
-/// What a writer does about the texts that it drops.
+/// The callbacks for the texts that a writer drops.
 pub struct Losses {
-    /// Called for each text.
+    /// Is called for each text that is dropped or can't be written.
     pub count: fn(),
-    /// Makes the text that stands for so many lost ones.
+    /// Builds the notice that reports a number of dropped texts.
     pub describe: fn(u64) -> String,
 }
 
@@ -37,7 +37,7 @@ struct State {
     queue: VecDeque<String>,
     /// The bytes of the queue and of the text that is being written.
     bytes: usize,
-    /// The texts that were dropped since the stream was last told.
+    /// The number of texts that were dropped since the last notice.
     dropped: u64,
 }
 

@@ -1,4 +1,4 @@
-//! What commands print: a table for people, JSON for programs, words on standard error.
+//! The output of commands: tables for people, JSON for programs, and messages on standard error.
 
 mod table;
 
@@ -26,7 +26,7 @@ pub enum ColourChoice {
     Never,
 }
 
-/// How to print.
+/// The format of a command's output.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Output {
     /// JSON instead of tables.
@@ -38,14 +38,14 @@ pub struct Output {
 }
 
 impl Output {
-    /// As this process's standard output wants it.
+    /// Chooses the format that suits this process's standard output.
     pub fn of_process(json: bool, choice: ColourChoice) -> Output {
         let is_terminal = io::stdout().is_terminal();
-        // https://no-color.org: set and not empty.
-        let refused = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
+        // `NO_COLOR` counts if it is set and not empty (https://no-color.org).
+        let no_color = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
         Output {
             json,
-            colour: has_colour(choice, is_terminal, refused),
+            colour: has_colour(choice, is_terminal, no_color),
             width: width(&Term::stdout()),
         }
     }
@@ -74,30 +74,36 @@ impl Output {
     }
 }
 
-/// Columns of a terminal; a pipe or a file has no width.
+/// Returns the width of a terminal in columns. A pipe or a file has no width.
 pub fn width(stream: &Term) -> Option<usize> {
-    let told = || std::env::var("COLUMNS").ok()?.parse().ok().filter(|_| stream.is_term());
-    stream.size_checked().map(|(_, columns)| usize::from(columns)).or_else(told)
+    if let Some((_, columns)) = stream.size_checked() {
+        return Some(usize::from(columns));
+    }
+    if !stream.is_term() {
+        return None;
+    }
+    std::env::var("COLUMNS").ok()?.parse().ok()
 }
 
-/// The text with its control characters as escapes: any client chooses the name of its group, and
-/// must not steer an operator's terminal by it.
+/// Escapes the control characters of a text. Any client can choose the name of its group, and must
+/// not be able to control an operator's terminal with that name.
 pub fn printable(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     for character in text.chars() {
-        match is_unprintable(character) {
-            true => shown.extend(character.escape_default()),
-            false => shown.push(character),
+        if is_unprintable(character) {
+            shown.extend(character.escape_default());
+        } else {
+            shown.push(character);
         }
     }
     shown
 }
 
-fn has_colour(choice: ColourChoice, is_terminal: bool, refused: bool) -> bool {
+fn has_colour(choice: ColourChoice, is_terminal: bool, no_color: bool) -> bool {
     match choice {
         ColourChoice::Always => true,
         ColourChoice::Never => false,
-        ColourChoice::Auto => is_terminal && !refused,
+        ColourChoice::Auto => is_terminal && !no_color,
     }
 }
 
@@ -105,7 +111,7 @@ fn pretty(json: &Value) -> String {
     format!("{json:#}\n")
 }
 
-/// Prints a text and sees to it that it leaves.
+/// Prints a text and flushes the stream.
 ///
 /// # Errors
 /// [`CommandError::Output`].
@@ -113,9 +119,9 @@ pub fn print(out: &mut impl Write, text: &str) -> Result<(), CommandError> {
     out.write_all(text.as_bytes()).and_then(|()| out.flush()).map_err(CommandError::Output)
 }
 
-/// Says something on standard error; that nobody listens is no failure.
+/// Prints a message on standard error, and ignores write errors.
 pub fn say(text: &str) {
-    // In one write, so that no other thread's or stream's line lands inside.
+    // A single write keeps the lines of other threads and streams out of the message.
     let _ = io::stderr().write_all(lines(text).as_bytes());
 }
 
@@ -132,8 +138,8 @@ pub fn hint(text: Option<String>) {
     }
 }
 
-/// Progress on standard error when that is a terminal: how many records, how fast, and how long
-/// it will take where the number is known.
+/// Creates a progress bar, which appears if standard error is a terminal. It shows the number of
+/// records, their rate and, if the total is known, the remaining time.
 pub fn progress(records: Option<u64>) -> ProgressBar {
     const REDRAWS_PER_SECOND: u8 = 5;
     let (bar, template) = match records {
@@ -149,21 +155,21 @@ pub fn progress(records: Option<u64>) -> ProgressBar {
     bar
 }
 
-/// `12.3 MB/s`.
+/// Formats a rate, such as `12.3 MB/s`.
 pub fn byte_rate(bytes: u64, elapsed: Duration) -> String {
     let seconds = elapsed.as_secs_f64();
     let rate = if seconds > 0.0 { float(bytes) / seconds } else { 0.0 };
     format!("{:.1} MB/s", rate / 1e6)
 }
 
-/// A count for arithmetic that needn't be exact.
+/// Converts a count to a float, which rounds very large counts.
 pub fn float(count: u64) -> f64 {
     let high = u32::try_from(count >> 32).expect("the upper half");
     let low = u32::try_from(count & u64::from(u32::MAX)).expect("the lower half");
     f64::from(high) * 4_294_967_296.0 + f64::from(low)
 }
 
-/// Bytes as people read them, in powers of 1000.
+/// Formats a size in powers of 1000. A negative size becomes a dash.
 pub fn bytes(count: i64) -> String {
     let Ok(count) = u64::try_from(count) else { return "-".to_owned() };
     let units =

@@ -1,8 +1,9 @@
-//! Tables: a line of names, then a line for each row, blanks between columns and nothing else, so
-//! that `grep`, `awk` and `sort` are at home in them.
+//! Renders tables as a header line and one line for each row. Only spaces separate the columns, so
+//! that `grep`, `awk` and `sort` work on the output.
 //!
-//! A cell is never broken. In a narrow terminal ids are shortened and optional columns left out;
-//! a line that is still too long is the terminal's to wrap, which keeps it whole for copying.
+//! A cell is never wrapped. In a narrow terminal, ids are shortened and optional columns are left
+//! out. The terminal itself wraps a line that is still too long, which keeps the line whole for
+//! copying.
 
 use console::{Style, measure_text_width};
 
@@ -10,15 +11,16 @@ use super::printable;
 use crate::sorting::DynSort;
 
 const GAP: &str = "  ";
-/// Columns that are left of an id at least.
+/// The least width to which a cell is shortened.
 const SHORTENED_MIN: usize = 13;
 
-/// A column: its name, and where its cells stand.
+/// A column's name and layout.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Column {
     name: &'static str,
     is_right: bool,
-    /// 0 is always shown; the others get what room is left, in this order.
+    /// A column of rank 0 is always shown. The others get the remaining room in the order of their
+    /// ranks.
     rank: u8,
     is_shortened: bool,
 }
@@ -45,10 +47,10 @@ pub const fn right(name: &'static str) -> Column {
     Column { is_right: true, ..left(name) }
 }
 
-/// What a cell says beside its words.
+/// The significance of a cell, which determines its colour.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Tone {
-    /// Nothing.
+    /// The cell has no colour.
     Plain,
     /// All is well.
     Good,
@@ -56,7 +58,7 @@ pub enum Tone {
     Warning,
     /// Something is wrong.
     Bad,
-    /// Nothing that matters.
+    /// The cell is unimportant.
     Dim,
 }
 
@@ -146,7 +148,7 @@ impl Table {
         text
     }
 
-    /// The width of each column; none for one that is left out.
+    /// Computes the width of each column, or `None` for a column that is left out.
     fn widths(&self, total: usize) -> Vec<Option<usize>> {
         let full = |at: usize| {
             let cells = self.rows.iter().map(|row| measure_text_width(&row[at].text));
@@ -186,16 +188,18 @@ impl Table {
             let text = shortened(text, width);
             let blanks = " ".repeat(width.saturating_sub(measure_text_width(&text)));
             let text = style.force_styling(colour && !text.is_empty()).apply_to(text);
-            line += &match column.is_right {
-                true => format!("{blanks}{text}{GAP}"),
-                false => format!("{text}{blanks}{GAP}"),
+            line += &if column.is_right {
+                format!("{blanks}{text}{GAP}")
+            } else {
+                format!("{text}{blanks}{GAP}")
             };
         }
         format!("{}\n", line.trim_end())
     }
 }
 
-/// Both ends stay: the id of a member begins with its client's name and ends in what is its own.
+/// Cuts the middle out of a text that is too wide. Both ends stay, because a member's id begins
+/// with its client's name and ends in its unique part.
 fn shortened(text: &str, width: usize) -> String {
     if measure_text_width(text) <= width {
         return text.to_owned();

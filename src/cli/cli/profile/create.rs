@@ -26,14 +26,15 @@ pub(super) fn run(store: &Store, options: &CreateProfile) -> Result<String, Stri
     let address =
         parse_bootstrap(address.ok_or("the file has no bootstrap.servers; add -b HOST")?)?;
     settings.insert(ADDRESS.to_owned(), address);
-    let here = std::env::current_dir().map_err(|it| format!("no working directory: {it}"))?;
+    let here = std::env::current_dir().map_err(|error| format!("no working directory: {error}"))?;
     settings::make_paths_absolute(&mut settings, &here);
     let profile = Profile { path, settings };
     check(&profile)?;
     store::write(&profile.path, &profile.text())?;
-    let next = match options.is_default {
-        true => super::set_default(store, Some(name))?,
-        false => format!("select it with --profile {name}, or with: uringlog profile use {name}\n"),
+    let next = if options.is_default {
+        super::set_default(store, Some(name))?
+    } else {
+        format!("select it with --profile {name}, or with: uringlog profile use {name}\n")
     };
     Ok(format!("created profile {name} in {place}\n{next}"))
 }

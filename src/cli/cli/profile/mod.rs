@@ -52,17 +52,17 @@ fn delete(store: &Store, name: &str) -> Result<String, String> {
 fn list(store: &Store, is_json: bool) -> Result<String, String> {
     let default = store.default_name()?;
     let mut table = Table::new(&["NAME", "DEFAULT", "BOOTSTRAP", "SECURITY"].map(left));
-    let mut all = Vec::new();
+    let mut entries = Vec::new();
     for name in store.names()? {
         let is_default = default.as_ref() == Some(&name);
         let read = store.read(&name).inspect_err(|why| say(&format!("warning: {why}")));
         let profile = read.as_ref().ok();
         let address = profile.map(Profile::address);
-        let protocol =
-            profile.map(|it| it.shown().remove(settings::PROTOCOL).unwrap_or("PLAINTEXT"));
+        let protocol = profile
+            .map(|profile| profile.shown().remove(settings::PROTOCOL).unwrap_or("PLAINTEXT"));
         let cells = [Some(name.as_str()), is_default.then_some("yes"), address, protocol];
-        table.row(cells.map(|it| Cell::from(it.unwrap_or("-"))));
-        all.push(json!({
+        table.row(cells.map(|text| Cell::from(text.unwrap_or("-"))));
+        entries.push(json!({
             "name": name,
             "default": is_default,
             "bootstrap": address,
@@ -70,7 +70,7 @@ fn list(store: &Store, is_json: bool) -> Result<String, String> {
             "error": read.as_ref().err(),
         }));
     }
-    Ok(if is_json { format!("{:#}\n", Value::from(all)) } else { table.render(false, None) })
+    Ok(if is_json { format!("{:#}\n", Value::from(entries)) } else { table.render(false, None) })
 }
 
 fn show(store: &Store, name: Option<String>, is_json: bool) -> Result<String, String> {
@@ -83,5 +83,5 @@ fn show(store: &Store, name: Option<String>, is_json: bool) -> Result<String, St
         return Ok(format!("{:#}\n", json!({"name": name, "file": file, "settings": shown})));
     }
     let lines = shown.iter().map(|(name, value)| printable(&format!("{name} = {value}")) + "\n");
-    Ok(format!("profile {name} in {file}\n{}", String::from_iter(lines)))
+    Ok(format!("profile {name} in {file}\n{}", lines.collect::<String>()))
 }

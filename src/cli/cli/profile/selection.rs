@@ -59,14 +59,16 @@ pub(in crate::cli) fn is_selected() -> bool {
 /// The given name, or else the default profile's name. An empty name selects no profile.
 pub(super) fn selected(given: Option<String>) -> Result<Option<String>, String> {
     match given {
-        Some(name) => Ok(Some(name).filter(|it| !it.is_empty())),
+        Some(name) if name.is_empty() => Ok(None),
+        Some(name) => Ok(Some(name)),
         None => Store::find().map_or(Ok(None), |store| store.default_name()),
     }
 }
 
 /// Whether every given address is a saved address. Host names are not resolved.
 fn is_subset(given: &str, saved: &str) -> bool {
-    let is_saved = |address: &str| saved.split(',').any(|it| it.eq_ignore_ascii_case(address));
+    let is_saved =
+        |address: &str| saved.split(',').any(|entry| entry.eq_ignore_ascii_case(address));
     parse_bootstrap(given).is_ok_and(|given| given.split(',').all(is_saved))
 }
 
@@ -77,6 +79,9 @@ mod tests {
     #[test]
     fn one_unsaved_address_is_enough_to_withhold_the_credentials() {
         let given = ["B", "b:9092,a:1", "a:1,c:1", "a:2"];
-        assert_eq!(given.map(|it| is_subset(it, "a:1,b:9092")), [true, true, false, false]);
+        assert_eq!(
+            given.map(|addresses| is_subset(addresses, "a:1,b:9092")),
+            [true, true, false, false]
+        );
     }
 }

@@ -68,7 +68,8 @@ impl Profile {
     /// The settings with their secrets hidden.
     pub(super) fn shown(&self) -> BTreeMap<&str, &str> {
         let shown = self.settings.iter().map(|(name, value)| {
-            let is_public = PUBLIC_ENDINGS.split(' ').any(|it| name.rsplit('.').next() == Some(it));
+            let is_public =
+                PUBLIC_ENDINGS.split(' ').any(|ending| name.rsplit('.').next() == Some(ending));
             let is_public = is_public && !value.contains("-----BEGIN");
             (name.as_str(), if is_public { value.as_str() } else { "(hidden)" })
         });
@@ -86,10 +87,13 @@ impl Profile {
             if value.is_empty() || !settings.contains_key(PROTOCOL) {
                 continue;
             }
-            // The client would prefer the password in a login module.
-            let module = settings.get(JAAS).filter(|_| name == PASSWORD);
-            let module = module.and_then(|it| it.parse::<Jaas>().ok());
-            if let Some(user) = module.and_then(|mut it| it.options.remove("username")) {
+            // A password in a JAAS login module would override the variable, so the module is
+            // replaced by its user name.
+            if name == PASSWORD
+                && let Some(text) = settings.get(JAAS)
+                && let Ok(mut module) = text.parse::<Jaas>()
+                && let Some(user) = module.options.remove("username")
+            {
                 settings.remove(JAAS);
                 settings.insert(USER.to_owned(), user);
             }
@@ -101,7 +105,7 @@ impl Profile {
 
 /// Whether a profile can hold this setting.
 pub(super) fn is_known(name: &str) -> bool {
-    NAMES.contains(&name) || PREFIXES.iter().any(|it| name.starts_with(it))
+    NAMES.contains(&name) || PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }
 
 /// Puts `base` before relative paths, so that a profile works in every working directory.
@@ -114,7 +118,9 @@ pub(super) fn make_paths_absolute(settings: &mut Settings, base: &Path) {
     };
     let within = |text: &str, pattern: &str| {
         let pattern = Regex::new(pattern).expect("the patterns are constants");
-        let replace = |it: &Captures<'_>| format!("{}{}{}", &it[1], absolute(&it[2]), &it[3]);
+        let replace = |captures: &Captures<'_>| {
+            format!("{}{}{}", &captures[1], absolute(&captures[2]), &captures[3])
+        };
         pattern.replace_all(text, replace).into_owned()
     };
     let has_placeholders = has_placeholders(settings);
@@ -173,7 +179,8 @@ mod tests {
             (PASSWORD, "file:word", "file:word"),
         ] {
             let pairs = [(name, value), ("config.providers", "file")];
-            let mut settings = Settings::from(pairs.map(|it| (it.0.to_owned(), it.1.to_owned())));
+            let mut settings =
+                Settings::from(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())));
             make_paths_absolute(&mut settings, Path::new("/base"));
             assert_eq!(settings[name], expected);
         }

@@ -24,9 +24,11 @@ const LINKS_MAX: usize = 40;
 pub(super) struct Store(PathBuf);
 
 impl Store {
-    /// Without HOME, the home directory comes from the user database.
+    /// Locates the directory. If `HOME` is not set, the home directory comes from the user
+    /// database.
     pub fn find() -> Result<Store, String> {
-        let named = env::var_os("XDG_CONFIG_HOME").map(PathBuf::from).filter(|it| it.is_absolute());
+        let named =
+            env::var_os("XDG_CONFIG_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
         let base = named.or_else(|| Some(env::home_dir()?.join(".config")));
         let base = base.ok_or("this user has no home directory; set XDG_CONFIG_HOME")?;
         Ok(Store(base.join("uringlog")))
@@ -38,8 +40,9 @@ impl Store {
 
     pub fn names(&self) -> Result<BTreeSet<String>, String> {
         let directory = self.0.join("profiles");
-        let name =
-            |it: fs::DirEntry| parse_name(it.file_name().to_str()?.strip_suffix(".toml")?).ok();
+        let name = |entry: fs::DirEntry| {
+            parse_name(entry.file_name().to_str()?.strip_suffix(".toml")?).ok()
+        };
         match fs::read_dir(&directory) {
             Ok(entries) => Ok(entries.flatten().filter_map(name).collect()),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(BTreeSet::new()),
@@ -67,7 +70,7 @@ impl Store {
             (DEFAULT_KEY, _) => parse_name(value),
             _ => Err(format!("the only setting of this file is {DEFAULT_KEY} = \"NAME\"")),
         });
-        Ok(settings?.remove(DEFAULT_KEY).filter(|it| !it.is_empty()))
+        Ok(settings?.remove(DEFAULT_KEY).filter(|name| !name.is_empty()))
     }
 
     pub fn set_default(&self, name: Option<&str>) -> Result<(), String> {
@@ -98,7 +101,7 @@ fn replace(path: &Path, text: &str) -> io::Result<()> {
     let follow = |link: &PathBuf| Some(link.parent()?.join(link.read_link().ok()?));
     let target = iter::successors(Some(path.to_owned()), follow).take(LINKS_MAX).last();
     let target = target.expect("the path itself comes first");
-    if target.symlink_metadata().is_ok_and(|it| !it.is_file()) {
+    if target.symlink_metadata().is_ok_and(|metadata| !metadata.is_file()) {
         return Err(io::Error::other("it is not a regular file"));
     }
     let directory = target.parent().expect("the root is not a regular file");

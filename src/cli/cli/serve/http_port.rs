@@ -24,7 +24,8 @@ pub struct HttpPort {
 }
 
 impl HttpPort {
-    /// Starts it, if the settings have one; not ready until [`HttpPort::say_ready`].
+    /// Starts the HTTP port, if one is configured. The port reports "not ready" until
+    /// [`HttpPort::say_ready`] is called.
     pub fn start(config: &ServerConfig, version: Version) -> Result<Option<HttpPort>, ServeError> {
         let Some(address) = &config.http else { return Ok(None) };
         let lock = match Token::find(config.http_token_file.as_deref())? {
@@ -32,15 +33,19 @@ impl HttpPort {
             None if config.is_http_public => Lock::Public,
             None => Lock::Loopback,
         };
-        let tls = certificates::of_http(config).map_err(|it| ConfigError(vec![it]))?;
-        let watched = tls.iter().try_for_each(|tls| certificates::watch(HTTP_LISTENER, tls));
-        watched.map_err(|it| ServeError::Process(std::io::Error::other(it)))?;
+        let tls = certificates::of_http(config).map_err(|fault| ConfigError(vec![fault]))?;
+        if let Some(tls) = &tls {
+            certificates::watch(HTTP_LISTENER, tls)
+                .map_err(|error| ServeError::Process(std::io::Error::other(error)))?;
+        }
         let scheme = if tls.is_some() { "https" } else { "http" };
         let listen = resolve(address)?;
         let bound = listen.bind(listen.port);
         let bound = bound.map_err(|(address, error)| ServeError::Http { address, error })?;
         say(&format!("status page, metrics and health checks at {scheme}://{}/", bound[0].0));
-        match (bound.iter().map(|it| it.0).find(|it| !it.ip().is_loopback()), &lock) {
+        let exposed =
+            bound.iter().map(|(address, _)| *address).find(|address| !address.ip().is_loopback());
+        match (exposed, &lock) {
             (Some(address), Lock::Loopback) => logger::warn!(
                 "whoever reaches {address} can read the broker's totals; names of topics and \
                  groups are shown to this host only. --http-token-file locks the port and shows all"
@@ -56,15 +61,15 @@ impl HttpPort {
         let sources =
             Sources { monitor: Arc::default(), ready: Arc::default(), joins, version, lock, tls };
         let (stop, stopped) = oneshot::channel();
-        let told = sources.clone();
+        let thread_sources = sources.clone();
         let thread = std::thread::Builder::new()
             .name("http".to_owned())
-            .spawn(move || http::serve(bound, told, stopped))
+            .spawn(move || http::serve(bound, thread_sources, stopped))
             .map_err(ServeError::Process)?;
         Ok(Some(HttpPort { sources, stop, thread }))
     }
 
-    /// The server serves, and may still be recovering.
+    /// Lets the port report on the server, which may still be recovering.
     pub fn show(&self, server: &Server) {
         self.sources.monitor.get_or_init(|| server.monitor());
     }
@@ -75,7 +80,7 @@ impl HttpPort {
 
     pub fn stop(self) {
         self.sources.ready.store(false, Ordering::Release);
-        // A thread that has ended already needs no word.
+        // Sending fails only if the thread has already ended.
         let _ = self.stop.send(());
         match self.thread.join() {
             Ok(Ok(())) => {}

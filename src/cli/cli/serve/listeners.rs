@@ -1,4 +1,4 @@
-//! What an operator is told about the listeners: where they are, and which have no lock.
+//! Tells the operator where the listeners are, and which of them are unprotected.
 
 use std::fmt::Display;
 use std::net::{IpAddr, SocketAddr};
@@ -13,13 +13,17 @@ pub fn is_simple(config: &ServerConfig) -> bool {
     matches!(&config.listeners[..], [only] if only.protocol == SecurityProtocol::default())
 }
 
-/// Their addresses in one line.
+/// Formats the listeners' addresses as one line.
 pub fn summary(config: &ServerConfig) -> String {
-    let entry = |it: &ListenerConfig| match is_simple(config) {
-        true => it.address.to_string(),
-        false => format!("{} ({})", it.address, it.protocol.name()),
+    let entry = |listener: &ListenerConfig| {
+        if is_simple(config) {
+            listener.address.to_string()
+        } else {
+            format!("{} ({})", listener.address, listener.protocol.name())
+        }
     };
-    Vec::from_iter(config.listeners.iter().map(entry)).join(", ")
+    let entries: Vec<String> = config.listeners.iter().map(entry).collect();
+    entries.join(", ")
 }
 
 /// Names the further ports that `--shards` opens. A check of the settings does not see that option.
@@ -29,10 +33,12 @@ pub fn shard_ports(config: &ServerConfig) -> Option<String> {
     Some(format!("`serve --shards N` also listens on N-1 further ports, from {first} on"))
 }
 
-/// `bound` has the addresses behind the numbers of their listeners.
+/// Logs each listener's address and risks. `bound` pairs the index of a listener with each address
+/// that it has bound.
 pub fn announce(config: &ServerConfig, bound: &[(usize, SocketAddr)]) {
     for (number, listener) in config.listeners.iter().enumerate() {
-        let addresses = || bound.iter().filter(|it| it.0 == number).map(|it| it.1);
+        let addresses =
+            || bound.iter().filter(|(index, _)| *index == number).map(|(_, address)| *address);
         let first = addresses().next().expect("a server that was started listens");
         if !is_simple(config) {
             say(&format!(
@@ -41,13 +47,15 @@ pub fn announce(config: &ServerConfig, bound: &[(usize, SocketAddr)]) {
                 listener.protocol.name()
             ));
         }
-        let exposed = addresses().find(|it| !it.ip().to_canonical().is_loopback());
+        let exposed = addresses().find(|address| !address.ip().to_canonical().is_loopback());
         if let Some((address, risk)) = exposed.zip(risk(config, listener)) {
             logger::warn!("{}", warning(&address, risk));
         }
-        if let Some(mut told) = listener.advertised.clone() {
-            told.port = if told.port == 0 { first.port() } else { told.port };
-            say(&format!("clients are told to connect to {told}"));
+        if let Some(mut advertised) = listener.advertised.clone() {
+            if advertised.port == 0 {
+                advertised.port = first.port();
+            }
+            say(&format!("clients are told to connect to {advertised}"));
         }
     }
 }
@@ -56,10 +64,10 @@ pub fn announce(config: &ServerConfig, bound: &[(usize, SocketAddr)]) {
 pub fn warnings(config: &ServerConfig) -> impl Iterator<Item = String> {
     let is_local = |host: &str| {
         host.eq_ignore_ascii_case("localhost")
-            || host.parse().is_ok_and(|it: IpAddr| it.to_canonical().is_loopback())
+            || host.parse().is_ok_and(|ip: IpAddr| ip.to_canonical().is_loopback())
     };
-    let exposed = config.listeners.iter().filter(move |it| !is_local(&it.address.host));
-    exposed.filter_map(|it| Some(warning(&it.address, risk(config, it)?)))
+    let exposed = config.listeners.iter().filter(move |listener| !is_local(&listener.address.host));
+    exposed.filter_map(|listener| Some(warning(&listener.address, risk(config, listener)?)))
 }
 
 fn warning(address: &impl Display, risk: &str) -> String {

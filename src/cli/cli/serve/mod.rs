@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use self::http_port::HttpPort;
-use self::signals::{Order, Orders};
+use self::signals::{StopReason, StopRequests};
 use self::stop::stop;
 use super::directory::{Served, WrongDirectory};
 use super::logging::{self, say};
@@ -26,7 +26,6 @@ use crate::config::{ADDRESS_DEFAULT, ConfigError, HostPort, ServerConfig};
 use crate::format::properties;
 use crate::logger;
 use crate::monitor::lock::TokenError;
-use crate::rest::RestPort;
 use crate::ring::limits;
 use crate::server::lifecycle::{Server, ServerOptions};
 use crate::server::memory;
@@ -36,7 +35,7 @@ use crate::server::{StartError, StopError};
 /// Why serving ends with a failure.
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
-    /// A setting.
+    /// A setting is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
     /// No server may run on the directory.
@@ -45,26 +44,26 @@ pub enum ServeError {
     /// The broker doesn't start.
     #[error(transparent)]
     Start(#[from] StartError),
-    /// A host's name leads nowhere.
+    /// A host name can't be resolved.
     #[error("{0}: {1}")]
     Resolve(HostPort, io::Error),
-    /// The HTTP port can't be had.
+    /// The HTTP port can't be bound.
     #[error("cannot listen on {address} (--http): {error}")]
     Http {
         /// The address.
         address: SocketAddr,
-        /// What the system said.
+        /// The error of the system call.
         error: std::io::Error,
     },
-    /// The REST port can't be had.
+    /// The REST port can't be bound.
     #[error("cannot listen on {address} (--rest): {error}")]
     Rest {
         /// The address.
         address: SocketAddr,
-        /// What the system said.
+        /// The error of the system call.
         error: std::io::Error,
     },
-    /// The HTTP port's token can't be had.
+    /// The HTTP port's token can't be loaded.
     #[error(transparent)]
     Token(#[from] TokenError),
     /// Signals can't be waited for, or the cores can't be asked for.
@@ -90,8 +89,8 @@ pub fn run(
     limits::raise_nofile();
     limits::widen_descriptor_table();
     logging::detach().map_err(ServeError::Process)?;
-    // Taken over before anything starts, so that a stop never finds the process unprepared.
-    let orders = Orders::take_over().map_err(ServeError::Process)?;
+    // The signal handlers are installed before anything starts, so that no signal is missed.
+    let stop_requests = StopRequests::install().map_err(ServeError::Process)?;
     let (mut config, notes) = ServerConfig::review(&options.sources()).accepted()?;
     let shards = memory::fit(&mut config);
     memory::tune_allocator(&config);
@@ -101,28 +100,36 @@ pub fn run(
     let place = format!("{}{}", directory.display(), if is_new { " (new)" } else { "" });
     say(&format!("uringlog {version}, data in {place}"));
     let served = Served::check(&directory, config.cluster.is_some())?;
-    notes.summary().inspect(|line| say(line));
-    config.memory_summary().inspect(|text| say(&format!("memory budget: {text}")));
-    notes.warnings.iter().chain(&config.memory_warnings()).for_each(|it| logger::warn!("{it}"));
-    // Renewal hooks and log rotation send SIGHUP, and systemd would not restart after it. Only a
-    // server without certificates in a terminal takes it to mean that the terminal is closed.
-    let has_tls = config.has_https() || config.listeners.iter().any(|it| it.protocol.has_tls);
-    orders.stops_on_hangup.store(!has_tls && io::stderr().is_terminal(), Ordering::Release);
+    if let Some(summary) = notes.summary() {
+        say(&summary);
+    }
+    if let Some(budget) = config.memory_summary() {
+        say(&format!("memory budget: {budget}"));
+    }
+    for warning in notes.warnings.iter().chain(&config.memory_warnings()) {
+        logger::warn!("{warning}");
+    }
+    // Certificate renewal hooks and log rotation send SIGHUP, and systemd would not restart a
+    // server that stopped for it. So SIGHUP stops only a server that has no certificates and runs
+    // in a terminal, where the signal means that the terminal was closed.
+    let has_tls =
+        config.has_https() || config.listeners.iter().any(|listener| listener.protocol.has_tls);
+    stop_requests.stops_on_hangup.store(!has_tls && io::stderr().is_terminal(), Ordering::Release);
     let http = HttpPort::start(&config, version)?;
     let rest = rest_port::bind(&config)?;
     let advertise = config.advertise.clone();
-    let own = Some(config.listen.clone()).filter(|it| !it.is_wildcard());
+    let listen_address = (!config.listen.is_wildcard()).then(|| config.listen.clone());
     let options = ServerOptions {
         directory,
         listen: Listen { has_shard_ports: options.shards.is_some(), ..resolve(&config.listen)? },
-        advertise: advertise.or(own).map(|it| (it.host, it.port)),
+        advertise: advertise.or(listen_address).map(|address| (address.host, address.port)),
         shards,
         engine: args::serve::engine(&config),
         config: config.clone(),
         log_levels: Some(Arc::new(log_levels)),
         faults: None,
     };
-    let server = match Server::begin_unless(options, &|| orders.is_given()) {
+    let server = match Server::begin_unless(options, &|| stop_requests.is_requested()) {
         Err(StartError::Cluster(left @ ClusterFault::GivenUp)) => {
             say(&left.to_string());
             return Ok(());
@@ -130,25 +137,31 @@ pub fn run(
         begun => begun?,
     };
     served.note_start();
-    server.on_fault(orders.fault());
+    server.on_fault(stop_requests.fault());
     let rest = rest.map(|bound| rest_port::start(bound, &server)).transpose()?;
-    orders.expect();
-    http.iter().for_each(|http| http.show(&server));
-    match server.wait_until_complete(|| orders.is_given()) {
+    stop_requests.enable_graceful_stop();
+    if let Some(http) = &http {
+        http.show(&server);
+    }
+    match server.wait_until_complete(|| stop_requests.is_requested()) {
         Ok(true) => {
-            http.iter().for_each(HttpPort::say_ready);
-            rest.iter().for_each(RestPort::say_ready);
+            if let Some(http) = &http {
+                http.say_ready();
+            }
+            if let Some(rest) = &rest {
+                rest.say_ready();
+            }
             announce(&server, &config, is_new);
         }
         Ok(false) => {}
         Err(error) => {
-            if let Err(unclean) = stop(server, http, rest, Order::Fault) {
+            if let Err(unclean) = stop(server, http, rest, StopReason::Fault) {
                 logger::error!("{unclean}");
             }
             return Err(error.into());
         }
     }
-    stop(server, http, rest, orders.next())
+    stop(server, http, rest, stop_requests.next())
 }
 
 /// The data directory in full: `--dir`, or the configuration's, or `data`.
@@ -157,12 +170,15 @@ pub(super) fn directory(option: Option<&Path>, config: &ServerConfig) -> PathBuf
     std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
 }
 
-/// Standard output has the lines that scripts wait for, standard error those for people.
+/// Announces that the server is ready. Standard output gets the lines that scripts wait for, and
+/// standard error gets those for people.
 fn announce(server: &Server, config: &ServerConfig, is_new: bool) {
     let address = server.addresses().next().expect("a server that was started listens");
     listeners::announce(config, server.listening());
     if logging::is_json() {
-        server.ready_lines().iter().for_each(|line| say(line));
+        for line in server.ready_lines() {
+            say(line);
+        }
     }
     logging::print(server.ready_lines());
     systemd::notify(&format!("READY=1\nSTATUS=serving on {address}"));
@@ -172,9 +188,10 @@ fn announce(server: &Server, config: &ServerConfig, is_new: bool) {
 }
 
 fn first_steps(address: SocketAddr) -> String {
-    let local = match address.ip().is_unspecified() {
-        true => format!("127.0.0.1:{}", address.port()),
-        false => address.to_string(),
+    let local = if address.ip().is_unspecified() {
+        format!("127.0.0.1:{}", address.port())
+    } else {
+        address.to_string()
     };
     let bootstrap = match local.as_str() {
         ADDRESS_DEFAULT if !super::profile::is_selected() => String::new(),
@@ -189,5 +206,5 @@ fn first_steps(address: SocketAddr) -> String {
 
 fn resolve(address: &HostPort) -> Result<Listen, ServeError> {
     Listen::resolve(&address.host, address.port)
-        .map_err(|it| ServeError::Resolve(address.clone(), it))
+        .map_err(|error| ServeError::Resolve(address.clone(), error))
 }

@@ -16,13 +16,13 @@ use crate::server::Server;
 const BIND_TRIES_MAX: u32 = 10;
 const BIND_PAUSE: Duration = Duration::from_millis(100);
 
-/// Takes the port, if the settings have one, before the data directory is touched.
+/// Binds the REST port, if one is configured. This happens before the data directory is touched.
 pub fn bind(config: &ServerConfig) -> Result<Option<Bound>, ServeError> {
     let Some(address) = &config.rest.address else { return Ok(None) };
     let listen = resolve(address)?;
     let mut bound = listen.bind(listen.port);
     for _ in 1..BIND_TRIES_MAX {
-        if bound.as_ref().is_err_and(|it| it.1.kind() == ErrorKind::AddrInUse) {
+        if bound.as_ref().is_err_and(|(_, error)| error.kind() == ErrorKind::AddrInUse) {
             std::thread::sleep(BIND_PAUSE);
             bound = listen.bind(listen.port);
         }
@@ -30,22 +30,26 @@ pub fn bind(config: &ServerConfig) -> Result<Option<Bound>, ServeError> {
     bound.map(Some).map_err(|(address, error)| ServeError::Rest { address, error })
 }
 
-/// Serves it, with the certificates and users of the server's listeners.
+/// Serves the REST port with the certificates and users of the server's listeners.
 pub fn start(bound: Bound, server: &Server) -> Result<RestPort, ServeError> {
     let broker = server.in_process();
     let scheme = if broker.tls().is_some() { "https" } else { "http" };
     let config = broker.config();
-    let rules = match super::listeners::is_simple(config) {
-        true => String::new(),
-        false => format!(" with the rules of listener {}", broker.listener().name),
+    let rules = if super::listeners::is_simple(config) {
+        String::new()
+    } else {
+        format!(" with the rules of listener {}", broker.listener().name)
     };
     say(&format!("records over HTTP at {scheme}://{}/{rules}", bound[0].0));
-    let is_exposed = |it: &SocketAddr| !it.ip().to_canonical().is_loopback();
-    if let Some((address, risk)) = bound.iter().map(|it| it.0).find(is_exposed).zip(risk(config)) {
+    let is_exposed = |address: &SocketAddr| !address.ip().to_canonical().is_loopback();
+    let exposed = bound.iter().map(|(address, _)| *address).find(is_exposed);
+    if let Some(address) = exposed
+        && let Some(risk) = risk(config)
+    {
         logger::warn!("whoever reaches {address} {risk} (docs/security.md)");
     }
     let to_brokers = config.cluster.as_ref().map(|_| broker.security_to_brokers());
-    let to_brokers = to_brokers.transpose().map_err(|it| ConfigError(vec![it]))?;
+    let to_brokers = to_brokers.transpose().map_err(|fault| ConfigError(vec![fault]))?;
     RestPort::start(bound, broker, to_brokers).map_err(ServeError::Process)
 }
 

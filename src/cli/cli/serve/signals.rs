@@ -1,4 +1,4 @@
-//! The signals that order a stop.
+//! Turns signals and faults into requests to stop the server.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,75 +9,86 @@ use signal_hook::iterator::Signals;
 
 use crate::logger;
 
-/// What shells add to a signal's number.
+/// By the convention of shells, a process that a signal ends exits with this plus the signal's
+/// number.
 const ENDED_BY_SIGNAL: i32 = 128;
 
 /// Why the server stops.
 #[derive(Clone, Copy)]
-pub enum Order {
+pub enum StopReason {
     /// This signal has come.
     Signal(i32),
     /// The server can't go on, and its stop says why.
     Fault,
 }
 
-/// Until a stop is expected there is nothing to stop in order: the process ends at once then, as
-/// shells expect it.
-pub struct Orders {
-    is_expected: Arc<AtomicBool>,
+/// Receives the requests to stop. Until a graceful stop is enabled there is nothing to shut down,
+/// so a signal ends the process at once, as shells expect.
+pub struct StopRequests {
+    is_graceful: Arc<AtomicBool>,
     pub stops_on_hangup: Arc<AtomicBool>,
-    sender: mpsc::Sender<Order>,
-    orders: mpsc::Receiver<Order>,
-    given: Cell<Option<Order>>,
+    sender: mpsc::Sender<StopReason>,
+    stop_requests: mpsc::Receiver<StopReason>,
+    pending: Cell<Option<StopReason>>,
 }
 
-impl Orders {
-    pub fn take_over() -> std::io::Result<Orders> {
+impl StopRequests {
+    pub fn install() -> std::io::Result<StopRequests> {
         let mut signals = Signals::new([SIGTERM, SIGINT, SIGHUP])?;
-        let (is_expected, stops_on_hangup) = <(Arc<AtomicBool>, Arc<AtomicBool>)>::default();
-        let (sender, orders) = mpsc::channel();
-        let is_awaited = is_expected.clone();
-        let is_hangup_an_order = stops_on_hangup.clone();
-        let tell = sender.clone();
+        let is_graceful = Arc::new(AtomicBool::new(false));
+        let stops_on_hangup = Arc::new(AtomicBool::new(false));
+        let (sender, stop_requests) = mpsc::channel();
+        let thread_is_graceful = is_graceful.clone();
+        let thread_stops_on_hangup = stops_on_hangup.clone();
+        let thread_sender = sender.clone();
         std::thread::Builder::new().name("signals".to_owned()).spawn(move || {
             for signal in signals.forever() {
-                if signal == SIGHUP && !is_hangup_an_order.load(Ordering::Acquire) {
+                if signal == SIGHUP && !thread_stops_on_hangup.load(Ordering::Acquire) {
                     continue;
                 }
-                if !is_awaited.load(Ordering::Acquire) {
+                if !thread_is_graceful.load(Ordering::Acquire) {
                     logger::warn!(signal, "ended before it was ready");
                     crate::cli::logging::flush();
                     std::process::exit(ENDED_BY_SIGNAL + signal);
                 }
-                if tell.send(Order::Signal(signal)).is_err() {
+                if thread_sender.send(StopReason::Signal(signal)).is_err() {
                     return;
                 }
             }
         })?;
-        Ok(Orders { is_expected, stops_on_hangup, sender, orders, given: Cell::new(None) })
+        Ok(StopRequests {
+            is_graceful,
+            stops_on_hangup,
+            sender,
+            stop_requests,
+            pending: Cell::new(None),
+        })
     }
 
-    /// From here on the server is stopped in order.
-    pub fn expect(&self) {
-        self.is_expected.store(true, Ordering::Release);
+    /// Makes later signals request a graceful stop instead of ending the process.
+    pub fn enable_graceful_stop(&self) {
+        self.is_graceful.store(true, Ordering::Release);
     }
 
-    /// What gives [`Order::Fault`].
+    /// Returns a callback that requests a stop with [`StopReason::Fault`].
     pub fn fault(&self) -> impl FnOnce() + Send + use<> {
         let sender = self.sender.clone();
         // Nobody listens once the stop has begun.
-        move || sender.send(Order::Fault).unwrap_or_default()
+        move || sender.send(StopReason::Fault).unwrap_or_default()
     }
 
-    /// Whoever asks can stop in order.
-    pub fn is_given(&self) -> bool {
-        self.expect();
-        self.given.set(self.given.get().or_else(|| self.orders.try_recv().ok()));
-        self.given.get().is_some()
+    /// Whether a stop has been requested. A caller that polls this can stop gracefully, so the call
+    /// also enables graceful stops.
+    pub fn is_requested(&self) -> bool {
+        self.enable_graceful_stop();
+        if self.pending.get().is_none() {
+            self.pending.set(self.stop_requests.try_recv().ok());
+        }
+        self.pending.get().is_some()
     }
 
-    pub fn next(&self) -> Order {
-        let order = self.given.take().or_else(|| self.orders.recv().ok());
-        order.expect("it has a sender itself")
+    pub fn next(&self) -> StopReason {
+        let reason = self.pending.take().or_else(|| self.stop_requests.recv().ok());
+        reason.expect("it has a sender itself")
     }
 }

@@ -1,14 +1,14 @@
-//! The order of a stop: first the ports that need the broker, then the broker.
+//! Stops the server: first the ports that need the broker, and then the broker.
 
 use super::http_port::HttpPort;
-use super::signals::Order;
+use super::signals::StopReason;
 use super::{ServeError, systemd};
 use crate::cli::logging::say;
 use crate::logger;
 use crate::rest::RestPort;
 use crate::server::{Server, StopError};
 
-/// Operators know these lines under the logger of the command.
+/// The log target of these lines, which operators know under the name of the `serve` command.
 const LOGGER: &str = "uringlog::cli::serve";
 
 /// Stops everything, and says how that went.
@@ -16,18 +16,20 @@ pub fn stop(
     server: Server,
     http: Option<HttpPort>,
     rest: Option<RestPort>,
-    order: Order,
+    reason: StopReason,
 ) -> Result<(), ServeError> {
     server.begin_stop();
     systemd::notify("STOPPING=1\nSTATUS=closing partitions");
-    match order {
-        Order::Signal(signal) => logger::info!(target: LOGGER, signal, "stopping"),
-        Order::Fault => logger::info!(target: LOGGER, "stopping after a fault"),
+    match reason {
+        StopReason::Signal(signal) => logger::info!(target: LOGGER, signal, "stopping"),
+        StopReason::Fault => logger::info!(target: LOGGER, "stopping after a fault"),
     }
     if let Some(http) = http {
         http.stop();
     }
-    rest.iter().for_each(RestPort::drain);
+    if let Some(rest) = &rest {
+        rest.drain();
+    }
     let stopped = server.stop();
     if let Some(rest) = rest {
         rest.stop();

@@ -1,4 +1,4 @@
-//! The word that systemd waits for under `Type=notify`, see sd_notify(3): one datagram.
+//! Sends the datagrams that systemd waits for under `Type=notify`; see sd_notify(3).
 
 use std::ffi::OsStr;
 use std::io;
@@ -13,7 +13,9 @@ const SEND_WAIT: Duration = Duration::from_secs(5);
 
 /// Tells the service manager, if there is one, lines such as `READY=1`.
 pub(super) fn notify(state: &str) {
-    let Some(name) = std::env::var_os("NOTIFY_SOCKET").filter(|it| !it.is_empty()) else { return };
+    let Some(name) = std::env::var_os("NOTIFY_SOCKET").filter(|name| !name.is_empty()) else {
+        return;
+    };
     if let Err(error) = send(&name, state) {
         logger::warn!("cannot tell the service manager at NOTIFY_SOCKET={name:?}: {error}");
     }

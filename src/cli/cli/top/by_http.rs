@@ -1,4 +1,5 @@
-//! The status from a broker's HTTP port. HTTP/1.0 has no chunks: the response is all that comes.
+//! Fetches the status from a broker's HTTP port. The request uses HTTP/1.0, which has no chunked
+//! encoding, so the response is simply read to the end of the stream.
 
 use std::io;
 use std::time::Duration;
@@ -23,28 +24,30 @@ const RESPONSE_BYTES_MAX: u64 = 16 << 20;
 pub struct ByHttp {
     pub address: HostPort,
     pub token: Option<Token>,
-    /// `None`: plain text.
+    /// The TLS settings, or `None` for plain text.
     pub tls: Option<Box<TlsSettings>>,
 }
 
 impl ByHttp {
-    /// The port in the settings of the broker at the bootstrap address, at the host that clients
-    /// reach that broker by.
+    /// Finds the HTTP port of the broker at the bootstrap address. The port number comes from that
+    /// broker's settings, and the host from its advertised address.
     pub async fn named_by(
         client: &Client,
-        of: &Cluster,
+        cluster: &Cluster,
         token: Option<Token>,
         tls: Box<TlsSettings>,
     ) -> Option<ByHttp> {
-        let asked: HostPort = client.any_connection().await.ok()?.address().parse().ok()?;
-        // A host may go by several names.
-        let unlikeness = |broker: &&Broker| {
+        let bootstrap: HostPort = client.any_connection().await.ok()?.address().parse().ok()?;
+        // A host may have several names, so a matching port counts for more than a matching host.
+        let mismatch = |broker: &&Broker| {
             let own = broker.address.parse::<HostPort>().ok();
-            own.map_or((true, true), |it| (it.port != asked.port, it.host != asked.host))
+            own.map_or((true, true), |address| {
+                (address.port != bootstrap.port, address.host != bootstrap.host)
+            })
         };
-        let broker = of.brokers.iter().min_by_key(unlikeness)?;
+        let broker = cluster.brokers.iter().min_by_key(mismatch)?;
         let settings = client.settings(&Resource::Broker(Some(broker.id))).await.ok()?;
-        let value = |name| settings.iter().find(|it| it.name == name)?.value.as_deref();
+        let value = |name| settings.iter().find(|setting| setting.name == name)?.value.as_deref();
         let tls = (value("uringlog.metrics.tls") == Some("true")).then_some(tls);
         let port = value("uringlog.http")?.parse::<HostPort>().ok()?.port;
         let address = HostPort { port, ..broker.address.parse().ok()? };
@@ -93,7 +96,8 @@ impl ByHttp {
         match timeout(RESPONSE_WAIT, stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut response))
             .await?
         {
-            // A reset is how a Kafka port answers.
+            // A Kafka port resets the connection. The caller then reports that the port has no
+            // status.
             Err(error) if error.kind() != io::ErrorKind::ConnectionReset => Err(error),
             _ => Ok(String::from_utf8_lossy(&response).into_owned()),
         }

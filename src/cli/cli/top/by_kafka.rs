@@ -1,4 +1,4 @@
-//! As much of the status as Kafka's protocol tells, of any broker: sizes, records per second, lag.
+//! Builds a partial status for any broker from Kafka's protocol: sizes, records per second and lag.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -25,11 +25,20 @@ pub struct ByKafka {
     pub lags: Lags,
 }
 
-/// The high watermark of every partition that tells it.
+/// A sample of each partition's high watermark, which is `None` if the leader did not report it.
 struct Ends {
     at: Instant,
     cluster: Cluster,
     offsets: BTreeMap<TopicPartition, Option<i64>>,
+}
+
+/// The figures of one partition.
+struct Row<'a> {
+    at: &'a TopicPartition,
+    high_watermark: Option<i64>,
+    /// The number of offsets that were appended since the previous sample.
+    appended: Option<i64>,
+    size: Option<&'a i64>,
 }
 
 impl ByKafka {
@@ -43,35 +52,47 @@ impl ByKafka {
         let before = std::mem::replace(&mut self.last, Ends::of(&self.client).await?);
         let now = &self.last;
         let mut problems = Vec::new();
-        // A user may have the right to see topics, and not these.
+        // A user may have the right to see topics but not log directories, so errors are only
+        // noted.
         let directories = self.directories(&mut problems).await;
-        let mut sizes = Vec::from_iter(directories.iter().flat_map(|it| it.partitions.clone()));
-        // The largest of a partition's replicas comes last, and stays.
+        let mut sizes: Vec<_> =
+            directories.iter().flat_map(|directory| directory.partitions.clone()).collect();
+        // The map keeps the last entry for each partition, which is its largest replica.
         sizes.dyn_sort_by_key(|(_, size)| *size);
         let sizes = BTreeMap::from_iter(sizes);
         let seconds = (now.at - before.at).as_secs_f64();
-        let mut rows = Vec::from_iter(now.offsets.iter().map(|(at, end)| {
-            let old = before.offsets.get(at).copied().flatten();
-            (at, *end, end.zip(old).map(|(end, old)| (end - old).max(0)), sizes.get(at))
-        }));
-        rows.retain(|(at, end, ..)| !(at.topic.starts_with("__") && *end == Some(0)));
-        rows.dyn_sort_by_key(|&(_, end, grown, size)| {
-            Reverse((end.is_none(), grown.filter(|_| sort == Sort::Rate), size))
+        let mut rows = Vec::new();
+        for (at, &high_watermark) in &now.offsets {
+            let is_empty_internal = at.topic.starts_with("__") && high_watermark == Some(0);
+            if is_empty_internal {
+                continue;
+            }
+            let previous = before.offsets.get(at).copied().flatten();
+            let appended = high_watermark.zip(previous).map(|(end, old)| (end - old).max(0));
+            rows.push(Row { at, high_watermark, appended, size: sizes.get(at) });
+        }
+        rows.dyn_sort_by_key(|row| {
+            let appended = if sort == Sort::Rate { row.appended } else { None };
+            Reverse((row.high_watermark.is_none(), appended, row.size))
         });
         let rate = |records: i64| records as f64 / seconds;
-        let partitions = rows.iter().take(limit).map(|(at, end, grown, size)| {
-            json!({
-                "topic": at.topic,
-                "partition": at.partition,
-                "state": if end.is_some() { "serving" } else { "unknown" },
-                "size_bytes": size,
-                "high_watermark": end,
-                "records_in_per_second": grown.map(rate),
-            })
-        });
-        let fullest = directories.iter().filter(|it| 0 <= it.usable).min_by_key(|it| it.usable);
-        let topics = now.cluster.topics.iter().filter(|it| !is_internal(&it.name));
-        let partition_count: usize = topics.clone().map(|it| it.partitions.len()).sum();
+        let partitions =
+            rows.iter().take(limit).map(|Row { at, high_watermark: end, appended, size }| {
+                json!({
+                    "topic": at.topic,
+                    "partition": at.partition,
+                    "state": if end.is_some() { "serving" } else { "unknown" },
+                    "size_bytes": size,
+                    "high_watermark": end,
+                    "records_in_per_second": appended.map(rate),
+                })
+            });
+        let fullest = directories
+            .iter()
+            .filter(|directory| 0 <= directory.usable)
+            .min_by_key(|directory| directory.usable);
+        let topics = now.cluster.topics.iter().filter(|topic| !is_internal(&topic.name));
+        let partition_count: usize = topics.clone().map(|topic| topic.partitions.len()).sum();
         let mut status = json!({
             "note": self.note,
             "cluster_id": now.cluster.id,
@@ -81,9 +102,9 @@ impl ByKafka {
             "internal_topic_count": now.cluster.topics.len() - topics.count(),
             "internal_partition_count": now.offsets.len().saturating_sub(partition_count),
             "size_bytes": (!directories.is_empty()).then(|| sizes.values().sum::<i64>()),
-            "disk_size_bytes": fullest.map(|it| it.total),
-            "disk_free_bytes": fullest.map(|it| it.usable),
-            "records_in_per_second": rate(rows.iter().filter_map(|row| row.2).sum()),
+            "disk_size_bytes": fullest.map(|directory| directory.total),
+            "disk_free_bytes": fullest.map(|directory| directory.usable),
+            "records_in_per_second": rate(rows.iter().filter_map(|row| row.appended).sum()),
             "partitions": Value::from_iter(partitions),
             "partitions_omitted": rows.len().saturating_sub(limit),
         });
@@ -112,13 +133,15 @@ impl Ends {
         for topic in &cluster.topics {
             for partition in &topic.partitions {
                 let at = TopicPartition::new(&topic.name, partition.index);
-                led.extend((0 <= partition.leader).then(|| at.clone()));
+                if 0 <= partition.leader {
+                    led.push(at.clone());
+                }
                 offsets.insert(at, None);
             }
         }
         let at = Instant::now();
         let found = client.try_lookup_offsets(&led, timestamp::LATEST, Asker::Consumer).await?;
-        offsets.extend(found.into_iter().map(|(at, end)| (at, end.ok().map(|it| it.offset))));
+        offsets.extend(found.into_iter().map(|(at, end)| (at, end.ok().map(|end| end.offset))));
         Ok(Ends { at, cluster, offsets })
     }
 }

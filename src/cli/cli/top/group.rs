@@ -9,20 +9,21 @@ use crate::cli::suggestion::with_connection;
 
 const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 
-/// Members and partitions share what the rest leaves of `height`.
+/// Renders a group. The tables of members and partitions share the lines of `height` that the text
+/// above them leaves.
 pub fn lines(group: &Value, output: Output, height: usize) -> Vec<String> {
     let mut lines = vec![String::new()];
     let remark = group["remark"].as_str().map(str::to_owned);
     let said = head(group).into_iter().chain(cause::lines(&group["findings"])).chain(remark);
     lines.extend(said.flat_map(|line| wrapped(&printable(&with_connection(&line)), output.width)));
     let age: Field<'_> =
-        (right("LAST-COMMIT").optional(1), "last_commit_age_ms", &|it, _| ago(it).into());
-    let cause: Field<'_> = (left("CAUSE"), "cause_label", &|it, _| view::cause(it));
-    let number = |it: &Value, _: &Value| Cell::known(it.as_i64());
+        (right("LAST-COMMIT").optional(1), "last_commit_age_ms", &|ms, _| ago(ms).into());
+    let cause: Field<'_> = (left("CAUSE"), "cause_label", &|label, _| view::cause(label));
+    let number = |value: &Value, _: &Value| Cell::known(value.as_i64());
     let members: [Field<'_>; _] = [
-        (left("MEMBER").shortened(), "member", &|it, _| text(it).into()),
-        (left("CLIENT").optional(3), "client_id", &|it, _| text(it).into()),
-        (left("HOST").optional(4), "host", &|it, _| text(it).into()),
+        (left("MEMBER").shortened(), "member", &|id, _| text(id).into()),
+        (left("CLIENT").optional(3), "client_id", &|id, _| text(id).into()),
+        (left("HOST").optional(4), "host", &|host, _| text(host).into()),
         (right("PARTITIONS").optional(2), "partition_count", &number),
         (right("LAG"), "lag", &number),
         age,
@@ -30,15 +31,15 @@ pub fn lines(group: &Value, output: Output, height: usize) -> Vec<String> {
     ];
     let offset = if group["share"] == true { "START" } else { "COMMITTED" };
     let partitions: [Field<'_>; _] = [
-        (left("PARTITION").shortened(), "topic", &|it, row| {
-            format!("{}-{}", text(it), row["partition"]).into()
+        (left("PARTITION").shortened(), "topic", &|topic, row| {
+            format!("{}-{}", text(topic), row["partition"]).into()
         }),
         (right(offset).optional(3), "committed_offset", &number),
         (right("LAST-STABLE").optional(5), "last_stable_offset", &number),
         (right("HIGH-WATERMARK").optional(4), "high_watermark", &number),
         (right("LAG"), "lag", &lag),
         age,
-        (left("MEMBER").optional(2).shortened(), "member", &|it, _| text(it).into()),
+        (left("MEMBER").optional(2).shortened(), "member", &|id, _| text(id).into()),
         cause,
     ];
     let room = height.saturating_sub(lines.len() + 2 * LINES_AROUND_TABLE);
@@ -72,16 +73,19 @@ fn head(group: &Value) -> [String; 2] {
 }
 
 fn bars(history: &[Value]) -> String {
-    let lags = history.iter().filter_map(|it| it["lag"].as_u64());
+    if history.len() <= 1 {
+        return String::new();
+    }
+    let lags = history.iter().filter_map(|sample| sample["lag"].as_u64());
     let step = lags.clone().max().unwrap_or(0) / 8 + 1;
-    let bars = lags.map(|lag| BARS[crate::units::usize_of(lag / step)]);
-    bars.filter(|_| 1 < history.len()).collect()
+    lags.map(|lag| BARS[crate::units::usize_of(lag / step)]).collect()
 }
 
 fn lag(lag: &Value, partition: &Value) -> Cell {
-    match partition["beyond_end"] == true {
-        true => Cell::from("beyond-end").toned(Tone::Bad),
-        false => Cell::known(lag.as_i64()),
+    if partition["beyond_end"] == true {
+        Cell::from("beyond-end").toned(Tone::Bad)
+    } else {
+        Cell::known(lag.as_i64())
     }
 }
 
@@ -89,10 +93,14 @@ fn ago(ms: &Value) -> String {
     ms.as_i64().map_or("-".to_owned(), |ms| format!("{} ago", view::coarse(ms)))
 }
 
-/// Broken between words, since a terminal's lines are cut. A command, which is indented, stays
-/// whole.
+/// Wraps a line between words, because the screen cuts off long lines. An indented line is a
+/// command, and stays whole.
 fn wrapped(line: &str, width: Option<usize>) -> Vec<String> {
-    let Some(width) = width.filter(|_| !line.starts_with(' ')) else { return vec![line.into()] };
+    let is_command = line.starts_with(' ');
+    let width = match width {
+        Some(width) if !is_command => width,
+        _ => return vec![line.into()],
+    };
     let mut lines = Vec::<String>::new();
     for word in line.split(' ') {
         match lines.last_mut() {

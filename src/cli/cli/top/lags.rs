@@ -1,4 +1,5 @@
-//! The groups of a status by Kafka's protocol, with the histories that `top` itself keeps.
+//! Adds the groups to a status that is built from Kafka's protocol. The protocol has no history of
+//! lags, so `top` keeps one itself.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -30,12 +31,12 @@ impl Lags {
         Lags { began: Instant::now(), histories: HashMap::new(), windows: Windows::default() }
     }
 
-    /// Whether further looks may show why the group lags.
+    /// Whether further samples may show why the group lags.
     pub fn is_undecided(&self, group: &str) -> bool {
         self.histories.get(group).is_some_and(History::is_undecided)
     }
 
-    /// Looks at all groups, and adds them to the status and its problems.
+    /// Samples all groups, and adds them to the status and its problems.
     pub async fn add(
         &mut self,
         client: &Client,
@@ -43,8 +44,14 @@ impl Lags {
         status: &mut Value,
         problems: &mut Vec<String>,
     ) {
-        let all = client.list_groups().await.inspect_err(|it| problems.push(it.to_string()));
-        let mut found = listed::lags(client, &all.unwrap_or_default(), LAG_WAIT).await;
+        let listings = match client.list_groups().await {
+            Ok(listings) => listings,
+            Err(error) => {
+                problems.push(error.to_string());
+                Vec::new()
+            }
+        };
+        let mut found = listed::lags(client, &listings, LAG_WAIT).await;
         cause::add_transactions(client, &mut found.groups).await;
         let _ = timeout(LAG_WAIT, share::add_configs(client, &mut found.groups)).await;
         let _ = timeout(LAG_WAIT, self.windows.steady(client, &mut found.groups)).await;
@@ -59,23 +66,25 @@ impl Lags {
             history.observe(&group, now_ms);
             let diagnosis = Diagnosis::of(&group, Some(&history));
             let row = diagnosis.summary();
-            if query.group.as_deref().is_some_and(|it| it == group.name || row["group"] == it) {
+            if query.group.as_deref().is_some_and(|name| name == group.name || row["group"] == name)
+            {
                 status["group"] = diagnosis.details(query.limit);
             }
             rows.push((row, diagnosis.problem()));
             self.histories.insert(description.id.clone(), history);
         }
         rows.dyn_sort_by_key(|(row, _)| Reverse(row["known_lag"].as_i64()));
-        let mut lagging = Vec::from_iter(rows.iter().filter(|it| it.1.is_some()));
+        let mut lagging: Vec<_> = rows.iter().filter(|(_, problem)| problem.is_some()).collect();
         lagging.dyn_sort_by_key(|(row, _)| row["members"] == 0);
         let more = lagging.len().saturating_sub(LAGGING_NAMED_MAX);
         lagging.truncate(LAGGING_NAMED_MAX);
-        let named = Vec::from_iter(lagging.iter().filter_map(|it| it.1.clone()));
-        problems.extend(named.iter().filter_map(|it| it["problem"].as_str()).map(str::to_owned));
+        let named: Vec<_> = lagging.iter().filter_map(|(_, problem)| problem.clone()).collect();
+        problems
+            .extend(named.iter().filter_map(|entry| entry["problem"].as_str()).map(str::to_owned));
         problems.extend(more_lagging(more));
         status["lagging"] = named.into();
         status["lagging_omitted"] = more.into();
         status["groups_omitted"] = rows.len().saturating_sub(query.limit).into();
-        status["groups"] = Value::from_iter(rows.into_iter().take(query.limit).map(|it| it.0));
+        status["groups"] = rows.into_iter().take(query.limit).map(|(row, _)| row).collect();
     }
 }

@@ -31,19 +31,20 @@ use crate::monitor::lock::Token;
 use crate::monitor::status::ROWS_MAX;
 
 const ROWS_DEFAULT: usize = 20;
-/// How soon the view follows a terminal that has changed its size.
+/// The interval between redraws, which lets the view follow a resized terminal.
 const REDRAW_EVERY: Duration = Duration::from_millis(200);
-/// A view that takes longer is said to be old.
+/// If a status takes longer than this, the view warns that its figures are old.
 const LATE_AFTER: Duration = Duration::from_secs(5);
-/// For so long one view of a group may watch it by Kafka's protocol, which tells no history.
+/// The longest time that a one-off view watches a group to diagnose it, because Kafka's protocol
+/// has no history.
 const WATCH_MAX: Duration = Duration::from_secs(30);
 
-/// What a status is to hold.
+/// The parameters of a request for a status.
 #[derive(Clone)]
 struct Query {
     sort: Sort,
     limit: usize,
-    /// The one that is open.
+    /// The group whose details are shown, if any.
     group: Option<String>,
 }
 
@@ -55,10 +56,10 @@ enum Sampler {
 /// Shows the broker until `q`, or once.
 ///
 /// # Errors
-/// When the first view can't be had; later failures are shown, and it is tried again.
+/// Fails if the first status can't be fetched. Later failures are shown in the view, and retried.
 pub async fn run(options: &Top, out: &mut impl Write) -> Result<(), CommandError> {
     let output = options.server.output();
-    let is_dumb = std::env::var_os("TERM").is_some_and(|it| it == "dumb");
+    let is_dumb = std::env::var_os("TERM").is_some_and(|term| term == "dumb");
     if io::stdout().is_terminal() && !(options.once || output.json || is_dumb) {
         return live(options, out).await;
     }
@@ -67,7 +68,7 @@ pub async fn run(options: &Top, out: &mut impl Write) -> Result<(), CommandError
     if let Some(name) = &query.group {
         let began = Instant::now();
         let is_undecided = |source: &Sampler, status: &Value| {
-            let is_open = matches!(source, Sampler::Kafka(it) if it.lags.is_undecided(name));
+            let is_open = matches!(source, Sampler::Kafka(kafka) if kafka.lags.is_undecided(name));
             is_open && status["group"]["cause"].is_null() && began.elapsed() < WATCH_MAX
         };
         if is_undecided(&source, &status) {
@@ -80,9 +81,10 @@ pub async fn run(options: &Top, out: &mut impl Write) -> Result<(), CommandError
             return Err(CommandError::Usage(absent(name)));
         }
     }
-    let text = match output.json {
-        true => format!("{status:#}"),
-        false => lines(&status, &query, output, usize::MAX).join("\n"),
+    let text = if output.json {
+        format!("{status:#}")
+    } else {
+        lines(&status, &query, output, usize::MAX).join("\n")
     };
     output::print(out, &(text + "\n"))
 }
@@ -103,35 +105,36 @@ fn lines(status: &Value, query: &Query, output: Output, height: usize) -> Vec<St
 }
 
 async fn live(options: &Top, out: &mut impl Write) -> Result<(), CommandError> {
-    let query = Query::of(options, screen::size().0);
+    let query = Query::of(options, screen::size().rows);
     let (mut source, first) = Sampler::open(options, &query).await?;
-    // The status goes with the query that it answers, so a view changes when its figures are there.
+    // A status is stored with its query, so that the view changes only when the new figures have
+    // arrived.
     let status = watch::Sender::new((first, query.clone()));
     let query = RefCell::new(query);
     let changed = Notify::new();
     let interval = Duration::from_millis(options.interval.0.unsigned_abs());
     let fail = |why: String| {
-        status.send_modify(|(it, _)| {
-            it["problems"] = [why].into();
-            it["lagging"] = Value::Null;
-            it["lagging_omitted"] = Value::Null;
+        status.send_modify(|(figures, _)| {
+            figures["problems"] = [why].into();
+            figures["lagging"] = Value::Null;
+            figures["lagging_omitted"] = Value::Null;
         });
     };
-    let mut asking = std::pin::pin!(async {
+    let mut polling = std::pin::pin!(async {
         loop {
             let _ = timeout(interval, changed.notified()).await;
             let began = Instant::now();
-            let limit = Query::of(options, screen::size().0).limit;
-            let wanted = Query { limit, ..query.borrow().clone() };
-            let mut asked = std::pin::pin!(source.status(&wanted));
+            let limit = Query::of(options, screen::size().rows).limit;
+            let next_query = Query { limit, ..query.borrow().clone() };
+            let mut request = std::pin::pin!(source.status(&next_query));
             let response = loop {
-                match timeout(LATE_AFTER, &mut asked).await {
+                match timeout(LATE_AFTER, &mut request).await {
                     Ok(response) => break response,
                     Err(_) => fail("Old figures: the broker is slow to answer".to_owned()),
                 }
             };
             match response {
-                Ok(response) => drop(status.send_replace((response, wanted.clone()))),
+                Ok(response) => drop(status.send_replace((response, next_query.clone()))),
                 Err(error) => {
                     fail(format!("Old figures: {error}"));
                     let _ = timeout_at(began + Duration::from_secs(1), changed.notified()).await;
@@ -144,21 +147,22 @@ async fn live(options: &Top, out: &mut impl Write) -> Result<(), CommandError> {
     let mut screen = Screen::enter(out)?;
     let mut selected = None;
     loop {
-        let (mut shown, answered) = status.borrow().clone();
-        let names = mark(&mut shown, &mut selected);
+        let (mut shown, shown_query) = status.borrow().clone();
+        let names = mark_selected(&mut shown, &mut selected);
         // The overview is in every status, so going back need not wait.
-        let open = Query { group: query.borrow().group.as_ref().and(answered.group), ..answered };
-        let lines = lines(&shown, &open, options.server.output(), screen::size().0 - 1);
+        let open =
+            Query { group: query.borrow().group.as_ref().and(shown_query.group), ..shown_query };
+        let lines = lines(&shown, &open, options.server.output(), screen::size().rows - 1);
         screen.draw(lines, query.borrow().keys())?;
         tokio::select! {
-            () = &mut asking => {}
+            () = &mut polling => {}
             _ = timeout(REDRAW_EVERY, changes.changed()) => {}
             () = interrupt.wait() => return Ok(()),
             Some(key) = screen.key() => {
                 if matches!(key, Key::Quit) {
                     return Ok(());
                 }
-                if query.borrow_mut().follow(&key, &names, &mut selected) {
+                if query.borrow_mut().handle_key(&key, &names, &mut selected) {
                     changed.notify_one();
                 }
             }
@@ -168,10 +172,10 @@ async fn live(options: &Top, out: &mut impl Write) -> Result<(), CommandError> {
 
 /// Marks the selected group, which is the first unless another has been chosen and is still listed.
 /// Returns the names of all.
-fn mark(status: &mut Value, selected: &mut Option<String>) -> Vec<String> {
+fn mark_selected(status: &mut Value, selected: &mut Option<String>) -> Vec<String> {
     let Some(rows) = status["groups"].as_array_mut() else { return Vec::new() };
-    let names = Vec::from_iter(rows.iter().map(|row| view::text(&row["group"]).to_owned()));
-    selected.take_if(|it| !names.contains(it));
+    let names: Vec<_> = rows.iter().map(|row| view::text(&row["group"]).to_owned()).collect();
+    selected.take_if(|name| !names.contains(name));
     for (row, name) in rows.iter_mut().zip(&names) {
         row["selected"] = (Some(name) == selected.as_ref().or(names.first())).into();
     }
@@ -192,14 +196,15 @@ impl Query {
         format!("partitions by {sort}  r: rate  s: size  up, down, Enter: open a group  q: quit")
     }
 
-    /// Whether the key calls for a new status.
-    fn follow(&mut self, key: &Key, names: &[String], selected: &mut Option<String>) -> bool {
+    /// Applies a key to the query and the selection. Returns whether a new status is needed.
+    fn handle_key(&mut self, key: &Key, names: &[String], selected: &mut Option<String>) -> bool {
         let current = self.group.as_ref().or(selected.as_ref());
-        let at = names.iter().position(|it| Some(it) == current).unwrap_or(0);
+        let at = names.iter().position(|name| Some(name) == current).unwrap_or(0);
         let next = match key {
             Key::Up => names.get(at.saturating_sub(1)),
             Key::Down => names.get(at + 1),
-            Key::Open => names.get(at).filter(|_| self.group.is_none()),
+            Key::Open if self.group.is_some() => None,
+            Key::Open => names.get(at),
             Key::Sort(by) => {
                 self.sort = *by;
                 return true;
@@ -215,14 +220,14 @@ impl Query {
 }
 
 impl Sampler {
-    /// The best source that answers, and its first response.
+    /// Chooses the best source that responds, and returns it with its first status.
     async fn open(options: &Top, query: &Query) -> Result<(Sampler, Value), CommandError> {
         let token = Token::find(options.http_token_file.as_deref());
         let token = token.map_err(|error| CommandError::Usage(error.to_string()))?;
         let tls = command_config::tls(&options.server.server)?;
         if let Some(HttpAddress { address, is_https }) = options.http.clone() {
             let port = ByHttp { address, token, tls: is_https.then_some(tls) };
-            return port.status(query).await.map(|it| (Sampler::Http(port), it));
+            return port.status(query).await.map(|status| (Sampler::Http(port), status));
         }
         let client = options.server.server.connect().await?;
         let cluster = client.metadata(Some(&[])).await?;

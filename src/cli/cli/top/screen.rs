@@ -1,4 +1,4 @@
-//! The terminal while the view is live: its second screen, and keys without Enter.
+//! Controls the terminal during the live view: uses the alternate screen, and reads single keys.
 
 use std::io::{self, Read, Write};
 
@@ -9,7 +9,8 @@ use crate::cli::args::top::Sort;
 use crate::cli::command::CommandError;
 use crate::cli::output;
 
-/// Second screen, no cursor, no wrapping; and back.
+/// `ENTER` switches to the alternate screen, hides the cursor and turns off line wrapping. `LEAVE`
+/// undoes all three.
 const ENTER: &str = "\x1b[?1049h\x1b[?25l\x1b[?7l";
 const LEAVE: &str = "\x1b[?7h\x1b[?25h\x1b[?1049l";
 const CTRL_C: u8 = 3;
@@ -27,7 +28,7 @@ pub enum Key {
     Back,
 }
 
-/// Gives the terminal back as it was when it is dropped.
+/// The terminal in live mode. Dropping the value restores the terminal.
 pub struct Screen<'a, W: Write> {
     out: &'a mut W,
     /// `None` when standard input is no terminal.
@@ -36,10 +37,16 @@ pub struct Screen<'a, W: Write> {
     drawn: String,
 }
 
-/// Rows and columns, one of each at least.
-pub fn size() -> (usize, usize) {
+/// The size of a terminal, in characters.
+pub struct Size {
+    pub rows: usize,
+    pub columns: usize,
+}
+
+/// Returns the terminal's size, which is at least one row and one column.
+pub fn size() -> Size {
     let (rows, columns) = console::Term::stdout().size();
-    (rows.max(1).into(), columns.max(1).into())
+    Size { rows: rows.max(1).into(), columns: columns.max(1).into() }
 }
 
 impl<'a, W: Write> Screen<'a, W> {
@@ -48,7 +55,8 @@ impl<'a, W: Write> Screen<'a, W> {
         let modes = termios::tcgetattr(io::stdin()).ok();
         let screen = Screen { out, modes, keys, drawn: String::new() };
         if let Some(mut modes) = screen.modes.clone() {
-            // Without signals from keys: Ctrl-Z would leave the shell on this screen.
+            // Keys must not raise signals, because Ctrl-Z would leave the shell on the alternate
+            // screen.
             modes.local_modes -= LocalModes::ICANON | LocalModes::ECHO | LocalModes::ISIG;
             modes.special_codes[SpecialCodeIndex::VMIN] = 1;
             let set = termios::tcsetattr(io::stdin(), OptionalActions::Now, &modes);
@@ -63,14 +71,15 @@ impl<'a, W: Write> Screen<'a, W> {
         self.keys.recv().await
     }
 
-    /// Lines from the top, and one at the bottom, cut to the terminal's size.
+    /// Draws `lines` from the top and `bottom` in the last row, all cut to the terminal's size.
     pub fn draw(&mut self, mut lines: Vec<String>, bottom: String) -> Result<(), CommandError> {
-        let (rows, columns) = size();
+        let Size { rows, columns } = size();
         lines.resize(rows - 1, String::new());
         lines.push(bottom);
-        let frame = String::from_iter((1..).zip(&lines).map(|(row, line): (u32, _)| {
-            format!("\x1b[{row};1H\x1b[K{}", console::truncate_str(line, columns, ""))
-        }));
+        let mut frame = String::new();
+        for (row, line) in (1_u32..).zip(&lines) {
+            frame += &format!("\x1b[{row};1H\x1b[K{}", console::truncate_str(line, columns, ""));
+        }
         if frame != self.drawn {
             output::print(self.out, &frame)?;
             self.drawn = frame;
@@ -81,7 +90,7 @@ impl<'a, W: Write> Screen<'a, W> {
 
 impl<W: Write> Drop for Screen<'_, W> {
     fn drop(&mut self) {
-        // A terminal that is gone needs neither.
+        // Errors are ignored, because a terminal that is gone needs no restoring.
         let _ = output::print(self.out, LEAVE);
         if let Some(modes) = &self.modes {
             let _ = termios::tcsetattr(io::stdin(), OptionalActions::Now, modes);
@@ -89,14 +98,17 @@ impl<W: Write> Drop for Screen<'_, W> {
     }
 }
 
-/// A terminal sends the bytes of one key together, which tells Escape from an arrow.
+/// Reads keys from standard input and sends them to the view. A terminal sends the bytes of one key
+/// together, which tells Escape from an arrow key.
 fn read_keys(typed: &mpsc::Sender<Key>) {
     let mut bytes = [0; 256];
     while let Ok(count @ 1..) = io::stdin().read(&mut bytes) {
         let mut rest = &bytes[..count];
         while !rest.is_empty() {
             let (key, length) = key(rest);
-            if key.is_some_and(|key| typed.blocking_send(key).is_err()) {
+            if let Some(key) = key
+                && typed.blocking_send(key).is_err()
+            {
                 return;
             }
             rest = &rest[length.min(rest.len())..];
@@ -104,10 +116,10 @@ fn read_keys(typed: &mpsc::Sender<Key>) {
     }
 }
 
-/// The first key, if it means anything, and its length.
+/// Parses the first key in `bytes`. Returns its meaning, if it has one, and its length in bytes.
 fn key(bytes: &[u8]) -> (Option<Key>, usize) {
     if let [ESCAPE, b'[' | b'O', rest @ ..] = bytes {
-        let parameters = rest.iter().take_while(|it| **it < b'@').count();
+        let parameters = rest.iter().take_while(|byte| **byte < b'@').count();
         let key = match rest.get(parameters) {
             Some(b'A') => Some(Key::Up),
             Some(b'B') => Some(Key::Down),

@@ -8,60 +8,70 @@ use crate::cli::suggestion::with_connection;
 use crate::inspect::explain::time::span;
 use crate::units::u64_of;
 
-/// An empty line, the names of the columns, and how many rows are left out.
+/// The lines that a table needs besides its rows: an empty line, the header, and the count of
+/// omitted rows.
 pub const LINES_AROUND_TABLE: usize = 3;
 
-/// A column, the field that it shows, and how. A source that lacks the field has no such column.
+/// A column, the name of the JSON field that it shows, and a function that makes a cell from the
+/// field's value and the whole row. The column is left out if the status lacks the field.
 pub type Field<'a> = (Column, &'static str, &'a dyn Fn(&Value, &Value) -> Cell);
 
-/// The broker and its problems. Those about groups that lag are the last, and can be left out.
+/// Renders the broker's summary and problems. The problems of lagging groups come last in the
+/// status, and are shown only if `has_lagging` is set.
 pub fn top(status: &Value, output: Output, has_lagging: bool) -> Vec<String> {
-    let mut lines = Vec::from_iter(head(status).iter().map(|line| printable(line)));
-    let lagging =
-        list(&status["lagging"]).len() + usize::from(Some(0) < status["lagging_omitted"].as_u64());
+    let mut lines: Vec<_> = head(status).iter().map(|line| printable(line)).collect();
+    // Each lagging group has a line, and one further line counts the omitted groups.
+    let has_omitted = status["lagging_omitted"].as_u64().is_some_and(|count| count > 0);
+    let lagging_lines = list(&status["lagging"]).len() + usize::from(has_omitted);
     let problems = list(&status["problems"]);
-    let (own, lagging) = problems.split_at(problems.len().saturating_sub(lagging));
-    let own = own.iter().map(|it| (it, Style::new().red().bold()));
-    let lagging = lagging.iter().filter(|_| has_lagging).map(|it| (it, Style::new().yellow()));
-    let warnings = list(&status["warnings"]).iter().map(|it| (it, Style::new().yellow()));
-    let note = status.get("note").map(|it| (it, Style::new().dim()));
-    for (line, style) in own.chain(warnings).chain(lagging).chain(note) {
+    let (of_broker, lagging) = problems.split_at(problems.len().saturating_sub(lagging_lines));
+    let lagging = if has_lagging { lagging } else { &[] };
+
+    let of_broker = of_broker.iter().map(|line| (line, Style::new().red().bold()));
+    let lagging = lagging.iter().map(|line| (line, Style::new().yellow()));
+    let warnings = list(&status["warnings"]).iter().map(|line| (line, Style::new().yellow()));
+    let note = status.get("note").map(|line| (line, Style::new().dim()));
+    for (line, style) in of_broker.chain(warnings).chain(lagging).chain(note) {
         let line = printable(&with_connection(text(line)));
         lines.push(style.force_styling(output.colour).apply_to(line).to_string());
     }
     lines
 }
 
-/// Partitions and groups share what the rest leaves of `height`. The group whose row says
-/// `selected` is marked, and always among those shown.
+/// Renders the overview. The tables of partitions and groups share the lines of `height` that the
+/// text above them leaves. The group whose row says `selected` is marked, and is always shown.
 pub fn lines(status: &Value, output: Output, height: usize) -> Vec<String> {
     let mut lines = top(status, output, true);
     let table = |name: &str, fields: &[Field<'_>], rows| table(status, name, fields, rows, output);
     let stages: [Field<'_>; _] = [
         (left("STAGE"), "name", &|name, row| text(row.get("label").unwrap_or(name)).into()),
-        (right("PER-S"), "per_second", &|it, _| count(it).into()),
-        (right("P50"), "p50_us", &|it, _| latency(it).into()),
-        (right("P99"), "p99_us", &|it, _| latency(it).into()),
-        (right("P99-SINCE-START").optional(1), "p99_since_start_us", &|it, _| latency(it).into()),
-        (left("MEANING").optional(2), "meaning", &|it, _| Cell::from(text(it)).toned(Tone::Dim)),
+        (right("PER-S"), "per_second", &|rate, _| count(rate).into()),
+        (right("P50"), "p50_us", &|us, _| latency(us).into()),
+        (right("P99"), "p99_us", &|us, _| latency(us).into()),
+        (right("P99-SINCE-START").optional(1), "p99_since_start_us", &|us, _| latency(us).into()),
+        (left("MEANING").optional(2), "meaning", &|words, _| {
+            Cell::from(text(words)).toned(Tone::Dim)
+        }),
     ];
     lines.extend(table("stages", &stages, usize::MAX));
     let partitions: [Field<'_>; _] = [
         (left("PARTITION").shortened(), "topic", &|_, row| partition(row)),
-        (right("SIZE"), "size_bytes", &|it, _| bytes(it).into()),
-        (right("RECORDS/S"), "records_in_per_second", &|it, _| count(it).into()),
-        (right("IN/S").optional(1), "bytes_in_per_second", &|it, _| bytes(it).into()),
-        (right("OUT/S").optional(2), "bytes_out_per_second", &|it, _| bytes(it).into()),
-        (left("NEXT-DELETION").optional(3), "deletes_next", &|it, _| deletion(it, status).into()),
+        (right("SIZE"), "size_bytes", &|size, _| bytes(size).into()),
+        (right("RECORDS/S"), "records_in_per_second", &|rate, _| count(rate).into()),
+        (right("IN/S").optional(1), "bytes_in_per_second", &|rate, _| bytes(rate).into()),
+        (right("OUT/S").optional(2), "bytes_out_per_second", &|rate, _| bytes(rate).into()),
+        (left("NEXT-DELETION").optional(3), "deletes_next", &|next, _| {
+            deletion(next, status).into()
+        }),
     ];
     let groups: [Field<'_>; _] = [
-        (left(""), "selected", &|it, _| Cell::from(if *it == true { ">" } else { "" })),
-        (left("GROUP").shortened(), "group", &|it, _| text(it).into()),
-        (left("STATE").optional(4), "state", &|it, _| text(it).into()),
-        (right("MEMBERS").optional(3), "members", &|it, _| Cell::known(it.as_i64())),
+        (left(""), "selected", &|flag, _| Cell::from(if *flag == true { ">" } else { "" })),
+        (left("GROUP").shortened(), "group", &|name, _| text(name).into()),
+        (left("STATE").optional(4), "state", &|state, _| text(state).into()),
+        (right("MEMBERS").optional(3), "members", &|members, _| Cell::known(members.as_i64())),
         (right("LAG"), "known_lag", &lag),
-        (left("TREND").optional(2), "trend", &|it, _| text(it).into()),
-        (left("CAUSE").optional(1), "cause_label", &|it, _| cause(it)),
+        (left("TREND").optional(2), "trend", &|trend, _| text(trend).into()),
+        (left("CAUSE").optional(1), "cause_label", &|label, _| cause(label)),
     ];
     let room = height.saturating_sub(lines.len() + 2 * LINES_AROUND_TABLE);
     let spare = room.saturating_sub(list(&status["partitions"]).len());
@@ -129,16 +139,19 @@ pub fn table(
     let rows = &rows[..rows_max.min(rows.len())];
     let cut = all.len() - rows.len();
     let fields = fields.iter().filter(|(_, field, _)| first.get(field).is_some());
-    let mut table = Table::new(&Vec::from_iter(fields.clone().map(|it| it.0)));
+    let columns: Vec<Column> = fields.clone().map(|(column, ..)| *column).collect();
+    let mut table = Table::new(&columns);
     for row in rows {
         table.row(fields.clone().map(|(_, field, cell)| cell(&row[field], row)));
     }
-    // Without the table's own last line, about columns that don't fit.
+    // The table's trailing note about columns that don't fit is dropped.
     let text = format!("\n{}", table.render(output.colour, output.width));
-    let mut lines = Vec::from_iter(text.lines().take(rows.len() + 2).map(str::to_owned));
+    let mut lines: Vec<_> = text.lines().take(rows.len() + 2).map(str::to_owned).collect();
     let omitted = status[format!("{name}_omitted")].as_u64().unwrap_or(0);
     let more = omitted.saturating_add(u64_of(cut));
-    lines.extend((more != 0).then(|| format!("({more} more)")));
+    if more != 0 {
+        lines.push(format!("({more} more)"));
+    }
     lines
 }
 
@@ -191,13 +204,13 @@ fn latency(us: &Value) -> String {
     scaled(us, &[" us", " ms", " s"])
 }
 
-/// In the largest unit that it reaches, each a thousand of the one before.
+/// Formats a number in the largest unit that it reaches. Each unit is 1000 times the previous one.
 fn scaled(value: &Value, units: &[&str]) -> String {
     let Some(mut number) = value.as_f64() else { return "-".to_owned() };
     let mut step = 0;
     while 1_000.0 <= number && step + 1 < units.len() {
-        number = number / 1_000.0;
-        step = step + 1;
+        number /= 1_000.0;
+        step += 1;
     }
     let digits = usize::from(step != 0 || (0.0 < number && number < 1.0));
     format!("{number:.digits$}{}", units[step])

@@ -15,10 +15,10 @@ use crate::cli::{topic, wire_number};
 use crate::client::{Client, ClientError, OpenTransaction, TopicPartition, TransactionDescription};
 use crate::wire::error::ErrorCode;
 
-/// Any coordinator takes this timeout.
+/// Every coordinator accepts this transaction timeout.
 const TIMEOUT_MS_MIN: i32 = 1;
 
-/// What to print, for people and for programs.
+/// The outcome as a line for people and as JSON for programs.
 type Report = (String, Value);
 
 pub async fn run(client: &Client, options: &Abort) -> Result<Report, CommandError> {
@@ -33,18 +33,18 @@ pub async fn run(client: &Client, options: &Abort) -> Result<Report, CommandErro
 }
 
 async fn by_coordinator(client: &Client, id: &str, dry_run: bool) -> Result<Report, CommandError> {
-    let found = coordinated::find(client, id).await?;
-    let producer = found.producer_id;
-    let (line, aborted) = match found.state.as_str() {
+    let transaction = coordinated::find(client, id).await?;
+    let producer = transaction.producer_id;
+    let (line, aborted) = match transaction.state.as_str() {
         "PrepareCommit" => return Err(committed(id)),
         ONGOING if dry_run => {
             (format!("would abort transaction {id} and fence producer {producer}"), false)
         }
         ONGOING => {
-            abort(client, &found).await?;
+            abort(client, &transaction).await?;
             (format!("aborted transaction {id} and fenced producer {producer}"), true)
         }
-        _ if coordinated::is_open(&found) => {
+        _ if coordinated::is_open(&transaction) => {
             (format!("transaction {id} is already being aborted"), false)
         }
         state => (format!("{id} has no open transaction ({state}); nothing was changed"), false),
@@ -52,45 +52,52 @@ async fn by_coordinator(client: &Client, id: &str, dry_run: bool) -> Result<Repo
     Ok((line, json!({"transactional_id": id, "producer_id": producer, "aborted": aborted})))
 }
 
-/// Returns when all partitions have their markers.
+/// Aborts the transaction through its coordinator, and returns when all partitions have their
+/// markers.
 async fn abort(client: &Client, open: &TransactionDescription) -> Result<(), CommandError> {
     let id = open.id.as_str();
     let options = client.options();
     let deadline = Instant::now() + options.timeout;
-    let is_same = |it: &TransactionDescription| {
-        (it.producer_id, it.started_ms) == (open.producer_id, open.started_ms)
+    let is_same = |other: &TransactionDescription| {
+        other.producer_id == open.producer_id && other.started_ms == open.started_ms
     };
-    let mut now = open.clone();
+    let mut current = open.clone();
     let mut is_aborted = false;
     loop {
-        match now.state.as_str() {
-            ONGOING if is_same(&now) => fence(client, &now).await?,
-            "PrepareCommit" | "CompleteCommit" if is_same(&now) => return Err(committed(id)),
-            "PrepareAbort" | "PrepareEpochFence" if is_same(&now) => is_aborted = true,
+        match current.state.as_str() {
+            ONGOING if is_same(&current) => fence(client, &current).await?,
+            "PrepareCommit" | "CompleteCommit" if is_same(&current) => return Err(committed(id)),
+            "PrepareAbort" | "PrepareEpochFence" if is_same(&current) => is_aborted = true,
             // The coordinator would let the producer resume with the epoch that the abort raised.
-            "CompleteAbort" if is_same(&now) => return Ok(fence(client, &now).await?),
+            "CompleteAbort" if is_same(&current) => return Ok(fence(client, &current).await?),
             _ if is_aborted => return Ok(()),
             _ => return Err(moved_on(id)),
         }
         if deadline <= Instant::now() {
             let what = format!("aborting transaction {id:?}");
-            let last = format!("it is in state {}; is one of its partitions offline?", now.state);
+            let last =
+                format!("it is in state {}; is one of its partitions offline?", current.state);
             return Err(ClientError::Timeout { what, after: options.timeout, last }.into());
         }
         if is_aborted {
             sleep(options.retry_pause).await;
         }
-        now = coordinated::find(client, id).await?;
+        current = coordinated::find(client, id).await?;
     }
 }
 
-/// The coordinator's state tells what came of it: the response to an abort is that of a busy id.
-async fn fence(client: &Client, held: &TransactionDescription) -> Result<(), ClientError> {
-    let mut result = client.fence_producer(held).await;
-    if result.as_ref().is_err_and(|it| it.code() == Some(ErrorCode::InvalidTransactionTimeout)) {
+/// Fences the producer, which aborts its transaction. A successful abort gets the same error as a
+/// busy transactional id, so the caller must read the outcome from the coordinator's state.
+async fn fence(client: &Client, transaction: &TransactionDescription) -> Result<(), ClientError> {
+    let mut result = client.fence_producer(transaction).await;
+    if result
+        .as_ref()
+        .is_err_and(|error| error.code() == Some(ErrorCode::InvalidTransactionTimeout))
+    {
         // The broker's limit was lowered since the producer started.
-        let held = TransactionDescription { timeout_ms: TIMEOUT_MS_MIN, ..held.clone() };
-        result = client.fence_producer(&held).await;
+        let transaction =
+            TransactionDescription { timeout_ms: TIMEOUT_MS_MIN, ..transaction.clone() };
+        result = client.fence_producer(&transaction).await;
     }
     match result.as_ref().err().and_then(ClientError::code) {
         Some(
@@ -124,9 +131,11 @@ async fn by_marker(
 ) -> Result<Report, CommandError> {
     topic::partitions_of(&topic::find(client, &at.topic).await?, Some(at.partition))?;
     let place = format!("offset {offset} of {}-{}", at.topic, at.partition);
-    let all = client.open_transactions(at).await?;
-    let Some(open) = all.iter().find(|it| it.first_offset == offset) else {
-        let oldest = all.first().map(|it| format!("; the oldest begins at {}", it.first_offset));
+    let open_transactions = client.open_transactions(at).await?;
+    let Some(open) = open_transactions.iter().find(|open| open.first_offset == offset) else {
+        let oldest = open_transactions
+            .first()
+            .map(|open| format!("; the oldest begins at {}", open.first_offset));
         let text = format!("no open transaction begins at {place}{}", oldest.unwrap_or_default());
         return Err(CommandError::Usage(text));
     };
@@ -162,12 +171,12 @@ async fn check_hanging(
     }
     let why = match coordinated::owner(open, &unfinished) {
         None => "it has just ended".to_owned(),
-        Some(it) if it.state != ONGOING => {
-            format!("the coordinator of {:?} is ending it ({})", it.id, it.state)
+        Some(owner) if owner.state != ONGOING => {
+            format!("the coordinator of {:?} is ending it ({})", owner.id, owner.state)
         }
-        Some(it) => format!(
+        Some(owner) => format!(
             "its producer could still commit it in other partitions; abort all of it with: {}",
-            coordinated::abort_command(&it.id).unwrap_or_else(|| "a Kafka client".to_owned())
+            coordinated::abort_command(&owner.id).unwrap_or_else(|| "a Kafka client".to_owned())
         ),
     };
     Err(CommandError::Usage(format!("the transaction at {place} doesn't hang: {why}")))

@@ -10,20 +10,24 @@ use crate::inspect::explain::time::span;
 use crate::query::time::now_ms;
 use crate::wire::error::ErrorCode;
 
-/// Where Kafka's coordinators and ours keep their state.
+/// The topic in which the coordinators of Kafka and of uringlog keep their state.
 pub const STATE_TOPIC: &str = "__transaction_state";
 
 pub const ONGOING: &str = "Ongoing";
 /// The states in which partitions still wait for a marker. Only Kafka has the last.
 pub const OPEN_STATES: [&str; 4] = [ONGOING, "PrepareCommit", "PrepareAbort", "PrepareEpochFence"];
 
-pub fn is_open(it: &TransactionDescription) -> bool {
-    OPEN_STATES.contains(&it.state.as_str())
+pub fn is_open(transaction: &TransactionDescription) -> bool {
+    OPEN_STATES.contains(&transaction.state.as_str())
 }
 
 /// The age of an open transaction. It is at least 0, though the coordinator's clock may be ahead.
-pub fn age_ms(it: &TransactionDescription) -> Option<i64> {
-    it.started_ms.filter(|_| is_open(it)).map(|started| now_ms().saturating_sub(started).max(0))
+pub fn age_ms(transaction: &TransactionDescription) -> Option<i64> {
+    if !is_open(transaction) {
+        return None;
+    }
+    let started_ms = transaction.started_ms?;
+    Some(now_ms().saturating_sub(started_ms).max(0))
 }
 
 /// A span as one word, for a table.
@@ -31,18 +35,18 @@ pub fn short_span(ms: i64) -> String {
     span(ms).replace(' ', "")
 }
 
-/// The transaction whose end will also be that of this one in its partition.
+/// Finds the coordinator's transaction to which a partition's open transaction belongs.
 pub fn owner<'a>(
     open: &OpenTransaction,
     unfinished: &'a [TransactionDescription],
 ) -> Option<&'a TransactionDescription> {
-    let is_owner = |it: &&TransactionDescription| {
-        it.producer_id == open.producer_id && it.partitions.contains(&open.at)
+    let is_owner = |candidate: &&TransactionDescription| {
+        candidate.producer_id == open.producer_id && candidate.partitions.contains(&open.at)
     };
     unfinished.iter().find(is_owner)
 }
 
-/// The id, or an error with Kafka's code for one that isn't there.
+/// Describes a transactional id, or fails with Kafka's error code if the id doesn't exist.
 pub async fn find(client: &Client, id: &str) -> Result<TransactionDescription, CommandError> {
     if id.is_empty() {
         return Err(CommandError::Usage("a transactional id can't be empty".to_owned()));
@@ -55,7 +59,7 @@ pub async fn find(client: &Client, id: &str) -> Result<TransactionDescription, C
     let what = format!("look for {id:?}");
     let code = ErrorCode::TransactionalIdNotFound.to_wire();
     let known = client.list_transactions(&OPEN_STATES).await.unwrap_or_default();
-    let hint = misspelt::hint(id, known.iter().map(|it| it.id.as_str()));
+    let hint = misspelt::hint(id, known.iter().map(|transaction| transaction.id.as_str()));
     Err(CommandError::Advised {
         error: ClientError::Refused { what, code, message: String::new() },
         advice: format!(
@@ -64,23 +68,23 @@ pub async fn find(client: &Client, id: &str) -> Result<TransactionDescription, C
     })
 }
 
-/// Asking for a coordinator would have the broker create their topic. Other brokers than Kafka may
-/// have ids without it.
+/// Whether any transactional id can exist. This avoids looking up a coordinator, which would make
+/// the broker create the state topic. Brokers other than Kafka may have ids without that topic.
 async fn has_coordinators(client: &Client) -> Result<bool, ClientError> {
     let topics = client.metadata(Some(&[STATE_TOPIC])).await?.topics;
     let unknown = ErrorCode::UnknownTopicOrPartition.to_wire();
-    let has_topic = topics.iter().any(|it| it.error_code != unknown);
+    let has_topic = topics.iter().any(|topic| topic.error_code != unknown);
     Ok(has_topic || !client.list_transactions(&[]).await?.is_empty())
 }
 
-/// Whether a coordinator has no leader. Kafka then lists the other transactions without an error,
-/// and those of this one would look as if they hung.
+/// Whether a partition of the state topic has no leader. Kafka then lists the other transactions
+/// without an error, so the transactions of the missing coordinator would seem to hang.
 pub fn lacks_coordinator(topics: &[Topic]) -> bool {
-    let own = topics.iter().filter(|it| it.name == STATE_TOPIC);
-    own.flat_map(|it| &it.partitions).any(|it| it.leader < 0)
+    let own = topics.iter().filter(|topic| topic.name == STATE_TOPIC);
+    own.flat_map(|topic| &topic.partitions).any(|partition| partition.leader < 0)
 }
 
-/// For a shell; `None` for an id that no argument can carry.
+/// Returns the shell command that aborts a transaction, or `None` if no argument can carry its id.
 pub fn abort_command(id: &str) -> Option<String> {
     // A word that begins with a hyphen would be taken for an option.
     let end_of_options = if id.starts_with('-') { "-- " } else { "" };
@@ -88,19 +92,20 @@ pub fn abort_command(id: &str) -> Option<String> {
     (!id.contains('\0')).then_some(command)
 }
 
-/// What `list` and `describe` both say.
-pub fn summary(it: &TransactionDescription) -> Value {
+/// Returns the JSON fields that `list` and `describe` have in common.
+pub fn summary(transaction: &TransactionDescription) -> Value {
+    let command = if transaction.state == ONGOING { abort_command(&transaction.id) } else { None };
     json!({
-        "transactional_id": it.id,
-        "state": it.state,
-        "open": is_open(it),
+        "transactional_id": transaction.id,
+        "state": transaction.state,
+        "open": is_open(transaction),
         "hanging": false,
-        "producer_id": it.producer_id,
-        "producer_epoch": it.producer_epoch,
-        "start_time_ms": it.started_ms,
-        "age_ms": age_ms(it),
-        "timeout_ms": it.timeout_ms,
-        "coordinator_address": it.coordinator,
-        "abort_command": abort_command(&it.id).filter(|_| it.state == ONGOING),
+        "producer_id": transaction.producer_id,
+        "producer_epoch": transaction.producer_epoch,
+        "start_time_ms": transaction.started_ms,
+        "age_ms": age_ms(transaction),
+        "timeout_ms": transaction.timeout_ms,
+        "coordinator_address": transaction.coordinator,
+        "abort_command": command,
     })
 }

@@ -14,10 +14,12 @@ use crate::inspect::explain::time::span;
 /// A transaction in one of its partitions.
 struct Part {
     at: TopicPartition,
-    /// None if it has no record there yet, or the partition didn't tell.
+    /// The transaction's first offset. It is `None` if the transaction has no record in the
+    /// partition yet, or if the leader didn't respond.
     first_offset: Option<i64>,
     stability: Option<Stability>,
-    /// Offsets that readers of committed records can't reach before it ends, whoever wrote them.
+    /// The number of offsets, of any producer, that `read_committed` consumers can't reach until
+    /// the transaction ends.
     held_back: Option<i64>,
 }
 
@@ -27,21 +29,19 @@ pub async fn run<W: Write>(
     output: &Output,
     out: &mut W,
 ) -> Result<(), CommandError> {
-    let mut found = match ids.is_empty() {
-        true => client.list_transactions(&OPEN_STATES).await?,
-        false => Vec::new(),
-    };
+    let mut transactions =
+        if ids.is_empty() { client.list_transactions(&OPEN_STATES).await? } else { Vec::new() };
     for id in ids {
-        found.push(coordinated::find(client, id).await?);
+        transactions.push(coordinated::find(client, id).await?);
     }
     let mut details = Vec::new();
-    for it in &found {
-        let parts = parts(client, it).await?;
+    for transaction in &transactions {
+        let parts = parts(client, transaction).await?;
         if output.json {
-            details.push(detail(it, &parts));
+            details.push(detail(transaction, &parts));
             continue;
         }
-        output::print(out, &heading(it))?;
+        output::print(out, &heading(transaction))?;
         if !parts.is_empty() {
             output.show(out, &table(&parts), &Value::Null)?;
         }
@@ -49,48 +49,56 @@ pub async fn run<W: Write>(
     if output.json {
         return output.show(out, &Table::new(&[]), &Value::Array(details));
     }
-    if found.is_empty() {
+    if transactions.is_empty() {
         output::say("no coordinator has an open transaction; list also finds hanging ones");
     }
     Ok(())
 }
 
-async fn parts(client: &Client, it: &TransactionDescription) -> Result<Vec<Part>, ClientError> {
-    let mut names = Vec::from_iter(it.partitions.iter().map(|at| at.topic.as_str()));
+async fn parts(
+    client: &Client,
+    transaction: &TransactionDescription,
+) -> Result<Vec<Part>, ClientError> {
+    let mut names: Vec<_> = transaction.partitions.iter().map(|at| at.topic.as_str()).collect();
     names.dedup();
-    // Some may be deleted or offline.
+    // Some partitions may be deleted or offline.
     let mut led = partitions::led(&client.metadata(Some(names.as_slice())).await?.topics);
-    led.retain(|at| it.partitions.binary_search(at).is_ok());
+    led.retain(|at| transaction.partitions.binary_search(at).is_ok());
     let ends = partitions::stability(client, &led).await?;
     let mut parts = Vec::new();
-    for at in &it.partitions {
+    for at in &transaction.partitions {
         let stability = ends.get(at).copied();
         let open = match stability {
             Some(_) => client.open_transactions(at).await.ok(),
             None => None,
         };
-        let own = open.iter().flatten().find(|open| open.producer_id == it.producer_id);
+        let own = open.iter().flatten().find(|open| open.producer_id == transaction.producer_id);
         let first_offset = own.map(|open| open.first_offset);
-        let held_back = stability.filter(|_| open.is_some()).map(|ends| {
-            // Retention may have removed its first records.
-            let from = first_offset.map_or(ends.high_watermark, |it| it.max(ends.last_stable));
-            ends.high_watermark.saturating_sub(from).max(0)
-        });
+        let held_back = match stability {
+            Some(ends) if open.is_some() => {
+                // Retention may have removed the transaction's first records.
+                let from =
+                    first_offset.map_or(ends.high_watermark, |first| first.max(ends.last_stable));
+                Some(ends.high_watermark.saturating_sub(from).max(0))
+            }
+            _ => None,
+        };
         parts.push(Part { at: at.clone(), first_offset, stability, held_back });
     }
     Ok(parts)
 }
 
-fn heading(it: &TransactionDescription) -> String {
-    let TransactionDescription { id, state, producer_id, producer_epoch, coordinator, .. } = it;
-    let age = match coordinated::age_ms(it) {
+fn heading(transaction: &TransactionDescription) -> String {
+    let TransactionDescription { id, state, producer_id, producer_epoch, coordinator, .. } =
+        transaction;
+    let age = match coordinated::age_ms(transaction) {
         Some(ms) => format!("age {}", span(ms)),
         None => "nothing open".to_owned(),
     };
     let line = format!(
         "transaction {id}: {state}, {age}, timeout {}, producer {producer_id}, epoch \
          {producer_epoch}, coordinator {coordinator}",
-        span(it.timeout_ms.into())
+        span(transaction.timeout_ms.into())
     );
     output::printable(&line) + "\n"
 }
@@ -104,31 +112,31 @@ fn table(parts: &[Part]) -> Table {
         right("HIGH-WATERMARK").optional(1),
         right("HELD-BACK"),
     ]);
-    for it in parts {
+    for part in parts {
         table.row([
-            Cell::from(it.at.topic.as_str()),
-            Cell::from(it.at.partition),
-            Cell::known(it.first_offset),
-            Cell::known(it.stability.map(|it| it.last_stable)),
-            Cell::known(it.stability.map(|it| it.high_watermark)),
-            Cell::known(it.held_back),
+            Cell::from(part.at.topic.as_str()),
+            Cell::from(part.at.partition),
+            Cell::known(part.first_offset),
+            Cell::known(part.stability.map(|ends| ends.last_stable)),
+            Cell::known(part.stability.map(|ends| ends.high_watermark)),
+            Cell::known(part.held_back),
         ]);
     }
     table
 }
 
-fn detail(it: &TransactionDescription, parts: &[Part]) -> Value {
-    let part = |it: &Part| {
+fn detail(transaction: &TransactionDescription, parts: &[Part]) -> Value {
+    let part = |part: &Part| {
         json!({
-            "topic": it.at.topic,
-            "partition": it.at.partition,
-            "first_offset": it.first_offset,
-            "last_stable_offset": it.stability.map(|it| it.last_stable),
-            "high_watermark": it.stability.map(|it| it.high_watermark),
-            "held_back": it.held_back,
+            "topic": part.at.topic,
+            "partition": part.at.partition,
+            "first_offset": part.first_offset,
+            "last_stable_offset": part.stability.map(|ends| ends.last_stable),
+            "high_watermark": part.stability.map(|ends| ends.high_watermark),
+            "held_back": part.held_back,
         })
     };
-    let mut json = coordinated::summary(it);
+    let mut json = coordinated::summary(transaction);
     json["partitions"] = parts.iter().map(part).collect();
     json
 }

@@ -9,7 +9,7 @@ use crate::client::{
 };
 use crate::coordinator::group::beyond_end::shell_word;
 
-/// Where a partition ends for the two kinds of reader.
+/// The ends of a partition for `read_committed` and for `read_uncommitted` consumers.
 #[derive(Clone, Copy)]
 pub struct Stability {
     pub last_stable: i64,
@@ -19,7 +19,8 @@ pub struct Stability {
 /// A partition's oldest open transaction.
 pub struct Oldest {
     pub open: OpenTransaction,
-    /// None if it hangs, or if the user may not describe its id.
+    /// The transaction as its coordinator knows it. It is `None` if the transaction hangs, or if
+    /// the user may not describe its id.
     pub owner: Option<TransactionDescription>,
 }
 
@@ -29,28 +30,29 @@ impl Stability {
     }
 }
 
-/// Those that have a leader.
+/// Returns the partitions that have a leader.
 pub fn led(topics: &[Topic]) -> Vec<TopicPartition> {
-    let mut all = Vec::new();
+    let mut partitions = Vec::new();
     for topic in topics {
-        let with_leader = topic.partitions.iter().filter(|it| 0 <= it.leader);
-        all.extend(with_leader.map(|it| TopicPartition::new(&topic.name, it.index)));
+        let with_leader = topic.partitions.iter().filter(|partition| 0 <= partition.leader);
+        partitions
+            .extend(with_leader.map(|partition| TopicPartition::new(&topic.name, partition.index)));
     }
-    all
+    partitions
 }
 
 /// The last stable offset and the high watermark of each partition whose leader responds.
 pub async fn stability(
     client: &Client,
-    wanted: &[TopicPartition],
+    partitions: &[TopicPartition],
 ) -> Result<BTreeMap<TopicPartition, Stability>, ClientError> {
     // In this order, records that arrive in between don't look as if they were held back.
-    let ends = client.try_lookup_offsets(wanted, timestamp::LATEST, Asker::Consumer).await?;
-    let stable = client.try_lookup_offsets(wanted, timestamp::LATEST, Asker::Committed).await?;
-    let stable = stable.into_iter().filter_map(|(at, found)| Some((at, found.ok()?.offset)));
+    let ends = client.try_lookup_offsets(partitions, timestamp::LATEST, Asker::Consumer).await?;
+    let stable = client.try_lookup_offsets(partitions, timestamp::LATEST, Asker::Committed).await?;
+    let stable = stable.into_iter().filter_map(|(at, response)| Some((at, response.ok()?.offset)));
     let stable = BTreeMap::from_iter(stable);
-    let both = ends.into_iter().filter_map(|(at, found)| {
-        let high_watermark = found.ok()?.offset;
+    let both = ends.into_iter().filter_map(|(at, response)| {
+        let high_watermark = response.ok()?.offset;
         let last_stable = high_watermark.min(*stable.get(&at)?);
         Some((at, Stability { last_stable, high_watermark }))
     });
@@ -64,9 +66,10 @@ pub async fn oldest(client: &Client, held: &[TopicPartition]) -> BTreeMap<TopicP
     for at in held {
         firsts.extend(client.open_transactions(at).await.unwrap_or_default().into_iter().next());
     }
-    let unfinished = match firsts.is_empty() {
-        true => Vec::new(),
-        false => client.list_transactions(&OPEN_STATES).await.unwrap_or_default(),
+    let unfinished = if firsts.is_empty() {
+        Vec::new()
+    } else {
+        client.list_transactions(&OPEN_STATES).await.unwrap_or_default()
     };
     let with_owner = |open: OpenTransaction| {
         let owner = coordinated::owner(&open, &unfinished).cloned();
@@ -75,8 +78,9 @@ pub async fn oldest(client: &Client, held: &[TopicPartition]) -> BTreeMap<TopicP
     firsts.into_iter().map(with_owner).collect()
 }
 
-/// Whether a transaction hangs that its partition had before `unfinished` was listed. A coordinator
-/// forgets a partition only after its marker, so one that has merely ended since is gone by now.
+/// Whether a transaction hangs, which means that no coordinator will end it. `open` must have been
+/// fetched before `unfinished`. A coordinator forgets a partition only after writing its marker, so
+/// a transaction that merely ended in between is no longer open in the partition.
 pub async fn hangs(
     client: &Client,
     open: &OpenTransaction,
@@ -86,7 +90,7 @@ pub async fn hangs(
     Ok(is_unknown && client.open_transactions(&open.at).await?.contains(open))
 }
 
-/// For a shell.
+/// Returns the shell command that aborts a hanging transaction.
 pub fn abort_command(open: &OpenTransaction) -> String {
     let TopicPartition { topic, partition } = &open.at;
     let joint = if topic.starts_with('-') { '=' } else { ' ' };

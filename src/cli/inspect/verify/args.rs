@@ -32,7 +32,7 @@ pub struct Verify {
 }
 
 impl Verify {
-    /// What is to be done.
+    /// Converts the arguments to the options of the tool.
     pub fn options(&self) -> VerifyOptions {
         VerifyOptions {
             directory: self.directory.clone(),

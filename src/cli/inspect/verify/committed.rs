@@ -1,10 +1,13 @@
-//! Committed offsets and start offsets of share groups beyond the end of their log.
+//! Finds committed offsets, and start offsets of share groups, that lie beyond the end of their
+//! log.
 //!
-//! Both come from the files as the next start would have them: with what the commit journals hold.
-//! A server may be running, so the offsets are read before the journals, and those before the logs.
+//! Both the offsets and the logs are read as the next start would see them, which includes the
+//! records in the commit journals. A server may be running, so the order matters: first the
+//! offsets, then the journals, and then the logs.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use super::finding::Finding;
 use super::internal_log::{name_of, replay};
@@ -27,115 +30,178 @@ use crate::inspect::reached::Reached;
 use crate::units::Offset;
 
 /// The start offsets that one share coordinator has.
-type Starts = BTreeMap<ShareKey, Offset>;
+type ShareStarts = BTreeMap<ShareKey, Offset>;
 
-/// What the groups of a directory have committed.
+/// The offsets that the groups of a directory have committed.
 pub struct Committed {
     root: PathBuf,
-    coordinators: Vec<Offsets>,
-    starts: Vec<Starts>,
-    /// Read after the offsets.
+    /// One entry for each partition of `__consumer_offsets`.
+    group_offsets: Vec<Offsets>,
+    /// One entry for each partition of `__share_group_state`.
+    share_starts: Vec<ShareStarts>,
+    /// The commit journals, as they were after the offsets had been read.
     journals: Journals,
 }
 
+/// The end of the log in one folder.
+struct LogEnd<'a> {
+    folder: &'a Path,
+    /// The offset after the last batch that was read from the log or from the journals.
+    end: i64,
+    /// The result of [`unread_end`].
+    unread_end: i64,
+}
+
+impl LogEnd<'_> {
+    fn is_before(&self, offset: i64) -> bool {
+        self.end.max(self.unread_end) < offset
+    }
+}
+
 impl Committed {
-    /// Before the logs are listed. `None` without offsets, or with a note if they can't be read.
+    /// Reads the offsets. The caller must do this before it lists the logs.
+    ///
+    /// Returns `None` if there are no offsets. If they can't be read, it also adds a note.
     pub fn read(root: &Path, findings: &mut Vec<Finding>) -> Option<Committed> {
-        let read = || -> Result<_, LogFileError> {
-            let coordinators = coordinators(root)?;
-            let starts = replay(root, Kind::ShareState, apply_start)?;
-            if coordinators.iter().all(|it| it.all().next().is_none()) && starts.is_empty() {
-                return Ok(None);
+        match Committed::try_read(root) {
+            Ok(committed) => committed,
+            Err(error) => {
+                let what = format!("offsets of groups are unchecked: {error}");
+                findings.push(Finding::note(root, what));
+                None
             }
-            let journals = Journals::read(root, |_| false)?;
-            Ok(Some(Committed { root: root.to_owned(), coordinators, starts, journals }))
-        };
-        let note = |error| Finding::note(root, format!("offsets of groups are unchecked: {error}"));
-        read().map_err(|error| findings.push(note(error))).ok()?
+        }
     }
 
-    /// One note for each offset beyond the end of one of these logs.
+    fn try_read(root: &Path) -> Result<Option<Committed>, LogFileError> {
+        let group_offsets = read_group_offsets(root)?;
+        let share_starts = replay(root, Kind::ShareState, apply_share_record)?;
+        let has_commits = group_offsets.iter().any(|offsets| offsets.all().next().is_some());
+        if !has_commits && share_starts.is_empty() {
+            return Ok(None);
+        }
+
+        let keeps_batches = |_| false;
+        let journals = Journals::read(root, keeps_batches)?;
+        Ok(Some(Committed { root: root.to_owned(), group_offsets, share_starts, journals }))
+    }
+
+    /// Returns a note for each offset that lies beyond the end of one of these logs.
     pub fn check<'a>(&self, partitions: impl Iterator<Item = &'a Partition>) -> Vec<Finding> {
         let reached = Reached::read(&self.root);
-        let is_live = |it: &&Partition| {
-            it.is_seen && partition_of(&it.path).is_some_and(|it| it.state == DirectoryState::Live)
+        let is_live = |partition: &Partition| {
+            partition_of(&partition.path).is_some_and(|name| name.state == DirectoryState::Live)
         };
-        let partitions = Vec::from_iter(partitions.filter(is_live));
+        let partitions: Vec<&Partition> =
+            partitions.filter(|partition| partition.is_fully_read && is_live(partition)).collect();
+
         let mut findings = self.check_commits(&partitions, &reached);
-        if !self.starts.is_empty() {
-            findings.extend(self.check_starts(&partitions, &reached));
+        if !self.share_starts.is_empty() {
+            findings.extend(self.check_share_starts(&partitions, &reached));
         }
         findings
     }
 
-    fn check_starts(&self, partitions: &[&Partition], reached: &Reached) -> Vec<Finding> {
-        let logs = BTreeMap::from_iter(partitions.iter().filter_map(|it| {
-            Some((name_of(&it.path)?, (&it.path, self.end_of(it), unread_to(it, reached))))
-        }));
-        let findings = self.starts.iter().flatten().filter_map(|(key, start)| {
+    fn check_share_starts(&self, partitions: &[&Partition], reached: &Reached) -> Vec<Finding> {
+        let mut logs = BTreeMap::new();
+        for partition in partitions {
+            if let Some(name) = name_of(&partition.path) {
+                logs.insert(name, self.log_end(partition, reached));
+            }
+        }
+
+        let mut findings = Vec::new();
+        for (key, start) in self.share_starts.iter().flatten() {
             let name = PartitionName { topic: key.topic, partition: key.partition };
-            let &(path, end, unread_to) = logs.get(&name)?;
-            let committed = start.to_wire();
-            let group = key.group.clone();
-            let topic = partition_of(path)?.topic.as_str().into();
-            let partition = key.partition.0.cast_signed();
-            let it = BeyondEnd { group, topic, partition, committed, end };
-            (end.max(unread_to) < committed).then(|| Finding::note(path, it.sentence(usize::MAX)))
-        });
-        findings.collect()
+            let Some(log) = logs.get(&name) else { continue };
+            let Some(folder_name) = partition_of(log.folder) else { continue };
+            if log.is_before(start.to_wire()) {
+                let beyond_end = BeyondEnd {
+                    group: key.group.clone(),
+                    topic: folder_name.topic.as_str().into(),
+                    partition: key.partition.0.cast_signed(),
+                    committed: start.to_wire(),
+                    end: log.end,
+                };
+                findings.push(note(log.folder, &beyond_end));
+            }
+        }
+        findings
     }
 
     fn check_commits(&self, partitions: &[&Partition], reached: &Reached) -> Vec<Finding> {
-        let logs = BTreeMap::from_iter(partitions.iter().filter_map(|partition| {
-            let of = partition_of(&partition.path)?;
-            let key = (of.topic.as_str().into(), i32::try_from(of.partition.0).ok()?);
-            Some((key, (&partition.path, self.end_of(partition), unread_to(partition, reached))))
-        }));
-        let mut found = Vec::new();
-        for (group, at, committed) in self.coordinators.iter().flat_map(Offsets::all) {
-            let Some(&(path, end, unread_to)) = logs.get(at) else { continue };
-            if end.max(unread_to) < committed.offset {
-                found.push((path, end, (group, at, committed.offset)));
+        let mut logs = BTreeMap::new();
+        for partition in partitions {
+            let Some(name) = partition_of(&partition.path) else { continue };
+            let Ok(number) = i32::try_from(name.partition.0) else { continue };
+            let topic: Arc<str> = name.topic.as_str().into();
+            logs.insert((topic, number), self.log_end(partition, reached));
+        }
+
+        let mut suspects = Vec::new();
+        for (group, key, committed) in self.group_offsets.iter().flat_map(Offsets::all) {
+            let Some(log) = logs.get(key) else { continue };
+            if log.is_before(committed.offset) {
+                let (topic, partition) = key.clone();
+                let beyond_end = BeyondEnd {
+                    group: group.clone(),
+                    topic,
+                    partition,
+                    committed: committed.offset,
+                    end: log.end,
+                };
+                suspects.push((log.folder, beyond_end));
             }
         }
-        if found.is_empty() {
+        if suspects.is_empty() {
             return Vec::new();
         }
-        // A running server may have made the topic anew since, or compacted the offsets meanwhile.
-        if let Ok(again) = coordinators(&self.root) {
-            found.retain(|&(.., (group, at, offset))| {
-                again.iter().any(|it| it.get(group, at).is_some_and(|it| it.offset == offset))
-            });
+
+        // Meanwhile a running server may have recreated the topic, or compacted the offsets.
+        if let Ok(current_offsets) = read_group_offsets(&self.root) {
+            suspects.retain(|(_, suspect)| is_still_committed(suspect, &current_offsets));
         }
-        let findings = found.into_iter().map(|(path, end, (group, at, committed))| {
-            let group = group.clone();
-            let (topic, partition) = at.clone();
-            let it = BeyondEnd { group, topic, partition, committed, end };
-            // The files are sound, and a client may commit any offset.
-            Finding::note(path, it.sentence(usize::MAX))
-        });
-        findings.collect()
+        suspects.iter().map(|(folder, beyond_end)| note(folder, beyond_end)).collect()
     }
 
-    fn end_of(&self, partition: &Partition) -> i64 {
-        let end = partition.range().1;
-        let rest = name_of(&partition.path).and_then(|it| self.journals.after(it, end).last());
-        rest.map_or(end, |(end, _)| end)
+    fn log_end<'a>(&self, partition: &'a Partition, reached: &Reached) -> LogEnd<'a> {
+        let mut end = partition.end();
+        if let Some(name) = name_of(&partition.path)
+            && let Some(last_entry) = self.journals.entries_after(name, end).last()
+        {
+            end = last_entry.end;
+        }
+        LogEnd { folder: &partition.path, end, unread_end: unread_end(partition, reached) }
     }
 }
 
-/// How far records may go that lie after a damaged batch header, where the reading has ended.
-fn unread_to(partition: &Partition, reached: &Reached) -> i64 {
-    let last = partition.segments.last();
-    if last.is_none_or(|it| it.walked.as_ref().is_none_or(|walked| it.bytes <= walked.bytes)) {
+/// An offset beyond the end is no damage: the files are sound, and a client may commit any offset.
+fn note(folder: &Path, beyond_end: &BeyondEnd) -> Finding {
+    Finding::note(folder, beyond_end.sentence(usize::MAX))
+}
+
+fn is_still_committed(suspect: &BeyondEnd, group_offsets: &[Offsets]) -> bool {
+    let key = (suspect.topic.clone(), suspect.partition);
+    let mut commits = group_offsets.iter().filter_map(|offsets| offsets.get(&suspect.group, &key));
+    commits.any(|commit| commit.offset == suspect.committed)
+}
+
+/// Returns the offset that the unread records at the end of a log may reach, or 0 if there are
+/// none. Records stay unread if the scan of the last segment stops at a damaged batch header.
+fn unread_end(partition: &Partition, reached: &Reached) -> i64 {
+    let Some(last_segment) = partition.segments.last() else { return 0 };
+    let Some(scan) = &last_segment.scan else { return 0 };
+    if last_segment.bytes <= scan.bytes {
         return 0;
     }
+
     let evidence = reached.of(&partition.path);
-    evidence.point.max(evidence.checkpoint).map_or(0, |it| i64::try_from(it.0).unwrap_or(0))
+    let Some(reached_offset) = evidence.point.max(evidence.checkpoint) else { return 0 };
+    i64::try_from(reached_offset.0).unwrap_or(0)
 }
 
-/// The offsets of each partition of `__consumer_offsets`.
-fn coordinators(root: &Path) -> Result<Vec<Offsets>, LogFileError> {
+/// Reads the offsets in each partition of `__consumer_offsets`.
+fn read_group_offsets(root: &Path) -> Result<Vec<Offsets>, LogFileError> {
     replay(root, Kind::Groups, |offsets: &mut Offsets, header, record| {
         if !header.is_control() {
             apply_commit(offsets, header, record);
@@ -149,25 +215,30 @@ fn apply_commit(offsets: &mut Offsets, header: &BatchHeader, record: &RecordView
     let key = record.key.unwrap_or_default();
     let Ok(Key::Offset { group, topic, partition }) = Key::decode(key) else { return };
     let group = group.into();
-    let at = (topic.into(), partition);
-    match record.value.map(CommittedOffset::decode) {
-        None => offsets.remove(&group, &at),
-        Some(Ok(committed)) if header.is_transactional() => {
-            offsets.commit_pending(header.producer_id, &group, at, committed);
-        }
-        Some(Ok(committed)) => offsets.commit(&group, at, committed),
-        Some(Err(_)) => {}
+    let topic_partition = (topic.into(), partition);
+
+    let Some(value) = record.value else {
+        offsets.remove(&group, &topic_partition);
+        return;
+    };
+    let Ok(committed) = CommittedOffset::decode(value) else { return };
+    if header.is_transactional() {
+        offsets.commit_pending(header.producer_id, &group, topic_partition, committed);
+    } else {
+        offsets.commit(&group, topic_partition, committed);
     }
 }
 
-fn apply_start(starts: &mut Starts, _: &BatchHeader, record: &RecordView<'_>) {
+fn apply_share_record(starts: &mut ShareStarts, _: &BatchHeader, record: &RecordView<'_>) {
     let decoded = ShareRecord::decode(record.key.unwrap_or_default(), record.value);
     let Ok(Some((key, record))) = decoded else { return };
-    let before = starts.remove(&key);
+    let previous_start = starts.remove(&key);
     let start = match record {
         ShareRecord::Snapshot { state, .. } => state.start,
-        ShareRecord::Update { change, .. } => change.start.or(before),
+        ShareRecord::Update { change, .. } => change.start.or(previous_start),
         ShareRecord::Tombstone => None,
     };
-    starts.extend(start.map(|it| (key, it)));
+    if let Some(start) = start {
+        starts.insert(key, start);
+    }
 }

@@ -1,4 +1,4 @@
-//! What is told about a file.
+//! A finding is one line of the report: damage in a file, a note, or a file that can't be read.
 
 use std::fmt;
 use std::io;
@@ -8,65 +8,66 @@ use crate::disk::log_file::LogFileError;
 use crate::format::schema::Value;
 use crate::inspect::object::{long, object, text};
 
-/// How bad it is.
+/// The severity of a finding.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Kind {
-    /// The file isn't what it should be.
+    /// The file is damaged.
     Damage,
-    /// Worth knowing, and nothing wrong.
+    /// Nothing is wrong, but the fact is worth knowing.
     Note,
-    /// It could not be looked at.
+    /// The file could not be read, and is therefore unchecked.
     Unseen,
 }
 
-/// One thing to tell.
+/// One line of the report.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Finding {
-    /// How bad it is.
+    /// The severity.
     pub kind: Kind,
-    /// The file or folder.
+    /// The file or folder that the finding is about.
     pub path: PathBuf,
-    /// Byte of the file.
+    /// The position in the file, if the finding is about one place.
     pub position: Option<u64>,
-    /// What it is.
+    /// The message for the user.
     pub what: String,
 }
 
 impl Finding {
-    /// Something is wrong.
+    /// Creates a finding of [`Kind::Damage`].
     pub fn damage(path: &Path, position: Option<u64>, what: impl ToString) -> Finding {
         Finding { kind: Kind::Damage, path: path.to_owned(), position, what: what.to_string() }
     }
 
-    /// Something is to be told.
+    /// Creates a finding of [`Kind::Note`].
     pub fn note(path: &Path, what: impl ToString) -> Finding {
         let what = what.to_string();
         Finding { kind: Kind::Note, path: path.to_owned(), position: None, what }
     }
 
-    /// Something could not be looked at.
+    /// Creates a finding of [`Kind::Unseen`].
     pub fn unseen(path: &Path, what: impl ToString) -> Finding {
         let what = what.to_string();
         Finding { kind: Kind::Unseen, path: path.to_owned(), position: None, what }
     }
 
-    /// What reading a log came upon.
-    pub fn of_log(error: LogFileError) -> Finding {
+    /// Reports an error that occurred while a log was read.
+    pub fn from_log_error(error: LogFileError) -> Finding {
         match error {
-            LogFileError::Read { path, error } => Finding::unread(&path, &error),
+            LogFileError::Read { path, error } => Finding::from_read_error(&path, &error),
             LogFileError::Corrupt { path, what } => Finding::damage(&path, None, what),
         }
     }
 
-    /// Something that was listed can't be read. A running broker removes what waits for it.
-    pub fn unread(path: &Path, error: &io::Error) -> Finding {
+    /// Reports a file or folder that was listed and can't be read. If it no longer exists, the
+    /// finding is only a note, because a running server removes deleted files after a delay.
+    pub fn from_read_error(path: &Path, error: &io::Error) -> Finding {
         if error.kind() == io::ErrorKind::NotFound && path.symlink_metadata().is_err() {
             return Finding::note(path, "is gone since it was listed: a server has removed it");
         }
         Finding::unseen(path, format!("cannot be read: {error}"))
     }
 
-    /// An object on a line.
+    /// Returns the object that `--json` prints for this finding.
     pub fn to_json(&self) -> Value {
         let fields = [
             ("file", text(self.path.display())),
@@ -97,40 +98,39 @@ impl fmt::Display for Finding {
     }
 }
 
-/// Findings about one file. A file that is wrong from front to back is not told of a million times.
-pub struct Limited {
-    path: PathBuf,
-    findings: Vec<Finding>,
-    more: u64,
-}
-
-/// Findings of a file that are told one by one.
+/// The most findings that are reported individually for one file.
 const FINDINGS_MAX: usize = 20;
 
-impl Limited {
-    /// About this file.
-    pub fn new(path: &Path) -> Limited {
-        Limited { path: path.to_owned(), findings: Vec::new(), more: 0 }
+/// Collects the damage in one file. Findings beyond [`FINDINGS_MAX`] are only counted, so that a
+/// file which is wrong throughout does not produce a million lines.
+pub struct FileDamage {
+    path: PathBuf,
+    findings: Vec<Finding>,
+    omitted: u64,
+}
+
+impl FileDamage {
+    pub fn new(path: &Path) -> FileDamage {
+        FileDamage { path: path.to_owned(), findings: Vec::new(), omitted: 0 }
     }
 
-    /// The file.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Something is wrong at a position.
-    pub fn damage(&mut self, position: impl Into<Option<u64>>, what: impl ToString) {
+    /// Records damage at a position, or for `None` in the file as a whole.
+    pub fn add(&mut self, position: impl Into<Option<u64>>, what: impl ToString) {
         if self.findings.len() < FINDINGS_MAX {
             self.findings.push(Finding::damage(&self.path, position.into(), what));
         } else {
-            self.more += 1;
+            self.omitted += 1;
         }
     }
 
-    /// What is told in the end.
+    /// Returns the findings. If some were omitted, a last finding gives their number.
     pub fn into_findings(mut self) -> Vec<Finding> {
-        if self.more != 0 {
-            let what = format!("{} more findings like these", self.more);
+        if self.omitted != 0 {
+            let what = format!("{} more findings like these", self.omitted);
             self.findings.push(Finding::damage(&self.path, None, what));
         }
         self.findings

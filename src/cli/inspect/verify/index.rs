@@ -1,9 +1,10 @@
-//! Index entries against the batches that they name, while these go by in order.
+//! Checks the entries of a segment's offset index and time index against the batches that they
+//! name. The scan of the segment supplies the batches in order.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::finding::{Finding, Limited};
+use super::finding::{FileDamage, Finding};
 use crate::disk::log_file::read_whole;
 use crate::format::index::{self, IndexError, OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES};
 use crate::format::scan::are_zeros;
@@ -11,107 +12,152 @@ use crate::internals::PendingEntries;
 use crate::log::{Durability, LogConfig};
 use crate::units::u64_of;
 
-/// A file that is no `.log`, read whole; `None` when there is none.
+/// The files of a segment.
+#[derive(Clone, Debug)]
+pub struct SegmentPaths {
+    pub log: PathBuf,
+    pub offset_index: PathBuf,
+    pub time_index: PathBuf,
+    pub transaction_index: PathBuf,
+}
+
+/// Reads all of a file other than a `.log`. Returns `None` if the file does not exist.
 ///
 /// # Errors
-/// Why it can't be looked at.
-pub fn read(path: &Path) -> Result<Option<Vec<u8>>, Finding> {
-    match read_whole(path) {
-        Ok(bytes) => Ok(Some(bytes)),
-        Err(error) if error.kind() == io::ErrorKind::NotFound && path.is_symlink() => {
+/// The finding that says why the file can't be read.
+pub fn read_file(path: &Path) -> Result<Option<Vec<u8>>, Finding> {
+    let error = match read_whole(path) {
+        Ok(bytes) => return Ok(Some(bytes)),
+        Err(error) => error,
+    };
+    match error.kind() {
+        io::ErrorKind::NotFound if path.is_symlink() => {
             Err(Finding::damage(path, None, "a link that leads nowhere: is its disk mounted?"))
         }
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) if error.kind() == io::ErrorKind::FileTooLarge => {
-            Err(Finding::damage(path, None, error.to_string()))
-        }
-        Err(error) => Err(Finding::unseen(path, format!("cannot be read: {error}"))),
+        io::ErrorKind::NotFound => Ok(None),
+        io::ErrorKind::FileTooLarge => Err(Finding::damage(path, None, error)),
+        _ => Err(Finding::unseen(path, format!("cannot be read: {error}"))),
     }
 }
 
-/// A batch as it goes by.
+/// Like [`read_file`], but adds the error to `findings`, and then returns `None`.
+pub fn read_or_report(path: &Path, findings: &mut Vec<Finding>) -> Option<Vec<u8>> {
+    match read_file(path) {
+        Ok(bytes) => bytes,
+        Err(finding) => {
+            findings.push(finding);
+            None
+        }
+    }
+}
+
+/// The facts about a batch that index entries refer to.
 #[derive(Clone, Copy, Debug)]
-pub struct Passing {
-    /// Its first byte.
+pub struct IndexedBatch {
+    /// The position of the batch in the `.log`.
     pub at: u64,
-    /// Its last offset.
     pub last_offset: i64,
-    /// Its largest timestamp.
     pub max_timestamp: i64,
 }
 
-/// The two indexes of a segment.
+/// The check of a segment's two indexes.
 pub struct Indexes {
     base: i64,
-    entries: PendingEntries,
-    /// The findings about the offset index; `None` if the file is missing or unreadable.
-    offsets: Option<Limited>,
-    /// The findings about the time index; `None` if the file is missing or unreadable.
-    times: Option<Limited>,
-    /// The number of time entries, if the offset index has no entry.
-    times_alone: Option<usize>,
-    newest: i64,
+    /// The entries that have not been compared with a batch yet.
+    pending: PendingEntries,
+    /// The damage in the offset index. It is `None` if the file is missing or unreadable.
+    offset_damage: Option<FileDamage>,
+    /// The damage in the time index. It is `None` if the file is missing or unreadable.
+    time_damage: Option<FileDamage>,
+    offset_entry_count: usize,
+    time_entry_count: usize,
+    /// The largest timestamp of the batches so far.
+    newest_timestamp: i64,
 }
 
 impl Indexes {
-    /// Reads both; `may_have_tail` says whether zeros may follow the last entry, as they do in an
-    /// index that is being written, or was when its broker was killed.
+    /// Reads both indexes, and checks their layout.
+    ///
+    /// `allows_padding` says whether zeros may follow the last entry. They do in an index that is
+    /// being written, or that was being written when its broker was killed.
     pub fn read(
         base: i64,
-        paths: &Paths,
-        may_have_tail: bool,
+        paths: &SegmentPaths,
+        allows_padding: bool,
         findings: &mut Vec<Finding>,
     ) -> Indexes {
-        let mut load = |path: &Path| match read(path) {
-            Ok(bytes) => bytes,
-            Err(finding) => {
-                findings.push(finding);
-                None
-            }
-        };
-        let offset_bytes = load(&paths.offsets);
-        let time_bytes = load(&paths.times);
-        let offsets = offset_bytes.as_deref().map(|bytes| {
+        let offset_bytes = read_or_report(&paths.offset_index, findings);
+        let time_bytes = read_or_report(&paths.time_index, findings);
+
+        let offset_damage = offset_bytes.as_deref().map(|bytes| {
             let used = index::offset_index_used(bytes);
             let order = index::check_offset_index(&bytes[..used]);
-            checked(&paths.offsets, bytes, used, OFFSET_ENTRY_BYTES, may_have_tail, order)
+            let path = &paths.offset_index;
+            check_layout(path, bytes, used, OFFSET_ENTRY_BYTES, allows_padding, order)
         });
-        let times = time_bytes.as_deref().map(|bytes| {
+        let time_damage = time_bytes.as_deref().map(|bytes| {
             let used = index::time_index_used(bytes);
             let order = index::check_time_index(&bytes[..used]);
-            checked(&paths.times, bytes, used, TIME_ENTRY_BYTES, may_have_tail, order)
+            check_layout(&paths.time_index, bytes, used, TIME_ENTRY_BYTES, allows_padding, order)
         });
-        let entries =
+
+        let pending =
             PendingEntries::new(&offset_bytes.unwrap_or_default(), &time_bytes.unwrap_or_default());
-        let times_alone = (entries.offsets_left() == 0).then(|| entries.times_left());
-        Indexes { base, entries, offsets, times, times_alone, newest: -1 }
+        Indexes {
+            base,
+            offset_entry_count: pending.offsets_left(),
+            time_entry_count: pending.times_left(),
+            pending,
+            offset_damage,
+            time_damage,
+            newest_timestamp: -1,
+        }
     }
 
-    /// Checks the entries that this batch decides.
-    pub fn pass(&mut self, batch: Passing) {
-        let Passing { last_offset, max_timestamp, .. } = batch;
-        let base = self.base;
-        let newest = self.newest;
-        while let Some(found) = &mut self.offsets
-            && let Some((at, entry)) = self.entries.next_offset(batch.at)
-        {
+    /// Whether the offset index exists and could be read.
+    pub fn has_offset_index(&self) -> bool {
+        self.offset_damage.is_some()
+    }
+
+    /// Whether the time index exists and could be read.
+    pub fn has_time_index(&self) -> bool {
+        self.time_damage.is_some()
+    }
+
+    /// Checks the pending entries that point to this batch, or to a place before it.
+    pub fn check_batch(&mut self, batch: IndexedBatch) {
+        self.check_offset_entries(batch);
+        self.check_time_entries(batch);
+        self.newest_timestamp = self.newest_timestamp.max(batch.max_timestamp);
+    }
+
+    fn check_offset_entries(&mut self, batch: IndexedBatch) {
+        let Some(damage) = &mut self.offset_damage else { return };
+        let last_offset = batch.last_offset;
+        while let Some((entry_at, entry)) = self.pending.next_offset(batch.at) {
             let position = entry.position;
-            let offset = base + i64::from(entry.relative_offset);
+            let offset = self.base + i64::from(entry.relative_offset);
             if u64::from(position) < batch.at {
-                found.damage(at, format!("the entry points to {position}, where no batch begins"));
+                let what = format!("the entry points to {position}, where no batch begins");
+                damage.add(entry_at, what);
             } else if offset != last_offset {
                 let what = format!(
                     "the entry says offset {offset} for position {position}; the batch there ends \
                      with offset {last_offset}"
                 );
-                found.damage(at, what);
+                damage.add(entry_at, what);
             }
         }
-        while let Some(found) = &mut self.times
-            && let Some((at, entry)) = self.entries.next_time(last_offset.saturating_sub(base))
-        {
+    }
+
+    fn check_time_entries(&mut self, batch: IndexedBatch) {
+        let Some(damage) = &mut self.time_damage else { return };
+        let IndexedBatch { last_offset, max_timestamp, .. } = batch;
+        let last_relative_offset = last_offset.saturating_sub(self.base);
+        let newest = self.newest_timestamp;
+        while let Some((entry_at, entry)) = self.pending.next_time(last_relative_offset) {
             let time = entry.timestamp;
-            let offset = base + i64::from(entry.relative_offset);
+            let offset = self.base + i64::from(entry.relative_offset);
             let what = if offset != last_offset {
                 format!("no batch ends with offset {offset} of the entry")
             } else if time != max_timestamp {
@@ -124,97 +170,87 @@ impl Indexes {
             } else {
                 continue;
             };
-            found.damage(at, what);
+            damage.add(entry_at, what);
         }
-        self.newest = newest.max(max_timestamp);
     }
 
     /// Returns all findings after the last batch. An entry that is still pending names no batch.
     pub fn finish(mut self, log_bytes: u64) -> Vec<Finding> {
-        let mut findings = Vec::from_iter(self.emptied(log_bytes));
-        if let Some(mut found) = self.offsets {
-            while let Some((at, entry)) = self.entries.next_offset(u64::MAX) {
+        let mut findings = Vec::new();
+        findings.extend(self.note_empty_offset_index(log_bytes));
+
+        if let Some(mut damage) = self.offset_damage {
+            while let Some((entry_at, entry)) = self.pending.next_offset(u64::MAX) {
                 let what = format!(
                     "the entry points to {}, after the last batch; the log has {log_bytes} bytes",
                     entry.position
                 );
-                found.damage(at, what);
+                damage.add(entry_at, what);
             }
-            findings.extend(found.into_findings());
+            findings.extend(damage.into_findings());
         }
-        if let Some(mut found) = self.times {
-            while let Some((at, entry)) = self.entries.next_time(i64::MAX) {
+
+        if let Some(mut damage) = self.time_damage {
+            while let Some((entry_at, entry)) = self.pending.next_time(i64::MAX) {
                 let offset = self.base + i64::from(entry.relative_offset);
-                found.damage(at, format!("offset {offset} is after the last batch"));
+                damage.add(entry_at, format!("offset {offset} is after the last batch"));
             }
-            findings.extend(found.into_findings());
+            findings.extend(damage.into_findings());
         }
         findings
     }
 
-    /// An entry of the time index comes with one of the offset index, but for those of a roll or a
-    /// stop. Without any, somebody may have emptied the file; it is whole all the same.
-    fn emptied(&self, log_bytes: u64) -> Option<Finding> {
-        let offsets = self.offsets.as_ref()?;
-        let count = self.times_alone?;
-        // These bytes are counted anew at each start.
-        let interval = LogConfig::defaults(Durability::Device).index_interval_bytes;
-        let is_due = u64_of(count) * interval.0 < log_bytes;
-        (1 < count && is_due).then(|| {
-            Finding::note(offsets.path(), format!(
-                "no entry, where the time index has {count}: reads scan the segment from its start"
-            ))
-        })
-    }
+    /// Returns a note if somebody seems to have emptied the offset index, which leaves it valid.
+    ///
+    /// A broker writes each time entry together with an offset entry, except at a roll or a stop.
+    fn note_empty_offset_index(&self, log_bytes: u64) -> Option<Finding> {
+        let path = self.offset_damage.as_ref()?.path();
+        let count = self.time_entry_count;
+        if self.offset_entry_count != 0 || count <= 1 {
+            return None;
+        }
 
-    /// Which of the two files are there.
-    pub fn are_there(&self) -> (bool, bool) {
-        (self.offsets.is_some(), self.times.is_some())
+        // A broker begins the index interval anew at each start. So the index is rightly empty if
+        // each time entry comes from a stop, and no run has written a whole interval.
+        let interval = LogConfig::defaults(Durability::Device).index_interval_bytes;
+        if log_bytes <= u64_of(count) * interval.0 {
+            return None;
+        }
+        let what = format!(
+            "no entry, where the time index has {count}: reads scan the segment from its start"
+        );
+        Some(Finding::note(path, what))
     }
 }
 
-/// Reports faults in an index file's length, in its order, and in the bytes after its entries.
-fn checked(
+/// Reports faults in an index file's length, in its order, and in the bytes after its entries. The
+/// entries take up the first `used` bytes.
+fn check_layout(
     path: &Path,
     bytes: &[u8],
     used: usize,
     entry_bytes: usize,
-    may_have_tail: bool,
+    allows_padding: bool,
     order: Result<(), IndexError>,
-) -> Limited {
-    let mut found = Limited::new(path);
+) -> FileDamage {
+    let mut damage = FileDamage::new(path);
     if !bytes.len().is_multiple_of(entry_bytes) {
-        let what = format!("{} bytes are no multiple of {entry_bytes}", bytes.len());
-        found.damage(None, what);
+        damage.add(None, format!("{} bytes are no multiple of {entry_bytes}", bytes.len()));
     }
-    if let Err(what) = order {
-        found.damage(None, what);
+    if let Err(error) = order {
+        damage.add(None, error);
     }
+
     let tail = &bytes[used..];
     if !are_zeros(tail) {
-        found.damage(u64_of(used), "what follows the last entry is neither an entry nor zeros");
-    } else if !tail.is_empty() && !may_have_tail {
-        found.damage(
-            u64_of(used),
-            format!(
-                "{} bytes of zeros after the last entry of a sealed segment's index: Kafka takes \
-             them for entries",
-                tail.len()
-            ),
+        damage.add(u64_of(used), "what follows the last entry is neither an entry nor zeros");
+    } else if !tail.is_empty() && !allows_padding {
+        let what = format!(
+            "{} bytes of zeros after the last entry of a sealed segment's index: Kafka takes them \
+             for entries",
+            tail.len()
         );
+        damage.add(u64_of(used), what);
     }
-    found
-}
-
-/// The files of a segment.
-#[derive(Clone, Debug)]
-pub struct Paths {
-    /// `.log`.
-    pub log: PathBuf,
-    /// `.index`.
-    pub offsets: PathBuf,
-    /// `.timeindex`.
-    pub times: PathBuf,
-    /// `.txnindex`.
-    pub aborted: PathBuf,
+    damage
 }

@@ -1,5 +1,5 @@
-//! Reads the records of an internal topic as the next start would have them, with those that only
-//! the commit journals hold. It passes over damage, which has its own findings.
+//! Reads the records of an internal topic as the next start would see them, including the records
+//! that only the commit journals hold. Damaged batches are skipped, since other checks report them.
 
 use std::path::{Path, PathBuf};
 
@@ -16,7 +16,7 @@ use crate::format::record::{RecordView, RecordsIter};
 use crate::inspect::reached::topic_id_of;
 use crate::units::ByteCount;
 
-/// A coordinator loads its log with this limit too.
+/// The limit for the records of one batch. A coordinator loads its log with the same limit.
 const DECOMPRESSED_BYTES_MAX: ByteCount = ByteCount(128 << 20);
 
 /// Builds one state for each partition of the topic, by calling `apply` for each of its records.
@@ -25,72 +25,93 @@ pub fn replay<T: Default>(
     kind: Kind,
     apply: fn(&mut T, &BatchHeader, &RecordView<'_>),
 ) -> Result<Vec<T>, LogFileError> {
-    let entries = std::fs::read_dir(root).map_err(LogFileError::read(root))?;
-    let is_of_topic = |path: &PathBuf| {
-        let live = partition_of(path).filter(|it| it.state == DirectoryState::Live);
-        live.is_some_and(|it| it.topic.as_str() == kind.topic_name())
-    };
-    let folders = Vec::from_iter(entries.flatten().map(|it| it.path()).filter(is_of_topic));
+    let folders = live_folders(root, kind.topic_name())?;
     if folders.is_empty() {
         return Ok(Vec::new());
     }
-    let names = Vec::from_iter(folders.iter().filter_map(|it| name_of(it)));
+
     // The journals come first, because a running server moves records from them to the logs.
+    let names: Vec<PartitionName> = folders.iter().filter_map(|folder| name_of(folder)).collect();
     let journals = Journals::read(root, |name| names.contains(&name))?;
+
     let mut states = Vec::new();
     for folder in &folders {
         let mut state = T::default();
-        let mut replay = Replay { end: 0, apply: &mut |header, it| apply(&mut state, header, it) };
-        replay.partition(folder, &journals)?;
+        let mut replay =
+            Replay { end: 0, apply: &mut |header, record| apply(&mut state, header, record) };
+        replay.apply_partition(folder, &journals)?;
         states.push(state);
     }
     Ok(states)
 }
 
-/// The topic id and the number of the partition in a folder.
+/// Lists the folders of a topic's partitions, without deleted ones, strays and copies.
+fn live_folders(root: &Path, topic: &str) -> Result<Vec<PathBuf>, LogFileError> {
+    let mut folders = Vec::new();
+    for entry in std::fs::read_dir(root).map_err(LogFileError::read(root))?.flatten() {
+        let path = entry.path();
+        if let Some(name) = partition_of(&path)
+            && name.state == DirectoryState::Live
+            && name.topic.as_str() == topic
+        {
+            folders.push(path);
+        }
+    }
+    Ok(folders)
+}
+
+/// Returns the topic id and the partition number by which the journals name the log in a folder.
 pub fn name_of(folder: &Path) -> Option<PartitionName> {
     Some(PartitionName { topic: topic_id_of(folder)?, partition: partition_of(folder)?.partition })
 }
 
+/// A pass over the records of one partition.
 struct Replay<'a> {
-    /// The offset after the last batch.
+    /// The offset after the last batch so far.
     end: i64,
     apply: &'a mut dyn FnMut(&BatchHeader, &RecordView<'_>),
 }
 
 impl Replay<'_> {
-    fn partition(&mut self, folder: &Path, journals: &Journals) -> Result<(), LogFileError> {
-        for segment in Partition::list(folder, &mut Vec::new()).segments {
+    fn apply_partition(&mut self, folder: &Path, journals: &Journals) -> Result<(), LogFileError> {
+        let mut ignored_findings = Vec::new();
+        for segment in Partition::list(folder, &mut ignored_findings).segments {
             self.end = self.end.max(segment.base);
-            self.segment(&mut LogFile::open(&segment.paths.log)?)?;
+            self.apply_segment(&mut LogFile::open(&segment.paths.log)?)?;
         }
-        let end = self.end;
-        let rest = name_of(folder).into_iter().flat_map(|name| journals.after(name, end));
-        for (header, bytes) in rest.flat_map(|(_, bytes)| journals::batches(bytes)) {
-            self.batch(&header, bytes);
+
+        let Some(name) = name_of(folder) else { return Ok(()) };
+        for entry in journals.entries_after(name, self.end) {
+            for (header, bytes) in journals::batches(&entry.bytes) {
+                self.apply_batch(&header, bytes);
+            }
         }
         Ok(())
     }
 
-    fn segment(&mut self, log: &mut LogFile) -> Result<(), LogFileError> {
+    fn apply_segment(&mut self, log: &mut LogFile) -> Result<(), LogFileError> {
         let mut at = 0;
         loop {
-            let found = match log.batch(at, log.length()) {
-                Ok(Some(found)) => found,
+            let frame = match log.batch(at, log.length()) {
+                Ok(Some(frame)) => frame,
                 Ok(None) | Err(LogFileError::Corrupt { .. }) => return Ok(()),
                 Err(error @ LogFileError::Read { .. }) => return Err(error),
             };
-            if let (MAGIC_V2, Ok((header, true))) = (found.magic, log.header(found)) {
-                self.batch(&header, log.bytes(found.at, found.size)?);
+            if let Ok((header, has_valid_crc)) = log.header(frame)
+                && has_valid_crc
+                && frame.magic == MAGIC_V2
+            {
+                self.apply_batch(&header, log.bytes(frame.at, frame.size)?);
             }
-            at = found.end();
+            at = frame.end();
         }
     }
 
-    fn batch(&mut self, header: &BatchHeader, bytes: &[u8]) {
+    fn apply_batch(&mut self, header: &BatchHeader, bytes: &[u8]) {
         self.end = self.end.max(journals::end_of(header));
-        let (Ok(codec), Some(packed)) = (header.codec(), bytes.get(HEADER_BYTES..)) else { return };
-        let Ok(payload) = codec::decompress(codec, packed, DECOMPRESSED_BYTES_MAX) else { return };
+        let Ok(codec) = header.codec() else { return };
+        let Some(body) = bytes.get(HEADER_BYTES..) else { return };
+        let Ok(payload) = codec::decompress(codec, body, DECOMPRESSED_BYTES_MAX) else { return };
         for record in RecordsIter::new(header, &payload).map_while(Result::ok) {
             (self.apply)(header, &record);
         }

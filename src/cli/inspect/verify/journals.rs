@@ -1,4 +1,8 @@
-//! What the commit journals hold beyond the logs, read without replaying them.
+//! Reads the batches that the commit journals hold beyond the ends of the logs, without replaying
+//! them into the logs.
+//!
+//! A commit journal is a shard's write-ahead file. It is a ring of records, and each record has
+//! entries for several partitions.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -10,100 +14,152 @@ use crate::format::journal::{
 };
 use crate::format::journal_count;
 use crate::sorting::DynSort;
-use crate::units::{u64_of, usize_of};
+use crate::units::{Offset, u64_of, usize_of};
 
-/// A record that claims to be longer is damaged.
+/// A record that claims to be longer than this is damaged.
 const RECORD_BYTES_MAX: u64 = 1 << 30;
 
-/// The batches of one entry.
-struct Piece {
-    /// The offset after the last of them.
-    end: i64,
-    /// Empty unless they were asked for.
-    bytes: Vec<u8>,
+/// The batches of one journal entry.
+pub struct EntryBatches {
+    /// The offset after the last batch.
+    pub end: i64,
+    /// The batches. This is empty unless the caller of [`Journals::read`] has asked to keep them.
+    pub bytes: Vec<u8>,
 }
 
-/// The entries of all journals, by partition and first offset.
+/// The effect of one journal entry on a partition.
+struct Change {
+    /// The sequence number of the record that has the entry.
+    sequence: u64,
+    partition: PartitionName,
+    first_offset: Offset,
+    action: Action,
+}
+
+enum Action {
+    /// Adds batches that begin at the first offset.
+    Append(EntryBatches),
+    /// Takes back the older entries that begin at the first offset or after it.
+    Abort,
+}
+
+impl Change {
+    fn of(entry: Entry<'_>, sequence: u64, keeps_batches: impl Fn(PartitionName) -> bool) -> Self {
+        match entry {
+            Entry::Abort(abort) => Change {
+                sequence,
+                partition: abort.name,
+                first_offset: abort.from,
+                action: Action::Abort,
+            },
+            Entry::Data(data) => {
+                let end = batches(data.bytes).last().map_or(0, |(header, _)| end_of(&header));
+                let bytes = if keeps_batches(data.name) { data.bytes.to_vec() } else { Vec::new() };
+                let action = Action::Append(EntryBatches { end, bytes });
+                Change { sequence, partition: data.name, first_offset: data.first, action }
+            }
+        }
+    }
+}
+
+/// The entries of all journals of a directory.
 #[derive(Default)]
-pub struct Journals(BTreeMap<PartitionName, BTreeMap<i64, Piece>>);
+pub struct Journals {
+    /// The entries of each partition, by their first offset.
+    partitions: BTreeMap<PartitionName, BTreeMap<i64, EntryBatches>>,
+}
 
 impl Journals {
-    /// Keeps the batches of the partitions that `is_kept` picks, and only offsets of the others.
+    /// Reads all journals. For a partition that `keeps_batches` rejects, only offsets are kept.
     pub fn read(
         root: &Path,
-        is_kept: impl Fn(PartitionName) -> bool,
+        keeps_batches: impl Fn(PartitionName) -> bool,
     ) -> Result<Journals, LogFileError> {
         let mut journals = Journals::default();
         if !root.join(journal_count::FILE_NAME).exists() {
             return Ok(journals);
         }
         for entry in std::fs::read_dir(root).map_err(LogFileError::read(root))?.flatten() {
-            if entry.file_name().to_str().and_then(journal::shard_of).is_some() {
-                journals.add(&mut LogFile::open(&entry.path())?, &is_kept)?;
+            let is_journal = entry.file_name().to_str().and_then(journal::shard_of).is_some();
+            if is_journal {
+                let mut file = LogFile::open(&entry.path())?;
+                for change in read_changes(&mut file, &keeps_batches)? {
+                    journals.apply(change);
+                }
             }
         }
         Ok(journals)
     }
 
-    /// The entries that continue a log from its end without a gap: where each ends, and its bytes.
-    pub fn after(&self, name: PartitionName, mut end: i64) -> impl Iterator<Item = (i64, &[u8])> {
-        self.0.get(&name).into_iter().flatten().filter_map(move |(first, piece)| {
-            if !(*first..piece.end).contains(&end) {
-                return None;
+    /// Returns the entries that continue a log from the offset `log_end` on without a gap.
+    pub fn entries_after(&self, name: PartitionName, log_end: i64) -> Vec<&EntryBatches> {
+        let mut continuation = Vec::new();
+        let mut end = log_end;
+        for (&first_offset, entry) in self.partitions.get(&name).into_iter().flatten() {
+            if (first_offset..entry.end).contains(&end) {
+                continuation.push(entry);
+                end = entry.end;
             }
-            end = piece.end;
-            Some((end, piece.bytes.as_slice()))
-        })
+        }
+        continuation
     }
 
-    fn add(
-        &mut self,
-        file: &mut LogFile,
-        is_kept: impl Fn(PartitionName) -> bool,
-    ) -> Result<(), LogFileError> {
-        let length = file.length();
-        let block = u64_of(BLOCK_BYTES);
-        let head = Superblock::newest(file.bytes(0, length.min(RECORDS_START))?);
-        let generation = head.map_err(|it| LogFileError::corrupt(file.path(), it))?.generation;
-        // The records lie in a circle, and an abort entry takes back only what is older.
-        let mut changes = Vec::new();
-        let mut at = RECORDS_START;
-        let mut tail = 0;
-        while at + block <= length {
-            let claim = Record::claim(file.bytes(at, block)?).filter(|it| it.0 == generation);
-            let claimed = claim.map_or(0, |it| it.1);
-            let claimed = if claimed <= RECORD_BYTES_MAX.min(length - at) { claimed } else { 0 };
-            let Some(record) = Record::parse(file.bytes(at, claimed)?, generation) else {
-                at += block;
-                continue;
-            };
-            changes.extend(record.entries().map(|entry| match entry {
-                Entry::Abort(abort) => (record.header.sequence, abort.name, abort.from, None),
-                Entry::Data(data) => {
-                    let end = batches(data.bytes).last().map_or(0, |(it, _)| end_of(&it));
-                    let bytes = if is_kept(data.name) { data.bytes.to_vec() } else { Vec::new() };
-                    (record.header.sequence, data.name, data.first, Some(Piece { end, bytes }))
-                }
-            }));
-            tail = tail.max(record.header.tail);
-            at += record.padded_length();
-        }
-        // A start replays no older ones, even if a copy of the log lacks them.
-        changes.retain(|it| tail <= it.0);
-        changes.dyn_sort_by_key(|it| it.0);
-        for (_, name, first, piece) in changes {
-            let Ok(first) = i64::try_from(first.0) else { continue };
-            let pieces = self.0.entry(name).or_default();
-            match piece {
-                Some(piece) => drop(pieces.insert(first, piece)),
-                None => drop(pieces.split_off(&first)),
+    fn apply(&mut self, change: Change) {
+        let Ok(first_offset) = i64::try_from(change.first_offset.0) else { return };
+        let entries = self.partitions.entry(change.partition).or_default();
+        match change.action {
+            Action::Append(batches) => {
+                entries.insert(first_offset, batches);
+            }
+            Action::Abort => {
+                entries.split_off(&first_offset);
             }
         }
-        Ok(())
     }
 }
 
-/// The batches of an entry, each with all its bytes.
+/// Reads the changes that a start would replay from one journal, oldest first.
+fn read_changes(
+    file: &mut LogFile,
+    keeps_batches: impl Fn(PartitionName) -> bool,
+) -> Result<Vec<Change>, LogFileError> {
+    let length = file.length();
+    let block_bytes = u64_of(BLOCK_BYTES);
+    let superblock = Superblock::newest(file.bytes(0, length.min(RECORDS_START))?);
+    let superblock = superblock.map_err(|error| LogFileError::corrupt(file.path(), error))?;
+    let generation = superblock.generation;
+
+    let mut changes = Vec::new();
+    let mut oldest_needed_sequence = 0;
+    let mut at = RECORDS_START;
+    while at + block_bytes <= length {
+        let bytes_max = RECORD_BYTES_MAX.min(length - at);
+        let record = match Record::claim(file.bytes(at, block_bytes)?) {
+            Some((claimed, bytes)) if claimed == generation && bytes <= bytes_max => {
+                Record::parse(file.bytes(at, bytes)?, generation)
+            }
+            _ => None,
+        };
+        let Some(record) = record else {
+            at += block_bytes;
+            continue;
+        };
+
+        for entry in record.entries() {
+            changes.push(Change::of(entry, record.header.sequence, &keeps_batches));
+        }
+        oldest_needed_sequence = oldest_needed_sequence.max(record.header.tail);
+        at += record.padded_length();
+    }
+
+    // A start replays no older records, even if a copy of the log lacks their batches.
+    changes.retain(|change| oldest_needed_sequence <= change.sequence);
+    // The ring may have wrapped around, and an abort must take back only older entries.
+    changes.dyn_sort_by_key(|change| change.sequence);
+    Ok(changes)
+}
+
+/// Splits the bytes of an entry into batches. Each slice includes the batch's header.
 pub fn batches(mut bytes: &[u8]) -> impl Iterator<Item = (BatchHeader, &[u8])> {
     std::iter::from_fn(move || {
         let header = BatchHeader::decode(bytes).ok()?;
@@ -113,7 +169,7 @@ pub fn batches(mut bytes: &[u8]) -> impl Iterator<Item = (BatchHeader, &[u8])> {
     })
 }
 
-/// The offset after a batch.
+/// Returns the offset after a batch.
 pub fn end_of(header: &BatchHeader) -> i64 {
     header.base_offset.saturating_add(i64::from(header.last_offset_delta) + 1)
 }

@@ -1,9 +1,14 @@
 //! `uringlog verify`: checks everything about a Kafka log directory that can be checked without
-//! changing it and without a server.
+//! changing the directory and without a server.
 //!
-//! Segments are read in parallel (`segment`); what spans segments follows (`partition`), then
-//! what lies at the root (`root`), and the offsets of groups (`committed`). What Kafka itself
-//! leaves behind is no finding.
+//! The checks run in this order:
+//!
+//! 1. the batches and indexes of each segment, in parallel (`segment`);
+//! 2. the rules that span the segments of a partition (`partition`);
+//! 3. the files at the root of the directory (`root`);
+//! 4. the offsets of groups (`committed`).
+//!
+//! Nothing that Kafka itself leaves behind counts as damage.
 
 pub mod args;
 mod committed;
@@ -23,11 +28,12 @@ mod transactions;
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::slice;
 use std::time::Instant;
 
 use committed::Committed;
 pub(crate) use finding::{Finding, Kind};
-use look::Look;
+use look::Inspection;
 
 use crate::broker::files::member;
 use crate::bucket::Bucket;
@@ -39,32 +45,32 @@ use crate::internals::parallel;
 use crate::sorting::DynSort;
 use crate::units::u64_of;
 
-/// What the command line says.
+/// The options of `uringlog verify`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct VerifyOptions {
     /// A log directory, or the folder of one partition.
     pub directory: PathBuf,
-    /// Segments that are read at the same time.
+    /// The number of segments that are read at the same time.
     pub threads: usize,
-    /// Take the records of batches apart, too.
+    /// Whether the records in each batch are checked too.
     pub is_deep: bool,
-    /// Findings as JSON.
+    /// Whether the findings are printed as JSON.
     pub json: bool,
 }
 
-/// What came out.
+/// The overall result of a verification.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum VerifyOutcome {
-    /// Nothing is wrong.
+    /// Nothing is damaged.
     Clean,
-    /// Something is.
+    /// Something is damaged.
     Findings,
-    /// Something could not be looked at.
+    /// Something could not be read, and is therefore unchecked.
     Unseen,
 }
 
 impl VerifyOutcome {
-    /// 0, 1 and 2.
+    /// Returns the exit status of the command.
     pub fn exit_status(self) -> u8 {
         match self {
             VerifyOutcome::Clean => 0,
@@ -74,18 +80,18 @@ impl VerifyOutcome {
     }
 }
 
-/// Why a directory can't be verified at all.
+/// The reason why a directory can't be verified at all.
 #[derive(Debug, thiserror::Error)]
 pub enum VerifyError {
-    /// It can't be read.
+    /// The directory can't be read.
     #[error("cannot read {}: {error}", path.display())]
     Read {
-        /// Which.
+        /// The directory.
         path: PathBuf,
-        /// As the system says.
+        /// The operating system's error.
         error: io::Error,
     },
-    /// Neither partitions nor segments are in it.
+    /// The directory has neither partitions nor segments.
     #[error(
         "{} is no log directory: there is no folder named like a partition (topic-0) in it, and \
          no .log file; name a log directory or the folder of a partition",
@@ -97,17 +103,18 @@ pub enum VerifyError {
     Output(#[from] io::Error),
 }
 
-/// How much was looked at.
+/// The amount of data that was checked.
 #[derive(Clone, Copy, Default)]
 struct Counts {
     partitions: usize,
     segments: usize,
     batches: u64,
     bytes: u64,
+    /// This is `None` if the bucket was not checked.
     remote: Option<remote::Counts>,
 }
 
-/// Verifies, and writes findings to `out`.
+/// Verifies a directory, and writes the findings and a summary to `out`.
 ///
 /// # Errors
 /// [`VerifyError`].
@@ -115,7 +122,7 @@ pub fn run(options: &VerifyOptions, out: &mut dyn Write) -> Result<VerifyOutcome
     run_with_bucket(options, None, out)
 }
 
-/// Like [`run`], and also checks the objects that the catalogs list.
+/// Like [`run`], and also checks the objects that tiered partitions have in the bucket.
 ///
 /// # Errors
 /// [`VerifyError`].
@@ -125,9 +132,14 @@ pub fn run_with_bucket(
     out: &mut dyn Write,
 ) -> Result<VerifyOutcome, VerifyError> {
     let started = Instant::now();
-    let Verification { findings, counts } = verify(options, bucket)?;
-    report(options, &findings, counts, started.elapsed().as_secs_f64(), out)?;
-    Ok(outcome_of(&findings))
+    let verification = verify(options, bucket)?;
+    let seconds = started.elapsed().as_secs_f64();
+    if options.json {
+        verification.write_json(seconds, out)?;
+    } else {
+        verification.write_text(seconds, out)?;
+    }
+    Ok(verification.outcome())
 }
 
 /// Verifies a directory, and returns the findings without printing them.
@@ -135,160 +147,193 @@ pub(crate) fn findings(options: &VerifyOptions) -> Result<Vec<Finding>, VerifyEr
     Ok(verify(options, None)?.findings)
 }
 
+fn verify(options: &VerifyOptions, bucket: Option<&Bucket>) -> Result<Verification, VerifyError> {
+    let directory = &options.directory;
+    let mut findings = Vec::new();
+
+    // The recorded offsets are read before the logs are listed. A running server may append and
+    // roll meanwhile, and the logs must then still contain every offset that was read here.
+    let root = root::Root::read(directory, &mut findings);
+    // In a cluster, a committed offset may well be ahead of a replica that lags.
+    let is_standalone = root.is_some() && !member::is_member(directory);
+    let committed = if is_standalone { Committed::read(directory, &mut findings) } else { None };
+
+    let mut inspections = list_partitions(directory, &mut findings)?;
+    scan_segments(&mut inspections, options);
+    for inspection in &mut inspections {
+        let cleaned_up_to =
+            root.as_ref().and_then(|root| root.cleaned_up_to(&inspection.partition));
+        inspection.check(cleaned_up_to);
+        inspection.recheck(cleaned_up_to, |next| scan_segments(slice::from_mut(next), options));
+    }
+    if root.is_some() {
+        deleted::downgrade_damage(directory, &mut inspections);
+    }
+
+    let mut counts = Counts { partitions: inspections.len(), ..Counts::default() };
+    for inspection in &mut inspections {
+        findings.append(&mut inspection.findings);
+        counts.segments += inspection.partition.segments.len();
+        for scan in inspection.partition.scans() {
+            counts.batches += scan.batches;
+            counts.bytes += scan.bytes;
+        }
+    }
+
+    let partitions = || inspections.iter().map(|inspection| &inspection.partition);
+    if let Some(root) = root {
+        root.check(partitions(), &mut findings);
+    }
+    if let Some(committed) = committed {
+        findings.extend(committed.check(partitions()));
+    }
+    if let Some(bucket) = bucket {
+        let live_partitions = partitions().filter(|partition| partition.is_live());
+        let folders: Vec<&Path> =
+            live_partitions.map(|partition| partition.path.as_path()).collect();
+        counts.remote = Some(remote::check(bucket, &folders, &mut findings));
+    }
+
+    findings.dyn_sort_by(|a, b| (&a.path, a.position).cmp(&(&b.path, b.position)));
+    Ok(Verification { findings, counts })
+}
+
+/// Begins an inspection for each partition in a log directory, or for the directory itself if it is
+/// the folder of a partition.
+fn list_partitions(
+    directory: &Path,
+    findings: &mut Vec<Finding>,
+) -> Result<Vec<Inspection>, VerifyError> {
+    let read_error = |error| VerifyError::Read { path: directory.to_owned(), error };
+    let is_named_as_partition = |path: &Path| root::partition_of(path).is_some();
+
+    let mut folders = Vec::new();
+    let mut has_log_files = false;
+    for entry in std::fs::read_dir(directory).map_err(read_error)? {
+        let path = entry.map_err(read_error)?.path();
+        if path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("log")) {
+            has_log_files = true;
+        }
+        // A dangling link with a partition's name counts as a partition that can't be read.
+        if path.is_dir() || (!path.exists() && is_named_as_partition(&path)) {
+            folders.push(path);
+        }
+    }
+    folders.dyn_sort();
+    let (partition_folders, other_folders): (Vec<_>, Vec<_>) =
+        folders.into_iter().partition(|folder| is_named_as_partition(folder));
+
+    // A `server.log` beside the partitions doesn't make their directory a partition. For that, the
+    // directory must also have a partition's name.
+    let looks_like_partition = has_log_files && is_named_as_partition(directory);
+    let is_root =
+        places::is_root(directory) || (!partition_folders.is_empty() && !looks_like_partition);
+    if is_root {
+        for folder in &other_folders {
+            findings.extend(root::check_other_folder(folder));
+        }
+        Ok(partition_folders.iter().map(|folder| Inspection::begin(folder)).collect())
+    } else if has_log_files {
+        Ok(vec![Inspection::begin(directory)])
+    } else {
+        Err(VerifyError::NoLogs(directory.to_owned()))
+    }
+}
+
+/// Scans all segments of these partitions in parallel, and stores each result in its segment.
+fn scan_segments(inspections: &mut [Inspection], options: &VerifyOptions) {
+    let mut jobs = Vec::new();
+    let mut total_bytes = 0;
+    for Inspection { partition, .. } in inspections.iter() {
+        for (number, segment) in partition.segments.iter().enumerate() {
+            jobs.push((partition, number));
+            total_bytes += segment.bytes;
+        }
+    }
+
+    let progress = progress::bar("verify", total_bytes);
+    let scans = parallel::map(jobs.iter(), options.threads, |&(partition, number)| {
+        segment::scan(partition, number, options.is_deep, &progress)
+    });
+    progress.finish_and_clear();
+
+    // The results have the order of the jobs.
+    let segments = inspections.iter_mut().flat_map(|inspection| &mut inspection.partition.segments);
+    for (segment, scan) in segments.zip(scans) {
+        segment.scan = Some(scan);
+    }
+}
+
+/// The result of all checks.
 struct Verification {
     /// The findings in the order of their paths and positions.
     findings: Vec<Finding>,
     counts: Counts,
 }
 
-fn verify(options: &VerifyOptions, bucket: Option<&Bucket>) -> Result<Verification, VerifyError> {
-    let mut findings = Vec::new();
-    // Before the logs are listed, which may roll meanwhile: what it promises must be there.
-    let at_root = root::Root::read(&options.directory, &mut findings);
-    // In a cluster, offsets may well be ahead of a replica that lags.
-    let alone = at_root.as_ref().filter(|_| !member::is_member(&options.directory));
-    let committed = alone.and_then(|_| Committed::read(&options.directory, &mut findings));
-    let mut looks = looks(&options.directory, &mut findings)?;
-    walk(&mut looks, options);
-    let mut counts = Counts { partitions: looks.len(), ..Counts::default() };
-    for look in &mut looks {
-        let cleaned = at_root.as_ref().and_then(|it| it.cleaned_up_to(&look.partition));
-        look.check(cleaned);
-        look.recheck(cleaned, |again| walk(std::slice::from_mut(again), options));
+impl Verification {
+    fn count(&self, kind: Kind) -> usize {
+        self.findings.iter().filter(|finding| finding.kind == kind).count()
     }
-    if at_root.is_some() {
-        deleted::excuse(&options.directory, &mut looks);
-    }
-    for look in &mut looks {
-        findings.append(&mut look.findings);
-        let partition = &look.partition;
-        counts.segments += partition.segments.len();
-        for walked in partition.walked() {
-            counts.batches += walked.batches;
-            counts.bytes += walked.bytes;
-        }
-    }
-    if let Some(root) = at_root {
-        root.check(looks.iter().map(|it| &it.partition), &mut findings);
-    }
-    if let Some(committed) = committed {
-        findings.extend(committed.check(looks.iter().map(|it| &it.partition)));
-    }
-    if let Some(bucket) = bucket {
-        let live = looks.iter().map(|it| &it.partition).filter(|it| it.is_live());
-        let folders = Vec::from_iter(live.map(|it| it.path.as_path()));
-        counts.remote = Some(remote::check(bucket, &folders, &mut findings));
-    }
-    findings.dyn_sort_by(|a, b| (&a.path, a.position).cmp(&(&b.path, b.position)));
-    Ok(Verification { findings, counts })
-}
 
-fn outcome_of(findings: &[Finding]) -> VerifyOutcome {
-    let has = |kind| findings.iter().any(|it| it.kind == kind);
-    if has(Kind::Unseen) {
-        VerifyOutcome::Unseen
-    } else if has(Kind::Damage) {
-        VerifyOutcome::Findings
-    } else {
-        VerifyOutcome::Clean
-    }
-}
-
-fn looks(directory: &Path, findings: &mut Vec<Finding>) -> Result<Vec<Look>, VerifyError> {
-    let unreadable = |error| VerifyError::Read { path: directory.to_owned(), error };
-    let mut folders = Vec::new();
-    let mut has_segments = false;
-    for entry in std::fs::read_dir(directory).map_err(unreadable)? {
-        let path = entry.map_err(unreadable)?.path();
-        has_segments |= path.extension().is_some_and(|it| it.eq_ignore_ascii_case("log"));
-        // A partition whose link leads nowhere is one that can't be read.
-        if path.is_dir() || (!path.exists() && root::partition_of(&path).is_some()) {
-            folders.push(path);
-        }
-    }
-    folders.dyn_sort();
-    let is_partition = |path: &PathBuf| root::partition_of(path).is_some();
-    // A `server.log` beside the partitions doesn't make their directory one of them.
-    let is_root = places::is_root(directory)
-        || (folders.iter().any(is_partition) && !(has_segments && is_partition(&directory.into())));
-    if !is_root && has_segments {
-        return Ok(vec![Look::at(directory)]);
-    }
-    if !is_root {
-        return Err(VerifyError::NoLogs(directory.to_owned()));
-    }
-    let (logs, strangers): (Vec<_>, Vec<_>) = folders.into_iter().partition(is_partition);
-    findings.extend(strangers.into_iter().filter_map(|path| root::stranger(&path)));
-    Ok(logs.iter().map(|path| Look::at(path)).collect())
-}
-
-/// Reads all segments, some at the same time.
-fn walk(looks: &mut [Look], options: &VerifyOptions) {
-    let segments = |look: &Look| look.partition.segments.len();
-    let jobs: Vec<(usize, usize)> = looks
-        .iter()
-        .enumerate()
-        .flat_map(|(number, look)| (0..segments(look)).map(move |it| (number, it)))
-        .collect();
-    let total = looks.iter().flat_map(|it| &it.partition.segments).map(|it| it.bytes).sum();
-    let progress = progress::bar("verify", total);
-    let walked = parallel::map(jobs.iter(), options.threads, |&(look, segment)| {
-        segment::walk(&looks[look].partition, segment, options.is_deep, &progress)
-    });
-    progress.finish_and_clear();
-    for ((look, segment), outcome) in jobs.into_iter().zip(walked) {
-        looks[look].partition.segments[segment].walked = Some(outcome);
-    }
-}
-
-fn report(
-    options: &VerifyOptions,
-    findings: &[Finding],
-    counts: Counts,
-    seconds: f64,
-    out: &mut dyn Write,
-) -> io::Result<()> {
-    for finding in findings {
-        if options.json {
-            writeln!(out, "{}", finding.to_json().to_json())?;
+    fn outcome(&self) -> VerifyOutcome {
+        if self.count(Kind::Unseen) != 0 {
+            VerifyOutcome::Unseen
+        } else if self.count(Kind::Damage) != 0 {
+            VerifyOutcome::Findings
         } else {
-            writeln!(out, "{finding}")?;
+            VerifyOutcome::Clean
         }
     }
-    let count = |kind| findings.iter().filter(|it| it.kind == kind).count();
-    let damages = count(Kind::Damage);
-    let notes = count(Kind::Note);
-    let unseen = count(Kind::Unseen);
-    if options.json {
-        let figures = [
+
+    fn write_json(&self, seconds: f64, out: &mut dyn Write) -> io::Result<()> {
+        for finding in &self.findings {
+            let finding_object = finding.to_json();
+            writeln!(out, "{}", finding_object.to_json())?;
+        }
+
+        let counts = self.counts;
+        let mut summary = vec![
             ("partitions", long(u64_of(counts.partitions))),
             ("segments", long(u64_of(counts.segments))),
             ("batches", long(counts.batches)),
             ("bytes", long(counts.bytes)),
             ("seconds", Value::Float(seconds)),
-            ("findings", long(u64_of(damages))),
-            ("notes", long(u64_of(notes))),
-            ("unseen", long(u64_of(unseen))),
+            ("findings", long(u64_of(self.count(Kind::Damage)))),
+            ("notes", long(u64_of(self.count(Kind::Note)))),
+            ("unseen", long(u64_of(self.count(Kind::Unseen)))),
         ];
-        let remote = counts.remote.into_iter().flat_map(|it| {
-            [("remote_segments", long(u64_of(it.segments))), ("remote_bytes", long(it.bytes))]
-        });
-        return writeln!(out, "{}", object("summary", figures.into_iter().chain(remote)).to_json());
+        if let Some(remote) = counts.remote {
+            summary.push(("remote_segments", long(u64_of(remote.segments))));
+            summary.push(("remote_bytes", long(remote.bytes)));
+        }
+        writeln!(out, "{}", object("summary", summary).to_json())
     }
-    if let Some(remote::Counts { segments, bytes }) = counts.remote {
-        writeln!(out, "checked in the bucket: {}, {bytes} bytes", plural(segments, "segment"))?;
+
+    fn write_text(&self, seconds: f64, out: &mut dyn Write) -> io::Result<()> {
+        for finding in &self.findings {
+            writeln!(out, "{finding}")?;
+        }
+
+        let counts = self.counts;
+        if let Some(remote::Counts { segments, bytes }) = counts.remote {
+            writeln!(out, "checked in the bucket: {}, {bytes} bytes", plural(segments, "segment"))?;
+        }
+        let unseen = match self.count(Kind::Unseen) {
+            0 => String::new(),
+            count => format!(", {count} could not be looked at"),
+        };
+        writeln!(
+            out,
+            "{}, {}, {} batches, {} bytes in {seconds:.1} s: {}, {}{unseen}",
+            plural(counts.partitions, "partition"),
+            plural(counts.segments, "segment"),
+            counts.batches,
+            counts.bytes,
+            plural(self.count(Kind::Damage), "finding"),
+            plural(self.count(Kind::Note), "note"),
+        )
     }
-    writeln!(
-        out,
-        "{}, {}, {} batches, {} bytes in {seconds:.1} s: {}, {}{}",
-        plural(counts.partitions, "partition"),
-        plural(counts.segments, "segment"),
-        counts.batches,
-        counts.bytes,
-        plural(damages, "finding"),
-        plural(notes, "note"),
-        if unseen == 0 { String::new() } else { format!(", {unseen} could not be looked at") },
-    )
 }
 
 #[cfg(test)]
@@ -296,8 +341,8 @@ mod tests {
     use super::partition::Partition;
     use super::*;
 
-    /// A running server removes folders while this looks: nothing is wrong with them, nor is there
-    /// anything to look at.
+    /// A running server removes folders during a verification. Such a folder is neither damaged nor
+    /// unreadable.
     #[test]
     fn what_is_removed_meanwhile_is_told_as_a_note() {
         let root = tempfile::tempdir().expect("a temporary directory");
@@ -307,14 +352,14 @@ mod tests {
         let mut findings = Vec::new();
         let mut partition = Partition::list(&folder, &mut findings);
         std::fs::remove_dir_all(&folder).expect("removed");
-        let walked = segment::walk(&partition, 0, false, &indicatif::ProgressBar::hidden());
-        partition.segments[0].walked = Some(walked);
+        let scan = segment::scan(&partition, 0, false, &indicatif::ProgressBar::hidden());
+        partition.segments[0].scan = Some(scan);
         partition.check(None, &mut findings);
         Partition::list(&folder, &mut findings);
-        let about_logs = |it: &&Finding| !it.path.ends_with("partition.metadata");
-        let found: Vec<&Finding> = findings.iter().filter(about_logs).collect();
-        assert_eq!(found.len(), 2, "{found:?}");
-        assert!(findings.iter().all(|it| it.kind == Kind::Note), "{findings:?}");
-        assert!(!partition.is_seen);
+        let about_logs = |finding: &&Finding| !finding.path.ends_with("partition.metadata");
+        let log_findings: Vec<&Finding> = findings.iter().filter(about_logs).collect();
+        assert_eq!(log_findings.len(), 2, "{log_findings:?}");
+        assert!(findings.iter().all(|finding| finding.kind == Kind::Note), "{findings:?}");
+        assert!(!partition.is_fully_read);
     }
 }

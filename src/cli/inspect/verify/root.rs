@@ -1,9 +1,10 @@
-//! What lies at the root of a log directory: checkpoints, and who holds it.
+//! Checks the files at the root of a log directory, above all the offset checkpoints, and notes
+//! whether a process holds the directory.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use super::finding::{Finding, Limited};
+use super::finding::{FileDamage, Finding};
 use super::partition::Partition;
 use super::{index, store};
 use crate::broker::files::checksums::Known;
@@ -23,109 +24,93 @@ use crate::inspect::reached::Reached;
 use crate::internals::losses::LossReport;
 use crate::units::Offset;
 
-/// The files, by partition.
+/// The offsets that the files at the root of a log directory have for its partitions.
 #[derive(Debug)]
 pub struct Root {
     path: PathBuf,
     reached: Reached,
-    files: BTreeMap<&'static str, Vec<PartitionOffset>>,
+    /// The lines of each offset checkpoint that could be parsed, by the name of its file.
+    checkpoints: BTreeMap<&'static str, Vec<PartitionOffset>>,
 }
 
-/// What a folder's name says of a partition.
+/// Parses the last component of `path` as the name of a partition's folder.
 pub fn partition_of(path: &Path) -> Option<PartitionDirectory> {
     PartitionDirectory::parse(path.file_name()?.to_str()?).ok()
 }
 
-/// A folder that is no partition's.
-pub fn stranger(path: &Path) -> Option<Finding> {
-    let is_known =
-        [REMOTE_INDEXES, KAFKA_GUARD_NAME, REMOTE_GUARD].iter().any(|it| path.ends_with(it));
+/// Reports a folder at the root that is not named like a partition, unless it is a known one.
+pub fn check_other_folder(path: &Path) -> Option<Finding> {
+    let known_names = [REMOTE_INDEXES, KAFKA_GUARD_NAME, REMOTE_GUARD];
+    if known_names.iter().any(|name| path.ends_with(name)) {
+        return None;
+    }
     let what = "no folder of a partition: Kafka refuses to start on a directory with it";
-    (!is_known).then(|| Finding::damage(path, None, what))
+    Some(Finding::damage(path, None, what))
 }
 
 impl Root {
-    /// Reads the files; `None` in the folder of a single partition.
+    /// Reads the files at the root, and checks each one by itself. Returns `None` if `directory` is
+    /// the folder of a single partition.
     pub fn read(directory: &Path, findings: &mut Vec<Finding>) -> Option<Root> {
         if partition_of(directory).is_some() && !is_root(directory) {
             note_writers(&root_of(directory), findings);
             return None;
         }
-        let mut files = BTreeMap::new();
-        let known = Known::load(directory);
-        if known.is_damaged {
-            let what = "damaged; the next start writes it anew";
-            findings.push(Finding::damage(&directory.join(CHECKSUMS_NAME), None, what));
-        }
-        for name in [RECOVERY_POINTS, LOG_STARTS, HIGH_WATERMARKS, FIRST_DIRTY] {
-            let path = directory.join(name);
-            let mut bytes = match index::read(&path) {
-                Ok(Some(bytes)) => bytes,
-                Ok(None) => continue,
-                Err(finding) => {
-                    findings.push(finding);
-                    continue;
-                }
-            };
-            if known.check(name, &mut bytes).is_damaged {
-                let what = "it does not match its checksum; the next start rebuilds it";
-                findings.push(Finding::damage(&path, None, what));
-            }
-            match checkpoint::parse_offsets(&bytes) {
-                Ok(entries) => drop(files.insert(name, entries)),
-                Err(error) => findings.push(Finding::damage(&path, None, error)),
-            }
-        }
-        check_small(directory, findings);
-        findings.extend(conflicts(directory));
+
+        let checkpoints = read_checkpoints(directory, findings);
+        check_identity_and_shutdown_marker(directory, findings);
+        report_journal_conflicts(directory, findings);
         findings.extend(store::findings(directory));
         note_writers(directory, findings);
-        Some(Root { path: directory.to_owned(), reached: Reached::read(directory), files })
+        Some(Root { path: directory.to_owned(), reached: Reached::read(directory), checkpoints })
     }
 
-    /// Up to where the cleaner has been.
+    /// Returns the offset up to which the cleaner has compacted a partition, if that is known.
     pub fn cleaned_up_to(&self, partition: &Partition) -> Option<i64> {
         if is_store(&self.path) {
             return store::cleaned_up_to(partition);
         }
-        let of = partition_of(&partition.path)?;
-        let lines = self.files.get(FIRST_DIRTY)?;
-        lines.iter().find(|it| is_of(it, &of)).map(|it| it.offset.to_wire())
+        let lines = self.checkpoints.get(FIRST_DIRTY)?;
+        let folder_name = partition_of(&partition.path)?;
+        let line = lines.iter().find(|line| is_line_of(line, &folder_name))?;
+        Some(line.offset.to_wire())
     }
 
-    /// What the files say of partitions must fit these.
+    /// Checks that the offsets in the files at the root fit the logs of these partitions.
     pub fn check<'a>(
         &self,
         partitions: impl Iterator<Item = &'a Partition> + Clone,
         findings: &mut Vec<Finding>,
     ) {
-        findings.extend(partitions.clone().filter_map(|it| self.lost_end(it)));
-        for (name, lines) in &self.files {
+        for partition in partitions.clone() {
+            findings.extend(self.check_durable_point(partition));
+        }
+
+        for (name, lines) in &self.checkpoints {
             let path = self.path.join(name);
-            let mut found = Limited::new(&path);
-            let mut elsewhere = 0_u64;
-            let mut passed = 0_u64;
+            let mut damage = FileDamage::new(&path);
+            let mut without_folder = 0_u64;
+            let mut outdated = 0_u64;
             for line in lines {
-                let of =
-                    |it: &&Partition| partition_of(&it.path).is_some_and(|of| is_of(line, &of));
-                match partitions.clone().find(of) {
-                    None => elsewhere += 1,
-                    Some(partition) if is_passed(name, line, partition) => passed += 1,
-                    Some(partition) => {
-                        if let Some(what) = misfit(line, partition) {
-                            found.damage(None, what);
-                        }
-                    }
+                let Some(partition) = find_partition(partitions.clone(), line) else {
+                    without_folder += 1;
+                    continue;
+                };
+                if *name == LOG_STARTS && is_outdated_log_start(line, partition) {
+                    outdated += 1;
+                } else if let Some(what) = describe_if_beyond_end(line, partition) {
+                    damage.add(None, what);
                 }
             }
-            findings.extend(found.into_findings());
-            if elsewhere != 0 {
-                let what = format!("{elsewhere} lines are of partitions that are not here");
+
+            findings.extend(damage.into_findings());
+            if without_folder != 0 {
+                let what = format!("{without_folder} lines are of partitions that are not here");
                 findings.push(Finding::note(&path, what));
             }
-            if passed != 0 {
+            if outdated != 0 {
                 let what = format!(
-                    "{passed} lines lie before the first segment, as when retention has deleted \
+                    "{outdated} lines lie before the first segment, as when retention has deleted \
                      segments since they were written"
                 );
                 findings.push(Finding::note(&path, what));
@@ -133,93 +118,138 @@ impl Root {
         }
     }
 
-    /// Reports a log that ends before its durable point, unless a repair has done so already.
-    fn lost_end(&self, partition: &Partition) -> Option<Finding> {
-        let path = &partition.path;
-        let end = partition.range().1;
-        let point =
-            self.reached.of(path).point.filter(|it| partition.is_seen && end < it.to_wire())?;
-        let is_it = |it: &Loss| it.from == Offset::from_wire(end) && Some(point) <= it.to;
+    /// Reports a log that ends before its durable point, which is the offset up to which the log
+    /// was recorded as durable. A loss that a repair has already reported is left out.
+    fn check_durable_point(&self, partition: &Partition) -> Option<Finding> {
+        let folder = &partition.path;
+        let end = partition.end();
+        let point = self.reached.of(folder).point?;
+        if !partition.is_fully_read || point.to_wire() <= end {
+            return None;
+        }
+
+        let is_this_loss =
+            |loss: &Loss| loss.from == Offset::from_wire(end) && Some(point) <= loss.to;
+        if LossReport::load(folder).losses().any(is_this_loss) {
+            return None;
+        }
         let what = format!("the log ends with {end}, and had reached {point} on the device");
-        (!LossReport::load(path).losses().any(is_it)).then(|| Finding::damage(path, None, what))
+        Some(Finding::damage(folder, None, what))
     }
 }
 
-fn is_of(line: &PartitionOffset, partition: &PartitionDirectory) -> bool {
-    partition.state == DirectoryState::Live
-        && (&line.topic, line.partition) == (&partition.topic, partition.partition)
+/// Reads the four offset checkpoints, and compares them with their checksums.
+fn read_checkpoints(
+    directory: &Path,
+    findings: &mut Vec<Finding>,
+) -> BTreeMap<&'static str, Vec<PartitionOffset>> {
+    let checksums = Known::load(directory);
+    if checksums.is_damaged {
+        let what = "damaged; the next start writes it anew";
+        findings.push(Finding::damage(&directory.join(CHECKSUMS_NAME), None, what));
+    }
+
+    let mut checkpoints = BTreeMap::new();
+    for name in [RECOVERY_POINTS, LOG_STARTS, HIGH_WATERMARKS, FIRST_DIRTY] {
+        let path = directory.join(name);
+        let Some(mut bytes) = index::read_or_report(&path, findings) else { continue };
+        if checksums.check(name, &mut bytes).is_damaged {
+            let what = "it does not match its checksum; the next start rebuilds it";
+            findings.push(Finding::damage(&path, None, what));
+        }
+        match checkpoint::parse_offsets(&bytes) {
+            Ok(lines) => {
+                checkpoints.insert(name, lines);
+            }
+            Err(error) => findings.push(Finding::damage(&path, None, error)),
+        }
+    }
+    checkpoints
 }
 
-/// Whether segments were deleted behind a log start: Kafka writes its file every minute, and
-/// deletes meanwhile.
-fn is_passed(name: &str, line: &PartitionOffset, partition: &Partition) -> bool {
-    name == LOG_STARTS
-        && partition.is_seen
-        && !partition.is_tiered
-        && line.offset.to_wire() < partition.range().0
+/// Finds the partition that a checkpoint's line is about.
+fn find_partition<'a>(
+    mut partitions: impl Iterator<Item = &'a Partition>,
+    line: &PartitionOffset,
+) -> Option<&'a Partition> {
+    partitions.find(|partition| {
+        partition_of(&partition.path).is_some_and(|folder_name| is_line_of(line, &folder_name))
+    })
 }
 
-/// A recovery point, a start or a high watermark behind the log's end can't be, unless the end was
-/// lost with the power.
-fn misfit(line: &PartitionOffset, partition: &Partition) -> Option<String> {
-    let end = partition.range().1;
+fn is_line_of(line: &PartitionOffset, folder_name: &PartitionDirectory) -> bool {
+    folder_name.state == DirectoryState::Live
+        && line.topic == folder_name.topic
+        && line.partition == folder_name.partition
+}
+
+/// Whether retention has deleted segments since a log start offset was written. Kafka writes that
+/// checkpoint only once a minute, and deletes segments in between.
+fn is_outdated_log_start(line: &PartitionOffset, partition: &Partition) -> bool {
+    partition.is_fully_read && !partition.is_tiered && line.offset.to_wire() < partition.start()
+}
+
+/// Describes a line whose offset lies beyond the end of its log. That can happen to a recovery
+/// point, a log start or a high watermark only if a power cut has destroyed the end of the log.
+fn describe_if_beyond_end(line: &PartitionOffset, partition: &Partition) -> Option<String> {
     let PartitionOffset { topic, partition: number, offset } = line;
-    (partition.is_seen && end < offset.to_wire())
-        .then(|| format!("{topic}-{number} {offset}: the log ends with {end}"))
+    let end = partition.end();
+    if partition.is_fully_read && end < offset.to_wire() {
+        Some(format!("{topic}-{number} {offset}: the log ends with {end}"))
+    } else {
+        None
+    }
 }
 
-/// The files with records that a replay could not put in their folders.
-fn conflicts(directory: &Path) -> impl Iterator<Item = Finding> {
+/// Reports the files with records that a replay of the journals could not put in their folders.
+fn report_journal_conflicts(directory: &Path, findings: &mut Vec<Finding>) {
     let what = "acknowledged records that their partition's folder has no place for; `uringlog \
                 recover` says what to do";
-    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
-    let kept = entries.filter(|it| it.file_name().to_str().is_some_and(journal::is_conflict));
-    kept.map(move |it| Finding::damage(&it.path(), None, what))
+    for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
+        if entry.file_name().to_str().is_some_and(journal::is_conflict) {
+            findings.push(Finding::damage(&entry.path(), None, what));
+        }
+    }
 }
 
-fn check_small(directory: &Path, findings: &mut Vec<Finding>) {
-    let mut read = |name: &str| {
-        let path = directory.join(name);
-        match index::read(&path) {
-            Ok(bytes) => bytes.map(|bytes| (path, bytes)),
-            Err(finding) => {
-                findings.push(finding);
-                None
-            }
-        }
-    };
-    let meta = read(properties::FILE_NAME);
-    let clean = read(clean_shutdown::FILE_NAME);
-    if let Some((path, bytes)) = meta
+/// Checks `meta.properties` and `.kafka_cleanshutdown`.
+fn check_identity_and_shutdown_marker(directory: &Path, findings: &mut Vec<Finding>) {
+    let identity_path = directory.join(properties::FILE_NAME);
+    let marker_path = directory.join(clean_shutdown::FILE_NAME);
+    let identity = index::read_or_report(&identity_path, findings);
+    let marker = index::read_or_report(&marker_path, findings);
+
+    if let Some(bytes) = identity
         && let Err(error) = properties::parse(&bytes)
     {
-        findings.push(Finding::damage(&path, None, error));
+        findings.push(Finding::damage(&identity_path, None, error));
     }
-    match clean {
-        Some((path, bytes)) if clean_shutdown::parse(&bytes).is_none() => {
+
+    if let Some(bytes) = marker {
+        if clean_shutdown::parse(&bytes).is_none() {
             let what = "not as Kafka writes it; that it is there is all that counts";
-            findings.push(Finding::note(&path, what));
+            findings.push(Finding::note(&marker_path, what));
         }
-        Some(_) => {}
-        None if directory.join(format!("{CLUSTER_METADATA}-0")).exists() => {
-            let what =
-                "no .kafka_cleanshutdown: a server runs here, or was killed, or `repair` ran";
-            findings.push(Finding::note(directory, what));
-        }
-        None => {}
+    } else if directory.join(format!("{CLUSTER_METADATA}-0")).exists() {
+        let what = "no .kafka_cleanshutdown: a server runs here, or was killed, or `repair` ran";
+        findings.push(Finding::note(directory, what));
     }
 }
 
-/// Why the logs may not be all there is.
+/// Notes the two reasons why the logs may be incomplete: the commit journals may hold more records,
+/// and a process may be writing to the directory.
 fn note_writers(directory: &Path, findings: &mut Vec<Finding>) {
     if directory.join(crate::format::journal_count::FILE_NAME).exists() {
-        let remedy = match is_store(directory) {
-            true => "a program brings them there when it opens and closes the store",
-            false => "`uringlog recover` with the server's --config brings them there",
+        let remedy = if is_store(directory) {
+            "a program brings them there when it opens and closes the store"
+        } else {
+            "`uringlog recover` with the server's --config brings them there"
         };
         let what =
             format!("uringlog's commit journals may hold records that the logs lack: {remedy}");
         findings.push(Finding::note(directory, what));
     }
-    findings.extend(holder::of(directory).map(|it| Finding::note(directory, it)));
+    if let Some(warning) = holder::of(directory) {
+        findings.push(Finding::note(directory, warning));
+    }
 }

@@ -1,4 +1,6 @@
-//! The files that a store of the library has in place of a server's metadata and checkpoints.
+//! Checks the files of a *store*, which is a directory that a program uses through the library. A
+//! store has a marker and a config file for each log, in place of a server's metadata and
+//! checkpoints.
 
 use std::path::Path;
 
@@ -8,24 +10,31 @@ use crate::broker::files::directory::subdirectories;
 use crate::broker::files::store;
 use crate::format::names::{DirectoryState, PartitionDirectory};
 
-/// What is wrong with the marker and the logs' configs. Other directories have no such findings.
+/// Checks the marker and the logs' configs. Returns no findings if `root` is not a store.
 pub fn findings(root: &Path) -> Vec<Finding> {
     if !store::has_marker(root) {
         return Vec::new();
     }
-    let mut errors = Vec::from_iter(store::check_marker(root).err());
-    // A root that can't be listed is reported with the logs.
+
+    let mut errors = Vec::new();
+    if let Err(error) = store::check_marker(root) {
+        errors.push(error);
+    }
+    // If the root can't be listed, the search for the logs reports that.
     for name in subdirectories(root).unwrap_or_default() {
-        if PartitionDirectory::parse(&name).is_ok_and(|named| named.state == DirectoryState::Live) {
-            errors.extend(store::config_in(&root.join(name)).err());
+        let is_live = PartitionDirectory::parse(&name)
+            .is_ok_and(|folder| folder.state == DirectoryState::Live);
+        if is_live && let Err(error) = store::config_in(&root.join(name)) {
+            errors.push(error);
         }
     }
     errors.into_iter().map(|error| Finding::damage(&error.path, None, error.fault)).collect()
 }
 
-/// A store does not note how far the cleaner has come, so it may have been in all sealed segments.
+/// Returns the offset up to which the cleaner may have compacted a log. A store does not record the
+/// cleaner's progress, so this covers all sealed segments of a log that was ever compacted.
 pub fn cleaned_up_to(partition: &Partition) -> Option<i64> {
-    let config = store::config_in(&partition.path).ok()??;
-    let last = partition.segments.last()?;
-    config.was_compacted.then_some(last.base)
+    let Ok(Some(config)) = store::config_in(&partition.path) else { return None };
+    let active_segment = partition.segments.last()?;
+    config.was_compacted.then_some(active_segment.base)
 }

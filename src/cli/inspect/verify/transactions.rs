@@ -1,133 +1,153 @@
-//! `.txnindex` files against the transactions that the log itself shows.
+//! Checks the `.txnindex` files, which list the aborted transactions, against the transactions in
+//! the log itself.
 //!
-//! The server's `Tracker` answers a different question: whether to rewrite the file. It accepts
-//! entries within gaps, which are findings here, and it requires entries in a log with gaps, where
-//! this check does not.
+//! The server's `Tracker` answers a different question: whether to rewrite the file. The tracker
+//! accepts entries within gaps, which are findings here. It also requires entries in a log with
+//! gaps, where this check does not.
 
 use std::collections::BTreeMap;
 
-use super::finding::{Finding, Limited};
+use super::finding::{FileDamage, Finding};
 use super::index;
 use super::partition::Segment;
 use crate::format::aborted::{self, AbortedTransaction, ENTRY_BYTES};
 use crate::units::u64_of;
 
-/// What a batch means to a transaction.
+/// The first offset of each open transaction, by the id of its producer.
+pub type OpenTransactions = BTreeMap<i64, i64>;
+
+/// The effect of a batch on its producer's transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Event {
-    /// Records of it.
-    Data {
-        /// Whose.
-        producer: i64,
-        /// The batch's first offset.
-        offset: i64,
-    },
-    /// Its end.
-    Marker {
-        /// Whose.
-        producer: i64,
-        /// The marker's offset.
-        offset: i64,
-        /// Whether it was given up.
-        aborts: bool,
-    },
+    /// The batch that begins at `offset` has records of the transaction.
+    Data { producer: i64, offset: i64 },
+    /// The marker at `offset` ends the transaction.
+    Marker { producer: i64, offset: i64, is_abort: bool },
 }
 
-/// What an entry for a marker must be.
+/// The values that the index entry for an abort marker must have.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Expected {
+struct ExpectedEntry {
     producer: i64,
-    /// `None` for a transaction of which the log shows no record: it was empty, its records are
-    /// older than the log, or the cleaner took them.
-    first: Option<i64>,
-    /// First offset of the oldest other open transaction, or the one behind the marker.
-    stable: i64,
+    /// This is `None` if the log has no record of the transaction. Then the transaction was empty,
+    /// or its records are older than the log, or the cleaner has removed them.
+    first_offset: Option<i64>,
+    /// The first offset of the oldest other open transaction. Without one, it is the offset after
+    /// the marker.
+    last_stable_offset: i64,
 }
 
-/// Compares each segment's index with its markers. `open` are the transactions (producer, first
-/// offset) that were open where the log begins.
-pub fn check(segments: &[Segment], open: &[(i64, i64)]) -> Vec<Finding> {
-    let mut open: BTreeMap<i64, i64> = open.iter().copied().collect();
-    let start = segments.first().map_or(0, |it| it.base);
-    // Where records are missing, or were before the log began, not all can be known.
-    let mut is_sure = start == 0 || !open.is_empty();
+/// The extent to which the log shows the history of its transactions.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum History {
+    Complete,
+    /// Records are missing, in a gap or before the log's start. So the offsets at which
+    /// transactions began are uncertain.
+    Partial,
+}
+
+/// Compares each segment's index with the segment's abort markers. `open` has the transactions that
+/// were open where the log begins.
+pub fn check(segments: &[Segment], mut open: OpenTransactions) -> Vec<Finding> {
+    let log_start = segments.first().map_or(0, |segment| segment.base);
+    let knows_start = log_start == 0 || !open.is_empty();
+    let mut history = if knows_start { History::Complete } else { History::Partial };
+
     let mut findings = Vec::new();
     for segment in segments {
-        let Some(walked) = &segment.walked else { return findings };
-        is_sure &= walked.gaps.is_empty();
-        let mut aborts = BTreeMap::new();
-        for event in &walked.events {
-            match *event {
-                Event::Data { producer, offset } => {
-                    open.entry(producer).or_insert(offset);
-                }
-                Event::Marker { producer, offset, aborts: is_abort } => {
-                    let first = open.remove(&producer);
-                    let stable = open.values().min().copied().unwrap_or(offset + 1);
-                    if is_abort {
-                        aborts.insert(offset, Expected { producer, first, stable });
-                    }
-                }
-            }
+        let Some(scan) = &segment.scan else { return findings };
+        if !scan.gaps.is_empty() {
+            history = History::Partial;
         }
-        findings.extend(compare(segment, aborts, is_sure));
+        let aborts = replay_events(&scan.transaction_events, &mut open);
+        findings.extend(check_index(segment, aborts, history));
     }
     findings
 }
 
-fn compare(segment: &Segment, mut aborts: BTreeMap<i64, Expected>, is_sure: bool) -> Vec<Finding> {
-    let path = &segment.paths.aborted;
-    let bytes = match index::read(path) {
+/// Applies a segment's events to `open`. Returns the entries that the segment's index must have, by
+/// the offset of their abort marker.
+fn replay_events(events: &[Event], open: &mut OpenTransactions) -> BTreeMap<i64, ExpectedEntry> {
+    let mut aborts = BTreeMap::new();
+    for event in events {
+        match *event {
+            Event::Data { producer, offset } => {
+                open.entry(producer).or_insert(offset);
+            }
+            Event::Marker { producer, offset, is_abort } => {
+                let first_offset = open.remove(&producer);
+                let last_stable_offset = open.values().min().copied().unwrap_or(offset + 1);
+                if is_abort {
+                    let entry = ExpectedEntry { producer, first_offset, last_stable_offset };
+                    aborts.insert(offset, entry);
+                }
+            }
+        }
+    }
+    aborts
+}
+
+fn check_index(
+    segment: &Segment,
+    mut aborts: BTreeMap<i64, ExpectedEntry>,
+    history: History,
+) -> Vec<Finding> {
+    let path = &segment.paths.transaction_index;
+    let bytes = match index::read_file(path) {
         Ok(bytes) => bytes.unwrap_or_default(),
         Err(finding) => return vec![finding],
     };
-    let mut found = Limited::new(path);
-    let mut before = -1;
+
+    let mut damage = FileDamage::new(path);
+    let mut previous_last_offset = -1;
     for (number, entry) in aborted::entries(&bytes).enumerate() {
         let at = u64_of(number * ENTRY_BYTES);
         let entry = match entry {
             Ok(entry) => entry,
             Err(error) => {
-                found.damage(at, error);
+                damage.add(at, error);
                 break;
             }
         };
+        let last_offset = entry.last_offset;
         if entry.version != aborted::VERSION {
-            found.damage(at, format!("version {} of the entry is not 0", entry.version));
+            damage.add(at, format!("version {} of the entry is not 0", entry.version));
         }
-        if entry.last_offset <= before {
-            let what = format!("last offset {} is not above the entry before", entry.last_offset);
-            found.damage(at, what);
+        if last_offset <= previous_last_offset {
+            damage.add(at, format!("last offset {last_offset} is not above the entry before"));
         }
-        before = entry.last_offset;
-        match aborts.remove(&entry.last_offset) {
-            Some(expected) => {
-                if let Some(what) = difference(&entry, expected, is_sure) {
-                    found.damage(at, what);
-                }
-            }
-            None => {
-                let what = format!("no transaction is aborted at offset {}", entry.last_offset);
-                found.damage(at, what);
-            }
+        previous_last_offset = last_offset;
+
+        let Some(expected) = aborts.remove(&last_offset) else {
+            damage.add(at, format!("no transaction is aborted at offset {last_offset}"));
+            continue;
+        };
+        if let Some(what) = difference(&entry, expected, history) {
+            damage.add(at, what);
         }
     }
-    for (offset, expected) in aborts {
-        if let Some(first) = expected.first.filter(|_| is_sure) {
-            found.damage(
-                None,
-                format!(
-                    "no entry for the transaction of producer {} from {first} that is aborted at \
-                 {offset}: readers of committed records would see it",
-                    expected.producer
-                ),
+
+    // The aborts that are left have no entry.
+    if history == History::Complete {
+        for (offset, expected) in aborts {
+            let Some(first_offset) = expected.first_offset else { continue };
+            let what = format!(
+                "no entry for the transaction of producer {} from {first_offset} that is aborted \
+                 at {offset}: readers of committed records would see it",
+                expected.producer
             );
+            damage.add(None, what);
         }
     }
-    found.into_findings()
+    damage.into_findings()
 }
 
-fn difference(entry: &AbortedTransaction, expected: Expected, is_sure: bool) -> Option<String> {
+/// Describes the first way in which an entry differs from the expected one.
+fn difference(
+    entry: &AbortedTransaction,
+    expected: ExpectedEntry,
+    history: History,
+) -> Option<String> {
     if entry.producer_id.0 != expected.producer {
         return Some(format!(
             "the entry says producer {}, the marker at {} is of producer {}",
@@ -137,21 +157,25 @@ fn difference(entry: &AbortedTransaction, expected: Expected, is_sure: bool) -> 
     if entry.first_offset < 0 || entry.last_offset < entry.first_offset {
         return Some(format!("a transaction from {} to {}", entry.first_offset, entry.last_offset));
     }
-    if !is_sure {
+    if history == History::Partial {
         return None;
     }
-    if let Some(first) = expected.first.filter(|it| *it != entry.first_offset) {
+
+    if let Some(first_offset) = expected.first_offset
+        && first_offset != entry.first_offset
+    {
         return Some(format!(
-            "the entry says that the transaction began with {}, it did with {first}",
+            "the entry says that the transaction began with {}, it did with {first_offset}",
             entry.first_offset
         ));
     }
-    (entry.last_stable_offset != expected.stable).then(|| {
-        format!(
+    if entry.last_stable_offset != expected.last_stable_offset {
+        return Some(format!(
             "the entry says that records were stable up to {}, they were up to {}",
-            entry.last_stable_offset, expected.stable
-        )
-    })
+            entry.last_stable_offset, expected.last_stable_offset
+        ));
+    }
+    None
 }
 
 #[cfg(test)]
@@ -168,17 +192,17 @@ mod tests {
             last_offset: 9,
             last_stable_offset: 2,
         };
-        let expected = Expected { producer: 1, first: Some(3), stable: 2 };
-        assert_eq!(difference(&entry, expected, true), None);
+        let expected = ExpectedEntry { producer: 1, first_offset: Some(3), last_stable_offset: 2 };
+        assert_eq!(difference(&entry, expected, History::Complete), None);
         for wrong in [
             AbortedTransaction { producer_id: ProducerId(2), ..entry },
             AbortedTransaction { first_offset: 4, ..entry },
             AbortedTransaction { first_offset: -3, ..entry },
             AbortedTransaction { last_stable_offset: 3, ..entry },
         ] {
-            assert!(difference(&wrong, expected, true).is_some(), "{wrong:?}");
+            assert!(difference(&wrong, expected, History::Complete).is_some(), "{wrong:?}");
         }
-        let unknown = Expected { first: None, ..expected };
-        assert_eq!(difference(&entry, unknown, false), None);
+        let unknown = ExpectedEntry { first_offset: None, ..expected };
+        assert_eq!(difference(&entry, unknown, History::Partial), None);
     }
 }

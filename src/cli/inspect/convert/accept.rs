@@ -1,4 +1,5 @@
-//! Clears the [marks](crate::broker::files::marks) of a stopped broker on the operator's word.
+//! Clears the [marks](crate::broker::files::marks) of a stopped broker at the operator's request.
+//! A mark records a problem that the broker has found and must remember across restarts.
 //!
 //! The file of the marks changes last, so a second run finishes an interrupted one.
 
@@ -28,15 +29,18 @@ pub struct Accepted {
 /// The directory is in use, is no data directory, or can't be written.
 pub fn accept(directory: &Path, is_dry_run: bool) -> Result<Accepted, ConvertError> {
     let root = Root::read(directory)?;
-    let found = Marks::read(&root.path);
-    let was_unreadable = found.is_err();
-    let Marks { mut controller_log, old_copy, .. } = found.unwrap_or_default();
+    let stored_marks = Marks::read(&root.path);
+    let was_unreadable = stored_marks.is_err();
+    let Marks { mut controller_log, old_copy, .. } = stored_marks.unwrap_or_default();
     let is_other_log = controller_log == ControllerLog::Other;
-    let old_copy = Vec::from_iter(old_copy);
+    let has_marks = is_other_log || was_unreadable || !old_copy.is_empty();
+
+    let old_copy = old_copy.into_iter().collect();
     let mut accepted = Accepted { is_other_log, old_metadata: None, old_copy, was_unreadable };
-    if is_dry_run || !(is_other_log || was_unreadable || !accepted.old_copy.is_empty()) {
+    if is_dry_run || !has_marks {
         return Ok(accepted);
     }
+
     if is_other_log {
         accepted.old_metadata = root.put_aside(&metadata_key())?;
         controller_log = ControllerLog::Accepted;

@@ -1,14 +1,14 @@
-//! Why a directory is not converted.
+//! The error of a conversion, and helpers that build its messages.
 
 use std::path::{Path, PathBuf};
 
 use crate::broker::files::directory::DirectoryError;
 use crate::inspect::image::ReadError;
 
-/// How many things a message names before it counts the rest.
+/// The number of items that a message names. It only counts the rest.
 const NAMED_MAX: usize = 10;
 
-/// The reason and its remedy.
+/// The reason why a directory is not converted. The message includes the remedy.
 #[derive(Debug, thiserror::Error)]
 pub enum ConvertError {
     /// A file can't be read or written.
@@ -20,9 +20,9 @@ pub enum ConvertError {
     /// A check has failed.
     #[error("{}: {reason}. Nothing was changed", .path.display())]
     Refused {
-        /// The directory that it is about.
+        /// The directory that has failed the check.
         path: PathBuf,
-        /// What is wrong, and what to do.
+        /// The problem and its remedy.
         reason: String,
     },
 }
@@ -31,16 +31,16 @@ pub(super) fn refused(path: &Path, reason: impl Into<String>) -> ConvertError {
     ConvertError::Refused { path: path.to_owned(), reason: reason.into() }
 }
 
-/// For what a file operation returns.
-pub(super) fn failed(path: &Path) -> impl FnOnce(std::io::Error) -> ConvertError {
+/// Returns a function for `map_err` that adds the path to the error of a file operation.
+pub(super) fn file_error(path: &Path) -> impl FnOnce(std::io::Error) -> ConvertError {
     |error| DirectoryError::File { path: path.to_owned(), error }.into()
 }
 
-/// The first few of them, and how many more there are.
-pub(super) fn listed(items: &[String], separator: &str) -> String {
-    let named = items[..items.len().min(NAMED_MAX)].join(separator);
-    match items.len().saturating_sub(NAMED_MAX) {
-        0 => named,
-        more => format!("{named}{separator}and {more} more"),
+/// Joins the first few items, and appends the number of the others.
+pub(super) fn join_first_few(items: &[String], separator: &str) -> String {
+    if items.len() <= NAMED_MAX {
+        return items.join(separator);
     }
+    let (named, others) = items.split_at(NAMED_MAX);
+    format!("{}{separator}and {} more", named.join(separator), others.len())
 }

@@ -1,15 +1,20 @@
-//! A standalone server's directory becomes that of the first broker of a new cluster.
+//! `uringlog cluster found`: turns a standalone server's directory into that of the first broker of
+//! a new cluster.
 //!
-//! ```text
-//! founding file -> cluster-member -> meta.properties -> loss reports and metadata log aside
-//! ```
+//! The steps are:
 //!
-//! Until `cluster-member` is there, the directory is standalone and a second run begins anew. From
-//! then on the founding file counts. The node refuses to join while the old metadata log is there.
+//! 1. Write the *founding file*, which has the server's metadata for the new controllers.
+//! 2. Write `cluster-member`.
+//! 3. Update `meta.properties`.
+//! 4. Put the loss reports and the standalone metadata log aside.
+//!
+//! Until `cluster-member` exists, the directory is standalone, and a second run begins anew. After
+//! that, a second run follows the founding file. The node refuses to join the cluster while the
+//! standalone metadata log is still in place.
 
 use std::path::PathBuf;
 
-use super::error::{ConvertError, listed, refused};
+use super::error::{ConvertError, join_first_few, refused};
 use super::holes;
 use super::records::{self, Contents};
 use super::root::{self, PRIVATE, PUBLIC, Root, metadata_key};
@@ -17,7 +22,7 @@ use super::seed::Controller;
 use crate::broker::files::directory::PartitionKey;
 use crate::broker::files::founding::{self, Founding};
 use crate::broker::files::member::{self, BACKUP_MANIFEST_NAME};
-use crate::broker::metadata::image::Image;
+use crate::broker::metadata::image::{Image, Topic};
 use crate::format::acl::Permission;
 use crate::format::kraft::MetadataRecord;
 use crate::format::properties::{self, MetaProperties};
@@ -27,51 +32,56 @@ use crate::replica::admission::DirectoryKind;
 use crate::shard::now;
 use crate::units::BrokerId;
 
-/// A member takes every line of `lost.jsonl` for something to fetch again.
+/// The new name of a partition's `lost.jsonl`. A cluster's member would take every line of that
+/// file for records to fetch again.
 const OLD_LOSSES_NAME: &str = "lost-standalone.jsonl";
 
-/// What to found.
+/// The options of `uringlog cluster found`.
 #[derive(Clone, Debug)]
 pub struct FoundOptions {
-    /// The standalone server's.
+    /// The standalone server's data directory.
     pub directory: PathBuf,
-    /// Controllers' directories to seed in the same run.
+    /// The controllers' directories to seed in the same run.
     pub controllers: Vec<PathBuf>,
-    /// In place of the directory's.
+    /// The broker's node id. `None` keeps the one that the directory has.
     pub node: Option<BrokerId>,
-    /// In place of the directory's.
+    /// The cluster's id. `None` keeps the one that the directory has.
     pub cluster_id: Option<String>,
-    /// Whether only to check.
+    /// Whether to run the checks without changing anything.
     pub is_dry_run: bool,
 }
 
-/// What was founded.
+/// The description of the new cluster.
 #[derive(Clone, Debug)]
 pub struct Founded {
     /// The cluster's id.
     pub cluster_id: String,
-    /// The broker's.
+    /// The broker's node id.
     pub node: BrokerId,
-    /// What the cluster begins with.
+    /// The metadata that the cluster begins with.
     pub contents: Contents,
-    /// The file for the controllers.
+    /// The founding file, from which the controllers are seeded.
     pub file: PathBuf,
-    /// Where the standalone metadata log has gone.
+    /// The new path of the standalone metadata log.
     pub old_metadata: Option<PathBuf>,
-    /// What will work differently, a line each.
+    /// One line for each thing that will work differently in the cluster.
     pub warnings: Vec<String>,
 }
 
-/// Converts the directory, or finishes that, and seeds the controllers.
+/// Converts the directory, or finishes an interrupted conversion, and seeds the controllers.
 ///
 /// # Errors
 /// [`ConvertError`].
 pub fn found(options: &FoundOptions) -> Result<Founded, ConvertError> {
     let root = Root::read(&options.directory)?;
     let is_begun = member::is_member(&root.path);
-    let founding = if is_begun { begun(&root, options)? } else { prepare(&root, options)? };
-    let controllers = options.controllers.iter().map(|it| Controller::check(it, &founding));
-    let controllers = controllers.collect::<Result<Vec<_>, _>>()?;
+    let founding =
+        if is_begun { read_founding(&root, options)? } else { new_founding(&root, options)? };
+    let mut controllers = Vec::new();
+    for directory in &options.controllers {
+        controllers.push(Controller::check(directory, &founding)?);
+    }
+
     let mut old_metadata = None;
     if !options.is_dry_run {
         if !is_begun {
@@ -79,11 +89,14 @@ pub fn found(options: &FoundOptions) -> Result<Founded, ConvertError> {
             root.write(member::FILE_NAME, member::TEXT.as_bytes(), PUBLIC)?;
         }
         old_metadata = finish(&root, &founding)?;
-        controllers.iter().try_for_each(Controller::write)?;
+        for controller in &controllers {
+            controller.write()?;
+        }
     }
+
     Ok(Founded {
         contents: Contents::of(&founding.records),
-        warnings: founding.records.iter().filter_map(warning).collect(),
+        warnings: founding.records.iter().filter_map(network_acl_warning).collect(),
         file: root.path.join(founding::FILE_NAME),
         cluster_id: founding.cluster_id,
         node: founding.node,
@@ -91,20 +104,24 @@ pub fn found(options: &FoundOptions) -> Result<Founded, ConvertError> {
     })
 }
 
-fn prepare(root: &Root, options: &FoundOptions) -> Result<Founding, ConvertError> {
-    let image = standalone_image(root)?;
-    let topics = Vec::from_iter(image.topics().map(|it| &**it));
-    let holes = holes::find(root, &topics);
-    if !holes.is_empty() {
-        let reason = format!("not every partition can be replicated: {}", listed(&holes, ". "));
+/// Checks that the directory can be converted, and builds the contents of the founding file.
+fn new_founding(root: &Root, options: &FoundOptions) -> Result<Founding, ConvertError> {
+    let image = read_standalone_image(root)?;
+    let topics: Vec<&Topic> = image.topics().map(|topic| &**topic).collect();
+    let problems = holes::find(root, &topics);
+    if !problems.is_empty() {
+        let problems = join_first_few(&problems, ". ");
+        let reason = format!("not every partition can be replicated: {problems}");
         return Err(refused(&root.path, reason));
     }
+
     let node = options.node.unwrap_or(root.identity.node_id);
     let cluster_id = options.cluster_id.as_ref().unwrap_or(&root.identity.cluster_id).clone();
-    Ok(Founding { cluster_id, node, records: records::of_one_broker(root, &image, &topics, node) })
+    let records = records::for_single_broker(root, &image, &topics, node);
+    Ok(Founding { cluster_id, node, records })
 }
 
-fn standalone_image(root: &Root) -> Result<Image, ConvertError> {
+fn read_standalone_image(root: &Root) -> Result<Image, ConvertError> {
     if !matches!(root.kind(), DirectoryKind::Standalone | DirectoryKind::Backup) {
         let reason = "uringlog has never served it standalone; a broker without data of its own \
                       joins a cluster with `uringlog serve --join`";
@@ -121,64 +138,75 @@ fn standalone_image(root: &Root) -> Result<Image, ConvertError> {
     Ok(image::read_standalone(&root.metadata_log())?)
 }
 
-/// What an earlier run has decided.
-fn begun(root: &Root, options: &FoundOptions) -> Result<Founding, ConvertError> {
+/// Reads the founding file of an earlier run, and checks that the options agree with it.
+fn read_founding(root: &Root, options: &FoundOptions) -> Result<Founding, ConvertError> {
     let refuse = |what: String| {
         refused(&root.path, format!("{what}; `uringlog cluster leave` makes it standalone again"))
     };
     let Some(founding) = Founding::of_directory(&root.path)? else {
         return Err(refuse(format!("it is a broker of cluster {}", root.identity.cluster_id)));
     };
+
     let Founding { cluster_id, node, .. } = &founding;
-    let is_same = options.node.is_none_or(|it| it == *node)
-        && options.cluster_id.as_ref().is_none_or(|it| it == cluster_id);
-    match is_same {
-        true => Ok(founding),
-        false => Err(refuse(format!("it has founded cluster {cluster_id} as node {node}"))),
+    let is_other_node = options.node.is_some_and(|id| id != *node);
+    let is_other_cluster = options.cluster_id.as_ref().is_some_and(|id| id != cluster_id);
+    if is_other_node || is_other_cluster {
+        return Err(refuse(format!("it has founded cluster {cluster_id} as node {node}")));
     }
+    Ok(founding)
 }
 
+/// Runs the steps after `cluster-member`. Returns the new path of the standalone metadata log, or
+/// `None` if an earlier run has moved the log.
 fn finish(root: &Root, founding: &Founding) -> Result<Option<PathBuf>, ConvertError> {
-    let cluster_id = founding.cluster_id.clone();
-    let node_id = founding.node;
-    let identity = MetaProperties { cluster_id, node_id, directory_id: Some(root.id()) };
+    let identity = MetaProperties {
+        cluster_id: founding.cluster_id.clone(),
+        node_id: founding.node,
+        directory_id: Some(root.id()),
+    };
     if identity != root.identity {
         root.write(properties::FILE_NAME, properties::print(&identity, now()).as_bytes(), PUBLIC)?;
     }
-    // Apache Kafka may have left an epoch, which the new controllers could take for theirs.
+    // Apache Kafka may have left a broker epoch, which the new controllers could take for one of
+    // their own.
     root.withdraw_epoch()?;
     root.remove(BACKUP_MANIFEST_NAME)?;
     root.remove(root_files::BACKUP_RESTORED)?;
     root.remove(root_files::BACKUP_SERVED)?;
-    let mut topic = None;
+
+    // The records of a topic's partitions follow the record of the topic.
+    let mut current_topic = None;
     for record in &founding.records {
-        match (record, topic) {
-            (MetadataRecord::Topic { name, .. }, _) => topic = Some(name),
-            (MetadataRecord::Partition(it), Some(name)) => {
-                retire_losses(root, &(name.clone(), it.partition))?;
-            }
-            _ => {}
+        if let MetadataRecord::Topic { name, .. } = record {
+            current_topic = Some(name);
+        } else if let MetadataRecord::Partition(partition_record) = record
+            && let Some(topic) = current_topic
+        {
+            rename_loss_report(root, &(topic.clone(), partition_record.partition))?;
         }
     }
     root.put_aside(&metadata_key())
 }
 
-fn retire_losses(root: &Root, key: &PartitionKey) -> Result<(), ConvertError> {
+fn rename_loss_report(root: &Root, key: &PartitionKey) -> Result<(), ConvertError> {
     let folder = root.folder(key);
     let report = folder.join(loss_report::FILE_NAME);
-    if report.exists() { root::rename(&report, &folder.join(OLD_LOSSES_NAME)) } else { Ok(()) }
+    if report.exists() {
+        root::rename(&report, &folder.join(OLD_LOSSES_NAME))?;
+    }
+    Ok(())
 }
 
-fn warning(record: &MetadataRecord) -> Option<String> {
-    match record {
-        MetadataRecord::Acl { acl, .. } if acl.host.contains('/') => {
-            let verb = if acl.permission == Permission::Deny { "deny" } else { "allow" };
-            Some(format!(
-                "an ACL of {} has the host {}, which has matched no client; in a cluster it may \
-                 {verb} that whole network",
-                acl.principal, acl.host
-            ))
-        }
-        _ => None,
+/// Warns of an ACL whose host is in CIDR notation. Such a host matches clients only in a cluster.
+fn network_acl_warning(record: &MetadataRecord) -> Option<String> {
+    let MetadataRecord::Acl { acl, .. } = record else { return None };
+    if !acl.host.contains('/') {
+        return None;
     }
+    let verb = if acl.permission == Permission::Deny { "deny" } else { "allow" };
+    Some(format!(
+        "an ACL of {} has the host {}, which has matched no client; in a cluster it may {verb} \
+         that whole network",
+        acl.principal, acl.host
+    ))
 }

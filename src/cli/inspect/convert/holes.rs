@@ -1,19 +1,21 @@
-//! What keeps a partition of a standalone server from being replicated.
+//! Finds the partitions of a standalone server that cannot be replicated.
 //!
-//! A standalone server serves around damage and missing segments. Replicas must be equal, so in a
-//! cluster such a log would wait for a sound copy that does not exist.
+//! A standalone server skips damage and missing segments when it serves a log. Replicas must be
+//! equal, so in a cluster such a log would wait for a sound copy that does not exist.
 
+use std::collections::HashMap;
 use std::path::Path;
 
 use bytes::BytesMut;
 
 use super::root::Root;
-use crate::broker::files::catalog;
+use crate::broker::files::catalog::{self, CatalogFault};
 use crate::broker::files::directory::{PartitionKey, is_of_topic, look_into};
 use crate::broker::files::log_files::is_unwritten;
+use crate::broker::files::tiered::RemoteRecords;
 use crate::broker::metadata::image::Topic;
 use crate::disk::log_file::{LogFile, LogFileError, read_whole};
-use crate::format::batch::RecordBatch;
+use crate::format::batch::{MAGIC_V2, RecordBatch};
 use crate::format::checkpoint::{self, LOG_STARTS, RECOVERY_POINTS};
 use crate::format::loss_report::{self, Loss, LossKind};
 use crate::inspect::image::segments_of;
@@ -21,107 +23,155 @@ use crate::inspect::lost_catalog;
 use crate::internals::losses::LossReport;
 use crate::units::Offset;
 
-type Lines = std::collections::HashMap<PartitionKey, Offset>;
+/// The reason why the segments that a partition has in the bucket are unknown.
+#[derive(Debug, thiserror::Error)]
+enum CatalogProblem {
+    #[error(transparent)]
+    Unusable(#[from] CatalogFault),
+    #[error(transparent)]
+    Lost(RemoteRecords),
+}
 
-/// A line for each such partition, with its remedy. It reads every batch.
+/// Returns one line for each partition that cannot be replicated, with the problem and its remedy.
+/// This function reads every batch.
 pub(super) fn find(root: &Root, topics: &[&Topic]) -> Vec<String> {
-    let starts = lines(root, LOG_STARTS);
-    let points = lines(root, RECOVERY_POINTS);
-    let of = |lines: &Lines, key: &PartitionKey| lines.get(key).copied().unwrap_or_default();
-    let mut found = Vec::new();
+    let log_starts = read_checkpoint(root, LOG_STARTS);
+    let recovery_points = read_checkpoint(root, RECOVERY_POINTS);
+
+    let mut problems = Vec::new();
     for topic in topics {
-        for key in topic.partitions().map(|number| (topic.name.clone(), number)) {
+        for number in topic.partitions() {
+            let key = (topic.name.clone(), number);
             let folder = root.folder(&key);
-            let fault = match is_of_topic(&folder, topic.id) {
-                true => hole(&folder, topic, &key, of(&starts, &key)),
-                false => stranger(&folder, of(&points, &key)),
+            let problem = if is_of_topic(&folder, topic.id) {
+                let log_start = log_starts.get(&key).copied().unwrap_or_default();
+                check_log(&folder, topic, &key, log_start)
+            } else {
+                let recovery_point = recovery_points.get(&key).copied().unwrap_or_default();
+                check_folder_without_topic_id(&folder, recovery_point)
             };
-            found.extend(fault.map(|it| format!("{}-{} {it}", key.0, key.1)));
+            if let Some(problem) = problem {
+                problems.push(format!("{}-{number} {problem}", topic.name));
+            }
         }
     }
-    found
+    problems
 }
 
-fn lines(root: &Root, name: &str) -> Lines {
+fn read_checkpoint(root: &Root, name: &str) -> HashMap<PartitionKey, Offset> {
     let bytes = read_whole(&root.path.join(name)).unwrap_or_default();
-    let entries = checkpoint::parse_offsets(&bytes).unwrap_or_default();
-    entries.into_iter().map(|it| ((it.topic, it.partition), it.offset)).collect()
+    let lines = checkpoint::parse_offsets(&bytes).unwrap_or_default();
+    lines.into_iter().map(|line| ((line.topic, line.partition), line.offset)).collect()
 }
 
-/// A folder without the topic's id would become a stray, and the partition would begin empty.
-fn stranger(folder: &Path, reached: Offset) -> Option<String> {
+/// In a cluster, a folder without the topic's id would become a stray, and the partition would
+/// begin empty. That is a problem if the partition has ever had records.
+fn check_folder_without_topic_id(folder: &Path, recovery_point: Offset) -> Option<String> {
     let has_records = match look_into(folder) {
-        Ok(found) => found.has_records,
+        Ok(contents) => contents.has_records,
         Err(error) if error.is_not_found() => false,
         Err(error) => return Some(format!("can't be read ({error})")),
     };
-    (has_records || Offset(0) < reached).then(|| {
-        "has no folder with its topic's id; serve the directory standalone, read from the \
-         partition, and see what the log says"
-            .to_owned()
-    })
-}
-
-fn hole(folder: &Path, topic: &Topic, key: &PartitionKey, start: Offset) -> Option<String> {
-    // Without a reported loss, a gap is that of a time when the topic was compacted.
-    let has_loss = folder.join(loss_report::FILE_NAME).exists();
-    let is_compacted =
-        topic.overrides.get("cleanup.policy").is_some_and(|it| it.contains("compact"));
-    let in_bucket = match last_remote_gap_end(folder) {
-        Ok(end) => end,
-        Err(why) => return Some(format!("can't be opened: {why}")),
-    };
-    match last_gap_end(folder, start).map(|local| local.max(in_bucket)) {
-        Err(error) => Some(format!("is damaged ({error}); run `uringlog repair`")),
-        Ok(Some(end)) if start < end && has_loss && !is_compacted => Some(format!(
-            "lacks records before offset {end}; serve it standalone, copy what you need of the \
-             earlier ones, and run `uringlog topic trim {} --partition {} --before {end}`, which \
-             deletes them",
-            key.0, key.1
-        )),
-        Ok(_) => None,
+    if !has_records && recovery_point == Offset(0) {
+        return None;
     }
+    let problem = "has no folder with its topic's id; serve the directory standalone, read from \
+                   the partition, and see what the log says";
+    Some(problem.to_owned())
 }
 
-/// Only the report shows a gap inside a segment that is in the bucket.
-fn last_remote_gap_end(folder: &Path) -> Result<Option<Offset>, String> {
-    let Some(stored) = catalog::read(folder).map_err(|it| it.to_string())? else {
-        return lost_catalog::find(folder).map_or(Ok(None), |it| Err(it.to_string()));
+/// Describes the damage in a log, or the records that it has lost after `log_start`.
+fn check_log(
+    folder: &Path,
+    topic: &Topic,
+    key: &PartitionKey,
+    log_start: Offset,
+) -> Option<String> {
+    let remote_gap_end = match last_remote_gap_end(folder) {
+        Ok(end) => end,
+        Err(error) => return Some(format!("can't be opened: {error}")),
     };
-    let is_gap = |it: &&Loss| matches!(it.kind, LossKind::Missing | LossKind::Quarantined);
+    let local_gap_end = match last_local_gap_end(folder, log_start) {
+        Ok(end) => end,
+        Err(error) => return Some(format!("is damaged ({error}); run `uringlog repair`")),
+    };
+    let end = local_gap_end.max(remote_gap_end)?;
+
+    // If no loss was reported, the gap dates from a time when the topic was compacted.
+    let has_loss_report = folder.join(loss_report::FILE_NAME).exists();
+    let is_compacted =
+        topic.overrides.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"));
+    if end <= log_start || is_compacted || !has_loss_report {
+        return None;
+    }
+    let (name, number) = key;
+    Some(format!(
+        "lacks records before offset {end}; serve it standalone, copy what you need of the \
+         earlier ones, and run `uringlog topic trim {name} --partition {number} --before {end}`, \
+         which deletes them"
+    ))
+}
+
+/// Returns the offset after the last gap in the segments that are only in the bucket. Only the loss
+/// report shows a gap inside such a segment.
+fn last_remote_gap_end(folder: &Path) -> Result<Option<Offset>, CatalogProblem> {
+    let Some(stored) = catalog::read(folder)? else {
+        return match lost_catalog::find(folder) {
+            Some(remote_records) => Err(CatalogProblem::Lost(remote_records)),
+            None => Ok(None),
+        };
+    };
+    let is_gap = |loss: &&Loss| matches!(loss.kind, LossKind::Missing | LossKind::Quarantined);
     let report = LossReport::load(folder);
-    let ends = report.losses().filter(is_gap).filter_map(|it| it.to);
-    Ok(ends.filter(|it| *it <= stored.local_base).max())
+    let gap_ends = report.losses().filter(is_gap).filter_map(|loss| loss.to);
+    Ok(gap_ends.filter(|end| *end <= stored.local_base).max())
 }
 
-/// Checks all batches of the segments that reach beyond `start`.
-fn last_gap_end(folder: &Path, start: Offset) -> Result<Option<Offset>, LogFileError> {
+/// Checks all batches of the segments that reach beyond `log_start`, and returns the offset after
+/// the last gap between them.
+fn last_local_gap_end(folder: &Path, log_start: Offset) -> Result<Option<Offset>, LogFileError> {
     let segments = segments_of(folder)?;
-    let first = segments.iter().rposition(|(base, _)| *base <= start).unwrap_or(0);
-    let mut next = None;
-    let mut gap_end = None;
-    let mut reach = |base: Option<Offset>, end: Option<Offset>| {
-        if next.is_some() && next < base {
-            gap_end = base;
-        }
-        next = end;
-    };
+    let first = segments.iter().rposition(|(base, _)| *base <= log_start).unwrap_or(0);
+
+    let mut gaps = GapFinder::default();
     for (base, path) in &segments[first..] {
-        reach(Some(*base), Some(*base));
+        gaps.advance(Some(*base), Some(*base));
         let mut log = LogFile::open(path)?;
         let mut at = 0;
         while !is_unwritten(&mut log, at)? {
             let damaged = move || LogFileError::corrupt(path, format!("position {at}"));
-            let found = log.batch(at, log.length())?.ok_or_else(damaged)?;
-            if found.magic < 2 {
-                reach(None, None);
+            let frame = log.batch(at, log.length())?.ok_or_else(damaged)?;
+            if frame.magic < MAGIC_V2 {
+                // A batch of an old format is not decoded, so its offsets are unknown.
+                gaps.advance(None, None);
             } else {
-                let batch = RecordBatch::decode(BytesMut::from(log.bytes(at, found.size)?));
-                let header = *batch.map_err(|_| damaged())?.header();
-                reach(header.base(), header.last_offset().map(|it| it + 1));
+                let bytes = BytesMut::from(log.bytes(at, frame.size)?);
+                let batch = RecordBatch::decode(bytes).map_err(|_| damaged())?;
+                let header = batch.header();
+                gaps.advance(header.base(), header.last_offset().map(|last| last + 1));
             }
-            at = found.end();
+            at = frame.end();
         }
     }
-    Ok(gap_end)
+    Ok(gaps.last_gap_end)
+}
+
+/// Follows the offsets of a log, and remembers where the last gap ended.
+#[derive(Default)]
+struct GapFinder {
+    /// The offset with which the log should go on, if that is known.
+    next: Option<Offset>,
+    last_gap_end: Option<Offset>,
+}
+
+impl GapFinder {
+    /// Notes that the log goes on with the offsets `base..end`. An unknown offset is `None`.
+    fn advance(&mut self, base: Option<Offset>, end: Option<Offset>) {
+        if let (Some(next), Some(base)) = (self.next, base)
+            && next < base
+        {
+            self.last_gap_end = Some(base);
+        }
+        self.next = end;
+    }
 }

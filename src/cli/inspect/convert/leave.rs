@@ -1,17 +1,21 @@
-//! The directory of a cluster's broker becomes that of a standalone server.
+//! `uringlog cluster leave`: turns the directory of a cluster's broker into that of a standalone
+//! server.
 //!
-//! ```text
-//! new metadata log beside the old -> old one aside -> new one in place -> no cluster-member
-//!     -> folders of other topics aside
-//! ```
+//! The steps are:
 //!
-//! The new log reads like that of a cluster of this one broker, so a second run finds the same.
+//! 1. Write a new metadata log beside the old one.
+//! 2. Put the old log aside, and move the new one into its place.
+//! 3. Put aside the folders of the topics that are left out.
+//! 4. Remove `cluster-member`.
+//!
+//! The new log reads like that of a cluster with only this broker. So after a crash, a second run
+//! arrives at the same topics whichever log it reads.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::error::{ConvertError, failed, listed, refused};
+use super::error::{ConvertError, file_error, join_first_few, refused};
 use super::records::{self, Contents};
 use super::root::{self, PUBLIC, Root, metadata_key};
 use crate::broker::coordinators::Kind;
@@ -33,85 +37,81 @@ use crate::replica::admission::DirectoryKind;
 use crate::shard::now;
 use crate::units::{BrokerId, LeaderEpoch, Offset};
 
-/// The new metadata log, until it takes the old one's place.
+/// The folder of the new metadata log, until the log takes the old one's place.
 const PREPARED_NAME: &str = "__cluster_metadata-0.tmp";
 
-/// What to take out of its cluster.
+/// The options of `uringlog cluster leave`.
 #[derive(Clone, Debug)]
 pub struct LeaveOptions {
-    /// The broker's.
+    /// The broker's data directory.
     pub directory: PathBuf,
     /// Whether to go on although something would be lost.
     pub accepts_loss: bool,
-    /// Whether only to check.
+    /// Whether to run the checks without changing anything.
     pub is_dry_run: bool,
 }
 
-/// What the standalone server has.
+/// The description of the standalone server that the broker has become.
 #[derive(Clone, Debug)]
 pub struct Left {
-    /// Its id.
+    /// The server's node id.
     pub node: BrokerId,
-    /// What it has kept.
+    /// The metadata that the server has kept.
     pub contents: Contents,
-    /// The topics that it lacks, each with the reason.
+    /// The topics that the server lacks, each with the reason.
     pub left_out: Vec<String>,
     /// The losses that were accepted.
     pub losses: Vec<String>,
-    /// How many folders of partitions were put aside.
+    /// The number of partitions' folders that were put aside.
     pub strays: usize,
 }
 
-/// Converts the directory, or finishes that.
+/// The state in which the broker has stopped.
+struct StoppedBroker {
+    /// The cluster's metadata as the broker last knew it.
+    image: Image,
+    /// The broker epoch that the clean stop has recorded.
+    clean_epoch: i64,
+}
+
+/// Converts the directory, or finishes an interrupted conversion. A topic is kept only if the
+/// broker has a replica of each of its partitions.
 ///
 /// # Errors
 /// [`ConvertError`].
 pub fn leave(options: &LeaveOptions) -> Result<Left, ConvertError> {
     let root = Root::read(&options.directory)?;
-    let (image, clean_epoch) = read(&root)?;
+    let broker = read_stopped_broker(&root)?;
     let node = root.identity.node_id;
-    let is_here = |topic: &&Topic| count_here(topic, node) == topic.registrations.len();
-    let (kept, others): (Vec<&Topic>, Vec<&Topic>) =
-        image.topics().map(|it| &**it).partition(is_here);
-    let is_vouched_for = image.broker(node).is_some_and(|it| it.epoch == clean_epoch);
-    let mut losses = Vec::from_iter(others.iter().filter_map(|it| lost_state(it)));
-    losses.extend(kept.iter().filter_map(|it| incomplete(&root, it, is_vouched_for)));
-    let old_copy = Marks::read(&root.path).unwrap_or_default().old_copy;
-    let mut keys =
-        kept.iter().flat_map(|it| it.partitions().map(|number| (it.name.clone(), number)));
-    if keys.any(|key| old_copy.contains(&marks::name_of(&key))) {
-        losses.push("the directory is an old copy that has not caught up".to_owned());
-    }
-    losses.extend(lost_denials(&image));
+    let topics = broker.image.topics().map(|topic| &**topic);
+    let (kept, left_out): (Vec<&Topic>, Vec<&Topic>) =
+        topics.partition(|topic| count_replicas_on(node, topic) == topic.registrations.len());
+
+    let losses = find_losses(&root, &broker, &kept, &left_out);
     if !losses.is_empty() && !options.accepts_loss {
-        // The running cluster can't add anything to a backup.
-        let remedy = match root.kind() == DirectoryKind::Backup {
-            true => "To go on with what the backup has,".to_owned(),
-            false => format!(
-                "Start the cluster and run `uringlog cluster reassign --to {node} --replicas 1` \
-                 first; or"
-            ),
-        };
-        let losses = listed(&losses, "; ");
-        let reason = format!("leaving would lose something: {losses}. {remedy} add --accept-loss");
-        return Err(refused(&root.path, reason));
+        return Err(refuse_losses(&root, &losses));
     }
-    let records = records::of_one_broker(&root, &image, &kept, node);
-    let strays = strays(&root, &kept)?;
+
+    let records = records::for_single_broker(&root, &broker.image, &kept, node);
+    let strays = find_strays(&root, &kept)?;
     if !options.is_dry_run {
         convert(&root, &records, &strays)?;
     }
-    let why = |it: &&Topic| {
-        let here = count_here(it, node);
-        let all = it.partition_count();
-        format!("{} ({here} of {all} partitions are here)", it.name)
+
+    let describe = |topic: &&Topic| {
+        let local = count_replicas_on(node, topic);
+        format!("{} ({local} of {} partitions are here)", topic.name, topic.partition_count())
     };
-    let left_out = others.iter().map(why).collect();
-    Ok(Left { node, contents: Contents::of(&records), left_out, losses, strays: strays.len() })
+    Ok(Left {
+        node,
+        contents: Contents::of(&records),
+        left_out: left_out.iter().map(describe).collect(),
+        losses,
+        strays: strays.len(),
+    })
 }
 
-/// The cluster's metadata as the node last knew it, and the broker epoch of its stop.
-fn read(root: &Root) -> Result<(Image, i64), ConvertError> {
+fn read_stopped_broker(root: &Root) -> Result<StoppedBroker, ConvertError> {
     let refuse = |reason| Err(refused(&root.path, reason));
     if !member::is_member(&root.path) {
         return refuse("uringlog has not used it in a cluster, or it has left already");
@@ -123,103 +123,190 @@ fn read(root: &Root) -> Result<(Image, i64), ConvertError> {
              and serve the copy, which lacks the records that only other brokers have",
         );
     };
+
+    // A broker that has founded a cluster keeps its metadata in the founding file until it has
+    // registered with the controllers.
     if let Some(founding) = Founding::of_directory(&root.path)? {
         if founding.node != root.identity.node_id {
             return refuse("its founding was interrupted; run `uringlog cluster found` again");
         }
         let mut image = Image::of_cluster();
-        let applied = founding.records.iter().try_for_each(|it| image.apply(it));
-        applied.map_err(|why| refused(&root.path, format!("{}: {why}", founding::FILE_NAME)))?;
-        return Ok((image, clean_epoch));
+        for record in &founding.records {
+            if let Err(error) = image.apply(record) {
+                return Err(refused(&root.path, format!("{}: {error}", founding::FILE_NAME)));
+            }
+        }
+        return Ok(StoppedBroker { image, clean_epoch });
     }
-    let folders = [root.metadata_log(), root.path.join(PREPARED_NAME)];
-    let folder = folders.iter().find(|it| it.exists()).unwrap_or(&folders[0]);
-    Ok((image::read(folder)?.image, clean_epoch))
+
+    // An interrupted run may have put the old log aside without moving the new one into place.
+    let in_place = root.metadata_log();
+    let prepared = root.path.join(PREPARED_NAME);
+    let folder = if !in_place.exists() && prepared.exists() { prepared } else { in_place };
+    Ok(StoppedBroker { image: image::read(&folder)?.image, clean_epoch })
 }
 
-fn count_here(topic: &Topic, node: BrokerId) -> usize {
-    topic.registrations.iter().filter(|it| it.replicas().contains(&node)).count()
+/// Counts the partitions of a topic that have a replica on `node`.
+fn count_replicas_on(node: BrokerId, topic: &Topic) -> usize {
+    topic.registrations.iter().filter(|partition| partition.replicas().contains(&node)).count()
 }
 
-/// What goes unnoticed with a topic that is left out.
-fn lost_state(topic: &Topic) -> Option<String> {
-    let what = match Kind::of_topic(&topic.name)? {
+fn partition_keys(topics: &[&Topic]) -> Vec<PartitionKey> {
+    let mut keys = Vec::new();
+    for topic in topics {
+        keys.extend(topic.partitions().map(|number| (topic.name.clone(), number)));
+    }
+    keys
+}
+
+/// Returns one line for each thing that leaving the cluster would lose.
+fn find_losses(
+    root: &Root,
+    broker: &StoppedBroker,
+    kept: &[&Topic],
+    left_out: &[&Topic],
+) -> Vec<String> {
+    let mut losses = Vec::new();
+    losses.extend(left_out.iter().filter_map(|topic| describe_lost_state(topic)));
+    losses.extend(kept.iter().filter_map(|topic| describe_missing_records(root, broker, topic)));
+
+    let not_caught_up = Marks::read(&root.path).unwrap_or_default().old_copy;
+    if partition_keys(kept).iter().any(|key| not_caught_up.contains(&marks::name_of(key))) {
+        losses.push("the directory is an old copy that has not caught up".to_owned());
+    }
+
+    // A standalone server takes a host in CIDR notation for a name, which matches no client.
+    for entry in broker.image.acls().all() {
+        let (_id, acl) = &**entry;
+        if acl.permission == Permission::Deny && acl.host.contains('/') {
+            losses.push(format!(
+                "the ACL that denies {} from {} would have no effect",
+                acl.principal, acl.host
+            ));
+        }
+    }
+    losses
+}
+
+fn refuse_losses(root: &Root, losses: &[String]) -> ConvertError {
+    // The running cluster can't add anything to a backup.
+    let remedy = if root.kind() == DirectoryKind::Backup {
+        "To go on with what the backup has,".to_owned()
+    } else {
+        let node = root.identity.node_id;
+        format!(
+            "Start the cluster and run `uringlog cluster reassign --to {node} --replicas 1` \
+             first; or"
+        )
+    };
+    let losses = join_first_few(losses, "; ");
+    let reason = format!("leaving would lose something: {losses}. {remedy} add --accept-loss");
+    refused(&root.path, reason)
+}
+
+/// Describes the consequence of leaving out an internal topic, which the user would not notice at
+/// once. Returns `None` for any other topic.
+fn describe_lost_state(topic: &Topic) -> Option<String> {
+    let consequence = match Kind::of_topic(&topic.name)? {
         Kind::Groups => "all groups would lose their committed offsets",
         Kind::Transactions => "open transactions would never end",
         Kind::ShareState => "share groups would get no records until `uringlog group reset`",
     };
-    Some(format!("not every partition of {} is here, so {what}", topic.name))
+    Some(format!("not every partition of {} is here, so {consequence}", topic.name))
 }
 
 /// Names the partitions of which another broker may have committed records that this one lacks.
-fn incomplete(root: &Root, topic: &Topic, is_vouched_for: bool) -> Option<String> {
+fn describe_missing_records(root: &Root, broker: &StoppedBroker, topic: &Topic) -> Option<String> {
     let node = root.identity.node_id;
-    let is_sound = |number| is_of_topic(&root.folder(&(topic.name.clone(), number)), topic.id);
-    let doubtful = topic.partitions().zip(&topic.registrations).filter(|(number, it)| {
-        it.replicas() != [node] && !(is_vouched_for && was_last(it, node) && is_sound(*number))
-    });
-    let numbers = Vec::from_iter(doubtful.map(|(number, _)| number.to_string()));
-    (!numbers.is_empty()).then(|| {
-        let numbers = listed(&numbers, ",");
-        format!("other brokers may have newer records of {} (partition {numbers})", topic.name)
-    })
+    // The metadata describes this directory only if the stop was that of the registered broker.
+    let has_current_epoch = broker
+        .image
+        .broker(node)
+        .is_some_and(|registration| registration.epoch == broker.clean_epoch);
+
+    let mut doubtful_numbers = Vec::new();
+    for (number, partition) in topic.partitions().zip(&topic.registrations) {
+        if partition.replicas() == [node] {
+            continue;
+        }
+        let folder = root.folder(&(topic.name.clone(), number));
+        let has_all_records = has_current_epoch
+            && was_last_in_sync(partition, node)
+            && is_of_topic(&folder, topic.id);
+        if !has_all_records {
+            doubtful_numbers.push(number.to_string());
+        }
+    }
+    if doubtful_numbers.is_empty() {
+        return None;
+    }
+    let numbers = join_first_few(&doubtful_numbers, ",");
+    Some(format!("other brokers may have newer records of {} (partition {numbers})", topic.name))
 }
 
-/// Whether the node had all that was committed, and no other broker could commit more.
-fn was_last(partition: &Registration, node: BrokerId) -> bool {
-    partition.isr().iter().chain(partition.eligible()).any(|it| *it == node)
-        && partition.isr().iter().all(|it| *it == node)
-        && partition.directory_of(node) != Some(DirectoryId::LOST)
+/// Whether the node had all committed records, and no other broker could commit more.
+fn was_last_in_sync(partition: &Registration, node: BrokerId) -> bool {
+    let may_lead = partition.isr().contains(&node) || partition.eligible().contains(&node);
+    let is_other_in_sync = partition.isr().iter().any(|broker| *broker != node);
+    let is_directory_lost = partition.directory_of(node) == Some(DirectoryId::LOST);
+    may_lead && !is_other_in_sync && !is_directory_lost
 }
 
-/// A standalone server takes a host in CIDR notation for a name, which matches no client.
-fn lost_denials(image: &Image) -> impl Iterator<Item = String> {
-    let acls = image.acls().all().map(|it| &it.1);
-    let denials = acls.filter(|it| it.permission == Permission::Deny && it.host.contains('/'));
-    denials.map(|it| {
-        format!("the ACL that denies {} from {} would have no effect", it.principal, it.host)
-    })
+/// Lists the partitions that have a folder here and do not belong to a kept topic.
+fn find_strays(root: &Root, kept: &[&Topic]) -> Result<Vec<PartitionKey>, ConvertError> {
+    let mut in_use: BTreeSet<PartitionKey> = partition_keys(kept).into_iter().collect();
+    in_use.insert(metadata_key());
+
+    let mut strays = Vec::new();
+    for name in subdirectories(&root.path)? {
+        let Ok(folder) = PartitionDirectory::parse(&name) else { continue };
+        let key = (folder.topic, folder.partition);
+        if folder.state == DirectoryState::Live && !in_use.contains(&key) {
+            strays.push(key);
+        }
+    }
+    Ok(strays)
 }
 
-fn strays(root: &Root, kept: &[&Topic]) -> Result<Vec<PartitionKey>, ConvertError> {
-    let keys = kept.iter().flat_map(|it| it.partitions().map(|number| (it.name.clone(), number)));
-    let in_use = BTreeSet::from_iter(keys.chain([metadata_key()]));
-    let names = subdirectories(&root.path)?;
-    let folders = names.iter().filter_map(|name| PartitionDirectory::parse(name).ok());
-    let live = folders.filter(|it| it.state == DirectoryState::Live);
-    Ok(live.map(|it| (it.topic, it.partition)).filter(|key| !in_use.contains(key)).collect())
-}
-
+/// Changes the directory, in the steps that the module's comment lists.
 fn convert(
     root: &Root,
     records: &[MetadataRecord],
     strays: &[PartitionKey],
 ) -> Result<(), ConvertError> {
     let prepared = root.path.join(PREPARED_NAME);
-    prepare(&prepared, records)?;
-    // The old log may have reached further than the new one, which would look like a loss.
+    write_metadata_log(&prepared, records)?;
+    // The old log's durable point may lie beyond the new log's end, which would look like a loss.
     root.remove(durable_points::FILE_NAME)?;
     root.put_aside(&metadata_key())?;
     root::rename(&prepared, &root.metadata_log())?;
+
     root.withdraw_epoch()?;
     root.remove(founding::FILE_NAME)?;
     root.remove(marks::FILE_NAME)?;
-    strays.iter().try_for_each(|key| root.put_aside(key).map(drop))?;
-    // Last, since a second run is refused without it.
+    for key in strays {
+        root.put_aside(key)?;
+    }
+    // This file goes last, since a second run is refused without it.
     root.remove(member::FILE_NAME)
 }
 
-/// A snapshot, and the empty segment that follows it. Each file replaces that of an earlier run.
-fn prepare(folder: &Path, records: &[MetadataRecord]) -> Result<(), ConvertError> {
-    let made = fs::create_dir_all(folder).and_then(|()| root::give_to_owner(folder));
-    made.map_err(failed(folder))?;
+/// Writes a snapshot with the records, and the empty segment that follows the snapshot. Each file
+/// replaces that of an earlier run.
+fn write_metadata_log(folder: &Path, records: &[MetadataRecord]) -> Result<(), ConvertError> {
+    fs::create_dir_all(folder).map_err(file_error(folder))?;
+    root::give_to_owner(folder).map_err(file_error(folder))?;
+
     let id = SnapshotId { end: Offset(1), epoch: LeaderEpoch(0) };
     let values = records.iter().map(MetadataRecord::encode).collect();
     let snapshot = Snapshot { values, ..Snapshot::default() }.encode(id.epoch, now());
     let topic_id = partition_metadata::print(CLUSTER_METADATA_ID);
     root::write(&folder.join(partition_metadata::FILE_NAME), topic_id.as_bytes(), PUBLIC)?;
     root::write(&folder.join(id.to_string()), &snapshot, PUBLIC)?;
-    [FileKind::Log, FileKind::Index, FileKind::TimeIndex].into_iter().try_for_each(|kind| {
-        root::write(&folder.join(SegmentFile::new(id.end, kind).to_string()), &[], PUBLIC)
-    })
+
+    for kind in [FileKind::Log, FileKind::Index, FileKind::TimeIndex] {
+        let name = SegmentFile::new(id.end, kind).to_string();
+        root::write(&folder.join(name), &[], PUBLIC)?;
+    }
+    Ok(())
 }

@@ -1,9 +1,9 @@
-//! Between a standalone server and a cluster, on stopped directories: `uringlog cluster found`,
-//! `seed` and `leave`; and `accept`, which clears a broker's marks.
+//! Converts a stopped data directory between a standalone server and a cluster: `uringlog cluster
+//! found`, `seed` and `leave`. The command `accept`, which clears a broker's marks, is here too.
 //!
 //! No record of a partition is touched. Each command checks everything before it changes anything,
-//! and after a crash a second run finishes it. The file `cluster-member` decides what a directory
-//! is.
+//! and after a crash a second run finishes the work. A directory belongs to a cluster if it has the
+//! file `cluster-member`, and is standalone otherwise.
 
 mod error;
 

@@ -1,11 +1,12 @@
-//! A stopped data directory, and the changes at its root. Each is durable when it returns.
+//! Changes the files at the root of a stopped data directory. Each change is durable when its
+//! function returns.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{OpenOptionsExt, chown};
 use std::path::{Path, PathBuf};
 
-use super::error::{ConvertError, failed, refused};
+use super::error::{ConvertError, file_error, refused};
 use crate::broker::files::directory::{
     DirectoryError, PartitionKey, name_aside, read_identity, sync_directory,
 };
@@ -21,18 +22,20 @@ use crate::units::PartitionId;
 /// The mode of a file with users' credentials.
 pub(super) const PRIVATE: u32 = 0o600;
 
-/// The mode of any other, before the umask.
+/// The mode of any other file, before the umask is applied.
 pub const PUBLIC: u32 = 0o666;
 
-/// Locked until it is dropped.
+/// A data directory, which stays locked until this value is dropped.
 pub(super) struct Root {
     pub path: PathBuf,
+    /// The contents of `meta.properties`.
     pub identity: MetaProperties,
+    /// This holds the lock, and the facts that a broker reads before it joins a cluster.
     candidate: Candidate,
 }
 
 impl Root {
-    /// Changes nothing.
+    /// Locks and reads the directory, without changing it.
     pub fn read(path: &Path) -> Result<Root, ConvertError> {
         let Some((identity, _)) = read_identity(path)? else {
             let name = properties::FILE_NAME;
@@ -51,10 +54,12 @@ impl Root {
         self.candidate.facts.kind
     }
 
-    /// The broker epoch of the last stop, if that was in order and left nothing in the journals.
+    /// Returns the broker epoch of the last stop, if the stop was clean and has left no records in
+    /// the commit journals.
     pub fn clean_epoch(&self) -> Option<i64> {
-        let are_empty = || are_journals_retired(&self.path, self.id()).unwrap_or(false);
-        self.candidate.facts.clean_epoch.filter(|_| are_empty())
+        let epoch = self.candidate.facts.clean_epoch?;
+        let are_journals_empty = are_journals_retired(&self.path, self.id()).unwrap_or(false);
+        are_journals_empty.then_some(epoch)
     }
 
     pub fn folder(&self, (topic, partition): &PartitionKey) -> PathBuf {
@@ -69,12 +74,13 @@ impl Root {
         write(&self.path.join(name), bytes, mode)
     }
 
-    /// The stop stays a clean one, and promises no controller anything.
+    /// Removes the broker epoch from the marker of the clean stop. The stop still counts as clean,
+    /// but no longer assures a controller that the broker has lost no records.
     pub fn withdraw_epoch(&self) -> Result<(), ConvertError> {
         self.write(clean_shutdown::FILE_NAME, clean_shutdown::print(EPOCH_NONE).as_bytes(), PUBLIC)
     }
 
-    /// The file need not be there.
+    /// Removes a file at the root, if the file exists.
     pub fn remove(&self, name: &str) -> Result<(), ConvertError> {
         let path = self.path.join(name);
         match fs::remove_file(&path) {
@@ -84,11 +90,16 @@ impl Root {
         }
     }
 
-    /// Gives a folder Kafka's `-stray` name, if it is there.
+    /// Gives a partition's folder Kafka's `-stray` name, and returns the new path. Returns `None`
+    /// if the folder does not exist.
     pub fn put_aside(&self, key: &PartitionKey) -> Result<Option<PathBuf>, ConvertError> {
         let from = self.folder(key);
         let to = self.path.join(name_aside(key, DirectoryState::Stray));
-        from.exists().then(|| rename(&from, &to).map(|()| to)).transpose()
+        if !from.exists() {
+            return Ok(None);
+        }
+        rename(&from, &to)?;
+        Ok(Some(to))
     }
 }
 
@@ -96,29 +107,35 @@ pub(super) fn metadata_key() -> PartitionKey {
     (TopicName::cluster_metadata(), PartitionId(0))
 }
 
-/// Within one folder.
+/// Renames a file or folder. Both paths must be in the same folder, since only one is synced.
 pub(super) fn rename(from: &Path, to: &Path) -> Result<(), ConvertError> {
-    fs::rename(from, to).map_err(failed(from))?;
+    fs::rename(from, to).map_err(file_error(from))?;
     Ok(sync_directory(parent(to))?)
 }
 
-/// Replaces a file as a whole.
+/// Replaces a file atomically, by way of a temporary file.
 pub fn write(path: &Path, bytes: &[u8], mode: u32) -> Result<(), ConvertError> {
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(".tmp");
     let temporary = PathBuf::from(temporary);
-    let fill = || {
+    if let Err(error) = create_and_sync(&temporary, bytes, mode) {
         let _ = fs::remove_file(&temporary);
-        let mut file = File::options().write(true).create_new(true).mode(mode).open(&temporary)?;
-        give_to_owner(&temporary)?;
-        file.write_all(bytes)?;
-        file.sync_all()
-    };
-    fill().inspect_err(|_| drop(fs::remove_file(&temporary))).map_err(failed(path))?;
+        return Err(file_error(path)(error));
+    }
     rename(&temporary, path)
 }
 
-/// Root may run the command, and the server must be able to use what it leaves.
+fn create_and_sync(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
+    // An interrupted run may have left the file.
+    let _ = fs::remove_file(path);
+    let mut file = File::options().write(true).create_new(true).mode(mode).open(path)?;
+    give_to_owner(path)?;
+    file.write_all(bytes)?;
+    file.sync_all()
+}
+
+/// If root runs the command, gives a new file to the owner of the folder that contains the file.
+/// Otherwise the server could not use the file.
 pub fn give_to_owner(path: &Path) -> io::Result<()> {
     if !rustix::process::geteuid().is_root() {
         return Ok(());
@@ -128,5 +145,8 @@ pub fn give_to_owner(path: &Path) -> io::Result<()> {
 }
 
 fn parent(path: &Path) -> &Path {
-    path.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."))
+    match path.parent() {
+        Some(parent) if !parent.as_os_str().is_empty() => parent,
+        _ => Path::new("."),
+    }
 }

@@ -31,7 +31,7 @@ pub struct Explain {
 }
 
 impl Explain {
-    /// What is to be done.
+    /// Converts the arguments to the options of the tool.
     pub fn options(&self) -> ExplainOptions {
         let now = self.now.unwrap_or(When::Ago(0)).ms(time::now_ms());
         ExplainOptions {
@@ -44,6 +44,7 @@ impl Explain {
     }
 }
 
+/// Parses a time for clap. A bare number is taken as ms since 1970.
 fn parse_time(text: &str) -> Result<When, String> {
     match text.parse() {
         Ok(ms @ 0..) => Ok(When::At(ms)),
@@ -51,7 +52,9 @@ fn parse_time(text: &str) -> Result<When, String> {
     }
 }
 
+/// Parses `NAME=VALUE` for clap, and converts a value with a unit to a plain number.
 fn parse_config(text: &str) -> Result<(String, String), String> {
     let (name, value) = parse_pair(text)?;
-    without_unit(&name, &value).map(|plain| (name, plain))
+    let plain_value = without_unit(&name, &value)?;
+    Ok((name, plain_value))
 }

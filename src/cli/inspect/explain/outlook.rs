@@ -1,11 +1,11 @@
-//! What retention will delete next, and why the active segment will roll.
+//! Forecasts which segments retention will delete next, and when the active segment will roll.
 
 use std::io::Write;
 use std::path::Path;
 
 use super::ExplainError;
 use super::picture::grouped;
-use super::segments::Segment;
+use super::segments::{Batch, Segment};
 use super::time;
 use crate::broker::files::store;
 use crate::disk::log_file::read_whole;
@@ -16,10 +16,10 @@ use crate::log::LogConfig;
 use crate::log::retention::{self, RetentionView, SegmentInfo};
 use crate::units::{Offset, Timestamp, u64_of};
 
-/// Segments whose fate is told one by one.
-const TOLD_MAX: usize = 10;
+/// The most expired segments that are listed individually.
+const LISTED_MAX: usize = 10;
 
-/// Which segments go now, and when the next one does.
+/// Shows the segments that have expired, and when the next one will.
 ///
 /// # Errors
 /// [`ExplainError::Output`].
@@ -31,19 +31,20 @@ pub fn retention(
     out: &mut dyn Write,
 ) -> Result<(), ExplainError> {
     writeln!(out, "Retention")?;
-    if quorum(folder, out)? {
-        return Ok(());
+    if is_metadata_log(folder) {
+        return show_metadata_log_retention(folder, out);
     }
-    let ends = segments.iter().skip(1).map(|it| it.base);
-    let ends = ends.chain(segments.last().map(Segment::end));
-    let infos: Vec<SegmentInfo> =
-        segments.iter().zip(ends).map(|(segment, end)| segment.info(end)).collect();
-    let first = infos.first().map_or(Offset(0), |it| it.base);
-    let log_start = log_start(folder).map_or(first, |it| it.max(first));
+
+    let mut infos: Vec<SegmentInfo> = Vec::new();
+    for (number, segment) in segments.iter().enumerate() {
+        let next_base = segments.get(number + 1).map_or_else(|| segment.end(), |next| next.base);
+        infos.push(segment.info(next_base));
+    }
+    let first_base = infos.first().map_or(Offset(0), |info| info.base);
     let view = RetentionView {
         segments: &infos,
-        high_watermark: infos.last().map_or(first, |it| it.next_base),
-        log_start,
+        high_watermark: infos.last().map_or(first_base, |info| info.next_base),
+        log_start: read_log_start(folder).unwrap_or(first_base).max(first_base),
     };
     if !config.cleanup_policy.delete {
         writeln!(
@@ -52,17 +53,16 @@ pub fn retention(
             if config.cleanup_policy.compact { "compact" } else { "empty" },
         )?;
     }
+
     let expired = retention::expired(view, config, Timestamp(now));
-    for (number, segment) in segments.iter().enumerate().take(expired.count().min(TOLD_MAX)) {
-        let reason = expired.reason(number).map(|it| it.to_string()).unwrap_or_default();
-        writeln!(
-            out,
-            "  segment {} is deleted at the next retention check: {reason}",
-            segment.base
-        )?;
+    let expired_count = expired.count();
+    for (number, segment) in segments.iter().enumerate().take(expired_count.min(LISTED_MAX)) {
+        let base = segment.base;
+        let reason = expired.reason(number).map(|reason| reason.to_string()).unwrap_or_default();
+        writeln!(out, "  segment {base} is deleted at the next retention check: {reason}")?;
     }
-    if TOLD_MAX < expired.count() {
-        writeln!(out, "  ... and {} more", expired.count() - TOLD_MAX)?;
+    if LISTED_MAX < expired_count {
+        writeln!(out, "  ... and {} more", expired_count - LISTED_MAX)?;
     }
     if let Some(future) = expired.blocked_by {
         writeln!(
@@ -74,37 +74,35 @@ pub fn retention(
             time::span(future.timestamp.0 - now),
         )?;
     }
-    let Some(segment) = segments.get(expired.count()) else {
-        return Ok(writeln!(
-            out,
-            "  the whole log has expired: a new, empty segment replaces the active one"
-        )?);
+
+    let Some(oldest_remaining) = segments.get(expired_count) else {
+        writeln!(out, "  the whole log has expired: a new, empty segment replaces the active one")?;
+        return Ok(());
     };
     if !config.cleanup_policy.delete {
         return Ok(());
     }
-    if segment.first.is_none() {
-        writeln!(out, "  segment {} is empty and active: it stays", segment.base)?;
+    let remaining = &segments[expired_count..];
+    if oldest_remaining.first_batch.is_none() {
+        writeln!(out, "  segment {} is empty and active: it stays", oldest_remaining.base)?;
     } else {
-        by_time(segment, expired.count() + 1 == segments.len(), config, now, out)?;
+        show_expiry_by_time(remaining, config, now, out)?;
     }
-    by_size(segments, expired.count(), config, out)
+    show_expiry_by_size(remaining, config, out)
 }
 
-/// Whose segments are deleted by other rules.
-fn quorum(folder: &Path, out: &mut dyn Write) -> Result<bool, ExplainError> {
+fn is_metadata_log(folder: &Path) -> bool {
     let absolute = std::path::absolute(folder).unwrap_or_else(|_| folder.to_owned());
-    let name = absolute.file_name().and_then(|it| it.to_str()).unwrap_or_default();
-    if name != format!("{CLUSTER_METADATA}-0") {
-        return Ok(false);
-    }
+    let name = absolute.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+    name == format!("{CLUSTER_METADATA}-0")
+}
+
+/// Explains the rules of the metadata log, which differ from those of a topic.
+fn show_metadata_log_retention(folder: &Path, out: &mut dyn Write) -> Result<(), ExplainError> {
     let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
-    let names = entries.map(|it| it.file_name().to_string_lossy().into_owned());
-    let ends = names.filter_map(|it| {
-        let (end, _) = it.strip_suffix(".checkpoint")?.split_once('-')?;
-        end.parse::<u64>().ok()
-    });
-    let newest = match ends.max() {
+    let snapshot_ends =
+        entries.filter_map(|entry| parse_snapshot_end(&entry.file_name().to_string_lossy()));
+    let newest = match snapshot_ends.max() {
         Some(end) => format!("the newest one here ends with offset {end}"),
         None => "there is none yet".to_owned(),
     };
@@ -115,77 +113,104 @@ fn quorum(folder: &Path, out: &mut dyn Write) -> Result<bool, ExplainError> {
          metadata.max.retention.ms (7 d) or the log exceeds metadata.max.retention.bytes \
          (100 MiB). Unless one of these is set, uringlog deletes them at once"
     )?;
-    Ok(true)
+    Ok(())
 }
 
-fn by_time(
-    segment: &Segment,
-    is_active: bool,
+/// Parses the end offset in a snapshot's file name, `END-EPOCH.checkpoint`.
+fn parse_snapshot_end(name: &str) -> Option<u64> {
+    let (end, _epoch) = name.strip_suffix(".checkpoint")?.split_once('-')?;
+    end.parse().ok()
+}
+
+/// Shows when `retention.ms` deletes the oldest of the segments that have not expired.
+fn show_expiry_by_time(
+    remaining: &[Segment],
     config: &LogConfig,
     now: i64,
     out: &mut dyn Write,
 ) -> Result<(), ExplainError> {
-    let Some(limit) = config.retention_ms else {
-        return Ok(writeln!(out, "  by time: never (retention.ms is unlimited)")?);
+    let Some(retention_ms) = config.retention_ms else {
+        writeln!(out, "  by time: never (retention.ms is unlimited)")?;
+        return Ok(());
     };
-    let limit = i64::try_from(limit).unwrap_or(i64::MAX);
+    let retention_ms = i64::try_from(retention_ms).unwrap_or(i64::MAX);
+    let segment = &remaining[0];
+    let is_active = remaining.len() == 1;
+
     let newest = segment.info(segment.end()).retention_timestamp().0;
-    let due = newest.saturating_add(limit).saturating_add(1);
-    let holder = match segment.largest_timestamp {
-        ..0 => "its records have no timestamps, so the file's modification time counts".to_owned(),
-        _ => format!(
-            "its newest record, offset {}, is from {}",
-            segment.largest_at,
-            time::utc(newest)
-        ),
+    let expires_at = newest.saturating_add(retention_ms).saturating_add(1);
+    let reason = if segment.max_timestamp < 0 {
+        "its records have no timestamps, so the file's modification time counts".to_owned()
+    } else {
+        let offset = segment.offset_of_max_timestamp;
+        format!("its newest record, offset {offset}, is from {}", time::utc(newest))
     };
-    Ok(writeln!(
+    writeln!(
         out,
-        "  by time: {}segment {} expires next, at {} (in {}); {holder}",
+        "  by time: {}segment {} expires next, at {} (in {}); {reason}",
         if is_active { "the active " } else { "" },
         segment.base,
-        time::utc(due),
-        time::span(due.saturating_sub(now)),
-    )?)
+        time::utc(expires_at),
+        time::span(expires_at.saturating_sub(now)),
+    )?;
+    Ok(())
 }
 
-fn by_size(
-    segments: &[Segment],
-    gone: usize,
+/// Shows when `retention.bytes` deletes the oldest of the segments that have not expired.
+fn show_expiry_by_size(
+    remaining: &[Segment],
     config: &LogConfig,
     out: &mut dyn Write,
 ) -> Result<(), ExplainError> {
     let Some(limit) = config.retention_bytes else {
-        return Ok(writeln!(out, "  by size: never (retention.bytes is unlimited)")?);
+        writeln!(out, "  by size: never (retention.bytes is unlimited)")?;
+        return Ok(());
     };
-    let left: u64 = segments.iter().skip(gone).map(Segment::bytes).sum();
-    let oldest = segments.get(gone).map_or(0, Segment::bytes);
-    let base = segments.get(gone).map_or(0, |it| it.base);
-    let missing = (limit.0 + oldest).saturating_sub(left);
-    Ok(writeln!(
+    let oldest = &remaining[0];
+    let log_bytes: u64 = remaining.iter().map(Segment::bytes).sum();
+    let bytes_until_deletion = (limit.0 + oldest.bytes()).saturating_sub(log_bytes);
+    writeln!(
         out,
-        "  by size: the log has {} bytes; segment {base} is deleted after {} more bytes, when the \
+        "  by size: the log has {} bytes; segment {} is deleted after {} more bytes, when the \
          newer segments have {}",
-        grouped(left),
-        grouped(missing),
+        grouped(log_bytes),
+        oldest.base,
+        grouped(bytes_until_deletion),
         grouped(limit.0),
-    )?)
+    )?;
+    Ok(())
 }
 
-/// From `log-start-offset-checkpoint` beside the folder, or from the config of a store's log.
-fn log_start(folder: &Path) -> Option<Offset> {
+/// Reads the log start offset from `log-start-offset-checkpoint` beside the folder. In a store of
+/// the library, the log's config file has the offset instead.
+fn read_log_start(folder: &Path) -> Option<Offset> {
     let folder = std::path::absolute(folder).ok()?;
-    if store::is_store(folder.parent()?) {
-        return Some(store::config_in(&folder).ok()??.log_start);
+    let root = folder.parent()?;
+    if store::is_store(root) {
+        let Ok(Some(log_config)) = store::config_in(&folder) else { return None };
+        return Some(log_config.log_start);
     }
-    let of = PartitionDirectory::parse(folder.file_name()?.to_str()?).ok()?;
-    let bytes = read_whole(&folder.parent()?.join(checkpoint::LOG_STARTS)).ok()?;
+
+    let name = PartitionDirectory::parse(folder.file_name()?.to_str()?).ok()?;
+    let bytes = read_whole(&root.join(checkpoint::LOG_STARTS)).ok()?;
     let lines = checkpoint::parse_offsets(&bytes).ok()?;
-    let line = lines.iter().find(|it| it.topic == of.topic && it.partition == of.partition)?;
+    let line =
+        lines.iter().find(|line| line.topic == name.topic && line.partition == name.partition)?;
     Some(line.offset)
 }
 
-/// What will seal the active segment.
+/// The room that the active segment has left, and the configs that the forecast of its roll needs.
+#[derive(Clone, Copy)]
+struct RollLimits {
+    bytes_left: u64,
+    segment_ms: i64,
+    /// The number of entries that fit into the fuller of the two indexes.
+    index_entries_left: u64,
+    /// The least number of batch bytes between two index entries.
+    index_interval_bytes: u64,
+}
+
+/// Shows the three conditions under which the active segment rolls, and which one comes first.
 ///
 /// # Errors
 /// [`ExplainError::Output`].
@@ -196,105 +221,112 @@ pub fn roll(
     out: &mut dyn Write,
 ) -> Result<(), ExplainError> {
     let Some(active) = segments.last() else { return Ok(()) };
+    let base = active.base;
     if active.bytes() == 0 {
-        let base = active.base;
-        return Ok(writeln!(out, "The active segment, {base}, does not roll while it is empty")?);
+        writeln!(out, "The active segment, {base}, does not roll while it is empty")?;
+        return Ok(());
     }
-    writeln!(out, "The active segment, {}, rolls before the next batch that", active.base)?;
+    writeln!(out, "The active segment, {base}, rolls before the next batch that")?;
+
+    let bytes_left = config.segment_bytes.0.saturating_sub(active.bytes());
     writeln!(
         out,
         "  - is larger than {} bytes (segment.bytes is {}, and {} are used), or",
-        grouped(config.segment_bytes.0.saturating_sub(active.bytes())),
+        grouped(bytes_left),
         grouped(config.segment_bytes.0),
         grouped(active.bytes()),
     )?;
-    let limit = i64::try_from(config.segment_ms).unwrap_or(i64::MAX);
-    match active.first.map(|batch| batch.max_timestamp).filter(|it| 0 <= *it) {
-        Some(first) => {
-            let due = first.saturating_add(limit);
-            writeln!(
-                out,
-                "  - has a record newer than {} (segment.ms after the first batch's {}, which is \
-                 {}), or",
-                time::utc(due),
-                time::utc(first),
-                match due.saturating_sub(now) {
-                    left if 0 < left => format!("in {}", time::span(left)),
-                    over => format!("{} ago", time::span(-over)),
-                },
-            )?;
-        }
-        None => writeln!(
+
+    let segment_ms = i64::try_from(config.segment_ms).unwrap_or(i64::MAX);
+    if let Some(first_batch) = first_batch_with_timestamp(active) {
+        let due = first_batch.max_timestamp.saturating_add(segment_ms);
+        let ms_left = due.saturating_sub(now);
+        let relative_time = if 0 < ms_left {
+            format!("in {}", time::span(ms_left))
+        } else {
+            format!("{} ago", time::span(-ms_left))
+        };
+        writeln!(
+            out,
+            "  - has a record newer than {} (segment.ms after the first batch's {}, which is \
+             {relative_time}), or",
+            time::utc(due),
+            time::utc(first_batch.max_timestamp),
+        )?;
+    } else {
+        writeln!(
             out,
             "  - comes {} after the segment was made (its first batch has no time), or",
-            time::span(limit),
-        )?,
+            time::span(segment_ms),
+        )?;
     }
-    let room = |entry_bytes: usize, used: usize, kept: u64| {
-        let most = config.segment_index_bytes.0 / u64_of(entry_bytes);
-        most.saturating_sub(u64_of(used) + kept)
+
+    let free_entries = |entry_bytes: usize, used: usize| {
+        let capacity = config.segment_index_bytes.0 / u64_of(entry_bytes);
+        capacity.saturating_sub(u64_of(used))
     };
-    let offsets = room(OFFSET_ENTRY_BYTES, active.offsets.len(), 0);
-    let times = room(TIME_ENTRY_BYTES, active.times.len(), 1);
+    let offset_entries_left = free_entries(OFFSET_ENTRY_BYTES, active.offset_index.len());
+    // The time index reserves one entry for the roll.
+    let time_entries_left = free_entries(TIME_ENTRY_BYTES, active.time_index.len() + 1);
     writeln!(
         out,
         "  - comes when an index is full: there is room for {} entries in the offset index and {} \
          in the time index",
-        grouped(offsets),
-        grouped(times),
+        grouped(offset_entries_left),
+        grouped(time_entries_left),
     )?;
-    let left = Left {
-        bytes: config.segment_bytes.0.saturating_sub(active.bytes()),
-        segment_ms: limit,
-        entries: offsets.min(times),
-        entry_bytes: config.index_interval_bytes.0,
+
+    let limits = RollLimits {
+        bytes_left,
+        segment_ms,
+        index_entries_left: offset_entries_left.min(time_entries_left),
+        index_interval_bytes: config.index_interval_bytes.0,
     };
-    Ok(writeln!(out, "  {}", first_reason(active, left, now))?)
+    writeln!(out, "  {}", forecast_roll(active, limits, now))?;
+    Ok(())
 }
 
-/// What the active segment still has room for.
-#[derive(Clone, Copy)]
-struct Left {
-    bytes: u64,
-    segment_ms: i64,
-    entries: u64,
-    /// Bytes of batches between two entries, at least.
-    entry_bytes: u64,
+/// Returns the first batch of a segment, unless that batch has no timestamp.
+fn first_batch_with_timestamp(segment: &Segment) -> Option<Batch> {
+    segment.first_batch.filter(|batch| 0 <= batch.max_timestamp)
 }
 
-/// Which of the reasons comes first when records go on to come as they did.
-fn first_reason(active: &Segment, left: Left, now: i64) -> String {
-    let Some(first) = active.first.filter(|it| 0 <= it.max_timestamp) else {
+/// Says which limit the active segment reaches first, if records keep arriving at the same rate.
+fn forecast_roll(active: &Segment, limits: RollLimits, now: i64) -> String {
+    let Some(first_batch) = first_batch_with_timestamp(active) else {
         return "no forecast is possible, because the first batch has no timestamp".to_owned();
     };
-    let due = first.max_timestamp.saturating_add(left.segment_ms);
-    if due < now {
+    let time_limit_at = first_batch.max_timestamp.saturating_add(limits.segment_ms);
+    if time_limit_at < now {
         return "segment.ms has passed, so the next batch with a current timestamp rolls the segment"
             .to_owned();
     }
-    let newest = active.largest_timestamp;
-    let span = newest.saturating_sub(first.first_timestamp);
-    let Some(span) = u64::try_from(span).ok().filter(|it| 0 < *it) else {
+    let elapsed_ms = active.max_timestamp.saturating_sub(first_batch.first_timestamp);
+    if elapsed_ms <= 0 {
         return "no forecast is possible, because all records in the segment have the same timestamp"
             .to_owned();
+    }
+
+    // Returns the time at which so many more bytes will have been written.
+    let time_after = |more_bytes: u64| {
+        let elapsed_ms = u128::from(elapsed_ms.unsigned_abs());
+        let ms = u128::from(more_bytes) * elapsed_ms / u128::from(active.bytes().max(1));
+        active.max_timestamp.saturating_add(i64::try_from(ms).unwrap_or(i64::MAX))
     };
-    // Of what comes at the pace of the segment so far.
-    let until = |room: u64| {
-        let ms = u128::from(room) * u128::from(span) / u128::from(active.bytes().max(1));
-        newest.saturating_add(i64::try_from(ms).unwrap_or(i64::MAX))
-    };
-    let entries = u64_of(active.offsets.len().max(1));
-    let entry_bytes = left.entry_bytes.max(active.bytes() / entries);
+    let entries_so_far = u64_of(active.offset_index.len().max(1));
+    let bytes_per_entry = limits.index_interval_bytes.max(active.bytes() / entries_so_far);
+    let bytes_until_index_is_full = limits.index_entries_left.saturating_mul(bytes_per_entry);
+
     let candidates = [
-        (until(left.bytes), "the size limit"),
-        (due, "the time limit"),
-        (until(left.entries.saturating_mul(entry_bytes)), "a full index"),
+        (time_after(limits.bytes_left), "the size limit"),
+        (time_limit_at, "the time limit"),
+        (time_after(bytes_until_index_is_full), "a full index"),
     ];
-    let (at, what) = candidates.into_iter().min_by_key(|it| it.0).expect("there are three");
+    let (at, cause) = candidates.into_iter().min_by_key(|(at, _)| *at).expect("there are three");
     format!(
-        "at the write rate so far ({} bytes in {}), {what} comes first, about {}",
+        "at the write rate so far ({} bytes in {}), {cause} comes first, about {}",
         grouped(active.bytes()),
-        time::span(i64::try_from(span).unwrap_or(i64::MAX)),
+        time::span(elapsed_ms),
         time::utc(at),
     )
 }

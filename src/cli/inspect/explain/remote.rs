@@ -1,4 +1,5 @@
-//! The part of a tiered log that is in the bucket.
+//! Explains the part of a tiered log that is in the bucket. The partition's catalog lists that
+//! part.
 
 use std::io::{self, Write};
 
@@ -7,21 +8,18 @@ use crate::broker::files::catalog::StoredCatalog;
 use crate::format::remote::{ObjectKind, Span};
 use crate::inspect::words::plural;
 
-/// Describes the catalog, and the two retentions.
+/// Summarises the catalog, and explains how retention and local retention differ.
 pub fn describe(stored: &StoredCatalog, out: &mut dyn Write) -> io::Result<()> {
     let StoredCatalog { catalog, local_base } = stored;
-    let start = catalog.log_start;
-    let count = plural(catalog.segments.len(), "segment");
+    let log_start = catalog.log_start;
+    let local_start = log_start.max(*local_base);
     writeln!(out, "Bucket")?;
+    writeln!(out, "  the log starts at offset {log_start}, and on the disk at {local_start}")?;
     writeln!(
         out,
-        "  the log starts at offset {start}, and on the disk at {}",
-        start.max(*local_base)
-    )?;
-    writeln!(
-        out,
-        "  the bucket has {} in {count}, up to before offset {}",
+        "  the bucket has {} in {}, up to before offset {}",
         size(catalog.size().0),
+        plural(catalog.segments.len(), "segment"),
         catalog.end
     )?;
     writeln!(
@@ -31,18 +29,15 @@ pub fn describe(stored: &StoredCatalog, out: &mut dyn Write) -> io::Result<()> {
     )
 }
 
-/// Names the first segment that is only in the bucket and has the target. Returns whether one has.
+/// Shows the lookup of `target` in a segment that is only in the bucket.
 pub fn lookup(
-    stored: Option<&StoredCatalog>,
+    stored: &StoredCatalog,
+    span: &Span,
     target: &str,
-    has_target: &dyn Fn(&Span) -> bool,
     out: &mut dyn Write,
-) -> io::Result<bool> {
-    let Some(stored) = stored else { return Ok(false) };
-    let Some(span) = stored.evicted().find(has_target) else { return Ok(false) };
+) -> io::Result<()> {
     let key = stored.catalog.partition.key(&span.segment, ObjectKind::Log);
     writeln!(out, "The way to {target}")?;
     writeln!(out, "  1. catalog: segment {} is only in the bucket ({key})", span.segment.base)?;
-    writeln!(out, "  2. the table at the end of its .indexes object names the block to download")?;
-    Ok(true)
+    writeln!(out, "  2. the table at the end of its .indexes object names the block to download")
 }

@@ -1,8 +1,9 @@
-//! Times and spans as people read them.
+//! Formats times and durations for people.
 
 use crate::query::time::{self, DAY_MS, HOUR_MS, MINUTE_MS, SECOND_MS};
 
-/// A time in UTC to the millisecond, as a sentence has it; what it isn't says so.
+/// Formats a timestamp in UTC, such as `2023-11-14 22:13:20.123`. A negative timestamp becomes
+/// `no time`.
 pub fn utc(ms: i64) -> String {
     if ms < 0 {
         return "no time".to_owned();
@@ -10,25 +11,23 @@ pub fn utc(ms: i64) -> String {
     time::utc(ms).replace('T', " ").trim_end_matches('Z').to_owned()
 }
 
-/// A span in its two largest units.
+/// Formats a duration in its largest unit and the next smaller one, such as `1 min 1 s`. A negative
+/// duration becomes `0 ms`.
 pub fn span(ms: i64) -> String {
-    let ms = ms.max(0);
     let units = [(DAY_MS, "d"), (HOUR_MS, "h"), (MINUTE_MS, "min"), (SECOND_MS, "s"), (1, "ms")];
-    let mut left = ms;
-    let mut parts = Vec::new();
-    for (length, name) in units {
-        let count = left / length;
-        left %= length;
+    let Some(largest) = units.iter().position(|(unit_ms, _)| *unit_ms <= ms) else {
+        return "0 ms".to_owned();
+    };
+    let (unit_ms, unit) = units[largest];
+    let mut text = format!("{} {unit}", ms / unit_ms);
+
+    if let Some((smaller_ms, smaller_unit)) = units.get(largest + 1) {
+        let count = ms % unit_ms / smaller_ms;
         if count != 0 {
-            parts.push(format!("{count} {name}"));
-        } else if !parts.is_empty() {
-            break;
-        }
-        if parts.len() == 2 {
-            break;
+            text.push_str(&format!(" {count} {smaller_unit}"));
         }
     }
-    if parts.is_empty() { "0 ms".to_owned() } else { parts.join(" ") }
+    text
 }
 
 #[cfg(test)]

@@ -23,7 +23,7 @@ pub struct Repair {
 }
 
 impl Repair {
-    /// What is to be done.
+    /// Converts the arguments to the options of the tool.
     pub fn options(&self) -> RepairOptions {
         RepairOptions {
             directory: self.directory.clone(),

@@ -1,11 +1,11 @@
-//! The checkpoints in a log directory's root, after its partitions were repaired: none may promise
-//! more than is there now.
+//! Adjusts the offset checkpoints at the root of a log directory after its partitions have been
+//! repaired. No checkpoint may name an offset that its log no longer has.
 
 use std::fs;
 use std::io;
 use std::path::Path;
 
-use super::RepairError;
+use super::{RepairError, io_error};
 use crate::broker::files::checksums::{Known, Replacement};
 use crate::broker::files::foreign_start::noted_start;
 use crate::disk::log_file::read_whole;
@@ -17,19 +17,25 @@ use crate::units::Offset;
 
 const NAMES: [&str; 4] = [RECOVERY_POINTS, LOG_STARTS, HIGH_WATERMARKS, FIRST_DIRTY];
 
-/// A partition as it is now.
+/// The offsets of a partition after its repair.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Repaired {
-    /// Which.
     pub partition: PartitionDirectory,
-    /// Its first offset.
+    /// The lowest offset that the log start may have.
     pub start: Offset,
-    /// The one behind its last.
+    /// The offset after the last record.
     pub end: Offset,
 }
 
-/// Brings the checkpoints below `root` in line with the partitions, and says what it did. What is
-/// changed is copied to `backup` first, if there is one.
+/// A checkpoint whose offsets have been moved into the ranges of their logs.
+struct Clamped {
+    lines: Vec<PartitionOffset>,
+    /// A line of the report for each offset that has changed.
+    changes: Vec<String>,
+}
+
+/// Brings the checkpoints in `root` in line with the partitions, and returns the lines for the
+/// report. If there is a `backup` folder, each file is copied there before it is changed.
 ///
 /// # Errors
 /// [`RepairError::Io`].
@@ -38,78 +44,88 @@ pub fn clamp_all(
     repaired: &[Repaired],
     backup: Option<&Path>,
 ) -> Result<Vec<String>, RepairError> {
-    let mut said = Vec::new();
+    let mut report = Vec::new();
     for name in NAMES {
         let path = root.join(name);
-        let failed = |what| {
-            let path = path.clone();
-            move |error| RepairError::Io { what, path, error }
-        };
         let mut bytes = match read_whole(&path) {
+            Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-            read => read.map_err(failed("read"))?,
+            Err(error) => return Err(io_error("read", &path)(error)),
         };
-        let known = Known::load(root);
-        let verdict = known.check(name, &mut bytes);
-        let unconfirmed_in = (name == LOG_STARTS && !verdict.is_own).then_some(root);
-        let parsed = checkpoint::parse_offsets(&bytes)
-            .map(|lines| clamped(name, unconfirmed_in, lines, repaired));
-        if verdict.is_damaged {
-            said.push(format!("{name}: it did not match its checksum, and is rebuilt"));
-        } else if parsed.as_ref().is_ok_and(|(_, changes)| changes.is_empty()) {
+        let checksums = Known::load(root);
+        let provenance = checksums.check(name, &mut bytes);
+        let is_own_file = provenance.is_own;
+        let clamped = checkpoint::parse_offsets(&bytes)
+            .map(|lines| clamp(root, name, is_own_file, lines, repaired));
+
+        let is_unchanged = clamped.as_ref().is_ok_and(|clamped| clamped.changes.is_empty());
+        if provenance.is_damaged {
+            report.push(format!("{name}: it did not match its checksum, and is rebuilt"));
+        } else if is_unchanged {
             continue;
         }
         if let Some(backup) = backup {
-            fs::copy(&path, backup.join(name)).map_err(failed("copy"))?;
+            fs::copy(&path, backup.join(name)).map_err(io_error("copy", &path))?;
         }
-        match parsed {
-            Ok((lines, changes)) => {
+
+        match clamped {
+            Ok(Clamped { lines, changes }) => {
                 let text = checkpoint::print_offsets(&lines);
-                let file = [Replacement { name, text, is_confirmed: verdict.is_confirmed }];
-                if verdict.is_own {
-                    known.announce(&file).map_err(io::Error::other).map_err(failed("write"))?;
+                let replacement = Replacement { name, text, is_confirmed: provenance.is_confirmed };
+                if is_own_file {
+                    let announced = checksums.announce(std::slice::from_ref(&replacement));
+                    announced.map_err(io::Error::other).map_err(io_error("write", &path))?;
                 }
-                fs::write(&path, &file[0].text).map_err(failed("write"))?;
-                said.extend(changes);
+                fs::write(&path, &replacement.text).map_err(io_error("write", &path))?;
+                report.extend(changes);
             }
             Err(error) => {
-                fs::remove_file(&path).map_err(failed("remove"))?;
-                let costs = match name {
+                fs::remove_file(&path).map_err(io_error("remove", &path))?;
+                let consequence = match name {
                     LOG_STARTS => "records that were deleted before may be seen again",
                     _ => "the next start finds out what it said",
                 };
-                said.push(format!("{name}: {error}: removed; {costs}"));
+                report.push(format!("{name}: {error}: removed; {consequence}"));
             }
         }
     }
-    Ok(said)
+    Ok(report)
 }
 
-/// The lines with offsets that lie in their logs, and what was changed of them. A log start
-/// beyond the end that no checksum confirms would remove all records, so the folder's is taken.
-fn clamped(
+/// Moves each offset of the checkpoint `name` into the range of its log. `is_own_file` says
+/// whether uringlog wrote the file last, in which case a checksum covers the file.
+fn clamp(
+    root: &Path,
     name: &str,
-    unconfirmed_in: Option<&Path>,
+    is_own_file: bool,
     mut lines: Vec<PartitionOffset>,
     repaired: &[Repaired],
-) -> (Vec<PartitionOffset>, Vec<String>) {
+) -> Clamped {
+    let is_log_starts = name == LOG_STARTS;
     let mut changes = Vec::new();
     for line in &mut lines {
-        let is_it = |it: &&Repaired| {
-            (&it.partition.topic, it.partition.partition) == (&line.topic, line.partition)
+        let is_log_of_line = |log: &&Repaired| {
+            log.partition.topic == line.topic && log.partition.partition == line.partition
         };
-        let Some(now) = repaired.iter().find(is_it) else { continue };
-        let first = if name == LOG_STARTS { now.start } else { Offset(0) };
-        let root = unconfirmed_in.filter(|_| now.end < line.offset);
-        let noted = root.and_then(|it| noted_start(&it.join(now.partition.to_string())));
-        let offset = noted.unwrap_or(line.offset).clamp(first, now.end.max(first));
+        let Some(log) = repaired.iter().find(is_log_of_line) else { continue };
+
+        // A log start beyond the end would remove all records. Unless a checksum confirms such a
+        // start, it is replaced by the offset at which the folder's leader epochs begin.
+        let mut offset = line.offset;
+        if is_log_starts && !is_own_file && log.end < offset {
+            let folder = root.join(log.partition.to_string());
+            offset = noted_start(&folder).unwrap_or(offset);
+        }
+
+        let lowest = if is_log_starts { log.start } else { Offset(0) };
+        offset = offset.clamp(lowest, log.end.max(lowest));
         if offset != line.offset {
             let PartitionOffset { topic, partition, offset: before } = line;
             changes.push(format!("{name}: {topic}-{partition} {before} is {offset} now"));
             line.offset = offset;
         }
     }
-    (lines, changes)
+    Clamped { lines, changes }
 }
 
 #[cfg(test)]
@@ -130,9 +146,9 @@ mod tests {
         write(LOG_STARTS, "0\n1\nt 0 3\n").expect("written");
         write(NAMES[2], "0\n1\nt 0 50\n").expect("written");
         write(NAMES[3], "nonsense").expect("written");
-        let said = clamp_all(root.path(), &[repaired("t-0", 10, 50)], Some(backup.path()));
-        let said = said.expect("clamped");
-        assert_eq!(said.len(), 3, "{said:?}");
+        let report = clamp_all(root.path(), &[repaired("t-0", 10, 50)], Some(backup.path()));
+        let report = report.expect("clamped");
+        assert_eq!(report.len(), 3, "{report:?}");
         let read = |name: &str| fs::read_to_string(root.path().join(name)).unwrap_or_default();
         assert_eq!(read(NAMES[0]), "0\n2\nt 0 50\nelsewhere 3 500\n");
         assert_eq!(read(LOG_STARTS), "0\n1\nt 0 10\n");

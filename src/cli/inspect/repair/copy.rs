@@ -1,17 +1,17 @@
-//! Copies of folders, holes and all.
+//! Copies folders and files, and preserves the holes of sparse files.
 
 use std::fs;
-use std::io;
+use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use super::RepairError;
+use super::{RepairError, io_error};
 use crate::disk::log_file::{open_regular, written};
 use crate::format::names::{PartitionDirectory, SegmentFile};
 use crate::format::root_files;
 use crate::logger;
 
-/// Whether `to` may hold a copy of `from`.
+/// Checks that a copy of `from` may be made at `to`, which must be new and lie outside `from`.
 ///
 /// # Errors
 /// [`RepairError::Exists`], [`RepairError::Inside`].
@@ -19,86 +19,90 @@ pub fn check(from: &Path, to: &Path) -> Result<(), RepairError> {
     if to.exists() {
         return Err(RepairError::Exists(to.to_owned()));
     }
-    if resolved(to).starts_with(resolved(from)) {
+    if resolve(to).starts_with(resolve(from)) {
         return Err(RepairError::Inside(to.to_owned()));
     }
     Ok(())
 }
 
-/// The path without `..` and links. Its end need not be there yet: the part that is there says what
-/// the rest hangs on.
-fn resolved(path: &Path) -> PathBuf {
-    let whole = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-    let there = whole.ancestors().find_map(|part| Some((part, fs::canonicalize(part).ok()?)));
-    match there {
-        Some((part, real)) => real.join(whole.strip_prefix(part).unwrap_or(Path::new(""))),
-        None => whole,
+/// Resolves `..` and links in a path whose end need not exist yet. The longest prefix that exists
+/// is canonicalised, and the rest is appended to it.
+fn resolve(path: &Path) -> PathBuf {
+    let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    for ancestor in absolute.ancestors() {
+        if let Ok(canonical) = fs::canonicalize(ancestor) {
+            let rest = absolute.strip_prefix(ancestor).unwrap_or(Path::new(""));
+            return canonical.join(rest);
+        }
     }
+    absolute
 }
 
-/// Copies a folder with everything in it.
+/// Copies a folder recursively, except for lock files. Links are followed.
 ///
 /// # Errors
 /// [`RepairError::Io`].
 pub fn tree(from: &Path, to: &Path) -> Result<(), RepairError> {
-    below(from, to, &mut Vec::new())
+    copy_folder(from, to, &mut Vec::new())
 }
 
-/// `above` are the folders on the way here: links may lead elsewhere, but not back to one of them.
-fn below(from: &Path, to: &Path, above: &mut Vec<PathBuf>) -> Result<(), RepairError> {
-    let failed = |what, path: &Path| {
-        let path = path.to_owned();
-        move |error| RepairError::Io { what, path, error }
-    };
-    let real = fs::canonicalize(from).map_err(failed("read", from))?;
-    if above.contains(&real) {
+/// `ancestors` has the canonical paths of the folders that the recursion is in. A link may lead
+/// anywhere but back to one of these folders.
+fn copy_folder(from: &Path, to: &Path, ancestors: &mut Vec<PathBuf>) -> Result<(), RepairError> {
+    let canonical = fs::canonicalize(from).map_err(io_error("read", from))?;
+    if ancestors.contains(&canonical) {
         let error = io::Error::other("it leads back to a folder that it lies in");
-        return Err(failed("copy", from)(error));
+        return Err(io_error("copy", from)(error));
     }
-    above.push(real);
-    let mode = from.metadata().map_err(failed("read", from))?.mode() | 0o700;
-    fs::DirBuilder::new().recursive(true).mode(mode).create(to).map_err(failed("create", to))?;
-    for entry in fs::read_dir(from).map_err(failed("read", from))? {
-        let source = entry.map_err(failed("read", from))?.path();
-        let target = to.join(source.file_name().unwrap_or_default());
-        if is_passed_over(&source) {
+    ancestors.push(canonical);
+
+    let mode = from.metadata().map_err(io_error("read", from))?.mode() | 0o700;
+    fs::DirBuilder::new().recursive(true).mode(mode).create(to).map_err(io_error("create", to))?;
+    for entry in fs::read_dir(from).map_err(io_error("read", from))? {
+        let source = entry.map_err(io_error("read", from))?.path();
+        let name = source.file_name().unwrap_or_default();
+        let target = to.join(name);
+        if is_foreign_and_unreadable(&source) {
             logger::warn!("{source:?} is no part of a log and can't be read: it is not copied");
         } else if source.is_dir() {
-            below(&source, &target, above)?;
-        } else if source.file_name().is_none_or(|name| name != root_files::LOCK) {
-            file(&source, &target).map_err(failed("copy", &source))?;
+            copy_folder(&source, &target, ancestors)?;
+        } else if name != root_files::LOCK {
+            file(&source, &target).map_err(io_error("copy", &source))?;
         }
     }
-    above.pop();
+
+    ancestors.pop();
     Ok(())
 }
 
-/// Strangers that can't be copied: another user's `lost+found`, a socket, a link to nowhere.
-fn is_passed_over(path: &Path) -> bool {
+/// Whether a path is no part of a log directory and can't be copied. Examples are another user's
+/// `lost+found`, a socket, and a dangling link.
+fn is_foreign_and_unreadable(path: &Path) -> bool {
+    const KNOWN_ENDINGS: [&str; 4] = [".journal", ".metadata", ".properties", "checkpoint"];
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let is_ours = SegmentFile::parse(&name).is_some()
         || PartitionDirectory::parse(&name).is_ok()
-        || [".journal", ".metadata", ".properties", "checkpoint"]
-            .iter()
-            .any(|it| name.ends_with(it));
+        || KNOWN_ENDINGS.iter().any(|ending| name.ends_with(ending));
     !is_ours && !path.is_file() && fs::read_dir(path).is_err()
 }
 
-/// Copies a file: only where something was written, so that a sparse index stays one.
+/// Copies a file durably. Only the ranges with data are copied, so that a sparse index stays
+/// sparse.
 pub fn file(from: &Path, to: &Path) -> io::Result<()> {
     let (mut source, length) = open_regular(from)?;
     let mode = (source.metadata()?.mode() & 0o666) | 0o600;
-    let target = fs::File::options().write(true).create_new(true).mode(mode).open(to)?;
+    let mut target = fs::File::options().write(true).create_new(true).mode(mode).open(to)?;
     target.set_len(length)?;
+
     let mut at = 0;
     while let Some((start, end)) = written(&source, at, length)? {
-        io::Seek::seek(&mut source, io::SeekFrom::Start(start))?;
-        let mut out = &target;
-        io::Seek::seek(&mut out, io::SeekFrom::Start(start))?;
-        io::copy(&mut io::Read::take(&mut source, end - start), &mut out)?;
+        source.seek(SeekFrom::Start(start))?;
+        target.seek(SeekFrom::Start(start))?;
+        io::copy(&mut source.by_ref().take(end - start), &mut target)?;
         at = end;
     }
-    // Retention goes by it where records have no timestamps.
+
+    // Retention uses the modification time for records that have no timestamps.
     target.set_modified(source.metadata()?.modified()?)?;
     target.sync_all()
 }

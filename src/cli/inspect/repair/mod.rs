@@ -1,10 +1,10 @@
-//! `uringlog repair`: a log directory brought in order without a server, in a copy, or in place
-//! with a backup of every partition that is changed.
+//! `uringlog repair`: repairs a log directory without a server. It works either on a copy, or in
+//! place after it has backed up every partition.
 //!
-//! The work is that of a start which trusts nothing: every checksum is
-//! computed, torn tails are cut off, damaged ranges set aside in files of their own, indexes and
-//! producer snapshots rebuilt. What was lost is said exactly, and stays as [`REPORT_FILE`] with the
-//! copy, or with the backup.
+//! The work is that of a server's start which trusts nothing. Every checksum is computed, torn
+//! tails are cut off, damaged ranges are set aside in files of their own, and indexes and producer
+//! snapshots are rebuilt. The report says exactly what was lost, and is saved as [`REPORT_FILE`]
+//! with the copy or with the backup.
 
 pub mod args;
 mod checkpoints;
@@ -12,6 +12,7 @@ mod copy;
 mod journals;
 
 use std::io::{self, Write};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -34,6 +35,7 @@ use crate::inspect::lost_catalog;
 use crate::inspect::places::{backup_of, named, parent, partition_of, root_of};
 use crate::inspect::reached::{Reached, topic_id_of};
 use crate::inspect::restored;
+use crate::inspect::words::plural;
 use crate::internals::coordinator_log;
 use crate::internals::losses::LossReport;
 use crate::internals::writeback_errors;
@@ -43,47 +45,49 @@ use crate::log::{JournalError, JournalReplay, LogSpec, OpenError, PartitionLog, 
 use crate::sorting::DynSort;
 use crate::units::{LeaderEpoch, Offset, Timestamp, TopicId};
 
-/// Files that are open at the same time, at most.
+/// The most files that are open at the same time.
 const FILES_MAX: usize = 64;
-/// Exit status when something could not be repaired, or nothing at all.
+/// The exit status if a partition could not be repaired, or if the repair could not run at all.
 pub const NOT_REPAIRED: u8 = 2;
-/// What was done, as it was printed. Kafka passes over files in a log directory's root.
+/// The name of the file that keeps the printed report. Kafka ignores unknown files at the root of a
+/// log directory.
 pub const REPORT_FILE: &str = root_files::REPAIR_REPORT;
 
-/// What the command line says.
+/// The options of `uringlog repair`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RepairOptions {
     /// A log directory, or the folder of one partition.
     pub directory: PathBuf,
-    /// Where the repaired copy goes; `None` repairs in place.
+    /// The path of the repaired copy. `None` repairs in place.
     pub to: Option<PathBuf>,
     /// The time of the repair, in ms since 1970.
     pub now: i64,
 }
 
-/// Why a repair ends early.
+/// The reason why a repair ends early.
 #[derive(Debug, thiserror::Error)]
 pub enum RepairError {
-    /// A file or folder.
+    /// An operation on a file or folder has failed.
     #[error("cannot {what} {}: {error}", path.display())]
     Io {
-        /// Read, copy, ...
+        /// The operation as a verb, such as "read" or "copy".
         what: &'static str,
-        /// Which.
+        /// The file or folder.
         path: PathBuf,
-        /// As the system says.
+        /// The operating system's error.
         error: io::Error,
     },
-    /// The copy would be mixed with what is there.
+    /// The path for the copy or the backup exists, so old and new files would be mixed.
     #[error("{} is there already: move it away, or give --to a new folder", .0.display())]
     Exists(PathBuf),
-    /// A copy inside of what is copied.
+    /// The path for the copy lies inside the directory that is copied.
     #[error(
         "{} lies inside of the directory that is repaired: name a place outside of it",
         .0.display()
     )]
     Inside(PathBuf),
-    /// Its replicas heal from their leaders.
+    /// The directory belongs to a cluster's broker, whose replicas heal from their leaders. It is
+    /// not repaired in place.
     #[error(
         "{} belongs to a broker of a cluster, so no record was changed; only its claim of a clean \
          stop is withdrawn. If another broker leads a damaged partition, move its folder out of \
@@ -100,10 +104,10 @@ pub enum RepairError {
     /// The commit journals can't be replayed.
     #[error(transparent)]
     Journal(#[from] JournalError),
-    /// Those of a copy can't.
+    /// The commit journals of the copy can't be replayed.
     #[error("{0}. The copy is made and not repaired: mend it, then repair it with --in-place")]
     CopiedJournal(JournalError),
-    /// Nothing to repair.
+    /// The directory has no logs to repair.
     #[error(
         "{} is no log directory and no folder of a partition: there is no .log file in it, nor in \
          a folder named like a partition (topic-0); name one with",
@@ -115,12 +119,17 @@ pub enum RepairError {
     Output(#[from] io::Error),
 }
 
-/// What came out.
+/// Returns a function for `map_err` that adds the operation and the path to an I/O error.
+fn io_error(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> RepairError {
+    move |error| RepairError::Io { what, path: path.to_owned(), error }
+}
+
+/// The overall result of a repair.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Outcome {
-    /// Partitions of which something is lost; the journals count as one.
+    /// The number of partitions that have lost records. Losses in the journals count as one more.
     pub lossy: usize,
-    /// Partitions that could not be repaired.
+    /// The number of partitions that could not be repaired.
     pub failed: usize,
 }
 
@@ -136,92 +145,149 @@ impl Outcome {
     }
 }
 
-/// Repairs, and says what was done to each partition.
+/// The kind of folder that the user has named.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    LogDirectory,
+    Partition,
+}
+
+impl Scope {
+    /// Refuses a directory without logs, before the directory is locked or copied.
+    fn of(source: &Path) -> Result<Scope, RepairError> {
+        if partition_of(source).is_some() && has_log(source) {
+            return Ok(Scope::Partition);
+        }
+        if list_partitions(source).is_ok_and(|folders| folders.is_empty()) {
+            return Err(RepairError::NoLogs(source.to_owned()));
+        }
+        Ok(Scope::LogDirectory)
+    }
+}
+
+/// The result of one partition's repair.
+#[derive(Default)]
+struct PartitionOutcome {
+    /// The offsets of the repaired log, to which the checkpoints are clamped.
+    repaired: Option<Repaired>,
+    is_lossy: bool,
+    has_failed: bool,
+}
+
+/// Repairs a directory, and reports what was done to each partition.
 ///
 /// # Errors
 /// [`RepairError`].
 pub fn run(options: &RepairOptions, out: &mut dyn Write) -> Result<Outcome, RepairError> {
     let source = &options.directory;
-    let is_single = is_one_partition(source)?;
-    let root = if is_single { root_of(source) } else { source.clone() };
-    // Before the copy: a server may be running, and what this promises must be there.
-    let reached = Reached::read(&root);
-    let (target, lock) = match &options.to {
-        Some(to) => (copied(source, to, is_single)?, None),
-        None => (source.clone(), Some(DirectoryLock::acquire(&root)?)),
+    let scope = Scope::of(source)?;
+    let source_root = match scope {
+        Scope::Partition => root_of(source),
+        Scope::LogDirectory => source.clone(),
     };
-    let held = match (&options.to, is_single) {
-        (None, _) => None,
-        (Some(_), true) => holder::of_partition(source),
-        (Some(_), false) => holder::of(source),
+    // These offsets are read before the copy is made. A server may be running, and the copy must
+    // contain every offset that was read here.
+    let reached = Reached::read(&source_root);
+
+    let mut report = Vec::new();
+    let mut lock = None;
+    let target = if let Some(to) = &options.to {
+        let copy = make_copy(source, to, scope)?;
+        warn_of_holder(source, scope, &mut report)?;
+        copy
+    } else {
+        lock = Some(DirectoryLock::acquire(&source_root)?);
+        source.clone()
     };
-    let folders = if is_single { vec![target.clone()] } else { partitions(&target)? };
+    let folders = match scope {
+        Scope::Partition => vec![target.clone()],
+        Scope::LogDirectory => list_partitions(&target)?,
+    };
     if folders.is_empty() {
         return Err(RepairError::NoLogs(source.clone()));
     }
-    let mut outcome = Outcome::default();
-    let mut report = Vec::new();
-    let mut repaired = Vec::new();
-    if let Some(held) = held {
-        writeln!(report, "{}: {held}", source.display())?;
+    if member::is_member(&source_root) {
+        keep_out_of_cluster(&source_root, &target, lock.as_ref(), &mut report)?;
     }
-    if member::is_member(&root) {
-        keep_out_of_cluster(&root, &target, lock.as_ref(), &mut report)?;
-    }
+
     let replayed = match options.to {
-        None => prepare_in_place(&root, &folders)?,
-        Some(_) if journals::are_live(&root) == Ok(false) => JournalReplay::default(),
-        Some(_) if is_single => {
-            let what = "commit journals may hold records that this copy lacks: repair all of it";
-            writeln!(report, "{}: {what}", root.display())?;
-            JournalReplay::default()
-        }
-        Some(_) => journals::replay(&target).map_err(RepairError::CopiedJournal)?,
+        None => back_up_and_replay(&source_root, &folders)?,
+        Some(_) => replay_in_copy(&source_root, &target, scope, &mut report)?,
     };
     if !replayed.is_uneventful() {
         writeln!(report, "{replayed}")?;
     }
-    if !is_single {
-        // The next start must look for itself: partitions may have been left as they are.
-        remove(&target.join(clean_shutdown::FILE_NAME))?;
+    if scope == Scope::LogDirectory {
+        // The next start must check every log, since some partitions may remain unrepaired.
+        remove_if_present(&target.join(clean_shutdown::FILE_NAME))?;
     }
-    let log_directory = if is_single { &*root } else { &*target };
+
+    let log_directory = match scope {
+        Scope::Partition => &source_root,
+        Scope::LogDirectory => &target,
+    };
+    let mut outcome = Outcome::default();
+    let mut repaired = Vec::new();
     for folder in &folders {
-        let lossy = outcome.lossy + usize::from(journals::settle(folder, &replayed, &mut report)?);
-        let one = repair(folder, options, &reached, log_directory, &mut outcome, &mut report)?;
-        repaired.extend(one);
-        outcome.lossy = outcome.lossy.max(lossy);
+        let had_conflicts = journals::resolve_conflicts(folder, &replayed, &mut report)?;
+        let partition = repair_partition(folder, options, &reached, log_directory, &mut report)?;
+        outcome.lossy += usize::from(had_conflicts || partition.is_lossy);
+        outcome.failed += usize::from(partition.has_failed);
+        repaired.extend(partition.repaired);
     }
-    // Beside what was saved, or beside what was made.
-    let backups = backup_of(&folders[0]);
-    let backups = options.to.is_none().then(|| parent(&backups));
-    if !is_single {
-        for what in checkpoints::clamp_all(&target, &repaired, backups.as_deref())? {
-            writeln!(report, "{what}")?;
+
+    // The report is saved with the copy, or else with the backup.
+    let report_folder = options.to.clone().unwrap_or_else(|| backup_root(&folders));
+    if scope == Scope::LogDirectory {
+        let backup = options.to.is_none().then_some(report_folder.as_path());
+        for line in checkpoints::clamp_all(&target, &repaired, backup)? {
+            writeln!(report, "{line}")?;
         }
     }
     writeln!(report, "{}", summary(folders.len(), outcome, &replayed))?;
-    out.write_all(&report)?;
-    let beside = backups.or_else(|| options.to.clone()).unwrap_or_default();
-    let path = beside.join(REPORT_FILE);
-    let failed = |error| RepairError::Io { what: "write", path: path.clone(), error };
-    std::fs::write(&path, &report).map_err(failed)?;
-    writeln!(out, "this report is saved in {}", path.display())?;
+    print_and_save(&report, &report_folder.join(REPORT_FILE), out)?;
     drop(lock);
-    Ok(Outcome { lossy: outcome.lossy + usize::from(replayed.is_lossy()), ..outcome })
+
+    outcome.lossy += usize::from(replayed.is_lossy());
+    Ok(outcome)
 }
 
-/// Refuses a directory without logs, before it is locked or copied.
-fn is_one_partition(source: &Path) -> Result<bool, RepairError> {
-    let is_single = partition_of(source).is_some() && has_log(source);
-    if !is_single && partitions(source).is_ok_and(|folders| folders.is_empty()) {
-        return Err(RepairError::NoLogs(source.to_owned()));
+/// Copies the source, and returns the path of the folder that is to be repaired.
+fn make_copy(source: &Path, to: &Path, scope: Scope) -> Result<PathBuf, RepairError> {
+    copy::check(source, to)?;
+    let target = match scope {
+        // The copy keeps the folder's name, because the name identifies the partition.
+        Scope::Partition => to.join(named(source).file_name().unwrap_or_default()),
+        Scope::LogDirectory => to.to_owned(),
+    };
+    if let Err(error) = copy::tree(source, &target) {
+        // `to` did not exist before, and half a copy would be in the way of the next attempt.
+        let _ = std::fs::remove_dir_all(to);
+        return Err(error);
     }
-    Ok(is_single)
+    if target.join(root_files::BACKUP_MANIFEST).exists() {
+        restored::mark(&target)?;
+    }
+    Ok(target)
 }
 
-/// A replica has to equal its leader's log, and a repair leaves gaps and markers of its own. So
-/// only a copy is repaired, and that can't join. `lock` is held for a repair in place.
+/// Adds a warning to the report if a process holds the lock of the directory that was copied.
+fn warn_of_holder(source: &Path, scope: Scope, report: &mut Vec<u8>) -> io::Result<()> {
+    let warning = match scope {
+        Scope::Partition => holder::of_partition(source),
+        Scope::LogDirectory => holder::of(source),
+    };
+    if let Some(warning) = warning {
+        writeln!(report, "{}: {warning}", source.display())?;
+    }
+    Ok(())
+}
+
+/// Keeps repaired logs out of a cluster. A replica has to equal its leader's log, and a repair
+/// leaves gaps and markers of its own.
+///
+/// A repair in place, for which `lock` is held, is refused. A copy loses the file that would let it
+/// join.
 fn keep_out_of_cluster(
     root: &Path,
     copy: &Path,
@@ -229,116 +295,135 @@ fn keep_out_of_cluster(
     report: &mut Vec<u8>,
 ) -> Result<(), RepairError> {
     if let Some(lock) = lock {
-        // Whoever repairs doubts the records, and its epoch would promise that none is lost.
-        let failed = |error| RepairError::Io { what: "write to", path: root.to_owned(), error };
-        lock.take_clean_marker().map_err(failed)?;
+        // The operator doubts the records, but the broker epoch in the marker of the clean stop
+        // would assure the controllers that no record is lost.
+        lock.take_clean_marker().map_err(io_error("write to", root))?;
         return Err(RepairError::Member(root.to_owned()));
     }
-    remove(&copy.join(member::FILE_NAME))?;
+
+    remove_if_present(&copy.join(member::FILE_NAME))?;
     let what = "a cluster's member: the copy may differ from the other replicas, and must not join";
-    Ok(writeln!(report, "{}: {what}", root.display())?)
+    writeln!(report, "{}: {what}", root.display())?;
+    Ok(())
 }
 
-fn summary(count: usize, Outcome { lossy, failed }: Outcome, replayed: &JournalReplay) -> String {
-    let partitions = if count == 1 { "partition" } else { "partitions" };
-    let more = if replayed.is_lossy() { "; a commit journal has losses" } else { "" };
-    format!("{count} {partitions}: {lossy} with losses, {failed} not repaired{more}")
-}
-
-/// Makes the copy that is to be repaired.
-fn copied(source: &Path, to: &Path, is_single: bool) -> Result<PathBuf, RepairError> {
-    copy::check(source, to)?;
-    // The name of a partition's folder says what it is.
-    let target = match is_single {
-        true => to.join(named(source).file_name().unwrap_or_default()),
-        false => to.to_owned(),
-    };
-    copy::tree(source, &target).inspect_err(|_| {
-        // Nothing was there before; half a copy would be in the way of the next try.
-        let _ = std::fs::remove_dir_all(to);
-    })?;
-    if target.join(root_files::BACKUP_MANIFEST).exists() {
-        restored::mark(&target)?;
+/// Prepares a repair in place: backs up the partitions and the journals, then replays the journals.
+fn back_up_and_replay(root: &Path, folders: &[PathBuf]) -> Result<JournalReplay, RepairError> {
+    let are_journals_live = journals::are_live(root)?;
+    for folder in folders {
+        let backup = backup_of(folder);
+        if backup.exists() {
+            return Err(RepairError::Exists(backup));
+        }
     }
-    Ok(target)
-}
-
-/// Makes the backups, then replays the journals.
-fn prepare_in_place(root: &Path, folders: &[PathBuf]) -> Result<JournalReplay, RepairError> {
-    let are_live = journals::are_live(root)?;
-    if let Some(backup) = folders.iter().map(|it| backup_of(it)).find(|it| it.exists()) {
-        return Err(RepairError::Exists(backup));
+    for folder in folders {
+        copy::tree(folder, &backup_of(folder))?;
     }
-    folders.iter().try_for_each(|folder| copy::tree(folder, &backup_of(folder)))?;
-    if !are_live {
+
+    if !are_journals_live {
         return Ok(JournalReplay::default());
     }
-    journals::back_up(root, &parent(&backup_of(&folders[0])))?;
+    journals::back_up(root, &backup_root(folders))?;
     Ok(journals::replay(root)?)
 }
 
-/// One partition.
-fn repair(
+/// Returns the folder that contains the backups of these partitions. There must be at least one.
+fn backup_root(folders: &[PathBuf]) -> PathBuf {
+    parent(&backup_of(&folders[0]))
+}
+
+/// Replays the journals in a copy. The copy of a single partition has none, so the report gets a
+/// warning instead.
+fn replay_in_copy(
+    source_root: &Path,
+    copy: &Path,
+    scope: Scope,
+    report: &mut Vec<u8>,
+) -> Result<JournalReplay, RepairError> {
+    if journals::are_live(source_root) == Ok(false) {
+        return Ok(JournalReplay::default());
+    }
+    if scope == Scope::Partition {
+        let what = "commit journals may hold records that this copy lacks: repair all of it";
+        writeln!(report, "{}: {what}", source_root.display())?;
+        return Ok(JournalReplay::default());
+    }
+    journals::replay(copy).map_err(RepairError::CopiedJournal)
+}
+
+/// Repairs one partition, and writes its lines of the report. `root` is the log directory that has
+/// the transaction coordinator's log.
+fn repair_partition(
     folder: &Path,
     options: &RepairOptions,
     reached: &Reached,
     root: &Path,
-    outcome: &mut Outcome,
     out: &mut dyn Write,
-) -> Result<Option<Repaired>, RepairError> {
+) -> Result<PartitionOutcome, RepairError> {
     let name = folder.display();
+    let failure = PartitionOutcome { has_failed: true, ..PartitionOutcome::default() };
     if options.to.is_none() {
         writeln!(out, "{name}: copied to {} first", backup_of(folder).display())?;
     }
-    if partition_of(folder).is_some_and(|it| it.topic.as_str() == CLUSTER_METADATA) {
-        for it in metadata_segments::mend(folder, Offset(0)) {
-            writeln!(out, "{name}: {} {}", it.file, it.finding)?;
+    if partition_of(folder).is_some_and(|partition| partition.topic.as_str() == CLUSTER_METADATA) {
+        for mended in metadata_segments::mend(folder, Offset(0)) {
+            writeln!(out, "{name}: {} {}", mended.file, mended.finding)?;
         }
     }
-    // Recovery would remove the snapshot and the epochs that stand for the records in the bucket.
-    if let Some(records) = lost_catalog::find(folder) {
-        outcome.failed += 1;
-        writeln!(out, "{name}: not repaired: {records}")?;
-        return Ok(None);
+    // Without the catalog, recovery would remove the producer snapshot and the leader epochs that
+    // describe the records in the bucket.
+    if let Some(remote_records) = lost_catalog::find(folder) {
+        writeln!(out, "{name}: not repaired: {remote_records}")?;
+        return Ok(failure);
     }
+
     let coordinator = coordinator_log::of(root, &named(folder));
-    match open_and_close(folder, reached, &coordinator, Timestamp(options.now)) {
-        Ok((report, former_end)) => {
-            outcome.lossy += usize::from(report.is_lossy() || former_end.is_some());
-            writeln!(out, "{name}: {report}")?;
-            if let Some((from, to)) = former_end {
-                writeln!(out, "{name}: offsets {from} to before {to} are gone from its end")?;
+    let Recovery { report, lost_end } =
+        match open_and_close(folder, reached, &coordinator, Timestamp(options.now)) {
+            Ok(recovery) => recovery,
+            Err(error) => {
+                writeln!(out, "{name}: not repaired: {error}")?;
+                return Ok(failure);
             }
-            for removed in &report.removed {
-                writeln!(out, "{name}: {removed} was a leftover or damaged, and is gone")?;
-            }
-            // The log of a tiered topic starts before its first local segment.
-            let is_tiered =
-                explain::configs(folder).is_some_and(|it| tiered::switch(&it).is_some());
-            let start = if is_tiered { Offset(0) } else { report.log_start };
-            let end = report.log_end;
-            Ok(partition_of(folder).map(|partition| Repaired { partition, start, end }))
-        }
-        Err(error) => {
-            outcome.failed += 1;
-            writeln!(out, "{name}: not repaired: {error}")?;
-            Ok(None)
-        }
+        };
+    writeln!(out, "{name}: {report}")?;
+    if let Some(Range { start, end }) = &lost_end {
+        writeln!(out, "{name}: offsets {start} to before {end} are gone from its end")?;
     }
+    for removed in &report.removed {
+        writeln!(out, "{name}: {removed} was a leftover or damaged, and is gone")?;
+    }
+
+    // The log of a tiered topic starts before its first local segment.
+    let is_tiered =
+        explain::configs(folder).is_some_and(|configs| tiered::switch(&configs).is_some());
+    let start = if is_tiered { Offset(0) } else { report.log_start };
+    let end = report.log_end;
+    Ok(PartitionOutcome {
+        repaired: partition_of(folder).map(|partition| Repaired { partition, start, end }),
+        is_lossy: report.is_lossy() || lost_end.is_some(),
+        has_failed: false,
+    })
 }
 
-/// A start that trusts nothing, and a clean stop. Also says which offsets its end has lost.
+/// The result of recovering a log.
+struct Recovery {
+    report: RecoveryReport,
+    /// The offsets that the log had reached and that are gone from its end.
+    lost_end: Option<Range<Offset>>,
+}
+
+/// Opens a log with a recovery that trusts nothing, and closes the log cleanly.
 fn open_and_close(
     folder: &Path,
     reached: &Reached,
     coordinator: &CoordinatorLog,
     now: Timestamp,
-) -> Result<(RecoveryReport, Option<(Offset, Offset)>), OpenError> {
+) -> Result<Recovery, OpenError> {
     let server = ServerConfig::defaults();
     let overrides = explain::configs(folder).unwrap_or_default();
     let config = TopicConfigs::new(&server).resolve(&overrides);
-    let listed_id = || Some(catalog::read(folder).ok()??.catalog.partition.topic_id);
-    let topic_id = topic_id_of(folder).or_else(listed_id);
+    let topic_id = topic_id_of(folder).or_else(|| topic_id_in_catalog(folder));
     let directory: Arc<Path> =
         std::path::absolute(folder).unwrap_or_else(|_| folder.to_owned()).into();
     let spec = LogSpec {
@@ -349,51 +434,78 @@ fn open_and_close(
         leader_epoch: LeaderEpoch(0),
         jitter_seed: 0,
     };
+
     let evidence = reached.of(folder);
     writeback_errors::collect(folder, evidence.checkpoint);
     let mut disk = writeback_errors::recovery_disk(FILES_MAX, None);
-    // Recovery forgets an epoch that has no records.
-    let epochs = read_whole(&folder.join(EPOCHS_NAME)).ok();
-    let latest = epochs.and_then(|text| LeaderEpochs::from_text(&text).ok()?.latest());
-    let source = MarkerSource { log: coordinator, report_doubts: LossReport::report_doubts };
-    let options = OpenOptions { coordinator: Some(source), ..OpenOptions::SALVAGE };
+    // The epoch is read first, because recovery forgets an epoch that has no records.
+    let epoch_before_recovery = latest_epoch(folder);
+    let markers = MarkerSource { log: coordinator, report_doubts: LossReport::report_doubts };
+    let options = OpenOptions { coordinator: Some(markers), ..OpenOptions::SALVAGE };
     let (mut log, mut report) = PartitionLog::open(&mut disk, spec, options, now)?;
-    let epoch = latest.map(|it| it.epoch).max(log.epoch_of(report.log_end));
+
+    let epoch = epoch_before_recovery.max(log.epoch_of(report.log_end));
     let mut losses = LossReport::after_recovery(&mut log, &report, evidence, epoch);
     let end_loss = report.end_loss(evidence);
     losses.end_transactions(&mut log, &mut disk, &mut report, end_loss, coordinator)?;
-    let truncated = losses.added().find(|it| it.kind == LossKind::Truncated);
-    let former_end = truncated.and_then(|it| it.from.zip(it.to));
+    let truncation = losses.added().find(|loss| loss.kind == LossKind::Truncated);
+    let lost_end = truncation.and_then(|loss| Some(loss.from?..loss.to?));
+
     let mut plan = log.close(now);
     if topic_id.is_none() {
-        // With an id that was made up, the folder would be a stray to its own topic.
+        // The file has the random id from above, which would make the folder a stray of its topic.
         let place = Place { directory: folder.into(), name: partition_metadata::FILE_NAME.into() };
         plan.steps.insert(0, Step::Remove { place });
     }
     let finished = disk.run(plan);
     if let Err(failure) = &finished.result {
         let what = "close the repaired log".to_owned();
-        let error = failure.error;
-        return Err(OpenError::Disk { what, error });
+        return Err(OpenError::Disk { what, error: failure.error });
     }
     log.complete(finished, now);
-    Ok((report, former_end))
+    Ok(Recovery { report, lost_end })
 }
 
-fn partitions(root: &Path) -> Result<Vec<PathBuf>, RepairError> {
-    let unreadable = |error| RepairError::Io { what: "read", path: root.to_owned(), error };
+fn topic_id_in_catalog(folder: &Path) -> Option<TopicId> {
+    let Ok(Some(stored)) = catalog::read(folder) else { return None };
+    Some(stored.catalog.partition.topic_id)
+}
+
+/// Reads the last epoch in a folder's `leader-epoch-checkpoint`.
+fn latest_epoch(folder: &Path) -> Option<LeaderEpoch> {
+    let text = read_whole(&folder.join(EPOCHS_NAME)).ok()?;
+    let epochs = LeaderEpochs::from_text(&text).ok()?;
+    Some(epochs.latest()?.epoch)
+}
+
+fn summary(count: usize, Outcome { lossy, failed }: Outcome, replayed: &JournalReplay) -> String {
+    let partitions = plural(count, "partition");
+    let journal_losses = if replayed.is_lossy() { "; a commit journal has losses" } else { "" };
+    format!("{partitions}: {lossy} with losses, {failed} not repaired{journal_losses}")
+}
+
+fn print_and_save(report: &[u8], path: &Path, out: &mut dyn Write) -> Result<(), RepairError> {
+    out.write_all(report)?;
+    std::fs::write(path, report).map_err(io_error("write", path))?;
+    writeln!(out, "this report is saved in {}", path.display())?;
+    Ok(())
+}
+
+/// Lists the folders of the partitions that have a log, without deleted ones, strays and copies. A
+/// partition's folder that can't be read is an error.
+fn list_partitions(root: &Path) -> Result<Vec<PathBuf>, RepairError> {
     let mut folders = Vec::new();
-    for entry in std::fs::read_dir(root).map_err(unreadable)? {
-        let path = entry.map_err(unreadable)?.path();
-        let is_live = partition_of(&path).is_some_and(|it| it.state == DirectoryState::Live);
-        if is_live
-            && !path.is_file()
-            && let Err(error) = std::fs::read_dir(&path)
-        {
+    for entry in std::fs::read_dir(root).map_err(io_error("read", root))? {
+        let path = entry.map_err(io_error("read", root))?.path();
+        let is_live = partition_of(&path).is_some_and(|name| name.state == DirectoryState::Live);
+        if !is_live || path.is_file() {
+            continue;
+        }
+        if let Err(error) = std::fs::read_dir(&path) {
             let error = broken_link(&path).unwrap_or(error);
             return Err(RepairError::Io { what: "read", path, error });
         }
-        if is_live && has_log(&path) {
+        if has_log(&path) {
             folders.push(path);
         }
     }
@@ -401,17 +513,19 @@ fn partitions(root: &Path) -> Result<Vec<PathBuf>, RepairError> {
     Ok(folders)
 }
 
+/// Whether a folder has a `.log` file, or a segment that somebody has compressed.
 fn has_log(folder: &Path) -> bool {
     let Ok(entries) = std::fs::read_dir(folder) else { return false };
-    entries.flatten().any(|it| it.path().extension().is_some_and(|it| it == "log"))
-        || list_directory(folder).is_ok_and(|listed| !packed_segments(&listed).is_empty())
+    let mut paths = entries.flatten().map(|entry| entry.path());
+    if paths.any(|path| path.extension().is_some_and(|extension| extension == "log")) {
+        return true;
+    }
+    list_directory(folder).is_ok_and(|listing| !packed_segments(&listing).is_empty())
 }
 
-fn remove(path: &Path) -> Result<(), RepairError> {
+fn remove_if_present(path: &Path) -> Result<(), RepairError> {
     match std::fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(RepairError::Io { what: "remove", path: path.to_owned(), error })
-        }
-        _ => Ok(()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result.map_err(io_error("remove", path)),
     }
 }

@@ -1,4 +1,4 @@
-//! `uringlog dump`'s arguments: those of `kafka-dump-log`.
+//! The arguments of `uringlog dump`, which are those of `kafka-dump-log`.
 
 use std::path::PathBuf;
 
@@ -39,11 +39,11 @@ pub struct Dump {
     #[arg(long, value_name = "BYTES", default_value_t = i32::MAX, allow_negative_numbers = true)]
     pub max_bytes: i32,
     /// Kafka's class that reads keys: StringDecoder, IntegerDecoder or LongDecoder.
-    #[arg(long, value_name = "CLASS", num_args = 0..=1, default_missing_value = STRING,
+    #[arg(long, value_name = "CLASS", num_args = 0..=1, default_missing_value = STRING_DECODER,
           value_parser = parse_decoder)]
     pub key_decoder_class: Option<TextDecoder>,
     /// Kafka's class that reads values.
-    #[arg(long, value_name = "CLASS", num_args = 0..=1, default_missing_value = STRING,
+    #[arg(long, value_name = "CLASS", num_args = 0..=1, default_missing_value = STRING_DECODER,
           value_parser = parse_decoder)]
     pub value_decoder_class: Option<TextDecoder>,
     /// Read records as those of __consumer_offsets.
@@ -69,11 +69,12 @@ pub struct Dump {
     pub json: bool,
 }
 
-const STRING: &str = "StringDecoder";
+const STRING_DECODER: &str = "StringDecoder";
 
+/// Parses the name of a decoder class for clap. The name may include its Java package.
 fn parse_decoder(class: &str) -> Result<TextDecoder, String> {
     match class.trim_start_matches("org.apache.kafka.tools.api.") {
-        STRING => Ok(TextDecoder::Text),
+        STRING_DECODER => Ok(TextDecoder::Text),
         "IntegerDecoder" => Ok(TextDecoder::Integer),
         "LongDecoder" => Ok(TextDecoder::Long),
         "DefaultDecoder" => Err("DefaultDecoder prints where Java keeps the bytes, not what they \
@@ -86,37 +87,43 @@ fn parse_decoder(class: &str) -> Result<TextDecoder, String> {
 }
 
 impl Dump {
-    /// What is to be done.
+    /// Converts the arguments to the options of the tool.
     pub fn options(&self) -> DumpOptions {
-        let contents = self.contents();
+        let contents = self.decoder();
+        let paths = self.paths.iter().chain(&self.files);
+        let has_byte_limit = self.max_bytes != i32::MAX;
         DumpOptions {
-            files: self.paths.iter().chain(&self.files).map(|it| java::file(it)).collect(),
+            files: paths.map(|path| java::file(path)).collect(),
             is_deep: self.deep_iteration || contents.is_some(),
             contents,
             skips_metadata: self.skip_record_metadata,
             verifies_only: self.verify_index_only,
             checks_sanity: self.index_sanity_check,
             max_message_bytes: self.max_message_size.into(),
-            max_bytes: (self.max_bytes != i32::MAX).then(|| self.max_bytes.into()),
+            max_bytes: has_byte_limit.then_some(self.max_bytes.into()),
             json: self.json,
         }
     }
 
-    fn contents(&self) -> Option<Decoder> {
-        // The order in which Kafka's tool asks.
-        let chosen = [
-            (self.offsets_decoder, Decoder::Offsets),
-            (self.transaction_log_decoder, Decoder::Transactions),
-            (self.cluster_metadata_decoder, Decoder::ClusterMetadata),
-            (self.remote_log_metadata_decoder, Decoder::RemoteLog),
-            (self.share_group_state_decoder, Decoder::ShareState),
-        ];
-        let special = chosen.into_iter().find(|it| it.0).map(|it| it.1);
+    /// Returns the decoder for keys and values, or `None` if they aren't printed. If the arguments
+    /// name several decoders, the precedence is that of Kafka's tool.
+    fn decoder(&self) -> Option<Decoder> {
         let key = self.key_decoder_class;
         let value = self.value_decoder_class;
-        let is_plain = self.print_data_log || key.is_some() || value.is_some();
-        let plain =
-            Decoder::Plain { key: key.unwrap_or_default(), value: value.unwrap_or_default() };
-        special.or(is_plain.then_some(plain))
+        if self.offsets_decoder {
+            Some(Decoder::Offsets)
+        } else if self.transaction_log_decoder {
+            Some(Decoder::Transactions)
+        } else if self.cluster_metadata_decoder {
+            Some(Decoder::ClusterMetadata)
+        } else if self.remote_log_metadata_decoder {
+            Some(Decoder::RemoteLog)
+        } else if self.share_group_state_decoder {
+            Some(Decoder::ShareState)
+        } else if self.print_data_log || key.is_some() || value.is_some() {
+            Some(Decoder::Plain { key: key.unwrap_or_default(), value: value.unwrap_or_default() })
+        } else {
+            None
+        }
     }
 }

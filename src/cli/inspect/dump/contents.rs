@@ -1,4 +1,5 @@
-//! What records hold: text, or records of Kafka's internal topics.
+//! Decodes the keys and values of records: as text, as numbers, or as the records of Kafka's
+//! internal topics. The error messages copy those of Kafka's tool.
 
 use super::java;
 use super::remote::{self, RemoteFault};
@@ -6,29 +7,29 @@ use crate::format::compact::{CompactError, Reader};
 use crate::format::schema::{self, Schema, SchemaError, Topic, Value};
 use crate::format::varint;
 
-/// How keys and values are read.
+/// The way in which keys and values are decoded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Decoder {
-    /// Each by itself.
+    /// Decodes the key and the value independently.
     Plain {
         /// The decoder for keys.
         key: TextDecoder,
         /// The decoder for values.
         value: TextDecoder,
     },
-    /// As `__consumer_offsets`.
+    /// Decodes records of `__consumer_offsets`.
     Offsets,
-    /// As `__transaction_state`.
+    /// Decodes records of `__transaction_state`.
     Transactions,
-    /// As `__cluster_metadata`.
+    /// Decodes records of `__cluster_metadata`.
     ClusterMetadata,
-    /// As `__remote_log_metadata`.
+    /// Decodes records of `__remote_log_metadata`.
     RemoteLog,
-    /// As `__share_group_state`.
+    /// Decodes records of `__share_group_state`.
     ShareState,
 }
 
-/// Kafka's decoder classes whose output means something without Java.
+/// Those of Kafka's decoder classes whose output is meaningful outside Java.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum TextDecoder {
     /// `StringDecoder`: UTF-8.
@@ -40,75 +41,67 @@ pub enum TextDecoder {
     Long,
 }
 
-/// What a record holds.
+/// The decoded key and value of a record. A part that is `None` is not printed.
 pub struct Contents {
-    /// The key, where there is one.
-    pub key: Option<Shown>,
-    /// The value, where there is one.
-    pub value: Option<Shown>,
+    pub key: Option<Decoded>,
+    pub value: Option<Decoded>,
 }
 
-/// A key or a value.
-pub enum Shown {
-    /// As text.
+/// A decoded key or value.
+pub enum Decoded {
     Text(String),
-    /// A record of an internal topic.
+    /// The fields of an internal topic's record, which are printed as JSON.
     Record(Value),
 }
 
-impl Shown {
+impl Decoded {
     pub fn write_text(&self, out: &mut String) {
         match self {
-            Shown::Text(text) => out.push_str(text),
-            Shown::Record(value) => value.write_json(out),
+            Decoded::Text(text) => out.push_str(text),
+            Decoded::Record(value) => value.write_json(out),
         }
     }
 
     pub fn to_json(&self) -> Value {
         match self {
-            Shown::Text(text) => Value::Text(text.clone()),
-            Shown::Record(value) => value.clone(),
+            Decoded::Text(text) => Value::Text(text.clone()),
+            Decoded::Record(value) => value.clone(),
         }
     }
 }
 
-/// What ends Kafka's tool in the middle of a line, behind what the record says of itself.
+/// A fault that ends Kafka's tool in the middle of a line, after the record's metadata.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ContentsFault {
-    /// A record of an internal topic has none.
+    /// The coordinator's record at this offset has no key.
     #[error(
         "Failed to decode message at offset {0} using the specified decoder (message had a \
          missing key)"
     )]
     MissingKey(i64),
-    /// `IntegerDecoder` and `LongDecoder` want 4 and 8 bytes at least.
+    /// `IntegerDecoder` needs at least 4 bytes, and `LongDecoder` at least 8.
     #[error("the key or value at offset {offset} has {bytes} bytes, too few for a number")]
-    NoNumber {
-        /// The record's.
-        offset: i64,
-        /// As many as there are.
-        bytes: usize,
-    },
+    NoNumber { offset: i64, bytes: usize },
 }
 
 impl Decoder {
-    /// What stands for a record whose key or value goes beyond it, where that doesn't end Kafka's
-    /// tool.
-    pub fn unread(self, offset: i64, error: &CompactError) -> Option<Contents> {
-        let (Decoder::Offsets | Decoder::Transactions | Decoder::ShareState) = self else {
+    /// Returns the message that is printed in place of a key or value whose length reaches beyond
+    /// its record. Returns `None` if this error ends Kafka's tool instead.
+    pub fn placeholder_for(self, offset: i64, error: &CompactError) -> Option<Contents> {
+        if !matches!(self, Decoder::Offsets | Decoder::Transactions | Decoder::ShareState) {
             return None;
-        };
+        }
         let CompactError::Length { announced, left } = error else { return None };
-        let told = format!(
+        let message = format!(
             "Error at offset {offset}, skipping. newLimit > capacity: ({announced} > {left})"
         );
-        Some(Contents { key: Some(Shown::Text(told)), value: None })
+        Some(Contents { key: Some(Decoded::Text(message)), value: None })
     }
 
-    /// Reads a record's key and value.
+    /// Decodes a record's key and value.
     ///
     /// # Errors
-    /// `ContentsFault`; whatever else is wrong becomes text.
+    /// `ContentsFault`. Any other fault becomes a message in the returned contents.
     pub fn read(
         self,
         offset: i64,
@@ -116,150 +109,173 @@ impl Decoder {
         value: Option<&[u8]>,
     ) -> Result<Contents, ContentsFault> {
         match self {
-            Decoder::Plain { key: of_key, value: of_value } => Ok(Contents {
-                key: key.map(|it| of_key.read(offset, it)).transpose()?,
-                value: value.map(|it| of_value.read(offset, it)).transpose()?,
+            Decoder::Plain { key: key_decoder, value: value_decoder } => Ok(Contents {
+                key: key.map(|bytes| key_decoder.read(offset, bytes)).transpose()?,
+                value: value.map(|bytes| value_decoder.read(offset, bytes)).transpose()?,
             }),
-            Decoder::Offsets => coordinator(&schema::GROUPS, offset, key, value),
-            Decoder::Transactions => coordinator(&schema::TRANSACTIONS, offset, key, value),
-            Decoder::ShareState => coordinator(&schema::SHARE_STATE, offset, key, value),
-            Decoder::ClusterMetadata => Ok(framed(metadata(value), offset, "Error at")),
-            Decoder::RemoteLog => Ok(framed(remote_log(value), offset, "Error at offset")),
+            Decoder::Offsets => coordinator_contents(&schema::GROUPS, offset, key, value),
+            Decoder::Transactions => {
+                coordinator_contents(&schema::TRANSACTIONS, offset, key, value)
+            }
+            Decoder::ShareState => coordinator_contents(&schema::SHARE_STATE, offset, key, value),
+            Decoder::ClusterMetadata => {
+                let value = decode_cluster_metadata(value).unwrap_or_else(|fault| {
+                    Decoded::Text(format!("Error at {offset}, skipping. {fault}"))
+                });
+                Ok(Contents { key: None, value: Some(value) })
+            }
+            Decoder::RemoteLog => {
+                let value = decode_remote_log_metadata(value).unwrap_or_else(|fault| {
+                    Decoded::Text(format!("Error at offset {offset}, skipping. {fault}"))
+                });
+                Ok(Contents { key: None, value: Some(value) })
+            }
         }
     }
 }
 
 impl TextDecoder {
-    fn read(self, offset: i64, bytes: &[u8]) -> Result<Shown, ContentsFault> {
+    fn read(self, offset: i64, bytes: &[u8]) -> Result<Decoded, ContentsFault> {
         let mut reader = Reader::new(bytes);
         let number = match self {
-            TextDecoder::Text => return Ok(Shown::Text(java::text(bytes).into_owned())),
+            TextDecoder::Text => return Ok(Decoded::Text(java::text(bytes).into_owned())),
             TextDecoder::Integer => reader.i32().map(i64::from),
             TextDecoder::Long => reader.i64(),
         };
-        let none = |_| ContentsFault::NoNumber { offset, bytes: bytes.len() };
-        number.map(|it| Shown::Text(it.to_string())).map_err(none)
+        match number {
+            Ok(number) => Ok(Decoded::Text(number.to_string())),
+            Err(_) => Err(ContentsFault::NoNumber { offset, bytes: bytes.len() }),
+        }
     }
 }
 
-/// Why a record of a coordinator isn't shown.
+/// The reason why a coordinator's record can't be decoded. `part` is "key" or "value".
 #[derive(Debug, thiserror::Error)]
-enum Unreadable {
+enum CoordinatorFault {
     #[error("Unknown record type {kind} at offset {offset}, skipping.")]
-    Kind { kind: i16, offset: i64 },
+    UnknownType { kind: i16, offset: i64 },
     #[error("Error at offset {offset}, skipping. Could not read version from {part}'s buffer.")]
-    Short { offset: i64, part: &'static str },
+    NoVersion { offset: i64, part: &'static str },
     #[error(
         "Error at offset {offset}, skipping. Found an unknown record version {version} for \
          {kind} type"
     )]
-    Version { offset: i64, version: i16, kind: i16 },
+    UnknownVersion { offset: i64, version: i16, kind: i16 },
     #[error(
         "Error at offset {offset}, skipping. Could not read record with version {version} from \
          {part}'s buffer due to: {}.",
         java::reason(error)
     )]
-    Record { offset: i64, version: i16, part: &'static str, error: SchemaError },
+    Malformed { offset: i64, version: i16, part: &'static str, error: SchemaError },
 }
 
-fn coordinator(
+/// Decodes a record of the group, transaction or share coordinator. If that fails, the reason takes
+/// the place of the key.
+fn coordinator_contents(
     topic: &Topic,
     offset: i64,
     key: Option<&[u8]>,
     value: Option<&[u8]>,
 ) -> Result<Contents, ContentsFault> {
     let key = key.ok_or(ContentsFault::MissingKey(offset))?;
-    Ok(match coordinated(topic, offset, key, value) {
-        Ok((key, value)) => Contents { key: Some(key), value: Some(value) },
-        Err(why) => Contents { key: Some(Shown::Text(why.to_string())), value: None },
-    })
+    match decode_coordinator_record(topic, offset, key, value) {
+        Ok(contents) => Ok(contents),
+        Err(fault) => Ok(Contents { key: Some(Decoded::Text(fault.to_string())), value: None }),
+    }
 }
 
-fn coordinated(
+/// The key begins with the record's type, and the value with the record's version.
+fn decode_coordinator_record(
     topic: &Topic,
     offset: i64,
     key: &[u8],
     value: Option<&[u8]>,
-) -> Result<(Shown, Shown), Unreadable> {
+) -> Result<Contents, CoordinatorFault> {
     let mut reader = Reader::new(key);
-    let kind = reader.i16().map_err(|_| Unreadable::Short { offset, part: "key" })?;
-    let (Some(of_key), Some(of_value)) = (topic.keys.get(&kind), topic.values.get(&kind)) else {
-        return Err(Unreadable::Kind { kind, offset });
+    let kind = reader.i16().map_err(|_| CoordinatorFault::NoVersion { offset, part: "key" })?;
+    let (Some(key_schema), Some(value_schema)) = (topic.keys.get(&kind), topic.values.get(&kind))
+    else {
+        return Err(CoordinatorFault::UnknownType { kind, offset });
     };
-    let data = of_key.decode_front(0, &mut reader).map_err(|error| Unreadable::Record {
-        offset,
-        version: kind,
-        part: "key",
-        error,
+    let key_data = key_schema.decode_front(0, &mut reader).map_err(|error| {
+        CoordinatorFault::Malformed { offset, version: kind, part: "key", error }
     })?;
-    let shown_key = Value::Struct(vec![("type", Value::Text(kind.to_string())), ("data", data)]);
+    let key_fields = vec![("type", Value::Text(kind.to_string())), ("data", key_data)];
+    let key = Some(Decoded::Record(Value::Struct(key_fields)));
+
     let Some(value) = value else {
-        return Ok((Shown::Record(shown_key), Shown::Text("<DELETE>".to_owned())));
+        return Ok(Contents { key, value: Some(Decoded::Text("<DELETE>".to_owned())) });
     };
     let mut reader = Reader::new(value);
-    let version = reader.i16().map_err(|_| Unreadable::Short { offset, part: "value" })?;
-    let mut data = of_value.decode_front(version, &mut reader).map_err(|error| match error {
-        SchemaError::Version { version, .. } => Unreadable::Version { offset, version, kind },
-        error => Unreadable::Record { offset, version, part: "value", error },
-    })?;
-    if of_value.name == "GROUP_METADATA" {
-        unfold_members(&mut data);
+    let version =
+        reader.i16().map_err(|_| CoordinatorFault::NoVersion { offset, part: "value" })?;
+    let mut value_data = match value_schema.decode_front(version, &mut reader) {
+        Ok(data) => data,
+        Err(SchemaError::Version { version, .. }) => {
+            return Err(CoordinatorFault::UnknownVersion { offset, version, kind });
+        }
+        Err(error) => {
+            return Err(CoordinatorFault::Malformed { offset, version, part: "value", error });
+        }
+    };
+    if value_schema.name == "GROUP_METADATA" {
+        decode_consumer_members(&mut value_data);
     }
-    let shown_value =
-        Value::Struct(vec![("version", Value::Text(version.to_string())), ("data", data)]);
-    Ok((Shown::Record(shown_key), Shown::Record(shown_value)))
+    let value_fields = vec![("version", Value::Text(version.to_string())), ("data", value_data)];
+    Ok(Contents { key, value: Some(Decoded::Record(Value::Struct(value_fields))) })
 }
 
-/// What members of a consumer group asked for and got: bytes to the coordinator, and known here.
-fn unfold_members(group: &mut Value) {
-    let is_consumer =
-        matches!(group.get("protocolType"), Some(Value::Text(it)) if it == "consumer");
-    let Some(Value::List(members)) = group.get_mut("members") else { return };
-    if !is_consumer {
+/// Decodes the subscription and the assignment of each member of a consumer group. The coordinator
+/// stores both as opaque bytes.
+fn decode_consumer_members(group: &mut Value) {
+    if !matches!(group.get("protocolType"), Some(Value::Text(protocol)) if protocol == "consumer") {
         return;
     }
+    let Some(Value::List(members)) = group.get_mut("members") else { return };
     for member in members {
-        for (number, name) in [(0, "subscription"), (1, "assignment")] {
-            let Some(field) = member.get_mut(name) else { continue };
+        for (schema_number, field_name) in [(0, "subscription"), (1, "assignment")] {
+            let Some(field) = member.get_mut(field_name) else { continue };
             let Value::Bytes(bytes) = &*field else { continue };
-            // What isn't what it should be stays as it is.
-            if let Some(value) = unfold(&schema::CONSUMER.values[&number], bytes) {
+            // Bytes that do not fit the schema stay as they are.
+            if let Some(value) = decode_versioned(&schema::CONSUMER.values[&schema_number], bytes) {
                 *field = value;
             }
         }
     }
 }
 
-fn unfold(schema: &Schema, bytes: &[u8]) -> Option<Value> {
+/// Decodes bytes that begin with their version.
+fn decode_versioned(schema: &Schema, bytes: &[u8]) -> Option<Value> {
     let mut reader = Reader::new(bytes);
     let version = reader.i16().ok()?;
     schema.decode_front(version, &mut reader).ok()
 }
 
-/// Why a metadata record isn't shown, as `AbstractApiMessageSerde` says it.
+/// The reason why a metadata record can't be decoded, in the words of Kafka's
+/// `AbstractApiMessageSerde`.
 #[derive(Debug, thiserror::Error)]
 enum MetadataFault {
     #[error("Error while reading {0}")]
-    Head(&'static str),
+    UnreadableHeaderField(&'static str),
     #[error("Value for {0} was too large.")]
-    Large(&'static str),
+    HeaderFieldTooLarge(&'static str),
     #[error(
         "Could not deserialize metadata record with frame version 0. Note that upgrades from the \
          preview release of KRaft in 2.8 to newer versions are not supported."
     )]
-    Preview,
+    PreviewFrameVersion,
     #[error(
         "Could not deserialize metadata record due to unknown frame version {0}(only frame \
          version 1 is supported)"
     )]
-    Frame(i16),
+    UnknownFrameVersion(i16),
     #[error("org.apache.kafka.common.errors.UnsupportedVersionException: Unknown metadata id {0}")]
-    Kind(i16),
+    UnknownType(i16),
     #[error("Failed to deserialize record with type {0}")]
-    Record(i16),
+    Malformed(i16),
     #[error("Found {bytes} byte(s) of garbage after {kind}")]
-    Surplus { bytes: usize, kind: i16 },
-    /// As Java says it.
+    TrailingBytes { bytes: usize, kind: i16 },
+    /// The message is that of Java's `NullPointerException`.
     #[error(
         "Cannot invoke \"java.nio.ByteBuffer.remaining()\" because the return value of \
          \"org.apache.kafka.common.record.internal.Record.value()\" is null"
@@ -269,52 +285,62 @@ enum MetadataFault {
     Remote(#[from] RemoteFault),
 }
 
-/// A record without a key, or why it isn't shown.
-fn framed(read: Result<Shown, MetadataFault>, offset: i64, error_at: &str) -> Contents {
-    let told = |why| Shown::Text(format!("{error_at} {offset}, skipping. {why}"));
-    Contents { key: None, value: Some(read.unwrap_or_else(told)) }
-}
-
-fn metadata(value: Option<&[u8]>) -> Result<Shown, MetadataFault> {
-    let (kind, version, data) = frame(&schema::METADATA, value.unwrap_or_default())?;
-    Ok(Shown::Record(Value::Struct(vec![
-        ("type", Value::Text(schema::METADATA.values[&kind].name.to_owned())),
-        ("version", Value::Number(version.into())),
-        ("data", data),
+fn decode_cluster_metadata(value: Option<&[u8]>) -> Result<Decoded, MetadataFault> {
+    let record = decode_metadata_record(&schema::METADATA, value.unwrap_or_default())?;
+    Ok(Decoded::Record(Value::Struct(vec![
+        ("type", Value::Text(schema::METADATA.values[&record.kind].name.to_owned())),
+        ("version", Value::Number(record.version.into())),
+        ("data", record.data),
     ])))
 }
 
-fn remote_log(value: Option<&[u8]>) -> Result<Shown, MetadataFault> {
-    let (kind, _, data) = frame(&schema::REMOTE_LOG, value.ok_or(MetadataFault::NoValue)?)?;
-    Ok(Shown::Text(remote::text(kind, &data)?))
+fn decode_remote_log_metadata(value: Option<&[u8]>) -> Result<Decoded, MetadataFault> {
+    let value = value.ok_or(MetadataFault::NoValue)?;
+    let record = decode_metadata_record(&schema::REMOTE_LOG, value)?;
+    Ok(Decoded::Text(remote::text(record.kind, &record.data)?))
 }
 
-/// Frame version, type and version, each an unsigned varint, and the record. Says type and version.
-fn frame(topic: &Topic, mut bytes: &[u8]) -> Result<(i16, i16, Value), MetadataFault> {
-    match short(&mut bytes, "frame version")? {
-        0 => return Err(MetadataFault::Preview),
+/// A record of `__cluster_metadata` or `__remote_log_metadata`.
+struct MetadataRecord {
+    kind: i16,
+    version: i16,
+    data: Value,
+}
+
+/// Decodes a record's value. The value begins with a header of three unsigned varints: the frame
+/// version, the record's type and the record's version.
+fn decode_metadata_record(
+    topic: &Topic,
+    mut bytes: &[u8],
+) -> Result<MetadataRecord, MetadataFault> {
+    match take_header_field(&mut bytes, "frame version")? {
+        0 => return Err(MetadataFault::PreviewFrameVersion),
         1 => {}
-        other => return Err(MetadataFault::Frame(other)),
+        other => return Err(MetadataFault::UnknownFrameVersion(other)),
     }
-    let kind = short(&mut bytes, "type")?;
-    let version = short(&mut bytes, "version")?;
-    let schema = topic.values.get(&kind).ok_or(MetadataFault::Kind(kind))?;
+    let kind = take_header_field(&mut bytes, "type")?;
+    let version = take_header_field(&mut bytes, "version")?;
+
+    let schema = topic.values.get(&kind).ok_or(MetadataFault::UnknownType(kind))?;
     let mut reader = Reader::new(bytes);
-    let data = schema.decode_front(version, &mut reader);
-    let data = data.map_err(|_| MetadataFault::Record(kind))?;
+    let data =
+        schema.decode_front(version, &mut reader).map_err(|_| MetadataFault::Malformed(kind))?;
     if reader.left() != 0 {
-        return Err(MetadataFault::Surplus { bytes: reader.left(), kind });
+        return Err(MetadataFault::TrailingBytes { bytes: reader.left(), kind });
     }
-    Ok((kind, version, data))
+    Ok(MetadataRecord { kind, version, data })
 }
 
-/// A number of the record's head. Java reads it as signed, and cuts off what is negative.
-fn short(bytes: &mut &[u8], what: &'static str) -> Result<i16, MetadataFault> {
-    let number = varint::take_u32(bytes).map_err(|_| MetadataFault::Head(what))?.cast_signed();
-    if i32::from(i16::MAX) < number {
-        return Err(MetadataFault::Large(what));
+/// Takes one varint of the header as Kafka does. Java reads the varint as a signed `int`, refuses a
+/// number that is too large for a `short`, and keeps only the low 16 bits of a negative one.
+fn take_header_field(bytes: &mut &[u8], name: &'static str) -> Result<i16, MetadataFault> {
+    let unsigned =
+        varint::take_u32(bytes).map_err(|_| MetadataFault::UnreadableHeaderField(name))?;
+    let signed = unsigned.cast_signed();
+    if i32::from(i16::MAX) < signed {
+        return Err(MetadataFault::HeaderFieldTooLarge(name));
     }
-    let [.., high, low] = number.to_be_bytes();
+    let [.., high, low] = signed.to_be_bytes();
     Ok(i16::from_be_bytes([high, low]))
 }
 
@@ -368,7 +394,7 @@ mod tests {
         let mut record = record.concat();
         let expected = "RemotePartitionDeleteMetadata{topicPartition=AAAAAAAAAAAAAAAAAAAAAA:t-7, \
                         state=DELETE_PARTITION_FINISHED, eventTimestampMs=0, brokerId=1}";
-        // The partition's own tagged fields stand behind its number.
+        // The partition's own tagged fields come after its number.
         record.insert(25, 0);
         assert_eq!(shown(Decoder::RemoteLog, b"", &record), expected);
         let at = record.len() - 2;

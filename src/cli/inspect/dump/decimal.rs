@@ -1,5 +1,5 @@
-//! Decimal numbers behind their labels, without the machinery of `write!`: a shallow dump of small
-//! batches spends its time on nothing else.
+//! Appends decimal numbers to a line without the overhead of `write!`. A shallow dump of small
+//! batches spends nearly all of its time on formatting numbers.
 
 /// Appends a label and a number.
 pub fn put(out: &mut String, label: &str, number: impl itoa::Integer) {

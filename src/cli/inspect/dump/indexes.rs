@@ -1,21 +1,38 @@
-//! Offset and time indexes, each checked against the segment's log as Kafka's tool does it.
+//! Dumps offset indexes and time indexes, and checks each against the segment's log as Kafka's tool
+//! does.
 
+use std::cmp::{Ordering, Reverse};
 use std::path::{Path, PathBuf};
 
 use super::items::Item;
-use super::{DumpError, DumpOptions, Findings, Pairs, Printer};
-use super::{absolute, base_of, bytes_of, log, sibling};
+use super::{DumpError, DumpOptions, Findings, Mismatch, Mismatches, Printer};
+use super::{absolute, base_of, log, sibling, size_option};
 use crate::disk::log_file::{BatchFrame, LogFile, LogFileError, read_whole};
 use crate::format::index::{OFFSET_ENTRY_BYTES, OffsetEntry, TIME_ENTRY_BYTES, TimeEntry};
 
-/// Bytes at the end of an index that Kafka searches first (`AbstractIndex`): they are in memory.
+/// The size of the *warm section* at the end of an index. Kafka's `AbstractIndex` searches that
+/// section first, because it stays in the page cache.
 const WARM_BYTES: usize = 8192;
 
-/// An index of which every whole entry counts, zeros behind the last one included.
+/// An index file in which every whole entry counts, including the zeros after the last real entry.
 struct Index {
     path: PathBuf,
     base: i64,
     bytes: Vec<u8>,
+}
+
+/// An entry of an offset index, with its absolute offset.
+#[derive(Clone, Copy)]
+struct OffsetPosition {
+    offset: i64,
+    position: i64,
+}
+
+/// An entry of a time index, with its absolute offset.
+#[derive(Clone, Copy)]
+struct TimestampOffset {
+    timestamp: i64,
+    offset: i64,
 }
 
 impl Index {
@@ -25,111 +42,119 @@ impl Index {
         Ok(Index { path: path.to_owned(), base, bytes })
     }
 
-    fn offset_entries(&self) -> usize {
+    fn entry_bytes<const SIZE: usize>(&self, number: usize) -> &[u8; SIZE] {
+        self.bytes[number * SIZE..].first_chunk().expect("the entry is there")
+    }
+
+    fn offset_entry_count(&self) -> usize {
         self.bytes.len() / OFFSET_ENTRY_BYTES
     }
 
-    /// The absolute offset and the position of an entry.
-    fn offset_entry(&self, number: usize) -> (i64, i64) {
-        let chunk = self.bytes.chunks_exact(OFFSET_ENTRY_BYTES).nth(number);
-        let chunk = chunk.and_then(|it| it.first_chunk()).expect("the entry is there");
-        let entry = OffsetEntry::decode(chunk);
-        (self.base.wrapping_add(signed(entry.relative_offset)), signed(entry.position))
+    fn offset_entry(&self, number: usize) -> OffsetPosition {
+        let entry = OffsetEntry::decode(self.entry_bytes(number));
+        let offset = self.base.wrapping_add(signed(entry.relative_offset));
+        OffsetPosition { offset, position: signed(entry.position) }
     }
 
-    fn time_entries(&self) -> usize {
+    fn time_entry_count(&self) -> usize {
         self.bytes.len() / TIME_ENTRY_BYTES
     }
 
-    /// Timestamp and absolute offset of an entry.
-    fn time_entry(&self, number: usize) -> (i64, i64) {
-        let chunk = self.bytes.chunks_exact(TIME_ENTRY_BYTES).nth(number);
-        let chunk = chunk.and_then(|it| it.first_chunk()).expect("the entry is there");
-        let entry = TimeEntry::decode(chunk);
-        (entry.timestamp, self.base.wrapping_add(signed(entry.relative_offset)))
+    fn time_entry(&self, number: usize) -> TimestampOffset {
+        let entry = TimeEntry::decode(self.entry_bytes(number));
+        let offset = self.base.wrapping_add(signed(entry.relative_offset));
+        TimestampOffset { timestamp: entry.timestamp, offset }
     }
 
-    /// Where the search for an offset begins: position 0 before the first entry. Step by step as
-    /// `AbstractIndex` does it, since zeros behind the last entry are searched, too.
+    /// Returns the position at which the scan for an offset begins. That is 0 for an offset before
+    /// the first entry.
+    ///
+    /// The search takes exactly the steps of `AbstractIndex`. It includes the zeros after the last
+    /// entry, so other steps could give another result.
     fn position_of(&self, offset: i64) -> i64 {
-        let entries = self.offset_entries();
-        if entries == 0 {
+        let Some(last) = self.offset_entry_count().checked_sub(1) else { return 0 };
+        let first_warm = last.saturating_sub(WARM_BYTES / OFFSET_ENTRY_BYTES);
+        if self.offset_entry(first_warm).offset < offset {
+            return self.binary_search(first_warm, last, offset);
+        }
+        if offset < self.offset_entry(0).offset {
             return 0;
         }
-        let warm = WARM_BYTES / OFFSET_ENTRY_BYTES;
-        let first_warm = (entries - 1).saturating_sub(warm);
-        if self.offset_entry(first_warm).0 < offset {
-            return self.search(first_warm, entries - 1, offset);
-        }
-        if offset < self.offset_entry(0).0 {
-            return 0;
-        }
-        self.search(0, first_warm, offset)
+        self.binary_search(0, first_warm, offset)
     }
 
-    fn search(&self, mut low: usize, mut high: usize, offset: i64) -> i64 {
+    /// Returns the position in the last entry at or below `offset`, among the entries `low..=high`.
+    fn binary_search(&self, mut low: usize, mut high: usize, offset: i64) -> i64 {
         while low < high {
             let middle = (low + high).div_ceil(2);
-            let (found, position) = self.offset_entry(middle);
-            match found.cmp(&offset) {
-                std::cmp::Ordering::Equal => return position,
-                std::cmp::Ordering::Less => low = middle,
-                std::cmp::Ordering::Greater => high = middle - 1,
+            let entry = self.offset_entry(middle);
+            match entry.offset.cmp(&offset) {
+                Ordering::Equal => return entry.position,
+                Ordering::Less => low = middle,
+                Ordering::Greater => high = middle - 1,
             }
         }
-        self.offset_entry(low).1
+        self.offset_entry(low).position
     }
 
     fn corrupt(&self, what: impl ToString) -> LogFileError {
         LogFileError::corrupt(&self.path, what)
     }
 
-    /// What Kafka would rebuild an offset index for.
+    /// Checks for the faults that make Kafka rebuild an offset index.
     fn check_offsets(&self) -> Result<(), LogFileError> {
-        let last = self.offset_entries().checked_sub(1).map(|it| self.offset_entry(it).0);
-        self.check_last(last)?;
+        if let Some(last) = self.offset_entry_count().checked_sub(1) {
+            self.check_last_offset(self.offset_entry(last).offset)?;
+        }
         self.check_length(OFFSET_ENTRY_BYTES)
     }
 
-    /// What Kafka would rebuild a time index for.
+    /// Checks for the faults that make Kafka rebuild a time index.
     fn check_times(&self) -> Result<(), LogFileError> {
-        let last = self.time_entries().checked_sub(1).map(|it| self.time_entry(it));
-        if let Some((timestamp, _)) = last
-            && timestamp < self.time_entry(0).0
-        {
-            let first = self.time_entry(0).0;
-            return Err(self.corrupt(format!(
-                "Corrupt time index found: the last timestamp is {timestamp}, less than the \
-                 first timestamp {first}"
-            )));
+        if let Some(last_number) = self.time_entry_count().checked_sub(1) {
+            let first = self.time_entry(0);
+            let last = self.time_entry(last_number);
+            if last.timestamp < first.timestamp {
+                return Err(self.corrupt(format!(
+                    "Corrupt time index found: the last timestamp is {}, less than the first \
+                     timestamp {}",
+                    last.timestamp, first.timestamp
+                )));
+            }
+            self.check_last_offset(last.offset)?;
         }
-        self.check_last(last.map(|it| it.1))?;
         self.check_length(TIME_ENTRY_BYTES)
     }
 
-    fn check_last(&self, last: Option<i64>) -> Result<(), LogFileError> {
-        match last {
-            Some(last) if last < self.base => Err(self.corrupt(format!(
-                "Corrupt index found: the last offset is {last}, less than the base offset {}",
-                self.base
-            ))),
-            _ => Ok(()),
+    fn check_last_offset(&self, last: i64) -> Result<(), LogFileError> {
+        let base = self.base;
+        if last < base {
+            return Err(self.corrupt(format!(
+                "Corrupt index found: the last offset is {last}, less than the base offset {base}"
+            )));
         }
+        Ok(())
     }
 
     fn check_length(&self, entry_bytes: usize) -> Result<(), LogFileError> {
-        match self.bytes.len() {
-            length if length.is_multiple_of(entry_bytes) => Ok(()),
-            length => Err(self.corrupt(format!(
+        let length = self.bytes.len();
+        if !length.is_multiple_of(entry_bytes) {
+            return Err(self.corrupt(format!(
                 "Index file is corrupt: {length} bytes are no multiple of {entry_bytes}"
-            ))),
+            )));
         }
+        Ok(())
     }
 }
 
-/// Java has no unsigned numbers.
+/// Interprets a field as Java does, which has no unsigned integers.
 fn signed(number: u32) -> i64 {
-    i32::from_be_bytes(number.to_be_bytes()).into()
+    number.cast_signed().into()
+}
+
+/// Converts a position from an index, unless the position lies outside the log.
+fn position_in(log: &LogFile, position: i64) -> Option<u64> {
+    u64::try_from(position).ok().filter(|at| *at <= log.length())
 }
 
 /// Prints the entries of an offset index, and finds those that don't point to their batch.
@@ -144,51 +169,48 @@ pub fn dump_offsets(
 ) -> Result<(), DumpError> {
     let index = Index::read(path)?;
     let mut log = LogFile::open(&sibling(path, "log"))?;
-    if index.offset_entries() == 0 {
-        return printer.print(&Item::Empty(path));
+    if index.offset_entry_count() == 0 {
+        return printer.print(&Item::EmptyIndex(path));
     }
     if options.checks_sanity {
         index.check_offsets()?;
-        return printer.print(&Item::Sane(path));
+        return printer.print(&Item::SaneIndex(path));
     }
-    let limit = bytes_of(path, "--max-message-size", options.max_message_bytes)?;
-    for number in 0..index.offset_entries() {
-        let (offset, position) = index.offset_entry(number);
-        // Zeros behind the last entry of an index that was not trimmed.
+
+    let limit = size_option(path, "--max-message-size", options.max_message_bytes)?;
+    for number in 0..index.offset_entry_count() {
+        let OffsetPosition { offset, position } = index.offset_entry(number);
+        // An index that was not trimmed has zeros after its last entry.
         if offset == index.base && number != 0 {
             break;
         }
-        let end = |at: u64| at.saturating_add(limit);
-        let found = match u64::try_from(position) {
-            Ok(at) if at <= log.length() => log.batch(at, end(at).min(log.length()))?,
-            _ => {
-                let length = log.length();
-                let what = format!(
-                    "entry {number} points to position {position}, the log has {length} bytes"
-                );
-                return Err(index.corrupt(what).into());
-            }
+
+        let length = log.length();
+        let Some(at) = position_in(&log, position) else {
+            let what =
+                format!("entry {number} points to position {position}, the log has {length} bytes");
+            return Err(index.corrupt(what).into());
         };
-        let Some(found) = found else {
+        let Some(frame) = log.batch(at, at.saturating_add(limit).min(length))? else {
             let what = format!(
                 "entry {number} points to position {position}, where no whole batch begins \
                  within {limit} bytes (--max-message-size)"
             );
             return Err(index.corrupt(what).into());
         };
-        let last = log::last_offset(&mut log, found)?;
-        if last != offset {
-            let mismatches = findings.index_mismatches.entry(&absolute(path));
-            mismatches.insert(std::cmp::Reverse(offset), last);
+
+        let last_offset = log::last_offset(&mut log, frame)?;
+        if last_offset != offset {
+            findings.index_mismatches.entry(&absolute(path)).insert(Reverse(offset), last_offset);
         }
         if !options.verifies_only {
-            printer.print(&Item::OffsetEntry(offset, position))?;
+            printer.print(&Item::OffsetEntry { offset, position })?;
         }
     }
     Ok(())
 }
 
-/// Prints the entries of a time index, and finds those that no batch stands for.
+/// Prints the entries of a time index, and finds those that match no batch.
 ///
 /// # Errors
 /// [`DumpError`].
@@ -198,84 +220,95 @@ pub fn dump_times(
     printer: &mut Printer<'_>,
     findings: &mut Findings,
 ) -> Result<(), DumpError> {
-    let times = Index::read(path)?;
-    let offsets = Index::read(&sibling(path, "index"))?;
+    let time_index = Index::read(path)?;
+    let offset_index = Index::read(&sibling(path, "index"))?;
     let mut log = LogFile::open(&sibling(path, "log"))?;
     if options.checks_sanity {
-        times.check_times()?;
-        return printer.print(&Item::Sane(path));
+        time_index.check_times()?;
+        return printer.print(&Item::SaneIndex(path));
     }
-    let mut chain = Chain::default();
-    let mut previous = -1;
-    for number in 0..times.time_entries() {
-        let (timestamp, offset) = times.time_entry(number);
-        if offset == times.base && number != 0 {
+
+    let report = |mismatches: &mut Mismatches, indexed: i64, other: i64| {
+        mismatches.entry(&absolute(path)).push(Mismatch { indexed, other });
+    };
+    let mut batches = BatchCache::default();
+    let mut previous_timestamp = -1;
+    for number in 0..time_index.time_entry_count() {
+        let TimestampOffset { timestamp, offset } = time_index.time_entry(number);
+        // An index that was not trimmed has zeros after its last entry.
+        if offset == time_index.base && number != 0 {
             break;
         }
-        let position = offsets.position_of(offset);
-        let from = u64::try_from(position).ok().filter(|at| *at <= log.length());
-        let from = from.ok_or_else(|| {
-            offsets.corrupt(format!("an entry points to position {position}, beyond the log"))
-        })?;
-        let found = chain.first_reaching(&mut log, from, offset)?;
-        let note = |found: &mut Pairs, a, b| found.entry(&absolute(path)).push((a, b));
-        match found {
-            None => note(&mut findings.offsets_not_found, offset, -1),
-            Some((_, last)) if last != offset => {
-                note(&mut findings.offsets_not_found, offset, last);
+
+        let position = offset_index.position_of(offset);
+        let Some(from) = position_in(&log, position) else {
+            let what = format!("an entry points to position {position}, beyond the log");
+            return Err(offset_index.corrupt(what).into());
+        };
+        match batches.first_reaching(&mut log, from, offset)? {
+            None => report(&mut findings.offsets_not_found, offset, -1),
+            Some(batch) if batch.last_offset != offset => {
+                report(&mut findings.offsets_not_found, offset, batch.last_offset);
             }
-            Some((batch, _)) => {
-                let largest = log::largest_timestamp(&mut log, batch)?;
+            Some(batch) => {
+                let largest = log::largest_timestamp(&mut log, batch.frame)?;
                 if largest != timestamp {
-                    note(&mut findings.time_mismatches, timestamp, largest);
+                    report(&mut findings.time_mismatches, timestamp, largest);
                 }
-                if timestamp <= previous {
-                    note(&mut findings.times_out_of_order, timestamp, previous);
+                if timestamp <= previous_timestamp {
+                    report(&mut findings.times_out_of_order, timestamp, previous_timestamp);
                 }
             }
         }
+
         if !options.verifies_only {
-            printer.print(&Item::TimeEntry(timestamp, offset))?;
+            printer.print(&Item::TimeEntry { timestamp, offset })?;
         }
-        previous = timestamp;
+        previous_timestamp = timestamp;
     }
     Ok(())
 }
 
-/// The batches of a log with their last offsets, walked once. Kafka's tool walks from every entry's
-/// position to the end of the log, and fails where that can't be done.
+/// The batches from one position to the end of a log.
+///
+/// Kafka's tool scans from every entry's position to the end of the log, and fails if the scan
+/// does. The cache gives the same results, and scans a sound log only once.
 #[derive(Default)]
-struct Chain {
-    from: u64,
-    batches: Vec<(BatchFrame, i64)>,
+struct BatchCache {
+    batches: Vec<CachedBatch>,
 }
 
-impl Chain {
-    /// The first batch from a position on whose last offset is no less than this.
+#[derive(Clone, Copy)]
+struct CachedBatch {
+    frame: BatchFrame,
+    last_offset: i64,
+}
+
+impl BatchCache {
+    /// Returns the first batch from position `from` on whose last offset is at least `offset`.
     fn first_reaching(
         &mut self,
         log: &mut LogFile,
         from: u64,
         offset: i64,
-    ) -> Result<Option<(BatchFrame, i64)>, LogFileError> {
-        let mut first = self.batches.partition_point(|(batch, _)| batch.at < from);
-        let is_known = self.batches.get(first).is_some_and(|(batch, _)| batch.at == from);
-        if !is_known && (from != self.from || self.batches.is_empty()) {
-            self.walk(log, from)?;
-            first = 0;
-        }
-        let mut behind = self.batches[first..].iter();
-        Ok(behind.find(|(_, last)| offset <= *last).copied())
+    ) -> Result<Option<CachedBatch>, LogFileError> {
+        let first = match self.batches.binary_search_by_key(&from, |batch| batch.frame.at) {
+            Ok(number) => number,
+            Err(_) => {
+                self.refill(log, from)?;
+                0
+            }
+        };
+        Ok(self.batches[first..].iter().find(|batch| offset <= batch.last_offset).copied())
     }
 
-    fn walk(&mut self, log: &mut LogFile, from: u64) -> Result<(), LogFileError> {
+    fn refill(&mut self, log: &mut LogFile, from: u64) -> Result<(), LogFileError> {
         self.batches.clear();
-        self.from = from;
         let mut at = from;
-        while let Some(found) = log.batch(at, log.length())? {
-            let last = log::last_offset(log, found)?;
-            self.batches.push((found, last));
-            at = found.end();
+        while let Some(frame) = log.batch(at, log.length())? {
+            let last_offset = log::last_offset(log, frame)?;
+            self.batches.push(CachedBatch { frame, last_offset });
+            at = frame.end();
         }
         Ok(())
     }
@@ -286,8 +319,8 @@ mod tests {
     use super::*;
 
     fn index(entries: &[(u32, u32)], zeros: usize) -> Index {
-        let encode = |it: &(u32, u32)| {
-            OffsetEntry { relative_offset: it.0, position: it.1 }.encode().to_vec()
+        let encode = |&(relative_offset, position): &(u32, u32)| {
+            OffsetEntry { relative_offset, position }.encode().to_vec()
         };
         let mut bytes: Vec<u8> = entries.iter().flat_map(encode).collect();
         bytes.resize(bytes.len() + zeros * OFFSET_ENTRY_BYTES, 0);

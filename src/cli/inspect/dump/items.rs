@@ -1,10 +1,10 @@
-//! One line of output each, as text and as JSON.
+//! The lines of a dump. Each [`Item`] is one line, and has a form in Kafka's text and one in JSON.
 
 use std::borrow::Cow;
 use std::fmt::Write;
 use std::path::Path;
 
-use super::contents::{Contents, Shown};
+use super::contents::{Contents, Decoded};
 use super::decimal;
 use crate::format::aborted::AbortedTransaction;
 use crate::format::batch::{BatchHeader, Codec};
@@ -13,45 +13,40 @@ use crate::format::schema::Value;
 use crate::inspect::object::{long, number, object, or_null, text};
 use crate::units::Offset;
 
-/// What a line is about.
+/// One line of the dump.
 pub enum Item<'a> {
-    /// A file begins.
+    /// The dump of a file begins.
     File(&'a Path),
-    /// What a `.log` file's name says.
+    /// The base offset in the name of a `.log` file.
     LogStart(i64),
-    /// `bootstrap.checkpoint` begins.
+    /// The dump of `bootstrap.checkpoint` begins.
     Bootstrap,
-    /// What the name of a KRaft snapshot says.
+    /// The two numbers in the name of a KRaft snapshot.
     SnapshotEnd {
-        /// Records before this offset are in it.
+        /// The snapshot covers the records before this offset.
         offset: i64,
         /// The leader epoch of the snapshot's last record.
         epoch: i32,
     },
     /// A batch of format 2.
     Batch(&'a BatchItem),
-    /// A batch of an old format, or a single record of one.
+    /// A batch of format 0 or 1, which may be a single record.
     OldBatch(&'a OldBatchItem),
-    /// A record.
+    /// A record of any format.
     Record(&'a RecordItem<'a>),
-    /// Bytes behind the last batch.
-    Trailing {
-        /// How many.
-        bytes: u64,
-        /// The file's name.
-        name: Cow<'a, str>,
-    },
+    /// The number of bytes after the last batch, and the name of their file.
+    Trailing { bytes: u64, name: Cow<'a, str> },
     /// An entry of an offset index.
-    OffsetEntry(i64, i64),
+    OffsetEntry { offset: i64, position: i64 },
     /// An entry of a time index.
-    TimeEntry(i64, i64),
+    TimeEntry { timestamp: i64, offset: i64 },
     /// An index without entries.
-    Empty(&'a Path),
-    /// An index that would not be rebuilt.
-    Sane(&'a Path),
-    /// A producer of a snapshot.
+    EmptyIndex(&'a Path),
+    /// An index that a starting broker would not rebuild.
+    SaneIndex(&'a Path),
+    /// An entry of a producer snapshot.
     Producer(&'a ProducerEntry),
-    /// An aborted transaction.
+    /// An entry of a transaction index.
     Aborted(&'a AbortedTransaction),
 }
 
@@ -61,6 +56,7 @@ pub struct BatchItem {
     pub magic: i8,
     pub at: u64,
     pub codec: Codec,
+    /// Whether the batch matches its CRC.
     pub is_valid: bool,
 }
 
@@ -69,7 +65,7 @@ impl BatchItem {
         self.header.base_offset.wrapping_add(self.header.last_offset_delta.into())
     }
 
-    /// How the batch's timestamps are called.
+    /// Returns Kafka's name for the type of the batch's timestamps.
     pub fn time_label(&self) -> &'static str {
         if self.header.is_log_append_time() { "LogAppendTime" } else { "CreateTime" }
     }
@@ -92,53 +88,57 @@ pub struct OldBatchItem {
     pub is_valid: bool,
 }
 
-/// A record.
+/// A record of any format.
 pub struct RecordItem<'a> {
     pub offset: i64,
     pub time_label: &'static str,
     pub timestamp: i64,
-    /// -1 of a key that isn't there; of a damaged record of an old format, whatever it says.
+    /// The key's size, or -1 for a null key. A damaged record of an old format may claim any size.
     pub key_bytes: i64,
     pub value_bytes: i64,
-    pub form: Form<'a>,
-    /// Whether only the contents are told.
-    pub is_bare: bool,
+    pub format: FormatFields<'a>,
+    /// Whether the line has only the contents, without the fields above.
+    pub skips_metadata: bool,
     pub contents: Option<Contents>,
 }
 
-/// What only one format has.
-pub enum Form<'a> {
-    /// Format 2.
+/// The fields of a record that depend on its message format.
+pub enum FormatFields<'a> {
+    /// The fields of format 2.
     New { sequence: i32, header_keys: Vec<Cow<'a, str>>, control: Option<Control> },
-    /// Formats 0 and 1.
+    /// The fields of formats 0 and 1.
     Old { is_valid: bool, crc: u32 },
 }
 
-/// What a control record says.
+/// A decoded control record.
 pub enum Control {
-    /// A transaction ended.
-    Marker { commits: bool, coordinator_epoch: i32 },
-    /// A KRaft control record: its name and its contents.
-    Kraft(&'static str, Value),
-    /// A type that is not known.
+    /// The marker that ends a transaction.
+    Marker { is_commit: bool, coordinator_epoch: i32 },
+    /// A control record of KRaft. Kafka's tool prints `label` before the data. One of the labels
+    /// ends in a colon.
+    Kraft { label: &'static str, data: Value },
+    /// A control record of an unknown type.
     Unknown(i16),
 }
 
-/// How Java shows an `OptionalLong` without a number.
-const NO_LONG: &str = "OptionalLong.empty";
+/// Java's text for an `OptionalLong` without a number.
+const EMPTY_OPTIONAL_LONG: &str = "OptionalLong.empty";
 
-fn optional(number: Option<i64>) -> String {
-    number.map_or(NO_LONG.to_owned(), |it| format!("OptionalLong[{it}]"))
+fn optional_long(number: Option<i64>) -> String {
+    match number {
+        Some(number) => format!("OptionalLong[{number}]"),
+        None => EMPTY_OPTIONAL_LONG.to_owned(),
+    }
 }
 
-fn boolean(it: bool) -> &'static str {
-    if it { "true" } else { "false" }
+fn bool_text(value: bool) -> &'static str {
+    if value { "true" } else { "false" }
 }
 
 impl Item<'_> {
-    /// As Kafka's tool prints it, without the line feed.
+    /// Appends the line as Kafka's tool prints it, without the line feed.
     pub fn write_text(&self, out: &mut String) {
-        let wrote = match self {
+        let result = match self {
             Item::File(path) => write!(out, "Dumping {}", path.display()),
             Item::LogStart(offset) => write!(out, "Log starting offset: {offset}"),
             Item::Bootstrap => write!(out, "KRaft bootstrap snapshot"),
@@ -151,25 +151,29 @@ impl Item<'_> {
             Item::Trailing { bytes, name } => {
                 write!(out, "Found {bytes} invalid bytes at the end of {name}")
             }
-            Item::OffsetEntry(offset, position) => {
+            Item::OffsetEntry { offset, position } => {
                 write!(out, "offset: {offset} position: {position}")
             }
-            Item::TimeEntry(timestamp, offset) => {
+            Item::TimeEntry { timestamp, offset } => {
                 write!(out, "timestamp: {timestamp} offset: {offset}")
             }
-            Item::Empty(path) => write!(out, "{} is empty.", path.display()),
-            Item::Sane(path) => write!(out, "{} passed sanity check.", path.display()),
+            Item::EmptyIndex(path) => write!(out, "{} is empty.", path.display()),
+            Item::SaneIndex(path) => write!(out, "{} passed sanity check.", path.display()),
             Item::Producer(entry) => write_producer(entry, out),
-            Item::Aborted(it) => write!(
+            Item::Aborted(entry) => write!(
                 out,
                 "version: {} producerId: {} firstOffset: {} lastOffset: {} lastStableOffset: {}",
-                it.version, it.producer_id, it.first_offset, it.last_offset, it.last_stable_offset,
+                entry.version,
+                entry.producer_id,
+                entry.first_offset,
+                entry.last_offset,
+                entry.last_stable_offset,
             ),
         };
-        wrote.expect("a string takes everything");
+        result.expect("a string takes everything");
     }
 
-    /// An object whose `kind` says what it is.
+    /// Returns the line as a JSON object, whose field `kind` names the variant.
     pub fn to_json(&self) -> Value {
         match self {
             Item::File(path) => object("file", vec![("file", text(path.display()))]),
@@ -186,25 +190,25 @@ impl Item<'_> {
                 "invalidBytes",
                 vec![("bytes", long(*bytes)), ("file", Value::Text(name.to_string()))],
             ),
-            Item::OffsetEntry(offset, position) => object(
+            Item::OffsetEntry { offset, position } => object(
                 "offsetEntry",
                 vec![("offset", Value::Number(*offset)), ("position", Value::Number(*position))],
             ),
-            Item::TimeEntry(timestamp, offset) => object(
+            Item::TimeEntry { timestamp, offset } => object(
                 "timeEntry",
                 vec![("timestamp", Value::Number(*timestamp)), ("offset", Value::Number(*offset))],
             ),
-            Item::Empty(path) => object("emptyIndex", vec![("file", text(path.display()))]),
-            Item::Sane(path) => object("saneIndex", vec![("file", text(path.display()))]),
+            Item::EmptyIndex(path) => object("emptyIndex", vec![("file", text(path.display()))]),
+            Item::SaneIndex(path) => object("saneIndex", vec![("file", text(path.display()))]),
             Item::Producer(entry) => producer_json(entry),
-            Item::Aborted(it) => object(
+            Item::Aborted(entry) => object(
                 "abortedTransaction",
                 vec![
-                    ("version", number(it.version)),
-                    ("producerId", Value::Number(it.producer_id.0)),
-                    ("firstOffset", Value::Number(it.first_offset)),
-                    ("lastOffset", Value::Number(it.last_offset)),
-                    ("lastStableOffset", Value::Number(it.last_stable_offset)),
+                    ("version", number(entry.version)),
+                    ("producerId", Value::Number(entry.producer_id.0)),
+                    ("firstOffset", Value::Number(entry.first_offset)),
+                    ("lastOffset", Value::Number(entry.last_offset)),
+                    ("lastStableOffset", Value::Number(entry.last_stable_offset)),
                 ],
             ),
         }
@@ -212,8 +216,9 @@ impl Item<'_> {
 }
 
 impl BatchItem {
-    /// Up to where the codec's name is asked for. A log has up to millions of these lines, so they
-    /// are put together by hand.
+    /// Appends the part of the line that Kafka's tool prints before it reads the codec.
+    ///
+    /// A log can have millions of these lines, so they are built without `write!`.
     pub fn write_front(&self, out: &mut String) {
         let header = &self.header;
         decimal::put(out, "baseOffset: ", header.base_offset);
@@ -225,14 +230,14 @@ impl BatchItem {
         decimal::put(out, " producerEpoch: ", header.producer_epoch.0);
         decimal::put(out, " partitionLeaderEpoch: ", header.leader_epoch.0);
         out.push_str(" isTransactional: ");
-        out.push_str(boolean(header.is_transactional()));
+        out.push_str(bool_text(header.is_transactional()));
         out.push_str(" isControl: ");
-        out.push_str(boolean(header.is_control()));
+        out.push_str(bool_text(header.is_control()));
         out.push_str(" deleteHorizonMs: ");
         match self.delete_horizon() {
-            None => out.push_str(NO_LONG),
-            Some(at) => {
-                decimal::put(out, "OptionalLong[", at);
+            None => out.push_str(EMPTY_OPTIONAL_LONG),
+            Some(horizon) => {
+                decimal::put(out, "OptionalLong[", horizon);
                 out.push(']');
             }
         }
@@ -251,7 +256,7 @@ impl BatchItem {
         out.push_str(self.codec.name());
         decimal::put(out, " crc: ", header.crc);
         out.push_str(" isvalid: ");
-        out.push_str(boolean(self.is_valid));
+        out.push_str(bool_text(self.is_valid));
         Ok(())
     }
 
@@ -285,7 +290,7 @@ impl BatchItem {
 }
 
 impl OldBatchItem {
-    /// What stands before all that has to be read of the record.
+    /// Appends the part of the line that Kafka's tool prints before it reads the record itself.
     pub fn write_front(last_offset: i64, out: &mut String) {
         decimal::put(out, "offset: ", last_offset);
     }
@@ -327,24 +332,24 @@ impl OldBatchItem {
 
 impl RecordItem<'_> {
     fn write_text(&self, out: &mut String) -> std::fmt::Result {
-        if !self.is_bare {
+        if !self.skips_metadata {
             write!(
                 out,
                 "| offset: {} {}: {} keySize: {} valueSize: {}",
                 self.offset, self.time_label, self.timestamp, self.key_bytes, self.value_bytes,
             )?;
-            self.form.write_text(out)?;
+            self.format.write_text(out)?;
         }
         let Some(contents) = &self.contents else { return Ok(()) };
-        let mut prefix = if self.is_bare { "| " } else { " " };
+        let mut separator = if self.skips_metadata { "| " } else { " " };
         if let Some(key) = &contents.key {
-            out.write_str(prefix)?;
+            out.write_str(separator)?;
             out.write_str("key: ")?;
             key.write_text(out);
-            prefix = " ";
+            separator = " ";
         }
         if let Some(value) = &contents.value {
-            out.write_str(prefix)?;
+            out.write_str(separator)?;
             out.write_str("payload: ")?;
             value.write_text(out);
         }
@@ -353,7 +358,7 @@ impl RecordItem<'_> {
 
     fn to_json(&self) -> Value {
         let mut fields = Vec::new();
-        if !self.is_bare {
+        if !self.skips_metadata {
             fields.extend([
                 ("offset", Value::Number(self.offset)),
                 ("timestampType", text(self.time_label)),
@@ -361,61 +366,62 @@ impl RecordItem<'_> {
                 ("keySize", Value::Number(self.key_bytes)),
                 ("valueSize", Value::Number(self.value_bytes)),
             ]);
-            self.form.add_json(&mut fields);
+            self.format.add_json(&mut fields);
         }
         if let Some(contents) = &self.contents {
-            let shown = |it: &Option<Shown>| it.as_ref().map_or(Value::Null, Shown::to_json);
-            fields.push(("key", shown(&contents.key)));
-            fields.push(("payload", shown(&contents.value)));
+            let key = contents.key.as_ref().map_or(Value::Null, Decoded::to_json);
+            let payload = contents.value.as_ref().map_or(Value::Null, Decoded::to_json);
+            fields.push(("key", key));
+            fields.push(("payload", payload));
         }
         object("record", fields)
     }
 }
 
-impl Form<'_> {
+impl FormatFields<'_> {
     fn write_text(&self, out: &mut String) -> std::fmt::Result {
         match self {
-            Form::New { sequence, header_keys, control } => {
+            FormatFields::New { sequence, header_keys, control } => {
                 let keys = header_keys.join(",");
                 write!(out, " sequence: {sequence} headerKeys: [{keys}]")?;
                 match control {
                     None => Ok(()),
-                    Some(Control::Marker { commits, coordinator_epoch }) => {
-                        let what = if *commits { "COMMIT" } else { "ABORT" };
-                        write!(out, " endTxnMarker: {what} coordinatorEpoch: {coordinator_epoch}")
+                    Some(Control::Marker { is_commit, coordinator_epoch }) => {
+                        let marker = if *is_commit { "COMMIT" } else { "ABORT" };
+                        write!(out, " endTxnMarker: {marker} coordinatorEpoch: {coordinator_epoch}")
                     }
-                    Some(Control::Kraft(name, value)) => {
-                        write!(out, " {name} {}", value.to_json())
+                    Some(Control::Kraft { label, data }) => {
+                        write!(out, " {label} {}", data.to_json())
                     }
-                    Some(Control::Unknown(number)) => {
-                        write!(out, " controlType: UNKNOWN({number})")
+                    Some(Control::Unknown(kind)) => {
+                        write!(out, " controlType: UNKNOWN({kind})")
                     }
                 }
             }
-            Form::Old { is_valid, crc } => write!(out, " isValid: {is_valid} crc: {crc}"),
+            FormatFields::Old { is_valid, crc } => write!(out, " isValid: {is_valid} crc: {crc}"),
         }
     }
 
     fn add_json(&self, fields: &mut Vec<(&'static str, Value)>) {
         match self {
-            Form::New { sequence, header_keys, control } => {
+            FormatFields::New { sequence, header_keys, control } => {
                 fields.push(("sequence", number(*sequence)));
                 let keys = header_keys.iter().map(text).collect();
                 fields.push(("headerKeys", Value::List(keys)));
                 match control {
                     None => {}
-                    Some(Control::Marker { commits, coordinator_epoch }) => {
-                        fields.push(("marker", text(if *commits { "COMMIT" } else { "ABORT" })));
+                    Some(Control::Marker { is_commit, coordinator_epoch }) => {
+                        fields.push(("marker", text(if *is_commit { "COMMIT" } else { "ABORT" })));
                         fields.push(("coordinatorEpoch", number(*coordinator_epoch)));
                     }
-                    Some(Control::Kraft(name, value)) => {
-                        fields.push(("control", text(name.trim_end_matches(':'))));
-                        fields.push(("data", value.clone()));
+                    Some(Control::Kraft { label, data }) => {
+                        fields.push(("control", text(label.trim_end_matches(':'))));
+                        fields.push(("data", data.clone()));
                     }
-                    Some(Control::Unknown(it)) => fields.push(("controlType", number(*it))),
+                    Some(Control::Unknown(kind)) => fields.push(("controlType", number(*kind))),
                 }
             }
-            Form::Old { is_valid, crc } => {
+            FormatFields::Old { is_valid, crc } => {
                 fields.push(("isValid", Value::Bool(*is_valid)));
                 fields.push(("crc", number(*crc)));
             }
@@ -431,7 +437,7 @@ fn write_producer(entry: &ProducerEntry, out: &mut String) -> std::fmt::Result {
         entry.producer_id,
         entry.epoch,
         entry.coordinator_epoch,
-        optional(entry.transaction.map(Offset::to_wire)),
+        optional_long(entry.transaction.map(Offset::to_wire)),
         entry.timestamp,
     )?;
     let Some(batch) = &entry.batch else { return Ok(()) };
@@ -466,7 +472,8 @@ fn producer_json(entry: &ProducerEntry) -> Value {
     object("producer", fields)
 }
 
-/// The size of a key or value, -1 for none.
+/// Returns the size of a key or value, or -1 for null.
 pub fn length(bytes: Option<&[u8]>) -> i64 {
-    bytes.map_or(-1, |it| i64::try_from(it.len()).expect("a record's sizes have 31 bits"))
+    let Some(bytes) = bytes else { return -1 };
+    i64::try_from(bytes.len()).expect("a record's sizes have 31 bits")
 }

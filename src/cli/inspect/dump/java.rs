@@ -1,4 +1,5 @@
-//! What shows through Kafka's output of the Java that printed it.
+//! Imitates the Java behaviour that is visible in the output of Kafka's tool: the spelling of
+//! paths, the messages of exceptions, and the iteration order of a `HashMap`.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -11,33 +12,44 @@ use crate::format::schema::SchemaError;
 use crate::format::varint::VarintError;
 use crate::sorting::DynSort;
 
-/// A path as `java.io.File` keeps it: slashes that stand for nothing are gone, dots stay.
+/// Normalises a path as `java.io.File` does. Repeated and trailing slashes are removed, while `.`
+/// and `..` stay.
 pub fn file(path: &Path) -> PathBuf {
     let bytes = path.as_os_str().as_bytes();
-    let mut kept: Vec<u8> = Vec::with_capacity(bytes.len());
-    for byte in bytes {
-        if *byte != b'/' || kept.last() != Some(&b'/') {
-            kept.push(*byte);
+    let mut normalised: Vec<u8> = Vec::with_capacity(bytes.len());
+    for &byte in bytes {
+        let is_repeated_slash = byte == b'/' && normalised.ends_with(b"/");
+        if !is_repeated_slash {
+            normalised.push(byte);
         }
     }
-    if 1 < kept.len() && kept.last() == Some(&b'/') {
-        kept.pop();
+    if normalised.ends_with(b"/") && normalised != b"/" {
+        normalised.pop();
     }
-    PathBuf::from(OsStr::from_bytes(&kept))
+    PathBuf::from(OsStr::from_bytes(&normalised))
 }
 
-/// Why a record isn't one, as the code says that Kafka generates from its schemas.
+/// Java prints this text for an exception without a message, as is thrown at the end of a buffer.
+const NO_MESSAGE: &str = "null";
+
+/// Says why a record cannot be decoded, in the words of the code that Kafka generates from its
+/// schemas.
 pub fn reason(error: &SchemaError) -> String {
     match error {
         SchemaError::Field { field, error } => field_reason(field, *error),
-        other => plain_reason(other),
+        SchemaError::Bytes(
+            CompactError::Truncated | CompactError::Varint(VarintError::Truncated),
+        ) => NO_MESSAGE.to_owned(),
+        other => other.to_string(),
     }
 }
 
 /// Says why a field cannot be decoded, in the words of Kafka's generated code.
 pub fn field_reason(field: &str, error: CompactError) -> String {
     match error {
-        CompactError::Truncated | CompactError::Varint(VarintError::Truncated) => "null".to_owned(),
+        CompactError::Truncated | CompactError::Varint(VarintError::Truncated) => {
+            NO_MESSAGE.to_owned()
+        }
         CompactError::Null => format!("non-nullable field {field} was serialized as null"),
         CompactError::LongText(bytes) => format!("string field {field} had invalid length {bytes}"),
         CompactError::Length { announced, left } => format!(
@@ -51,21 +63,13 @@ pub fn field_reason(field: &str, error: CompactError) -> String {
     }
 }
 
-fn plain_reason(error: &SchemaError) -> String {
-    match error {
-        SchemaError::Bytes(
-            CompactError::Truncated | CompactError::Varint(VarintError::Truncated),
-        ) => "null".to_owned(),
-        other => other.to_string(),
-    }
-}
-
-/// Values by text, in the order in which a Java `HashMap` goes through them that was filled by
-/// `computeIfAbsent`: by bucket, and the newest first of those in one. It grows when it is asked
-/// for something while more than three quarters of its buckets' number are in it.
+/// A map with string keys that iterates like a Java `HashMap` which `computeIfAbsent` has filled:
+/// bucket by bucket, and within a bucket from the newest entry to the oldest.
 #[derive(Debug)]
 pub struct HashMap<V> {
+    /// The entries in the order of their insertion.
     entries: Vec<(String, V)>,
+    /// The number of buckets that Java's table would have.
     buckets: usize,
 }
 
@@ -76,19 +80,26 @@ impl<V> Default for HashMap<V> {
 }
 
 impl<V: Default> HashMap<V> {
-    /// The value under this key.
+    /// Returns the value for a key, and first inserts a default value if the key is new.
     pub fn entry(&mut self, key: &str) -> &mut V {
+        // `computeIfAbsent` doubles a table that is more than three quarters full. It does so
+        // before the lookup, and therefore also for a key that the map already has.
         if self.buckets / 4 * 3 < self.entries.len() {
             self.buckets *= 2;
         }
-        let at = self.entries.iter().rposition(|(known, _)| known == key).unwrap_or_else(|| {
-            self.entries.push((key.to_owned(), V::default()));
-            self.entries.len() - 1
-        });
-        &mut self.entries[at].1
+
+        let position = match self.entries.iter().rposition(|(existing, _)| existing == key) {
+            Some(position) => position,
+            None => {
+                self.entries.push((key.to_owned(), V::default()));
+                self.entries.len() - 1
+            }
+        };
+        let (_, value) = &mut self.entries[position];
+        value
     }
 
-    /// All of them.
+    /// Returns all entries in Java's order.
     pub fn in_order(&self) -> Vec<&(String, V)> {
         let mut entries: Vec<_> = self.entries.iter().rev().collect();
         entries.dyn_sort_by_key(|(key, _)| java_bucket(java_hash(key), self.buckets));
@@ -107,7 +118,8 @@ mod tests {
         for name in ["b", "a", "q", "a"] {
             *map.entry(name) += 1;
         }
-        let pairs: Vec<_> = map.in_order().iter().map(|it| (it.0.as_str(), it.1)).collect();
+        let pairs: Vec<_> =
+            map.in_order().iter().map(|(key, count)| (key.as_str(), *count)).collect();
         assert_eq!(pairs, [("q", 1), ("a", 2), ("b", 1)]);
     }
 

@@ -1,52 +1,55 @@
-//! Messages of formats 0 and 1, as `kafka-dump-log` prints them.
+//! Dumps messages of the old formats 0 and 1, as `kafka-dump-log` prints them.
+//!
+//! In these formats a batch is a single record. If that record is compressed, its value holds the
+//! inner records.
 
 use super::DumpError;
-use super::items::{Form, Item, OldBatchItem, RecordItem};
-use super::log::{Records, UNPACKED_BYTES_MAX, at};
+use super::contents::{Contents, Decoder};
+use super::items::{FormatFields, Item, OldBatchItem, RecordItem};
+use super::log::{RecordPrinter, UNPACKED_BYTES_MAX, batch_error};
 use crate::disk::log_file::{BatchFrame, LogFile, LogFileError};
 use crate::format::batch::Codec;
 use crate::format::legacy::{OldFault, OldRecord};
 
-/// Prints the batch, and its records when they are asked for.
+/// Prints a batch, and in a deep dump also its records.
 ///
 /// # Errors
 /// [`DumpError`].
 pub fn dump_batch(
     log: &mut LogFile,
-    found: BatchFrame,
-    is_deep: bool,
-    records: &mut Records<'_, '_>,
+    frame: BatchFrame,
+    records: &mut RecordPrinter<'_, '_>,
 ) -> Result<(), DumpError> {
-    let record = read(log, found)?;
-    let item = match batch_item(&record, found) {
+    let outer = read_outer_record(log, frame)?;
+    let corrupt = |fault: OldFault| batch_error(log, frame, fault);
+    let item = match batch_item(&outer, frame) {
         Ok(item) => item,
-        Err(error) => {
-            let offset = record.offset;
-            records.printer.print_unfinished(|out| OldBatchItem::write_front(offset, out))?;
-            return Err(at(log, found, error).into());
+        Err(fault) => {
+            records.printer.print_unfinished(|out| OldBatchItem::write_front(outer.offset, out))?;
+            return Err(corrupt(fault).into());
         }
     };
     records.printer.print(&Item::OldBatch(&item))?;
-    if !is_deep {
+    if !records.is_deep {
         return Ok(());
     }
-    let is_packed = item.codec != Codec::None;
-    let time_label = item.time_label;
-    for record in record.inner(UNPACKED_BYTES_MAX).map_err(|error| at(log, found, error))? {
-        if is_packed && record.codec().map_err(|error| at(log, found, error))? != Codec::None {
-            return Err(at(log, found, OldFault::Nested).into());
+
+    let is_compressed = item.codec != Codec::None;
+    for record in outer.inner(UNPACKED_BYTES_MAX).map_err(corrupt)? {
+        if is_compressed && record.codec().map_err(corrupt)? != Codec::None {
+            return Err(corrupt(OldFault::Nested).into());
         }
-        dump_record(log, found, &record, time_label, records)?;
+        dump_record(log, frame, &record, item.time_label, records)?;
     }
     Ok(())
 }
 
-fn batch_item(record: &OldRecord, found: BatchFrame) -> Result<OldBatchItem, OldFault> {
+fn batch_item(record: &OldRecord, frame: BatchFrame) -> Result<OldBatchItem, OldFault> {
     Ok(OldBatchItem {
         last_offset: record.offset,
-        at: found.at,
-        size: found.size,
-        magic: found.magic,
+        at: frame.at,
+        size: frame.size,
+        magic: frame.magic,
         time_label: record.time_label()?,
         timestamp: record.timestamp()?,
         codec: record.codec()?,
@@ -57,87 +60,91 @@ fn batch_item(record: &OldRecord, found: BatchFrame) -> Result<OldBatchItem, Old
 
 fn dump_record(
     log: &LogFile,
-    found: BatchFrame,
+    frame: BatchFrame,
     record: &OldRecord,
     time_label: &'static str,
-    records: &mut Records<'_, '_>,
+    records: &mut RecordPrinter<'_, '_>,
 ) -> Result<(), DumpError> {
-    let fault = |error| at(log, found, OldFault::Bytes(error));
-    let contents = match records.decoder {
-        None => Ok(None),
-        Some(decoder) => match (record.key(), record.value()) {
-            (Ok(key), Ok(value)) => decoder
-                .read(record.offset, key, value)
-                .map(Some)
-                .map_err(|error| LogFileError::corrupt(log.path(), error)),
-            (Err(error), _) | (_, Err(error)) => match decoder.unread(record.offset, &error) {
-                Some(contents) => Ok(Some(contents)),
-                None => Err(fault(error)),
-            },
-        },
-    };
-    let timestamp = record.timestamp().map_err(fault)?;
-    let (key_bytes, value_bytes) = match records.is_bare {
-        // They aren't asked for.
-        true => (-1, -1),
-        false => (record.key_bytes().map_err(fault)?, record.value_bytes().map_err(fault)?),
-    };
-    let is_bare = records.is_bare;
-    records.print_with(contents, |contents| RecordItem {
+    let corrupt = |error| batch_error(log, frame, OldFault::Bytes(error));
+    let mut item = RecordItem {
         offset: record.offset,
         time_label,
-        timestamp,
-        key_bytes: key_bytes.into(),
-        value_bytes: value_bytes.into(),
-        form: Form::Old { is_valid: record.is_valid(), crc: record.crc },
-        is_bare,
-        contents,
-    })
+        timestamp: record.timestamp().map_err(corrupt)?,
+        key_bytes: -1,
+        value_bytes: -1,
+        format: FormatFields::Old { is_valid: record.is_valid(), crc: record.crc },
+        skips_metadata: records.skips_metadata,
+        contents: None,
+    };
+    // The sizes are read only if they are printed, because reading them can fail.
+    if !records.skips_metadata {
+        item.key_bytes = record.key_bytes().map_err(corrupt)?.into();
+        item.value_bytes = record.value_bytes().map_err(corrupt)?.into();
+    }
+
+    if let Some(decoder) = records.decoder {
+        match decode_contents(log, frame, record, decoder) {
+            Ok(contents) => item.contents = Some(contents),
+            Err(error) => return records.print_and_fail(&item, error),
+        }
+    }
+    records.print(&item)
 }
 
-fn read(log: &mut LogFile, found: BatchFrame) -> Result<OldRecord, LogFileError> {
-    let bytes = log.bytes(found.at, found.size)?;
-    OldRecord::read(bytes).map_err(|error| at(log, found, OldFault::Bytes(error)))
+fn decode_contents(
+    log: &LogFile,
+    frame: BatchFrame,
+    record: &OldRecord,
+    decoder: Decoder,
+) -> Result<Contents, LogFileError> {
+    match (record.key(), record.value()) {
+        (Ok(key), Ok(value)) => decoder
+            .read(record.offset, key, value)
+            .map_err(|fault| LogFileError::corrupt(log.path(), fault)),
+        (Err(error), _) | (_, Err(error)) => decoder
+            .placeholder_for(record.offset, &error)
+            .ok_or_else(|| batch_error(log, frame, OldFault::Bytes(error))),
+    }
 }
 
-/// What a batch of an old format says of itself.
+fn read_outer_record(log: &mut LogFile, frame: BatchFrame) -> Result<OldRecord, LogFileError> {
+    let bytes = log.bytes(frame.at, frame.size)?;
+    OldRecord::read(bytes).map_err(|error| batch_error(log, frame, OldFault::Bytes(error)))
+}
+
+/// A summary of a batch of an old format.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct OldBatch {
-    /// Offset of its first record.
+    /// The offset of the first record.
     pub first_offset: i64,
-    /// Offset of its last record.
+    /// The offset of the last record.
     pub last_offset: i64,
-    /// Its largest timestamp, -1 for none.
+    /// The largest timestamp of the records, or -1 if they have none.
     pub max_timestamp: i64,
-    /// Whether its CRC-32 holds.
+    /// Whether the batch matches its CRC-32.
     pub is_valid: bool,
 }
 
-/// Reads a batch of an old format; a packed one is unpacked.
+/// Summarises a batch of an old format. A compressed batch is decompressed for that.
 ///
 /// # Errors
 /// `LogFileError`.
-pub fn old_batch(log: &mut LogFile, found: BatchFrame) -> Result<OldBatch, LogFileError> {
-    let record = read(log, found)?;
-    let last_offset = record.offset;
-    let is_valid = record.is_valid();
-    let read = record.inner(UNPACKED_BYTES_MAX).and_then(|inner| {
-        let mut max_timestamp = -1;
-        for record in &inner {
-            max_timestamp = record.timestamp()?.max(max_timestamp);
-        }
-        Ok((inner.first().map_or(last_offset, |it| it.offset), max_timestamp))
-    });
-    let (first_offset, max_timestamp) = read.map_err(|error| at(log, found, error))?;
-    Ok(OldBatch { first_offset, last_offset, max_timestamp, is_valid })
+pub fn old_batch(log: &mut LogFile, frame: BatchFrame) -> Result<OldBatch, LogFileError> {
+    let outer = read_outer_record(log, frame)?;
+    summarise(outer).map_err(|fault| batch_error(log, frame, fault))
 }
 
-/// The largest timestamp among a batch's records.
-///
-/// # Errors
-/// [`LogFileError`].
-pub fn largest_timestamp(log: &mut LogFile, found: BatchFrame) -> Result<i64, LogFileError> {
-    old_batch(log, found).map(|it| it.max_timestamp)
+fn summarise(outer: OldRecord) -> Result<OldBatch, OldFault> {
+    let last_offset = outer.offset;
+    let is_valid = outer.is_valid();
+    let records = outer.inner(UNPACKED_BYTES_MAX)?;
+    let first_offset = records.first().map_or(last_offset, |record| record.offset);
+
+    let mut max_timestamp = -1;
+    for record in &records {
+        max_timestamp = record.timestamp()?.max(max_timestamp);
+    }
+    Ok(OldBatch { first_offset, last_offset, max_timestamp, is_valid })
 }
 
 #[cfg(test)]
@@ -174,9 +181,9 @@ mod tests {
         let record = OldRecord::read(&outer).expect("well formed");
         assert!(record.is_valid() && record.codec().expect("known") == Codec::Gzip);
         let inner = record.inner(UNPACKED_BYTES_MAX).expect("two records");
-        let offsets: Vec<i64> = inner.iter().map(|it| it.offset).collect();
+        let offsets: Vec<i64> = inner.iter().map(|record| record.offset).collect();
         assert_eq!(offsets, [40, 41]);
-        assert!(inner.iter().all(|it| it.is_valid() && it.timestamp() == Ok(1_000)));
+        assert!(inner.iter().all(|record| record.is_valid() && record.timestamp() == Ok(1_000)));
     }
 
     #[test]
@@ -200,7 +207,7 @@ mod tests {
             let record = OldRecord::read(&entry(outer, 1, 1, b"", &packed)).expect("well formed");
             record
                 .inner(UNPACKED_BYTES_MAX)
-                .map(|it| it.iter().map(|it| it.offset).collect::<Vec<_>>())
+                .map(|records| records.iter().map(|record| record.offset).collect::<Vec<_>>())
         };
         assert!(matches!(offsets(6), Err(OldFault::Offset { outer: 6, last: 7 })));
         assert_eq!(offsets(0).expect("as librdkafka once sent it"), [0, 7]);

@@ -1,14 +1,13 @@
-//! `.log` files and KRaft snapshots.
+//! Dumps `.log` files, and KRaft snapshots, which consist of batches too.
 
-use std::borrow::Cow;
 use std::path::Path;
 
 use super::contents::Decoder;
-use super::items::{self, BatchItem, Control, Form, Item, RecordItem};
+use super::items::{self, BatchItem, Control, FormatFields, Item, RecordItem};
 use super::{DumpError, DumpOptions, Findings, Printer};
-use super::{absolute, base_of, bytes_of, java, legacy, shallow};
-use crate::disk::log_file::{BatchFrame, LogFile, LogFileError};
-use crate::format::batch::{BatchError, BatchHeader, Codec, HEADER_BYTES, MAGIC_V2};
+use super::{absolute, base_of, file_name, java, legacy, shallow, size_option};
+use crate::disk::log_file::{BatchFrame, LAST_OFFSET_DELTA_AT, LogFile, LogFileError};
+use crate::format::batch::{BatchHeader, Codec, HEADER_BYTES, MAGIC_V2};
 use crate::format::compact::{CompactError, Reader};
 use crate::format::record::{RecordError, RecordView, RecordsIter};
 use crate::format::root_files::BOOTSTRAP;
@@ -18,50 +17,62 @@ use crate::inspect::flat;
 use crate::inspect::holder;
 use crate::units::{ByteCount, Sequence, u64_of, usize_of};
 
-/// Unpacked bytes of one batch, at most: what a signed number of 32 bits counts.
+/// The most bytes to which one batch may decompress. It is the range of a signed 32-bit length.
 pub const UNPACKED_BYTES_MAX: ByteCount = ByteCount(1 << 31);
 
-/// Longest file that is tried by the flat layout, which nobody has in earnest.
+/// The longest file that is tested for the layout of [`flat`]. Nobody keeps real data that way.
 const FLAT_BYTES_MAX: u64 = 64 << 20;
 
-/// Where records of a file go, whatever their format.
-pub struct Records<'a, 'b> {
+/// Prints the records of one file in any message format, and notes the gaps between their offsets.
+pub struct RecordPrinter<'a, 'b> {
     pub printer: &'a mut Printer<'b>,
-    pub findings: &'a mut Findings,
+    findings: &'a mut Findings,
+    /// Whether records are printed at all. A shallow dump prints only batches.
+    pub is_deep: bool,
+    /// The decoder for keys and values. Without one, they aren't printed.
     pub decoder: Option<Decoder>,
-    pub is_bare: bool,
-    name: String,
-    last_offset: i64,
+    /// Whether only the keys and values of records are printed.
+    pub skips_metadata: bool,
+    /// The name under which the file's gaps are reported.
+    absolute_path: String,
+    previous_offset: i64,
 }
 
-impl Records<'_, '_> {
-    /// Prints a record with what it was read to say besides, and notes when its offset doesn't
-    /// follow that of the record before it. When that can't be read the line ends before it.
+impl RecordPrinter<'_, '_> {
+    /// Prints the line of a record.
     ///
     /// # Errors
-    /// [`DumpError`].
-    pub fn print_with<'c, T: Default>(
+    /// [`DumpError::Output`].
+    pub fn print(&mut self, record: &RecordItem<'_>) -> Result<(), DumpError> {
+        self.note_offset(record.offset);
+        self.printer.print(&Item::Record(record))
+    }
+
+    /// Prints the line of a record whose key or value can't be decoded. As in Kafka's tool, the
+    /// line ends after the record's metadata.
+    ///
+    /// # Errors
+    /// It always fails: with `error`, unless the output can't be written.
+    pub fn print_and_fail(
         &mut self,
-        said: Result<T, LogFileError>,
-        item: impl FnOnce(T) -> RecordItem<'c>,
+        record: &RecordItem<'_>,
+        error: LogFileError,
     ) -> Result<(), DumpError> {
-        let (said, fault) = match said {
-            Ok(said) => (said, None),
-            Err(error) => (T::default(), Some(error)),
-        };
-        let record = item(said);
-        if Some(record.offset) != self.last_offset.checked_add(1) {
-            self.findings.gaps.entry(&self.name).insert(self.last_offset, record.offset);
+        self.note_offset(record.offset);
+        self.printer.print_unfinished(|out| Item::Record(record).write_text(out))?;
+        Err(error.into())
+    }
+
+    /// Records a gap if an offset doesn't follow that of the previous record.
+    fn note_offset(&mut self, offset: i64) {
+        if self.previous_offset.checked_add(1) != Some(offset) {
+            self.findings.gaps.entry(&self.absolute_path).insert(self.previous_offset, offset);
         }
-        self.last_offset = record.offset;
-        let item = Item::Record(&record);
-        let Some(fault) = fault else { return self.printer.print(&item) };
-        self.printer.print_unfinished(|out| item.write_text(out))?;
-        Err(fault.into())
+        self.previous_offset = offset;
     }
 }
 
-/// Prints every batch of the file, and its records when they are asked for.
+/// Prints every batch of a file, and in a deep dump also its records.
 ///
 /// # Errors
 /// [`DumpError`].
@@ -71,50 +82,63 @@ pub fn dump(
     printer: &mut Printer<'_>,
     findings: &mut Findings,
 ) -> Result<(), DumpError> {
-    head(path, printer)?;
+    printer.print(&heading(path)?)?;
     let mut log = LogFile::open(path)?;
     let end = match options.max_bytes {
-        Some(limit) => bytes_of(path, "--max-bytes", limit)?.min(log.length()),
+        Some(limit) => size_option(path, "--max-bytes", limit)?.min(log.length()),
         None => log.length(),
     };
-    let mut records = Records {
+
+    if is_flat(&mut log)? {
+        let bytes = log.bytes(0, log.length())?;
+        flat::print(path, bytes, printer.json, printer.out)
+            .map_err(|error| LogFileError::corrupt(path, error))?;
+        let what = "no Kafka segment, see `uringlog decode-flat`";
+        return Err(LogFileError::corrupt(path, what).into());
+    }
+
+    let mut records = RecordPrinter {
         printer,
         findings,
+        is_deep: options.is_deep,
         decoder: options.contents,
-        is_bare: options.skips_metadata,
-        name: absolute(path),
-        last_offset: -1,
+        skips_metadata: options.skips_metadata,
+        absolute_path: absolute(path),
+        previous_offset: -1,
     };
-    let mut at = 0;
-    if is_flat(&mut log)? {
-        let bytes = log.bytes(0, log.length())?.to_vec();
-        let json = records.printer.json;
-        flat::print(path, &bytes, json, records.printer.out)
-            .map_err(|it| LogFileError::corrupt(path, it))?;
-        return Err(
-            LogFileError::corrupt(path, "no Kafka segment, see `uringlog decode-flat`").into()
-        );
-    }
-    if options.is_deep {
-        while let Some(found) = log.batch(at, end)? {
-            if found.magic < MAGIC_V2 {
-                legacy::dump_batch(&mut log, found, true, &mut records)?;
-            } else {
-                dump_batch(&mut log, found, &mut records)?;
-            }
-            at = found.end();
-        }
+    let batches_end = if options.is_deep {
+        dump_deep(&mut log, end, &mut records)?
     } else {
-        at = shallow::dump(&mut log, end, &mut records)?;
-    }
-    if at < end && options.max_bytes.is_none() && !holder::is_being_written(path, end) {
+        shallow::dump(&mut log, end, &mut records)?
+    };
+
+    if batches_end < end && options.max_bytes.is_none() && !holder::is_being_written(path, end) {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        records.printer.print(&Item::Trailing { bytes: end - at, name })?;
+        printer.print(&Item::Trailing { bytes: end - batches_end, name })?;
     }
     Ok(())
 }
 
-/// Whether a file that no batch begins is one of those that `decode-flat` reads.
+/// Prints the batches up to position `end` with their records. Returns the position after the last
+/// batch.
+fn dump_deep(
+    log: &mut LogFile,
+    end: u64,
+    records: &mut RecordPrinter<'_, '_>,
+) -> Result<u64, DumpError> {
+    let mut at = 0;
+    while let Some(frame) = log.batch(at, end)? {
+        if frame.magic < MAGIC_V2 {
+            legacy::dump_batch(log, frame, records)?;
+        } else {
+            dump_batch(log, frame, records)?;
+        }
+        at = frame.end();
+    }
+    Ok(at)
+}
+
+/// Whether a file does not begin with a batch, and has the layout that `decode-flat` reads.
 fn is_flat(log: &mut LogFile) -> Result<bool, LogFileError> {
     let length = log.length();
     if flat::begins_with_batch(log)? || length == 0 || FLAT_BYTES_MAX < length {
@@ -123,169 +147,179 @@ fn is_flat(log: &mut LogFile) -> Result<bool, LogFileError> {
     Ok(flat::is_flat(log.bytes(0, length)?))
 }
 
-/// What the name says.
-fn head(path: &Path, printer: &mut Printer<'_>) -> Result<(), DumpError> {
-    let name = path.file_name().and_then(|it| it.to_str()).unwrap_or_default();
-    let item = match name.strip_suffix(".checkpoint") {
-        None => Item::LogStart(base_of(path)?),
-        Some(_) if name == BOOTSTRAP => Item::Bootstrap,
-        Some(numbers) => {
-            let parts = numbers.split_once('-');
-            let parsed =
-                parts.and_then(|(offset, epoch)| Some((offset.parse().ok()?, epoch.parse().ok()?)));
-            let (offset, epoch) = parsed.ok_or_else(|| {
-                let what = "a snapshot's name is its end offset, a hyphen and its epoch";
-                LogFileError::corrupt(path, what)
-            })?;
-            Item::SnapshotEnd { offset, epoch }
-        }
+/// Returns the first line about a file, which shows the offset in the file's name.
+fn heading(path: &Path) -> Result<Item<'static>, LogFileError> {
+    let name = file_name(path);
+    let Some(snapshot_id) = name.strip_suffix(".checkpoint") else {
+        return Ok(Item::LogStart(base_of(path)?));
     };
-    printer.print(&item)
+    if name == BOOTSTRAP {
+        return Ok(Item::Bootstrap);
+    }
+    if let Some((offset, epoch)) = snapshot_id.split_once('-')
+        && let Ok(offset) = offset.parse()
+        && let Ok(epoch) = epoch.parse()
+    {
+        return Ok(Item::SnapshotEnd { offset, epoch });
+    }
+    Err(LogFileError::corrupt(path, "a snapshot's name is its end offset, a hyphen and its epoch"))
 }
 
+/// Prints a batch of format 2 with its records.
 fn dump_batch(
     log: &mut LogFile,
-    found: BatchFrame,
-    records: &mut Records<'_, '_>,
+    frame: BatchFrame,
+    records: &mut RecordPrinter<'_, '_>,
 ) -> Result<(), DumpError> {
-    let (header, is_valid) = log.header(found)?;
-    let item = batch_item(log, found, header, records.printer)?;
-    let item = BatchItem { is_valid, ..item };
-    records.printer.print(&Item::Batch(&item))?;
-    whole_header(log, found)?;
+    let (header, has_valid_crc) = log.header(frame)?;
+    let mut batch = batch_item(log, frame, header, records.printer)?;
+    batch.is_valid = has_valid_crc;
+    records.printer.print(&Item::Batch(&batch))?;
+    check_header_fits(log, frame)?;
     if header.record_count == 0 {
         return Ok(());
     }
-    let payload = payload(log, found, item.codec)?;
-    let fault = |error| at(log, found, error);
-    if item.codec != Codec::None {
-        // Kafka reads all records of a packed batch before it shows the first.
-        RecordsIter::new(&header, &payload).try_for_each(|it| it.map(drop)).map_err(fault)?;
-    }
-    let mut items = RecordsIter::new(&header, &payload).peekable();
-    while let Some(record) = items.next() {
-        let record = record.map_err(fault)?;
-        // And looks for bytes behind the last record before it shows that one.
-        if let Some(Err(error @ RecordError::BatchSurplus(_))) = items.peek() {
-            return Err(fault(*error).into());
+
+    let payload = payload(log, frame, batch.codec)?;
+    let corrupt = |error| batch_error(log, frame, error);
+    if batch.codec != Codec::None {
+        // Kafka's tool reads all records of a compressed batch before it prints the first.
+        for record in RecordsIter::new(&header, &payload) {
+            record.map_err(corrupt)?;
         }
-        dump_record(log, found, &item, &record, records)?;
+    }
+
+    let mut remaining = RecordsIter::new(&header, &payload).peekable();
+    while let Some(record) = remaining.next() {
+        let record = record.map_err(corrupt)?;
+        // Kafka's tool checks for bytes after the last record before it prints that record.
+        if let Some(Err(error @ RecordError::BatchSurplus(_))) = remaining.peek() {
+            return Err(corrupt(*error).into());
+        }
+        dump_record(log, frame, &batch, &record, records)?;
     }
     Ok(())
 }
 
-/// What says that it has records must have a whole header. (What is shown of the batch itself is
-/// read beyond its end, as Kafka does.)
-fn whole_header(log: &LogFile, found: BatchFrame) -> Result<(), LogFileError> {
-    let wanted = u64_of(HEADER_BYTES);
-    match found.size < wanted {
-        true => Err(at(log, found, format!("{} bytes, and a header has {wanted}", found.size))),
-        false => Ok(()),
+/// Checks that a batch is as long as its header, which it must be before its records are read. The
+/// line of the batch itself needs no such check: like Kafka's tool, it reads beyond a short batch.
+fn check_header_fits(log: &LogFile, frame: BatchFrame) -> Result<(), LogFileError> {
+    if frame.size < u64_of(HEADER_BYTES) {
+        let what = format!("{} bytes, and a header has {HEADER_BYTES}", frame.size);
+        return Err(batch_error(log, frame, what));
     }
+    Ok(())
 }
 
-/// A batch whose CRC isn't known to hold. One with a codec that doesn't exist ends Kafka's tool in
-/// the middle of its line.
+/// Builds the line of a batch. The caller sets `is_valid` after it has checked the CRC.
 ///
 /// # Errors
-/// [`DumpError`].
+/// An unknown codec ends Kafka's tool in the middle of the batch's line. This function then prints
+/// the same part of the line, and fails.
 pub fn batch_item(
     log: &LogFile,
-    found: BatchFrame,
+    frame: BatchFrame,
     header: BatchHeader,
     printer: &mut Printer<'_>,
 ) -> Result<BatchItem, DumpError> {
-    let item =
-        |codec| BatchItem { header, magic: found.magic, at: found.at, codec, is_valid: false };
+    let with_codec =
+        |codec| BatchItem { header, magic: frame.magic, at: frame.at, codec, is_valid: false };
     match header.codec() {
-        Ok(codec) => Ok(item(codec)),
+        Ok(codec) => Ok(with_codec(codec)),
         Err(error) => {
-            printer.print_unfinished(|out| item(Codec::None).write_front(out))?;
-            Err(at(log, found, error).into())
+            printer.print_unfinished(|out| with_codec(Codec::None).write_front(out))?;
+            Err(batch_error(log, frame, error).into())
         }
     }
 }
 
-/// The records of a batch, unpacked.
+/// Returns the decompressed bytes of a batch's records.
 ///
 /// # Errors
 /// `LogFileError`.
 pub fn payload(
     log: &mut LogFile,
-    found: BatchFrame,
+    frame: BatchFrame,
     codec: Codec,
 ) -> Result<Vec<u8>, LogFileError> {
-    let bytes = log.bytes(found.at, found.size)?;
-    let packed = bytes.get(HEADER_BYTES..).unwrap_or_default();
-    let unpacked = codec::decompress(codec, packed, UNPACKED_BYTES_MAX).map(Cow::into_owned);
-    unpacked.map_err(|error| at(log, found, error))
+    let bytes = log.bytes(frame.at, frame.size)?;
+    let body = bytes.get(HEADER_BYTES..).unwrap_or_default();
+    match codec::decompress(codec, body, UNPACKED_BYTES_MAX) {
+        Ok(payload) => Ok(payload.into_owned()),
+        Err(error) => Err(batch_error(log, frame, error)),
+    }
 }
 
-/// A fault of the batch, with its place.
-pub fn at(log: &LogFile, found: BatchFrame, error: impl std::fmt::Display) -> LogFileError {
-    LogFileError::corrupt(log.path(), format!("batch at position {}: {error}", found.at))
+/// Adds the file and the position to a fault of a batch.
+pub fn batch_error(
+    log: &LogFile,
+    frame: BatchFrame,
+    error: impl std::fmt::Display,
+) -> LogFileError {
+    LogFileError::corrupt(log.path(), format!("batch at position {}: {error}", frame.at))
 }
 
 fn dump_record(
     log: &LogFile,
-    found: BatchFrame,
+    frame: BatchFrame,
     batch: &BatchItem,
     record: &RecordView<'_>,
-    records: &mut Records<'_, '_>,
+    records: &mut RecordPrinter<'_, '_>,
 ) -> Result<(), DumpError> {
     let header = &batch.header;
     let offset = header.base_offset.wrapping_add(record.offset_delta.into());
-    let is_bare = records.is_bare;
-    let said = match (header.is_control(), records.decoder) {
-        (true, _) if is_bare => Ok((None, None)),
-        (true, _) => {
-            said_by(record).map(|it| (Some(it), None)).map_err(|error| at(log, found, error))
+
+    let mut control = None;
+    let mut contents = None;
+    let mut error = None;
+    if header.is_control() {
+        // The contents of a control record count as metadata.
+        if !records.skips_metadata {
+            match decode_control(record) {
+                Ok(decoded) => control = Some(decoded),
+                Err(fault) => error = Some(batch_error(log, frame, fault)),
+            }
         }
-        (false, None) => Ok((None, None)),
-        (false, Some(decoder)) => {
-            let contents = decoder.read(offset, record.key, record.value);
-            let fault = |error| LogFileError::corrupt(log.path(), error);
-            contents.map(|it| (None, Some(it))).map_err(fault)
+    } else if let Some(decoder) = records.decoder {
+        match decoder.read(offset, record.key, record.value) {
+            Ok(decoded) => contents = Some(decoded),
+            Err(fault) => error = Some(LogFileError::corrupt(log.path(), fault)),
         }
-    };
+    }
+
     let header_keys = record.headers.map(|(key, _)| java::text(key)).collect();
-    let sequence = sequence(header, record);
-    records.print_with(said, |(control, contents)| RecordItem {
+    let item = RecordItem {
         offset,
         time_label: batch.time_label(),
         timestamp: record.timestamp.0,
         key_bytes: items::length(record.key),
         value_bytes: items::length(record.value),
-        form: Form::New { sequence, header_keys, control },
-        is_bare,
+        format: FormatFields::New { sequence: sequence(header, record), header_keys, control },
+        skips_metadata: records.skips_metadata,
         contents,
-    })
+    };
+    match error {
+        None => records.print(&item),
+        Some(error) => records.print_and_fail(&item, error),
+    }
 }
 
+/// Returns a record's sequence number, or -1 if its batch has none.
 fn sequence(header: &BatchHeader, record: &RecordView<'_>) -> i32 {
-    match Sequence(0) <= header.base_sequence {
-        true => header.sequence_at(record.offset_delta).0,
-        false => -1,
-    }
+    if header.base_sequence < Sequence(0) { -1 } else { header.sequence_at(record.offset_delta).0 }
 }
 
-/// What a control record says: its key has a version and a type.
-fn said_by(record: &RecordView<'_>) -> Result<Control, ControlFault> {
+/// Decodes a control record. Its key has a version and the record's type.
+fn decode_control(record: &RecordView<'_>) -> Result<Control, ControlFault> {
     let kind = control::kind(record.key)?;
-    let bytes = record.value.unwrap_or_default();
-    let has_version = matches!(kind, control::ABORT | control::COMMIT);
-    for part in [record.key.unwrap_or_default(), if has_version { bytes } else { &[0; 2] }] {
-        let version = Reader::new(part).i16()?;
-        if version < 0 {
-            return Err(ControlFault::Version(version));
-        }
-    }
-    let mut value = Reader::new(bytes);
-    let name = match kind {
+    check_version(record.key.unwrap_or_default())?;
+
+    let value = record.value.unwrap_or_default();
+    let label = match kind {
         control::ABORT | control::COMMIT => {
+            check_version(value)?;
             let coordinator_epoch = control::coordinator_epoch(record.value)?;
-            let commits = kind == control::COMMIT;
-            return Ok(Control::Marker { commits, coordinator_epoch });
+            return Ok(Control::Marker { is_commit: kind == control::COMMIT, coordinator_epoch });
         }
         2 => "LeaderChange:",
         3 => "SnapshotHeader",
@@ -294,29 +328,42 @@ fn said_by(record: &RecordView<'_>) -> Result<Control, ControlFault> {
         6 => "KRaftVoters",
         other => return Ok(Control::Unknown(other)),
     };
-    // Kafka's tool reads every version as the first one, and shows what later ones have with its
-    // default.
-    let mut data = schema::CONTROL.values[&kind].decode_front(0, &mut value)?;
-    if Reader::new(bytes).i16()? != 0 {
-        add_directories(&mut data);
+
+    // Kafka's tool decodes every version as version 0. It then prints the fields of later versions
+    // with their default values.
+    let mut data = schema::CONTROL.values[&kind].decode_front(0, &mut Reader::new(value))?;
+    let version = Reader::new(value).i16()?;
+    if version != 0 {
+        add_default_directory_ids(&mut data);
     }
-    Ok(Control::Kraft(name, data))
+    Ok(Control::Kraft { label, data })
 }
 
-/// What a leader change of version 1 says of voters besides.
-fn add_directories(data: &mut Value) {
+/// Checks the version with which a control record's key or value begins.
+fn check_version(bytes: &[u8]) -> Result<(), ControlFault> {
+    let version = Reader::new(bytes).i16()?;
+    if version < 0 {
+        return Err(ControlFault::Version(version));
+    }
+    Ok(())
+}
+
+/// Gives each voter of a leader change the field `voterDirectoryId`, which version 1 has added.
+fn add_default_directory_ids(data: &mut Value) {
     let Some(Value::Number(1..)) = data.get("version") else { return };
     for list in ["voters", "grantingVoters"] {
         let Some(Value::List(voters)) = data.get_mut(list) else { continue };
         for voter in voters {
             let Value::Struct(fields) = voter else { continue };
-            if fields.len() == 1 {
+            let has_only_voter_id = fields.len() == 1;
+            if has_only_voter_id {
                 fields.push(("voterDirectoryId", Value::Text(id::encode([0; 16]))));
             }
         }
     }
 }
 
+/// The reason why a control record can't be decoded.
 #[derive(Debug, thiserror::Error)]
 enum ControlFault {
     #[error("a control record that is none: {0}")]
@@ -327,40 +374,42 @@ enum ControlFault {
     Record(#[from] schema::SchemaError),
 }
 
-/// The largest timestamp among a batch's records, which the time index should have.
+/// Returns the largest timestamp among a batch's records, which is the one that the time index
+/// should have. It is -1 for a batch without records.
 ///
 /// # Errors
 /// [`LogFileError`].
-pub fn largest_timestamp(log: &mut LogFile, found: BatchFrame) -> Result<i64, LogFileError> {
-    if found.magic < MAGIC_V2 {
-        return legacy::largest_timestamp(log, found);
+pub fn largest_timestamp(log: &mut LogFile, frame: BatchFrame) -> Result<i64, LogFileError> {
+    if frame.magic < MAGIC_V2 {
+        return Ok(legacy::old_batch(log, frame)?.max_timestamp);
     }
-    let (header, _) = log.header(found)?;
-    let codec = header.codec().map_err(|error: BatchError| at(log, found, error))?;
-    whole_header(log, found)?;
+    let (header, _has_valid_crc) = log.header(frame)?;
+    let codec = header.codec().map_err(|error| batch_error(log, frame, error))?;
+    check_header_fits(log, frame)?;
     if header.record_count == 0 {
         return Ok(-1);
     }
-    let payload = payload(log, found, codec)?;
+
+    let payload = payload(log, frame, codec)?;
     let mut largest = -1;
     for record in RecordsIter::new(&header, &payload) {
-        largest = record.map_err(|error| at(log, found, error))?.timestamp.0.max(largest);
+        let record = record.map_err(|error| batch_error(log, frame, error))?;
+        largest = largest.max(record.timestamp.0);
     }
     Ok(largest)
 }
 
-/// A batch's last offset.
+/// Returns a batch's last offset. A batch that is too short to have the field `lastOffsetDelta`
+/// counts as having one offset.
 ///
 /// # Errors
 /// [`LogFileError`].
-pub fn last_offset(log: &mut LogFile, found: BatchFrame) -> Result<i64, LogFileError> {
-    if found.magic < MAGIC_V2 {
-        return Ok(found.offset);
+pub fn last_offset(log: &mut LogFile, frame: BatchFrame) -> Result<i64, LogFileError> {
+    if frame.magic < MAGIC_V2 {
+        return Ok(frame.offset);
     }
-    let whole = found.size.min(u64_of(HEADER_BYTES));
-    let mut reader = Reader::new(log.bytes(found.at, whole)?);
-    let delta = reader
-        .take(usize_of(crate::disk::log_file::LAST_OFFSET_DELTA_AT))
-        .and_then(|_| reader.i32());
-    Ok(found.offset.wrapping_add(delta.unwrap_or_default().into()))
+    let header = log.bytes(frame.at, frame.size.min(u64_of(HEADER_BYTES)))?;
+    let from_delta = header.get(usize_of(LAST_OFFSET_DELTA_AT)..).unwrap_or_default();
+    let delta = Reader::new(from_delta).i32().unwrap_or(0);
+    Ok(frame.offset.wrapping_add(delta.into()))
 }

@@ -1,8 +1,9 @@
-//! `uringlog dump`: what lies in the files of a Kafka log directory, in the words of
-//! `kafka-dump-log` (`DumpLogSegments` of Apache Kafka 4.3), or as JSON.
+//! `uringlog dump`: prints the files of a Kafka log directory, either as JSON or with the same text
+//! as `kafka-dump-log` (`DumpLogSegments` of Apache Kafka 4.3). The comments in this module call
+//! that program "Kafka's tool".
 //!
-//! Nothing is written and no server is asked. Where Kafka's tool ends with a Java exception, the
-//! line on standard error is ours: it names the file and the place.
+//! The dump changes no file and needs no server. Where Kafka's tool ends with a Java exception,
+//! this one prints its own message on standard error, which names the file and the position.
 
 pub mod args;
 mod catalog;
@@ -32,34 +33,34 @@ use crate::disk::log_file::LogFileError;
 use crate::format::remote::{CATALOG_NAME, OLD_CATALOG_PREFIX, ObjectName};
 use crate::inspect::holder;
 
-/// What the command line says.
+/// The options of `uringlog dump`.
 #[derive(Clone, PartialEq, Debug)]
 pub struct DumpOptions {
     /// The files, in the order in which they are dumped.
     pub files: Vec<PathBuf>,
-    /// Print the lines of records.
+    /// Whether a line is printed for each record, in addition to the line of its batch.
     pub is_deep: bool,
-    /// Print what records hold, as this decoder reads it.
+    /// The decoder for the keys and values of records. Without one, they aren't printed.
     pub contents: Option<Decoder>,
-    /// Print what records hold and nothing else of them.
+    /// Whether only the keys and values of records are printed.
     pub skips_metadata: bool,
-    /// Check indexes, don't print their entries.
+    /// Whether the entries of indexes are checked without being printed.
     pub verifies_only: bool,
-    /// Only look whether an index would be rebuilt at a start.
+    /// Whether an index gets only the checks that make a starting broker rebuild it.
     pub checks_sanity: bool,
-    /// Bytes from an index entry's position on in which its batch must lie. Below 0, no index with
-    /// entries can be read, as in Kafka.
+    /// The size of the largest batch that an index entry may point to. As in Kafka's tool, a
+    /// negative size fails the dump of any offset index that has entries.
     pub max_message_bytes: i64,
-    /// Stop when so many bytes of a log were read. Below 0, none can be.
+    /// The most bytes that are read of each log. A negative number fails the dump of any log.
     pub max_bytes: Option<i64>,
-    /// One JSON object a line instead of Kafka's text.
+    /// Whether each line is a JSON object instead of Kafka's text.
     pub json: bool,
 }
 
-/// Why a dump ends early.
+/// The reason why a dump ends early.
 #[derive(Debug, thiserror::Error)]
 pub enum DumpError {
-    /// A file that can't be read, or isn't what its name says from some place on.
+    /// A file can't be read, or from some position on lacks the format that its name implies.
     #[error(transparent)]
     File(#[from] LogFileError),
     /// Standard output can't be written.
@@ -67,10 +68,11 @@ pub enum DumpError {
     Output(#[from] io::Error),
 }
 
-/// Where lines go.
+/// Writes the lines of the dump, as text or as JSON.
 struct Printer<'a> {
     out: &'a mut dyn Write,
     json: bool,
+    /// The buffer that is reused for each line.
     line: String,
 }
 
@@ -86,155 +88,185 @@ impl Printer<'_> {
         Ok(self.out.write_all(self.line.as_bytes())?)
     }
 
-    /// What Kafka's tool has printed of a line when an exception ends it. Half an object is none.
-    fn print_unfinished(&mut self, text: impl FnOnce(&mut String)) -> Result<(), DumpError> {
+    /// Prints the part of a line that Kafka's tool has printed when an exception ends it. JSON
+    /// output omits the line, because half an object would be invalid.
+    fn print_unfinished(&mut self, write_text: impl FnOnce(&mut String)) -> Result<(), DumpError> {
         self.line.clear();
         if !self.json {
-            text(&mut self.line);
+            write_text(&mut self.line);
         }
         Ok(self.out.write_all(self.line.as_bytes())?)
     }
 }
 
-/// Pairs of one kind, by the file's absolute path.
-type Pairs = java::HashMap<Vec<(i64, i64)>>;
+/// A number in an entry of a time index, and the number with which it disagrees.
+struct Mismatch {
+    indexed: i64,
+    other: i64,
+}
 
-/// What doesn't fit together, told when every file has been dumped.
+/// The mismatches of one kind, by the absolute path of the index.
+type Mismatches = java::HashMap<Vec<Mismatch>>;
+
+/// The inconsistencies, which are printed after all files have been dumped. Each map has the
+/// absolute paths of files as its keys.
 #[derive(Default)]
 struct Findings {
-    /// Offset of an index entry, newest first, and last offset of the batch it points to.
+    /// For each wrong entry of an offset index: its offset, highest first, and the last offset of
+    /// the batch that it points to.
     index_mismatches: java::HashMap<BTreeMap<Reverse<i64>, i64>>,
-    time_mismatches: Pairs,
-    times_out_of_order: Pairs,
-    offsets_not_found: Pairs,
-    /// Offset of a record and of the next one.
+    /// An entry's timestamp, and the different largest timestamp of the entry's batch.
+    time_mismatches: Mismatches,
+    /// An entry's timestamp, and the previous entry's, which is not lower.
+    times_out_of_order: Mismatches,
+    /// An entry's offset, and the last offset of the batch that was found instead, or -1.
+    offsets_not_found: Mismatches,
+    /// For each gap in a log: the offset of the record before it, and of the record after it.
     gaps: java::HashMap<BTreeMap<i64, i64>>,
 }
 
 impl Findings {
     fn lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
-        for (name, mismatches) in self.index_mismatches.in_order() {
-            lines.push(format!("Mismatches in :{name}"));
-            for (index, log) in mismatches {
-                lines.push(format!("  Index offset: {}, log offset: {log}", index.0));
+        for (path, mismatches) in self.index_mismatches.in_order() {
+            lines.push(format!("Mismatches in :{path}"));
+            for (Reverse(indexed), in_log) in mismatches {
+                lines.push(format!("  Index offset: {indexed}, log offset: {in_log}"));
             }
         }
-        let pairs = [
-            (&self.time_mismatches, "Found timestamp mismatch in :", TIME_PAIR),
-            (&self.times_out_of_order, "Found out of order timestamp in :", ORDER_PAIR),
-            (
-                &self.offsets_not_found,
-                "The following indexed offsets are not found in :",
-                OFFSET_PAIR,
-            ),
-        ];
-        for (found, head, (before, between)) in pairs {
-            for (name, pairs) in found.in_order() {
-                lines.push(format!("{head}{name}"));
-                lines.extend(pairs.iter().map(|(a, b)| format!("{before}{a}{between}{b}")));
+        for (path, mismatches) in self.time_mismatches.in_order() {
+            lines.push(format!("Found timestamp mismatch in :{path}"));
+            for Mismatch { indexed, other } in mismatches {
+                lines.push(format!("  Index timestamp: {indexed}, log timestamp: {other}"));
             }
         }
-        for (name, gaps) in self.gaps.in_order() {
-            lines.push(format!("Non-consecutive offsets in {name}"));
-            lines.extend(gaps.iter().map(|(from, to)| format!("  {from} is followed by {to}")));
+        for (path, mismatches) in self.times_out_of_order.in_order() {
+            lines.push(format!("Found out of order timestamp in :{path}"));
+            for Mismatch { indexed, other } in mismatches {
+                lines.push(format!(
+                    "  Index timestamp: {indexed}, Previously indexed timestamp: {other}"
+                ));
+            }
+        }
+        for (path, mismatches) in self.offsets_not_found.in_order() {
+            lines.push(format!("The following indexed offsets are not found in :{path}"));
+            for Mismatch { indexed, other } in mismatches {
+                lines.push(format!("Indexed offset: {indexed}, found log offset: {other}"));
+            }
+        }
+        for (path, gaps) in self.gaps.in_order() {
+            lines.push(format!("Non-consecutive offsets in {path}"));
+            for (before, after) in gaps {
+                lines.push(format!("  {before} is followed by {after}"));
+            }
         }
         lines
     }
 }
 
-const TIME_PAIR: (&str, &str) = ("  Index timestamp: ", ", log timestamp: ");
-const ORDER_PAIR: (&str, &str) = ("  Index timestamp: ", ", Previously indexed timestamp: ");
-const OFFSET_PAIR: (&str, &str) = ("Indexed offset: ", ", found log offset: ");
-
-/// Dumps every file; what doesn't fit together goes to `complaints` afterwards.
+/// Dumps every file to `out`. Warnings go to `warnings`, and so do the inconsistencies at the end.
 ///
 /// # Errors
 /// [`DumpError`], at the first file that can't be dumped to its end.
 pub fn run(
     options: &DumpOptions,
     out: &mut dyn Write,
-    complaints: &mut dyn Write,
+    warnings: &mut dyn Write,
 ) -> Result<(), DumpError> {
     let mut printer = Printer { out, json: options.json, line: String::new() };
     let mut findings = Findings::default();
-    let mut told: Option<&Path> = None;
+    let mut previous_folder: Option<&Path> = None;
     for path in &options.files {
-        let folder = path.parent().filter(|it| told != Some(*it));
-        if let Some(held) = folder.and_then(holder::of_partition) {
-            writeln!(complaints, "{}: {held}", path.display())?;
+        // Consecutive files of one folder share the warning about a running server.
+        let folder = path.parent();
+        if folder != previous_folder
+            && let Some(warning) = folder.and_then(holder::of_partition)
+        {
+            writeln!(warnings, "{}: {warning}", path.display())?;
         }
-        told = path.parent();
-        let outcome = dump(path, options, &mut printer, &mut findings, complaints);
-        if outcome.is_err() {
-            // What was found before the damage was printed, and belongs before the complaint.
+        previous_folder = folder;
+
+        if let Err(error) = dump_file(path, options, &mut printer, &mut findings, warnings) {
+            // The lines before the damage must appear before the error message.
             printer.out.flush()?;
+            return Err(error);
         }
-        outcome?;
     }
+
     printer.out.flush()?;
     for line in findings.lines() {
-        writeln!(complaints, "{line}")?;
+        writeln!(warnings, "{line}")?;
     }
     Ok(())
 }
 
-fn dump(
+/// Dumps one file in the format that its name implies.
+fn dump_file(
     path: &Path,
     options: &DumpOptions,
     printer: &mut Printer<'_>,
     findings: &mut Findings,
-    complaints: &mut dyn Write,
+    warnings: &mut dyn Write,
 ) -> Result<(), DumpError> {
     printer.print(&Item::File(path))?;
-    let name = path.file_name().and_then(|it| it.to_str()).unwrap_or_default();
-    match path.extension().and_then(|it| it.to_str()) {
-        _ if name == CATALOG_NAME || name.starts_with(OLD_CATALOG_PREFIX) => {
-            catalog::dump(path, printer)
-        }
+    let name = file_name(path);
+    if name == CATALOG_NAME || name.starts_with(OLD_CATALOG_PREFIX) {
+        return catalog::dump(path, printer);
+    }
+
+    match path.extension().and_then(|extension| extension.to_str()) {
         Some("log" | "checkpoint" | "truncated") => log::dump(path, options, printer, findings),
         Some("index") => indexes::dump_offsets(path, options, printer, findings),
         Some("timeindex") => indexes::dump_times(path, options, printer, findings),
-        Some("snapshot") => small::dump_snapshot(path, printer, complaints),
+        Some("snapshot") => small::dump_snapshot(path, printer, warnings),
         Some("txnindex") => small::dump_aborted(path, printer),
         _ => {
-            // Both may go to one terminal.
+            // The dump and the warnings may go to one terminal, where they must keep their order.
             printer.out.flush()?;
-            Ok(writeln!(complaints, "Ignoring unknown file {}", path.display())?)
+            writeln!(warnings, "Ignoring unknown file {}", path.display())?;
+            Ok(())
         }
     }
 }
 
-/// A number of bytes that the command line gives under this name.
-fn bytes_of(path: &Path, name: &str, number: i64) -> Result<u64, LogFileError> {
-    let what = || format!("can't be read with {name} {number}: a size is 0 or more");
-    u64::try_from(number).map_err(|_| LogFileError::corrupt(path, what()))
-}
-
-/// The base offset in a file's name, which stands before the first point or an object's id.
-fn base_of(path: &Path) -> Result<i64, LogFileError> {
-    let name = path.file_name().and_then(|it| it.to_str()).unwrap_or_default();
-    if let Some(object) = ObjectName::parse(name) {
-        return Ok(object.base.to_wire());
-    }
-    let number = name.split('.').next().unwrap_or_default();
-    number.parse().map_err(|_| {
-        LogFileError::corrupt(
-            path,
-            format!("the name of a segment's file is a number, not {number:?}"),
-        )
+/// Converts the value of the command-line option `name` to a size. A negative value is reported as
+/// an error of the file at `path`.
+fn size_option(path: &Path, name: &str, value: i64) -> Result<u64, LogFileError> {
+    u64::try_from(value).map_err(|_| {
+        let what = format!("can't be read with {name} {value}: a size is 0 or more");
+        LogFileError::corrupt(path, what)
     })
 }
 
-/// The file of the same segment with another extension.
-fn sibling(path: &Path, extension: &str) -> PathBuf {
-    let name = path.file_name().and_then(|it| it.to_str()).unwrap_or_default();
-    let stem = name.split('.').next().unwrap_or_default();
-    path.with_file_name(format!("{stem}.{extension}"))
+/// Parses the base offset in the name of a segment's file, or of an object from a bucket.
+fn base_of(path: &Path) -> Result<i64, LogFileError> {
+    if let Some(object) = ObjectName::parse(file_name(path)) {
+        return Ok(object.base.to_wire());
+    }
+    let stem = stem(path);
+    stem.parse().map_err(|_| {
+        let what = format!("the name of a segment's file is a number, not {stem:?}");
+        LogFileError::corrupt(path, what)
+    })
 }
 
-/// The name under which findings are told: dots stay in it, as in Java.
+/// Returns the path of the same segment's file with another extension.
+fn sibling(path: &Path, extension: &str) -> PathBuf {
+    path.with_file_name(format!("{}.{extension}", stem(path)))
+}
+
+fn file_name(path: &Path) -> &str {
+    path.file_name().and_then(|name| name.to_str()).unwrap_or_default()
+}
+
+/// Returns the part of a file's name before the first dot.
+fn stem(path: &Path) -> &str {
+    file_name(path).split('.').next().unwrap_or_default()
+}
+
+/// Returns the absolute path under which a file's findings are reported. As in Java, the components
+/// `.` and `..` stay in it.
 fn absolute(path: &Path) -> String {
-    let folder = std::env::current_dir().unwrap_or_default();
-    folder.join(path).display().to_string()
+    let working_directory = std::env::current_dir().unwrap_or_default();
+    working_directory.join(path).display().to_string()
 }

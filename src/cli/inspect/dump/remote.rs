@@ -1,4 +1,4 @@
-//! Records of `__remote_log_metadata` as Kafka's classes for them show themselves (`toString`).
+//! Formats the records of `__remote_log_metadata` as the `toString` methods of Kafka's classes do.
 
 use std::collections::BTreeMap;
 
@@ -13,132 +13,140 @@ const SEGMENT_STATES: [&str; 4] = [
 const PARTITION_STATES: [&str; 3] =
     ["DELETE_PARTITION_MARKED", "DELETE_PARTITION_STARTED", "DELETE_PARTITION_FINISHED"];
 
-/// What Kafka's classes refuse of a record that is well formed.
+/// The reason why Kafka's classes refuse a record although it is well formed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum RemoteFault {
-    /// A state that has no name.
+    /// The number of a segment's state is unknown.
     #[error("state can not be null")]
-    SegmentState,
-    /// A partition's state has no name. Java's exception for that has no text.
+    UnknownSegmentState,
+    /// The number of a partition's state is unknown. Java's exception for that has no message.
     #[error("null")]
-    PartitionState,
+    UnknownPartitionState,
     #[error("Unexpected start offset = {0}. StartOffset for a remote segment cannot be negative")]
-    Start(i64),
+    NegativeStart(i64),
     #[error(
         "Unexpected end offset = {end}. EndOffset for a remote segment cannot be less than \
          startOffset = {start}"
     )]
-    End { start: i64, end: i64 },
+    EndBeforeStart { start: i64, end: i64 },
     #[error("segmentLeaderEpochs can not be null or empty")]
     NoEpochs,
 }
 
-/// The record of this number as text. Its fields are those of its field list.
+/// Formats a record of the type `kind`. `data` has the fields of that type's schema.
 ///
 /// # Errors
 /// [`RemoteFault`].
 pub fn text(kind: i16, data: &Value) -> Result<String, RemoteFault> {
     match kind {
-        0 => segment(data),
-        1 => update(data),
-        2 => partition(data),
-        _ => snapshot(data),
+        0 => format_segment(data),
+        1 => format_segment_update(data),
+        2 => format_partition_deletion(data),
+        _ => format_segment_snapshot(data),
     }
 }
 
-fn segment(data: &Value) -> Result<String, RemoteFault> {
-    let start = number(data, "startOffset");
-    let end = number(data, "endOffset");
+fn format_segment(data: &Value) -> Result<String, RemoteFault> {
+    let start = number_field(data, "startOffset");
+    let end = number_field(data, "endOffset");
     if start < 0 {
-        return Err(RemoteFault::Start(start));
+        return Err(RemoteFault::NegativeStart(start));
     }
     if end < start {
-        return Err(RemoteFault::End { start, end });
+        return Err(RemoteFault::EndBeforeStart { start, end });
     }
-    let epochs = epochs(data)?;
+    let epochs = format_epochs(data)?;
     let state = segment_state(data)?;
     Ok(format!(
         "RemoteLogSegmentMetadata{{remoteLogSegmentId={}, startOffset={start}, endOffset={end}, \
          brokerId={}, maxTimestampMs={}, eventTimestampMs={}, segmentLeaderEpochs={epochs}, \
          segmentSizeInBytes={}, customMetadata={}, state={state}, txnIdxEmpty={}}}",
-        segment_id(data),
-        number(data, "brokerId"),
-        number(data, "maxTimestampMs"),
-        number(data, "eventTimestampMs"),
-        number(data, "segmentSizeInBytes"),
-        custom(data),
-        has_no_transactions(data),
+        format_segment_id(data),
+        number_field(data, "brokerId"),
+        number_field(data, "maxTimestampMs"),
+        number_field(data, "eventTimestampMs"),
+        number_field(data, "segmentSizeInBytes"),
+        format_custom_metadata(data),
+        is_transaction_index_empty(data),
     ))
 }
 
-fn update(data: &Value) -> Result<String, RemoteFault> {
+fn format_segment_update(data: &Value) -> Result<String, RemoteFault> {
     Ok(format!(
         "RemoteLogSegmentMetadataUpdate{{remoteLogSegmentId={}, customMetadata={}, state={}, \
          eventTimestampMs={}, brokerId={}}}",
-        segment_id(data),
-        custom(data),
+        format_segment_id(data),
+        format_custom_metadata(data),
         segment_state(data)?,
-        number(data, "eventTimestampMs"),
-        number(data, "brokerId"),
+        number_field(data, "eventTimestampMs"),
+        number_field(data, "brokerId"),
     ))
 }
 
-fn partition(data: &Value) -> Result<String, RemoteFault> {
-    let state = named(&PARTITION_STATES, number(data, "remotePartitionDeleteState"));
+fn format_partition_deletion(data: &Value) -> Result<String, RemoteFault> {
+    let state = state_name(&PARTITION_STATES, number_field(data, "remotePartitionDeleteState"));
     Ok(format!(
         "RemotePartitionDeleteMetadata{{topicPartition={}, state={}, eventTimestampMs={}, \
          brokerId={}}}",
-        topic_partition(data),
-        state.ok_or(RemoteFault::PartitionState)?,
-        number(data, "eventTimestampMs"),
-        number(data, "brokerId"),
+        format_topic_partition(data),
+        state.ok_or(RemoteFault::UnknownPartitionState)?,
+        number_field(data, "eventTimestampMs"),
+        number_field(data, "brokerId"),
     ))
 }
 
-fn snapshot(data: &Value) -> Result<String, RemoteFault> {
+fn format_segment_snapshot(data: &Value) -> Result<String, RemoteFault> {
     let state = segment_state(data)?;
     Ok(format!(
         "RemoteLogSegmentMetadataSnapshot{{segmentId={}, startOffset={}, endOffset={}, \
          maxTimestampMs={}, segmentLeaderEpochs={}, segmentSizeInBytes={}, customMetadata={}, \
          state={state}, txnIdxEmpty={}}}",
-        string(data, "segmentId"),
-        number(data, "startOffset"),
-        number(data, "endOffset"),
-        number(data, "maxTimestampMs"),
-        epochs(data)?,
-        number(data, "segmentSizeInBytes"),
-        custom(data),
-        has_no_transactions(data),
+        string_field(data, "segmentId"),
+        number_field(data, "startOffset"),
+        number_field(data, "endOffset"),
+        number_field(data, "maxTimestampMs"),
+        format_epochs(data)?,
+        number_field(data, "segmentSizeInBytes"),
+        format_custom_metadata(data),
+        is_transaction_index_empty(data),
     ))
 }
 
-fn segment_id(data: &Value) -> String {
-    let id = data.get("remoteLogSegmentId").unwrap_or(&Value::Null);
-    let partition = topic_partition(id);
-    let id = string(id, "id");
+fn format_segment_id(data: &Value) -> String {
+    let segment_id = data.get("remoteLogSegmentId").unwrap_or(&Value::Null);
+    let partition = format_topic_partition(segment_id);
+    let id = string_field(segment_id, "id");
     format!("RemoteLogSegmentId{{topicIdPartition={partition}, id={id}}}")
 }
 
-fn topic_partition(holder: &Value) -> String {
-    let it = holder.get("topicIdPartition").unwrap_or(&Value::Null);
-    format!("{}:{}-{}", string(it, "id"), string(it, "name"), number(it, "partition"))
+/// Formats the field `topicIdPartition` of `parent`.
+fn format_topic_partition(parent: &Value) -> String {
+    let fields = parent.get("topicIdPartition").unwrap_or(&Value::Null);
+    let topic_id = string_field(fields, "id");
+    let topic = string_field(fields, "name");
+    let partition = number_field(fields, "partition");
+    format!("{topic_id}:{topic}-{partition}")
 }
 
-/// As a Java map shows itself, by epoch; of an epoch that comes twice the last one counts.
-fn epochs(data: &Value) -> Result<String, RemoteFault> {
+/// Formats a segment's leader epochs like a sorted Java map. If an epoch occurs twice, its last
+/// entry counts.
+fn format_epochs(data: &Value) -> Result<String, RemoteFault> {
     let Some(Value::List(entries)) = data.get("segmentLeaderEpochs") else {
         return Err(RemoteFault::NoEpochs);
     };
-    let pair = |entry: &Value| (number(entry, "leaderEpoch"), number(entry, "offset"));
-    let epochs: BTreeMap<i64, i64> = entries.iter().map(pair).collect();
+    let mut epochs = BTreeMap::new();
+    for entry in entries {
+        epochs.insert(number_field(entry, "leaderEpoch"), number_field(entry, "offset"));
+    }
     if epochs.is_empty() {
         return Err(RemoteFault::NoEpochs);
     }
-    let pairs: Vec<String> = epochs.iter().map(|(epoch, at)| format!("{epoch}={at}")).collect();
+    let pairs: Vec<String> =
+        epochs.iter().map(|(epoch, offset)| format!("{epoch}={offset}")).collect();
     Ok(format!("{{{}}}", pairs.join(", ")))
 }
 
-fn custom(data: &Value) -> String {
+fn format_custom_metadata(data: &Value) -> String {
     match data.get("customMetadata") {
         Some(Value::Bytes(bytes)) => format!("Optional[CustomMetadata{{{} bytes}}]", bytes.len()),
         _ => "Optional.empty".to_owned(),
@@ -146,26 +154,26 @@ fn custom(data: &Value) -> String {
 }
 
 fn segment_state(data: &Value) -> Result<&'static str, RemoteFault> {
-    let number = number(data, "remoteLogSegmentState");
-    named(&SEGMENT_STATES, number).ok_or(RemoteFault::SegmentState)
+    let number = number_field(data, "remoteLogSegmentState");
+    state_name(&SEGMENT_STATES, number).ok_or(RemoteFault::UnknownSegmentState)
 }
 
-fn named(names: &[&'static str], number: i64) -> Option<&'static str> {
+fn state_name(names: &[&'static str], number: i64) -> Option<&'static str> {
     names.get(usize::try_from(number).ok()?).copied()
 }
 
-fn has_no_transactions(data: &Value) -> bool {
+fn is_transaction_index_empty(data: &Value) -> bool {
     data.get("txnIndexEmpty") == Some(&Value::Bool(true))
 }
 
-fn number(data: &Value, name: &str) -> i64 {
+fn number_field(data: &Value, name: &str) -> i64 {
     match data.get(name) {
-        Some(Value::Number(it)) => *it,
+        Some(Value::Number(number)) => *number,
         _ => 0,
     }
 }
 
-fn string<'a>(data: &'a Value, name: &str) -> &'a str {
+fn string_field<'a>(data: &'a Value, name: &str) -> &'a str {
     match data.get(name) {
         Some(Value::Text(text)) => text,
         _ => "",

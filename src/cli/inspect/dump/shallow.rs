@@ -1,6 +1,11 @@
-//! A log's batches without their records. One thread goes from header to header and prints, others
-//! compute the CRCs: the order of lines is that of the file, and so is the place where damage ends
-//! them. Small batches are read by the one that finds them, large ones by the one that checks them.
+//! The shallow dump, which prints a log's batches without their records.
+//!
+//! The main thread goes from header to header and prints the lines, while worker threads compute
+//! the CRCs. The lines keep the order of the file, so an error appears after all batches before the
+//! damage.
+//!
+//! The main thread reads small batches itself, and shares its read buffer (a [`Window`]) with the
+//! workers. A large batch is read by the worker that checks it.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -11,245 +16,276 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 
 use super::items::{BatchItem, Item};
-use super::log::{self, Records};
-use super::{DumpError, legacy};
+use super::log::{self, RecordPrinter};
+use super::{DumpError, Printer, legacy};
 use crate::disk::log_file::{BatchFrame, CRC_FROM, LogFile, LogFileError, Window};
 use crate::format::batch::{HEADER_BYTES, MAGIC_V2};
 use crate::units::{u64_of, usize_of};
 
-/// Bytes of batches that one thread checks at a time, and how many batches.
+/// A job is handed to a worker when its batches reach this size.
 const JOB_BYTES: u64 = 1 << 20;
+/// The most batches in one job.
 const JOB_BATCHES_MAX: usize = 4096;
-/// Jobs for each thread that are in flight or checked and not yet printed.
+/// The number of jobs for each worker that may have been handed over and not yet printed.
 const JOBS_PER_THREAD: usize = 4;
-/// Threads that check: the page cache gives no more to many.
+/// The most workers. The page cache delivers no more bytes to a larger number.
 const THREADS_MAX: usize = 8;
-/// Bytes read at once: they are still in the core's own cache when the CRC is computed.
+/// The size of a worker's reads. So many bytes are still in the core's own cache when the CRC is
+/// computed.
 const PIECE_BYTES: u64 = 256 << 10;
 
-/// Batches in a row.
+/// Consecutive batches, each with its line.
 type Batches = Vec<(BatchFrame, BatchItem)>;
 /// Consecutive batches with the results of their CRC checks.
 type Checked = io::Result<Batches>;
 
-/// Some batches to check, and where they go then.
+/// Batches whose CRCs are to be checked.
 struct Job {
     batches: Batches,
-    /// What holds all of them, when they were small.
+    /// The buffer that holds all of the batches, if they are small.
     window: Option<Window>,
-    back: SyncSender<Checked>,
+    result: SyncSender<Checked>,
 }
 
-/// Prints every batch up to `end`; the position behind the last one.
+impl Job {
+    fn run(mut self, file: &File, buffer: &mut ReadBuffer) {
+        let outcome = match self.window {
+            Some(window) => {
+                check_in_window(&mut self.batches, window);
+                Ok(())
+            }
+            None => check_in_file(&mut self.batches, file, buffer),
+        };
+        // If writing the output has failed, nobody waits for the result any more.
+        let _ = self.result.send(outcome.map(|()| self.batches));
+    }
+}
+
+/// Prints every batch up to position `end`, and returns the position after the last one.
 ///
 /// # Errors
-/// [`DumpError`], when everything before it is printed.
-pub fn dump(log: &mut LogFile, end: u64, records: &mut Records<'_, '_>) -> Result<u64, DumpError> {
+/// [`DumpError`], after all batches before the fault have been printed.
+pub fn dump(
+    log: &mut LogFile,
+    end: u64,
+    records: &mut RecordPrinter<'_, '_>,
+) -> Result<u64, DumpError> {
     let cores = thread::available_parallelism().map_or(1, usize::from);
-    let worthwhile = usize_of(end / JOB_BYTES);
-    let threads = cores.min(THREADS_MAX).min(worthwhile);
+    let full_jobs = usize_of(end / JOB_BYTES);
+    let workers = cores.min(THREADS_MAX).min(full_jobs);
     log.read_heads();
     let file = log.shared();
+
     thread::scope(|scope| {
         let (jobs, queue) = mpsc::channel();
         let queue = Arc::new(Mutex::new(queue));
-        for _ in 0..threads {
+        for _ in 0..workers {
             let queue = queue.clone();
             let file = file.clone();
-            scope.spawn(move || work(&file, &queue));
+            scope.spawn(move || run_worker(&file, &queue));
         }
-        let mut walk = Walk {
-            threads,
+
+        let mut scanner = Scanner {
+            workers,
             jobs,
             file: &file,
-            next: Batches::new(),
+            pending: Batches::new(),
             window: None,
             in_flight: VecDeque::new(),
-            piece: Piece::default(),
+            buffer: ReadBuffer::default(),
         };
-        let outcome = walk.run(log, end, records);
-        // Whatever ended the walk stands behind these.
-        walk.hand_over()?;
-        walk.print_down_to(0, log, records)?;
-        outcome.and_then(|stop| stop.result(log, records))
+        let stop = scanner.run(log, end, records);
+        // The remaining batches come before the place where the scan has stopped or failed.
+        scanner.print_all(log, records.printer)?;
+
+        match stop? {
+            Stop::End(at) => Ok(at),
+            Stop::UnknownCodec(frame) => {
+                // `batch_item` prints the unfinished line, and returns the error.
+                let header = log.head(frame)?;
+                log::batch_item(log, frame, header, records.printer)?;
+                Ok(frame.at)
+            }
+        }
     })
 }
 
-fn work(file: &File, queue: &Mutex<Receiver<Job>>) {
-    let mut piece = Piece::default();
+fn run_worker(file: &File, queue: &Mutex<Receiver<Job>>) {
+    let mut buffer = ReadBuffer::default();
     loop {
         let next = queue.lock().unwrap_or_else(PoisonError::into_inner).recv();
-        let Ok(mut job) = next else { return };
-        let outcome = check(file, &mut job.batches, job.window.take(), &mut piece);
-        // Nobody waits for it any more when output has failed.
-        let _gone = job.back.send(outcome.map(|()| job.batches));
+        let Ok(job) = next else { return };
+        job.run(file, &mut buffer);
     }
 }
 
-/// What ended a walk.
+/// The reason why a scan has stopped.
 enum Stop {
-    /// Less than a batch is left.
+    /// Less than a whole batch follows this position.
     End(u64),
-    /// This one has a codec that doesn't exist.
-    Codec(BatchFrame),
+    /// This batch names a codec that doesn't exist.
+    UnknownCodec(BatchFrame),
 }
 
-impl Stop {
-    fn result(self, log: &mut LogFile, records: &mut Records<'_, '_>) -> Result<u64, DumpError> {
-        match self {
-            Stop::End(at) => Ok(at),
-            Stop::Codec(found) => {
-                let header = log.head(found)?;
-                log::batch_item(log, found, header, records.printer).map(|_| found.at)
-            }
-        }
-    }
-}
-
-struct Walk<'a> {
-    threads: usize,
+/// The state of the main thread.
+struct Scanner<'a> {
+    /// The number of workers. Without any, the main thread runs each job itself.
+    workers: usize,
     jobs: Sender<Job>,
     file: &'a File,
-    /// Not yet given to anybody.
-    next: Batches,
-    /// What holds all of these, when they are small.
+    /// The batches for the next job.
+    pending: Batches,
+    /// The buffer that holds all pending batches, if they are small.
     window: Option<Window>,
-    /// In the order of the file.
+    /// The results of the jobs that have not been printed yet, in the order of the file.
     in_flight: VecDeque<Receiver<Checked>>,
-    piece: Piece,
+    /// The buffer for the jobs that the main thread runs.
+    buffer: ReadBuffer,
 }
 
-impl Walk<'_> {
+impl Scanner<'_> {
     fn run(
         &mut self,
         log: &mut LogFile,
         end: u64,
-        records: &mut Records<'_, '_>,
+        records: &mut RecordPrinter<'_, '_>,
     ) -> Result<Stop, DumpError> {
         let mut at = 0;
-        let mut bytes = 0;
-        while let Some(found) = log.batch(at, end)? {
-            at = found.end();
-            if found.magic < MAGIC_V2 {
-                self.hand_over()?;
-                self.print_down_to(0, log, records)?;
-                legacy::dump_batch(log, found, false, records)?;
+        let mut bytes_since_printing = 0;
+        while let Some(frame) = log.batch(at, end)? {
+            at = frame.end();
+            if frame.magic < MAGIC_V2 {
+                self.print_all(log, records.printer)?;
+                legacy::dump_batch(log, frame, records)?;
                 continue;
             }
-            let header = log.head(found)?;
-            let Ok(codec) = header.codec() else { return Ok(Stop::Codec(found)) };
-            self.look_at(log.lend(found)?)?;
-            let magic = found.magic;
-            let at = found.at;
-            self.next.push((found, BatchItem { header, magic, at, codec, is_valid: false }));
-            bytes += found.size;
-            if JOB_BYTES <= bytes || JOB_BATCHES_MAX <= self.next.len() {
-                bytes = 0;
-                self.hand_over()?;
-                self.print_down_to(self.threads * JOBS_PER_THREAD, log, records)?;
+
+            let header = log.head(frame)?;
+            let Ok(codec) = header.codec() else { return Ok(Stop::UnknownCodec(frame)) };
+            let window = log.lend(frame)?;
+            self.switch_window(window);
+            let item =
+                BatchItem { header, magic: frame.magic, at: frame.at, codec, is_valid: false };
+            self.pending.push((frame, item));
+
+            bytes_since_printing += frame.size;
+            if JOB_BYTES <= bytes_since_printing || JOB_BATCHES_MAX <= self.pending.len() {
+                bytes_since_printing = 0;
+                self.submit_pending();
+                self.print_down_to(self.workers * JOBS_PER_THREAD, log, records.printer)?;
             }
         }
         Ok(Stop::End(at))
     }
 
-    /// Where the next batch lies; those that lie elsewhere are given away.
-    fn look_at(&mut self, lent: Option<&Window>) -> Result<(), DumpError> {
-        if self.window.as_ref().map(|window| window.at) != lent.map(|window| window.at) {
-            self.hand_over()?;
-            self.window = lent.cloned();
+    /// Notes the window that holds the next batch. All batches of a job share one window or have
+    /// none, so a change of the window begins a new job.
+    fn switch_window(&mut self, next: Option<&Window>) {
+        let current_position = self.window.as_ref().map(|window| window.at);
+        let next_position = next.map(|window| window.at);
+        if current_position != next_position {
+            self.submit_pending();
+            self.window = next.cloned();
         }
-        Ok(())
     }
 
-    /// Gives what was collected to a thread.
-    fn hand_over(&mut self) -> Result<(), DumpError> {
-        if self.next.is_empty() {
-            return Ok(());
+    /// Makes a job of the pending batches, and hands the job to the workers.
+    fn submit_pending(&mut self) {
+        if self.pending.is_empty() {
+            return;
         }
-        let (back, checked) = mpsc::sync_channel(1);
-        let mut batches = std::mem::take(&mut self.next);
-        let window = self.window.clone();
-        if self.threads == 0 {
-            let outcome = check(self.file, &mut batches, window, &mut self.piece);
-            back.send(outcome.map(|()| batches)).expect("its receiver is here");
+        let (result, receiver) = mpsc::sync_channel(1);
+        let batches = std::mem::take(&mut self.pending);
+        let job = Job { batches, window: self.window.clone(), result };
+        if self.workers == 0 {
+            job.run(self.file, &mut self.buffer);
         } else {
-            let job = Job { batches, window, back };
             self.jobs.send(job).expect("the threads wait for jobs");
         }
-        self.in_flight.push_back(checked);
-        Ok(())
+        self.in_flight.push_back(receiver);
     }
 
-    /// Prints what was given away first until no more than so many jobs are left.
+    /// Checks and prints all batches that the scan has found so far.
+    fn print_all(&mut self, log: &LogFile, printer: &mut Printer<'_>) -> Result<(), DumpError> {
+        self.submit_pending();
+        self.print_down_to(0, log, printer)
+    }
+
+    /// Waits for the oldest jobs and prints their batches, until at most `jobs_left` are in flight.
     fn print_down_to(
         &mut self,
-        left: usize,
+        jobs_left: usize,
         log: &LogFile,
-        records: &mut Records<'_, '_>,
+        printer: &mut Printer<'_>,
     ) -> Result<(), DumpError> {
-        while left < self.in_flight.len() {
-            let Some(checked) = self.in_flight.pop_front() else { break };
-            let checked = checked.recv().expect("a thread answers every job");
+        while jobs_left < self.in_flight.len() {
+            let Some(receiver) = self.in_flight.pop_front() else { break };
+            let checked = receiver.recv().expect("a thread answers every job");
             for (_, item) in checked.map_err(LogFileError::read(log.path()))? {
-                records.printer.print(&Item::Batch(&item))?;
+                printer.print(&Item::Batch(&item))?;
             }
         }
         Ok(())
     }
 }
 
-/// The part of a file that a thread has read last.
+/// The part of the file that a thread has read last.
 #[derive(Default)]
-struct Piece {
+struct ReadBuffer {
     bytes: Vec<u8>,
+    /// The position of the first byte in the file.
     at: u64,
 }
 
-impl Piece {
-    /// Bytes from a position on: as many as are at hand, one at least, none from `end` on. `last`
-    /// is how far to read.
-    fn from(&mut self, file: &File, from: u64, end: u64, last: u64) -> io::Result<&[u8]> {
-        let is_here = (self.at..self.at + u64_of(self.bytes.len())).contains(&from);
-        if !is_here {
-            self.bytes.resize(usize_of(PIECE_BYTES.min(last - from)), 0);
+impl ReadBuffer {
+    /// Returns the first bytes of the range `from..end`: as many as the buffer has, and at least
+    /// one. If the buffer must be refilled, it reads ahead no further than `read_ahead_end`.
+    fn read(&mut self, file: &File, from: u64, end: u64, read_ahead_end: u64) -> io::Result<&[u8]> {
+        let buffered_range = self.at..self.at + u64_of(self.bytes.len());
+        if !buffered_range.contains(&from) {
+            self.bytes.resize(usize_of(PIECE_BYTES.min(read_ahead_end - from)), 0);
             self.at = from;
             file.read_exact_at(&mut self.bytes, from)?;
         }
-        let begin = usize_of(from - self.at);
-        let here = &self.bytes[begin..];
-        Ok(&here[..here.len().min(usize_of(end - from))])
+        let available = &self.bytes[usize_of(from - self.at)..];
+        let count = available.len().min(usize_of(end - from));
+        Ok(&available[..count])
     }
 }
 
-/// Computes the CRCs of batches that lie one behind the other, in memory or still in the file.
-fn check(
-    file: &File,
-    batches: &mut Batches,
-    window: Option<Window>,
-    piece: &mut Piece,
-) -> io::Result<()> {
-    let is_whole = |found: &BatchFrame| u64_of(HEADER_BYTES) <= found.size;
-    if let Some(Window { bytes, at }) = window {
-        for (found, item) in batches.iter_mut().filter(|(found, _)| is_whole(found)) {
-            let from = usize_of(found.at - at);
-            let end = usize_of(found.end() - at);
-            item.is_valid = crc32c::crc32c(&bytes[from + CRC_FROM..end]) == item.header.crc;
-        }
-        return Ok(());
-    }
-    let Some(last) = batches.last().map(|(found, _)| found.end()) else { return Ok(()) };
-    // What was read for other batches may have changed since.
-    piece.bytes.clear();
-    for (found, item) in batches {
-        if !is_whole(found) {
+/// Whether a batch is long enough for its header. A shorter one is never valid.
+fn has_whole_header(frame: &BatchFrame) -> bool {
+    u64_of(HEADER_BYTES) <= frame.size
+}
+
+/// Sets `is_valid` for batches that are in memory.
+fn check_in_window(batches: &mut Batches, window: Window) {
+    for (frame, item) in batches {
+        if !has_whole_header(frame) {
             continue;
         }
-        let mut from = found.at + u64_of(CRC_FROM);
+        let start = usize_of(frame.at - window.at);
+        let end = usize_of(frame.end() - window.at);
+        item.is_valid = crc32c::crc32c(&window.bytes[start + CRC_FROM..end]) == item.header.crc;
+    }
+}
+
+/// Sets `is_valid` for consecutive batches that have to be read from the file.
+fn check_in_file(batches: &mut Batches, file: &File, buffer: &mut ReadBuffer) -> io::Result<()> {
+    let Some(job_end) = batches.last().map(|(frame, _)| frame.end()) else { return Ok(()) };
+    // The file may have changed since the buffer was filled for an earlier job.
+    buffer.bytes.clear();
+
+    for (frame, item) in batches {
+        if !has_whole_header(frame) {
+            continue;
+        }
+        let mut at = frame.at + u64_of(CRC_FROM);
         let mut crc = 0;
-        while from < found.end() {
-            let bytes = piece.from(file, from, found.end(), last)?;
+        while at < frame.end() {
+            let bytes = buffer.read(file, at, frame.end(), job_end)?;
             crc = crc32c::crc32c_append(crc, bytes);
-            from += u64_of(bytes.len());
+            at += u64_of(bytes.len());
         }
         item.is_valid = crc == item.header.crc;
     }

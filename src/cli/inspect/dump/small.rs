@@ -1,4 +1,4 @@
-//! Producer snapshots and transaction indexes.
+//! Dumps producer snapshots and transaction indexes.
 
 use std::io::Write;
 use std::path::Path;
@@ -11,28 +11,34 @@ use crate::format::compact::CompactError;
 use crate::format::producer_snapshot::{self, SnapshotError};
 use crate::units::u64_of;
 
-/// Prints the producers of a snapshot; one that is damaged is told of, and no failure.
+/// Prints the producers in a snapshot. A damaged snapshot causes a warning, and the dump goes on.
 ///
 /// # Errors
 /// [`DumpError`].
 pub fn dump_snapshot(
     path: &Path,
     printer: &mut Printer<'_>,
-    complaints: &mut dyn Write,
+    warnings: &mut dyn Write,
 ) -> Result<(), DumpError> {
     let bytes = read_whole(path).map_err(LogFileError::read(path))?;
     match producer_snapshot::decode(&bytes) {
-        Ok(entries) => entries.iter().try_for_each(|it| printer.print(&Item::Producer(it))),
+        Ok(producers) => {
+            for producer in &producers {
+                printer.print(&Item::Producer(producer))?;
+            }
+        }
         Err(error) => {
             printer.out.flush()?;
-            Ok(writeln!(complaints, "{}", complaint(&error))?)
+            writeln!(warnings, "{}", describe_damage(&error))?;
         }
     }
+    Ok(())
 }
 
-/// As Kafka says it: without the file's name, which has just been printed.
-fn complaint(error: &SnapshotError) -> String {
-    let why = match error {
+/// Returns Kafka's message for a damaged snapshot. The message lacks the file's name, which has
+/// just been printed.
+fn describe_damage(error: &SnapshotError) -> String {
+    let reason = match error {
         SnapshotError::Crc { stored, computed } => {
             return format!(
                 "Snapshot is corrupt (CRC is no longer valid). Stored crc: {stored}. Computed \
@@ -42,7 +48,8 @@ fn complaint(error: &SnapshotError) -> String {
         SnapshotError::Version(version) => {
             format!("Snapshot contained an unknown file version {version}")
         }
-        SnapshotError::Count { count: ..0, .. } => {
+        // A negative count stands for null.
+        SnapshotError::Count { count, .. } if *count < 0 => {
             java::field_reason("producerEntries", CompactError::Null)
         }
         SnapshotError::Count { count, bytes } => {
@@ -51,24 +58,29 @@ fn complaint(error: &SnapshotError) -> String {
         }
         SnapshotError::Bytes(error) => java::field_reason("", *error),
     };
-    format!("Snapshot failed schema validation: {why}")
+    format!("Snapshot failed schema validation: {reason}")
 }
 
-/// Prints the whole entries of a transaction index, or none when one of them is of a newer version.
-/// Kafka's tool looks only at the first byte of a version.
+/// Prints the whole entries of a transaction index. If one of them has an unknown newer version, it
+/// prints none.
 ///
 /// # Errors
 /// [`DumpError`].
 pub fn dump_aborted(path: &Path, printer: &mut Printer<'_>) -> Result<(), DumpError> {
     let bytes = read_whole(path).map_err(LogFileError::read(path))?;
-    let version = |entry: AbortedTransaction| entry.version >> u8::BITS;
-    let entries = || aborted::whole_entries(&bytes).map(|it| (it, version(it)));
-    if let Some(entry) = entries().position(|it| aborted::VERSION < it.1) {
-        let version = entries().nth(entry).map_or(0, |it| it.1);
-        let error = AbortedError::Version { entry: u64_of(entry), version };
-        return Err(LogFileError::corrupt(path, error).into());
+    // Kafka's tool reads only the first of the version's two bytes.
+    let version_of = |entry: &AbortedTransaction| entry.version >> u8::BITS;
+
+    for (number, entry) in aborted::whole_entries(&bytes).enumerate() {
+        let version = version_of(&entry);
+        if aborted::VERSION < version {
+            let error = AbortedError::Version { entry: u64_of(number), version };
+            return Err(LogFileError::corrupt(path, error).into());
+        }
     }
-    for (entry, version) in entries() {
+
+    for entry in aborted::whole_entries(&bytes) {
+        let version = version_of(&entry);
         printer.print(&Item::Aborted(&AbortedTransaction { version, ..entry }))?;
     }
     Ok(())

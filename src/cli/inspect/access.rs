@@ -1,5 +1,5 @@
-//! Whose a data directory is, and who else may read it. The files of an offline tool follow that,
-//! whoever runs the tool and under whatever umask.
+//! Gives the files of an offline tool the owner and the permissions of the data directory, whoever
+//! runs the tool and under whatever umask.
 
 use std::fs::Metadata;
 use std::io;
@@ -12,6 +12,7 @@ use rustix::thread::{capabilities, set_capabilities, set_thread_res_gid, set_thr
 
 use crate::format::properties;
 
+// Masks for the permission bits of a file's mode. To enter a folder takes the execute bit.
 const OWNER: u32 = 0o700;
 const GROUP: u32 = 0o070;
 const OTHERS: u32 = 0o007;
@@ -24,23 +25,28 @@ const ALL_READ: u32 = 0o444;
 pub struct Access {
     /// The user who serves the directory.
     pub user: u32,
-    /// The group of its files.
+    /// The group of the directory's files.
     pub group: u32,
-    /// The permissions of a new folder. A new file gets no others.
+    /// The permissions of a new folder. A new file gets at most these.
     mode: u32,
 }
 
 impl Access {
-    /// Reads a directory. Its `meta.properties` shows the server's umask, and also the server's
-    /// user if the directory is root's, as a container's volume often is.
+    /// Reads the owner and the permissions of a directory.
+    ///
+    /// The directory's `meta.properties` shows the server's umask. That file also shows the
+    /// server's user if root owns the directory, as is common for a container's volume.
     pub fn of(directory: &Path) -> io::Result<Access> {
         let folder = directory.metadata()?;
         let mut access =
             Access { user: folder.uid(), group: folder.gid(), mode: reachable_mode(directory)? };
         if let Ok(file) = directory.join(properties::FILE_NAME).metadata() {
+            // The shift turns read bits into execute bits: a reader of the file may enter folders.
             let readers_enter = (file.mode() & ALL_READ) >> 2;
             access.mode &= file.mode() | readers_enter | OWNER;
-            if access.user == 0 {
+
+            let is_owned_by_root = access.user == 0;
+            if is_owned_by_root {
                 access.user = file.uid();
                 access.group = file.gid();
             }
@@ -53,35 +59,38 @@ impl Access {
         umask(Mode::from_raw_mode(!self.mode & (GROUP | OTHERS)));
     }
 
-    /// If root runs the process, the directory's user owns each new file from its creation on, so
-    /// that not even a killed tool locks the server out. Root's capabilities stay, because the
-    /// configuration and the destination may be closed to that user.
+    /// Makes the directory's user the owner of every new file, if root runs the process.
     ///
-    /// Linux keeps these ids for each thread, so only threads that start later follow.
+    /// Each file has that owner from its creation on, so that not even a killed tool locks the
+    /// server out. The process keeps root's capabilities, because the directory's user may have no
+    /// access to the configuration and the destination.
+    ///
+    /// Linux keeps the ids for each thread, so only this thread and later ones get them.
     pub fn create_as_owner(self) -> io::Result<()> {
         if !geteuid().is_root() {
             return Ok(());
         }
-        let held = capabilities(None)?;
+        let root_capabilities = capabilities(None)?;
         set_thread_res_gid(None, Gid::from_raw(self.group), None)?;
         set_thread_res_uid(None, Uid::from_raw(self.user), None)?;
-        Ok(set_capabilities(None, held)?)
+        Ok(set_capabilities(None, root_capabilities)?)
     }
 }
 
-/// The mode of a directory, without the permissions of those whom a directory above it keeps out.
-/// A copy in another place has only its own mode to protect it.
+/// Returns the mode of a directory, without the permissions of the users whom one of its ancestors
+/// keeps out. A copy in another place has only its own mode to protect it.
 pub fn reachable_mode(directory: &Path) -> io::Result<u32> {
-    let own = directory.metadata()?;
-    let mut mode = (own.mode() & (GROUP | OTHERS)) | OWNER;
-    for above in directory.canonicalize()?.ancestors().skip(1) {
-        mode &= admitted(&above.metadata()?, own.gid());
+    let metadata = directory.metadata()?;
+    let mut mode = (metadata.mode() & (GROUP | OTHERS)) | OWNER;
+    for ancestor in directory.canonicalize()?.ancestors().skip(1) {
+        mode &= mask_of_who_may_enter(&ancestor.metadata()?, metadata.gid());
     }
     Ok(mode)
 }
 
-/// The permission bits of those who may pass through a folder.
-fn admitted(folder: &Metadata, group: u32) -> u32 {
+/// Returns the mask for the classes of users that may pass through a folder. `GROUP` stands for
+/// the members of `group`.
+fn mask_of_who_may_enter(folder: &Metadata, group: u32) -> u32 {
     if folder.mode() & OTHERS_ENTER != 0 {
         OWNER | GROUP | OTHERS
     } else if folder.mode() & GROUP_ENTERS != 0 && folder.gid() == group {

@@ -1,13 +1,15 @@
-//! `uringlog decode-flat`: a record layout that some introductions to Kafka's files show, and that
-//! no broker has written since 0.8, if ever. People try to read a `.log` by it, or write files in
-//! it; this says what its fields would be.
+//! `uringlog decode-flat`: decodes the *flat* layout, which has records without batches.
+//!
+//! Some introductions to Kafka's files show this layout, although no broker has written it since
+//! 0.8, if ever. People try to read a `.log` by it, or write files in it. This tool shows what the
+//! fields would be.
 //!
 //! ```text
 //! offset i64 [size i32] key size i32, key, value size i32, value, timestamp i64, CRC-32 u32
 //! ```
 //!
-//! The size behind the offset stands in some of these texts and not in others: whichever reading
-//! gets further is taken.
+//! Only some of those introductions have the size after the offset. The tool tries both variants,
+//! and takes the one that decodes more of the file.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -19,36 +21,36 @@ use crate::format::schema::Value;
 use crate::inspect::object::{long, number, object, or_null, text};
 use crate::units::u64_of;
 
-/// Characters of a key or value that are shown.
+/// The number of characters that are shown of a key or a value.
 const SHOWN_MAX: usize = 60;
 
-/// Why a file isn't decoded.
+/// The reason why a file isn't decoded.
 #[derive(Debug, thiserror::Error)]
 pub enum FlatError {
-    /// It can't be read.
+    /// The file can't be read.
     #[error("cannot read {}: {error}", path.display())]
     Read {
-        /// Which.
+        /// The file.
         path: PathBuf,
-        /// As the system says.
+        /// The operating system's error.
         error: io::Error,
     },
-    /// Not a single record of the layout stands at its beginning.
+    /// The file does not begin with a record of the flat layout.
     #[error(
         "{}: not a record of the flat layout at its beginning: {error}; `uringlog dump` reads \
          Kafka's own files",
         path.display()
     )]
     NotFlat {
-        /// Which.
+        /// The file.
         path: PathBuf,
-        /// What is wrong with the first one.
+        /// The error at which decoding stopped.
         error: CompactError,
     },
-    /// Kafka could have written it.
+    /// Kafka could have written the file.
     #[error("{} begins with a batch of Kafka's: `uringlog dump` reads it", .0.display())]
     Kafkas(PathBuf),
-    /// There is nothing in it.
+    /// The file is empty.
     #[error("{} is empty: no record stands in it, of this layout or another", .0.display())]
     Empty(PathBuf),
     /// Standard output can't be written.
@@ -56,113 +58,136 @@ pub enum FlatError {
     Output(#[from] io::Error),
 }
 
-/// A record of the layout.
+/// The two variants of the flat layout.
+#[derive(Clone, Copy)]
+enum Variant {
+    WithoutSize,
+    WithSize,
+}
+
+/// A record of the flat layout.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Record<'a> {
+    /// The position of the record's first byte in the file.
+    at: usize,
+    /// The position after the record's last byte.
+    end: usize,
     offset: i64,
     size: Option<i32>,
     key: &'a [u8],
     value: &'a [u8],
     timestamp: i64,
     crc: u32,
-    /// Whether the CRC-32 is that of all bytes before it.
+    /// Whether `crc` is the CRC-32 of the record's other bytes.
     is_valid: bool,
 }
 
-/// How far a reading of the file got.
-struct Reading<'a> {
-    records: Vec<(usize, Record<'a>)>,
+/// The result of decoding a file in one variant.
+struct Decoded<'a> {
+    records: Vec<Record<'a>>,
+    /// The position after the last record.
     end: usize,
+    /// The reason why the bytes from `end` on are no record, if there are such bytes.
     error: Option<CompactError>,
 }
 
-fn record<'a>(bytes: &'a [u8], has_size: bool) -> Result<(Record<'a>, usize), CompactError> {
-    let mut reader = Reader::new(bytes);
-    let offset = reader.i64()?;
-    let size = if has_size { Some(reader.i32()?) } else { None };
-    let part = |reader: &mut Reader<'a>| {
-        let length = u32::from_be_bytes(reader.array()?);
-        reader.take(usize::try_from(length).expect("32 bits fit"))
-    };
-    let key = part(&mut reader)?;
-    let value = part(&mut reader)?;
-    let timestamp = reader.i64()?;
-    let covered = bytes.len() - reader.left();
-    let crc = u32::from_be_bytes(reader.array()?);
-    let mut computed = flate2::Crc::new();
-    computed.update(&bytes[..covered]);
-    let is_valid = computed.sum() == crc;
-    let record = Record { offset, size, key, value, timestamp, crc, is_valid };
-    Ok((record, bytes.len() - reader.left()))
+impl Decoded<'_> {
+    /// Whether the file has the flat layout: either all of its bytes are records, or at least one
+    /// record has a valid checksum.
+    fn is_flat(&self) -> bool {
+        let has_valid_checksum = self.records.iter().any(|record| record.is_valid);
+        !self.records.is_empty() && (self.error.is_none() || has_valid_checksum)
+    }
 }
 
-fn read(bytes: &[u8], has_size: bool) -> Reading<'_> {
-    let mut reading = Reading { records: Vec::new(), end: 0, error: None };
-    while reading.end < bytes.len() {
-        match record(&bytes[reading.end..], has_size) {
-            // Two lies in a row would be needed for this to be another format.
-            Ok((record, _)) if record.offset < 0 => {
-                reading.error = Some(CompactError::Truncated);
+/// Decodes the record at position `at` of a file.
+fn decode_record(file: &[u8], at: usize, variant: Variant) -> Result<Record<'_>, CompactError> {
+    let mut reader = Reader::new(&file[at..]);
+    let offset = reader.i64()?;
+    let size = match variant {
+        Variant::WithoutSize => None,
+        Variant::WithSize => Some(reader.i32()?),
+    };
+    let key = take_length_prefixed(&mut reader)?;
+    let value = take_length_prefixed(&mut reader)?;
+    let timestamp = reader.i64()?;
+    let crc_at = file.len() - reader.left();
+    let crc = u32::from_be_bytes(reader.array()?);
+    let end = file.len() - reader.left();
+
+    let mut computed = flate2::Crc::new();
+    computed.update(&file[at..crc_at]);
+    let is_valid = computed.sum() == crc;
+    Ok(Record { at, end, offset, size, key, value, timestamp, crc, is_valid })
+}
+
+fn take_length_prefixed<'a>(reader: &mut Reader<'a>) -> Result<&'a [u8], CompactError> {
+    let length = u32::from_be_bytes(reader.array()?);
+    reader.take(usize::try_from(length).expect("32 bits fit"))
+}
+
+fn decode(file: &[u8], variant: Variant) -> Decoded<'_> {
+    let mut decoded = Decoded { records: Vec::new(), end: 0, error: None };
+    while decoded.end < file.len() {
+        match decode_record(file, decoded.end, variant) {
+            // No real record has a negative offset, so the lengths have fitted only by chance.
+            Ok(record) if record.offset < 0 => {
+                decoded.error = Some(CompactError::Truncated);
                 break;
             }
-            Ok((record, length)) => {
-                reading.records.push((reading.end, record));
-                reading.end += length;
+            Ok(record) => {
+                decoded.end = record.end;
+                decoded.records.push(record);
             }
             Err(error) => {
-                reading.error = Some(error);
+                decoded.error = Some(error);
                 break;
             }
         }
     }
-    reading
+    decoded
 }
 
-/// The reading that gets further.
-fn best(bytes: &[u8]) -> Reading<'_> {
-    let plain = read(bytes, false);
-    let sized = read(bytes, true);
-    if plain.end < sized.end { sized } else { plain }
+/// Decodes a file in the variant that gets further.
+fn decode_best_variant(file: &[u8]) -> Decoded<'_> {
+    let without_size = decode(file, Variant::WithoutSize);
+    let with_size = decode(file, Variant::WithSize);
+    if without_size.end < with_size.end { with_size } else { without_size }
 }
 
-impl Reading<'_> {
-    /// Whether bytes are of this layout: all of them, or some that a checksum vouches for.
-    fn is_flat(&self) -> bool {
-        let has_checksum = self.records.iter().any(|(_, record)| record.is_valid);
-        !self.records.is_empty() && (self.error.is_none() || has_checksum)
-    }
-}
-
-/// Whether the bytes read as records of this layout, at least from the first on. Zeros do, too, and
-/// are what a broker preallocates.
+/// Whether the bytes begin with records of the flat layout.
+///
+/// A file of zeros would decode as well, but does not count, because brokers preallocate such
+/// files.
 pub fn is_flat(bytes: &[u8]) -> bool {
-    bytes.iter().any(|it| *it != 0) && best(bytes).is_flat()
+    bytes.iter().any(|byte| *byte != 0) && decode_best_variant(bytes).is_flat()
 }
 
-/// Whether a file begins with what could be a batch of Kafka's.
+/// Whether a file begins with bytes that could be one of Kafka's batches.
 ///
 /// # Errors
 /// `LogFileError::Read`.
 pub fn begins_with_batch(log: &mut LogFile) -> Result<bool, LogFileError> {
     match log.batch(0, log.length()) {
-        Ok(found) => Ok(found.is_some_and(|it| (0..=MAGIC_V2).contains(&it.magic))),
-        Err(LogFileError::Corrupt { .. }) => Ok(false),
+        Ok(Some(frame)) => Ok((0..=MAGIC_V2).contains(&frame.magic)),
+        Ok(None) | Err(LogFileError::Corrupt { .. }) => Ok(false),
         Err(error) => Err(error),
     }
 }
 
-/// Prints the records of a file that holds nothing else, or at least begins with one.
+/// Prints the flat records with which a file begins.
 ///
 /// # Errors
 /// [`FlatError`].
 pub fn run(path: &Path, out: &mut dyn Write) -> Result<(), FlatError> {
-    let unread = |error| FlatError::Read { path: path.to_owned(), error };
-    let bytes = read_whole(path).map_err(unread)?;
-    let is_kafkas = LogFile::open(path).and_then(|mut log| begins_with_batch(&mut log));
-    if is_kafkas.unwrap_or(false) && !is_flat(&bytes) {
+    let read_error = |error| FlatError::Read { path: path.to_owned(), error };
+    let bytes = read_whole(path).map_err(read_error)?;
+    let has_batch = LogFile::open(path).and_then(|mut log| begins_with_batch(&mut log));
+    if has_batch.unwrap_or(false) && !is_flat(&bytes) {
         return Err(FlatError::Kafkas(path.to_owned()));
     }
-    print(path, &bytes, false, out)
+    let json = false;
+    print(path, &bytes, json, out)
 }
 
 /// Prints a flat file whose bytes are already read. JSON output has one object a line.
@@ -173,58 +198,70 @@ pub fn print(path: &Path, bytes: &[u8], json: bool, out: &mut dyn Write) -> Resu
     if bytes.is_empty() {
         return Err(FlatError::Empty(path.to_owned()));
     }
-    let reading = best(bytes);
-    if !reading.is_flat() {
-        let error = reading.error.unwrap_or(CompactError::Truncated);
+    let decoded = decode_best_variant(bytes);
+    if !decoded.is_flat() {
+        let error = decoded.error.unwrap_or(CompactError::Truncated);
         return Err(FlatError::NotFlat { path: path.to_owned(), error });
     }
+
     let what = "no Kafka segment: its records stand alone, without batches, as in no version of \
                 Kafka since 0.8. A broker would cut it off at its first byte.";
     if json {
-        let about = [("file", text(path.display())), ("what", text(what))];
-        writeln!(out, "{}", object("flatFile", about).to_json())?;
+        let fields = [("file", text(path.display())), ("what", text(what))];
+        writeln!(out, "{}", object("flatFile", fields).to_json())?;
     } else {
         writeln!(out, "{} is {what}", path.display())?;
     }
-    for (at, record) in &reading.records {
-        if json { write_json(*at, record, out)? } else { write_text(*at, record, out)? }
+
+    for record in &decoded.records {
+        if json {
+            write_json(record, out)?;
+        } else {
+            write_text(record, out)?;
+        }
     }
-    let Some(error) = reading.error else { return Ok(()) };
-    let left = bytes.len() - reading.end;
+
+    let Some(error) = decoded.error else { return Ok(()) };
+    let position = decoded.end;
+    let bytes_left = bytes.len() - position;
     if json {
-        let position = long(u64_of(reading.end));
-        let about = [("position", position), ("bytes", long(u64_of(left))), ("what", text(error))];
-        writeln!(out, "{}", object("noRecord", about).to_json())?;
+        let fields = [
+            ("position", long(u64_of(position))),
+            ("bytes", long(u64_of(bytes_left))),
+            ("what", text(error)),
+        ];
+        writeln!(out, "{}", object("noRecord", fields).to_json())?;
     } else {
-        writeln!(out, "the {left} bytes from position {} on are no record: {error}", reading.end)?;
+        writeln!(out, "the {bytes_left} bytes from position {position} on are no record: {error}")?;
     }
     Ok(())
 }
 
-fn write_text(at: usize, record: &Record<'_>, out: &mut dyn Write) -> io::Result<()> {
-    let size = record.size.map(|it| format!(" size: {it}")).unwrap_or_default();
+fn write_text(record: &Record<'_>, out: &mut dyn Write) -> io::Result<()> {
+    let size = record.size.map(|size| format!(" size: {size}")).unwrap_or_default();
+    let crc_verdict = if record.is_valid {
+        "that of the bytes before it"
+    } else {
+        "not the CRC-32 of the bytes before it"
+    };
     writeln!(
         out,
-        "position: {at} offset: {}{size} keySize: {} key: {} valueSize: {} value: {} timestamp: {} \
-         crc: {} ({})",
+        "position: {} offset: {}{size} keySize: {} key: {} valueSize: {} value: {} timestamp: {} \
+         crc: {} ({crc_verdict})",
+        record.at,
         record.offset,
         record.key.len(),
-        shown(record.key),
+        preview(record.key),
         record.value.len(),
-        shown(record.value),
+        preview(record.value),
         record.timestamp,
         record.crc,
-        if record.is_valid {
-            "that of the bytes before it"
-        } else {
-            "not the CRC-32 of the bytes before it"
-        },
     )
 }
 
-fn write_json(at: usize, record: &Record<'_>, out: &mut dyn Write) -> io::Result<()> {
+fn write_json(record: &Record<'_>, out: &mut dyn Write) -> io::Result<()> {
     let fields = [
-        ("position", long(u64_of(at))),
+        ("position", long(u64_of(record.at))),
         ("offset", number(record.offset)),
         ("size", or_null(record.size.map(i64::from))),
         ("key", text(String::from_utf8_lossy(record.key))),
@@ -236,13 +273,14 @@ fn write_json(at: usize, record: &Record<'_>, out: &mut dyn Write) -> io::Result
     writeln!(out, "{}", object("flatRecord", fields).to_json())
 }
 
-fn shown(bytes: &[u8]) -> String {
+/// Returns the first characters of a key or a value, with control characters escaped.
+fn preview(bytes: &[u8]) -> String {
     let text = String::from_utf8_lossy(bytes);
-    let mut shown: String = text.chars().take(SHOWN_MAX).flat_map(char::escape_debug).collect();
+    let mut preview: String = text.chars().take(SHOWN_MAX).flat_map(char::escape_debug).collect();
     if text.chars().nth(SHOWN_MAX).is_some() {
-        shown.push_str("...");
+        preview.push_str("...");
     }
-    shown
+    preview
 }
 
 #[cfg(test)]
@@ -322,10 +360,10 @@ mod tests {
         let mut out = Vec::new();
         print(Path::new("f.log"), &bytes, true, &mut out).expect("flat");
         let out = String::from_utf8(out).expect("text");
-        let kinds: Vec<&str> = out.lines().filter_map(|it| it.split('"').nth(3)).collect();
+        let kinds: Vec<&str> = out.lines().filter_map(|line| line.split('"').nth(3)).collect();
         assert_eq!(kinds, ["flatFile", "flatRecord", "noRecord"], "{out}");
         assert!(out.contains(r#""key":"k\"","value":"v\n","timestamp":17"#), "{out}");
-        assert!(out.lines().all(|it| it.starts_with('{') && it.ends_with('}')), "{out}");
+        assert!(out.lines().all(|line| line.starts_with('{') && line.ends_with('}')), "{out}");
     }
 
     proptest! {

@@ -1,4 +1,4 @@
-//! Who writes to a directory while a tool reads it.
+//! Finds the process that may be writing to a directory while a tool reads the directory.
 
 use std::fs;
 use std::os::linux::fs::MetadataExt;
@@ -10,44 +10,60 @@ use crate::disk::BLOCK_BYTES;
 use crate::format::root_files;
 use crate::units::u64_of;
 
-/// Says which process holds the `.lock` of a log directory. Asked without touching the file:
-/// `/proc/locks` names its inode.
+/// Returns a warning that names the process which holds the `.lock` of a log directory.
+///
+/// This function does not open the lock file. It looks for the file's inode in `/proc/locks`.
 pub fn of(directory: &Path) -> Option<String> {
     let lock = fs::metadata(directory.join(root_files::LOCK)).ok()?;
     let locks = fs::read_to_string("/proc/locks").ok()?;
-    let held = holder(&locks, lock.st_dev(), lock.st_ino())?;
+    let process = holder(&locks, lock.st_dev(), lock.st_ino())?;
     Some(format!(
-        "process {held} holds this directory: what it writes while this looks may seem damaged"
+        "process {process} holds this directory: what it writes while this looks may seem damaged"
     ))
 }
 
-/// Says which process holds the lock of the log directory that contains a partition's folder.
+/// Returns the warning of [`of`] for the log directory that contains a partition's folder.
 pub fn of_partition(folder: &Path) -> Option<String> {
     of(std::path::absolute(folder).ok()?.parent()?)
 }
 
-/// Whether a `.log` that ended inside a batch at `length` bytes is one that a server is writing.
-/// Whole blocks reach the file first, and the rest of the batch follows.
+/// Whether a server is still writing a `.log` that ended inside a batch at `length` bytes.
+///
+/// A server writes the whole blocks of a batch first, and the rest of the batch afterwards.
 pub fn is_being_written(log: &Path, length: u64) -> bool {
     let Ok(log) = std::path::absolute(log) else { return false };
-    let Some(folder) = log.parent().filter(|it| of_partition(it).is_some()) else { return false };
-    let mut others = fs::read_dir(folder).into_iter().flatten().flatten().map(|it| it.path());
-    let is_newest = !others.any(|it| it.extension() == log.extension() && log < it);
-    let has_grown = fs::metadata(&log).is_ok_and(|it| length < it.len());
-    has_grown || (is_newest && length.is_multiple_of(u64_of(BLOCK_BYTES)))
+    let Some(folder) = log.parent() else { return false };
+    let is_locked = of_partition(folder).is_some();
+    if !is_locked {
+        return false;
+    }
+
+    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    let mut siblings = entries.map(|entry| entry.path());
+    let has_newer_segment =
+        siblings.any(|sibling| sibling.extension() == log.extension() && log < sibling);
+    let has_grown = fs::metadata(&log).is_ok_and(|metadata| length < metadata.len());
+    let ends_with_block = length.is_multiple_of(u64_of(BLOCK_BYTES));
+    has_grown || (!has_newer_segment && ends_with_block)
 }
 
+/// Returns the id of the process that has a write lock on a file. `locks` is the text of
+/// `/proc/locks`.
 fn holder(locks: &str, device: u64, inode: u64) -> Option<String> {
-    // On btrfs and overlayfs `stat` names another anonymous device than the list does.
-    let name = match major(device) {
+    let file_id = match major(device) {
+        // On btrfs and overlayfs, `stat` and `/proc/locks` name different anonymous devices.
         0 => format!(":{inode}"),
         major => format!("{major:02x}:{:02x}:{inode}", minor(device)),
     };
-    locks.lines().find_map(|line| {
+    for line in locks.lines() {
         let words: Vec<&str> = line.split_whitespace().collect();
-        let [_, _, _, "WRITE", process, file, ..] = words[..] else { return None };
-        file.ends_with(&name).then(|| process.to_owned())
-    })
+        if let [_, _, _, "WRITE", process, file, ..] = words[..]
+            && file.ends_with(&file_id)
+        {
+            return Some(process.to_owned());
+        }
+    }
+    None
 }
 
 #[cfg(test)]

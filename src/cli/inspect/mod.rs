@@ -1,5 +1,6 @@
-//! The offline tools `dump`, `verify`, `explain`, `repair`, `remote`, and `cluster image`, `found`,
-//! `seed` and `leave`. They work on a log directory, ours or Kafka's, and need no server.
+//! The offline tools: `dump`, `verify`, `explain`, `repair`, `remote`, `cluster image`,
+//! `cluster found`, `cluster seed` and `cluster leave`. They work on a log directory of uringlog or
+//! of Kafka, and need no server.
 //!
 //! This module is not a stable interface.
 

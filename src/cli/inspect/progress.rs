@@ -2,9 +2,10 @@
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-/// Nothing is drawn where standard error is no terminal.
+/// Creates a bar that is labelled with `verb` and is full after `bytes`. The bar is drawn only if
+/// standard error is a terminal.
 pub fn bar(verb: &'static str, bytes: u64) -> ProgressBar {
-    let form = "{prefix} {bar:30} {bytes} of {total_bytes}, {bytes_per_sec}, {eta} left";
-    let style = ProgressStyle::with_template(form).expect("the template is valid");
+    let template = "{prefix} {bar:30} {bytes} of {total_bytes}, {bytes_per_sec}, {eta} left";
+    let style = ProgressStyle::with_template(template).expect("the template is valid");
     ProgressBar::new(bytes).with_style(style).with_prefix(verb)
 }

@@ -1,5 +1,5 @@
-//! The marker that tells a copy of a backup, made to be served, from the backup itself. Both have
-//! the backup's manifest.
+//! Marks a directory that was restored from a backup in order to be served. Such a directory has
+//! the backup's manifest, so only the marker file distinguishes it from the backup itself.
 
 use std::path::Path;
 

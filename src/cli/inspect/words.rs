@@ -1,12 +1,17 @@
-//! Words that the tools and the command line read and write alike.
+//! Helpers for text that the offline tools share with the rest of the command line.
 
-/// So many of a thing: `1 record`, `2 batches`.
-pub fn plural<N: std::fmt::Display + PartialEq + From<u8>>(count: N, thing: &str) -> String {
-    let many = if thing.ends_with("ch") { "es" } else { "s" };
-    format!("{count} {thing}{}", if count == N::from(1) { "" } else { many })
+/// Formats a count with its noun: `1 record`, `2 batches`.
+pub fn plural<N: std::fmt::Display + PartialEq + From<u8>>(count: N, noun: &str) -> String {
+    if count == N::from(1) {
+        format!("{count} {noun}")
+    } else if noun.ends_with("ch") {
+        format!("{count} {noun}es")
+    } else {
+        format!("{count} {noun}s")
+    }
 }
 
-/// `NAME=VALUE`.
+/// Parses an argument of the form `NAME=VALUE` for clap.
 pub fn parse_pair(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((name, value)) if !name.trim().is_empty() => {

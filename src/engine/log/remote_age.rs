@@ -51,7 +51,10 @@ impl PartitionLog {
         let active = &self.active;
         let by_record_span =
             first_write(active.modified_ms, active.first_timestamp, active.largest.timestamp);
-        // This estimate covers records whose timestamps stand still while the clock goes on.
+
+        // The span is too short if the records' timestamps stand still while the clock goes on. So
+        // a second estimate is the segment's creation, or its first timestamp if that is later, as
+        // in a segment that stayed empty for a while. The earlier of the two estimates counts.
         let by_creation = active.created.max(active.first_timestamp.unwrap_or(Timestamp::NONE));
         by_record_span.min(by_creation)
     }

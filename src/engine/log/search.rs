@@ -67,8 +67,9 @@ struct SearchedSegment<'a> {
 pub(crate) struct StartEntry {
     pub timestamp: Timestamp,
     pub offset: Offset,
-    /// A position before the first batch with that timestamp. It comes from the preceding entry.
-    /// The entries are in order, so it is early enough if either one of the two is wrong.
+    /// A position before the first batch with that timestamp. It comes from the preceding entry,
+    /// because this entry is the one in doubt. If the preceding entry is wrong instead, its offset
+    /// is still before this entry's, so the position is early enough in both cases.
     pub verify_from: Position,
 }
 

@@ -75,8 +75,9 @@ impl Recovery {
         let checkpointed_end = self.checkpoints.reached(name);
         let clean = self.prior_state == PriorState::Closed;
 
-        // A checkpoint no longer applies once retention has changed the segments before it. The
-        // recovery point still spares those segments the check.
+        // Recovery cannot resume at a checkpoint once retention has changed the earlier segments.
+        // So the checkpoints also yield a recovery point, before which no segment is checked. A
+        // checkpoint whose indexes were not synced counts only up to the start of its segment.
         let recovery_point = checkpoints
             .iter()
             .map(|point| if point.is_indexed { point.next } else { point.segment })
@@ -95,8 +96,11 @@ impl Recovery {
             logger::error!(partition = %log.directory().display(), "{report}");
         }
 
+        // The log resumes in the highest epoch that its own state, its last batch or its report of
+        // losses names.
         let last_epoch = log.epoch_of(report.log_end).unwrap_or(LeaderEpoch::NONE);
         let epoch = log.leader_epoch().max(last_epoch);
+        // `checkpoint` stands for Kafka's checkpoint of recovery points, which is not used here.
         let evidence = Evidence { tears_unacknowledged, point: checkpointed_end, checkpoint: None };
         let losses = LossReport::after_recovery(&mut log, &report, evidence, Some(epoch));
         let leader_epoch = losses.epoch().unwrap_or(epoch).max(epoch);

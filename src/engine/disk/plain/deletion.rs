@@ -14,9 +14,10 @@ pub(crate) struct Deletion {
 
 /// The result of a [`Deletion`].
 pub(crate) struct Deleted {
-    /// The number of steps that succeeded before the last one that ran.
+    /// The index of the last step that ran: the step that failed, or else the final step. All
+    /// steps before it have succeeded.
     pub(crate) passed: usize,
-    /// The result of that last step.
+    /// The result of the step at that index.
     pub(crate) result: Result<(), DiskError>,
 }
 

@@ -550,6 +550,8 @@ impl Journal {
             self.holders.release_before(owner, sequence);
         }
 
+        // A log that has been closed or has failed a sync will never sync again. The journal stops
+        // waiting for such a log, and keeps its records for a replay.
         let has_sync_ended = self.holders.is_syncing(owner) && !log.is_syncing_segments();
         let can_sync = log.can_sync_segments();
         if has_sync_ended || !can_sync {

@@ -92,12 +92,18 @@ impl Recovery<'_> {
         let next_base = directory.segments.range(point.segment..).nth(1).map(|(base, _)| *base);
         let covers_sealed = are_sealed_segments_unchanged(directory, point);
         let is_usable = if self.opening.clean {
+            // After a clean stop, only a point at the very end of the log is used.
             next_base.is_none() && ends_at_point(segment, point)
         } else {
+            // After a crash, recovery skips all that precedes the durable point, so the earlier
+            // segments must be known to be on the device.
             let recovery_point = self.opening.recovery_point.unwrap_or(Offset(0));
             let is_first_segment = directory.segments.range(..point.segment).next().is_none();
             let are_earlier_segments_durable =
                 covers_sealed || is_first_segment || point.segment < recovery_point;
+            // The two points are the durable point and Kafka's recovery point. A durable point past
+            // the next segment's base contradicts the files. A recovery point past that base lets
+            // recovery start in a later segment anyway.
             let both_points_precede_next_segment =
                 next_base.is_none_or(|base| point.next <= base && recovery_point <= base);
             are_earlier_segments_durable && both_points_precede_next_segment

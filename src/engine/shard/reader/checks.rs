@@ -82,9 +82,9 @@ impl Partition {
 
     /// Runs `read`, and repeats it in two cases:
     ///
-    /// - A truncation has begun while it ran.
-    /// - It has met damage in bytes that were trusted. The second attempt checks those bytes, and
-    ///   so skips the damage. There is no third attempt for this reason.
+    /// - A truncation (a *cut*) has begun while it ran.
+    /// - It has met damage in bytes that were trusted. The next attempt checks those bytes, and so
+    ///   skips the damage. If that attempt meets damage too, its error is returned.
     pub(in crate::shard) async fn past_damage<T, F: Future<Output = Result<T, ReadError>>>(
         &self,
         read: impl Fn() -> F,
@@ -123,8 +123,8 @@ impl Partition {
 
     /// Whether no batch of a slice belongs to a transaction. Returns `false` if a read fails.
     ///
-    /// Usually an earlier check has found this out. Otherwise the batch headers in the open file
-    /// decide, on which a client relies as well.
+    /// Usually an earlier check has found this out. Otherwise this reads the batch headers in the
+    /// open file. A client relies on those same headers.
     pub(in crate::shard) async fn lacks_transactions(&self, slice: &ReadSlice) -> bool {
         if self.is_known_to_lack_transactions(slice) {
             return true;
@@ -164,12 +164,16 @@ impl Partition {
         receiver.await.expect("the task lives as long as its runtime")
     }
 
-    /// Returns the check that a range needs, or `None` if the range is served without one. A check
-    /// of trusted bytes is charged to the shard's allowance.
+    /// Returns the check that a range needs, or `None` if the range is served without one.
+    ///
+    /// Bytes are *trusted* if this process has written or checked them. They are checked again only
+    /// while the shard's *allowance*, a budget of bytes for each period, lasts.
     fn needed_check(&self, segment: Offset, file: FileId, range: Range<Position>) -> Option<Check> {
         let start = range.start;
         let trust = self.cell.trust.borrow();
         let is_freshly_written = trust.is_freshly_written((segment, start));
+        // A strict log fails at damage, so it needs no check that finds damage to skip. Fresh bytes
+        // at the tail, where consumers keep up with producers, are never checked.
         if trust.is_strict || (is_freshly_written && trust.is_tail((segment, start))) {
             return None;
         }

@@ -27,7 +27,8 @@ pub(super) struct Folders {
     by_name: BTreeMap<PartitionName, Vec<Folder>>,
     /// For each partition number, the last folder whose topic id could not be read.
     unreadable: BTreeMap<PartitionId, UnreadableFolder>,
-    /// The samples are searched for a topic id that a wrong byte has damaged.
+    /// The start of each folder's `partition.metadata`. If no folder has a partition's topic id,
+    /// these bytes are searched for that id with one wrong byte.
     samples: Vec<MetadataSample>,
 }
 

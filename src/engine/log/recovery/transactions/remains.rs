@@ -58,8 +58,9 @@ pub(super) fn examine(
     Ok(if is_data_batch { Remains::NoMarker } else { Remains::MarkerSized(header.producer_id) })
 }
 
-/// Whether a header's record count looks like a data batch's and not like garbage. A batch of any
-/// size may be torn at the length of a marker.
+/// Whether a header's record count looks like a data batch's and not like garbage. The count has
+/// no upper limit, because the bytes may be the start of a larger batch whose write was torn after
+/// exactly as many bytes as a marker has.
 fn has_plausible_count(header: &BatchHeader) -> bool {
     let count = header.record_count;
     count == 1 || (1 < count && count - 1 == header.last_offset_delta)

@@ -1,8 +1,9 @@
 //! A TLS session after its handshake, without the socket.
 //!
-//! rustls gets no record before its text is asked for, and no large one without a
-//! [permit](super::tls_memory). For that the session follows the records' headers. The handshake
-//! reads whole records, so the first byte here begins one.
+//! The session holds received TLS records back from rustls until the caller asks for their
+//! plaintext. A large record also has to wait for a [permit](super::tls_memory). To tell the
+//! records apart, the session reads their headers. The handshake consumes only whole records, so
+//! the first byte that the session receives is the start of a header.
 
 use std::io::{self, BufRead, Read, Write};
 
@@ -25,12 +26,14 @@ pub struct TlsSession {
     /// Records as they came; those before `fed` have been given to rustls.
     received: Vec<u8>,
     fed: usize,
-    /// How many more bytes rustls may get, received or not. They end with a record.
+    /// The number of bytes after `fed` that rustls may get. They reach to the end of a record, even
+    /// if that end has not been received yet.
     admitted: usize,
     record_permit: Option<OwnedSemaphorePermit>,
     /// The permit for `received` to be a large buffer.
     stream_permit: Option<OwnedSemaphorePermit>,
-    /// Part of a record may be on the wire, and nothing else can follow it.
+    /// Whether encrypted records are still being sent. The socket may then have taken only a part
+    /// of a record, so no other record, such as `close_notify`, may be written.
     pub(super) is_sending: bool,
 }
 
@@ -38,6 +41,14 @@ pub struct TlsSession {
 pub(super) enum Decrypted {
     /// So many bytes of text; none at the end of the stream.
     Text(usize),
+    NeedsBytes,
+    NeedsPermit,
+}
+
+/// The outcome of [`TlsSession::feed`].
+enum Feed {
+    /// rustls has taken more bytes.
+    Progress,
     NeedsBytes,
     NeedsPermit,
 }
@@ -81,37 +92,47 @@ impl TlsSession {
                 }
                 Err(error) if error.kind() != io::ErrorKind::WouldBlock => return Err(error),
                 Err(_) => match self.feed(wanted, is_limited)? {
-                    None => {}
-                    Some(_) if before < buffer.len() => break,
-                    Some(need) => return Ok(need),
+                    Feed::Progress => {}
+                    // The caller gets the plaintext so far before it has to wait for more.
+                    Feed::NeedsBytes | Feed::NeedsPermit if before < buffer.len() => break,
+                    Feed::NeedsBytes => return Ok(Decrypted::NeedsBytes),
+                    Feed::NeedsPermit => return Ok(Decrypted::NeedsPermit),
                 },
             }
         }
         Ok(Decrypted::Text(buffer.len() - before))
     }
 
-    /// The buffer for the next records, with the part of a header that has come. That the last one
-    /// was filled says that more is there.
+    /// Returns the buffer into which the caller receives the next records. The buffer begins with
+    /// the bytes that rustls has not got yet, which are at most a part of a header.
+    ///
+    /// The buffer is large if much data is expected and `memory` permits that. `wanted` is the
+    /// number of plaintext bytes that the caller asks for.
     pub(super) fn room(&mut self, wanted: usize, memory: Option<&TlsMemory>) -> Vec<u8> {
-        let mut last = std::mem::take(&mut self.received);
-        let wants_stream =
-            RECEIVE_BYTES_MIN < wanted || (!last.is_empty() && last.len() == last.capacity());
+        let mut previous = std::mem::take(&mut self.received);
+        // If the last receive has filled its buffer, the socket probably has more.
+        let was_filled = !previous.is_empty() && previous.len() == previous.capacity();
+        let wants_stream = RECEIVE_BYTES_MIN < wanted || was_filled;
         if !wants_stream {
             self.stream_permit = None;
         } else if self.stream_permit.is_none() {
             self.stream_permit = memory.and_then(TlsMemory::stream);
         }
-        let bytes = if wants_stream && (memory.is_none() || self.stream_permit.is_some()) {
+
+        let may_stream = memory.is_none() || self.stream_permit.is_some();
+        let capacity = if wants_stream && may_stream {
             STREAMING_BYTES
         } else {
             (self.admitted + HEADER_BYTES).max(RECEIVE_BYTES_MIN)
         };
-        last.drain(..std::mem::take(&mut self.fed));
-        if last.capacity() == bytes {
-            return last;
+
+        previous.drain(..self.fed);
+        self.fed = 0;
+        if previous.capacity() == capacity {
+            return previous;
         }
-        let mut room = Vec::with_capacity(bytes);
-        room.extend_from_slice(&last);
+        let mut room = Vec::with_capacity(capacity);
+        room.extend_from_slice(&previous);
         room
     }
 
@@ -171,16 +192,17 @@ impl TlsSession {
     }
 
     /// Gives rustls more bytes, or says what is missing for that.
-    fn feed(&mut self, wanted: usize, is_limited: bool) -> io::Result<Option<Decrypted>> {
+    fn feed(&mut self, wanted: usize, is_limited: bool) -> io::Result<Feed> {
         let unfed = &self.received[self.fed..];
-        // A record is longer than its text, so all of these records are asked for.
+        // Admit records until their size reaches `wanted`. A record is longer than its plaintext,
+        // so the caller needs at least a part of every record that is admitted.
         while self.admitted < wanted {
             let header = unfed.get(self.admitted..).and_then(<[u8]>::first_chunk::<HEADER_BYTES>);
             let Some(&[.., high, low]) = header else { break };
             let length = usize::from(u16::from_be_bytes([high, low]));
             if is_limited && SMALL_RECORD_BYTES_MAX < length && self.record_permit.is_none() {
                 if self.admitted == 0 {
-                    return Ok(Some(Decrypted::NeedsPermit));
+                    return Ok(Feed::NeedsPermit);
                 }
                 break;
             }
@@ -188,13 +210,13 @@ impl TlsSession {
         }
         let mut bytes = &unfed[..self.admitted.min(unfed.len())];
         if bytes.is_empty() {
-            return Ok(Some(Decrypted::NeedsBytes));
+            return Ok(Feed::NeedsBytes);
         }
         let count = self.connection.read_tls(&mut bytes)?;
         self.fed += count;
         self.admitted -= count;
         self.connection.process_new_packets().map_err(io::Error::other)?;
-        Ok(None)
+        Ok(Feed::Progress)
     }
 
     /// rustls shrinks its empty buffer only when it is about to read.

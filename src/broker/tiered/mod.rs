@@ -54,7 +54,8 @@ pub const UPLOADS_MAX: usize = 4;
 pub const REQUESTS_MAX: usize = 8;
 /// The most followers of a server that prepare a restart from the bucket at a time.
 const RESTARTS_MAX: usize = 1;
-/// A small budget allows one upload and two other requests for so many bytes.
+/// Each portion of this size in the memory budget allows one upload and two other requests at a
+/// time, up to [`UPLOADS_MAX`] and [`REQUESTS_MAX`].
 const MEMORY_BYTES_PER_UPLOAD: u64 = 16 << 20;
 
 /// The settings of a [`Tier`].

@@ -58,9 +58,12 @@ pub struct Entry {
     pub topic_id: Option<String>,
     pub log_start: u64,
     pub log_end: u64,
-    /// Set if the source need not keep the records from this offset on. A stopped replica may
-    /// have to truncate records that are not committed, and a killed server has never seen the
-    /// records that the recovery or the repair of its copy has appended.
+    /// The offset from which the source may later lack the backup's records, if there is one. That
+    /// happens in two cases:
+    ///
+    /// - The source is a stopped replica, which may have to truncate its uncommitted records.
+    /// - The source is a killed server. The backup's files were then recovered or repaired, which
+    ///   may have appended records that the source never had.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub source_end: Option<u64>,
     /// The folder's [`checksum_of_other_files`]; `None` if its indexes must not be reused.

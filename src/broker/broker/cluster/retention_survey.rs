@@ -93,7 +93,8 @@ pub(super) async fn run(agent: &Agent, shared: &Shared, shards: &[Mailbox<ShardC
     let mut interval = INTERVAL_MIN;
     loop {
         let newest = images.borrow_and_update().clone();
-        // An image from before the registration may lack brokers.
+        // An image from before this node's registration may lack brokers. The broker epoch is the
+        // offset of that registration in the metadata log.
         let current =
             newest.filter(|published| agent.membership.broker_epoch() < published.end.to_wire());
         let Some(image) = current.map(|published| published.image) else {
@@ -141,6 +142,7 @@ impl Surveyor<'_> {
         for &id in &new_brokers {
             self.survey.expect(id);
         }
+        // The survey has a limited size, and ignores further brokers when it is full.
         new_brokers.iter().any(|&id| self.survey.has(id))
     }
 
@@ -220,8 +222,10 @@ impl Surveyor<'_> {
         let config = self.shared.config.inheriting(&inherited).changed(&cluster_wide, &per_broker);
 
         let mut warnings = BTreeSet::new();
-        let restored = self.shared.config.kept_retention();
-        for kept in config.kept_retention().iter().filter(|kept| !restored.contains(kept)) {
+        // A *kept* value is an earlier retention setting that applies in place of a default. The
+        // values that this broker has kept from its own past get no warning here.
+        let own_kept = self.shared.config.kept_retention();
+        for kept in config.kept_retention().iter().filter(|kept| !own_kept.contains(kept)) {
             warnings.insert(format!(
                 "this broker's default retention would delete records that other brokers keep or \
                  have kept. Until the setting is given explicitly, this value applies: {kept}"

@@ -2,6 +2,10 @@
 //!
 //! Nothing is added to a replica's log here, neither an epoch nor a marker. A replica gets what it
 //! lacks from its leader, so a loss only has to be noticed.
+//!
+//! An *old copy* is a data directory that was restored to a state before the node's last run. A
+//! *stray* is a folder that belongs to none of the node's replicas, and is renamed but never
+//! deleted. A replica's [`Past`] says whether its folder is new, from the last run, or has failed.
 
 use std::path::Path;
 
@@ -273,9 +277,11 @@ impl ReplicaLoader {
         has_lost_records.then(|| loss(report.log_start))
     }
 
-    /// Detects a compacted replica that was truncated at damage. Recovery only truncates, but such
-    /// a replica has to be healed from its start. If the previous start was killed after its
-    /// truncation, only the checkpoints still show that.
+    /// Detects a compacted replica that was truncated at damage. Fetching only the truncated part
+    /// is not enough for such a replica, so the returned loss begins at its log start offset.
+    ///
+    /// An earlier run may have been killed right after it truncated the log. The only sign of that
+    /// is a log that ends before its checkpoints.
     fn cut_of_compacted(
         &self,
         log: &PartitionLog,
@@ -323,11 +329,14 @@ impl ReplicaLoader {
     }
 
     /// Whether a log that has lost records would become the leader, so that the other replicas
-    /// would drop those records too. The controller falls back on the last leader even after an
-    /// unclean stop. In that case the caller makes no folder and cuts no checkpoint, so that the
-    /// next start sees the loss too.
+    /// would drop those records too. This can happen even after an unclean stop, because the
+    /// controller falls back on the last leader.
+    ///
+    /// If this returns `true`, the caller makes no folder and cuts no checkpoint, so that the next
+    /// start sees the loss too.
     fn would_truncate_others(&self, reached: Offset) -> bool {
         let assigned_directory = self.registration.directory_of(self.loader.shared.node);
+        // If the replica is assigned to another directory, its records may have been there.
         let has_lost_records =
             Offset(0) < reached || assigned_directory != Some(self.loader.log_dir().id());
         self.loader.past != Past::New
@@ -337,8 +346,9 @@ impl ReplicaLoader {
             && 1 < self.registration.replicas().len()
     }
 
-    /// Whether another broker leads. If so, nobody counts on this log's records: the node has not
-    /// fetched with the log in this run, or was out of the ISR when it closed the log.
+    /// Whether another broker leads. If so, that leader does not rely on this log's records. Either
+    /// this node has sent no fetch for the log since it started, or the node was outside the ISR
+    /// when it closed the log.
     fn has_other_leader(&self) -> bool {
         self.registration.leader().is_some_and(|leader| leader != self.loader.shared.node)
     }

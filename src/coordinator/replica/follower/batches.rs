@@ -87,7 +87,8 @@ impl Selected {
 /// Splits the records that a leader has sent in `leader_epoch` into batches, with one pass for the
 /// CRCs and no copy. A batch that is cut short or has a later epoch ends the selection.
 ///
-/// `ends` describes the follower's log, except that its high watermark is the leader's.
+/// In `ends`, the log start, the next offset and the last epoch are those of the follower's log.
+/// The caller sets `ends.high_watermark` to the leader's high watermark.
 ///
 /// # Errors
 /// [`BadBatch`] if any batch before that is bad, or if there are bytes but none can be taken.

@@ -22,7 +22,8 @@ pub async fn is_lost(partition: &Partition, offset: Offset, end: Offset) -> bool
     if end <= offset || partition.is_replica() {
         return false;
     }
-    // The active segment has no gaps except for its corrupt ranges.
+    // The segment of the high watermark has no gaps except for its corrupt ranges. `is_complete`
+    // says that the last offset of the view lies in an earlier segment, which may have other gaps.
     let may_have_gap = {
         let log = partition.cell().log();
         log.is_complete(Offset(end.0 - 1)) || log.has_corrupt_ranges()

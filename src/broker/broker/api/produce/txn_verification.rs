@@ -109,19 +109,19 @@ impl VerificationRequest {
                 }
                 request_producer = Some(producer);
 
-                match (&topic, broker.location(topic.as_deref(), partition.index)) {
-                    (Ok(topic), Ok(location)) => {
-                        if !is_open_on_this_shard(broker, location, producer) {
-                            let name = TopicPartition {
-                                topic: topic.name.clone(),
-                                partition: location.partition,
-                            };
-                            unverified.insert(name, location);
-                        }
-                    }
-                    (_, Err(code)) | (&Err(code), _) => {
+                // `location` also fails with the topic's error, if the topic has one.
+                let location = match broker.location(topic.as_deref(), partition.index) {
+                    Ok(location) => location,
+                    Err(code) => {
                         unrouted.insert(request_index, code);
+                        continue;
                     }
+                };
+                if !is_open_on_this_shard(broker, location, producer) {
+                    let topic = topic.as_ref().expect("a partition with a location has a topic");
+                    let name =
+                        TopicPartition { topic: topic.name.clone(), partition: location.partition };
+                    unverified.insert(name, location);
                 }
             }
         }

@@ -24,7 +24,7 @@ pub enum Acl {
         resources: Resources,
     },
     /// Allow or deny operations on resources; all in one step.
-    #[command(alias = "create", mut_group("who", |it| it.required(true)))]
+    #[command(alias = "create", mut_group("who", |group| group.required(true)))]
     Add(Change),
     /// Remove the ACLs that match the options, or all ACLs of principals or resources.
     #[command(alias = "delete")]
@@ -117,19 +117,23 @@ pub struct Resources {
 }
 
 fn parse_principal(text: &str) -> Result<String, String> {
-    match text.contains(':') {
-        true => Ok(text.trim().to_owned()),
-        false => Err("a principal has a type: write User:NAME".to_owned()),
+    if !text.contains(':') {
+        return Err("a principal has a type: write User:NAME".to_owned());
     }
+    Ok(text.trim().to_owned())
 }
 
-/// `describe-configs`, `DescribeConfigs` and `DESCRIBE_CONFIGS` are one.
+/// Accepts `describe-configs`, `DescribeConfigs` and `DESCRIBE_CONFIGS` alike.
 fn parse_operation(text: &str) -> Result<Operation, String> {
-    let plain = |word: &str| word.trim().replace(['-', '_'], "").to_ascii_lowercase();
-    let all = Operation::VALUES.iter().copied();
-    all.clone().find(|it| plain(it.name()) == plain(text)).ok_or_else(|| {
-        format!("choose one of {}", Vec::from_iter(all.map(Operation::name)).join(", "))
-    })
+    let normalize = |word: &str| word.trim().replace(['-', '_'], "").to_ascii_lowercase();
+    let operations = Operation::VALUES.iter().copied();
+    for operation in operations.clone() {
+        if normalize(operation.name()) == normalize(text) {
+            return Ok(operation);
+        }
+    }
+    let names: Vec<_> = operations.map(Operation::name).collect();
+    Err(format!("choose one of {}", names.join(", ")))
 }
 
 fn parse_pattern(text: &str) -> Result<PatternFilter, String> {

@@ -125,8 +125,9 @@ pub enum LiveConfig {
 /// `uringlog cluster`.
 #[derive(Clone, PartialEq, Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
-// clap reads the variable even before a subcommand, which may not need it. So it is checked later.
-#[command(mut_arg("bootstrap", |it| it.value_parser(clap::value_parser!(String))))]
+// Clap reads URINGLOG_BOOTSTRAP even before a subcommand that may not need an address. So any text
+// is accepted here, and `action` checks it.
+#[command(mut_arg("bootstrap", |arg| arg.value_parser(clap::value_parser!(String))))]
 pub struct ClusterCommand {
     /// `None` stands for `status`.
     #[command(subcommand)]
@@ -137,10 +138,10 @@ pub struct ClusterCommand {
 }
 
 impl ClusterCommand {
-    /// What it is to do.
+    /// Returns the subcommand, which is `status` if none was given.
     ///
     /// # Errors
-    /// An address that is none.
+    /// No subcommand was given, and the value of `--bootstrap` is not a valid address.
     pub fn action(mut self) -> Result<Cluster, clap::Error> {
         if let Some(action) = self.action {
             return Ok(action);
@@ -230,10 +231,10 @@ pub struct ClusterImage {
 }
 
 impl ClusterImage {
-    /// How to print.
+    /// Returns the settings for printing the result.
     pub fn output(&self) -> Output {
         let output = Output::of_process(self.json, self.color);
-        Output { width: output.width.filter(|_| !self.wide), ..output }
+        if self.wide { Output { width: None, ..output } } else { output }
     }
 }
 

@@ -38,10 +38,10 @@ pub struct Server {
 }
 
 impl Server {
-    /// How to print.
+    /// Returns the settings for printing the result.
     pub fn output(&self) -> Output {
         let output = Output::of_process(self.json, self.color);
-        Output { width: output.width.filter(|_| !self.wide), ..output }
+        if self.wide { Output { width: None, ..output } } else { output }
     }
 }
 
@@ -57,7 +57,7 @@ pub struct Deletion {
 }
 
 impl Deletion {
-    /// How its report begins.
+    /// Returns the words with which the command's report begins.
     pub fn verb(self) -> &'static str {
         if self.dry_run { "would delete" } else { "deleted" }
     }
@@ -351,8 +351,8 @@ impl std::convert::From<Codec> for batch::Codec {
     }
 }
 
-/// The options that make no sense with jobs. Each option of jobs names them all, because clap does
-/// not require an option that conflicts with a given one.
+/// The options that make no sense with jobs. `--exec`, `--jobs` and `--job-timeout` each list all
+/// of them, because clap waives a `requires` if the required option conflicts with a given option.
 const NOT_WITH_JOBS: [&str; 8] =
     ["group", "protocol", "assignor", "instance", "lag", "format", "with", "json"];
 
@@ -540,11 +540,14 @@ pub enum With {
 }
 
 fn parse_separator(text: &str) -> Result<Box<[u8]>, String> {
-    match record_format::unescaped(text) {
-        bytes if bytes.is_empty() => Err("a separator can't be empty".to_owned()),
-        bytes if bytes.contains(&b'\n') => Err("a newline ends the record".to_owned()),
-        bytes => Ok(bytes.into()),
+    let bytes = record_format::unescaped(text);
+    if bytes.is_empty() {
+        return Err("a separator can't be empty".to_owned());
     }
+    if bytes.contains(&b'\n') {
+        return Err("a newline ends the record".to_owned());
+    }
+    Ok(bytes.into())
 }
 
 pub(super) fn parse_topic(text: &str) -> Result<TopicName, String> {

@@ -79,8 +79,8 @@ impl Bootstrap {
 impl Origins {
     /// Reads the origins from the matches of a client command.
     pub(super) fn of(mut matches: &ArgMatches) -> Origins {
-        while let Some((_, below)) = matches.subcommand() {
-            matches = below;
+        while let Some((_, subcommand_matches)) = matches.subcommand() {
+            matches = subcommand_matches;
         }
         Origins {
             bootstrap: matches.value_source("bootstrap"),
@@ -99,8 +99,8 @@ impl Command {
     /// The connection options, if this is a client command.
     pub(in crate::cli) fn connection(&mut self) -> Option<&mut Bootstrap> {
         let server = match self {
-            Command::Produce(it) => return Some(&mut it.server),
-            Command::Consume(it) => return Some(&mut it.server),
+            Command::Produce(options) => return Some(&mut options.server),
+            Command::Consume(options) => return Some(&mut options.server),
             Command::Topic(
                 Topic::List { server, .. }
                 | Topic::Describe { server, .. }
@@ -129,18 +129,18 @@ impl Command {
             | Command::Transaction(Transaction::Describe { server, .. })
             | Command::Acl(Acl::List { server, .. })
             | Command::User(User::List(server)) => server,
-            Command::Topic(Topic::Create(it)) => &mut it.server,
-            Command::Group(Group::Reset(it)) => &mut it.server,
-            Command::Transaction(Transaction::List(it)) => &mut it.server,
-            Command::Transaction(Transaction::Abort(it)) => &mut it.server,
+            Command::Topic(Topic::Create(options)) => &mut options.server,
+            Command::Group(Group::Reset(options)) => &mut options.server,
+            Command::Transaction(Transaction::List(options)) => &mut options.server,
+            Command::Transaction(Transaction::Abort(options)) => &mut options.server,
             Command::Acl(Acl::Add(change) | Acl::Remove { change, .. }) => &mut change.server,
             Command::User(User::Add { account, .. } | User::Delete(account)) => &mut account.server,
-            Command::Bench(Bench::Produce(it)) => &mut it.server,
-            Command::Bench(Bench::Consume(it)) => &mut it.server,
-            Command::Offsets(it) => &mut it.server,
-            Command::Health(it) => &mut it.server,
-            Command::Top(it) => &mut it.server,
-            Command::Cluster(it) => server_of_cluster(it)?,
+            Command::Bench(Bench::Produce(options)) => &mut options.server,
+            Command::Bench(Bench::Consume(options)) => &mut options.server,
+            Command::Offsets(options) => &mut options.server,
+            Command::Health(options) => &mut options.server,
+            Command::Top(options) => &mut options.server,
+            Command::Cluster(command) => server_of_cluster(command)?,
             Command::Config(Config::Check(_))
             | Command::Serve(_)
             | Command::Recover(_)
@@ -170,31 +170,42 @@ fn server_of_cluster(command: &mut ClusterCommand) -> Option<&mut Server> {
             | LiveCluster::ApiVersions { server, .. }
             | LiveCluster::LogDirs { server, .. },
         ) => server,
-        Cluster::Live(LiveCluster::Status(it)) => &mut it.server,
-        Cluster::Live(LiveCluster::Health(it)) => &mut it.server,
-        Cluster::Reassign(it) => &mut it.server,
-        Cluster::Rebalance(it) => &mut it.server,
-        Cluster::Elect(it) => &mut it.server,
-        Cluster::Unregister(it) => &mut it.server,
+        Cluster::Live(LiveCluster::Status(options)) => &mut options.server,
+        Cluster::Live(LiveCluster::Health(options)) => &mut options.server,
+        Cluster::Reassign(options) => &mut options.server,
+        Cluster::Rebalance(options) => &mut options.server,
+        Cluster::Elect(options) => &mut options.server,
+        Cluster::Unregister(options) => &mut options.server,
         Cluster::Image(_) | Cluster::Convert(_) => return None,
     })
 }
 
+/// Parses a comma-separated list of addresses, and returns it with each address as `HOST:PORT`.
 pub(in crate::cli) fn parse_bootstrap(text: &str) -> Result<String, String> {
     let default: HostPort = ADDRESS_DEFAULT.parse()?;
-    let address = |text: &str| {
-        let text = match text.trim().split_once("://") {
-            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("PLAINTEXT") => rest,
-            _ => text.trim(),
-        };
-        let whole = if text.parse::<u64>().is_ok() {
-            format!("{}:{text}", default.host)
-        } else if text.ends_with(']') || !text.contains(':') {
-            format!("{text}:{}", default.port)
-        } else {
-            text.to_owned()
-        };
-        whole.parse::<HostPort>().map(|_| whole)
+    let mut addresses = Vec::new();
+    for entry in text.split(',') {
+        let address = complete_address(entry.trim(), &default);
+        address.parse::<HostPort>()?;
+        addresses.push(address);
+    }
+    Ok(addresses.join(","))
+}
+
+/// Removes the scheme `PLAINTEXT://`, and takes a missing host or port from `default`.
+fn complete_address(text: &str, default: &HostPort) -> String {
+    let address = match text.split_once("://") {
+        Some((scheme, rest)) if scheme.eq_ignore_ascii_case("PLAINTEXT") => rest,
+        _ => text,
     };
-    Ok(text.split(',').map(address).collect::<Result<Vec<_>, _>>()?.join(","))
+    let is_port_only = address.parse::<u64>().is_ok();
+    // The colons of an IPv6 address are inside brackets.
+    let is_host_only = address.ends_with(']') || !address.contains(':');
+    if is_port_only {
+        format!("{}:{address}", default.host)
+    } else if is_host_only {
+        format!("{address}:{}", default.port)
+    } else {
+        address.to_owned()
+    }
 }

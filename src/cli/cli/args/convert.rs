@@ -72,7 +72,9 @@ pub enum Convert {
 
 /// The id goes into `meta.properties`, and into a command that is printed for a shell.
 fn parse_cluster_id(text: &str) -> Result<String, &'static str> {
-    let is_legal = |it: char| it.is_ascii_alphanumeric() || "-_.".contains(it);
-    let is_id = !text.is_empty() && text.chars().all(is_legal);
-    is_id.then(|| text.to_owned()).ok_or("an id has letters, digits, '-', '_' and '.'")
+    let is_legal = |character: char| character.is_ascii_alphanumeric() || "-_.".contains(character);
+    if text.is_empty() || !text.chars().all(is_legal) {
+        return Err("an id has letters, digits, '-', '_' and '.'");
+    }
+    Ok(text.to_owned())
 }

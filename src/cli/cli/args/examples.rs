@@ -1,6 +1,7 @@
 //! The examples at the end of each command's help and man page.
 
-/// Each stands under the command that it runs; the first of a command also under the one above.
+/// An example appears in the help of the command that it runs. A subcommand's first example also
+/// appears in the help of its parent.
 const EXAMPLES: &[&str] = &[
     "uringlog serve --dir /var/lib/uringlog/data",
     "uringlog serve --listen 0.0.0.0:9092 --advertise kafka.example.org:9092",
@@ -116,23 +117,28 @@ const EXAMPLES: &[&str] = &[
     "uringlog decode-flat records.bin",
 ];
 
-/// The commands whose first examples stand under the program itself.
+/// The commands whose first examples appear in the program's own help.
 const FIRST_STEPS: &[&str] = &["serve", "topic", "produce", "consume"];
 
-/// The command and all below it, with their examples. `above` is the words that lead to it.
-pub(super) fn added(command: clap::Command, above: &str) -> clap::Command {
-    let path = format!("{above}{} ", command.get_name());
-    let below: Vec<_> = command.get_subcommands().map(clap::Command::get_name).collect();
-    let shown = if above.is_empty() { FIRST_STEPS } else { &below };
-    let lines: Vec<_> = match command.has_subcommands() {
-        true => shown.iter().filter_map(|name| of(&format!("{path}{name} ")).next()).collect(),
-        false => of(&path).collect(),
+/// Adds the examples to a command and to all of its subcommands. `parent_path` has the words that
+/// lead to the command, each followed by a space. It is empty for the program itself.
+pub(super) fn add_to(command: clap::Command, parent_path: &str) -> clap::Command {
+    let path = format!("{parent_path}{} ", command.get_name());
+    let lines: Vec<&str> = if command.has_subcommands() {
+        let subcommands: Vec<&str> =
+            command.get_subcommands().map(clap::Command::get_name).collect();
+        let featured = if parent_path.is_empty() { FIRST_STEPS } else { &subcommands };
+        let first_example = |name: &&str| examples_of(&format!("{path}{name} ")).next();
+        featured.iter().filter_map(first_example).collect()
+    } else {
+        examples_of(&path).collect()
     };
     let command = command.after_help(format!("Examples:\n  {}", lines.join("\n  ")));
-    command.mut_subcommands(|below| added(below, &path))
+    command.mut_subcommands(|subcommand| add_to(subcommand, &path))
 }
 
-fn of(path: &str) -> impl Iterator<Item = &'static str> {
+fn examples_of(path: &str) -> impl Iterator<Item = &'static str> {
+    // A path ends in a space, which an example without arguments lacks.
     EXAMPLES.iter().copied().filter(move |line| format!("{line} ").contains(path))
 }
 

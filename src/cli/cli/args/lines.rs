@@ -1,4 +1,4 @@
-//! Lines that people type, and what is wrong with some of them.
+//! Tests of whole command lines: valid lines, the errors for wrong lines, and other spellings.
 
 use super::tests::parsed;
 

@@ -72,7 +72,7 @@ pub struct Unregister {
     pub server: Server,
 }
 
-/// A rate that a broker takes as a limit.
+/// Parses a rate that a broker accepts as a limit: from 1 to `i64::MAX` bytes a second.
 pub(super) fn parse_limit(text: &str) -> Result<u64, String> {
     match parse_rate(text)? {
         0 => Err("the rate must be above 0".to_owned()),
@@ -82,6 +82,9 @@ pub(super) fn parse_limit(text: &str) -> Result<u64, String> {
 }
 
 fn parse_percent(text: &str) -> Result<u8, &'static str> {
-    let number = text.strip_suffix('%').unwrap_or(text).trim().parse().ok();
-    number.filter(|it| (1..=100).contains(it)).ok_or("it must be a whole number from 1 to 100")
+    let number = text.strip_suffix('%').unwrap_or(text).trim();
+    match number.parse() {
+        Ok(percent @ 1..=100) => Ok(percent),
+        _ => Err("it must be a whole number from 1 to 100"),
+    }
 }

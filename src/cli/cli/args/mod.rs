@@ -69,7 +69,7 @@ pub use crate::inspect::repair::args::Repair;
 pub use crate::inspect::verify::args::Verify;
 use crate::inspect::words::parse_pair;
 
-/// Where the server keeps its data unless it is told.
+/// The server's data directory if none is configured.
 pub const DIRECTORY_DEFAULT: &str = "data";
 /// Largest `--batch-bytes`, in bytes.
 pub const BATCH_BYTES_MAX: u32 = 1 << 30;
@@ -88,29 +88,33 @@ pub struct CommandLine {
 impl CommandLine {
     /// The definition with version and examples, as help and man pages show it.
     pub fn definition(version: Version) -> clap::Command {
-        // Clap wants a text that lives for ever; a process asks once or twice.
-        let program = CommandLine::command().version(&*version.to_string().leak());
-        overview::grouped(examples::added(program, ""))
+        // Clap needs a `'static` string. The leak is small, as a process calls this once or twice.
+        let version: &'static str = version.to_string().leak();
+        let program = CommandLine::command().version(version);
+        overview::grouped(examples::add_to(program, ""))
     }
 
     /// Parses the words of a line, the program's name first, in our spelling or in Kafka's.
     ///
     /// # Errors
-    /// What is wrong with it; or the help or version that it asks for.
+    /// The line is not valid, or it asks for the help or the version.
     pub fn read(
         version: Version,
         words: impl IntoIterator<Item = impl Into<OsString>>,
     ) -> Result<CommandLine, clap::Error> {
         let definition = CommandLine::definition(version);
         let words = words.into_iter().map(Into::into).collect();
-        let words = spellings::translated(spellings::commands_first(&definition, words));
-        let first = words.get(1).cloned().unwrap_or_default();
-        let has_short_from = first == "consume" && words.iter().any(|word| word == "-f");
-        let matches = definition.try_get_matches_from(words);
-        let matches = matches.map_err(|error| match has_short_from {
-            true => spellings::with_tip_for_short_from(spellings::with_tip(error, &first)),
-            false => spellings::with_tip(error, &first),
+        let words = spellings::commands_first(&definition, words);
+        let words = spellings::translated(words);
+
+        let first_word = words.get(1).cloned().unwrap_or_default();
+        let has_short_from = first_word == "consume" && words.iter().any(|word| word == "-f");
+        let matches = definition.try_get_matches_from(words).map_err(|error| {
+            let error = spellings::with_tip(error, &first_word);
+            if has_short_from { spellings::with_tip_for_short_from(error) } else { error }
         })?;
+
+        // Some fields depend on whether an option was given or has its default value.
         let mut line = CommandLine::from_arg_matches(&matches)?;
         if line.command.connection().is_some() {
             line.origins = Origins::of(&matches);
@@ -118,11 +122,11 @@ impl CommandLine {
         if let Command::Health(health) = &mut line.command {
             health.has_address = line.origins.has_address();
         }
-        if let (Command::Consume(consume), Some((_, own))) =
-            (&mut line.command, matches.subcommand())
+        if let Command::Consume(consume) = &mut line.command
             && consume.share.is_some()
+            && let Some((_, consume_matches)) = matches.subcommand()
         {
-            let is_typed = |id| own.value_source(id) == Some(ValueSource::CommandLine);
+            let is_typed = |id| consume_matches.value_source(id) == Some(ValueSource::CommandLine);
             consume.has_from = consume.from_beginning || is_typed("from");
             consume.has_isolation = is_typed("isolation");
         }

@@ -101,13 +101,15 @@ pub struct CreateProfile {
 
 /// A name becomes part of a file's name, and of commands that are printed for a shell.
 pub(in crate::cli) fn parse_name(text: &str) -> Result<String, String> {
+    let is_legal = |character: char| character.is_alphanumeric() || "-_.@".contains(character);
     let is_valid = text.len() <= NAME_BYTES_MAX
         && text.starts_with(char::is_alphanumeric)
-        && text.chars().all(|it| it.is_alphanumeric() || "-_.@".contains(it));
-    is_valid.then(|| text.to_owned()).ok_or_else(|| {
-        format!(
+        && text.chars().all(is_legal);
+    if !is_valid {
+        return Err(format!(
             "a profile's name has up to {NAME_BYTES_MAX} bytes of letters, digits, '-', '_', '.' \
              and '@', and begins with a letter or digit"
-        )
-    })
+        ));
+    }
+    Ok(text.to_owned())
 }

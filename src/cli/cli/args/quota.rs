@@ -9,7 +9,7 @@ use crate::broker::clients::quota::{CONSUMER_BYTE_RATE, PRODUCER_BYTE_RATE};
 use crate::cli::output::float;
 
 const BYTE_RATES: [&str; 2] = [PRODUCER_BYTE_RATE, CONSUMER_BYTE_RATE];
-/// The one quota of addresses.
+/// The only quota that applies to IP addresses.
 pub const CONNECTION_RATE: &str = "connection_creation_rate";
 /// The quotas that uringlog does not always enforce, each with the brokers that do.
 pub const NOT_ENFORCED: [(&str, &str); 2] = [
@@ -105,13 +105,18 @@ fn parse_name(text: &str) -> Result<String, &'static str> {
 
 fn parse_quota(text: &str) -> Result<(String, f64), String> {
     let (name, value) = parse_pair(text)?;
-    let known = [&BYTE_RATES[..], &[CONNECTION_RATE], &NOT_ENFORCED.map(|it| it.0)].concat();
     if BYTE_RATES.contains(&name.as_str()) {
-        Ok((name, float(parse_limit(&value)?)))
-    } else if known.contains(&name.as_str()) {
-        let number = value.trim().parse().ok().filter(|it: &f64| it.is_finite() && 0.0 < *it);
-        Ok((name, number.ok_or("the value must be a number above 0")?))
-    } else {
-        Err(format!("the quotas are {}", known.join(", ")))
+        return Ok((name, float(parse_limit(&value)?)));
+    }
+
+    let mut known_names = BYTE_RATES.to_vec();
+    known_names.push(CONNECTION_RATE);
+    known_names.extend(NOT_ENFORCED.map(|(quota, _enforced_by)| quota));
+    if !known_names.contains(&name.as_str()) {
+        return Err(format!("the quotas are {}", known_names.join(", ")));
+    }
+    match value.trim().parse::<f64>() {
+        Ok(number) if number.is_finite() && number > 0.0 => Ok((name, number)),
+        _ => Err("the value must be a number above 0".to_owned()),
     }
 }

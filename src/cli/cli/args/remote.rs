@@ -97,6 +97,9 @@ pub struct Target {
 }
 
 fn parse_key(text: &str) -> Result<SegmentId, &'static str> {
-    let name = text.trim().rsplit('/').next().and_then(ObjectName::parse);
-    name.map(|it| it.id).ok_or("write the key of a segment's object, which ends in OFFSET-ID.log")
+    let file_name = text.trim().rsplit('/').next();
+    match file_name.and_then(ObjectName::parse) {
+        Some(object) => Ok(object.id),
+        None => Err("write the key of a segment's object, which ends in OFFSET-ID.log"),
+    }
 }

@@ -154,14 +154,14 @@ impl std::convert::From<DurabilityChoice> for Durability {
 }
 
 impl Overrides {
-    /// With this file, and the environment of the process.
+    /// Returns the sources of settings: `file`, the process's environment and these overrides.
     pub fn sources(&self, file: Option<PathBuf>) -> Sources {
-        let variables = std::env::vars_os();
+        let environment = std::env::vars_os()
+            .map(|(name, value)| (name.to_string_lossy().into_owned(), value))
+            .collect();
         Sources {
             file,
-            environment: variables
-                .map(|(name, value)| (name.to_string_lossy().into_owned(), value))
-                .collect(),
+            environment,
             reads_kafka_variables: self.kafka_env,
             set: self.set.clone(),
             cgroup_bytes: memory::cgroup_limit(),
@@ -171,27 +171,36 @@ impl Overrides {
 }
 
 impl Serve {
-    /// Where the settings come from.
+    /// Returns the sources of the server's settings, including its options.
     pub fn sources(&self) -> Sources {
         let address = |address: &Option<HostPort>| address.as_ref().map(HostPort::to_string);
-        let local = self.port.map(|port| format!("127.0.0.1:{port}"));
+        let local_address = self.port.map(|port| format!("127.0.0.1:{port}"));
+        let options = [
+            ("--listen", address(&self.listen).or(local_address)),
+            ("--advertise", address(&self.advertise)),
+            ("--http", address(&self.http)),
+            ("--http-token-file", self.http_token_file.clone()),
+            ("--rest", self.rest.clone()),
+            ("--remote", self.remote.clone()),
+            ("--join", self.join.clone()),
+            ("--node-id", self.node_id.map(|id| id.to_string())),
+            ("--rack", self.rack.clone()),
+        ];
+
         let mut flags = machine_flags(self.shards, self.engine);
-        flags.extend(address(&self.listen).or(local).map(|value| ("--listen", value)));
-        flags.extend(address(&self.advertise).map(|value| ("--advertise", value)));
-        flags.extend(address(&self.http).map(|value| ("--http", value)));
-        flags.extend(self.http_token_file.clone().map(|value| ("--http-token-file", value)));
-        flags.extend(self.rest.clone().map(|value| ("--rest", value)));
-        flags.extend(self.remote.clone().map(|value| ("--remote", value)));
-        flags.extend(self.join.clone().map(|value| ("--join", value)));
-        flags.extend(self.node_id.map(|id| ("--node-id", id.to_string())));
-        flags.extend(self.rack.clone().map(|value| ("--rack", value)));
-        let allowed = self.allow_less_security.then(|| "true".to_owned());
-        flags.extend(allowed.map(|value| ("--allow-less-security", value)));
+        for (name, value) in options {
+            if let Some(value) = value {
+                flags.push((name, value));
+            }
+        }
+        if self.allow_less_security {
+            flags.push(("--allow-less-security", "true".to_owned()));
+        }
         let durability = self.durability.map(Durability::from);
         Sources { flags, durability, ..self.overrides.sources(self.config.clone()) }
     }
 
-    /// The level that is asked for, if one is.
+    /// Returns the log level, if the user has chosen one. `--verbose` overrides `--log-level`.
     pub fn log_level(&self) -> Option<&str> {
         match self.verbose {
             0 => self.log_level.as_deref(),
@@ -203,10 +212,10 @@ impl Serve {
 }
 
 impl Recover {
-    /// Where the settings come from.
+    /// Returns the sources of the settings for recovery, including the command's options.
     pub fn sources(&self) -> Sources {
         let mut flags = machine_flags(self.shards, self.engine);
-        // Nobody listens, so the server's address must not stand in the way.
+        // Recovery opens no port, so the configured address must not make the settings invalid.
         flags.push(("--listen", "127.0.0.1:0".to_owned()));
         Sources { flags, ..self.overrides.sources(self.config.clone()) }
     }
@@ -215,8 +224,11 @@ impl Recover {
 /// The settings of a `serve` without options in this environment.
 pub fn sources_of_environment() -> Sources {
     let command = Serve::augment_args(clap::Command::new("serve"));
-    let serve = command.try_get_matches_from(["serve"]).and_then(|it| Serve::from_arg_matches(&it));
-    serve.map(|it| it.sources()).unwrap_or_default()
+    let matches = command.try_get_matches_from(["serve"]);
+    match matches.and_then(|matches| Serve::from_arg_matches(&matches)) {
+        Ok(serve) => serve.sources(),
+        Err(_) => Sources::default(),
+    }
 }
 
 /// The engine that the settings ask for.
@@ -228,13 +240,19 @@ pub fn engine(config: &ServerConfig) -> server::EngineChoice {
     }
 }
 
+/// Returns the name and value of each given option that `serve` and `recover` share.
 fn machine_flags(
     shards: Option<usize>,
     engine: Option<EngineChoice>,
 ) -> Vec<(&'static str, String)> {
-    let engine = engine.and_then(|engine| engine.to_possible_value());
-    let engine = engine.map(|value| ("--engine", value.get_name().to_owned()));
-    shards.map(|count| ("--shards", count.to_string())).into_iter().chain(engine).collect()
+    let mut flags = Vec::new();
+    if let Some(count) = shards {
+        flags.push(("--shards", count.to_string()));
+    }
+    if let Some(value) = engine.and_then(|engine| engine.to_possible_value()) {
+        flags.push(("--engine", value.get_name().to_owned()));
+    }
+    flags
 }
 
 fn shards() -> RangedU64ValueParser<usize> {

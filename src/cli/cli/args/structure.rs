@@ -74,8 +74,15 @@ pub enum InputFormat {
 impl Structure {
     /// The format, if an option says or implies it.
     pub fn format(&self) -> Option<InputFormat> {
-        let implied = (self.csv || self.csv_flag().is_some()).then_some(InputFormat::Csv);
-        self.input_format.or(self.ndjson.then_some(InputFormat::Ndjson)).or(implied)
+        if self.input_format.is_some() {
+            self.input_format
+        } else if self.ndjson {
+            Some(InputFormat::Ndjson)
+        } else if self.csv || self.csv_flag().is_some() {
+            Some(InputFormat::Csv)
+        } else {
+            None
+        }
     }
 
     /// The first given flag that applies to CSV only.

@@ -43,9 +43,9 @@ pub struct Top {
 /// `--http`.
 #[derive(Clone, PartialEq, Debug)]
 pub struct HttpAddress {
-    /// Where.
+    /// The host and port.
     pub address: HostPort,
-    /// Whether it speaks TLS.
+    /// Whether the port uses TLS.
     pub is_https: bool,
 }
 
@@ -59,7 +59,7 @@ pub enum Sort {
 }
 
 impl Sort {
-    /// As it is typed.
+    /// Returns the value as it is typed on the command line.
     pub fn name(self) -> &'static str {
         match self {
             Sort::Rate => "rate",
@@ -68,13 +68,13 @@ impl Sort {
     }
 }
 
-/// Also as the server prints it, or as it stands in a browser.
+/// Parses `[HOST:]PORT`, or a URL as the server prints it or a browser shows it.
 fn http_address(text: &str) -> Result<HttpAddress, String> {
-    let secure = text.strip_prefix("https://");
-    let address = secure.or(text.strip_prefix("http://")).unwrap_or(text);
+    let is_https = text.starts_with("https://");
+    let address = text.strip_prefix("https://").or(text.strip_prefix("http://")).unwrap_or(text);
     if address.contains("://") || address.contains('@') {
         return Err("write HOST:PORT or http[s]://HOST:PORT".to_owned());
     }
-    let address = HostPort::or_port(address.split('/').next().unwrap_or_default())?;
-    Ok(HttpAddress { address, is_https: secure.is_some() })
+    let without_path = address.split('/').next().unwrap_or_default();
+    Ok(HttpAddress { address: HostPort::or_port(without_path)?, is_https })
 }

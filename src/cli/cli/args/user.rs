@@ -50,8 +50,10 @@ pub struct Account {
 }
 
 fn parse_name(text: &str) -> Result<String, String> {
-    let fits = (1..=scram::USER_BYTES_MAX).contains(&text.len());
-    fits.then(|| text.to_owned()).ok_or(format!("a name has 1 to {} bytes", scram::USER_BYTES_MAX))
+    if !(1..=scram::USER_BYTES_MAX).contains(&text.len()) {
+        return Err(format!("a name has 1 to {} bytes", scram::USER_BYTES_MAX));
+    }
+    Ok(text.to_owned())
 }
 
 fn parse_mechanism(text: &str) -> Result<Scram, &'static str> {

@@ -1,7 +1,8 @@
 //! Finds a broker that reaches the active controller, and asks for the quorum through it.
 //!
-//! A broker that is cut off from the controllers goes on answering from old metadata, and one that
-//! hangs accepts connections. So the attempts overlap, and the first to bring the quorum wins.
+//! A broker that is cut off from the controllers goes on answering from old metadata, and a broker
+//! that hangs still accepts connections. So the attempts overlap, and the first broker that
+//! describes the quorum wins.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use tokio::time::{Instant, sleep};
 
-use super::{PATIENCE, within, within_limit};
+use super::{REQUEST_TIMEOUT, with_timeout, with_timeout_of};
 use crate::cli::args::Bootstrap;
 use crate::cli::health::HEAD_START;
 use crate::client::{Client, ClientError, ClientOptions, Cluster, Security};
@@ -18,7 +19,7 @@ use crate::monitor::quorum::{Progress, Quorum};
 use crate::wire::cluster::DescribedQuorum;
 use crate::wire::error::ErrorCode;
 
-/// How long the nodes have to show by a fetch of the metadata log that they run.
+/// The time in which a node must fetch the metadata log to show that it is running.
 const CONFIRMATION_WAIT_MAX: Duration = Duration::from_secs(4);
 const CONFIRMATION_PAUSE: Duration = Duration::from_millis(250);
 
@@ -29,18 +30,21 @@ pub struct Access {
     security: Security,
 }
 
-/// A broker, and the quorum as seen through it.
+/// A client of one broker, and the quorum as seen through that broker.
 pub struct Contact {
     pub client: Client,
     pub quorum: Quorum,
-    /// The time limit of a forwarded request. Each opens a connection, so the limit includes the
-    /// time that the first connection took.
-    pub patience: Duration,
+    /// The time limit of a request that the broker forwards to the controller. Each such request
+    /// opens a connection, so the limit includes the time that the first connection took.
+    pub forwarding_timeout: Duration,
 }
 
+/// A completed step of the attempt with one broker.
 enum Event {
+    /// The broker has sent its metadata. The quorum of the contact is still unknown.
     Connected(Contact, Cluster),
-    Asked(Contact),
+    /// The request for the quorum has succeeded or failed, and the contact has the outcome.
+    QuorumRequested(Contact),
 }
 
 impl Access {
@@ -49,76 +53,98 @@ impl Access {
         Ok(Access { bootstrap: server.bootstrap.clone(), options, security })
     }
 
-    /// If no broker reaches an active controller, the contact is the first broker that answered.
+    /// Tries the bootstrap addresses and the brokers that they name. If no broker reaches an active
+    /// controller, the contact is the first broker that responded.
     pub async fn contact(&self) -> Result<Contact, ClientError> {
         let mut events = FuturesUnordered::new();
-        let mut tried = BTreeSet::new();
-        for (address, place) in self.bootstrap.split(',').map(str::trim).zip(0..) {
-            tried.insert(address.to_owned());
-            events.push(self.connect(address.to_owned(), place).boxed_local());
+        let mut tried_addresses = BTreeSet::new();
+        // Each address gets a head start on the next address in the list.
+        for (address, position) in self.bootstrap.split(',').map(str::trim).zip(0..) {
+            tried_addresses.insert(address.to_owned());
+            events.push(self.connect(address.to_owned(), HEAD_START * position).boxed_local());
         }
-        let mut cluster_id = None;
+
+        let mut first_cluster_id = None;
         let mut fallback = None;
-        let mut failure = None::<ClientError>;
+        let mut failure: Option<ClientError> = None;
         while let Some(event) = events.next().await {
             match event {
-                Ok(Event::Connected(contact, Cluster { id, brokers, .. })) => {
-                    // From here, an advertised address may lead to another cluster.
-                    if *cluster_id.get_or_insert_with(|| id.clone()) != id {
+                Ok(Event::Connected(contact, cluster)) => {
+                    // On this host, an advertised address may lead to another cluster.
+                    let expected_id = first_cluster_id.get_or_insert_with(|| cluster.id.clone());
+                    if cluster.id != *expected_id {
                         continue;
                     }
-                    events.push(ask(contact).boxed_local());
-                    for broker in brokers.into_iter().filter(|it| tried.insert(it.address.clone()))
-                    {
-                        events.push(self.connect(broker.address, 2).boxed_local());
+                    events.push(request_quorum(contact).boxed_local());
+                    for broker in cluster.brokers {
+                        let is_new = tried_addresses.insert(broker.address.clone());
+                        if is_new {
+                            events.push(self.connect(broker.address, HEAD_START * 2).boxed_local());
+                        }
                     }
                 }
-                Ok(Event::Asked(it)) if matches!(it.quorum, Quorum::Silent(_)) => {
-                    fallback.get_or_insert(it);
+                Ok(Event::QuorumRequested(contact)) => {
+                    if !matches!(contact.quorum, Quorum::Silent(_)) {
+                        return Ok(contact);
+                    }
+                    fallback.get_or_insert(contact);
                 }
-                Ok(Event::Asked(contact)) => return Ok(contact),
-                // A refused login says more than a dead address.
-                Err(error) => failure = failure.filter(|it| it.code().is_some()).or(Some(error)),
+                Err(error) => {
+                    // A broker's refusal, such as of the login, says more than a dead address.
+                    let has_refusal = failure.as_ref().and_then(ClientError::code).is_some();
+                    if !has_refusal {
+                        failure = Some(error);
+                    }
+                }
             }
         }
         fallback.ok_or_else(|| failure.expect("each address has answered or failed"))
     }
 
-    /// `place` is the number of head starts that other addresses get.
-    async fn connect(&self, address: String, place: u32) -> Result<Event, ClientError> {
-        sleep(HEAD_START * place).await;
+    async fn connect(&self, address: String, delay: Duration) -> Result<Event, ClientError> {
+        sleep(delay).await;
         let options = self.options.clone();
         let security = self.security.clone();
         let start = Instant::now();
         let client = Client::connect_secured(&address, options, security).await?;
-        let patience = PATIENCE + start.elapsed();
-        let cluster = within(&format!("metadata at {address}"), client.metadata(Some(&[]))).await?;
-        Ok(Event::Connected(Contact { client, quorum: Quorum::Unknown, patience }, cluster))
+        let forwarding_timeout = REQUEST_TIMEOUT + start.elapsed();
+
+        let subject = format!("metadata at {address}");
+        let cluster = with_timeout(&subject, client.metadata(Some(&[]))).await?;
+        let contact = Contact { client, quorum: Quorum::Unknown, forwarding_timeout };
+        Ok(Event::Connected(contact, cluster))
     }
 }
 
 impl Contact {
-    /// Asks again until the voters and these brokers have fetched anew, or their time is over.
+    /// Polls the quorum until the voters and `brokers` have fetched the metadata log again, or
+    /// until [`CONFIRMATION_WAIT_MAX`] has passed.
     pub async fn confirmed_quorum(&self, brokers: &[i32]) -> Quorum {
-        let Quorum::Led(mut first) = self.quorum.clone() else { return self.quorum.clone() };
+        let mut baseline = match &self.quorum {
+            Quorum::Led(progress) => progress.clone(),
+            other => return other.clone(),
+        };
         let mut deadline = Instant::now() + CONFIRMATION_WAIT_MAX;
-        let awaited = Vec::from_iter(first.fetching_voters().chain(brokers.iter().copied()));
+        let nodes: Vec<i32> = baseline.fetching_voters().chain(brokers.iter().copied()).collect();
         let mut has_failed_over = false;
         loop {
-            let response = match describe(self).await {
+            let response = match describe_quorum(self).await {
                 Ok(response) => response,
                 Err(quorum) => return quorum,
             };
-            if response.leader.0 != first.leader() {
-                if std::mem::replace(&mut has_failed_over, true) {
+            if response.leader.0 != baseline.leader() {
+                if has_failed_over {
                     return Quorum::Silent("the active controller keeps changing".to_owned());
                 }
+                has_failed_over = true;
                 // The new leader has another clock, and the nodes have yet to find it.
-                first = Progress::of(response.clone());
+                baseline = Progress::of(response.clone());
                 deadline = Instant::now() + CONFIRMATION_WAIT_MAX;
             }
-            let progress = first.followed_by(response);
-            if awaited.iter().all(|it| progress.is_current(*it)) || deadline <= Instant::now() {
+
+            let progress = baseline.followed_by(response);
+            let have_all_fetched = nodes.iter().all(|&node| progress.is_current(node));
+            if have_all_fetched || deadline <= Instant::now() {
                 return Quorum::Led(progress);
             }
             sleep(CONFIRMATION_PAUSE).await;
@@ -126,19 +152,23 @@ impl Contact {
     }
 }
 
-async fn ask(contact: Contact) -> Result<Event, ClientError> {
-    let quorum = match describe(&contact).await {
+async fn request_quorum(contact: Contact) -> Result<Event, ClientError> {
+    let quorum = match describe_quorum(&contact).await {
         Ok(response) => Quorum::Led(Progress::of(response)),
         Err(quorum) => quorum,
     };
-    Ok(Event::Asked(Contact { quorum, ..contact }))
+    Ok(Event::QuorumRequested(Contact { quorum, ..contact }))
 }
 
-/// The active controller's response, or the state that stands for its absence.
-async fn describe(contact: &Contact) -> Result<DescribedQuorum, Quorum> {
-    match within_limit(contact.patience, "the quorum", contact.client.quorum()).await {
-        Ok(response) => response.ok_or(Quorum::Unknown),
-        Err(it) if it.code() == Some(ErrorCode::ClusterAuthorizationFailed) => Err(Quorum::Denied),
+/// Returns the active controller's response. The error is the state that says why there is none.
+async fn describe_quorum(contact: &Contact) -> Result<DescribedQuorum, Quorum> {
+    let request = contact.client.quorum();
+    match with_timeout_of(contact.forwarding_timeout, "the quorum", request).await {
+        Ok(Some(response)) => Ok(response),
+        Ok(None) => Err(Quorum::Unknown),
+        Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {
+            Err(Quorum::Denied)
+        }
         Err(error) => Err(Quorum::Silent(error.to_string())),
     }
 }

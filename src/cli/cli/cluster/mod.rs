@@ -18,14 +18,15 @@ use serde_json::{Value, json};
 use super::args;
 use super::command::CommandError;
 use super::output::{self, Cell, Table, Tone, left, right};
+use super::suggestion::with_connection;
 use crate::client::apis::api_name;
 use crate::client::{
     Client, ClientError, ClusterDescription, Feature, LogDirectory, Node, TopicPartition, features,
 };
 use crate::sorting::DynSort;
 
-/// How long a response that the command can do without is waited for.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// The time limit of a request whose response the command can do without.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs the command.
 ///
@@ -45,18 +46,19 @@ pub async fn run(
     let output = server.output();
     let connect = || server.server.connect();
     let outcome = match action {
-        Action::Status(own) => status::run(&server.server, own.all, &output, out).await,
-        Action::Health(own) => return health::run(own, out).await,
+        Action::Status(options) => status::run(options, &output, out).await,
+        Action::Health(options) => return health::run(options, out).await,
         Action::Describe { .. } => {
-            let (cluster, failure) = describe(&connect().await?).await?;
-            failure.iter().for_each(|it| output::say(&format!("warning: {it}")));
+            let cluster = describe(&connect().await?).await?;
             if !output.json {
                 output::print(out, &heading(&cluster))?;
             }
             output.show(out, &brokers_table(&cluster), &cluster_json(&cluster))
         }
         Action::Features { .. } => {
-            let features = features(&connect().await?.any_connection().await?).await?;
+            let client = connect().await?;
+            let connection = client.any_connection().await?;
+            let features = features(&connection).await?;
             output.show(out, &features_table(&features), &features_json(&features))
         }
         Action::ApiVersions { broker, .. } => {
@@ -70,49 +72,60 @@ pub async fn run(
             output.show(out, &apis_table(&apis), &apis_json(&apis))
         }
         Action::LogDirs { broker, partitions, .. } => {
-            let found = log_directories(&connect().await?, *broker).await?;
-            let table = if *partitions { sizes_table(&found) } else { dirs_table(&found) };
-            output.show(out, &table, &dirs_json(&found))
+            let directories = log_directories(&connect().await?, *broker).await?;
+            let table =
+                if *partitions { sizes_table(&directories) } else { dirs_table(&directories) };
+            output.show(out, &table, &dirs_json(&directories))
         }
     };
     outcome.map(|()| ExitCode::SUCCESS)
 }
 
-/// The cluster with its active controller, or with -1 and the reason why that is unknown.
-async fn describe(client: &Client) -> Result<(ClusterDescription, Option<String>), ClientError> {
-    let cluster = client.describe_cluster().await?;
-    Ok(match within("the active controller", client.active_controller()).await {
-        Ok(Some(controller)) => (ClusterDescription { controller, ..cluster }, None),
-        Ok(None) => (cluster, None),
-        // A standalone server is its own, whether or not the user may ask.
-        Err(error)
-            if cluster.brokers.len() == 1 && !error.is_retriable() && error.code().is_some() =>
-        {
-            (cluster, None)
-        }
+/// Describes the cluster with its active controller. If the controller is unknown, this prints a
+/// warning with the reason and sets the controller to -1.
+async fn describe(client: &Client) -> Result<ClusterDescription, ClientError> {
+    let mut cluster = client.describe_cluster().await?;
+    match with_timeout("the active controller", client.active_controller()).await {
+        Ok(Some(controller)) => cluster.controller = controller,
+        Ok(None) => {}
         Err(error) => {
-            let failure = format!("the active controller is unknown: {error}");
-            (ClusterDescription { controller: -1, ..cluster }, Some(failure))
+            // A standalone server is its own controller, whether or not the user may ask.
+            let is_refusal = !error.is_retriable() && error.code().is_some();
+            if is_refusal && cluster.brokers.len() == 1 {
+                return Ok(cluster);
+            }
+            output::say(&format!("warning: the active controller is unknown: {error}"));
+            cluster.controller = -1;
         }
-    })
+    }
+    Ok(cluster)
 }
 
-async fn within<T>(
-    what: &str,
-    asking: impl Future<Output = Result<T, ClientError>>,
+/// Waits at most [`REQUEST_TIMEOUT`] for `request`. The timeout's error names `subject`.
+async fn with_timeout<T>(
+    subject: &str,
+    request: impl Future<Output = Result<T, ClientError>>,
 ) -> Result<T, ClientError> {
-    within_limit(PATIENCE, what, asking).await
+    with_timeout_of(REQUEST_TIMEOUT, subject, request).await
 }
 
-async fn within_limit<T>(
+async fn with_timeout_of<T>(
     limit: Duration,
-    what: &str,
-    asking: impl Future<Output = Result<T, ClientError>>,
+    subject: &str,
+    request: impl Future<Output = Result<T, ClientError>>,
 ) -> Result<T, ClientError> {
-    tokio::time::timeout(limit, asking).await.unwrap_or_else(|_| {
-        let what = format!("asking for {what}");
-        Err(ClientError::Timeout { what, after: limit, last: String::new() })
-    })
+    match tokio::time::timeout(limit, request).await {
+        Ok(response) => response,
+        Err(_) => {
+            let what = format!("asking for {subject}");
+            Err(ClientError::Timeout { what, after: limit, last: String::new() })
+        }
+    }
+}
+
+/// Joins lines for the terminal. The commands that they suggest get the user's connection options.
+fn printable_lines(lines: &[String]) -> String {
+    lines.iter().map(|line| output::printable(&with_connection(line)) + "\n").collect()
 }
 
 fn heading(cluster: &ClusterDescription) -> String {
@@ -133,58 +146,65 @@ fn brokers_table(cluster: &ClusterDescription) -> Table {
     ]);
     for broker in &cluster.brokers {
         let is_controller = broker.id == cluster.controller;
+        let state = if broker.fenced {
+            Cell::from("fenced").toned(Tone::Bad)
+        } else {
+            Cell::from("up").toned(Tone::Good)
+        };
         table.row([
             Cell::from(broker.id),
             Cell::from(broker.address.as_str()),
             Cell::from(broker.rack.as_deref().unwrap_or("-")),
             Cell::from(if is_controller { "controller" } else { "broker" }),
-            match broker.fenced {
-                true => Cell::from("fenced").toned(Tone::Bad),
-                false => Cell::from("up").toned(Tone::Good),
-            },
+            state,
         ]);
     }
     table
 }
 
 fn cluster_json(cluster: &ClusterDescription) -> Value {
-    let broker = |one: &Node| {
+    let broker_json = |broker: &Node| {
         json!({
-            "id": one.id, "address": one.address, "rack": one.rack, "fenced": one.fenced,
+            "id": broker.id,
+            "address": broker.address,
+            "rack": broker.rack,
+            "fenced": broker.fenced,
         })
     };
     json!({
         "cluster_id": cluster.id,
         "controller": cluster.controller,
-        "brokers": cluster.brokers.iter().map(broker).collect::<Vec<_>>(),
+        "brokers": cluster.brokers.iter().map(broker_json).collect::<Vec<_>>(),
     })
 }
 
 fn features_table(features: &[Feature]) -> Table {
     let mut table =
         Table::new(&[left("FEATURE"), right("LEVEL"), right("LOWEST"), right("HIGHEST")]);
-    for one in features {
-        let level = Cell::from(one.level);
+    for feature in features {
+        let (lowest, highest) = feature.supported;
+        let level = Cell::from(feature.level);
         table.row([
-            Cell::from(one.name.as_str()),
-            if one.level < one.supported.1 { level.toned(Tone::Warning) } else { level },
-            Cell::from(one.supported.0),
-            Cell::from(one.supported.1),
+            Cell::from(feature.name.as_str()),
+            if feature.level < highest { level.toned(Tone::Warning) } else { level },
+            Cell::from(lowest),
+            Cell::from(highest),
         ]);
     }
     table
 }
 
 fn features_json(features: &[Feature]) -> Value {
-    let feature = |one: &Feature| {
+    let feature_json = |feature: &Feature| {
+        let (lowest, highest) = feature.supported;
         json!({
-            "feature": one.name,
-            "level": one.level,
-            "supported_min": one.supported.0,
-            "supported_max": one.supported.1,
+            "feature": feature.name,
+            "level": feature.level,
+            "supported_min": lowest,
+            "supported_max": highest,
         })
     };
-    features.iter().map(feature).collect()
+    features.iter().map(feature_json).collect()
 }
 
 fn apis_table(apis: &[(i16, i16, i16)]) -> Table {
@@ -205,43 +225,50 @@ fn apis_json(apis: &[(i16, i16, i16)]) -> Value {
     apis.iter().map(api).collect()
 }
 
+/// Log directories, each with the id of its broker.
 type NodeDirectories = Vec<(i32, LogDirectory)>;
 
+/// Lists the log directories of `only_broker`, or of all brokers. Among several brokers, one that
+/// is fenced or fails with a retriable error is left out with a warning.
 async fn log_directories(
     client: &Client,
-    only: Option<i32>,
+    only_broker: Option<i32>,
 ) -> Result<NodeDirectories, ClientError> {
-    let nodes = match only {
-        Some(id) => vec![(id, false)],
-        None => {
-            client.describe_cluster().await?.brokers.iter().map(|it| (it.id, it.fenced)).collect()
-        }
+    let directories_of = async |id: i32| -> Result<NodeDirectories, ClientError> {
+        let directories = client.log_directories(id).await?;
+        Ok(directories.into_iter().map(|directory| (id, directory)).collect())
     };
-    let mut found = Vec::new();
-    for &(id, is_fenced) in &nodes {
-        if is_fenced {
+    if let Some(id) = only_broker {
+        return directories_of(id).await;
+    }
+
+    let brokers = client.describe_cluster().await?.brokers;
+    let mut all_directories = Vec::new();
+    for broker in &brokers {
+        let id = broker.id;
+        if broker.fenced {
             output::say(&format!("warning: broker {id} is fenced, and left out"));
             continue;
         }
-        match client.log_directories(id).await {
-            Ok(directories) => found.extend(directories.into_iter().map(|it| (id, it))),
-            Err(error) if 1 < nodes.len() && error.is_retriable() => {
+        match directories_of(id).await {
+            Ok(directories) => all_directories.extend(directories),
+            Err(error) if brokers.len() > 1 && error.is_retriable() => {
                 output::say(&format!("warning: broker {id} is left out: {error}"));
             }
             Err(error) => return Err(error),
         }
     }
-    Ok(found)
+    Ok(all_directories)
 }
 
-fn state(directory: &LogDirectory) -> Cell {
+fn state_cell(directory: &LogDirectory) -> Cell {
     match directory.error_code {
         0 => Cell::from("up").toned(Tone::Good),
         code => Cell::from(format!("error {code}")).toned(Tone::Bad),
     }
 }
 
-fn dirs_table(found: &NodeDirectories) -> Table {
+fn dirs_table(directories: &NodeDirectories) -> Table {
     let mut table = Table::new(&[
         right("BROKER"),
         left("DIRECTORY").shortened(),
@@ -251,22 +278,22 @@ fn dirs_table(found: &NodeDirectories) -> Table {
         right("FREE").optional(1),
         right("TOTAL").optional(3),
     ]);
-    for (broker, one) in found {
-        let size: i64 = one.partitions.iter().map(|(_, size)| size).sum();
+    for (broker, directory) in directories {
+        let size: i64 = directory.partitions.iter().map(|(_, size)| size).sum();
         table.row([
             Cell::from(*broker),
-            Cell::from(one.path.as_str()),
-            state(one),
-            Cell::from(one.partitions.len()),
+            Cell::from(directory.path.as_str()),
+            state_cell(directory),
+            Cell::from(directory.partitions.len()),
             Cell::from(output::bytes(size)),
-            Cell::from(output::bytes(one.usable)),
-            Cell::from(output::bytes(one.total)),
+            Cell::from(output::bytes(directory.usable)),
+            Cell::from(output::bytes(directory.total)),
         ]);
     }
     table
 }
 
-fn sizes_table(found: &NodeDirectories) -> Table {
+fn sizes_table(directories: &NodeDirectories) -> Table {
     let mut table = Table::new(&[
         left("TOPIC"),
         right("PARTITION"),
@@ -274,15 +301,18 @@ fn sizes_table(found: &NodeDirectories) -> Table {
         right("BROKER"),
         left("DIRECTORY").optional(1),
     ]);
-    let each = found.iter().flat_map(|(broker, one)| {
-        one.partitions.iter().map(move |(at, size)| (at, *size, *broker, one.path.as_str()))
-    });
-    let mut rows: Vec<_> = each.collect();
+    let mut rows = Vec::new();
+    for (broker, directory) in directories {
+        for (partition, size) in &directory.partitions {
+            rows.push((partition, *size, *broker, directory.path.as_str()));
+        }
+    }
     rows.dyn_sort();
-    for (at, size, broker, path) in rows {
+
+    for (partition, size, broker, path) in rows {
         table.row([
-            Cell::from(at.topic.as_str()),
-            Cell::from(at.partition),
+            Cell::from(partition.topic.as_str()),
+            Cell::from(partition.partition),
             Cell::from(output::bytes(size)),
             Cell::from(broker),
             Cell::from(path),
@@ -291,24 +321,25 @@ fn sizes_table(found: &NodeDirectories) -> Table {
     table
 }
 
-fn dirs_json(found: &NodeDirectories) -> Value {
-    let known = |bytes: i64| Some(bytes).filter(|bytes| *bytes >= 0);
-    let directory = |(broker, one): &(i32, LogDirectory)| {
-        let partition = |(at, size): &(TopicPartition, i64)| {
-            json!({
-                "topic": at.topic, "partition": at.partition, "bytes": size,
-            })
-        };
+fn dirs_json(directories: &NodeDirectories) -> Value {
+    directories.iter().map(|(broker, directory)| directory_json(*broker, directory)).collect()
+}
+
+fn directory_json(broker: i32, directory: &LogDirectory) -> Value {
+    let if_known = |bytes: i64| if bytes < 0 { None } else { Some(bytes) };
+    let partition_json = |(partition, size): &(TopicPartition, i64)| {
         json!({
-            "broker": broker,
-            "directory": one.path,
-            "error_code": one.error_code,
-            "total_bytes": known(one.total),
-            "usable_bytes": known(one.usable),
-            "partitions": one.partitions.iter().map(partition).collect::<Vec<_>>(),
+            "topic": partition.topic, "partition": partition.partition, "bytes": size,
         })
     };
-    found.iter().map(directory).collect()
+    json!({
+        "broker": broker,
+        "directory": directory.path,
+        "error_code": directory.error_code,
+        "total_bytes": if_known(directory.total),
+        "usable_bytes": if_known(directory.usable),
+        "partitions": directory.partitions.iter().map(partition_json).collect::<Vec<_>>(),
+    })
 }
 
 #[cfg(test)]

@@ -4,20 +4,27 @@ use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
 
-use super::within;
+use super::with_timeout;
 use crate::client::{ClientError, Connection};
 use crate::config::RetentionPause;
 
-/// The brokers' sentences about their pauses, each once. Apache Kafka has no pauses, and a broker
-/// that does not answer is reported by the other checks.
+/// Returns the brokers' warnings about paused retention, without duplicates. Apache Kafka has no
+/// such pauses, and a broker that does not respond is reported by the other checks.
 pub async fn ask(
     brokers: &[i32],
     connect: impl AsyncFn(i32) -> Result<Connection, ClientError>,
 ) -> Vec<String> {
-    let ask_one =
-        async |broker| connect(broker).await?.named_setting(broker, RetentionPause::NAME).await;
-    let responses =
-        join_all(brokers.iter().map(|broker| within("settings", ask_one(*broker)))).await;
-    let sentences = BTreeSet::from_iter(responses.into_iter().flatten().flatten());
-    Vec::from_iter(sentences)
+    let read_warning = async |broker| {
+        let connection = connect(broker).await?;
+        connection.named_setting(broker, RetentionPause::NAME).await
+    };
+    let requests = brokers.iter().map(|&broker| with_timeout("settings", read_warning(broker)));
+
+    let mut warnings = BTreeSet::new();
+    for response in join_all(requests).await {
+        if let Ok(Some(warning)) = response {
+            warnings.insert(warning);
+        }
+    }
+    warnings.into_iter().collect()
 }

@@ -17,35 +17,57 @@ pub async fn run(
     options: &Reassign,
     out: &mut impl Write,
 ) -> Result<(), CommandError> {
-    let reverted = Vec::from_iter(state.layouts.into_iter().filter_map(|it| {
-        let (adding, removing) = state.moving.get(&it.at())?;
-        let old = it.current.iter().chain(removing).copied().filter(|id| !adding.contains(id));
-        Some(Layout { target: old.collect(), ..it })
-    }));
+    let reverted = reverted_layouts(state);
     // Without an old replica in sync, going back is an unclean election.
-    let (safe, lossy): (Vec<_>, Vec<_>) =
-        reverted.iter().partition(|it| it.target.iter().any(|id| it.in_sync.contains(id)));
+    let (safe, lossy): (Vec<&Layout>, Vec<&Layout>) = reverted
+        .iter()
+        .partition(|layout| layout.target.iter().any(|broker| layout.in_sync.contains(broker)));
+
     let output = options.server.output();
     let json = json(&safe, options.dry_run);
     if options.dry_run {
         output.show(out, &table(&safe), &json)?;
     } else {
-        client.reassign(&Vec::from_iter(safe.iter().map(|it| (it.at(), None)))).await?;
-        if let Err(error) = throttle::release(client).await {
-            say(&format!("warning: cannot look for a throttle to remove: {error}"));
-        }
-        propagation::wait(async || {
-            let now = client.assignments().await?;
-            let count = |it: &Layout| now.get(&it.at()).map_or(0, |it| it.replicas.len());
-            Ok(safe.iter().all(|it| count(it) <= it.target.len()))
-        })
-        .await;
+        cancel(client, &safe).await?;
         output.line(out, &format!("cancelled {}", plural(safe.len(), "reassignment")), &json)?;
     }
+
     let Some(Layout { topic, index, .. }) = lossy.first() else { return Ok(()) };
     Err(CommandError::Usage(format!(
         "{} cannot be cancelled without loss: no old replica of {topic}-{index} is in sync; start \
          its brokers, and run this again",
         plural(lossy.len(), "reassignment")
     )))
+}
+
+/// Returns the partitions that are being reassigned, each with its old replicas as the target.
+fn reverted_layouts(state: State) -> Vec<Layout> {
+    let mut reverted = Vec::new();
+    for layout in state.layouts {
+        let Some((adding, removing)) = state.moving.get(&layout.partition()) else { continue };
+        let replicas = layout.current.iter().chain(removing).copied();
+        let old_replicas = replicas.filter(|broker| !adding.contains(broker)).collect();
+        reverted.push(Layout { target: old_replicas, ..layout });
+    }
+    reverted
+}
+
+/// Cancels the reassignments, removes their throttle, and waits until a broker shows the result.
+async fn cancel(client: &Client, layouts: &[&Layout]) -> Result<(), CommandError> {
+    // A reassignment without a list of replicas is a cancellation.
+    let cancellations: Vec<_> = layouts.iter().map(|layout| (layout.partition(), None)).collect();
+    client.reassign(&cancellations).await?;
+    if let Err(error) = throttle::release(client).await {
+        say(&format!("warning: cannot look for a throttle to remove: {error}"));
+    }
+
+    propagation::wait(async || {
+        let assignments = client.assignments().await?;
+        Ok(layouts.iter().all(|layout| {
+            let assignment = assignments.get(&layout.partition());
+            assignment.is_none_or(|assignment| assignment.replicas.len() <= layout.target.len())
+        }))
+    })
+    .await;
+    Ok(())
 }

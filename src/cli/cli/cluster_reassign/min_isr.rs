@@ -1,8 +1,9 @@
 //! `min.insync.replicas` during a reassignment.
 //!
-//! A partition needs that many replicas in sync, but no more than it has, and those that are being
-//! added count. So one that grows from a single replica would refuse `acks=all`, and show consumers
-//! nothing new, until a second one has caught up.
+//! A partition needs that many replicas in sync, or all of its replicas if it has fewer. Replicas
+//! that are being added count among them. So a partition that grows from a single replica would
+//! stall until a second replica has caught up: it would refuse `acks=all`, and show consumers
+//! nothing new.
 
 use std::collections::BTreeSet;
 
@@ -17,99 +18,140 @@ pub const NAME: &str = "min.insync.replicas";
 pub struct MinIsr {
     topic: String,
     value: usize,
-    is_own: bool,
-    /// The lower value that keeps it writable meanwhile, if it needs one.
-    meanwhile: Option<usize>,
+    /// Whether the topic has a value of its own and does not inherit the cluster's.
+    is_set_on_topic: bool,
+    /// The lower value that keeps the topic writable during the moves, if the topic needs one.
+    temporary_value: Option<usize>,
 }
 
-/// Reads it for the topics that get a replica, or with `of_all` for all.
+/// The topics whose setting is read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Topics {
+    All,
+    WithNewReplicas,
+}
+
+/// The level at which the setting is raised.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Scope {
+    /// The cluster's default is raised, and so are the topics with a value of their own.
+    Cluster,
+    /// Only the topics of the reassignment are changed.
+    Topics,
+}
+
+/// Reads the settings of the topics in `layouts`, where a topic's partitions must be adjacent.
 pub async fn read(
     client: &Client,
     layouts: &[Layout],
-    of_all: bool,
+    topics: Topics,
 ) -> Result<Vec<MinIsr>, CommandError> {
-    let mut found = Vec::new();
-    for partitions in layouts.chunk_by(|one, other| one.topic == other.topic) {
-        if !of_all && partitions.iter().all(|it| listed(it) == it.current.len()) {
+    let has_new_replica = |layout: &Layout| replicas_during_move(layout) != layout.current.len();
+    let mut settings = Vec::new();
+    for partitions in layouts.chunk_by(|left, right| left.topic == right.topic) {
+        if topics == Topics::WithNewReplicas && !partitions.iter().any(has_new_replica) {
             continue;
         }
         let topic = partitions[0].topic.clone();
         let configs = client.describe_configs(&topic).await?;
-        let entry = configs.iter().find(|it| it.name == NAME);
-        let value = entry.and_then(|it| it.value.as_ref()?.parse().ok()).unwrap_or(1);
-        let is_own = entry.is_some_and(|it| it.is_set_on_topic());
-        let meanwhile = partitions.iter().filter_map(|it| needed_meanwhile(it, value)).min();
-        found.push(MinIsr { topic, value, is_own, meanwhile });
+        let config = configs.iter().find(|config| config.name == NAME);
+        let value = config.and_then(|config| config.value.as_ref()?.parse().ok()).unwrap_or(1);
+        let is_set_on_topic = config.is_some_and(|config| config.is_set_on_topic());
+        let temporary_value =
+            partitions.iter().filter_map(|layout| temporary_value_for(layout, value)).min();
+        settings.push(MinIsr { topic, value, is_set_on_topic, temporary_value });
     }
-    Ok(found)
+    Ok(settings)
 }
 
-/// How many replicas the partition has during the reassignment.
-fn listed(layout: &Layout) -> usize {
-    BTreeSet::from_iter(layout.current.iter().chain(&layout.target)).len()
+/// Counts the old and the new replicas together.
+fn replicas_during_move(layout: &Layout) -> usize {
+    let replicas: BTreeSet<&i32> = layout.current.iter().chain(&layout.target).collect();
+    replicas.len()
 }
 
-/// A partition that is short of replicas already gets no lower value: that is an outage to mend.
-fn needed_meanwhile(layout: &Layout, value: usize) -> Option<usize> {
-    let before = value.min(layout.current.len());
+/// Returns the value that keeps the partition writable, if the move would stall it under `min_isr`.
+fn temporary_value_for(layout: &Layout, min_isr: usize) -> Option<usize> {
+    let required_now = min_isr.min(layout.current.len());
+    let required_during_move = min_isr.min(replicas_during_move(layout));
     let in_sync = layout.in_sync.len();
-    (before <= in_sync && in_sync < value.min(listed(layout))).then_some(before)
+    if in_sync < required_now {
+        // The partition already has an outage, which needs a repair and not a lower value.
+        return None;
+    }
+    (in_sync < required_during_move).then_some(required_now)
 }
 
 /// Fails if a topic would stall.
-pub fn refuse_stalls(all: &[MinIsr]) -> Result<(), CommandError> {
-    let Some(MinIsr { topic, value, .. }) = all.iter().find(|it| it.meanwhile.is_some()) else {
-        return Ok(());
-    };
+pub fn refuse_stalls(settings: &[MinIsr]) -> Result<(), CommandError> {
+    let stalling = settings.iter().find(|setting| setting.temporary_value.is_some());
+    let Some(MinIsr { topic, value, .. }) = stalling else { return Ok(()) };
     Err(CommandError::Usage(format!(
         "topic {topic} has {NAME}={value}, and would refuse acks=all until its new replicas have \
          caught up; add --min-isr {value} to have that lowered meanwhile. Nothing was changed"
     )))
 }
 
-/// Lowers it to what the topics have in effect now.
-pub async fn lower(client: &Client, all: &[MinIsr]) -> Result<(), CommandError> {
-    for MinIsr { topic, value, meanwhile, .. } in all {
-        if let Some(lower) = meanwhile {
-            set(client, Resource::Topic(topic.clone()), *lower).await?;
-            output::say(&format!(
-                "{topic}: {NAME}={lower} in place of {value} until this is done; if it is \
-                 interrupted, run it again with --min-isr {value} or more"
-            ));
-        }
+/// Lowers the setting of each topic that would stall to the number of replicas that it needs now.
+pub async fn lower(client: &Client, settings: &[MinIsr]) -> Result<(), CommandError> {
+    for MinIsr { topic, value, temporary_value, .. } in settings {
+        let Some(temporary_value) = *temporary_value else { continue };
+        set(client, Resource::Topic(topic.clone()), temporary_value).await?;
+        output::say(&format!(
+            "{topic}: {NAME}={temporary_value} in place of {value} until this is done; if it is \
+             interrupted, run it again with --min-isr {value} or more"
+        ));
     }
     Ok(())
 }
 
-/// Raises it to at least `wanted`: for the whole cluster, or else only for these topics.
+/// Raises the setting to at least `minimum`, and undoes [`lower`].
 pub async fn raise(
     client: &Client,
-    all: &[MinIsr],
-    wanted: usize,
-    is_for_cluster: bool,
+    settings: &[MinIsr],
+    minimum: usize,
+    scope: Scope,
 ) -> Result<(), CommandError> {
-    let inherited = all.iter().filter(|it| !it.is_own).map(|it| it.value).max();
-    if is_for_cluster && inherited.max(of_cluster(client).await?) <= Some(wanted) {
-        set(client, Resource::Broker(None), wanted).await?;
+    if scope == Scope::Cluster {
+        // A new default must not lower the value that a topic inherits now.
+        let inheriting = settings.iter().filter(|setting| !setting.is_set_on_topic);
+        let highest_inherited = inheriting.map(|setting| setting.value).max();
+        let highest_default = highest_inherited.max(cluster_default(client).await?);
+        if highest_default.is_none_or(|value| value <= minimum) {
+            set(client, Resource::Broker(None), minimum).await?;
+        }
     }
-    for MinIsr { topic, value, is_own, meanwhile } in all {
-        let resource = Resource::Topic(topic.clone());
-        let follows_cluster = is_for_cluster && !is_own;
-        if follows_cluster && meanwhile.is_some() {
-            client.alter_settings(&resource, &[Alteration::Unset(NAME.to_owned())], false).await?;
-        } else if !follows_cluster && (meanwhile.is_some() || *value < wanted) {
-            set(client, resource, wanted.max(*value)).await?;
+
+    for setting in settings {
+        let topic = Resource::Topic(setting.topic.clone());
+        let was_lowered = setting.temporary_value.is_some();
+        let follows_cluster = scope == Scope::Cluster && !setting.is_set_on_topic;
+        if follows_cluster {
+            if was_lowered {
+                alter(client, &topic, Alteration::Unset(NAME.to_owned())).await?;
+            }
+        } else if was_lowered || setting.value < minimum {
+            set(client, topic, minimum.max(setting.value)).await?;
         }
     }
     Ok(())
 }
 
-async fn of_cluster(client: &Client) -> Result<Option<usize>, CommandError> {
+async fn cluster_default(client: &Client) -> Result<Option<usize>, CommandError> {
     let settings = client.settings(&Resource::Broker(None)).await?;
-    Ok(settings.iter().find(|it| it.name == NAME).and_then(|it| it.value.as_ref()?.parse().ok()))
+    let setting = settings.iter().find(|setting| setting.name == NAME);
+    Ok(setting.and_then(|setting| setting.value.as_ref()?.parse().ok()))
 }
 
 async fn set(client: &Client, resource: Resource, value: usize) -> Result<(), CommandError> {
-    let alteration = Alteration::Set(NAME.to_owned(), value.to_string());
-    Ok(client.alter_settings(&resource, &[alteration], false).await?)
+    alter(client, &resource, Alteration::Set(NAME.to_owned(), value.to_string())).await
+}
+
+async fn alter(
+    client: &Client,
+    resource: &Resource,
+    alteration: Alteration,
+) -> Result<(), CommandError> {
+    let only_check = false;
+    Ok(client.alter_settings(resource, &[alteration], only_check).await?)
 }

@@ -1,7 +1,7 @@
-//! `uringlog cluster reassign`: gives partitions so many replicas on these brokers, evenly.
+//! `uringlog cluster reassign`: sets the number of replicas, and spreads them over given brokers.
 //!
 //! The controller does the work, and drops a replica only when the new ones are in sync. So the
-//! command may be interrupted at any time, and a second run goes on from what it finds.
+//! command may be interrupted at any time, and a second run continues from the cluster's state.
 
 pub(super) mod state;
 
@@ -26,6 +26,7 @@ use super::command::CommandError;
 use super::output::{Cell, Table, left, right};
 use crate::inspect::words::plural;
 use layout::{Layout, Racks};
+use min_isr::{Scope, Topics};
 use state::State;
 
 /// Runs the command.
@@ -38,35 +39,41 @@ pub async fn run(options: &Reassign, out: &mut impl Write) -> Result<(), Command
     if options.cancel {
         return cancel::run(&client, state, options, out).await;
     }
-    let racks = state.allowed(&options.to, &options.without)?;
+    let racks = state.allowed_brokers(&options.to, &options.without)?;
     let State { mut layouts, moving, .. } = state;
-    if let Some(factor) = options.replicas {
-        layouts.iter_mut().for_each(|it| it.factor = factor.into());
+    for layout in &mut layouts {
+        if let Some(factor) = options.replicas {
+            layout.factor = factor.into();
+        }
+        check_feasible(layout, &racks, options)?;
     }
-    layouts.iter().try_for_each(|it| check(it, &racks, options))?;
     layout::place(&mut layouts, &racks);
-    let settings = min_isr::read(&client, &layouts, options.min_isr.is_some()).await?;
+
+    let topics = if options.min_isr.is_some() { Topics::All } else { Topics::WithNewReplicas };
+    let settings = min_isr::read(&client, &layouts, topics).await?;
     if options.min_isr.is_none() {
         min_isr::refuse_stalls(&settings)?;
     }
-    let changed = Vec::from_iter(layouts.iter().filter(|it| it.target != it.current));
+
+    let changed: Vec<&Layout> = layouts.iter().filter(|layout| layout.is_changed()).collect();
     let output = options.server.output();
     let json = json(&changed, options.dry_run);
     if options.dry_run {
         return output.show(out, &table(&changed), &json);
     }
+
     min_isr::lower(&client, &settings).await?;
-    let raise = async {
-        if let Some(wanted) = options.min_isr {
-            min_isr::raise(&client, &settings, wanted.into(), options.topic.is_empty()).await?;
-        }
-        Ok(())
+    let raise_min_isr = async {
+        let Some(minimum) = options.min_isr else { return Ok(()) };
+        let scope = if options.topic.is_empty() { Scope::Cluster } else { Scope::Topics };
+        min_isr::raise(&client, &settings, minimum.into(), scope).await
     };
-    moves::carry_out(&client, &Vec::from_iter(&layouts), &moving, options.throttle, raise).await?;
+    let all_layouts: Vec<&Layout> = layouts.iter().collect();
+    moves::carry_out(&client, &all_layouts, &moving, options.throttle, raise_min_isr).await?;
     output.line(out, &summary(&layouts, &racks, options), &json)
 }
 
-fn check(layout: &Layout, racks: &Racks, options: &Reassign) -> Result<(), CommandError> {
+fn check_feasible(layout: &Layout, racks: &Racks, options: &Reassign) -> Result<(), CommandError> {
     let Layout { topic, index, factor, .. } = layout;
     let reason = if racks.len() < *factor {
         format!(
@@ -74,7 +81,7 @@ fn check(layout: &Layout, racks: &Racks, options: &Reassign) -> Result<(), Comma
             plural(*factor, "replica"),
             plural(racks.len(), "broker")
         )
-    } else if options.min_isr.is_some_and(|it| *factor < usize::from(it)) {
+    } else if options.min_isr.is_some_and(|min_isr| *factor < usize::from(min_isr)) {
         format!("{topic}-{index} is to have fewer replicas than --min-isr; raise --replicas")
     } else if layout.in_sync.is_empty() {
         format!("{topic}-{index} has no replica in sync to copy from; `uringlog cluster` says why")
@@ -85,38 +92,45 @@ fn check(layout: &Layout, racks: &Racks, options: &Reassign) -> Result<(), Comma
 }
 
 fn summary(layouts: &[Layout], racks: &Racks, options: &Reassign) -> String {
-    let share = |broker: &i32| {
-        let held = layouts.iter().filter(|it| it.target.contains(broker)).count();
-        let led = layouts.iter().filter(|it| it.target[0] == *broker).count();
-        format!("broker {broker} holds {held} and leads {led}")
-    };
-    let shares = Vec::from_iter(racks.keys().map(share)).join(", ");
-    let min_isr = options.min_isr.map(|it| format!("; min.insync.replicas is at least {it}"));
-    let count = plural(layouts.len(), "partition");
-    format!("{count} in sync: {shares}{}", min_isr.unwrap_or_default())
+    let mut loads = Vec::new();
+    for broker in racks.keys() {
+        let replicas = layouts.iter().filter(|layout| layout.target.contains(broker)).count();
+        let leaders = layouts.iter().filter(|layout| layout.preferred_leader() == *broker).count();
+        loads.push(format!("broker {broker} holds {replicas} and leads {leaders}"));
+    }
+
+    let mut text = format!("{} in sync: {}", plural(layouts.len(), "partition"), loads.join(", "));
+    if let Some(min_isr) = options.min_isr {
+        text += &format!("; min.insync.replicas is at least {min_isr}");
+    }
+    text
 }
 
 fn table(changed: &[&Layout]) -> Table {
     let mut table = Table::new(&[left("TOPIC"), right("PARTITION"), left("FROM"), left("TO")]);
-    for it in changed {
+    for layout in changed {
         table.row([
-            Cell::from(it.topic.as_str()),
-            Cell::from(it.index),
-            Cell::from(joined(&it.current)),
-            Cell::from(joined(&it.target)),
+            Cell::from(layout.topic.as_str()),
+            Cell::from(layout.index),
+            Cell::from(join_ids(&layout.current)),
+            Cell::from(join_ids(&layout.target)),
         ]);
     }
     table
 }
 
-/// As `kafka-reassign-partitions` reads it.
+/// Returns the changes in the format that `kafka-reassign-partitions` reads.
 fn json(changed: &[&Layout], is_dry_run: bool) -> Value {
-    let one =
-        |it: &&Layout| json!({"topic": it.topic, "partition": it.index, "replicas": it.target});
-    let partitions = changed.iter().map(one).collect::<Value>();
+    let partition_json = |layout: &&Layout| {
+        json!({
+            "topic": layout.topic, "partition": layout.index, "replicas": layout.target,
+        })
+    };
+    let partitions: Value = changed.iter().map(partition_json).collect();
     json!({"version": 1, "partitions": partitions, "dry_run": is_dry_run})
 }
 
-pub(super) fn joined(brokers: &[i32]) -> String {
-    Vec::from_iter(brokers.iter().map(ToString::to_string)).join(",")
+pub(super) fn join_ids(brokers: &[i32]) -> String {
+    let ids: Vec<String> = brokers.iter().map(ToString::to_string).collect();
+    ids.join(",")
 }

@@ -4,35 +4,38 @@ use std::collections::{BTreeMap, HashMap};
 
 use super::layout::Layout;
 use super::state::Moving;
+use super::throttle::Transfer;
 use super::{progress, throttle};
 use crate::cli::command::CommandError;
 use crate::cli::output::{self, plural};
 use crate::client::Client;
 use crate::sorting::DynSort;
 
-/// The replicas of one topic that a throttled round lists. An entry has up to 22 bytes, and a
-/// controller takes a setting of at most 32,767.
+/// The number of replicas of one topic that are throttled at once. An entry in the topic's list has
+/// up to 22 bytes, and a controller accepts a setting of at most 32,767 bytes.
 const THROTTLED_REPLICAS_MAX: usize = 1200;
 
-/// Returns when the partitions are as wanted. `rate` is in bytes a second. `finish` runs after the
-/// moves, whether or not the throttle can be removed.
+/// Moves the partitions to their targets, and returns when they have arrived. `rate` is the
+/// throttle in bytes a second. `after_moves` runs if the moves succeed, whether or not the throttle
+/// can be removed afterwards.
 pub async fn carry_out(
     client: &Client,
     layouts: &[&Layout],
     moving: &Moving,
     rate: Option<u64>,
-    finish: impl Future<Output = Result<(), CommandError>>,
+    after_moves: impl Future<Output = Result<(), CommandError>>,
 ) -> Result<(), CommandError> {
     let outcome = match run_rounds(client, layouts, moving, rate).await {
-        Ok(()) => finish.await,
-        failed => failed,
+        Ok(()) => after_moves.await,
+        Err(error) => Err(error),
     };
+
     if let Err(error) = throttle::release(client).await {
-        let advice = "a throttle may be left; run this again to remove it".to_owned();
         if rate.is_some() && outcome.is_ok() {
+            let advice = "a throttle may be left; run this again to remove it".to_owned();
             return Err(CommandError::Advised { error, advice });
         }
-        // Moving replicas without a throttle takes no right to read the brokers' settings.
+        // A move without a throttle must not require the right to read the brokers' settings.
         output::say(&format!("warning: cannot look for a throttle to remove: {error}"));
     }
     outcome
@@ -44,19 +47,24 @@ async fn run_rounds(
     moving: &Moving,
     rate: Option<u64>,
 ) -> Result<(), CommandError> {
-    let rounds = rounds(layouts, moving, rate.map_or(usize::MAX, |_| THROTTLED_REPLICAS_MAX));
+    let replicas_max = if rate.is_some() { THROTTLED_REPLICAS_MAX } else { usize::MAX };
+    let rounds = split_into_rounds(layouts, moving, replicas_max);
     for (number, round) in rounds.iter().enumerate() {
-        if 1 < rounds.len() {
+        if rounds.len() > 1 {
             output::say(&format!("round {} of {}", number + 1, rounds.len()));
         }
         if let Some(rate) = rate {
             throttle::apply(client, round, moving, rate).await?;
         }
-        let changed = round.iter().filter(|it| it.target != it.current);
-        let wanted = Vec::from_iter(changed.map(|it| (it.at(), Some(it.target.clone()))));
-        client.reassign(&wanted).await?;
-        if !wanted.is_empty() {
-            let count = plural(wanted.len(), "partition");
+
+        let reassignments: Vec<_> = round
+            .iter()
+            .filter(|layout| layout.is_changed())
+            .map(|layout| (layout.partition(), Some(layout.target.clone())))
+            .collect();
+        client.reassign(&reassignments).await?;
+        if !reassignments.is_empty() {
+            let count = plural(reassignments.len(), "partition");
             output::say(&format!("reassigning {count}; if this is interrupted, run it again"));
         }
         progress::wait(client, round).await?;
@@ -64,23 +72,30 @@ async fn run_rounds(
     Ok(())
 }
 
-/// Splits the work so that a round throttles about `replicas_max` of a topic at most. The moves
-/// that are under way come first, and within a round the partitions of a topic follow each other.
-fn rounds<'a>(
+/// Splits the work so that a round throttles at most about `replicas_max` replicas of a topic. The
+/// moves that are under way come first. Within a round, the partitions of a topic are adjacent.
+fn split_into_rounds<'a>(
     layouts: &[&'a Layout],
     moving: &Moving,
     replicas_max: usize,
 ) -> Vec<Vec<&'a Layout>> {
-    let (begun, new): (Vec<&Layout>, Vec<&Layout>) =
-        layouts.iter().partition(|it| moving.contains_key(&it.at()));
-    let mut rounds = BTreeMap::<usize, Vec<_>>::new();
-    let mut listed = HashMap::new();
-    for it in begun.into_iter().chain(new) {
-        let count = listed.entry(&it.topic).or_insert(0);
-        rounds.entry(*count / replicas_max).or_default().push(it);
-        let [senders, receivers] = throttle::replicas(it, moving);
-        *count += senders.len().max(receivers.len());
+    let (under_way, not_begun): (Vec<&Layout>, Vec<&Layout>) =
+        layouts.iter().partition(|layout| moving.contains_key(&layout.partition()));
+
+    let mut rounds = BTreeMap::<usize, Vec<&Layout>>::new();
+    let mut throttled_by_topic = HashMap::new();
+    for layout in under_way.into_iter().chain(not_begun) {
+        let throttled_count = throttled_by_topic.entry(&layout.topic).or_insert(0);
+        let round_number = *throttled_count / replicas_max;
+        rounds.entry(round_number).or_default().push(layout);
+
+        // Senders and receivers go into separate settings, so only the longer list counts.
+        let transfer = Transfer::of(layout, moving);
+        *throttled_count += transfer.senders.len().max(transfer.receivers.len());
     }
-    rounds.values_mut().for_each(|it| it.dyn_sort_by(|one, other| one.topic.cmp(&other.topic)));
+
+    for round in rounds.values_mut() {
+        round.dyn_sort_by(|left, right| left.topic.cmp(&right.topic));
+    }
     rounds.into_values().collect()
 }

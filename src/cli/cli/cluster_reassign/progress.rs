@@ -3,77 +3,100 @@
 use std::collections::{BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 
-use super::joined;
+use super::join_ids;
 use super::layout::Layout;
 use crate::cli::command::CommandError;
 use crate::cli::output;
 use crate::client::{Client, ClientError, Cluster, Election, Partition, TopicPartition};
 
-const LOOK_EVERY: Duration = Duration::from_millis(500);
-const SAY_EVERY: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How long the cluster may fail to answer, or show other replicas than were assigned.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// The time for which the cluster may fail to respond, or show other replicas than were assigned.
+const FAILURE_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// What one look has found.
+/// The work that remains, as one poll has found it.
 #[derive(Default)]
-struct Look<'a> {
-    /// The partitions that are not complete, each with the brokers that it waits for.
-    copying: Vec<(&'a Layout, Vec<i32>)>,
-    /// Those that are, and have another leader than the preferred one.
-    misled: Vec<TopicPartition>,
-    /// Those that don't have the wanted replicas yet.
-    unsettled: Vec<TopicPartition>,
+struct Remaining<'a> {
+    incomplete: Vec<Incomplete<'a>>,
+    /// The complete partitions whose leader is not the preferred one.
+    awaiting_election: Vec<TopicPartition>,
+    /// The incomplete partitions whose list of replicas differs from the target.
+    awaiting_reassignment: Vec<TopicPartition>,
 }
 
-/// Returns when all replicas are in sync and the preferred ones lead.
+/// A partition that does not have exactly its target replicas, all of them in sync.
+struct Incomplete<'a> {
+    layout: &'a Layout,
+    /// The brokers of the target that are not in the ISR.
+    out_of_sync: Vec<i32>,
+}
+
+impl Remaining<'_> {
+    fn is_empty(&self) -> bool {
+        self.incomplete.is_empty() && self.awaiting_election.is_empty()
+    }
+}
+
+/// Returns when all replicas are in sync and the preferred replicas lead.
 pub async fn wait(client: &Client, layouts: &[&Layout]) -> Result<(), CommandError> {
-    let mut said = Instant::now();
-    let mut was_well = Instant::now();
+    let mut last_report = Instant::now();
+    let mut last_success = Instant::now();
     loop {
-        let outcome = match look(client, layouts).await {
-            Ok(found) if found.copying.is_empty() && found.misled.is_empty() => return Ok(()),
-            Ok(found) if SAY_EVERY <= said.elapsed() => {
-                output::say(&describe(client, &found, layouts.len()).await);
-                said = Instant::now();
-                check_under_way(client, &found).await.map(|()| was_well = said)
+        let outcome = match poll_and_elect(client, layouts).await {
+            Ok(remaining) if remaining.is_empty() => return Ok(()),
+            Ok(remaining) if REPORT_INTERVAL <= last_report.elapsed() => {
+                output::say(&describe(client, &remaining, layouts.len()).await);
+                last_report = Instant::now();
+                let check = check_under_way(client, &remaining).await;
+                if check.is_ok() {
+                    last_success = last_report;
+                }
+                check
             }
             Ok(_) => Ok(()),
             Err(error) => Err(error.into()),
         };
-        if PATIENCE < was_well.elapsed() {
-            outcome?;
+        if let Err(error) = outcome
+            && FAILURE_TIME_MAX < last_success.elapsed()
+        {
+            return Err(error);
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-async fn look<'a>(client: &Client, layouts: &[&'a Layout]) -> Result<Look<'a>, ClientError> {
+/// Compares the cluster with the targets, and asks for the elections that have become possible.
+async fn poll_and_elect<'a>(
+    client: &Client,
+    layouts: &[&'a Layout],
+) -> Result<Remaining<'a>, ClientError> {
     let cluster = client.metadata(None).await?;
-    let known = by_name(&cluster);
-    let mut found = Look::default();
+    let partitions = partitions_by_name(&cluster);
+    let mut remaining = Remaining::default();
     for layout in layouts {
-        // One that is missing was deleted.
-        let Some(now) = known.get(&(layout.topic.as_str(), layout.index)) else { continue };
-        let at = layout.at();
-        let lacking = layout.target.iter().copied().filter(|it| !now.in_sync.contains(it));
-        let lacking = Vec::from_iter(lacking);
-        if now.replicas != layout.target {
-            found.unsettled.push(at);
-            found.copying.push((layout, lacking));
-        } else if !lacking.is_empty() {
-            found.copying.push((layout, lacking));
-        } else if now.leader != layout.target[0] {
-            found.misled.push(at);
+        // A partition that is missing from the metadata was deleted.
+        let Some(actual) = partitions.get(&(layout.topic.as_str(), layout.index)) else { continue };
+        let target = layout.target.iter().copied();
+        let out_of_sync: Vec<i32> = target.filter(|id| !actual.in_sync.contains(id)).collect();
+        if actual.replicas != layout.target {
+            remaining.awaiting_reassignment.push(layout.partition());
+            remaining.incomplete.push(Incomplete { layout, out_of_sync });
+        } else if !out_of_sync.is_empty() {
+            remaining.incomplete.push(Incomplete { layout, out_of_sync });
+        } else if actual.leader != layout.preferred_leader() {
+            remaining.awaiting_election.push(layout.partition());
         }
     }
-    client.elect(Election::Preferred, &found.misled).await?;
-    Ok(found)
+    client.elect(Election::Preferred, &remaining.awaiting_election).await?;
+    Ok(remaining)
 }
 
-async fn check_under_way(client: &Client, found: &Look<'_>) -> Result<(), CommandError> {
+/// Fails if the controller has no reassignment for a partition that still needs one.
+async fn check_under_way(client: &Client, remaining: &Remaining<'_>) -> Result<(), CommandError> {
     let moving = client.reassignments().await?;
-    match found.unsettled.iter().find(|it| !moving.contains_key(*it)) {
+    let mut awaited = remaining.awaiting_reassignment.iter();
+    match awaited.find(|partition| !moving.contains_key(*partition)) {
         Some(TopicPartition { topic, partition }) => Err(CommandError::Usage(format!(
             "somebody has cancelled or changed the reassignment of {topic}-{partition}; run this \
              again"
@@ -82,49 +105,62 @@ async fn check_under_way(client: &Client, found: &Look<'_>) -> Result<(), Comman
     }
 }
 
-fn by_name(cluster: &Cluster) -> HashMap<(&str, i32), &Partition> {
-    let mut all = HashMap::new();
+fn partitions_by_name(cluster: &Cluster) -> HashMap<(&str, i32), &Partition> {
+    let mut partitions = HashMap::new();
     for topic in &cluster.topics {
-        all.extend(topic.partitions.iter().map(|it| ((topic.name.as_str(), it.index), it)));
+        for partition in &topic.partitions {
+            partitions.insert((topic.name.as_str(), partition.index), partition);
+        }
     }
-    all
+    partitions
 }
 
-async fn describe(client: &Client, found: &Look<'_>, count: usize) -> String {
-    let Some((first, lacking)) = found.copying.first() else {
-        return format!(
-            "{} of {count} partitions wait for their preferred leader",
-            found.misled.len()
-        );
+/// Returns the line that reports the progress of `total` partitions.
+async fn describe(client: &Client, remaining: &Remaining<'_>, total: usize) -> String {
+    let Some(first) = remaining.incomplete.first() else {
+        let count = remaining.awaiting_election.len();
+        return format!("{count} of {total} partitions wait for their preferred leader");
     };
-    let done = count - found.copying.len();
-    let bytes = output::bytes(to_copy(client, found).await);
-    let whom = match lacking.is_empty() {
-        true => "the controller".to_owned(),
-        false => format!("broker {}", joined(lacking)),
+    let done = total - remaining.incomplete.len();
+    let bytes = output::bytes(bytes_to_copy(client, &remaining.incomplete).await);
+    let awaited = if first.out_of_sync.is_empty() {
+        "the controller".to_owned()
+    } else {
+        format!("broker {}", join_ids(&first.out_of_sync))
     };
     format!(
-        "{done} of {count} partitions are in sync, about {bytes} to go; {}-{} waits for {whom}",
-        first.topic, first.index
+        "{done} of {total} partitions are in sync, about {bytes} to go; {}-{} waits for {awaited}",
+        first.layout.topic, first.layout.index
     )
 }
 
-/// By the sizes of the logs. A broker that does not answer counts as empty.
-async fn to_copy(client: &Client, found: &Look<'_>) -> i64 {
-    let involved = found.copying.iter().flat_map(|(it, _)| it.target.iter().chain(&it.in_sync));
-    let brokers = BTreeSet::from_iter(involved.copied());
-    let mut sizes = HashMap::new();
-    for broker in &brokers {
-        let asking = tokio::time::timeout(SAY_EVERY, client.log_directories(*broker));
-        let directories = asking.await.ok().and_then(Result::ok).unwrap_or_default();
-        let all = directories.into_iter().flat_map(|it| it.partitions);
-        sizes.extend(all.map(|(at, size)| ((at, *broker), size.max(0))));
+/// Estimates the bytes that remain to be copied, from the sizes of the logs. A broker that does not
+/// respond counts as empty.
+async fn bytes_to_copy(client: &Client, partitions: &[Incomplete<'_>]) -> i64 {
+    let mut brokers = BTreeSet::<i32>::new();
+    for Incomplete { layout, .. } in partitions {
+        brokers.extend(&layout.target);
+        brokers.extend(&layout.in_sync);
     }
-    let of_one = |(layout, lacking): &(&Layout, Vec<i32>)| {
-        let at = layout.at();
-        let size = |broker: &i32| sizes.get(&(at.clone(), *broker)).copied().unwrap_or(0);
-        let whole = brokers.iter().map(size).max().unwrap_or(0);
-        lacking.iter().map(|it| whole - size(it)).fold(0, i64::saturating_add)
-    };
-    found.copying.iter().map(of_one).fold(0, i64::saturating_add)
+
+    let mut sizes = HashMap::new();
+    for &broker in &brokers {
+        let request = tokio::time::timeout(REPORT_INTERVAL, client.log_directories(broker));
+        let Ok(Ok(directories)) = request.await else { continue };
+        for (partition, size) in directories.into_iter().flat_map(|directory| directory.partitions)
+        {
+            sizes.insert((partition, broker), size.max(0));
+        }
+    }
+
+    let mut total = 0_i64;
+    for Incomplete { layout, out_of_sync } in partitions {
+        let size_on =
+            |broker: &i32| sizes.get(&(layout.partition(), *broker)).copied().unwrap_or(0);
+        let full_size = brokers.iter().map(size_on).max().unwrap_or(0);
+        for broker in out_of_sync {
+            total = total.saturating_add(full_size - size_on(broker));
+        }
+    }
+    total
 }

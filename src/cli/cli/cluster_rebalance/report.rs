@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::planner::Role;
 use super::survey::Survey;
 use crate::cli::args::maintenance::Rebalance;
-use crate::cli::cluster_reassign::joined;
+use crate::cli::cluster_reassign::join_ids;
 use crate::cli::cluster_reassign::layout::Layout;
 use crate::cli::command::CommandError;
 use crate::cli::output::{self, Cell, Table, left, plural, right};
@@ -19,14 +19,20 @@ const LISTED_MOVES_MAX: usize = 20;
 pub struct Report<'a> {
     survey: &'a Survey,
     brokers: BTreeMap<i32, Change>,
-    /// The partitions that get another list of replicas, with the bytes that are copied for each.
-    moves: Vec<(&'a Layout, i64)>,
-    /// Those that keep their list and only need an election.
+    moves: Vec<Move<'a>>,
+    /// The partitions that keep their replicas and only need an election.
     elections: Vec<&'a Layout>,
-    /// Those that an earlier command has begun to move.
+    /// The partitions that an earlier command has begun to move.
     under_way: Vec<&'a Layout>,
 }
 
+/// A partition that gets another list of replicas.
+struct Move<'a> {
+    layout: &'a Layout,
+    bytes_to_copy: i64,
+}
+
+/// The effect of the rebalance on one broker.
 #[derive(Default)]
 struct Change {
     before: Load,
@@ -42,9 +48,9 @@ struct Load {
 }
 
 impl Load {
-    fn add(&mut self, bytes: i64, leads: bool) {
+    fn add(&mut self, bytes: i64, is_leader: bool) {
         self.replicas += 1;
-        self.leaders += usize::from(leads);
+        self.leaders += usize::from(is_leader);
         self.bytes = self.bytes.saturating_add(bytes);
     }
 
@@ -55,36 +61,39 @@ impl Load {
 
 impl<'a> Report<'a> {
     pub fn of(survey: &'a Survey) -> Report<'a> {
-        let mut brokers =
-            BTreeMap::from_iter(survey.brokers.keys().map(|it| (*it, Change::default())));
+        let mut brokers: BTreeMap<i32, Change> =
+            survey.brokers.keys().map(|&id| (id, Change::default())).collect();
         let mut moves = Vec::new();
         let mut elections = Vec::new();
         let mut under_way = Vec::new();
-        for (at, it) in survey.state.layouts.iter().enumerate() {
-            let bytes = survey.partitions[at].bytes;
-            let leader = survey.state.leaders[at];
-            let is_whole = it.current.iter().all(|id| it.in_sync.contains(id));
-            let is_moving = survey.state.moving.contains_key(&it.at());
-            let is_left_alone = it.target == it.current && !is_whole && !is_moving;
-            let next = if is_left_alone { leader } else { it.target[0] };
-            let mut copied = 0_i64;
-            for id in &it.current {
-                brokers.entry(*id).or_default().before.add(bytes, *id == leader);
+        for (position, layout) in survey.state.layouts.iter().enumerate() {
+            let bytes = survey.partitions[position].bytes;
+            let old_leader = survey.state.leaders[position];
+            let is_in_sync = layout.current.iter().all(|id| layout.in_sync.contains(id));
+            let is_moving = survey.state.moving.contains_key(&layout.partition());
+            // A partition that stays where it is gets no election while a replica is out of sync.
+            let is_left_alone = !layout.is_changed() && !is_moving && !is_in_sync;
+            let new_leader = if is_left_alone { old_leader } else { layout.preferred_leader() };
+
+            for &id in &layout.current {
+                brokers.entry(id).or_default().before.add(bytes, id == old_leader);
             }
-            for id in &it.target {
-                let change = brokers.entry(*id).or_default();
-                change.after.add(bytes, *id == next);
-                if !it.current.contains(id) {
+            let mut bytes_to_copy = 0_i64;
+            for &id in &layout.target {
+                let change = brokers.entry(id).or_default();
+                change.after.add(bytes, id == new_leader);
+                if !layout.current.contains(&id) {
                     change.incoming_bytes = change.incoming_bytes.saturating_add(bytes);
-                    copied = copied.saturating_add(bytes);
+                    bytes_to_copy = bytes_to_copy.saturating_add(bytes);
                 }
             }
-            if it.target != it.current {
-                moves.push((it, copied));
+
+            if layout.is_changed() {
+                moves.push(Move { layout, bytes_to_copy });
             } else if is_moving {
-                under_way.push(it);
-            } else if next != leader {
-                elections.push(it);
+                under_way.push(layout);
+            } else if new_leader != old_leader {
+                elections.push(layout);
             }
         }
         Report { survey, brokers, moves, elections, under_way }
@@ -92,13 +101,16 @@ impl<'a> Report<'a> {
 
     /// The partitions that the command changes or waits for.
     pub fn work(&self) -> Vec<&'a Layout> {
-        let others = self.under_way.iter().chain(&self.elections).copied();
-        self.moves.iter().map(|(it, _)| *it).chain(others).collect()
+        let mut work: Vec<&Layout> = self.moves.iter().map(|planned| planned.layout).collect();
+        work.extend(&self.under_way);
+        work.extend(&self.elections);
+        work
     }
 
-    /// A broker may get all its new replicas before it loses an old one.
+    /// Fails if a broker has no room for its new replicas. The replicas that it gives up do not
+    /// count, because it may get all new replicas before it loses an old one.
     pub fn check_space(&self) -> Result<(), CommandError> {
-        for (id, free) in &self.survey.free {
+        for (id, free) in &self.survey.free_bytes {
             let incoming = self.brokers[id].incoming_bytes;
             if *free < incoming {
                 return Err(CommandError::Usage(format!(
@@ -114,16 +126,20 @@ impl<'a> Report<'a> {
 
     pub fn show(&self, options: &Rebalance, out: &mut impl Write) -> Result<(), CommandError> {
         let output = options.server.output();
-        self.survey.warnings.iter().for_each(|it| output::say(&format!("warning: {it}")));
+        for warning in &self.survey.warnings {
+            output::say(&format!("warning: {warning}"));
+        }
         if output.json {
             return output.line(out, "", &self.json(options.dry_run));
         }
+
         let mut text = self.brokers_table().render(output.colour, output.width) + "\n";
-        let listed = if options.dry_run { usize::MAX } else { LISTED_MOVES_MAX };
         if !self.moves.is_empty() {
-            text += &self.moves_table(listed).render(output.colour, output.width);
-            if let more @ 1.. = self.moves.len().saturating_sub(listed) {
-                text += &format!("and {more} more, which --dry-run lists\n");
+            let rows_max = if options.dry_run { usize::MAX } else { LISTED_MOVES_MAX };
+            text += &self.moves_table(rows_max).render(output.colour, output.width);
+            if self.moves.len() > rows_max {
+                let omitted = self.moves.len() - rows_max;
+                text += &format!("and {omitted} more, which --dry-run lists\n");
             }
             text += "\n";
         }
@@ -131,25 +147,34 @@ impl<'a> Report<'a> {
     }
 
     fn summary(&self) -> String {
-        let copies = |it: &Layout| it.target.iter().filter(|id| !it.current.contains(id)).count();
-        let replicas: usize = self.moves.iter().map(|(it, _)| copies(it)).sum();
-        let new_leaders = self.moves.iter().filter(|(it, _)| it.target[0] != it.current[0]).count();
-        let changes = format!(
-            "{} to move, {} to copy, {} to change",
-            plural(replicas, "replica"),
-            output::bytes(self.bytes()),
-            plural(new_leaders + self.elections.len(), "leader")
-        );
-        match (self.under_way.len(), self.moves.len() + self.elections.len()) {
-            (0, 0) if self.survey.warnings.is_empty() => "balanced: nothing to move".to_owned(),
-            (0, 0) => "nothing to move".to_owned(),
-            (0, _) => changes,
-            (count, _) => format!("{changes}, beside {} under way", plural(count, "reassignment")),
+        if self.moves.is_empty() && self.elections.is_empty() && self.under_way.is_empty() {
+            let is_balanced = self.survey.warnings.is_empty();
+            let text = if is_balanced { "balanced: nothing to move" } else { "nothing to move" };
+            return text.to_owned();
         }
+
+        let mut new_replicas = 0;
+        let mut new_leaders = self.elections.len();
+        for Move { layout, .. } in &self.moves {
+            new_replicas += layout.target.iter().filter(|id| !layout.current.contains(id)).count();
+            if layout.preferred_leader() != layout.current[0] {
+                new_leaders += 1;
+            }
+        }
+        let mut text = format!(
+            "{} to move, {} to copy, {} to change",
+            plural(new_replicas, "replica"),
+            output::bytes(self.bytes_to_copy()),
+            plural(new_leaders, "leader")
+        );
+        if !self.under_way.is_empty() {
+            text += &format!(", beside {} under way", plural(self.under_way.len(), "reassignment"));
+        }
+        text
     }
 
-    fn bytes(&self) -> i64 {
-        self.moves.iter().map(|(_, bytes)| *bytes).fold(0, i64::saturating_add)
+    fn bytes_to_copy(&self) -> i64 {
+        self.moves.iter().map(|planned| planned.bytes_to_copy).fold(0, i64::saturating_add)
     }
 
     fn brokers_table(&self) -> Table {
@@ -161,57 +186,59 @@ impl<'a> Report<'a> {
             right("LEADERS"),
             right("SIZE"),
         ]);
-        let both = |old: String, new: String| match old == new {
-            true => Cell::from(old),
-            false => Cell::from(format!("{old} -> {new}")),
+        let change_cell = |old: String, new: String| {
+            if old == new { Cell::from(old) } else { Cell::from(format!("{old} -> {new}")) }
         };
         for (id, Change { before, after, .. }) in &self.brokers {
             let broker = &self.survey.brokers[id];
             table.row([
                 Cell::from(*id),
                 Cell::from(broker.rack.as_deref().unwrap_or("-")),
-                Cell::from(state(broker.role)),
-                both(before.replicas.to_string(), after.replicas.to_string()),
-                both(before.leaders.to_string(), after.leaders.to_string()),
-                both(output::bytes(before.bytes), output::bytes(after.bytes)),
+                Cell::from(state_name(broker.role)),
+                change_cell(before.replicas.to_string(), after.replicas.to_string()),
+                change_cell(before.leaders.to_string(), after.leaders.to_string()),
+                change_cell(output::bytes(before.bytes), output::bytes(after.bytes)),
             ]);
         }
         table
     }
 
-    fn moves_table(&self, listed: usize) -> Table {
+    fn moves_table(&self, rows_max: usize) -> Table {
         let columns =
             [left("TOPIC"), right("PARTITION"), left("FROM"), left("TO"), right("COPIES")];
         let mut table = Table::new(&columns);
-        for (it, bytes) in self.moves.iter().take(listed) {
-            let from = joined(&it.current);
-            let to = joined(&it.target);
-            let bytes = output::bytes(*bytes);
-            table.row([it.topic.clone(), it.index.to_string(), from, to, bytes].map(Cell::from));
+        for Move { layout, bytes_to_copy } in self.moves.iter().take(rows_max) {
+            table.row([
+                Cell::from(layout.topic.clone()),
+                Cell::from(layout.index.to_string()),
+                Cell::from(join_ids(&layout.current)),
+                Cell::from(join_ids(&layout.target)),
+                Cell::from(output::bytes(*bytes_to_copy)),
+            ]);
         }
         table
     }
 
-    /// Has all fields of `reassign --json`.
+    /// Returns the report as JSON, which has every field of `reassign --json` and some more.
     fn json(&self, is_dry_run: bool) -> Value {
         let brokers = self.brokers.iter().map(|(id, Change { before, after, .. })| {
             let broker = &self.survey.brokers[id];
             json!({
-                "id": id, "rack": broker.rack, "state": state(broker.role),
+                "id": id, "rack": broker.rack, "state": state_name(broker.role),
                 "before": before.json(), "after": after.json(),
             })
         });
-        let partitions = self.moves.iter().map(|(it, bytes)| {
+        let partitions = self.moves.iter().map(|Move { layout, bytes_to_copy }| {
             json!({
-                "topic": it.topic, "partition": it.index,
-                "from": it.current, "replicas": it.target, "bytes": bytes,
+                "topic": layout.topic, "partition": layout.index,
+                "from": layout.current, "replicas": layout.target, "bytes": bytes_to_copy,
             })
         });
         json!({
             "version": 1,
             "brokers": brokers.collect::<Value>(),
             "partitions": partitions.collect::<Value>(),
-            "bytes": self.bytes(),
+            "bytes": self.bytes_to_copy(),
             "elections": self.elections.len(),
             "under_way": self.under_way.len(),
             "warnings": self.survey.warnings,
@@ -220,7 +247,7 @@ impl<'a> Report<'a> {
     }
 }
 
-fn state(role: Role) -> &'static str {
+fn state_name(role: Role) -> &'static str {
     match role {
         Role::Open => "up",
         Role::Cordoned => "cordoned",

@@ -1,4 +1,4 @@
-//! Replication throttles for the length of a move.
+//! Replication throttles for the duration of a move.
 //!
 //! Kafka's throttle is a rate on each broker and a list of replicas on each topic, once for leaders
 //! and once for followers. The operator may have set any of those too. So each change records, in
@@ -10,19 +10,32 @@ mod rates;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::joined;
+use super::join_ids;
 use super::layout::Layout;
 use super::state::Moving;
 use crate::cli::output;
 use crate::client::{Client, ClientError};
 
-/// The brokers that may send a partition's records, and those that get a new replica of it.
-pub fn replicas(layout: &Layout, moving: &Moving) -> [Vec<i32>; 2] {
-    let (adding, removing) = moving.get(&layout.at()).cloned().unwrap_or_default();
-    let is_new = |id: &i32| !layout.current.contains(id) || adding.contains(id);
-    let receivers = Vec::from_iter(layout.target.iter().copied().filter(is_new));
-    let senders = layout.current.iter().copied().filter(|it| !is_new(it)).chain(removing);
-    if receivers.is_empty() { Default::default() } else { [senders.collect(), receivers] }
+/// The brokers between which a partition is copied. Both lists are empty if nothing is copied.
+#[derive(Default)]
+pub struct Transfer {
+    /// The brokers that may send the partition's records.
+    pub senders: Vec<i32>,
+    /// The brokers that get a new replica.
+    pub receivers: Vec<i32>,
+}
+
+impl Transfer {
+    pub fn of(layout: &Layout, moving: &Moving) -> Transfer {
+        let (adding, removing) = moving.get(&layout.partition()).cloned().unwrap_or_default();
+        let is_new = |id: &i32| !layout.current.contains(id) || adding.contains(id);
+        let receivers: Vec<i32> = layout.target.iter().copied().filter(is_new).collect();
+        if receivers.is_empty() {
+            return Transfer::default();
+        }
+        let old_replicas = layout.current.iter().copied().filter(|id| !is_new(id));
+        Transfer { senders: old_replicas.chain(removing).collect(), receivers }
+    }
 }
 
 /// Limits the copying for these partitions to `rate` bytes a second, per broker and direction.
@@ -33,26 +46,32 @@ pub async fn apply(
     rate: u64,
 ) -> Result<(), ClientError> {
     let mut topics = BTreeMap::<&str, lists::Entries>::new();
-    let mut involved = BTreeSet::new();
+    let mut involved = BTreeSet::<i32>::new();
     for layout in layouts {
-        for (side, brokers) in replicas(layout, moving).into_iter().enumerate() {
-            for id in brokers {
-                topics.entry(&layout.topic).or_default()[side]
-                    .push(format!("{}:{id}", layout.index));
-                involved.insert(id);
-            }
+        let Transfer { senders, receivers } = Transfer::of(layout, moving);
+        if receivers.is_empty() {
+            continue;
+        }
+        let entry_for = |broker: &i32| format!("{}:{broker}", layout.index);
+        let entries = topics.entry(&layout.topic).or_default();
+        entries.leaders.extend(senders.iter().map(entry_for));
+        entries.followers.extend(receivers.iter().map(entry_for));
+        involved.extend(senders);
+        involved.extend(receivers);
+    }
+
+    let mut throttled = Vec::new();
+    for broker in client.describe_cluster().await?.brokers {
+        if !broker.fenced && involved.contains(&broker.id) {
+            rates::set(client, broker.id, Some(rate)).await?;
+            throttled.push(broker.id);
         }
     }
-    let brokers = client.describe_cluster().await?.brokers;
-    let running = brokers.iter().filter(|it| !it.fenced && involved.contains(&it.id));
-    let running = Vec::from_iter(running.map(|it| it.id));
-    for id in &running {
-        rates::set(client, *id, Some(rate)).await?;
-    }
     lists::set(client, &topics).await?;
-    if !running.is_empty() {
+
+    if !throttled.is_empty() {
         let rate = output::bytes(i64::try_from(rate).unwrap_or(i64::MAX));
-        output::say(&format!("throttled to {rate}/s on brokers {}", joined(&running)));
+        output::say(&format!("throttled to {rate}/s on brokers {}", join_ids(&throttled)));
     }
     Ok(())
 }
@@ -61,28 +80,46 @@ pub async fn apply(
 pub async fn release(client: &Client) -> Result<(), ClientError> {
     let topics = client.metadata(None).await?.topics;
     let moving = client.reassignments().await?;
-    let busy = BTreeSet::from_iter(moving.keys().map(|it| it.topic.as_str()));
-    let idle = topics.iter().map(|it| it.name.as_str()).filter(|it| !busy.contains(it));
-    let mut was_set =
-        lists::set(client, &idle.map(|it| (it, Default::default())).collect()).await?;
-    if lists::has_any(client, &Vec::from_iter(busy)).await? {
+    let moving_topics: BTreeSet<&str> =
+        moving.keys().map(|partition| partition.topic.as_str()).collect();
+
+    let mut idle_topics = BTreeMap::new();
+    for topic in &topics {
+        if !moving_topics.contains(topic.name.as_str()) {
+            idle_topics.insert(topic.name.as_str(), lists::Entries::default());
+        }
+    }
+    let mut was_throttled = lists::set(client, &idle_topics).await?;
+
+    let moving_topics: Vec<&str> = moving_topics.into_iter().collect();
+    if lists::has_any(client, &moving_topics).await? {
         output::say("throttled reassignments are under way; run this again when they have ended");
         return Ok(());
     }
+
+    // A broker that fails must not leave the other brokers throttled.
     let brokers = client.describe_cluster().await?.brokers;
-    let mut outcome = Ok(());
-    for broker in brokers.iter().filter(|it| !it.fenced) {
-        // A broker that fails must not leave the others throttled.
-        let released = rates::set(client, broker.id, None).await;
-        outcome = outcome.and(released.map(|it| was_set |= it));
+    let mut first_error = None;
+    for broker in brokers.iter().filter(|broker| !broker.fenced) {
+        match rates::set(client, broker.id, None).await {
+            Ok(has_changed) => was_throttled |= has_changed,
+            Err(error) => {
+                first_error.get_or_insert(error);
+            }
+        }
     }
-    if was_set && outcome.is_ok() {
+    if let Some(error) = first_error {
+        return Err(error);
+    }
+
+    if was_throttled {
         output::say("removed the throttle");
-        for id in brokers.iter().filter(|it| it.fenced).map(|it| it.id) {
+        for broker in brokers.iter().filter(|broker| broker.fenced) {
+            let id = broker.id;
             output::say(&format!(
                 "broker {id} is down; if it has a rate, a later run removes that"
             ));
         }
     }
-    outcome
+    Ok(())
 }

@@ -1,30 +1,40 @@
-//! The brokers' rates. Beside each rate that a move has set stands a setting such as
-//! `reassignment.leader.rate.from.none.to.1000000`, which records the rate before and the move's.
-//! The numbers are in its name because brokers hide the value of an unknown setting.
+//! The brokers' throttled rates.
+//!
+//! A move that sets a rate also adds a marker: a setting such as
+//! `reassignment.leader.rate.from.none.to.1000000`, which records the rates before and during the
+//! move. The numbers are in the marker's name because brokers hide the value of an unknown setting.
 
 use crate::cli::{output, propagation};
 use crate::client::{Alteration, Client, ClientError, Resource, Setting};
 use crate::config::THROTTLE_RECORD;
 
+/// The word in a marker for a rate that is not set.
 const NONE: &str = "none";
 
-/// Sets a move's rate on a broker, or with `None` puts the operator's back. Says whether that has
-/// changed anything.
+/// Sets a move's rate on a broker. With `None`, restores the operator's rate instead. Returns
+/// whether that has changed anything.
 pub async fn set(client: &Client, id: i32, rate: Option<u64>) -> Result<bool, ClientError> {
     let broker = Resource::Broker(Some(id));
     let change = Change::of(&client.settings(&broker).await?, rate);
     if change.alterations.is_empty() {
         return Ok(false);
     }
-    client.alter_settings(&broker, &change.alterations, false).await?;
-    change.remarks.iter().for_each(|it| output::say(&format!("{broker}: {it}")));
+
+    let only_check = false;
+    client.alter_settings(&broker, &change.alterations, only_check).await?;
+    for remark in &change.remarks {
+        output::say(&format!("{broker}: {remark}"));
+    }
+
     propagation::wait(async || {
-        Ok(Change::of(&client.settings(&broker).await?, rate).alterations.is_empty())
+        let remaining = Change::of(&client.settings(&broker).await?, rate);
+        Ok(remaining.alterations.is_empty())
     })
     .await;
     Ok(true)
 }
 
+/// The alterations that give one broker a move's rate, or take that rate away.
 #[derive(Default)]
 struct Change {
     alterations: Vec<Alteration>,
@@ -34,41 +44,62 @@ struct Change {
 
 impl Change {
     fn of(settings: &[Setting], rate: Option<u64>) -> Change {
-        let own = Vec::from_iter(settings.iter().filter(|it| it.source == "DYNAMIC_BROKER_CONFIG"));
+        let dynamic_settings: Vec<&Setting> =
+            settings.iter().filter(|setting| setting.source == "DYNAMIC_BROKER_CONFIG").collect();
         let mut change = Change::default();
-        ["leader", "follower"].into_iter().for_each(|side| change.add(&own, side, rate));
+        change.add_side(&dynamic_settings, "leader", rate);
+        change.add_side(&dynamic_settings, "follower", rate);
         change
     }
 
-    fn add(&mut self, settings: &[&Setting], side: &str, rate: Option<u64>) {
+    fn add_side(&mut self, settings: &[&Setting], side: &str, rate: Option<u64>) {
         let name = format!("{side}.replication.throttled.rate");
+        let rate_setting = settings.iter().find(|setting| setting.name == name);
+        let current_rate =
+            rate_setting.and_then(|setting| setting.value.as_deref()).unwrap_or(NONE);
+
         let prefix = format!("{THROTTLE_RECORD}{side}.rate.from.");
-        let now = settings.iter().find(|it| it.name == name).and_then(|it| it.value.as_deref());
-        let now = now.unwrap_or(NONE);
-        let records = settings.iter().map(|it| &it.name).filter(|it| it.starts_with(&prefix));
-        let records = Vec::from_iter(records);
-        // A rate that no record explains is the operator's, even if it was set during the move.
-        let suffix = format!(".to.{now}");
-        let saved = records.iter().find_map(|it| it[prefix.len()..].strip_suffix(&suffix));
-        let own = saved.unwrap_or(now);
-        let record = rate.map(|rate| format!("{prefix}{own}.to.{rate}"));
-        if records.iter().copied().eq(&record) && (saved.is_some() || record.is_none()) {
+        let names = settings.iter().map(|setting| setting.name.as_str());
+        let markers: Vec<&str> = names.filter(|name| name.starts_with(&prefix)).collect();
+
+        // A rate that no marker explains is the operator's, even if it was set during the move.
+        let suffix = format!(".to.{current_rate}");
+        let saved_rate =
+            markers.iter().find_map(|marker| marker[prefix.len()..].strip_suffix(&suffix));
+        let operator_rate = saved_rate.unwrap_or(current_rate);
+
+        let new_marker = rate.map(|rate| format!("{prefix}{operator_rate}.to.{rate}"));
+        let is_up_to_date = match &new_marker {
+            Some(marker) => markers == [marker.as_str()] && saved_rate.is_some(),
+            None => markers.is_empty(),
+        };
+        if is_up_to_date {
             return;
         }
-        let stale = records.iter().filter(|it| Some(**it) != record.as_ref());
-        self.alterations.extend(stale.map(|it| Alteration::Unset(it.to_string())));
-        self.alterations.extend(record.map(|it| Alteration::Set(it, "true".to_owned())));
-        if own != NONE {
-            self.remarks.push(match (rate, saved) {
-                (Some(_), _) => format!("{name}={own} is replaced until the moves end"),
-                (None, Some(_)) => format!("{name}={own} holds again"),
-                (None, None) => format!("{name}={own} was set meanwhile, and stays"),
-            });
+
+        for &marker in &markers {
+            if new_marker.as_deref() != Some(marker) {
+                self.alterations.push(Alteration::Unset(marker.to_owned()));
+            }
         }
-        self.alterations.push(match (rate, own) {
-            (Some(rate), _) => Alteration::Set(name, rate.to_string()),
-            (None, NONE) => Alteration::Unset(name),
-            (None, own) => Alteration::Set(name, own.to_owned()),
+        if let Some(marker) = new_marker {
+            self.alterations.push(Alteration::Set(marker, "true".to_owned()));
+        }
+
+        if operator_rate != NONE {
+            let effect = if rate.is_some() {
+                "is replaced until the moves end"
+            } else if saved_rate.is_some() {
+                "holds again"
+            } else {
+                "was set meanwhile, and stays"
+            };
+            self.remarks.push(format!("{name}={operator_rate} {effect}"));
+        }
+        self.alterations.push(match rate {
+            Some(rate) => Alteration::Set(name, rate.to_string()),
+            None if operator_rate == NONE => Alteration::Unset(name),
+            None => Alteration::Set(name, operator_rate.to_owned()),
         });
     }
 }

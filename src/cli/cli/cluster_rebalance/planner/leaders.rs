@@ -1,134 +1,197 @@
-//! Evens out preferred leaders: their number by augmenting paths, and then their bytes by swaps
-//! that keep the numbers. Only the order of replicas changes, so nothing is copied.
+//! Evens out the preferred leaders. Only the order of replicas changes, so nothing is copied.
+//!
+//! The brokers form a graph, in which an edge leads from a partition's leader to each follower. The
+//! first phase evens out the number of leaderships, by passing them along augmenting paths. The
+//! second phase evens out the bytes that each broker leads, by swaps that keep those numbers.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::{Item, Threshold, Topology};
 
 pub(super) fn spread(topology: &Topology, items: &mut [Item], tolerance: u8) {
-    Graph::of(topology, items, |it| it.rank.into()).even_counts();
-    Graph::of(topology, items, |it| it.bytes.unwrap_or(0)).even_bytes(tolerance);
+    Graph::new(topology, items, |item| item.rank.into()).even_counts();
+    Graph::new(topology, items, Item::bytes_or_zero).even_bytes(tolerance);
     for item in items {
-        // A partition whose leadership has come back must not differ in its followers' order.
-        let leader = item.replicas[0];
+        // If a leadership has returned to its old broker, the followers must keep their old order.
+        let leader = item.leader();
         item.restore_order();
         put_first(item, leader);
     }
 }
 
-/// The key and position of the partitions whose leadership one broker could pass to another.
-type Edge = BTreeSet<(i128, usize)>;
+/// The partitions whose leadership one broker could pass to another broker.
+type Edge = BTreeSet<Candidate>;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Candidate {
+    /// The value of [`Graph::sort_key`] for the partition.
+    key: i128,
+    /// The partition's index in [`Graph::items`].
+    index: usize,
+}
+
+/// The change of one partition's leader.
+struct Handover {
+    index: usize,
+    new_leader: usize,
+}
+
+/// An exchange of leaderships between two brokers. The least swap is the best.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Swap {
+    /// The bytes that the receiver of the large partition leads before the swap.
+    receiver_bytes: i128,
+    large_index: usize,
+    small_index: usize,
+}
 
 struct Graph<'a> {
     items: &'a mut [Item],
-    key: fn(&Item) -> i128,
-    /// By leader and follower.
+    /// The order of the partitions within an edge.
+    sort_key: fn(&Item) -> i128,
+    /// The edges, by leader and then by follower.
     edges: Vec<BTreeMap<usize, Edge>>,
+    /// The number of partitions that each broker leads.
     counts: Vec<usize>,
+    /// The size of the partitions that each broker leads.
     bytes: Vec<i128>,
 }
 
 impl<'a> Graph<'a> {
-    fn of(topology: &Topology, items: &'a mut [Item], key: fn(&Item) -> i128) -> Graph<'a> {
-        let brokers = topology.roles.len();
-        let mut edges = vec![BTreeMap::<usize, Edge>::new(); brokers];
-        let mut counts = vec![0; brokers];
-        let mut bytes = vec![0; brokers];
-        for (at, item) in items.iter().enumerate() {
-            let leader = item.replicas[0];
+    fn new(topology: &Topology, items: &'a mut [Item], sort_key: fn(&Item) -> i128) -> Graph<'a> {
+        let broker_count = topology.roles.len();
+        let mut edges = vec![BTreeMap::<usize, Edge>::new(); broker_count];
+        let mut counts = vec![0; broker_count];
+        let mut bytes = vec![0; broker_count];
+        for (index, item) in items.iter().enumerate() {
+            let leader = item.leader();
             counts[leader] += 1;
-            bytes[leader] += item.bytes.unwrap_or(0);
-            if !item.is_pinned && item.replicas.iter().all(|it| topology.is_open(*it)) {
-                for follower in &item.replicas[1..] {
-                    edges[leader].entry(*follower).or_default().insert((key(item), at));
-                }
+            bytes[leader] += item.bytes_or_zero();
+
+            if item.is_pinned || !item.replicas.iter().all(|&broker| topology.is_open(broker)) {
+                continue;
+            }
+            let candidate = Candidate { key: sort_key(item), index };
+            for &follower in &item.replicas[1..] {
+                edges[leader].entry(follower).or_default().insert(candidate);
             }
         }
-        Graph { items, key, edges, counts, bytes }
+        Graph { items, sort_key, edges, counts, bytes }
     }
 
     fn even_counts(&mut self) {
-        // The busiest broker that finds no path never finds one later.
-        let mut left = Vec::from_iter(0..self.counts.len());
-        while let Some(busiest) = left.iter().copied().max_by_key(|it| self.counts[*it]) {
-            match self.path(busiest) {
-                Some(path) => path.into_iter().for_each(|(at, to)| self.hand_over(at, to)),
-                None => left.retain(|it| *it != busiest),
+        let mut donors: Vec<usize> = (0..self.counts.len()).collect();
+        while let Some(busiest) = donors.iter().copied().max_by_key(|&broker| self.counts[broker]) {
+            let Some(path) = self.augmenting_path(busiest) else {
+                // If the busiest broker has no path now, it never has one later.
+                donors.retain(|&broker| broker != busiest);
+                continue;
+            };
+            for Handover { index, new_leader } in path {
+                self.hand_over(index, new_leader);
             }
         }
     }
 
-    /// The partitions and their new leaders on a shortest way to a broker that leads two fewer.
-    fn path(&self, start: usize) -> Option<Vec<(usize, usize)>> {
-        let mut reached = vec![None; self.counts.len()];
+    /// Searches breadth first for a broker that leads at least two partitions fewer than `start`.
+    /// Returns the handovers on the way to that broker, beginning with the last.
+    fn augmenting_path(&self, start: usize) -> Option<Vec<Handover>> {
+        // For each broker, the index of the partition through which the search has reached it.
+        let mut reached_through = vec![None; self.counts.len()];
         let mut queue = VecDeque::from([start]);
-        let mut end = loop {
+        let end = loop {
             let from = queue.pop_front()?;
-            for (to, edge) in self.edges[from].iter().filter(|(to, _)| **to != start) {
-                if let (None, Some((_, at))) = (reached[*to], edge.first()) {
-                    reached[*to] = Some(*at);
-                    queue.push_back(*to);
+            for (&to, edge) in &self.edges[from] {
+                let is_new = to != start && reached_through[to].is_none();
+                if is_new && let Some(candidate) = edge.first() {
+                    reached_through[to] = Some(candidate.index);
+                    queue.push_back(to);
                 }
             }
-            let idlest = queue.iter().copied().min_by_key(|it| self.counts[*it])?;
+            let idlest = queue.iter().copied().min_by_key(|&broker| self.counts[broker])?;
             if self.counts[idlest] + 2 <= self.counts[start] {
                 break idlest;
             }
         };
+
         let mut path = Vec::new();
-        while let Some(at) = reached[end] {
-            path.push((at, end));
-            end = self.items[at].replicas[0];
+        let mut broker = end;
+        while let Some(index) = reached_through[broker] {
+            path.push(Handover { index, new_leader: broker });
+            broker = self.items[index].leader();
         }
         Some(path)
     }
 
     fn even_bytes(&mut self, tolerance: u8) {
-        let brokers = 0..self.counts.len();
-        // A run that changes anything goes all the way, or it could end just below the threshold.
-        let mut goes_on = self.items.iter().any(|it| it.replicas != it.before)
-            || brokers.clone().any(|it| self.swap(it, Threshold::Start(tolerance)).is_some());
-        while std::mem::take(&mut goes_on) {
-            for from in brokers.clone() {
-                if let Some([large, small]) = self.swap(from, Threshold::Continue(tolerance)) {
-                    self.hand_over(large, self.items[small].replicas[0]);
-                    self.hand_over(small, from);
-                    goes_on = true;
-                }
+        let broker_count = self.counts.len();
+        // A run that changes anything skips the start threshold. Otherwise it could end just below
+        // that threshold, and a little growth would start the next run.
+        let has_changes = self.items.iter().any(|item| item.replicas != item.original);
+        let can_start = |broker| self.best_swap(broker, Threshold::Start(tolerance)).is_some();
+        if !has_changes && !(0..broker_count).any(can_start) {
+            return;
+        }
+
+        loop {
+            let mut has_swapped = false;
+            for from in 0..broker_count {
+                let Some(swap) = self.best_swap(from, Threshold::Continue(tolerance)) else {
+                    continue;
+                };
+                let to = self.items[swap.small_index].leader();
+                self.hand_over(swap.large_index, to);
+                self.hand_over(swap.small_index, from);
+                has_swapped = true;
+            }
+            if !has_swapped {
+                return;
             }
         }
     }
 
-    /// A partition that this broker leads, and a much smaller one that it can lead instead.
-    fn swap(&self, from: usize, threshold: Threshold) -> Option<[usize; 2]> {
-        let swaps = self.edges[from].iter().filter_map(|(to, edge)| {
-            let shift = threshold.shift_max(self.bytes[from], self.bytes[*to]);
-            let (less, small) = *self.edges[*to].get(&from)?.first()?;
-            let (more, large) = *edge.range(..=(less + shift, usize::MAX)).next_back()?;
-            (less * 3 < more * 2).then_some((self.bytes[*to], [large, small]))
-        });
-        swaps.min().map(|(_, pair)| pair)
+    /// Finds a partition that `from` leads, and a much smaller one that it can lead instead. The
+    /// graph's sort key must be the size.
+    fn best_swap(&self, from: usize, threshold: Threshold) -> Option<Swap> {
+        let swap_with = |(&to, outgoing): (&usize, &Edge)| {
+            let incoming = self.edges[to].get(&from)?;
+            let small = incoming.first()?;
+
+            let shift_max = threshold.shift_max(self.bytes[from], self.bytes[to]);
+            let limit = Candidate { key: small.key + shift_max, index: usize::MAX };
+            let large = outgoing.range(..=limit).next_back()?;
+
+            let is_much_smaller = small.key * 3 < large.key * 2;
+            is_much_smaller.then_some(Swap {
+                receiver_bytes: self.bytes[to],
+                large_index: large.index,
+                small_index: small.index,
+            })
+        };
+        self.edges[from].iter().filter_map(swap_with).min()
     }
 
-    fn hand_over(&mut self, at: usize, to: usize) {
-        let item = &mut self.items[at];
-        let from = item.replicas[0];
-        let entry = ((self.key)(item), at);
-        for follower in &item.replicas[1..] {
-            self.edges[from].entry(*follower).or_default().remove(&entry);
+    /// Makes `to` the leader of the partition at `index`, and updates the graph.
+    fn hand_over(&mut self, index: usize, to: usize) {
+        let item = &mut self.items[index];
+        let from = item.leader();
+        let candidate = Candidate { key: (self.sort_key)(item), index };
+        for &follower in &item.replicas[1..] {
+            self.edges[from].entry(follower).or_default().remove(&candidate);
         }
         put_first(item, to);
-        for follower in &item.replicas[1..] {
-            self.edges[to].entry(*follower).or_default().insert(entry);
+        for &follower in &item.replicas[1..] {
+            self.edges[to].entry(follower).or_default().insert(candidate);
         }
+
         self.counts[from] -= 1;
         self.counts[to] += 1;
-        self.bytes[from] -= item.bytes.unwrap_or(0);
-        self.bytes[to] += item.bytes.unwrap_or(0);
+        self.bytes[from] -= item.bytes_or_zero();
+        self.bytes[to] += item.bytes_or_zero();
     }
 }
 
 fn put_first(item: &mut Item, leader: usize) {
-    let at = item.replicas.iter().position(|it| *it == leader).expect("a leader has a replica");
-    item.replicas.swap(0, at);
+    let position = item.replicas.iter().position(|&broker| broker == leader);
+    item.replicas.swap(0, position.expect("a leader has a replica"));
 }

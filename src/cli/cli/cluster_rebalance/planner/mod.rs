@@ -29,8 +29,8 @@ pub struct Broker {
 pub enum Role {
     /// It gives and takes replicas.
     Open,
-    /// It only gives replicas. Controllers of Kafka 4.4 refuse every reassignment that names it, so
-    /// a partition that stays on it is not changed.
+    /// It only gives replicas. Controllers of Kafka 4.4 refuse every reassignment that names a
+    /// cordoned broker, so a partition that stays on such a broker is not changed.
     Cordoned,
     /// It loses all replicas.
     Excluded,
@@ -41,7 +41,7 @@ pub enum Role {
 pub struct Partition {
     /// The size of one replica.
     pub bytes: i64,
-    /// At least one of the brokers, with the preferred leader first.
+    /// The ids of the brokers, with the preferred leader first. There must be at least one.
     pub replicas: Vec<i32>,
     /// Whether it counts towards the loads but must not change.
     pub is_pinned: bool,
@@ -54,82 +54,115 @@ pub fn plan(
     partitions: &[Partition],
     tolerance: u8,
 ) -> Vec<Vec<i32>> {
-    let ids = Vec::from_iter(brokers.keys().copied());
+    let ids: Vec<i32> = brokers.keys().copied().collect();
     let topology = Topology::of(brokers);
-    let total: i128 = partitions.iter().map(|it| i128::from(it.bytes)).sum();
-    let small = SMALL_BYTES.max(mean(total, partitions.len()) / 100);
-    let index = |id: &i32| ids.binary_search(id).expect("the caller lists every replica's broker");
-    let mut items = Vec::from_iter(partitions.iter().enumerate().map(|(at, it)| {
-        let before = Vec::from_iter(it.replicas.iter().map(index));
-        let bytes = Some(i128::from(it.bytes)).filter(|it| small <= *it);
-        let rank = u64_of(at).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        Item { bytes, rank, is_pinned: it.is_pinned, replicas: before.clone(), before }
-    }));
-    let (sized, counted) = items.iter_mut().partition(|it| it.bytes.is_some());
-    replicas::spread(&topology, sized, tolerance);
-    replicas::spread(&topology, counted, 0);
-    items.iter_mut().for_each(Item::restore_order);
+    let mut items = items_of(partitions, &ids);
+
+    // Large partitions are spread by size, and small partitions separately by count.
+    let (large, small) = items.iter_mut().partition(|item| item.bytes.is_some());
+    replicas::spread(&topology, large, tolerance);
+    replicas::spread(&topology, small, 0);
+    for item in &mut items {
+        item.restore_order();
+    }
     leaders::spread(&topology, &mut items, tolerance);
-    items.iter().map(|it| it.replicas.iter().map(|at| ids[*at]).collect()).collect()
+
+    let replica_ids = |item: &Item| item.replicas.iter().map(|&broker| ids[broker]).collect();
+    items.iter().map(replica_ids).collect()
 }
 
-/// The brokers, by their position in the order of ids.
+/// Prepares the partitions for the search. `ids` are the brokers' ids in ascending order.
+fn items_of(partitions: &[Partition], ids: &[i32]) -> Vec<Item> {
+    let total_bytes: i128 = partitions.iter().map(|partition| i128::from(partition.bytes)).sum();
+    let large_bytes_min = SMALL_BYTES.max(mean(total_bytes, partitions.len()) / 100);
+    let index_of = |id| ids.binary_search(id).expect("the caller lists every replica's broker");
+
+    let mut items = Vec::with_capacity(partitions.len());
+    for (position, partition) in partitions.iter().enumerate() {
+        let bytes = i128::from(partition.bytes);
+        let replicas: Vec<usize> = partition.replicas.iter().map(index_of).collect();
+        items.push(Item {
+            bytes: if bytes < large_bytes_min { None } else { Some(bytes) },
+            rank: u64_of(position).wrapping_mul(0x9e37_79b9_7f4a_7c15),
+            is_pinned: partition.is_pinned,
+            original: replicas.clone(),
+            replicas,
+        });
+    }
+    items
+}
+
+/// The brokers. During the search, a broker is named by its index in the order of ids.
 struct Topology {
     roles: Vec<Role>,
-    /// The first broker of each broker's rack.
+    /// The rack of each broker. A rack is named by the index of its first broker.
     racks: Vec<usize>,
 }
 
 impl Topology {
     fn of(brokers: &BTreeMap<i32, Broker>) -> Topology {
-        let racks = brokers.values().enumerate().map(|(at, own)| {
-            brokers.values().position(|it| it.rack.is_some() && it.rack == own.rack).unwrap_or(at)
-        });
-        Topology { roles: brokers.values().map(|it| it.role).collect(), racks: racks.collect() }
+        let mut roles = Vec::new();
+        let mut racks = Vec::new();
+        for (index, broker) in brokers.values().enumerate() {
+            let is_same_rack = |other: &Broker| other.rack.is_some() && other.rack == broker.rack;
+            roles.push(broker.role);
+            racks.push(brokers.values().position(is_same_rack).unwrap_or(index));
+        }
+        Topology { roles, racks }
     }
 
     fn is_open(&self, broker: usize) -> bool {
         self.roles[broker] == Role::Open
     }
 
-    /// How many of the replicas, but for `except`, are in the rack of `broker`.
-    fn sharing(&self, replicas: &[usize], broker: usize, except: usize) -> usize {
-        replicas
-            .iter()
-            .filter(|it| **it != except && self.racks[**it] == self.racks[broker])
-            .count()
+    /// Counts the replicas other than `except` that are in the rack of `broker`.
+    fn replicas_in_rack(&self, replicas: &[usize], broker: usize, except: usize) -> usize {
+        let others = replicas.iter().filter(|&&replica| replica != except);
+        others.filter(|&&replica| self.racks[replica] == self.racks[broker]).count()
     }
 }
 
 /// A partition during the search.
 struct Item {
-    /// `None` if the partition is small.
+    /// The size of one replica, or `None` if the partition is small.
     bytes: Option<i128>,
-    /// A Fibonacci hash of its position. In this order every prefix has each topic in proportion,
-    /// so a new broker gets a part of every topic and not all of the first.
+    /// A Fibonacci hash of the partition's position in the input. In this order every prefix has
+    /// each topic in proportion, so a new broker gets a part of every topic and not all of one.
     rank: u64,
     is_pinned: bool,
-    before: Vec<usize>,
+    /// The replicas before the search.
+    original: Vec<usize>,
+    /// The replicas as planned so far, with the preferred leader first.
     replicas: Vec<usize>,
 }
 
 impl Item {
+    /// The load that one replica puts on its broker. Small partitions are only counted.
     fn weight(&self) -> i128 {
         self.bytes.unwrap_or(1)
     }
 
+    fn bytes_or_zero(&self) -> i128 {
+        self.bytes.unwrap_or(0)
+    }
+
+    fn leader(&self) -> usize {
+        self.replicas[0]
+    }
+
     /// Gives a broker that has left the list and come back its old position.
     fn restore_order(&mut self) {
-        for (old, broker) in self.before.iter().enumerate() {
-            if let Some(now) = self.replicas.iter().position(|it| it == broker) {
-                self.replicas.swap(old, now);
+        for (old_position, broker) in self.original.iter().enumerate() {
+            if let Some(position) = self.replicas.iter().position(|replica| replica == broker) {
+                self.replicas.swap(old_position, position);
             }
         }
     }
 }
 
-/// When load is worth shifting between two brokers. The search goes further than it takes to start
-/// it, so that partitions which grow a little don't start the next one.
+/// The condition under which load is shifted between two brokers. A search that has started evens
+/// out smaller differences than it takes to start one. So partitions that grow a little do not
+/// start the next search.
 #[derive(Clone, Copy)]
 enum Threshold {
     /// The loads differ by more than this percentage.
@@ -141,15 +174,16 @@ enum Threshold {
 }
 
 impl Threshold {
-    /// The most that may go from a broker with the load `from` to one with `to`. It is well below
-    /// their difference, or much would be copied only to have the two trade places.
-    fn shift_max(self, from: i128, to: i128) -> i128 {
-        let gap = from - to;
+    /// Returns the most load that may go from one broker to another. It is well below the gap
+    /// between their loads, or much would be copied only to have the two brokers trade places.
+    fn shift_max(self, from_load: i128, to_load: i128) -> i128 {
+        let gap = from_load - to_load;
+        let exceeds = |gap: i128, percent: u8| gap * 100 > from_load * i128::from(percent);
         match self {
-            Threshold::Start(percent) if from * i128::from(percent) < gap * 100 => gap * 2 / 3,
-            Threshold::Continue(percent) if from * i128::from(percent) < gap * 200 => gap * 4 / 5,
-            Threshold::Mean(mean) => (from - mean - 1).min(mean - to),
+            Threshold::Start(percent) if exceeds(gap, percent) => gap * 2 / 3,
+            Threshold::Continue(percent) if exceeds(2 * gap, percent) => gap * 4 / 5,
             Threshold::Start(_) | Threshold::Continue(_) => 0,
+            Threshold::Mean(mean) => (from_load - mean - 1).min(mean - to_load),
         }
     }
 }

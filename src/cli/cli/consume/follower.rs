@@ -1,8 +1,8 @@
-//! Reading partitions from their leaders, each leader by a task of its own.
+//! Reads partitions from their leaders, with one task for each leader.
 //!
-//! A task asks one leader for all of its partitions with one request at a time and hands batches on
-//! through a bounded channel. When a leader changes or goes away the task ends and gives its
-//! partitions back, to be asked for elsewhere.
+//! A task fetches all partitions of its leader, one request at a time, and passes the batches on
+//! through a bounded channel. When the leader changes or goes away, the task ends and returns its
+//! partitions, so that their new leaders can be looked up.
 
 use std::collections::BTreeMap;
 
@@ -15,15 +15,15 @@ use crate::client::{
     Isolation, last_offset,
 };
 
-/// Bytes of one partition in one response, but for a first batch that is larger.
+/// The limit for one partition in one response. Only a first batch may exceed it.
 const PARTITION_BYTES_MAX: i32 = 4 << 20;
-/// How long a leader waits for new records before it answers that there are none.
+/// The time for which a leader waits for new records before it sends an empty response.
 const WAIT_MAX_MS: i32 = 500;
 
-/// What is read, and how.
+/// The topics that are read, and the isolation level.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct ReadScope {
-    /// What a cursor's `topic` counts in.
+    /// [`Cursor::topic`] is an index into this list.
     pub topics: Vec<String>,
     pub isolation: Isolation,
 }
@@ -34,15 +34,15 @@ impl ReadScope {
     }
 }
 
-/// Where reading a partition stands.
+/// The range of offsets that remains to be read in one partition.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Cursor {
-    /// Which of the topics that are read.
+    /// The topic's index in [`ReadScope::topics`].
     pub topic: usize,
     pub partition: i32,
     /// The next offset to be read.
     pub next: i64,
-    /// Where reading ends; without one it goes on for ever.
+    /// The first offset that is not read. Without an end, reading goes on for ever.
     pub end: Option<i64>,
 }
 
@@ -55,58 +55,61 @@ impl Cursor {
 /// Batches of one partition.
 #[derive(Debug)]
 pub(super) struct Chunk {
-    /// As it was before.
+    /// The cursor as it was before these batches were fetched.
     pub cursor: Cursor,
-    /// First offset behind it.
+    /// The first offset after the batches.
     pub next: i64,
-    /// Transactions among them that were aborted.
+    /// The aborted transactions that have records in the batches.
     pub aborted: Vec<AbortedTransaction>,
     pub records: Bytes,
 }
 
-/// What a task leaves behind.
-pub(super) struct Left {
-    /// Partitions that aren't done.
+/// The partitions that a task has not read to their end, or that no task could be started for.
+pub(super) struct Unfinished {
     pub cursors: Vec<Cursor>,
-    /// Why they aren't.
+    /// The error that has stopped the reading.
     pub error: Option<ClientError>,
-    /// Whether the leader had served them all before, if only with empty responses.
+    /// Whether a fetch had succeeded for all of the partitions before, even if without records.
     pub was_served: bool,
 }
 
 /// Reads until all cursors are done, the receiver is gone, or something fails.
 pub(super) async fn follow(
     connection: Connection,
-    source: ReadScope,
+    scope: ReadScope,
     mut cursors: Vec<Cursor>,
     chunks: mpsc::Sender<Chunk>,
-) -> Left {
+) -> Unfinished {
     let mut was_served = false;
     while !cursors.is_empty() && !chunks.is_closed() {
-        if let Err(error) = read_once(&connection, &source, &mut cursors, &chunks).await {
-            return Left { cursors, error: Some(error), was_served };
+        if let Err(error) = read_once(&connection, &scope, &mut cursors, &chunks).await {
+            return Unfinished { cursors, error: Some(error), was_served };
         }
         was_served = true;
         cursors.retain(|cursor| !cursor.is_done());
     }
-    Left { cursors, error: None, was_served }
+    Unfinished { cursors, error: None, was_served }
 }
 
-/// A partition that fails does not keep the others of the response from being read.
+/// Fetches once, and sends a chunk for each partition with new records. A retriable error of one
+/// partition does not keep the other partitions of the response from being read.
 async fn read_once(
     connection: &Connection,
-    source: &ReadScope,
+    scope: &ReadScope,
     cursors: &mut [Cursor],
     chunks: &mpsc::Sender<Chunk>,
 ) -> Result<(), ClientError> {
     let mut outcome = Ok(());
-    for one in fetch(connection, source, cursors).await? {
-        let is_of = |cursor: &Cursor| {
-            cursor.partition == one.partition && source.topics[cursor.topic] == *one.topic
-        };
-        let Some(cursor) = cursors.iter_mut().find(|cursor| is_of(cursor)) else { continue };
-        match advance(cursor, one) {
-            Ok(Some(chunk)) => drop(chunks.send(chunk).await),
+    for fetched in fetch(connection, scope, cursors).await? {
+        let cursor = cursors.iter_mut().find(|cursor| {
+            cursor.partition == fetched.partition && scope.topics[cursor.topic] == *fetched.topic
+        });
+        let Some(cursor) = cursor else { continue };
+        match advance(cursor, fetched) {
+            Ok(Some(chunk)) => {
+                // If the receiver is gone, the caller notices that before the next fetch.
+                let _ = chunks.send(chunk).await;
+            }
             Ok(None) => {}
             Err(error) if error.is_retriable() => outcome = Err(error),
             Err(error) => return Err(error),
@@ -117,32 +120,32 @@ async fn read_once(
 
 async fn fetch(
     connection: &Connection,
-    source: &ReadScope,
+    scope: &ReadScope,
     cursors: &[Cursor],
 ) -> Result<Vec<Fetched>, ClientError> {
     let from: Vec<_> = cursors
         .iter()
         .map(|cursor| FetchFrom {
-            topic: source.topics[cursor.topic].clone(),
+            topic: scope.topics[cursor.topic].clone(),
             partition: cursor.partition,
             offset: cursor.next,
             bytes_max: PARTITION_BYTES_MAX,
         })
         .collect();
-    let isolation = source.isolation;
+    let isolation = scope.isolation;
     let limits = FetchLimits { wait_max_ms: WAIT_MAX_MS, isolation, ..FetchLimits::default() };
     connection.fetch(&from, limits).await
 }
 
-/// Moves the cursor behind what came.
+/// Moves the cursor past the fetched batches. Returns them as a chunk if they have new offsets.
 fn advance(cursor: &mut Cursor, fetched: Fetched) -> Result<Option<Chunk>, ClientError> {
     fetched.check()?;
     let before = *cursor;
     for batch in Batches::new(&fetched.records) {
         let (header, _) = batch.map_err(|error| {
             let partition = cursor.partition;
-            let at = cursor.next;
-            ClientError::Argument(format!("partition {partition} after offset {at}: {error}"))
+            let offset = cursor.next;
+            ClientError::Argument(format!("partition {partition} after offset {offset}: {error}"))
         })?;
         cursor.next = cursor.next.max(last_offset(&header).saturating_add(1));
     }
@@ -151,34 +154,36 @@ fn advance(cursor: &mut Cursor, fetched: Fetched) -> Result<Option<Chunk>, Clien
     Ok(has_more.then_some(Chunk { cursor: before, next: cursor.next, aborted, records }))
 }
 
-/// The leaders of these partitions, with those that each leads; and the partitions whose leader
-/// can't be reached.
-pub(super) async fn by_leader(
+/// Returns a connection to each leader, with the cursors of the partitions that it leads. The
+/// second result has the partitions whose leader cannot be reached.
+pub(super) async fn group_by_leader(
     client: &Client,
     topics: &[String],
     cursors: &[Cursor],
-) -> (Vec<(Connection, Vec<Cursor>)>, Left) {
-    let mut left = Left { cursors: Vec::new(), error: None, was_served: false };
-    let mut addresses = BTreeMap::<String, Vec<Cursor>>::new();
+) -> (Vec<(Connection, Vec<Cursor>)>, Unfinished) {
+    let mut unreachable = Unfinished { cursors: Vec::new(), error: None, was_served: false };
+    let mut cursors_by_address = BTreeMap::<String, Vec<Cursor>>::new();
     for cursor in cursors {
         match client.leader_address(&topics[cursor.topic], cursor.partition).await {
-            Ok(address) => addresses.entry(address).or_default().push(*cursor),
-            Err(error) => left.add(&[*cursor], error),
+            Ok(address) => cursors_by_address.entry(address).or_default().push(*cursor),
+            Err(error) => unreachable.add(&[*cursor], error),
         }
     }
-    let mut groups = Vec::new();
-    for (address, own) in addresses {
+
+    let mut leaders = Vec::new();
+    for (address, leader_cursors) in cursors_by_address {
         match client.connection_to(&address).await {
-            Ok(connection) => groups.push((connection, own)),
-            Err(error) => left.add(&own, error),
+            Ok(connection) => leaders.push((connection, leader_cursors)),
+            Err(error) => unreachable.add(&leader_cursors, error),
         }
     }
-    (groups, left)
+    (leaders, unreachable)
 }
 
-impl Left {
+impl Unfinished {
     fn add(&mut self, cursors: &[Cursor], error: ClientError) {
         self.cursors.extend(cursors);
+        // The first error that is not retriable is kept, because it has to end the reading.
         if self.error.as_ref().is_none_or(ClientError::is_retriable) {
             self.error = Some(error);
         }

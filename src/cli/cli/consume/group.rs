@@ -1,8 +1,8 @@
-//! `uringlog consume --group`: reads what the group's leader hands out and commits what was
-//! printed.
+//! `uringlog consume --group`: prints the partitions that the group assigns, and commits offsets.
 //!
-//! What is committed was printed, and let go of, before: whoever takes over prints nothing less.
-//! Ctrl-C commits and leaves, so that the others get the partitions at once.
+//! A record is committed only after it has been printed and flushed, so a member that takes over
+//! misses no record. Ctrl-C commits and leaves, so that the other members get the partitions at
+//! once.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -15,7 +15,7 @@ use super::follower::{Chunk, Cursor, ReadScope};
 use super::print::Printer;
 use super::printing::Printing;
 use super::reading::Reading;
-use super::{ConsumeOptions, GroupOptions, latest, start_one};
+use super::{ConsumeOptions, GroupOptions, initial_cursor, readable_ends};
 use crate::cli::command::{CommandError, Interrupt};
 use crate::cli::group::lag;
 use crate::cli::misspelt;
@@ -27,98 +27,113 @@ use crate::client::{Client, ClientError, Committed, TopicPartition, timestamp};
 use crate::query::bounds::end_offset;
 use crate::query::time::now_ms;
 
-/// Pause between commits, as in Kafka's consumer.
-const COMMIT_PAUSE: Duration = Duration::from_secs(5);
-/// How long one that wants no more than is there waits for others to let go of partitions.
-const NOTHING_PAUSE: Duration = Duration::from_secs(7);
-/// How long a rebalance or the end waits for a record that the output does not take. Such a record
-/// is not committed, so the partition's next reader prints it too.
+/// The interval between commits, as in Kafka's consumer.
+const COMMIT_INTERVAL: Duration = Duration::from_secs(5);
+/// Without `--follow`, the time for which a member without partitions waits for other members to
+/// give some up.
+const ASSIGNMENT_WAIT_MAX: Duration = Duration::from_secs(7);
+/// The time for which a rebalance or the command's end waits for a record that the output does not
+/// take. Such a record is not committed, so the partition's next reader prints it too.
 const RECORD_WAIT_MAX: Duration = Duration::from_secs(5);
-/// How long the last commit is tried while the group rebalances, and the pause between the tries.
+/// While the group rebalances, the last commit is retried for this long, with the pause below.
 const LAST_COMMIT_WAIT_MAX: Duration = Duration::from_secs(30);
 const LAST_COMMIT_PAUSE: Duration = Duration::from_millis(100);
 
 const UNCOMMITTED: &str = "the group has refused the commit of the last records that were printed";
 
-/// What the command was given.
-pub(super) struct Own<'a> {
+/// The command's client and options.
+pub(super) struct Context<'a> {
     pub client: Client,
     pub options: &'a ConsumeOptions,
     pub group: &'a GroupOptions,
 }
 
-/// Where the reader of a group stands.
+/// A group member's progress in fetching, printing and committing.
 struct Reader<'a, W> {
-    own: Own<'a>,
-    /// Fetches records. A Fetch that waits for more holds up every response behind it, so questions
-    /// have connections of their own, those of `own`.
+    context: Context<'a>,
+    /// The client that fetches records. A Fetch that waits for records holds up every later
+    /// response on its connection, so all other requests use the client of `context`.
     fetching: Client,
     reading: Option<Reading>,
     printing: Printing<W>,
-    /// First offset that wasn't printed, of each partition; and what the group knows of it.
     positions: BTreeMap<TopicPartition, Position>,
-    /// When to stop for want of partitions.
-    nothing_until: Option<Instant>,
+    /// The time at which the command ends if the member still has no partitions.
+    idle_deadline: Option<Instant>,
 }
 
+/// The member's position in one of its partitions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Position {
+    /// The first offset that has not been printed.
     next: i64,
+    /// The offset that the group has stored.
     committed: Option<i64>,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Commit {
+    Accepted,
+    /// The group is rebalancing, or has gone on without the member.
+    Refused,
+}
+
 pub(super) async fn run<W: Write + Send + 'static>(
-    own: Own<'_>,
+    context: Context<'_>,
     printer: Printer<W>,
     mut interrupt: Interrupt,
 ) -> Result<(), CommandError> {
-    for topic in &own.options.topics {
-        topic::find(&own.client, topic).await?;
+    for topic in &context.options.topics {
+        topic::find(&context.client, topic).await?;
     }
-    super::hints::say_if_no_coordinator(&own.client, &own.group.id).await;
+    super::hints::say_if_no_coordinator(&context.client, &context.group.id).await;
     if Term::stderr().is_term() {
-        announce(&own.client, &own.group.id).await;
+        announce(&context.client, &context.group.id).await;
     }
-    let mut member_options = MemberOptions::new(&own.group.id, &own.options.topics);
-    member_options.instance.clone_from(&own.group.instance);
-    member_options.protocol.clone_from(&own.group.protocol);
-    let fetching = own.client.sibling(own.client.options().clone()).await?;
-    let committing = own.client.sibling(own.client.options().clone()).await?;
+
+    let mut member_options = MemberOptions::new(&context.group.id, &context.options.topics);
+    member_options.instance.clone_from(&context.group.instance);
+    member_options.protocol.clone_from(&context.group.protocol);
+    let fetching = context.client.sibling(context.client.options().clone()).await?;
+    let committing = context.client.sibling(context.client.options().clone()).await?;
     let mut member = Member::start_with(committing, member_options).await?;
     let mut reader = Reader {
-        own,
+        context,
         fetching,
         reading: None,
         printing: Printing::new(printer),
         positions: BTreeMap::new(),
-        nothing_until: None,
+        idle_deadline: None,
     };
-    let read = tokio::select! {
-        read = reader.read(&mut member) => read,
+    let read_result = tokio::select! {
+        result = reader.read(&mut member) => result,
         () = interrupt.wait() => Ok(()),
     };
-    // What can't be printed isn't committed.
-    let committed = match (&read, reader.stop_printing().await) {
-        (Ok(()), Ok(())) => reader.commit_last(&mut member).await,
-        (Ok(()), Err(error)) => Err(error),
-        (Err(_), _) => Ok(()),
-    };
-    let shown = match committed {
-        Ok(()) => reader.show_lag().await,
-        Err(error) => Err(error),
-    };
-    let left = member.leave().await;
-    if let Err(error) = read {
-        return Err(advised(&reader.own, error).await);
+
+    // After a failure to read or print, nothing more is committed. The member leaves in any case.
+    let stop_result = reader.stop_printing().await;
+    let mut finish_result = Ok(());
+    if read_result.is_ok() {
+        finish_result = match stop_result {
+            Ok(()) => reader.commit_last(&mut member).await,
+            Err(error) => Err(error),
+        };
     }
-    shown?;
-    Ok(left?)
+    if finish_result.is_ok() {
+        finish_result = reader.show_lag().await;
+    }
+    let leave_result = member.leave().await;
+
+    if let Err(error) = read_result {
+        return Err(with_share_group_advice(&reader.context, error).await);
+    }
+    finish_result?;
+    Ok(leave_result?)
 }
 
-/// A share group's id is refused with codes whose usual advice would mislead.
-async fn advised(own: &Own<'_>, error: CommandError) -> CommandError {
+/// A broker refuses a share group's id with codes whose usual advice would mislead.
+async fn with_share_group_advice(context: &Context<'_>, error: CommandError) -> CommandError {
     let CommandError::Client(error @ ClientError::Refused { .. }) = error else { return error };
-    match own.client.describe_group(&own.group.id).await {
+    match context.client.describe_group(&context.group.id).await {
         Ok(Some(group)) if group.is_share() => {
             let advice = "this is a share group; read it with --share instead of --group";
             CommandError::Advised { error, advice: advice.to_owned() }
@@ -127,40 +142,43 @@ async fn advised(own: &Own<'_>, error: CommandError) -> CommandError {
     }
 }
 
-/// A broker keeps the first member waiting for others, which looks like a hang.
+/// Says that the member is joining. A broker keeps a group's first member waiting for others, which
+/// would otherwise look like a hang.
 async fn announce(client: &Client, group: &str) {
-    let (new, hint) = match client.describe_group(group).await {
-        Ok(None) => ("new ", misspelt::group_hint(client, group).await),
-        Ok(Some(_)) | Err(_) => ("", String::new()),
-    };
-    say(&format!("joining {new}group {group}, which can take a few seconds{hint}"));
+    let is_new = matches!(client.describe_group(group).await, Ok(None));
+    if is_new {
+        let hint = misspelt::group_hint(client, group).await;
+        say(&format!("joining new group {group}, which can take a few seconds{hint}"));
+    } else {
+        say(&format!("joining group {group}, which can take a few seconds"));
+    }
 }
 
 impl<W: Write + Send + 'static> Reader<'_, W> {
-    /// Reads until the ends, the count, or for ever.
+    /// Prints records until `--count` is reached or, without `--follow`, the partitions end.
     async fn read(&mut self, member: &mut Member) -> Result<(), CommandError> {
-        let mut due = Instant::now() + COMMIT_PAUSE;
+        let mut next_commit = Instant::now() + COMMIT_INTERVAL;
         while !self.printing.is_complete() {
-            let nothing_until = self.nothing_until;
+            let idle_deadline = self.idle_deadline;
             let is_busy = self.printing.is_busy();
             tokio::select! {
                 biased;
-                happening = member.next() => self.act(happening, member).await?,
-                () = tokio::time::sleep_until(due) => {
+                happening = member.next() => self.handle(happening, member).await?,
+                () = tokio::time::sleep_until(next_commit) => {
                     self.commit(member).await?;
                     self.show_lag().await?;
-                    due = Instant::now() + COMMIT_PAUSE;
+                    next_commit = Instant::now() + COMMIT_INTERVAL;
                 }
                 printed = self.printing.finish(), if is_busy => {
                     printed?;
                     self.note_printed();
                 }
-                chunk = next(&mut self.reading), if !is_busy => match chunk? {
+                chunk = next_chunk(&mut self.reading), if !is_busy => match chunk? {
                     Some(chunk) => self.print(chunk),
-                    None if self.own.options.follow => self.reading = None,
+                    None if self.context.options.follow => self.reading = None,
                     None => return Ok(()),
                 },
-                () = at(nothing_until), if !is_busy => return Ok(()),
+                () = wait_until(idle_deadline), if !is_busy => return Ok(()),
             }
         }
         Ok(())
@@ -175,13 +193,15 @@ impl<W: Write + Send + 'static> Reader<'_, W> {
     }
 
     fn position_of(&mut self, Cursor { topic, partition, .. }: Cursor) -> Option<&mut Position> {
-        self.positions.get_mut(&TopicPartition::new(&self.own.options.topics[topic], partition))
+        self.positions.get_mut(&TopicPartition::new(&self.context.options.topics[topic], partition))
     }
 
     /// Moves a position past the records that have been written out.
     fn note_printed(&mut self) {
         let Some((cursor, printed)) = self.printing.printed() else { return };
-        if let Some(position) = self.position_of(cursor).filter(|it| printed.contains(&it.next)) {
+        if let Some(position) = self.position_of(cursor)
+            && printed.contains(&position.next)
+        {
             position.next = printed.end;
         }
     }
@@ -190,23 +210,26 @@ impl<W: Write + Send + 'static> Reader<'_, W> {
     async fn stop_printing(&mut self) -> Result<(), CommandError> {
         self.reading = None;
         self.printing.cancel();
-        tokio::time::timeout(RECORD_WAIT_MAX, self.printing.finish()).await.unwrap_or(Ok(()))?;
+        if let Ok(result) = tokio::time::timeout(RECORD_WAIT_MAX, self.printing.finish()).await {
+            result?;
+        }
         self.note_printed();
         Ok(())
     }
 
-    async fn act(&mut self, happening: Happening, member: &Member) -> Result<(), CommandError> {
+    async fn handle(&mut self, happening: Happening, member: &Member) -> Result<(), CommandError> {
         self.stop_printing().await?;
         match happening {
-            Happening::Assigned(assigned) => self.begin(&assigned).await,
-            Happening::Revoked(partitions, done) => {
-                if !self.commit(member).await? {
+            Happening::Assigned(assigned) => self.start_reading(&assigned).await,
+            Happening::Revoked(partitions, guard) => {
+                if self.commit(member).await? == Commit::Refused {
                     say(&format!("{UNCOMMITTED}; their partitions' next readers print them again"));
                 }
-                for one in partitions {
-                    self.positions.remove(&one);
+                for partition in partitions {
+                    self.positions.remove(&partition);
                 }
-                drop(done);
+                // The member gives the partitions up only when the guard is dropped.
+                drop(guard);
                 Ok(())
             }
             Happening::Lost => {
@@ -218,139 +241,170 @@ impl<W: Write + Send + 'static> Reader<'_, W> {
         }
     }
 
-    /// Goes on with what it has, and begins with what is new where the group is.
-    async fn begin(&mut self, assigned: &[TopicPartition]) -> Result<(), CommandError> {
-        self.positions.retain(|at, _| assigned.contains(at));
-        let is_new = |one: &&TopicPartition| !self.positions.contains_key(one);
-        let new: Vec<TopicPartition> = assigned.iter().filter(is_new).cloned().collect();
-        let committed = self.own.client.committed_offsets_of(&self.own.group.id, &new).await?;
-        for at in &new {
-            let known = committed.iter().find(|one| one.at == *at).map(|one| one.offset);
-            let Some(next) = self.first(at, known).await? else { continue };
-            self.positions.insert(at.clone(), Position { next, committed: known });
+    /// Starts to fetch a new assignment. A partition that the member already had continues at the
+    /// member's position, and a new partition starts at the group's committed offset.
+    async fn start_reading(&mut self, assigned: &[TopicPartition]) -> Result<(), CommandError> {
+        let client = &self.context.client;
+        let options = self.context.options;
+        self.positions.retain(|partition, _| assigned.contains(partition));
+
+        let is_new = |partition: &&TopicPartition| !self.positions.contains_key(partition);
+        let new_partitions: Vec<TopicPartition> = assigned.iter().filter(is_new).cloned().collect();
+        let commits = client.committed_offsets_of(&self.context.group.id, &new_partitions).await?;
+        for partition in new_partitions {
+            let commit = commits.iter().find(|commit| commit.at == partition);
+            let committed = commit.map(|commit| commit.offset);
+            if let Some(next) = self.first_offset(&partition, committed).await? {
+                self.positions.insert(partition, Position { next, committed });
+            }
         }
-        let ends = latest(&self.own.client, self.own.options, assigned).await?;
-        let options = self.own.options;
-        let cursors = self.positions.iter().filter_map(|(at, position)| {
-            let topic = options.place(at)?;
-            let partition = at.partition;
-            let end = ends.get(at).and_then(|it| end_offset(options.until, options.follow, *it));
-            Some(Cursor { topic, partition, next: position.next, end })
-        });
-        let cursors: Vec<Cursor> = cursors.collect();
-        let waits = assigned.is_empty() && !self.own.options.follow;
-        self.nothing_until = waits.then(|| Instant::now() + NOTHING_PAUSE);
-        let reads = !assigned.is_empty();
-        let client = self.fetching.clone();
-        let source = ReadScope::of(options);
-        self.reading = reads.then(|| Reading::start(client, source, cursors));
+
+        let ends = readable_ends(client, options, assigned).await?;
+        let mut cursors = Vec::new();
+        for (partition, position) in &self.positions {
+            let Some(topic) = options.topic_index(partition) else { continue };
+            let readable_end = ends.get(partition).copied();
+            let end = readable_end.and_then(|end| end_offset(options.until, options.follow, end));
+            cursors.push(Cursor {
+                topic,
+                partition: partition.partition,
+                next: position.next,
+                end,
+            });
+        }
+
+        self.idle_deadline = None;
+        self.reading = None;
+        if !assigned.is_empty() {
+            let scope = ReadScope::of(options);
+            self.reading = Some(Reading::start(self.fetching.clone(), scope, cursors));
+        } else if !options.follow {
+            self.idle_deadline = Some(Instant::now() + ASSIGNMENT_WAIT_MAX);
+        }
         Ok(())
     }
 
-    /// Where to begin: where the group is, unless that isn't there (any more).
-    async fn first(
+    /// Returns the committed offset if the partition has it, and otherwise the offset of `--from`.
+    async fn first_offset(
         &self,
-        at: &TopicPartition,
-        known: Option<i64>,
+        partition: &TopicPartition,
+        committed: Option<i64>,
     ) -> Result<Option<i64>, CommandError> {
-        let client = &self.own.client;
-        if let Some(known) = known {
-            let find = async |target| client.list_offsets(&at.topic, at.partition, target).await;
-            let earliest = find(timestamp::EARLIEST).await?.offset;
-            let latest = find(timestamp::LATEST).await?.offset;
-            if (earliest..=latest).contains(&known) {
-                return Ok(Some(known));
+        let client = &self.context.client;
+        if let Some(committed) = committed {
+            let TopicPartition { topic, partition: index } = partition;
+            let earliest = client.list_offsets(topic, *index, timestamp::EARLIEST).await?.offset;
+            let latest = client.list_offsets(topic, *index, timestamp::LATEST).await?.offset;
+            if (earliest..=latest).contains(&committed) {
+                return Ok(Some(committed));
             }
-            let TopicPartition { topic, partition } = at;
             say(&format!(
-                "{topic}, partition {partition}: the group is at {known}, the partition has \
+                "{topic}, partition {index}: the group is at {committed}, the partition has \
                  {earliest} to {latest}; beginning as --from says"
             ));
         }
-        Ok(start_one(client, self.own.options, at, now_ms()).await?.map(|found| found.next))
+        let cursor = initial_cursor(client, self.context.options, partition, now_ms()).await?;
+        Ok(cursor.map(|cursor| cursor.next))
     }
 
-    /// Says how far the group is, with the positions of this member, if that is wanted.
+    /// With `--lag`, shows the group's lag together with the positions of this member.
     async fn show_lag(&self) -> Result<(), CommandError> {
-        let Own { client, group, .. } = &self.own;
+        let Context { client, group, .. } = &self.context;
         if !group.shows_lag {
             return Ok(());
         }
-        // It is gone when this member was its last one and has been put out.
-        let Some(found) = client.describe_group(&group.id).await? else { return Ok(()) };
-        let mut lags = lag::lags(client, &found).await?;
-        for one in &mut lags {
-            let at = TopicPartition::new(&one.topic, one.partition);
-            one.position = self.positions.get(&at).map(|it| it.next);
+        // The group is gone if this member was its last one and has been removed.
+        let Some(description) = client.describe_group(&group.id).await? else { return Ok(()) };
+        let mut lags = lag::lags(client, &description).await?;
+        for row in &mut lags {
+            let partition = TopicPartition::new(&row.topic, row.partition);
+            row.position = self.positions.get(&partition).map(|position| position.next);
         }
-        say(lag::table(&[(found, lags)]).render(false, output::width(&Term::stderr())).trim_end());
+
+        let table = lag::table(&[(description, lags)]);
+        let has_colour = false;
+        say(table.render(has_colour, output::width(&Term::stderr())).trim_end());
         Ok(())
     }
 
-    /// Commits what was printed since the last time. Returns `false` if the group has refused
-    /// that because it is being rebalanced, or has gone on without the member.
-    async fn commit(&mut self, member: &Member) -> Result<bool, CommandError> {
+    /// Commits the records that were printed since the last commit.
+    async fn commit(&mut self, member: &Member) -> Result<Commit, CommandError> {
         self.note_printed();
-        let changed = changed(&self.positions);
-        match member.commit(&changed).await {
+        let offsets = uncommitted_offsets(&self.positions);
+        match member.commit(&offsets).await {
             Ok(()) => {
                 for position in self.positions.values_mut() {
                     position.committed = Some(position.next);
                 }
-                Ok(true)
+                Ok(Commit::Accepted)
             }
-            Err(error) if is_passing(&error) => Ok(false),
+            Err(error) if is_membership_change(&error) => Ok(Commit::Refused),
             Err(error) => Err(error.into()),
         }
     }
 
-    /// The commit at the end. It is tried again for as long as the partitions stay the member's.
+    /// Commits at the command's end, and retries for as long as the member keeps its partitions.
     async fn commit_last(&mut self, member: &mut Member) -> Result<(), CommandError> {
         let deadline = Instant::now() + LAST_COMMIT_WAIT_MAX;
         let uncommitted =
             || CommandError::Usage(format!("{UNCOMMITTED}; the next run prints them again"));
-        while !self.commit(member).await? {
-            match tokio::time::timeout(LAST_COMMIT_PAUSE, member.next()).await {
-                Ok(Happening::Failed(error)) => return Err(error.into()),
-                Ok(Happening::Revoked(_, _held)) => {
-                    return self.commit(member).await?.then_some(()).ok_or_else(uncommitted);
+        while self.commit(member).await? == Commit::Refused {
+            let happening = tokio::time::timeout(LAST_COMMIT_PAUSE, member.next()).await.ok();
+            match happening {
+                Some(Happening::Failed(error)) => return Err(error.into()),
+                Some(Happening::Lost) => return Err(uncommitted()),
+                // The partitions are the member's while the guard lives, which allows one more try.
+                Some(Happening::Revoked(_, _guard)) => {
+                    return match self.commit(member).await? {
+                        Commit::Accepted => Ok(()),
+                        Commit::Refused => Err(uncommitted()),
+                    };
                 }
-                Ok(Happening::Assigned(_)) | Err(_) if Instant::now() < deadline => {}
-                Ok(Happening::Lost | Happening::Assigned(_)) | Err(_) => return Err(uncommitted()),
+                Some(Happening::Assigned(_)) | None => {
+                    if deadline <= Instant::now() {
+                        return Err(uncommitted());
+                    }
+                }
             }
         }
         Ok(())
     }
 }
 
-/// Whether a commit was refused for reasons that the member hears of in another way.
-fn is_passing(error: &ClientError) -> bool {
+/// Whether a commit was refused because of a rebalance or a lost membership. The member learns of
+/// both through a [`Happening`] too.
+fn is_membership_change(error: &ClientError) -> bool {
     let code = error.wire_code().unwrap_or(0);
     matches!(verdict(code), Reaction::Rejoin | Reaction::Lost | Reaction::Forgotten)
 }
 
-fn changed(positions: &BTreeMap<TopicPartition, Position>) -> Vec<Committed> {
-    let changed = positions.iter().filter(|(_, one)| one.committed != Some(one.next));
-    let committed = changed.map(|(at, one)| Committed {
-        at: at.clone(),
-        offset: one.next,
-        leader_epoch: -1,
-        metadata: String::new(),
-    });
-    committed.collect()
+fn uncommitted_offsets(positions: &BTreeMap<TopicPartition, Position>) -> Vec<Committed> {
+    let mut offsets = Vec::new();
+    for (partition, position) in positions {
+        if position.committed != Some(position.next) {
+            offsets.push(Committed {
+                at: partition.clone(),
+                offset: position.next,
+                leader_epoch: -1,
+                metadata: String::new(),
+            });
+        }
+    }
+    offsets
 }
 
-/// The next chunk; never, when nothing is read.
-async fn next(reading: &mut Option<Reading>) -> Result<Option<Chunk>, ClientError> {
+/// Waits for the next chunk, or for ever if nothing is being read.
+async fn next_chunk(reading: &mut Option<Reading>) -> Result<Option<Chunk>, ClientError> {
     match reading {
         Some(reading) => reading.next().await,
         None => std::future::pending().await,
     }
 }
 
-async fn at(time: Option<Instant>) {
-    match time {
-        Some(time) => tokio::time::sleep_until(time).await,
+/// Waits until the deadline, or for ever if there is none.
+async fn wait_until(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => tokio::time::sleep_until(deadline).await,
         None => std::future::pending().await,
     }
 }
@@ -367,8 +421,10 @@ mod tests {
             (at("b"), Position { next: 6, committed: Some(5) }),
             (at("c"), Position { next: 0, committed: None }),
         ]);
-        let found: Vec<_> =
-            changed(&positions).into_iter().map(|one| (one.at.topic, one.offset)).collect();
+        let found: Vec<_> = uncommitted_offsets(&positions)
+            .into_iter()
+            .map(|commit| (commit.at.topic, commit.offset))
+            .collect();
         assert_eq!(found, [("b".to_owned(), 6), ("c".to_owned(), 0)]);
     }
 
@@ -376,10 +432,14 @@ mod tests {
     fn refusals_that_pass() {
         let refused =
             |code| ClientError::Refused { what: String::new(), code, message: String::new() };
-        assert!(is_passing(&refused(27)) && is_passing(&refused(22)) && is_passing(&refused(25)));
+        assert!(
+            is_membership_change(&refused(27))
+                && is_membership_change(&refused(22))
+                && is_membership_change(&refused(25))
+        );
         // A consumer's epoch that has moved on.
-        assert!(is_passing(&refused(110)) && is_passing(&refused(113)));
-        assert!(!is_passing(&refused(30)));
-        assert!(!is_passing(&ClientError::Argument(String::new())));
+        assert!(is_membership_change(&refused(110)) && is_membership_change(&refused(113)));
+        assert!(!is_membership_change(&refused(30)));
+        assert!(!is_membership_change(&ClientError::Argument(String::new())));
     }
 }

@@ -6,19 +6,20 @@ use crate::client::{Client, timestamp};
 use crate::query::bounds::unit_hint;
 use crate::query::time::{When, utc};
 
-/// What is odd about the two options themselves.
+/// Returns a hint if the two options look wrong, whatever the topic holds.
 pub(super) fn of_bounds(from: From, until: Option<Until>, now: i64) -> Option<String> {
     if let Some(hint) = unit_hint(Some(from), until) {
         return Some(hint);
     }
     match (from, until) {
         (From::Time(begin), Some(Until::Time(end))) if begin.ms(now) >= end.ms(now) => {
-            let ages = matches!((begin, end), (When::Ago(_), When::Ago(_)));
+            let are_both_ages = matches!((begin, end), (When::Ago(_), When::Ago(_)));
+            let advice =
+                if are_both_ages { "; an age counts back from now, so swap them" } else { "" };
             Some(format!(
-                "--from ({}) is not before --until ({}), so no record fits{}",
+                "--from ({}) is not before --until ({}), so no record fits{advice}",
                 utc(begin.ms(now)),
-                utc(end.ms(now)),
-                if ages { "; an age counts back from now, so swap them" } else { "" }
+                utc(end.ms(now))
             ))
         }
         (From::Offset(begin), Some(Until::Offset(end))) if begin > end => {
@@ -33,19 +34,21 @@ pub(super) fn of_bounds(from: From, until: Option<Until>, now: i64) -> Option<St
     }
 }
 
-/// For times that have selected nothing: which times there are.
-pub(super) async fn of_nothing(
+/// Returns the hint for a time range without records. It names the times that the records do have.
+pub(super) async fn of_empty_time_range(
     client: &Client,
     options: &ConsumeOptions,
     cursors: &[Cursor],
 ) -> Option<String> {
     let mut times = Vec::new();
     for cursor in cursors {
-        // The first record with a time, and the one with the greatest.
+        // Look up the first record that has a timestamp, and the record with the largest timestamp.
         for target in [0, timestamp::MAX] {
             let topic = &options.topics[cursor.topic];
-            let found = client.list_offsets(topic, cursor.partition, target).await.ok()?;
-            times.extend(Some(found.timestamp).filter(|time| *time >= 0));
+            let listed = client.list_offsets(topic, cursor.partition, target).await.ok()?;
+            if listed.timestamp >= 0 {
+                times.push(listed.timestamp);
+            }
         }
     }
     Some(format!(
@@ -55,7 +58,8 @@ pub(super) async fn of_nothing(
     ))
 }
 
-/// A member waits for its coordinator, since the missing brokers may be starting.
+/// Says why the group has no coordinator, if it has none. The member then waits and does not fail,
+/// because the missing brokers may be starting.
 pub(super) async fn say_if_no_coordinator(client: &Client, group: &str) {
     if let Some(why) = client.why_no_coordinator(group).await {
         crate::cli::output::say(&format!("waiting for the coordinator of group {group}: {why}"));

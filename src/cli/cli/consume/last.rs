@@ -9,8 +9,8 @@ use crate::client::{Client, timestamp};
 use crate::query::bounds::is_in_period;
 use crate::query::last::{self, Mark, Tail};
 
-/// Moves cursors that stand at their partitions' ends back by `count` records in all. Records of
-/// the time `before` or later don't count.
+/// Moves cursors that stand at their partitions' ends back by `count` records in all. Records
+/// whose timestamp is `before` or later don't count.
 pub(super) async fn rewind(
     client: &Client,
     options: &ConsumeOptions,
@@ -25,8 +25,9 @@ pub(super) async fn rewind(
         let end = cursor.end.map_or(cursor.next, |end| end.min(cursor.next));
         let mut tail = Tail::new(start..end, count);
         while let Some(range) = tail.step_back() {
-            let range = Cursor { next: range.start, end: Some(range.end), ..*cursor };
-            let mut reading = Reading::start(client.clone(), ReadScope::of(options), vec![range]);
+            let range_cursor = Cursor { next: range.start, end: Some(range.end), ..*cursor };
+            let mut reading =
+                Reading::start(client.clone(), ReadScope::of(options), vec![range_cursor]);
             while let Some(chunk) = reading.next().await? {
                 for_each_record(&chunk, |offset, record| {
                     if is_in_period(record.timestamp.0, None, before) {
@@ -38,8 +39,11 @@ pub(super) async fn rewind(
         }
         tails.push(tail);
     }
-    for (cursor, begin) in cursors.iter_mut().zip(last::begins(tails, count)) {
-        cursor.next = begin.unwrap_or(cursor.next);
+
+    for (cursor, first_offset) in cursors.iter_mut().zip(last::begins(tails, count)) {
+        if let Some(first_offset) = first_offset {
+            cursor.next = first_offset;
+        }
     }
     Ok(())
 }

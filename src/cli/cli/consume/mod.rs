@@ -33,55 +33,55 @@ use crate::client::{Asker, Client, Isolation, TopicPartition, timestamp};
 pub use crate::query::bounds::{From, Start, Until};
 use crate::query::bounds::{end_offset, in_range, offset_hint};
 
-/// What to consume, and how.
+/// The options of `uringlog consume`.
 #[derive(Clone, Debug)]
 pub struct ConsumeOptions {
     /// The server.
     pub server: Bootstrap,
-    /// The topics, each once.
+    /// The topics, without duplicates.
     pub topics: Vec<String>,
-    /// One partition; all of them without one.
+    /// The only partition to read in each topic. Without one, all partitions are read.
     pub partition: Option<i32>,
-    /// Where to begin in each partition.
+    /// The starting point in each partition.
     pub from: From,
-    /// How many records to go back from there, all partitions together.
+    /// The number of records to go back from the starting point, in all partitions together.
     pub last: Option<usize>,
-    /// Where to stop.
+    /// The offset or time at which to stop.
     pub until: Option<Until>,
-    /// How many records to print, all partitions together.
+    /// The number of records to print, in all partitions together.
     pub count: Option<u64>,
-    /// Whether to go on at the end and wait for more.
+    /// Whether to wait for more records at the end.
     pub follow: bool,
-    /// Which records of transactions to print.
+    /// The isolation level, which decides the records of transactions that are printed.
     pub isolation: Isolation,
-    /// How to print a record.
+    /// The form in which a record is printed.
     pub style: Style,
-    /// The group to be a member of.
+    /// The consumer group to join.
     pub group: Option<GroupOptions>,
 }
 
 impl ConsumeOptions {
-    /// Where the partition's topic stands among the topics; nowhere, when it isn't read.
-    fn place(&self, at: &TopicPartition) -> Option<usize> {
-        self.topics.iter().position(|topic| *topic == at.topic)
+    /// Returns the index of the partition's topic in `topics`, or `None` if the topic is not read.
+    fn topic_index(&self, partition: &TopicPartition) -> Option<usize> {
+        self.topics.iter().position(|topic| *topic == partition.topic)
     }
 }
 
-/// How to be a member of a group.
+/// The options of a member of a consumer group.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct GroupOptions {
-    /// The group.
+    /// The group's id.
     pub id: String,
-    /// How members and coordinator speak, and who shares out partitions how.
+    /// The group protocol and the assignor.
     pub protocol: Protocol,
-    /// A name of its own in the group.
+    /// The instance id of a static member.
     pub instance: Option<String>,
-    /// Whether to show how far the group is, on standard error.
+    /// Whether to show the group's lag on standard error.
     pub shows_lag: bool,
 }
 
-/// Runs the command: prints to `out` until the ends that the partitions had when it began (unless
-/// told to follow), until the count is reached, or until SIGINT.
+/// Prints records to `out` until the count is reached or SIGINT arrives. Without `follow`, the
+/// command also stops at the ends that the partitions had when it began.
 ///
 /// # Errors
 /// [`CommandError`].
@@ -97,10 +97,11 @@ pub async fn run(
     }
     let client = options.server.connect().await?;
     let now = time::now_ms();
-    let hint = hints::of_bounds(options.from, options.until, now);
-    output::hint(hint.clone());
+    let bounds_hint = hints::of_bounds(options.from, options.until, now);
+    output::hint(bounds_hint.clone());
+
     let since = match options.from {
-        // A group must not commit past records that it hasn't printed.
+        // A group's member skips no older records, since it must commit only what it has printed.
         From::Time(when) if options.group.is_none() => Some(when.ms(now)),
         From::Time(_) | From::Earliest | From::Latest | From::Offset(_) => None,
     };
@@ -108,28 +109,36 @@ pub async fn run(
         Some(Until::Time(when)) => Some(when.ms(now)),
         Some(Until::Offset(_)) | None => None,
     };
-    let left = options.count.unwrap_or(u64::MAX);
-    let topics = options.topics.clone();
-    let style = options.style.clone();
-    let mut printer = Printer { topics, style, left, since, before, out };
+    let records_max = options.count.unwrap_or(u64::MAX);
+    let mut printer = Printer {
+        topics: options.topics.clone(),
+        style: options.style.clone(),
+        remaining: records_max,
+        since,
+        before,
+        out,
+    };
     if let Some(group) = &options.group {
-        let own = group::Own { client, options, group };
-        return group::run(own, printer, interrupt).await;
+        let context = group::Context { client, options, group };
+        return group::run(context, printer, interrupt).await;
     }
+
     let cursors = tokio::select! {
-        cursors = start(&client, options, now, before) => cursors?,
+        cursors = initial_cursors(&client, options, now, before) => cursors?,
         () = interrupt.wait() => return Ok(()),
     };
     let mut reading = Reading::start(client.clone(), ReadScope::of(options), cursors.clone());
-    let consumed = tokio::select! {
+    let outcome = tokio::select! {
         result = consume(&mut reading, &mut printer) => result,
         () = interrupt.wait() => Ok(()),
     };
     printer.flush()?;
-    consumed?;
-    let is_by_time = (since.is_some() || before.is_some()) && !options.follow;
-    if is_by_time && hint.is_none() && left > 0 && printer.left == left {
-        output::hint(hints::of_nothing(&client, options, &cursors).await);
+    outcome?;
+
+    let is_time_range = (since.is_some() || before.is_some()) && !options.follow;
+    let has_found_nothing = records_max > 0 && printer.remaining == records_max;
+    if is_time_range && has_found_nothing && bounds_hint.is_none() {
+        output::hint(hints::of_empty_time_range(&client, options, &cursors).await);
     }
     Ok(())
 }
@@ -138,7 +147,7 @@ async fn consume<W: Write>(
     reading: &mut Reading,
     printer: &mut Printer<W>,
 ) -> Result<(), CommandError> {
-    while printer.left > 0 {
+    while printer.remaining > 0 {
         if reading.is_idle() {
             printer.flush()?;
         }
@@ -148,81 +157,92 @@ async fn consume<W: Write>(
     Ok(())
 }
 
-async fn start(
+/// Returns the range to read in each partition. `before` is the time of `--until`, if it has one.
+async fn initial_cursors(
     client: &Client,
     options: &ConsumeOptions,
     now: i64,
     before: Option<i64>,
 ) -> Result<Vec<Cursor>, CommandError> {
     let mut cursors = Vec::new();
-    for topic in &options.topics {
-        let found = topic::find(client, topic).await?;
-        for at in topic::partitions_of(&found, options.partition)? {
-            cursors.extend(start_one(client, options, &at, now).await?);
+    for name in &options.topics {
+        let metadata = topic::find(client, name).await?;
+        for partition in topic::partitions_of(&metadata, options.partition)? {
+            if let Some(cursor) = initial_cursor(client, options, &partition, now).await? {
+                cursors.push(cursor);
+            }
         }
     }
     if let Some(count) = options.last {
         last::rewind(client, options, &mut cursors, count, before).await?;
     }
+
+    // An `--until` beyond the end of every partition may have been meant as a time.
     if let Some(Until::Offset(offset)) = options.until
-        && cursors.iter().all(|cursor| cursor.end < Some(offset))
+        && cursors.iter().all(|cursor| cursor.end.is_none_or(|end| end < offset))
     {
         output::hint(offset_hint(offset));
     }
     Ok(cursors)
 }
 
-async fn start_one(
+/// Returns the range that `--from` and `--until` select in a partition, if its topic is read.
+async fn initial_cursor(
     client: &Client,
     options: &ConsumeOptions,
-    at: &TopicPartition,
+    partition: &TopicPartition,
     now: i64,
 ) -> Result<Option<Cursor>, CommandError> {
-    let Some(topic) = options.place(at) else { return Ok(None) };
-    let partition = at.partition;
-    let find = async |target| {
-        let found = client.list_offsets(&at.topic, partition, target).await;
-        found.map(|found| found.offset)
+    let Some(topic) = options.topic_index(partition) else { return Ok(None) };
+    let index = partition.partition;
+    let offset_at = async |timestamp| {
+        let response = client.list_offsets(&partition.topic, index, timestamp).await;
+        response.map(|listed| listed.offset)
     };
-    let latest = latest(client, options, std::slice::from_ref(at)).await?[at];
+    let ends = readable_ends(client, options, std::slice::from_ref(partition)).await?;
+    let latest = ends[partition];
+
     let next = match options.from {
-        From::Earliest => find(timestamp::EARLIEST).await?,
+        From::Earliest => offset_at(timestamp::EARLIEST).await?,
         From::Latest => latest,
         From::Offset(offset) => {
-            let found = in_range(offset, partition, find(timestamp::EARLIEST).await?, latest);
-            found.map_err(|why| match offset_hint(offset) {
-                Some(hint) => CommandError::Usage(format!("{why}; {hint}")),
-                None => CommandError::Usage(why.to_string()),
+            let earliest = offset_at(timestamp::EARLIEST).await?;
+            in_range(offset, index, earliest, latest).map_err(|error| {
+                match offset_hint(offset) {
+                    Some(hint) => CommandError::Usage(format!("{error}; {hint}")),
+                    None => CommandError::Usage(error.to_string()),
+                }
             })?
         }
-        From::Time(when) => match find(when.ms(now)).await? {
+        From::Time(when) => match offset_at(when.ms(now)).await? {
             // No record is that young.
             -1 => latest,
             offset => offset,
         },
     };
     let end = end_offset(options.until, options.follow, latest);
-    Ok(Some(Cursor { topic, partition, next, end }))
+    Ok(Some(Cursor { topic, partition: index, next, end }))
 }
 
-/// The ends of partitions for one who reads in this way: high watermarks, or last stable offsets.
-async fn latest(
+/// Returns each partition's high watermark or, under `read_committed`, its last stable offset.
+async fn readable_ends(
     client: &Client,
     options: &ConsumeOptions,
-    wanted: &[TopicPartition],
+    partitions: &[TopicPartition],
 ) -> Result<BTreeMap<TopicPartition, i64>, CommandError> {
     let asker = Asker::of(options.isolation);
-    let found = client.lookup_offsets(wanted, timestamp::LATEST, asker).await?;
-    let ends = found.into_iter().map(|(at, found)| Ok((at, found?.offset)));
-    ends.collect()
+    let mut ends = BTreeMap::new();
+    for (partition, result) in client.lookup_offsets(partitions, timestamp::LATEST, asker).await? {
+        ends.insert(partition, result?.offset);
+    }
+    Ok(ends)
 }
 
-/// The format that puts these before the value.
+/// Returns the format that prints these columns before the value.
 ///
 /// # Panics
-/// Never: its tokens are known.
-pub fn format_with(with: &[With]) -> RecordFormat {
-    let has = |one: With| with.contains(&one) || (with.contains(&With::All) && one != With::Topic);
+/// Never, because the format has only known tokens.
+pub fn format_with(columns: &[With]) -> RecordFormat {
     let tokens = [
         (With::Timestamp, "%U\\t"),
         (With::Topic, "%t\\t"),
@@ -231,8 +251,14 @@ pub fn format_with(with: &[With]) -> RecordFormat {
         (With::Key, "%k\\t"),
         (With::Headers, "%h\\t"),
     ];
-    let wanted = tokens.iter().filter(|(one, _)| has(*one)).map(|(_, token)| *token);
-    let text: String = wanted.chain(["%s\\n"]).collect();
+    let mut text = String::new();
+    for (column, token) in tokens {
+        let is_implied = columns.contains(&With::All) && column != With::Topic;
+        if is_implied || columns.contains(&column) {
+            text += token;
+        }
+    }
+    text += "%s\\n";
     RecordFormat::parse(&text).expect("the tokens above are known")
 }
 

@@ -1,4 +1,4 @@
-//! Printing records.
+//! Decodes fetched batches, and prints their records.
 
 use std::io::Write;
 
@@ -12,13 +12,13 @@ use crate::query::bounds::is_in_period;
 use crate::query::record_json;
 use crate::units::{ByteCount, u64_of};
 
-/// Unpacked size of a batch, against bombs.
+/// The limit for a batch's decompressed size, which protects against decompression bombs.
 const BATCH_BYTES_MAX: ByteCount = ByteCount(256 << 20);
 
-/// How a record is printed.
+/// The form in which a record is printed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Style {
-    /// In tokens.
+    /// According to a format string such as `%k %s\n`.
     Format(RecordFormat),
     /// As a line of JSON.
     Json,
@@ -28,23 +28,23 @@ impl Style {
     pub(super) fn print(
         &self,
         out: &mut impl Write,
-        one: &Located<'_>,
+        record: &Located<'_>,
     ) -> Result<(), CommandError> {
         let written = match self {
-            Style::Format(format) => format.print(out, one),
-            Style::Json => record_json::write_line(out, one),
+            Style::Format(format) => format.print(out, record),
+            Style::Json => record_json::write_line(out, record),
         };
         written.map_err(CommandError::Output)
     }
 }
 
 pub(super) struct Printer<W> {
-    /// What a cursor's `topic` counts in.
+    /// A cursor's `topic` is an index into this list.
     pub topics: Vec<String>,
     pub style: Style,
-    /// Records that may still be printed.
-    pub left: u64,
-    /// Older records are left out: times need not rise with offsets.
+    /// The number of records that may still be printed.
+    pub remaining: u64,
+    /// Older records are left out. They can occur anywhere, since times need not rise with offsets.
     pub since: Option<i64>,
     /// Records of this time or later are left out.
     pub before: Option<i64>,
@@ -56,72 +56,81 @@ impl<W: Write> Printer<W> {
         self.out.flush().map_err(CommandError::Output)
     }
 
-    /// Prints what is wanted of a chunk; returns the first offset behind what was looked at.
+    /// Prints the selected records of a chunk. Returns the first offset that was neither printed
+    /// nor skipped.
     pub(super) fn print(&mut self, chunk: &Chunk) -> Result<i64, CommandError> {
         self.print_while(chunk, |_, _| Ok(true))
     }
 
-    /// Prints like [`Printer::print`], but asks `goes_on` before each record, which gets the output
-    /// and the first offset that was not looked at.
+    /// Prints like [`Printer::print`], but stops when `should_continue` returns false. That
+    /// function is called before each record, with the output and the first unprocessed offset.
     pub(super) fn print_while(
         &mut self,
         chunk: &Chunk,
-        mut goes_on: impl FnMut(&mut W, i64) -> Result<bool, CommandError>,
+        mut should_continue: impl FnMut(&mut W, i64) -> Result<bool, CommandError>,
     ) -> Result<i64, CommandError> {
         let mut position = chunk.cursor.next;
         let mut is_stopped = false;
         for_each_record(chunk, |offset, record| {
-            is_stopped = is_stopped || self.left == 0 || !goes_on(&mut self.out, position)?;
-            if is_stopped {
+            if is_stopped || self.remaining == 0 {
                 return Ok(());
             }
+            if !should_continue(&mut self.out, position)? {
+                is_stopped = true;
+                return Ok(());
+            }
+
+            // A record outside the time range counts as processed too.
             position = offset.saturating_add(1);
             if !is_in_period(record.timestamp.0, self.since, self.before) {
                 return Ok(());
             }
-            self.left -= 1;
+            self.remaining -= 1;
             let topic = &self.topics[chunk.cursor.topic];
             let partition = chunk.cursor.partition;
             self.style.print(&mut self.out, &Located { topic, partition, offset, record })
         })?;
+        if is_stopped || self.remaining == 0 {
+            return Ok(position);
+        }
         // The last batch may reach beyond the end at which printing stops.
-        let end = chunk.cursor.end.map_or(chunk.next, |end| end.min(chunk.next));
-        Ok(if is_stopped || self.left == 0 { position } else { end })
+        Ok(chunk.cursor.end.map_or(chunk.next, |end| end.min(chunk.next)))
     }
 }
 
-/// Calls `each` with the records between the chunk's cursor and its end, and their offsets.
+/// Calls `visit` with the offset and the record, for each record in the range of the chunk's
+/// cursor. Control batches and the batches of aborted transactions are skipped.
 pub(super) fn for_each_record(
     chunk: &Chunk,
-    mut each: impl FnMut(i64, RecordView<'_>) -> Result<(), CommandError>,
+    mut visit: impl FnMut(i64, RecordView<'_>) -> Result<(), CommandError>,
 ) -> Result<(), CommandError> {
     let mut aborted = Aborted::new(&chunk.aborted);
     for batch in Batches::new(&chunk.records) {
-        let (header, bytes) = batch.map_err(|error| wrong(chunk, &error))?;
+        let (header, bytes) = batch.map_err(|error| damage_error(chunk, &error))?;
         if chunk.cursor.end.is_some_and(|end| end <= header.base_offset) {
             break;
         }
         if aborted.is_hidden(&header) {
             continue;
         }
-        check_crc(&header, bytes).map_err(|error| wrong(chunk, &error))?;
+        check_crc(&header, bytes).map_err(|error| damage_error(chunk, &error))?;
         let unpacked = stored::unpack(&header, bytes, BATCH_BYTES_MAX);
-        let (header, payload) = unpacked.map_err(|error| wrong(chunk, &error))?;
+        let (header, payload) = unpacked.map_err(|error| damage_error(chunk, &error))?;
         for record in RecordsIter::new(&header, &payload) {
-            let record = record.map_err(|error| wrong(chunk, &error))?;
+            let record = record.map_err(|error| damage_error(chunk, &error))?;
             let offset = header.base_offset.saturating_add(i64::from(record.offset_delta));
             if chunk.cursor.end.is_some_and(|end| end <= offset) {
                 break;
             }
             if offset >= chunk.cursor.next {
-                each(offset, record)?;
+                visit(offset, record)?;
             }
         }
     }
     Ok(())
 }
 
-fn wrong(chunk: &Chunk, error: &dyn std::fmt::Display) -> CommandError {
+fn damage_error(chunk: &Chunk, error: &dyn std::fmt::Display) -> CommandError {
     let partition = chunk.cursor.partition;
     let next = chunk.cursor.next;
     let bytes = u64_of(chunk.records.len());
@@ -159,9 +168,10 @@ mod tests {
         before: Option<i64>,
     ) -> Result<(String, i64), CommandError> {
         let style = Style::Format(RecordFormat::parse("%o%s ").expect("known tokens"));
-        let left = count.unwrap_or(u64::MAX);
+        let remaining = count.unwrap_or(u64::MAX);
         let topics = vec!["t".to_owned()];
-        let mut printer = Printer { topics, style, left, since: None, before, out: Vec::new() };
+        let mut printer =
+            Printer { topics, style, remaining, since: None, before, out: Vec::new() };
         let position = printer.print(chunk)?;
         Ok((String::from_utf8(printer.out).expect("ASCII"), position))
     }

@@ -23,15 +23,17 @@ pub(super) struct Printing<W> {
     progress: Option<Arc<Progress>>,
 }
 
-/// The printer as the other thread gives it back, and how the chunk went.
+/// The printer as the other thread gives it back, and the result of printing the chunk.
 struct Finished<W> {
     printer: Printer<W>,
     printed: Result<(), CommandError>,
 }
 
+/// The state of one chunk, which both threads share.
 struct Progress {
-    began: Cursor,
-    /// The first offset that has not left the process.
+    /// The chunk's cursor.
+    start: Cursor,
+    /// The first offset that has not been flushed to the output.
     next: AtomicI64,
     is_cancelled: AtomicBool,
 }
@@ -47,14 +49,14 @@ impl<W: Write + Send + 'static> Printing<W> {
 
     /// Whether as many records are printed as were asked for.
     pub(super) fn is_complete(&self) -> bool {
-        self.idle.as_ref().is_some_and(|it| it.left == 0)
+        self.idle.as_ref().is_some_and(|printer| printer.remaining == 0)
     }
 
     pub(super) fn begin(&mut self, chunk: Chunk) {
         let mut printer = self.idle.take().expect("one chunk is printed at a time");
-        let began = chunk.cursor;
+        let start = chunk.cursor;
         let is_cancelled = AtomicBool::new(false);
-        let progress = Arc::new(Progress { began, next: began.next.into(), is_cancelled });
+        let progress = Arc::new(Progress { start, next: start.next.into(), is_cancelled });
         self.progress = Some(progress.clone());
         self.busy = Some(tokio::task::spawn_blocking(move || {
             let printed = print(&mut printer, &chunk, &progress);
@@ -62,14 +64,14 @@ impl<W: Write + Send + 'static> Printing<W> {
         }));
     }
 
-    /// Has the printer stop after the record that it is writing.
+    /// Makes the printer stop after the record that it is writing.
     pub(super) fn cancel(&self) {
         if let Some(progress) = &self.progress {
             progress.is_cancelled.store(true, Ordering::Relaxed);
         }
     }
 
-    /// Waits until the printer is idle. The wait may be given up.
+    /// Waits until the printer is idle. It is cancel safe.
     pub(super) async fn finish(&mut self) -> Result<(), CommandError> {
         let Some(busy) = &mut self.busy else { return Ok(()) };
         let Finished { printer, printed } =
@@ -79,10 +81,10 @@ impl<W: Write + Send + 'static> Printing<W> {
         printed
     }
 
-    /// The partition of the last chunk, and the offsets of it that have been written out.
+    /// Returns the last chunk's cursor, and the range of its offsets that have been flushed.
     pub(super) fn printed(&self) -> Option<(Cursor, Range<i64>)> {
-        let Progress { began, next, .. } = self.progress.as_deref()?;
-        Some((*began, began.next..next.load(Ordering::Relaxed)))
+        let Progress { start, next, .. } = self.progress.as_deref()?;
+        Some((*start, start.next..next.load(Ordering::Relaxed)))
     }
 }
 
@@ -91,11 +93,14 @@ fn print<W: Write>(
     chunk: &Chunk,
     progress: &Progress,
 ) -> Result<(), CommandError> {
-    let publish = |out: &mut W, next| {
+    let flush = |out: &mut W, next: i64| -> Result<(), CommandError> {
         out.flush().map_err(CommandError::Output)?;
         progress.next.store(next, Ordering::Relaxed);
-        Ok(!progress.is_cancelled.load(Ordering::Relaxed))
+        Ok(())
     };
-    let next = printer.print_while(chunk, publish)?;
-    publish(&mut printer.out, next).map(drop)
+    let end = printer.print_while(chunk, |out, next| {
+        flush(out, next)?;
+        Ok(!progress.is_cancelled.load(Ordering::Relaxed))
+    })?;
+    flush(&mut printer.out, end)
 }

@@ -1,4 +1,4 @@
-//! Reading a topic's partitions from wherever they are led, through changes of leaders.
+//! Reads partitions from their leaders, and follows changes of leadership.
 
 use std::time::Duration;
 
@@ -6,59 +6,58 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::follower::{Chunk, Cursor, Left, ReadScope, by_leader, follow};
+use super::follower::{Chunk, Cursor, ReadScope, Unfinished, follow, group_by_leader};
 use crate::client::{Client, ClientError, ClientOptions};
 use crate::sorting::DynSort;
 use crate::wire::error::ErrorCode;
 
-/// Responses that wait to be printed.
+/// The number of fetched chunks that may wait to be printed.
 const CHUNKS_MAX: usize = 4;
 
-/// Reading in flight; it ends when this is dropped.
+/// The tasks that fetch a set of partitions. They end when this is dropped.
 pub(super) struct Reading {
     client: Client,
-    source: ReadScope,
+    scope: ReadScope,
     /// Partitions that no task reads.
     waiting: Vec<Cursor>,
-    tasks: JoinSet<Left>,
+    tasks: JoinSet<Unfinished>,
     sender: mpsc::Sender<Chunk>,
     chunks: mpsc::Receiver<Chunk>,
-    /// When a record last came, or a leader was last known to serve.
-    progress: Instant,
-    /// When the leaders of `waiting` are looked for.
+    /// The last time at which records arrived, or a leader was known to serve its partitions.
+    last_progress: Instant,
+    /// The time at which the leaders of the waiting partitions are looked up.
     next_try: Instant,
 }
 
 impl Reading {
-    pub(super) fn start(client: Client, source: ReadScope, cursors: Vec<Cursor>) -> Reading {
+    pub(super) fn start(client: Client, scope: ReadScope, cursors: Vec<Cursor>) -> Reading {
         let (sender, chunks) = mpsc::channel(CHUNKS_MAX);
         Reading {
             client,
-            source,
-            waiting: cursors.into_iter().filter(|one| !one.is_done()).collect(),
+            scope,
+            waiting: cursors.into_iter().filter(|cursor| !cursor.is_done()).collect(),
             tasks: JoinSet::new(),
             sender,
             chunks,
-            progress: Instant::now(),
+            last_progress: Instant::now(),
             next_try: Instant::now(),
         }
     }
 
-    /// Whether nothing is at hand, so that this is the time to let go of what was printed.
+    /// Whether no chunk is ready. The caller should then flush its output.
     pub(super) fn is_idle(&self) -> bool {
         self.chunks.is_empty()
     }
 
-    /// What comes next; nothing once all partitions are at their ends. May be given up while it
-    /// waits.
+    /// Returns the next chunk, or `None` once all partitions are at their ends. It is cancel safe.
     ///
     /// # Errors
-    /// [`ClientError`], when there has been no progress for too long or no other try helps.
+    /// [`ClientError`], if the error is not retriable or there has been no progress for too long.
     pub(super) async fn next(&mut self) -> Result<Option<Chunk>, ClientError> {
         loop {
             let is_waiting = !self.waiting.is_empty();
             if is_waiting && self.next_try <= Instant::now() {
-                self.begin().await?;
+                self.start_tasks().await?;
                 continue;
             }
             if !is_waiting && self.tasks.is_empty() && self.chunks.is_empty() {
@@ -68,11 +67,12 @@ impl Reading {
                 // Chunks first: a task that has ended may have left some behind.
                 biased;
                 Some(chunk) = self.chunks.recv() => {
-                    self.progress = Instant::now();
+                    self.last_progress = Instant::now();
                     return Ok(Some(chunk));
                 }
-                Some(left) = self.tasks.join_next() => {
-                    self.take_back(left.expect("a task neither panics nor is cancelled"))?;
+                Some(result) = self.tasks.join_next() => {
+                    let unfinished = result.expect("a task neither panics nor is cancelled");
+                    self.take_back(unfinished)?;
                 }
                 () = tokio::time::sleep_until(self.next_try), if is_waiting => {}
             }
@@ -80,29 +80,32 @@ impl Reading {
     }
 
     /// Starts a task for each leader of the partitions that wait.
-    async fn begin(&mut self) -> Result<(), ClientError> {
-        // Those of one topic stand together in a request.
+    async fn start_tasks(&mut self) -> Result<(), ClientError> {
+        // A request needs the partitions of one topic next to each other.
         self.waiting.dyn_sort();
-        let (groups, left) = by_leader(&self.client, &self.source.topics, &self.waiting).await;
+        let (leaders, unreachable) =
+            group_by_leader(&self.client, &self.scope.topics, &self.waiting).await;
         self.waiting.clear();
-        for (connection, own) in groups {
-            let source = self.source.clone();
+        for (connection, cursors) in leaders {
+            let scope = self.scope.clone();
             let sender = self.sender.clone();
-            self.tasks.spawn(follow(connection, source, own, sender));
+            self.tasks.spawn(follow(connection, scope, cursors, sender));
         }
-        self.take_back(left)
+        self.take_back(unreachable)
     }
 
-    /// Plans the next try; gives up when there has been no progress for too long.
-    fn take_back(&mut self, left: Left) -> Result<(), ClientError> {
-        self.waiting.extend(left.cursors.into_iter().filter(|it| !it.is_done()));
-        if left.was_served {
-            self.progress = Instant::now();
+    /// Lets unfinished partitions wait for the next try. Fails if their error is not retriable, or
+    /// if there has been no progress for too long.
+    fn take_back(&mut self, unfinished: Unfinished) -> Result<(), ClientError> {
+        self.waiting.extend(unfinished.cursors.into_iter().filter(|cursor| !cursor.is_done()));
+        if unfinished.was_served {
+            self.last_progress = Instant::now();
         }
-        let Some(error) = left.error else { return Ok(()) };
+
+        let Some(error) = unfinished.error else { return Ok(()) };
         let ClientOptions { timeout, retry_pause, .. } = *self.client.options();
-        if !error.is_retriable() || self.progress.elapsed() > timeout {
-            return Err(named(error));
+        if !error.is_retriable() || self.last_progress.elapsed() > timeout {
+            return Err(explain_out_of_range(error));
         }
         self.client.forget_leaders();
         self.next_try = Instant::now() + retry_pause.max(Duration::from_millis(1));
@@ -110,8 +113,8 @@ impl Reading {
     }
 }
 
-/// Says more about an offset that isn't there.
-fn named(error: ClientError) -> ClientError {
+/// Adds the likely cause to the error for an offset that is out of range.
+fn explain_out_of_range(error: ClientError) -> ClientError {
     match (error.code(), error) {
         (Some(ErrorCode::OffsetOutOfRange), ClientError::Refused { what, code, .. }) => {
             let message = "the records were deleted before they were read".to_owned();

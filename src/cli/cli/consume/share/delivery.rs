@@ -62,15 +62,18 @@ impl<T> Fetched<T> {
         let AcquiredPartition { key: partition, records, mut ranges, .. } = acquired;
         let session = self.session;
         let lock = |offset| Lock { session, partition, offset };
+        // The cursor spans all ranges. Its topic index is not used here.
         let next = ranges.first().map_or(0, |range| range.first);
         let end = ranges.last().map(|range| range.last.saturating_add(1));
         let cursor = Cursor { topic: 0, partition: partition.index, next, end };
         let chunk = Chunk { cursor, next, aborted: Vec::new(), records };
+        // Each range shrinks from its start, so that it keeps only the offsets not yet classified.
         for_each_record(&chunk, |offset, record| {
-            let at = ranges.partition_point(|range| range.last < offset);
-            let Some(range) = ranges.get_mut(at).filter(|range| range.first <= offset) else {
+            let index = ranges.partition_point(|range| range.last < offset);
+            let Some(range) = ranges.get_mut(index) else { return Ok(()) };
+            if offset < range.first {
                 return Ok(());
-            };
+            }
             self.gaps.extend((range.first..offset).map(lock));
             range.first = offset.saturating_add(1);
             self.deliveries.push(Delivery {
@@ -125,8 +128,13 @@ mod tests {
         };
         let mut fetched = Fetched::<i64>::new(SessionId::default(), Duration::ZERO);
         fetched.add("t", acquired, &|located| Ok(located.offset)).expect("well-formed");
-        let delivered = fetched.deliveries.iter().map(|one| (one.content, one.attempt));
-        assert_eq!(Vec::from_iter(delivered), [(11, 1), (12, 1), (15, 1), (17, 2)]);
-        assert_eq!(Vec::from_iter(fetched.gaps.iter().map(|gap| gap.offset)), [13, 14, 18, 19]);
+        let delivered: Vec<_> = fetched
+            .deliveries
+            .iter()
+            .map(|delivery| (delivery.content, delivery.attempt))
+            .collect();
+        assert_eq!(delivered, [(11, 1), (12, 1), (15, 1), (17, 2)]);
+        let gaps: Vec<_> = fetched.gaps.iter().map(|gap| gap.offset).collect();
+        assert_eq!(gaps, [13, 14, 18, 19]);
     }
 }

@@ -95,15 +95,17 @@ pub async fn run(options: &ConsumeOptions, share: &ShareOptions) -> Result<(), C
         joined = join(client, options, share, &mut member) => Some(joined),
         () = stop.after(STOP_WAIT_MAX) => None,
     };
-    let worked = match joined {
+    let outcome = match joined {
         Some(Ok(())) => work(worker, &mut queue, &mut member, &stop).await,
         Some(Err(error)) => Err(error),
         None => Ok(()),
     };
-    let _ = timeout(CLOSE_WAIT_MAX, async { tokio::join!(queue.close(), member.leave()) }).await;
-    worked.map_err(|error| advised(error, &share.group))
+    let close = async { tokio::join!(queue.close(), member.leave()) };
+    let _ = timeout(CLOSE_WAIT_MAX, close).await;
+    outcome.map_err(|error| advised(error, &share.group))
 }
 
+/// Lets the first signal request a stop. A later signal ends the process at once.
 fn stop_on_signal(stop: Stop) -> Result<(), CommandError> {
     let mut interrupt = Interrupt::install_unarmed()?;
     tasks::spawn(async move {
@@ -115,7 +117,8 @@ fn stop_on_signal(stop: Stop) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Lets the worker work while the member sends heartbeats. Their failure stops it as a signal does.
+/// Runs the worker while the member sends heartbeats. If the heartbeats fail, the worker is stopped
+/// as if by a signal.
 async fn work(
     worker: Worker<'_>,
     queue: &mut Queue<'_>,
@@ -129,7 +132,7 @@ async fn work(
         }
     });
     let error = tokio::select! {
-        worked = &mut working => return worked,
+        outcome = &mut working => return outcome,
         error = member.keep_alive() => error,
     };
     stop.request();
@@ -145,7 +148,8 @@ async fn join(
 ) -> Result<(), CommandError> {
     let mut partitions = Vec::new();
     for name in &options.topics {
-        partitions.extend(topic::partitions_of(&topic::find(client, name).await?, None)?);
+        let metadata = topic::find(client, name).await?;
+        partitions.extend(topic::partitions_of(&metadata, None)?);
     }
     super::hints::say_if_no_coordinator(client, &share.group).await;
     client.check_share_support(&share.group).await?;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::delivery::{Delivery, Lock};
-use super::queue::{FETCH_WAIT, Queue, Taken, UNACKNOWLEDGED_MAX};
+use super::queue::{Acquisition, FETCH_WAIT, Queue, UNACKNOWLEDGED_MAX};
 use super::sink::Sink;
 use super::stop::Stop;
 use super::{CLOSE_WAIT_MAX, STOP_WAIT_MAX};
@@ -22,8 +22,9 @@ use crate::tasks;
 use crate::units::usize_of;
 use crate::wire::share_client::Verdict;
 
-/// Records that one fetch acquires for a file: a quarter of Kafka's default window.
-const PORTION_RECORDS_MAX: usize = 500;
+/// The most records that one fetch acquires if the output is a file. It is a quarter of the records
+/// that Kafka, by default, lets a group lock in one partition.
+const FETCH_RECORDS_MAX: usize = 500;
 /// The records that are printed within this time are accepted in one request.
 const ACCEPT_INTERVAL: Duration = Duration::from_millis(50);
 /// A record that a busy reader leaves in the pipe is accepted after this time, because its lock
@@ -57,8 +58,8 @@ impl Printer {
         queue: &mut Queue<'_>,
         stop: &Stop,
     ) -> Result<(), CommandError> {
-        let worked = tokio::select! {
-            worked = self.print_all(queue, stop) => worked,
+        let outcome = tokio::select! {
+            outcome = self.print_all(queue, stop) => outcome,
             () = stop.after(STOP_WAIT_MAX) => Ok(()),
         };
         let _ = timeout(CLOSE_WAIT_MAX, self.accept(queue)).await;
@@ -71,7 +72,7 @@ impl Printer {
             )));
         }
         queue.check_confirmed()?;
-        worked
+        outcome
     }
 
     async fn print_all(&mut self, queue: &mut Queue<'_>, stop: &Stop) -> Result<(), CommandError> {
@@ -81,26 +82,26 @@ impl Printer {
             options.style.print(&mut text, located)?;
             Ok(text)
         };
-        let mut left = options.count.map_or(usize::MAX, usize_of);
-        let mut portion = 1;
-        while 0 < left && !stop.is_requested() {
+        let mut remaining = options.count.map_or(usize::MAX, usize_of);
+        let mut fetch_size = 1;
+        while 0 < remaining && !stop.is_requested() {
             self.sink.check().map_err(CommandError::Output)?;
-            match queue.take(left.min(portion), FETCH_WAIT, &format).await? {
-                Taken::Records(deliveries) => {
-                    left -= deliveries.len();
+            match queue.take(remaining.min(fetch_size), FETCH_WAIT, &format).await? {
+                Acquisition::Records(deliveries) => {
+                    remaining -= deliveries.len();
                     self.print(deliveries, queue, stop).await?;
-                    // Portions start small, so that a file that cannot grow costs few attempts.
+                    // Fetches start small, so that a file that cannot grow costs few attempts.
                     if !self.sink.has_reader() {
-                        portion = PORTION_RECORDS_MAX.min(2 * portion);
+                        fetch_size = FETCH_RECORDS_MAX.min(2 * fetch_size);
                     }
                 }
-                Taken::Nothing => {
+                Acquisition::Nothing => {
                     self.accept(queue).await;
                     if queue.is_finished().await? {
                         break;
                     }
                 }
-                Taken::Inconclusive => {}
+                Acquisition::Inconclusive => {}
             }
             let is_due = ACCEPT_INTERVAL <= self.accepted_at.elapsed();
             if is_due || UNACKNOWLEDGED_MAX <= self.printed.len() {
@@ -118,21 +119,25 @@ impl Printer {
         stop: &Stop,
     ) -> Result<(), CommandError> {
         let texts = deliveries.iter_mut().map(|delivery| std::mem::take(&mut delivery.content));
-        let texts = Vec::from_iter(texts);
+        let texts: Vec<Vec<u8>> = texts.collect();
         let unread_at = Instant::now() + UNREAD_MAX.min(deliveries[0].lock_duration / 2);
         let sink = self.sink.clone();
         let mut writing = pin!(tasks::spawn_blocking(move || write(&sink, &texts)));
+        // While the write takes long, the records that were printed earlier are accepted.
         let mut written = timeout(ACCEPT_INTERVAL, &mut writing).await;
         if written.is_err() {
             self.accept(queue).await;
             written = timeout_at(unread_at, &mut writing).await;
         }
+
+        // If the reader still has not taken the record, the record is accepted unread.
         if written.is_err() && self.sink.has_reader() && !stop.is_requested() {
-            let only = deliveries.pop().expect("a reader gets one record at a time");
-            self.printed.push(only.lock);
-            self.unread = Some(only);
+            let delivery = deliveries.pop().expect("a reader gets one record at a time");
+            self.printed.push(delivery.lock);
+            self.unread = Some(delivery);
             self.accept(queue).await;
         }
+
         let written = match written {
             Ok(written) => written,
             Err(_) => writing.await,

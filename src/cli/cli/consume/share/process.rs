@@ -68,14 +68,15 @@ struct Group {
 
 /// Fails if the shell is missing or cannot parse the command. Every job would fail then.
 pub(super) fn check_syntax(command: &str) -> Result<(), CommandError> {
-    let checked = Command::new(SHELL).args(["-n", "-c", "--", command]).output();
-    let checked = checked
+    let output = Command::new(SHELL)
+        .args(["-n", "-c", "--", command])
+        .output()
         .map_err(|error| CommandError::Usage(format!("--exec cannot run {SHELL}: {error}")))?;
-    if checked.status.success() {
+    if output.status.success() {
         return Ok(());
     }
-    let said = String::from_utf8_lossy(&checked.stderr);
-    Err(CommandError::Usage(format!("the command of --exec is not valid: {}", said.trim())))
+    let message = String::from_utf8_lossy(&output.stderr);
+    Err(CommandError::Usage(format!("the command of --exec is not valid: {}", message.trim())))
 }
 
 impl Process {
@@ -112,6 +113,7 @@ impl Process {
             // The shell ends at once, so its end does not show that its children have cleaned up.
             sleep(KILL_WAIT).await;
         }
+        // Dropping the group kills it and waits for the guard, which blocks.
         let _ = tasks::spawn_blocking(move || drop(group)).await;
         drop(key_file);
         ending

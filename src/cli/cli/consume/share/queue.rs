@@ -17,7 +17,8 @@ use crate::wire::share_client::{Acknowledgement, PartitionOffset, Verdict};
 
 /// The time for which a fetch of an idle worker waits for records.
 pub(super) const FETCH_WAIT: Duration = Duration::from_millis(500);
-/// Finished offsets that wait to be acknowledged together: half of the smallest window.
+/// The number of finished offsets that may wait to be acknowledged together. It is half of the
+/// lowest limit that a broker can set for the locked records of a partition.
 pub(super) const UNACKNOWLEDGED_MAX: usize = 50;
 /// Without `--follow`, the time for which a worker waits for records that are not available.
 const IDLE_MAX: Duration = Duration::from_secs(3);
@@ -27,7 +28,7 @@ pub(super) struct Queue<'a> {
     pub options: &'a ConsumeOptions,
     pub group: &'a str,
     consumer: ShareConsumer,
-    /// The gaps that have not been acknowledged.
+    /// The acquired offsets without a record (gaps) that have not been acknowledged.
     gaps: Vec<Lock>,
     idle_since: Option<Instant>,
     /// Whether the last acceptance has failed or is still unanswered.
@@ -35,7 +36,7 @@ pub(super) struct Queue<'a> {
 }
 
 /// The outcome of one attempt to acquire records.
-pub(super) enum Taken<T> {
+pub(super) enum Acquisition<T> {
     /// The list is not empty.
     Records(Vec<Delivery<T>>),
     /// No partition has an available record.
@@ -67,16 +68,16 @@ impl<'a> Queue<'a> {
         records_max: usize,
         wait: Duration,
         extract: Extract<'_, T>,
-    ) -> Result<Taken<T>, CommandError> {
+    ) -> Result<Acquisition<T>, CommandError> {
         let acquired = match self.consumer.poll(records_max, wait).await? {
             Polled::Records(acquired) => acquired,
             Polled::Nothing => {
                 self.acknowledge_gaps().await;
-                return Ok(Taken::Nothing);
+                return Ok(Acquisition::Nothing);
             }
             Polled::Incomplete => {
                 self.idle_since = None;
-                return Ok(Taken::Inconclusive);
+                return Ok(Acquisition::Inconclusive);
             }
         };
         self.idle_since = None;
@@ -95,7 +96,11 @@ impl<'a> Queue<'a> {
             let excess = deliveries.drain(records_max..).map(|delivery| delivery.lock).collect();
             self.acknowledge(excess, Verdict::Release).await;
         }
-        Ok(if deliveries.is_empty() { Taken::Inconclusive } else { Taken::Records(deliveries) })
+        Ok(if deliveries.is_empty() {
+            Acquisition::Inconclusive
+        } else {
+            Acquisition::Records(deliveries)
+        })
     }
 
     /// Gives all the locks one verdict, and returns those for which that has failed.
@@ -108,15 +113,19 @@ impl<'a> Queue<'a> {
         self.is_unconfirmed |= is_acceptance;
         let mut refusals = Vec::new();
         locks.dyn_sort_by_key(|lock| lock.session);
-        for together in locks.chunk_by(|one, next| one.session == next.session) {
-            let Err(refusal) = self.send(together, verdict).await else { continue };
-            if together.len() == 1 || refusal.error.code() != Some(ErrorCode::InvalidRecordState) {
+        for session_locks in locks.chunk_by(|left, right| left.session == right.session) {
+            let Err(refusal) = self.send(session_locks, verdict).await else { continue };
+            let has_lost_lock = refusal.error.code() == Some(ErrorCode::InvalidRecordState);
+            if !has_lost_lock || session_locks.len() == 1 {
                 refusals.push(refusal);
                 continue;
             }
-            // One lock that has timed out makes the leader refuse all offsets of its partition.
-            for alone in together.chunks(1) {
-                refusals.extend(self.send(alone, verdict).await.err());
+            // One lock that has timed out makes the leader refuse all offsets of its partition. So
+            // each offset is sent again in a request of its own.
+            for &lock in session_locks {
+                if let Err(refusal) = self.send(&[lock], verdict).await {
+                    refusals.push(refusal);
+                }
             }
         }
         if is_acceptance {
@@ -125,8 +134,8 @@ impl<'a> Queue<'a> {
         refusals
     }
 
-    /// Decides after [`Taken::Nothing`] whether the worker ends. An empty response does not show
-    /// that the queue is empty, because the leader may be loading its state.
+    /// Decides after [`Acquisition::Nothing`] whether the worker ends. An empty response does not
+    /// show that the queue is empty, because the leader may be loading its state.
     pub(super) async fn is_finished(&mut self) -> Result<bool, CommandError> {
         if self.options.follow {
             return Ok(false);
@@ -186,10 +195,11 @@ impl<'a> Queue<'a> {
                  transaction may hold the rest; --follow waits for it"
             ));
         }
-        let unplaced = Vec::from_iter(offsets.iter().filter(|offset| offset.start.is_none()));
-        let Some(first) = unplaced.first() else { return };
-        let of_topic = unplaced.iter().filter(|offset| offset.topic == first.topic);
-        let indexes = Vec::from_iter(of_topic.map(|offset| offset.key.index.to_string()));
+        let without_start: Vec<&PartitionOffset> =
+            offsets.iter().filter(|offset| offset.start.is_none()).collect();
+        let Some(first) = without_start.first() else { return };
+        let same_topic = without_start.iter().filter(|offset| offset.topic == first.topic);
+        let indexes: Vec<String> = same_topic.map(|offset| offset.key.index.to_string()).collect();
         let selection = format!("{}:{}", &*first.topic, indexes.join(","));
         let options = format!(" --topic={selection} --to-earliest --execute");
         say(&format!(

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep_until};
 use super::delivery::{Delivery, Lock};
 use super::outcome::{Outcome, retry_pause};
 use super::process::{self, Ending, FINISH_WAIT_MAX, Input, KILL_WAIT, Process};
-use super::queue::{FETCH_WAIT, Queue, Taken};
+use super::queue::{Acquisition, FETCH_WAIT, Queue};
 use super::sink::Sink;
 use super::stop::Stop;
 use super::{CLOSE_WAIT_MAX, ExecOptions, STOP_WAIT_MAX, start};
@@ -25,8 +25,8 @@ use crate::wire::share_client::{PartitionKey, Verdict};
 
 /// A waiting fetch delays acknowledgements and renewals, so a worker with locks waits only briefly.
 const BUSY_FETCH_WAIT: Duration = Duration::from_millis(100);
-/// Locks are renewed after a third of their duration, within these bounds. The upper one covers a
-/// group whose lock duration is lowered during a job.
+/// Locks are renewed after a third of their duration, within these bounds. The upper bound covers
+/// a group whose lock duration is lowered during a job.
 const RENEWAL_INTERVAL_MIN: Duration = Duration::from_millis(50);
 const RENEWAL_INTERVAL_MAX: Duration = Duration::from_secs(5);
 
@@ -36,8 +36,8 @@ pub(super) struct Runner<'a> {
     /// The standard output that the jobs inherit.
     sink: Sink,
     /// The jobs whose records are not acknowledged yet.
-    jobs: BTreeMap<Place, Job>,
-    /// The number of commands that run. A job in its pause is not among them.
+    jobs: BTreeMap<RecordId, Job>,
+    /// The number of commands that run. A failed job that waits for its release is not counted.
     running: usize,
     started: usize,
     /// The group's delivery limit, if the worker may read it.
@@ -50,7 +50,7 @@ pub(super) struct Runner<'a> {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Place {
+struct RecordId {
     partition: PartitionKey,
     offset: i64,
 }
@@ -68,12 +68,16 @@ struct Job {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
     Running,
-    Ended { verdict: Verdict, due: Instant },
+    /// The record is acknowledged at `due`. After a failure, that is the end of the retry pause.
+    Ended {
+        verdict: Verdict,
+        due: Instant,
+    },
 }
 
 /// The message of a job's task, when all processes of the job are killed or have ended.
 struct Report {
-    place: Place,
+    record_id: RecordId,
     number: usize,
     ending: Ending,
 }
@@ -127,7 +131,8 @@ impl<'a> Runner<'a> {
                 self.acknowledge_due(queue, verdict).await;
             }
             self.renew_if_due(queue).await;
-            let free = (self.exec.jobs_max - self.running).min(count - self.started);
+            let free_slots = self.exec.jobs_max - self.running;
+            let free = free_slots.min(count - self.started);
             if 0 < free && !stop.is_requested() {
                 // A fetch that is given up may have used up attempts, so it gets time to end.
                 let acquired = tokio::select! {
@@ -158,26 +163,26 @@ impl<'a> Runner<'a> {
     async fn acquire(&mut self, queue: &mut Queue<'_>, free: usize) -> Result<(), CommandError> {
         let wait = if self.is_idle() { FETCH_WAIT } else { BUSY_FETCH_WAIT };
         match queue.take(free, wait, &input_of).await? {
-            Taken::Records(deliveries) => {
+            Acquisition::Records(deliveries) => {
                 for delivery in deliveries {
                     self.start(delivery);
                 }
             }
-            Taken::Nothing => {
+            Acquisition::Nothing => {
                 if self.is_idle() && queue.is_finished().await? {
                     self.stop.request();
                 }
             }
-            Taken::Inconclusive => {}
+            Acquisition::Inconclusive => {}
         }
         Ok(())
     }
 
     fn start(&mut self, delivery: Delivery<Input>) {
-        let place = Place::of(delivery.lock);
+        let record_id = RecordId::of(delivery.lock);
         // A record comes again if its lock is lost. The job that still runs takes the new lock,
         // unless the log was cut and the offset has another record.
-        if let Some(job) = self.jobs.get_mut(&place)
+        if let Some(job) = self.jobs.get_mut(&record_id)
             && job.state == State::Running
             && job.delivery.content == delivery.content
         {
@@ -188,7 +193,7 @@ impl<'a> Runner<'a> {
         let process = Process::start(&self.exec.command, &delivery);
         self.started += 1;
         self.running += 1;
-        self.jobs.insert(place, Job::new(number, delivery));
+        self.jobs.insert(record_id, Job::new(number, delivery));
         let time_limit = self.exec.time_limit;
         let stop = self.stop.clone();
         let reporter = self.reporter.clone();
@@ -201,12 +206,12 @@ impl<'a> Runner<'a> {
             if Outcome::of(&ending) == Outcome::Unrunnable {
                 stop.request();
             }
-            let _ = reporter.send(Report { place, number, ending });
+            let _ = reporter.send(Report { record_id, number, ending });
         });
     }
 
     /// Frees the job's slot, and decides when and how its record is acknowledged.
-    fn note_end(&mut self, Report { place, number, ending }: Report) {
+    fn note_end(&mut self, Report { record_id, number, ending }: Report) {
         self.running -= 1;
         let outcome = Outcome::of(&ending);
         if outcome == Outcome::Unrunnable {
@@ -219,9 +224,11 @@ impl<'a> Runner<'a> {
         if outcome == Outcome::Failed && self.sink.is_abandoned() {
             self.stop.request();
         }
-        let Some(job) = self.jobs.get_mut(&place).filter(|job| job.number == number) else {
+        let Some(job) = self.jobs.get_mut(&record_id) else { return };
+        if job.number != number {
+            // A newer job has taken over this offset.
             return;
-        };
+        }
         let attempt = job.delivery.attempt;
         let warn = |effect: &str| {
             let record = &job.delivery;
@@ -248,28 +255,30 @@ impl<'a> Runner<'a> {
             }
         };
         job.state = State::Ended { verdict, due };
-        // Thousands of failed jobs may be in their pause at once.
+        // Free the record's bytes, because thousands of failed jobs may be in their pause at once.
         job.delivery.content = Input::default();
     }
 
     /// Acknowledges the ended jobs that have this verdict. A stop cuts their pauses short.
-    async fn acknowledge_due(&mut self, queue: &mut Queue<'_>, wanted: Verdict) {
+    async fn acknowledge_due(&mut self, queue: &mut Queue<'_>, verdict: Verdict) {
         let now = Instant::now();
         let is_stopping = self.stop.is_requested();
-        let is_due = |_: &Place, job: &mut Job| match job.state {
-            State::Ended { verdict, due } => verdict == wanted && (is_stopping || due <= now),
+        let is_due = |_: &RecordId, job: &mut Job| match job.state {
+            State::Ended { verdict: job_verdict, due } => {
+                job_verdict == verdict && (is_stopping || due <= now)
+            }
             State::Running => false,
         };
-        let ended = BTreeMap::from_iter(self.jobs.extract_if(.., is_due));
+        let ended: BTreeMap<RecordId, Job> = self.jobs.extract_if(.., is_due).collect();
         let locks = ended.values().map(|job| job.delivery.lock).collect();
-        let refusals = queue.acknowledge(locks, wanted).await;
+        let refusals = queue.acknowledge(locks, verdict).await;
         // A release fails if the lock is lost, and then the record is available anyway.
-        if wanted == Verdict::Release {
+        if verdict == Verdict::Release {
             return;
         }
         for refusal in refusals {
             for lock in refusal.locks {
-                let record = &ended[&Place::of(lock)].delivery;
+                let record = &ended[&RecordId::of(lock)].delivery;
                 say(&format!("warning: {record} may be delivered again: {}", refusal.error));
             }
         }
@@ -288,7 +297,7 @@ impl<'a> Runner<'a> {
         }
         for refusal in queue.acknowledge(locks, Verdict::Renew).await {
             for lock in refusal.locks {
-                let job = self.jobs.get_mut(&Place::of(lock)).expect("the lock is a job's");
+                let job = self.jobs.get_mut(&RecordId::of(lock)).expect("the lock is a job's");
                 if job.state == State::Running && !job.has_warned {
                     job.has_warned = true;
                     say(&format!(
@@ -317,9 +326,9 @@ impl<'a> Runner<'a> {
     }
 }
 
-impl Place {
-    fn of(lock: Lock) -> Place {
-        Place { partition: lock.partition, offset: lock.offset }
+impl RecordId {
+    fn of(lock: Lock) -> RecordId {
+        RecordId { partition: lock.partition, offset: lock.offset }
     }
 }
 

@@ -8,9 +8,9 @@ use std::os::unix::fs::FileTypeExt;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::{Errno, ioctl_fionread, retry_on_intr};
 
-/// No event tells a writer that its pipe is empty, so it looks: first this often without a pause,
-/// for a fast reader, and then with pauses that grow between the two bounds.
-const QUICK_LOOKS: usize = 100;
+/// No event tells a writer that its pipe is empty, so the writer polls. For a fast reader, it first
+/// polls this many times without a pause. Then it pauses, for times that grow between the bounds.
+const QUICK_POLLS: usize = 100;
 const PAUSE_NS_MIN: i64 = 10_000;
 const PAUSE_NS_MAX: i64 = 20_000_000;
 
@@ -40,6 +40,7 @@ impl Sink {
                 return Err(Errno::NOSPC.into());
             }
         }
+        // An empty write fails if the descriptor cannot be written at all.
         (&self.file).write(&[]).map(drop)
     }
 
@@ -59,23 +60,34 @@ impl Sink {
 
     /// Blocks until a pipe is empty. It fails if the reader leaves before that.
     pub(super) fn wait_until_read(&self) -> io::Result<()> {
-        if !self.kind.is_fifo() || (0..QUICK_LOOKS).any(|_| ioctl_fionread(&self.file) == Ok(0)) {
+        if !self.kind.is_fifo() {
             return Ok(());
         }
+        for _ in 0..QUICK_POLLS {
+            if ioctl_fionread(&self.file) == Ok(0) {
+                return Ok(());
+            }
+        }
+
         let mut pause_ns = PAUSE_NS_MIN;
         loop {
             let is_closed = self.is_closed_within(pause_ns)?;
-            match ioctl_fionread(&self.file)? {
-                0 => return Ok(()),
-                _ if is_closed => return Err(Errno::PIPE.into()),
-                _ => pause_ns = (pause_ns + pause_ns / 2).min(PAUSE_NS_MAX),
+            let unread_bytes = ioctl_fionread(&self.file)?;
+            if unread_bytes == 0 {
+                return Ok(());
             }
+            if is_closed {
+                return Err(Errno::PIPE.into());
+            }
+            pause_ns = (pause_ns + pause_ns / 2).min(PAUSE_NS_MAX);
         }
     }
 
     fn is_closed_within(&self, wait_ns: i64) -> io::Result<bool> {
+        // Even without requested events, `poll` reports an error or a hang-up.
         let mut watched = [PollFd::new(&self.file, PollFlags::empty())];
         let wait = Timespec { tv_sec: 0, tv_nsec: wait_ns };
-        Ok(retry_on_intr(|| poll(&mut watched, Some(&wait)))? != 0)
+        let ready_count = retry_on_intr(|| poll(&mut watched, Some(&wait)))?;
+        Ok(ready_count != 0)
     }
 }

@@ -33,7 +33,7 @@ pub(super) async fn check_options(
                 reset_command(group, &options.topics, &goal)
             ))
         };
-        let wanted = match options.from {
+        let requested = match options.from {
             From::Earliest => "earliest",
             From::Latest => "latest",
             From::Offset(offset) => return Err(reset(format!("--to-offset {offset}"))),
@@ -42,19 +42,20 @@ pub(super) async fn check_options(
                 return Err(reset(format!("--to-time @{ms}")));
             }
         };
-        if setting(client, group, RESET).await.as_deref() != Some(wanted) {
-            return Err(reset(format!("--to-{wanted}")));
+        if setting(client, group, RESET).await.as_deref() != Some(requested) {
+            return Err(reset(format!("--to-{requested}")));
         }
     }
-    let wanted = match options.isolation {
+    let requested = match options.isolation {
         Isolation::ReadUncommitted => "read_uncommitted",
         Isolation::ReadCommitted => "read_committed",
     };
-    if share.has_isolation && setting(client, group, ISOLATION).await.as_deref() != Some(wanted) {
+    if share.has_isolation && setting(client, group, ISOLATION).await.as_deref() != Some(requested)
+    {
         return Err(CommandError::Usage(format!(
             "the workers of a share group have one isolation level; leave out --isolation, and set \
              the group's: {}",
-            set_command(group, ISOLATION, wanted)
+            set_command(group, ISOLATION, requested)
         )));
     }
     Ok(())
@@ -67,20 +68,33 @@ pub(super) async fn hint_of_skipping(
     mut partitions: Vec<TopicPartition>,
 ) -> Option<String> {
     let offsets = client.share_offsets(group).await.ok()?;
-    let started = offsets.iter().filter(|offset| offset.start.is_some() || offset.status.code != 0);
-    let started = BTreeSet::from_iter(started.map(|offset| &*offset.topic));
-    partitions.retain(|partition| !started.contains(partition.topic.as_str()));
-    if partitions.is_empty()
-        || setting(client, group, RESET).await.is_some_and(|reset| reset != "latest")
-    {
+    // A topic is not new to the group if one of its partitions has a start offset or an error.
+    let known_topics: BTreeSet<&str> = offsets
+        .iter()
+        .filter(|offset| offset.start.is_some() || offset.status.code != 0)
+        .map(|offset| &*offset.topic)
+        .collect();
+    partitions.retain(|partition| !known_topics.contains(partition.topic.as_str()));
+    if partitions.is_empty() {
         return None;
     }
-    let look = |target| client.try_lookup_offsets(&partitions, target, Asker::Consumer);
-    let starts = look(timestamp::EARLIEST).await.ok()?;
-    let ends = look(timestamp::LATEST).await.ok()?;
-    let mut topics = Vec::from_iter(starts.into_iter().zip(ends).filter_map(|(start, end)| {
-        (start.1.ok()?.offset < end.1.ok()?.offset).then_some(start.0.topic)
-    }));
+    if setting(client, group, RESET).await.is_some_and(|reset| reset != "latest") {
+        return None;
+    }
+
+    // Only the topics that already have records matter.
+    let look_up = |target| client.try_lookup_offsets(&partitions, target, Asker::Consumer);
+    let starts = look_up(timestamp::EARLIEST).await.ok()?;
+    let ends = look_up(timestamp::LATEST).await.ok()?;
+    let mut topics = Vec::new();
+    for ((partition, start), (_, end)) in starts.into_iter().zip(ends) {
+        if let Ok(start) = start
+            && let Ok(end) = end
+            && start.offset < end.offset
+        {
+            topics.push(partition.topic);
+        }
+    }
     topics.dedup();
     if topics.is_empty() {
         return None;
@@ -104,6 +118,6 @@ async fn setting(client: &Client, group: &str, name: &str) -> Option<String> {
 }
 
 fn reset_command(group: &str, topics: &[String], goal: &str) -> String {
-    let topics = String::from_iter(topics.iter().map(|topic| format!(" --topic={topic}")));
+    let topics: String = topics.iter().map(|topic| format!(" --topic={topic}")).collect();
     command("reset", group, &format!(" --share{topics} {goal} --execute"))
 }

@@ -57,7 +57,8 @@ impl Access {
     /// Describes a configuration. The HTTP port's token is no setting, so the caller says whether
     /// there is one.
     pub fn of(config: &ServerConfig, has_http_token: bool) -> Access {
-        let mut ports = Vec::from_iter(config.listeners.iter().map(|it| Port::of(config, it)));
+        let mut ports: Vec<_> =
+            config.listeners.iter().map(|listener| Port::of(config, listener)).collect();
         let (logins, tls) = config.rest_listeners();
         let rest = config.rest.address.as_ref().zip(ports.get(logins)).map(|(address, rules)| {
             let name = "the REST port".to_owned();
@@ -65,9 +66,9 @@ impl Access {
             Port { name, is_loopback, has_tls: tls.is_some(), ..*rules }
         });
         ports.extend(rest);
-        let authorizer = config.authorizer.as_ref().map(|it| Authorizer {
-            super_users: it.super_users.clone(),
-            allows_without_acl: it.allows_without_acl,
+        let authorizer = config.authorizer.as_ref().map(|authorizer| Authorizer {
+            super_users: authorizer.super_users.clone(),
+            allows_without_acl: authorizer.allows_without_acl,
         });
         let monitoring = config.http.as_ref().map(|_| Monitoring {
             has_tls: config.has_https(),
@@ -119,14 +120,16 @@ impl Access {
     fn weaker_ports(&self, earlier: &Access) -> Vec<String> {
         let weakened = self.ports.iter().filter_map(|port| {
             let before = earlier.counterparts(port);
-            let first = before.first().filter(|_| !before.iter().any(|it| port.is_as_safe(it)))?;
-            Some(port.contrast(first))
+            if before.iter().any(|old_port| port.is_as_safe(old_port)) {
+                return None;
+            }
+            Some(port.contrast(before.first()?))
         });
-        let found = Vec::from_iter(weakened);
+        let found: Vec<_> = weakened.collect();
         // An open port beside a protected one does not excuse dropping the protected one.
-        let is_dropped = |it: &&Port| {
-            (it.has_tls && !self.ports.iter().any(|port| port.has_tls))
-                || (0 < it.proofs() && self.ports.iter().all(|port| port.proofs() == 0))
+        let is_dropped = |old_port: &&Port| {
+            (old_port.has_tls && !self.ports.iter().any(|port| port.has_tls))
+                || (0 < old_port.proofs() && self.ports.iter().all(|port| port.proofs() == 0))
         };
         match (earlier.ports.iter().find(is_dropped), self.ports.first()) {
             (Some(before), Some(port)) if found.is_empty() => vec![port.contrast(before)],
@@ -138,13 +141,13 @@ impl Access {
     /// could reach.
     fn counterparts(&self, port: &Port) -> Vec<&Port> {
         let narrow = |ports: &mut Vec<&Port>, is_closer: &dyn Fn(&Port) -> bool| {
-            if ports.iter().any(|it| is_closer(it)) {
-                ports.retain(|it| is_closer(it));
+            if ports.iter().any(|candidate| is_closer(candidate)) {
+                ports.retain(|candidate| is_closer(candidate));
             }
         };
-        let mut ports = Vec::from_iter(&self.ports);
-        narrow(&mut ports, &|it| port.is_loopback || !it.is_loopback);
-        narrow(&mut ports, &|it| it.name == port.name);
+        let mut ports: Vec<_> = self.ports.iter().collect();
+        narrow(&mut ports, &|candidate| port.is_loopback || !candidate.is_loopback);
+        narrow(&mut ports, &|candidate| candidate.name == port.name);
         ports
     }
 }
@@ -193,5 +196,5 @@ impl Port {
 /// Whether only this host can reach the address, as far as that shows without resolving a name.
 pub(super) fn is_loopback(HostPort { host, .. }: &HostPort) -> bool {
     host.eq_ignore_ascii_case("localhost")
-        || host.parse().is_ok_and(|it: IpAddr| it.to_canonical().is_loopback())
+        || host.parse().is_ok_and(|address: IpAddr| address.to_canonical().is_loopback())
 }

@@ -16,11 +16,14 @@ const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorize
 fn review(file: &str, variables: &str) -> Review {
     let mut saved = tempfile::NamedTempFile::new().expect("a file");
     saved.write_all(file.as_bytes()).expect("written");
-    let value = |it: &str| it.bytes().map(|it| if it == b'~' { 0xff } else { it }).collect();
-    let pairs = variables.split_whitespace().filter_map(|it| it.split_once('='));
+    let value =
+        |text: &str| text.bytes().map(|byte| if byte == b'~' { 0xff } else { byte }).collect();
+    let pairs = variables.split_whitespace().filter_map(|variable| variable.split_once('='));
     ServerConfig::review(&Sources {
         file: Some(saved.path().to_owned()),
-        environment: pairs.map(|it| (it.0.to_owned(), OsString::from_vec(value(it.1)))).collect(),
+        environment: pairs
+            .map(|pair| (pair.0.to_owned(), OsString::from_vec(value(pair.1))))
+            .collect(),
         reads_kafka_variables: variables.contains("--kafka-env"),
         ..Sources::default()
     })
@@ -28,13 +31,16 @@ fn review(file: &str, variables: &str) -> Review {
 
 #[track_caller]
 fn refused(file: &str, variables: &str, cause: &str) {
-    let faults = Vec::from_iter(review(file, variables).faults.iter().map(ToString::to_string));
-    assert!(faults.iter().any(|it| it.contains(cause)), "{file} {variables}: {faults:?}");
+    let faults: Vec<_> = review(file, variables).faults.iter().map(ToString::to_string).collect();
+    assert!(faults.iter().any(|fault| fault.contains(cause)), "{file} {variables}: {faults:?}");
 }
 
 #[track_caller]
 fn accepted(file: &str, variables: &str) -> ServerConfig {
-    review(file, variables).accepted().unwrap_or_else(|it| panic!("{file} {variables}: {it}")).0
+    review(file, variables)
+        .accepted()
+        .unwrap_or_else(|error| panic!("{file} {variables}: {error}"))
+        .0
 }
 
 #[test]

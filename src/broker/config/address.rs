@@ -4,8 +4,30 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 use std::str::FromStr;
 
-/// Where a server is, unless it is said.
+/// The address of a server if none is given.
 pub const ADDRESS_DEFAULT: &str = "127.0.0.1:9092";
+
+/// The reason why a text is not an address.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum AddressError {
+    /// This text has no colon, or no valid host before it.
+    #[error("{0:?} is not HOST:PORT")]
+    Malformed(String),
+    /// The text has the form `:PORT`.
+    #[error(
+        "{text:?} is not HOST:PORT; write {port} for this host only, or put a host before the \
+         colon (0.0.0.0 listens on every interface)"
+    )]
+    EmptyHost {
+        /// The whole text.
+        text: String,
+        /// The part after the colon.
+        port: String,
+    },
+    /// This part after the colon is not a port.
+    #[error("{0:?} is no port from 0 to 65535")]
+    Port(String),
+}
 
 /// A host, by name or number, and a port.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -21,14 +43,13 @@ impl HostPort {
     ///
     /// # Errors
     /// If the text is neither.
-    pub fn or_port(text: &str) -> Result<HostPort, String> {
+    pub fn or_port(text: &str) -> Result<HostPort, AddressError> {
         let is_number = |text: &str| text.parse::<u64>().is_ok();
         match text.strip_prefix(':') {
             // Programs disagree about this form, and a wrong guess would expose the port.
-            Some(port) if is_number(port) => Err(format!(
-                "{text:?} is not HOST:PORT; write {port} for this host only, or put a host before \
-                 the colon (0.0.0.0 listens on every interface)"
-            )),
+            Some(port) if is_number(port) => {
+                Err(AddressError::EmptyHost { text: text.to_owned(), port: port.to_owned() })
+            }
             _ if is_number(text) => format!("127.0.0.1:{text}").parse(),
             _ => text.parse(),
         }
@@ -52,10 +73,10 @@ impl fmt::Display for HostPort {
 }
 
 impl FromStr for HostPort {
-    type Err = String;
+    type Err = AddressError;
 
-    fn from_str(text: &str) -> Result<HostPort, String> {
-        let wrong = || format!("{text:?} is not HOST:PORT");
+    fn from_str(text: &str) -> Result<HostPort, AddressError> {
+        let wrong = || AddressError::Malformed(text.to_owned());
         let (host, port) = text.rsplit_once(':').ok_or_else(wrong)?;
         let bracketed = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
         let host = bracketed.unwrap_or(host);
@@ -67,23 +88,23 @@ impl FromStr for HostPort {
         if !is_valid {
             return Err(wrong());
         }
-        let port = port.parse().map_err(|_| format!("{port:?} is no port from 0 to 65535"))?;
+        let port = port.parse().map_err(|_| AddressError::Port(port.to_owned()))?;
         Ok(HostPort { host: host.to_owned(), port })
     }
 }
 
-/// Why no client can connect to a host of this name. It isn't looked up: clients may know names
-/// that this host doesn't.
+/// The reason why no client can connect to `host`, if there is one. The name is not resolved,
+/// because clients may know names that this machine doesn't.
 pub(super) fn unusable(host: &str) -> Option<&'static str> {
     let number = host.split_once('%').map_or(host, |(number, _zone)| number);
     let is_label = |label: &str| {
-        let is_legal = |it: char| it.is_ascii_alphanumeric() || "-_".contains(it);
+        let is_legal = |letter: char| letter.is_ascii_alphanumeric() || "-_".contains(letter);
         (1..=63).contains(&label.len()) && label.chars().all(is_legal)
     };
     let labels = || host.strip_suffix('.').unwrap_or(host).split('.');
     // A container's name may be all digits; with dots, or as zero, it is meant as an address.
-    let is_number = labels().all(|label| label.bytes().all(|it| it.is_ascii_digit()))
-        && (host.contains('.') || host.bytes().all(|it| it == b'0'));
+    let is_number = labels().all(|label| label.bytes().all(|byte| byte.is_ascii_digit()))
+        && (host.contains('.') || host.bytes().all(|byte| byte == b'0'));
     match number.parse::<IpAddr>().map(|address| address.to_canonical()) {
         Ok(address) if address.is_unspecified() => Some("every interface"),
         Ok(address) if address.is_multicast() => Some("a multicast address"),

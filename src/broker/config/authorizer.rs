@@ -37,23 +37,33 @@ pub(super) fn contradictions(values: &Values<'_>) -> Vec<(&'static str, String)>
     match values.text(CLASS_NAME) {
         "" => {
             let why = format!("without {CLASS_NAME}={class} every client may do anything");
-            let denies = values.0.get(ALLOW_EVERYONE).is_some_and(|it| it.text == "false");
-            faults.extend(denies.then(|| (ALLOW_EVERYONE, why.clone())));
-            faults.extend(super_users(values).next().map(|_| (SUPER_USERS, why)));
+            let denies =
+                values.0.get(ALLOW_EVERYONE).is_some_and(|setting| setting.text == "false");
+            if denies {
+                faults.push((ALLOW_EVERYONE, why.clone()));
+            }
+            if super_users(values).next().is_some() {
+                faults.push((SUPER_USERS, why));
+            }
         }
         AuthorizerConfig::CLASS => {
             let fault = |user| Some((SUPER_USERS, format!("{user:?} {}", slip(user)?)));
             let is_copied =
-                values.0.get(SUPER_USERS).is_some_and(|it| it.origin.is_kafka_variable());
-            faults.extend(super_users(values).find_map(fault).filter(|_| !is_copied));
+                values.0.get(SUPER_USERS).is_some_and(|setting| setting.origin.is_kafka_variable());
+            if !is_copied {
+                faults.extend(super_users(values).find_map(fault));
+            }
         }
         _ => faults.push((CLASS_NAME, format!("Java plugins can't be loaded; use {class}"))),
     }
     faults.into_iter().map(|(name, why)| (name, format!("{name} is refused: {why}"))).collect()
 }
 
-/// keytool and OpenSSL print a subject with blanks that its principal lacks. No refusal: a SASL
-/// user may have any name. A slip in one of Kafka's variables ends here too, since Kafka starts.
+/// A warning about a super user that probably matches no client.
+///
+/// keytool and OpenSSL print a subject with blanks that its principal lacks. Such a name is not
+/// refused, because a SASL user may have any name. A malformed principal in one of Kafka's
+/// variables also gets only this warning, since Kafka starts with it.
 pub(super) fn doubt(config: &ServerConfig) -> Option<String> {
     let is_spaced = |user: &&str| {
         user.starts_with("User: ")
@@ -63,7 +73,9 @@ pub(super) fn doubt(config: &ServerConfig) -> Option<String> {
     let values = Values(&config.given);
     let origin = &config.given.get(SUPER_USERS)?.origin;
     let slipped = super_users(&values).find_map(|user| Some((user, slip(user)?)));
-    if let Some((user, why)) = slipped.filter(|_| origin.is_kafka_variable()) {
+    if origin.is_kafka_variable()
+        && let Some((user, why)) = slipped
+    {
         return Some(format!("{origin}: {SUPER_USERS}: {user:?} {why}"));
     }
     let user = super_users(&values).find(is_spaced)?;

@@ -142,10 +142,10 @@ impl ClusterConfig {
     ) -> Result<ClusterConfig, Vec<ConfigFault>> {
         let mut faults = contradictions(config);
         let controller_listener = listeners::of_controllers(written);
-        let controllers = controllers(config).map_err(|it| faults.push(it));
+        let controllers = controllers(config).map_err(|fault| faults.push(fault));
         let to_controllers = cluster_security::to_controllers(written, config);
-        let to_controllers = to_controllers.map_err(|it| faults.push(it));
-        let to_leaders = cluster_security::to_leaders(config).map_err(|it| faults.push(it));
+        let to_controllers = to_controllers.map_err(|fault| faults.push(fault));
+        let to_leaders = cluster_security::to_leaders(config).map_err(|fault| faults.push(fault));
         let (Ok(controllers), Ok(to_controllers), Ok((inter_broker_listener, to_leaders)), []) =
             (controllers, to_controllers, to_leaders, faults.as_slice())
         else {
@@ -153,9 +153,9 @@ impl ClusterConfig {
         };
         let is_controlled: bool = config.parsed("controlled.shutdown.enable");
         Ok(ClusterConfig {
-            voters: controllers.iter().filter_map(|it| it.id).collect(),
+            voters: controllers.iter().filter_map(|controller| controller.id).collect(),
             voter_addresses: voter_addresses(config),
-            controllers: controllers.into_iter().map(|it| it.address).collect(),
+            controllers: controllers.into_iter().map(|controller| controller.address).collect(),
             controller_listener,
             inter_broker_listener,
             to_controllers,
@@ -239,26 +239,31 @@ impl ServerConfig {
 
     fn rate(&self, name: &str) -> Option<u64> {
         let rate: i64 = self.value(name)?.parse().ok()?;
-        u64::try_from(rate).ok().filter(|_| rate != i64::MAX)
+        if rate == i64::MAX { None } else { u64::try_from(rate).ok() }
     }
 
     /// A warning for each listener that tells clients a loopback address in a cluster that seems to
     /// span hosts. No refusal: a controller's name may stand for this host.
     pub(super) fn loopback_warnings(&self) -> Vec<String> {
-        let mut controllers = self.cluster.iter().flat_map(|it| &it.controllers);
-        let Some(remote) = controllers.find(|it| !is_loopback(it)) else { return Vec::new() };
-        let told = self.listeners.iter().map(|it| it.advertised.as_ref().unwrap_or(&it.address));
+        let mut controllers = self.cluster.iter().flat_map(|cluster| &cluster.controllers);
+        let Some(remote) = controllers.find(|controller| !is_loopback(controller)) else {
+            return Vec::new();
+        };
+        let told = self
+            .listeners
+            .iter()
+            .map(|listener| listener.advertised.as_ref().unwrap_or(&listener.address));
         let warning = |address: &HostPort| {
             format!(
                 "the cluster at {remote} will send clients to {address}, which other hosts can't \
                  reach; give this host's address with --listen HOST:PORT or --advertise"
             )
         };
-        told.filter(|it| is_loopback(it)).map(warning).collect()
+        told.filter(|advertised| is_loopback(advertised)).map(warning).collect()
     }
 
     pub(super) fn non_empty(&self, name: &str) -> Option<&str> {
-        self.value(name).filter(|it| !it.is_empty())
+        self.value(name).filter(|text| !text.is_empty())
     }
 
     fn if_given<T: FromStr>(&self, name: &str) -> Option<T> {
@@ -266,7 +271,7 @@ impl ServerConfig {
     }
 
     fn parsed<T: FromStr>(&self, name: &str) -> T {
-        let parsed = self.value(name).and_then(|it| it.parse().ok());
+        let parsed = self.value(name).and_then(|text| text.parse().ok());
         parsed.expect("the setting has a default, and the value was checked against its range")
     }
 }
@@ -283,11 +288,11 @@ fn contradictions(config: &ServerConfig) -> Vec<ConfigFault> {
                    it with --node-id N (node.id)";
         faults.push(config.fault(joining(config), why));
     }
-    if config.non_empty(ROLES).is_some_and(|it| it != "broker") {
+    if config.non_empty(ROLES).is_some_and(|roles| roles != "broker") {
         let why = "in a cluster this server is a broker and never a controller; write broker";
         faults.push(config.fault(ROLES, why));
     }
-    let is_legible = |it: &str| it.len() <= RACK_BYTES_MAX && !it.contains(char::is_control);
+    let is_legible = |rack: &str| rack.len() <= RACK_BYTES_MAX && !rack.contains(char::is_control);
     if !config.value(RACK).is_none_or(is_legible) {
         let why = format!("write at most {RACK_BYTES_MAX} bytes, without control characters");
         faults.push(config.fault(RACK, &why));
@@ -299,7 +304,10 @@ fn contradictions(config: &ServerConfig) -> Vec<ConfigFault> {
         let why = format!("{wait} exceeds {timeout}, so every idle fetch would time out");
         faults.push(config.fault(given, &why));
     }
-    if config.non_empty(SELECTOR).is_some_and(|it| ![BY_RACK, LEADER_ONLY].contains(&it)) {
+    if config
+        .non_empty(SELECTOR)
+        .is_some_and(|selector| ![BY_RACK, LEADER_ONLY].contains(&selector))
+    {
         let why = format!("Java plugins can't be loaded; write {BY_RACK}, or remove it");
         faults.push(config.fault(SELECTOR, &why));
     }
@@ -312,15 +320,18 @@ fn contradictions(config: &ServerConfig) -> Vec<ConfigFault> {
 }
 
 fn controllers(config: &ServerConfig) -> Result<Vec<Controller>, ConfigFault> {
-    let named = [JOIN, BOOTSTRAP, VOTERS].into_iter().find(|it| config.non_empty(it).is_some());
+    let named =
+        [JOIN, BOOTSTRAP, VOTERS].into_iter().find(|setting| config.non_empty(setting).is_some());
     let Some(name) = named else {
         let why = format!("no controller is named; write --join HOST:PORT[,...] or {BOOTSTRAP}");
         return Err(config.fault(joining(config), &why));
     };
     let entries = items(config.value(name).unwrap_or_default());
     let all = entries.map(|entry| controller(entry, name)).collect::<Result<Vec<_>, _>>();
-    let all = all.map_err(|why| config.fault(name, &why))?;
-    if all.iter().any(|it| it.id == Some(config.node_id)) && config.given.contains_key("node.id") {
+    let all = all.map_err(|why| config.fault(name, &why.to_string()))?;
+    if all.iter().any(|controller| controller.id == Some(config.node_id))
+        && config.given.contains_key("node.id")
+    {
         let why = format!("{} is a controller's id in {name}; choose another", config.node_id);
         return Err(config.fault("node.id", &why));
     }
@@ -332,36 +343,57 @@ fn voter_addresses(config: &ServerConfig) -> Vec<(BrokerId, HostPort)> {
     let name = if config.non_empty(JOIN).is_some() { JOIN } else { VOTERS };
     let entries = items(config.value(name).unwrap_or_default());
     let voters = entries.filter_map(|entry| controller(entry, name).ok());
-    voters.filter_map(|it| Some((it.id?, it.address))).collect()
+    voters.filter_map(|voter| Some((voter.id?, voter.address))).collect()
 }
 
-/// `[ID@]HOST:PORT`, an entry of the setting `name`.
-fn controller(entry: &str, name: &str) -> Result<Controller, String> {
-    let (id, address) = entry.split_once('@').map_or((None, entry), |it| (Some(it.0), it.1));
-    let number = |id: &str| id.parse().ok().filter(|it: &i32| 0 <= *it).map(BrokerId);
-    let id = id.map(|id| number(id).ok_or_else(|| format!("{id:?} in {entry:?} is no node id")));
+/// The reason why an entry in a list of controllers is invalid.
+#[derive(Debug, thiserror::Error)]
+enum ControllerEntryError {
+    #[error("{id:?} in {entry:?} is no node id")]
+    Id { id: String, entry: String },
+    #[error(
+        "write {entry:?} as HOST:PORT; the controllers' protocol comes from \
+         listener.security.protocol.map"
+    )]
+    Scheme { entry: String },
+    #[error("{0}; name the controllers' own listeners, as in c1:9093,c2:9093")]
+    Address(address::AddressError),
+    #[error("{address} is {why}; write where a controller is reached")]
+    Unusable { address: HostPort, why: &'static str },
+}
+
+/// Parses `[ID@]HOST:PORT`, an entry of the setting `name`.
+fn controller(entry: &str, name: &str) -> Result<Controller, ControllerEntryError> {
+    let (id, address) = match entry.split_once('@') {
+        Some((id, address)) => (Some(id), address),
+        None => (None, entry),
+    };
+
     let address = match address.split_once("://") {
-        // Kafka passes over the scheme. Whoever writes one after --join would expect its protocol.
+        // Kafka ignores the scheme. Whoever writes one after --join would expect its protocol.
         Some(_) if name == JOIN => {
-            return Err(format!(
-                "write {entry:?} as HOST:PORT; the controllers' protocol comes from \
-                 listener.security.protocol.map"
-            ));
+            return Err(ControllerEntryError::Scheme { entry: entry.to_owned() });
         }
         Some((_, address)) => address,
         None => address,
     };
     let address = if name == JOIN { HostPort::or_port(address) } else { address.parse() };
-    let address = address.map_err(|why| {
-        format!("{why}; name the controllers' own listeners, as in c1:9093,c2:9093")
-    })?;
-    match address::unusable(&address.host).or((address.port == 0).then_some("without a port")) {
-        Some(why) => Err(format!("{address} is {why}; write where a controller is reached")),
-        None => Ok(Controller { id: id.transpose()?, address }),
+    let address = address.map_err(ControllerEntryError::Address)?;
+    if let Some(why) = address::unusable(&address.host) {
+        return Err(ControllerEntryError::Unusable { address, why });
+    }
+    if address.port == 0 {
+        return Err(ControllerEntryError::Unusable { address, why: "without a port" });
+    }
+
+    let Some(id) = id else { return Ok(Controller { id: None, address }) };
+    match id.parse::<i32>() {
+        Ok(number) if number >= 0 => Ok(Controller { id: Some(BrokerId(number)), address }),
+        _ => Err(ControllerEntryError::Id { id: id.to_owned(), entry: entry.to_owned() }),
     }
 }
 
 fn is_loopback(address: &HostPort) -> bool {
     address.host.eq_ignore_ascii_case("localhost")
-        || address.host.parse().is_ok_and(|it: IpAddr| it.to_canonical().is_loopback())
+        || address.host.parse().is_ok_and(|ip: IpAddr| ip.to_canonical().is_loopback())
 }

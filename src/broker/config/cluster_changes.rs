@@ -4,12 +4,12 @@
 //! broker that gets the request is the only one that can keep a bad value out of the metadata log.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::ServerConfig;
 use super::cluster_settings::CORDONED;
 use super::dynamic::{self, ASSIGNMENT_INTERVAL, CLEANER_MEMORY, DynamicError};
-use super::value::{Kind, items};
+use super::value::{Kind, ValueError, items};
 use super::{listeners, prefixed, topic};
 
 type Stored = BTreeMap<String, String>;
@@ -46,18 +46,38 @@ pub struct ClusterChange<'a> {
     pub written: &'a [String],
 }
 
+/// The reason why Kafka refuses a value that this server's own table accepts.
+#[derive(Debug, thiserror::Error)]
+enum KafkaRefusal {
+    #[error("it has white space that is not ASCII")]
+    UnicodeWhitespace,
+    #[error("an item is empty")]
+    EmptyItem,
+    #[error("write HOST:NUMBER, without brackets")]
+    NotAHostLimit,
+    #[error("write * or {}", .data_directory.display())]
+    ForeignDirectory { data_directory: PathBuf },
+    #[error(transparent)]
+    Value(#[from] ValueError),
+}
+
 impl ClusterChange<'_> {
     /// Applies the rules that don't depend on an Apache broker's own configuration.
     ///
     /// # Errors
     /// The first value or combination that Kafka refuses, or that this broker could not obey.
     pub fn check(&self) -> Result<(), DynamicError> {
-        self.values().try_for_each(|(name, value)| self.check_value(name, value))?;
+        for (name, value) in self.values() {
+            self.check_value(name, value)?;
+        }
         // Faults that are stored already may be deleted one by one.
         if self.written.is_empty() && self.conflict(self.before()).is_some() {
             return Ok(());
         }
-        self.conflict(self.after).map_or(Ok(()), |it| Err(DynamicError::Contradiction(it)))
+        match self.conflict(self.after) {
+            Some(conflict) => Err(DynamicError::Contradiction(conflict)),
+            None => Ok(()),
+        }
     }
 
     /// Applies the other rules, for a change that no Apache broker has validated. Kafka's defaults
@@ -71,7 +91,7 @@ impl ClusterChange<'_> {
             if !self.is_for_all && name.starts_with(THROTTLE_RECORD) {
                 continue;
             }
-            let pool = POOLS.iter().find(|it| it.0 == name);
+            let pool = POOLS.iter().find(|(pool_name, _)| pool_name == name);
             let depends_on_file =
                 pool.is_some() || [CLEANER_MEMORY, ASSIGNMENT_INTERVAL].contains(&name.as_str());
             if self.is_foreign(name) || (concerns_apache && depends_on_file) {
@@ -81,7 +101,7 @@ impl ClusterChange<'_> {
             let old = stored_number(self.server, name).unwrap_or(*default);
             let least = (old / 2).max(1);
             let most = old.saturating_mul(2);
-            if !value.trim().parse().is_ok_and(|it: i64| (least..=most).contains(&it)) {
+            if !value.trim().parse().is_ok_and(|threads: i64| (least..=most).contains(&threads)) {
                 let why = format!("one change may at most halve or double the {old} threads");
                 return Err(invalid(name, value, why));
             }
@@ -114,7 +134,9 @@ impl ClusterChange<'_> {
     }
 
     fn check_value(&self, name: &str, value: &str) -> Result<(), DynamicError> {
-        if let Some(fixed) = [REAUTH, "advertised.listeners"].into_iter().find(|it| *it == name) {
+        if let Some(fixed) =
+            [REAUTH, "advertised.listeners"].into_iter().find(|fixed_name| *fixed_name == name)
+        {
             return Err(DynamicError::Fixed(fixed));
         }
         if self.is_for_all && is_per_broker(name) {
@@ -129,39 +151,44 @@ impl ClusterChange<'_> {
         if name != CLEANER_THREADS {
             dynamic::check_one(self.server, name, value)?;
         }
-        self.check_as_kafka(name, value).map_err(|why| invalid(name, value, why))
+        self.check_as_kafka(name, value).map_err(|why| invalid(name, value, why.to_string()))
     }
 
     /// Covers the values that this server's own table takes and Kafka doesn't.
-    fn check_as_kafka(&self, name: &str, value: &str) -> Result<(), String> {
-        let require = |holds: bool, why: &str| if holds { Ok(()) } else { Err(why.to_owned()) };
-        let kind = self.server.setting(name).map(|it| it.kind);
-        if !matches!(kind, Some(Kind::Text | Kind::Password)) {
-            let is_odd = |it: char| it.is_whitespace() && !it.is_ascii();
-            require(!value.contains(is_odd), "it has white space that is not ASCII")?;
+    fn check_as_kafka(&self, name: &str, value: &str) -> Result<(), KafkaRefusal> {
+        let kind = self.server.setting(name).map(|setting| setting.kind);
+        let is_free_text = matches!(kind, Some(Kind::Text | Kind::Password));
+        let is_unicode_space = |letter: char| letter.is_whitespace() && !letter.is_ascii();
+        if !is_free_text && value.contains(is_unicode_space) {
+            return Err(KafkaRefusal::UnicodeWhitespace);
         }
-        if kind.is_some_and(Kind::is_list) && !value.trim().is_empty() {
-            require(items(value).count() == value.split(',').count(), "an item is empty")?;
+        let has_items = kind.is_some_and(Kind::is_list) && !value.trim().is_empty();
+        if has_items && items(value).count() != value.split(',').count() {
+            return Err(KafkaRefusal::EmptyItem);
         }
-        match prefixed::split(name).map_or(name, |it| it.base) {
+
+        match prefixed::split(name).map_or(name, |parts| parts.base) {
             CLEANER_THREADS | "max.connections" | "max.connection.creation.rate" => {
-                Kind::INT_POSITIVE.check(value).map(drop)
+                Kind::INT_POSITIVE.check(value)?;
             }
-            "max.connections.per.ip.overrides" => {
-                require(items(value).all(is_host_limit), "write HOST:NUMBER, without brackets")
+            "max.connections.per.ip.overrides" if !items(value).all(is_host_limit) => {
+                return Err(KafkaRefusal::NotAHostLimit);
             }
             "ssl.keystore.type" | "ssl.truststore.type" => {
                 let types = Kind::OneOf(&["JKS", "JCEKS", "PKCS12", "PEM"]);
-                types.check(&value.to_ascii_uppercase()).map(drop)
+                types.check(&value.to_ascii_uppercase())?;
             }
             CORDONED => {
-                let own = [Some(self.directory), self.server.directory.as_deref()];
-                let is_own = items(value).all(|it| own.contains(&Some(Path::new(it))));
-                let why = format!("write * or {}", self.directory.display());
-                require(is_own || value.trim() == "*", &why)
+                let directories = [Some(self.directory), self.server.directory.as_deref()];
+                let is_own = items(value).all(|path| directories.contains(&Some(Path::new(path))));
+                if !is_own && value.trim() != "*" {
+                    let data_directory = self.directory.to_owned();
+                    return Err(KafkaRefusal::ForeignDirectory { data_directory });
+                }
             }
-            _ => Ok(()),
+            _ => {}
         }
+        Ok(())
     }
 
     /// The first contradiction that these stored values add to the configuration file's. Defaults
@@ -169,13 +196,14 @@ impl ClusterChange<'_> {
     fn conflict(&self, stored: &Stored) -> Option<String> {
         let layers = &self.server.layers;
         let none = Stored::new();
-        let of = |all: &Stored, own: &Stored| conflicts(&self.server.changed(all, own));
-        let found = match self.is_for_all {
-            true => [of(stored, &none), of(stored, &layers.own)].concat(),
-            false => of(&layers.all, stored),
+        let conflicts_with = |all: &Stored, own: &Stored| conflicts(&self.server.changed(all, own));
+        let with_stored = if self.is_for_all {
+            [conflicts_with(stored, &none), conflicts_with(stored, &layers.own)].concat()
+        } else {
+            conflicts_with(&layers.all, stored)
         };
-        let of_file = of(&none, &none);
-        found.into_iter().find(|it| !of_file.contains(it))
+        let of_file = conflicts_with(&none, &none);
+        with_stored.into_iter().find(|conflict| !of_file.contains(conflict))
     }
 }
 
@@ -188,19 +216,19 @@ pub(super) fn is_per_broker(name: &str) -> bool {
         None => {
             name == CORDONED
                 || listeners::NAMES.contains(&name)
-                || ["ssl.", "sasl.", "principal."].iter().any(|it| name.starts_with(it))
+                || ["ssl.", "sasl.", "principal."].iter().any(|prefix| name.starts_with(prefix))
         }
     }
 }
 
 fn conflicts(config: &ServerConfig) -> Vec<String> {
-    let mut found = Vec::from_iter(config.contradictions().iter().map(ToString::to_string));
+    let mut found: Vec<_> = config.contradictions().iter().map(ToString::to_string).collect();
     let threads = stored_number(config, CLEANER_THREADS).unwrap_or(1).max(1);
     if stored_number(config, CLEANER_MEMORY).unwrap_or(128 << 20) / threads <= 1 << 20 {
         found.push(format!("{CLEANER_MEMORY} must be above 1 MiB for each of {CLEANER_THREADS}"));
     }
     for name in ["retention.ms", "retention.bytes"] {
-        let whole = topic::server_value(config, name).and_then(|it| it.parse::<i64>().ok());
+        let whole = topic::server_value(config, name).and_then(|text| text.parse::<i64>().ok());
         let local = stored_number(config, &format!("log.local.{name}"));
         if let Some((whole, local)) = whole.zip(local)
             && 0 <= whole
@@ -220,11 +248,11 @@ fn conflicts(config: &ServerConfig) -> Vec<String> {
 /// The number that an Apache broker in this one's place would have been given.
 fn stored_number(config: &ServerConfig, name: &str) -> Option<i64> {
     let stored = config.layers.own.get(name).or(config.layers.all.get(name));
-    stored.or(config.given.get(name).map(|it| &it.text))?.trim().parse().ok()
+    stored.or(config.given.get(name).map(|setting| &setting.text))?.trim().parse().ok()
 }
 
 fn is_host_limit(item: &str) -> bool {
-    let is_allowed = |it: char| it.is_ascii_alphanumeric() || "-%._:".contains(it);
+    let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "-%._:".contains(letter);
     item.rsplit_once(':').is_some_and(|(host, limit)| {
         host.trim().chars().all(is_allowed) && Kind::INT_NOT_NEGATIVE.check(limit).is_ok()
     })

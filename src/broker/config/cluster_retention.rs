@@ -74,7 +74,7 @@ impl RetentionPause {
 
 impl fmt::Display for RetentionPause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ids = Vec::from_iter(self.brokers.iter().map(BrokerId::to_string));
+        let ids: Vec<_> = self.brokers.iter().map(BrokerId::to_string).collect();
         let noun = if ids.len() == 1 { "broker" } else { "brokers" };
         write!(
             f,
@@ -125,22 +125,24 @@ impl RetentionSurvey {
     /// Adds a broker's values, and its own survey if it makes one.
     pub fn add(&mut self, broker: BrokerId, values: &Retention, theirs: Option<&RetentionSurvey>) {
         // A broker that has lost its survey counts again once it has a response itself.
-        if theirs.is_some_and(|it| it.is_lost) {
+        if theirs.is_some_and(|survey| survey.is_lost) {
             return;
         }
         self.is_lost = false;
         self.kept.widen(values);
-        self.has_reference |= theirs.is_none_or(|it| it.has_reference);
+        self.has_reference |= theirs.is_none_or(|survey| survey.has_reference);
         if let Some(theirs) = theirs {
             self.kept.widen(&theirs.kept);
             self.answered.extend(&theirs.answered);
-            theirs.unanswered.iter().for_each(|it| self.expect(BrokerId(*it)));
+            for id in &theirs.unanswered {
+                self.expect(BrokerId(*id));
+            }
         }
         while SURVEYED_BROKERS_MAX <= self.answered.len() {
             self.answered.pop_first();
         }
         self.answered.insert(broker.0);
-        self.unanswered.retain(|it| !self.answered.contains(it));
+        self.unanswered.retain(|id| !self.answered.contains(id));
     }
 
     /// The brokers other than `own` for whose responses deletion waits.
@@ -149,8 +151,8 @@ impl RetentionSurvey {
         own: BrokerId,
         is_registered: impl Fn(BrokerId) -> bool,
     ) -> Vec<BrokerId> {
-        let others = self.unanswered.iter().map(|it| BrokerId(*it)).filter(|it| *it != own);
-        others.filter(|it| !self.has_reference || is_registered(*it)).collect()
+        let others = self.unanswered.iter().map(|id| BrokerId(*id)).filter(|broker| *broker != own);
+        others.filter(|broker| !self.has_reference || is_registered(*broker)).collect()
     }
 
     /// The values that keep more than the defaults.
@@ -172,7 +174,7 @@ impl RetentionSurvey {
     pub fn describe(survey: Option<&RetentionSurvey>) -> Described {
         Described {
             name: Self::NAME,
-            value: survey.and_then(|it| serde_json::to_string(it).ok()),
+            value: survey.and_then(|survey| serde_json::to_string(survey).ok()),
             source: ConfigSource::Default,
             synonyms: Vec::new(),
             type_code: Kind::Text.type_code(),
@@ -195,9 +197,13 @@ impl ServerConfig {
 
     /// The settings that a pause concerns, because nobody has set them.
     pub fn unset_retention(&self) -> Vec<&'static str> {
-        let unset = ["retention.ms", "cleanup.policy"].into_iter().chain(OF_COMPACTION);
-        let unset = unset.filter(|it| !self.decides(it)).filter_map(super::server_name_of);
-        unset.chain(Some(retention::OFFSETS).filter(|it| !self.is_explicit(it))).collect()
+        let topic_configs = ["retention.ms", "cleanup.policy"].into_iter().chain(OF_COMPACTION);
+        let undecided = topic_configs.filter(|name| !self.decides(name));
+        let mut unset: Vec<_> = undecided.filter_map(super::server_name_of).collect();
+        if !self.is_explicit(retention::OFFSETS) {
+            unset.push(retention::OFFSETS);
+        }
+        unset
     }
 
     /// During a pause, keeps a topic from losing records by values that nobody has set.
@@ -210,7 +216,7 @@ impl ServerConfig {
         }
         // The others may compact by default. A topic with its own retention is meant to expire.
         let expires =
-            ["retention.ms", "retention.bytes"].iter().any(|it| overrides.contains_key(*it));
+            ["retention.ms", "retention.bytes"].iter().any(|name| overrides.contains_key(*name));
         if is_paused("cleanup.policy") && !expires {
             log.retention_ms = None;
             log.retention_bytes = None;
@@ -223,6 +229,6 @@ impl ServerConfig {
 
     fn decides(&self, topic_config: &str) -> bool {
         let setting = table::topic_setting(topic_config).expect("the names here are in the table");
-        setting.synonyms.iter().any(|it| self.is_explicit(it.name))
+        setting.synonyms.iter().any(|synonym| self.is_explicit(synonym.name))
     }
 }

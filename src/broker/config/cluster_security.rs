@@ -101,10 +101,13 @@ impl ClientSettings {
         let settings = config.of_listener(listener);
         let mut pairs = vec![("security.protocol", protocol.name())];
         if protocol.has_tls {
-            pairs.extend(TLS.into_iter().filter_map(|it| Some((it, settings.tls_text(it)?))));
+            pairs.extend(
+                TLS.into_iter()
+                    .filter_map(|tls_name| Some((tls_name, settings.tls_text(tls_name)?))),
+            );
             // An empty value switches the check off.
             let check = settings.own(NAME_CHECK).or(config.value(NAME_CHECK));
-            pairs.extend(check.map(|it| (NAME_CHECK, it)));
+            pairs.extend(check.map(|algorithm| (NAME_CHECK, algorithm)));
         }
         if protocol.has_sasl {
             pairs.extend(login(config, listener, mechanism)?);
@@ -127,7 +130,7 @@ impl ServerConfig {
             return false;
         };
         parts.listener == cluster.controller_listener.to_lowercase()
-            && ["ssl.key", "ssl.trust"].iter().any(|it| parts.base.starts_with(it))
+            && ["ssl.key", "ssl.trust"].iter().any(|prefix| parts.base.starts_with(prefix))
     }
 
     /// TLS of the REST port towards the same listener of other brokers. The login is the caller's.
@@ -159,9 +162,10 @@ pub(super) fn to_controllers(
 ) -> Result<ClientSettings, ConfigFault> {
     let listener = listeners::of_controllers(written);
     let prefix = format!("listener.name.{}.", listener.to_lowercase());
-    let has_security = config.listeners.iter().any(|it| it.protocol != SecurityProtocol::default())
-        || config.non_empty(CONTROLLER_MECHANISM).is_some()
-        || config.given.keys().any(|name| name.starts_with(&prefix));
+    let has_security =
+        config.listeners.iter().any(|candidate| candidate.protocol != SecurityProtocol::default())
+            || config.non_empty(CONTROLLER_MECHANISM).is_some()
+            || config.given.keys().any(|name| name.starts_with(&prefix));
     let may_be_plain = !has_security && !listeners::has_entry_for_controllers(written);
     let protocol = listeners::protocol(written, &listener)
         .or_else(|why| if may_be_plain { Ok(SecurityProtocol::default()) } else { Err(why) })
@@ -180,8 +184,11 @@ pub(super) fn to_leaders(config: &ServerConfig) -> Result<(String, ClientSetting
 }
 
 fn inter_broker_listener(config: &ServerConfig) -> Result<&ListenerConfig, ConfigFault> {
-    let named = |name: &str| config.listeners.iter().find(|it| it.name.eq_ignore_ascii_case(name));
-    let all = Vec::from_iter(config.listeners.iter().map(|it| it.name.as_str())).join(", ");
+    let named = |name: &str| {
+        config.listeners.iter().find(|candidate| candidate.name.eq_ignore_ascii_case(name))
+    };
+    let all =
+        Vec::from_iter(config.listeners.iter().map(|candidate| candidate.name.as_str())).join(", ");
     let lacking = |setting: &str, name: &str| {
         let why = format!("this broker has no listener {name:?}, only {all}; add it to listeners");
         config.fault(setting, &why)
@@ -193,17 +200,19 @@ fn inter_broker_listener(config: &ServerConfig) -> Result<&ListenerConfig, Confi
         }
         (Some(name), None) => named(name).ok_or_else(|| lacking(INTER_BROKER_LISTENER, name)),
         (None, Some(name)) => match named(name) {
-            Some(it) if Some(it.protocol) == SecurityProtocol::named(name) => Ok(it),
-            Some(it) => {
-                let name = &it.name;
-                let protocol = it.protocol.name();
+            Some(listener) if Some(listener.protocol) == SecurityProtocol::named(name) => {
+                Ok(listener)
+            }
+            Some(listener) => {
+                let name = &listener.name;
+                let protocol = listener.protocol.name();
                 let why = format!("{name} speaks {protocol}; name it in {INTER_BROKER_LISTENER}");
                 Err(config.fault(INTER_BROKER_PROTOCOL, &why))
             }
             None => Err(lacking(INTER_BROKER_PROTOCOL, name)),
         },
         (None, None) => {
-            let only = config.listeners.first().filter(|_| config.listeners.len() == 1);
+            let only = if let [only] = config.listeners.as_slice() { Some(only) } else { None };
             only.or(named("PLAINTEXT")).ok_or_else(|| {
                 let why = format!("say in {INTER_BROKER_LISTENER} which of {all} brokers use");
                 config.fault(joining(config), &why)
@@ -226,11 +235,15 @@ fn login<'a>(
         fault(format!("{listener} has SASL; set {setting} to one of {}", Mechanism::NAMES))
     })?;
     let settings = config.of_listener(listener).of_mechanism(mechanism);
-    let module = settings.own(JAAS).filter(|it| !it.is_empty());
+    let module = settings.own(JAAS).filter(|text| !text.is_empty());
     let mut pairs = vec![("sasl.mechanism", mechanism.name())];
-    pairs.extend(module.map(|it| (JAAS, it)));
+    pairs.extend(module.map(|jaas_config| (JAAS, jaas_config)));
     if mechanism == Mechanism::OAuthBearer {
-        pairs.extend(TOKENS.into_iter().filter_map(|it| Some((it, settings.text(it)?))));
+        pairs.extend(
+            TOKENS
+                .into_iter()
+                .filter_map(|token_setting| Some((token_setting, settings.text(token_setting)?))),
+        );
     } else if module.is_none() {
         let name = format!("listener.name.{listener}.{}.{JAAS}", mechanism.name()).to_lowercase();
         return Err(fault(format!("this broker's own username and password belong in {name}")));

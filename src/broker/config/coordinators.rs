@@ -77,12 +77,20 @@ impl CoordinatorConfig {
 impl CoordinatorConfig {
     /// What contradicts itself (`GroupCoordinatorConfig`): the setting at fault, and why.
     pub(super) fn contradictions(&self) -> Vec<(String, String)> {
-        let it = &self.groups.consumer;
+        let consumer = &self.groups.consumer;
         let mut faults = Vec::new();
         for (name, value, (least, most)) in [
-            ("session.timeout.ms", it.session_timeout_ms, it.session_timeout_bounds),
-            ("heartbeat.interval.ms", it.heartbeat_interval_ms, it.heartbeat_interval_bounds),
-            ("assignment.interval.ms", it.assignment_interval_ms, it.assignment_interval_bounds),
+            ("session.timeout.ms", consumer.session_timeout_ms, consumer.session_timeout_bounds),
+            (
+                "heartbeat.interval.ms",
+                consumer.heartbeat_interval_ms,
+                consumer.heartbeat_interval_bounds,
+            ),
+            (
+                "assignment.interval.ms",
+                consumer.assignment_interval_ms,
+                consumer.assignment_interval_bounds,
+            ),
         ] {
             let setting = |bound: &str| format!("group.consumer.{bound}{name}");
             let mut check = |is_wrong, (lower, greater): (&str, &str)| {
@@ -97,7 +105,7 @@ impl CoordinatorConfig {
             check(value < least, ("min.", ""));
             check(most < value, ("", "max."));
         }
-        if it.session_timeout_ms <= it.heartbeat_interval_ms {
+        if consumer.session_timeout_ms <= consumer.heartbeat_interval_ms {
             let name = "group.consumer.heartbeat.interval.ms";
             let text = format!("{name} must be less than group.consumer.session.timeout.ms");
             faults.push((name.to_owned(), text));
@@ -142,7 +150,8 @@ fn groups(values: &Values<'_>) -> GroupSettings {
 fn consumer(values: &Values<'_>) -> ConsumerSettings {
     let policy = values.text("group.consumer.migration.policy");
     let named = items(values.text("group.consumer.assignors"));
-    let assignors = named.map(|it| Assignor::named(it).expect("the value was checked"));
+    let assignors =
+        named.map(|assignor_name| Assignor::named(assignor_name).expect("the value was checked"));
     let mut assignors: Vec<Assignor> = assignors.collect();
     if assignors.is_empty() {
         // As if it were not set: groups can't do without.

@@ -68,7 +68,7 @@ impl DeclaredTopic {
         overrides: &BTreeMap<String, String>,
     ) -> Vec<String> {
         let sorted = |text: &str| {
-            let mut words = Vec::from_iter(items(text).map(str::to_owned));
+            let mut words: Vec<_> = items(text).map(str::to_owned).collect();
             words.dyn_sort();
             words
         };
@@ -219,15 +219,17 @@ impl Field {
     }
 
     fn count<T: std::str::FromStr>(&self, most: i32) -> Result<T, ConfigFault> {
-        let text = Kind::Int(1, most).check(&self.value).map_err(|why| self.invalid(&why))?;
+        let text =
+            Kind::Int(1, most).check(&self.value).map_err(|why| self.invalid(&why.to_string()))?;
         let count = text.parse().ok();
         Ok(count.expect("the value was checked against its range"))
     }
 
     fn config(&self, name: &str) -> Result<String, ConfigFault> {
         let setting = table::topic_setting(name).ok_or_else(|| self.fault(topic::unknown(name)))?;
-        let plain = without_unit(name, &self.value).map_err(|why| self.invalid(&why))?;
-        setting.kind.check(&plain).map_err(|why| self.invalid(&why))
+        let plain =
+            without_unit(name, &self.value).map_err(|why| self.invalid(&why.to_string()))?;
+        setting.kind.check(&plain).map_err(|why| self.invalid(&why.to_string()))
     }
 
     fn invalid(&self, why: &str) -> ConfigFault {

@@ -77,7 +77,9 @@ impl Described {
         let has_keys = |value: &String| super::remote::may_hold_keys(self.name, value);
         if self.is_sensitive() || self.value.as_ref().is_some_and(has_keys) {
             self.value = None;
-            self.synonyms.iter_mut().for_each(|synonym| synonym.value = None);
+            for synonym in &mut self.synonyms {
+                synonym.value = None;
+            }
         }
         self
     }
@@ -106,7 +108,10 @@ pub fn describe_topic(
 ) -> Vec<Described> {
     let is_shown =
         |setting: &&TopicSetting| !setting.is_hidden || overrides.contains_key(setting.name);
-    let known = TOPIC.iter().filter(is_shown).map(|it| topic_config(server, overrides, it));
+    let known = TOPIC
+        .iter()
+        .filter(is_shown)
+        .map(|topic_setting| topic_config(server, overrides, topic_setting));
     with_foreign(server, known.collect(), &[(overrides, ConfigSource::DynamicTopic)])
 }
 
@@ -119,7 +124,7 @@ fn with_foreign(
     if server.mode == Mode::Standalone {
         return known;
     }
-    let names = BTreeSet::from_iter(layers.iter().flat_map(|it| it.0.keys()));
+    let names: BTreeSet<_> = layers.iter().flat_map(|(layer, _)| layer.keys()).collect();
     let describe = |name: &String| {
         let values =
             Vec::from_iter(layers.iter().map(|(layer, source)| (layer.get(name), *source)));
@@ -127,10 +132,10 @@ fn with_foreign(
     };
     // `describe_listeners` has the names of the listeners.
     let is_foreign = |name: &&String| {
-        known.iter().all(|it| it.name != name.as_str())
+        known.iter().all(|entry| entry.name != name.as_str())
             && !listeners::NAMES.contains(&name.as_str())
     };
-    let others = Vec::from_iter(names.into_iter().filter(is_foreign).filter_map(describe));
+    let others: Vec<_> = names.into_iter().filter(is_foreign).filter_map(describe).collect();
     known.extend(others);
     known
 }
@@ -180,7 +185,7 @@ pub(super) fn server_synonyms(server: &ServerConfig, names: &[&'static str]) -> 
     let fixed = layers.fixed.as_ref().unwrap_or(&server.given);
     let dynamic = |name: &str, is_for_all: bool| {
         let layer = if is_for_all { &layers.all } else { &layers.own };
-        layer.get(name).filter(|it| server.obeyed(name, it, is_for_all).is_some()).cloned()
+        layer.get(name).filter(|stored| server.obeyed(name, stored, is_for_all).is_some()).cloned()
     };
     let mut synonyms = of(ConfigSource::DynamicBroker, &|name| dynamic(name, false));
     synonyms.extend(of(ConfigSource::DynamicDefaultBroker, &|name| dynamic(name, true)));
@@ -206,20 +211,25 @@ pub fn describe_logger(name: &'static str, level: &str) -> Described {
 /// All settings of the server. In a cluster it shows only the values that it obeys.
 pub fn describe_server(server: &ServerConfig) -> Vec<Described> {
     let of_listeners = server.given.keys().filter(|name| prefixed::split(name).is_some());
-    let of_listeners = of_listeners.filter_map(|it| prefixed::setting(it, server.mode));
+    let of_listeners =
+        of_listeners.filter_map(|prefixed_name| prefixed::setting(prefixed_name, server.mode));
     let known = server.mode.settings().copied().chain(of_listeners);
     let known = known.map(|setting| server_setting(server, &setting).without_secret());
     let all = &server.layers.all;
     let own = &server.layers.own;
     if server.mode == Mode::Cluster {
-        let known = Vec::from_iter(known);
+        let known: Vec<_> = known.collect();
         let count = known.len();
         let mut entries = with_foreign(server, known, &[(own, ConfigSource::DynamicBroker)]);
         // These have no effect, and so no value. Tools need their names to delete them.
-        entries[count..].iter_mut().for_each(|it| it.value = None);
+        for entry in &mut entries[count..] {
+            entry.value = None;
+        }
         return entries;
     }
-    let taken = dynamic::WITHOUT_EFFECT.iter().filter(|it| server.mode.server(it.name).is_none());
+    let taken = dynamic::WITHOUT_EFFECT
+        .iter()
+        .filter(|candidate| server.mode.server(candidate.name).is_none());
     let taken = taken.filter_map(|setting| {
         let values = [
             (own.get(setting.name), ConfigSource::DynamicBroker),
@@ -271,7 +281,7 @@ pub fn describe_listeners(server: &ServerConfig, endpoints: &[NodeEndpoint]) -> 
         let entries = server.listeners.iter().zip(endpoints).map(|(own, told)| {
             own.name.clone() + &rest(own, HostPort { host: told.host.clone(), port: told.port })
         });
-        let value = Some(Vec::from_iter(entries).join(","));
+        let value = Some(entries.collect::<Vec<_>>().join(","));
         let source = ConfigSource::StaticBroker;
         Described {
             name,

@@ -123,9 +123,12 @@ fn hinted(name: &'static str) -> String {
 /// (`DynamicBrokerConfig#ALL_DYNAMIC_CONFIGS`): the defaults of topics, and what else is asked for
 /// whenever it is needed.
 pub fn is_dynamic(name: &str) -> bool {
-    let is_default =
-        |name| TOPIC.iter().any(|it| it.synonyms.first().is_some_and(|s| s.name == name));
-    let base = prefixed::split(name).map_or(name, |it| it.base);
+    let is_default = |name| {
+        TOPIC
+            .iter()
+            .any(|topic_setting| topic_setting.synonyms.first().is_some_and(|s| s.name == name))
+    };
+    let base = prefixed::split(name).map_or(name, |parts| parts.base);
     let is_store = base != name && (base.starts_with("ssl.key") || base.starts_with("ssl.trust"));
     is_default(name)
         || is_store
@@ -175,7 +178,8 @@ pub(super) fn check_one(
     name: &str,
     value: &str,
 ) -> Result<(), DynamicError> {
-    let invalid = |why: String| {
+    let invalid = |error: super::ValueError| {
+        let why = error.to_string();
         let name = name.to_owned();
         let value = value.to_owned();
         DynamicError::Value { name, value, why }
@@ -187,7 +191,7 @@ pub(super) fn check_one(
     let is_type = |base| ["ssl.keystore.type", "ssl.truststore.type"].contains(&base);
     let is_used =
         |listener: &str| server.has_listener(listener) || server.is_store_for_controllers(name);
-    if prefixed::split(name).is_some_and(|it| is_used(it.listener) && is_type(it.base)) {
+    if prefixed::split(name).is_some_and(|parts| is_used(parts.listener) && is_type(parts.base)) {
         return Ok(());
     }
     match server.setting(name) {
@@ -206,9 +210,9 @@ pub(super) fn check_one(
 impl ServerConfig {
     /// The setting that a name given at run time stands for.
     pub(super) fn setting(&self, name: &str) -> Option<table::Setting> {
-        let exists = prefixed::split(name).is_none_or(|it| self.has_listener(it.listener));
+        let exists = prefixed::split(name).is_none_or(|parts| self.has_listener(parts.listener));
         let exists = exists || self.is_store_for_controllers(name);
-        exists.then(|| prefixed::setting(name, self.mode))?
+        if exists { prefixed::setting(name, self.mode) } else { None }
     }
 
     /// Those of the names set at run time, by a Kafka most likely, that [`Self::changed`] passes
@@ -221,7 +225,7 @@ impl ServerConfig {
                 || name.ends_with("store.type")
         };
         let names = names.map(String::as_str).filter(|name| !is_heeded(name));
-        names.filter(|name| families.iter().any(|it| name.starts_with(it))).collect()
+        names.filter(|name| families.iter().any(|family| name.starts_with(family))).collect()
     }
 
     /// The first of the [`Self::unheeded`] settings without which more clients could get in: the
@@ -230,20 +234,26 @@ impl ServerConfig {
         let is_missed = |name: &&str| {
             let value = stored[*name].trim();
             let Some(parts) = prefixed::split(name) else {
-                let is_overridden = |it: &ListenerConfig| {
-                    stored.contains_key(&format!("listener.name.{}.{name}", it.name.to_lowercase()))
+                let is_overridden = |listener: &ListenerConfig| {
+                    stored.contains_key(&format!(
+                        "listener.name.{}.{name}",
+                        listener.name.to_lowercase()
+                    ))
                 };
                 // On SASL_SSL, `ssl.client.auth` counts only with a prefix.
-                let is_meant = |it: &&ListenerConfig| {
-                    !is_overridden(it) && (*name != "ssl.client.auth" || !it.protocol.has_sasl)
+                let is_meant = |listener: &&ListenerConfig| {
+                    !is_overridden(listener)
+                        && (*name != "ssl.client.auth" || !listener.protocol.has_sasl)
                 };
                 let mut listeners = self.listeners.iter().filter(is_meant);
                 return listeners::is_stricter(name, value, &self.listeners)
-                    || listeners.any(|it| self.misses(it, None, name, value));
+                    || listeners.any(|candidate| self.misses(candidate, None, name, value));
             };
             let mut listeners = self.listeners.iter();
-            let listener = listeners.find(|it| it.name.to_lowercase() == parts.listener);
-            listener.is_some_and(|it| self.misses(it, parts.mechanism, parts.base, value))
+            let listener =
+                listeners.find(|candidate| candidate.name.to_lowercase() == parts.listener);
+            listener
+                .is_some_and(|candidate| self.misses(candidate, parts.mechanism, parts.base, value))
         };
         self.unheeded(stored.keys()).into_iter().find(is_missed)
     }
@@ -257,7 +267,7 @@ impl ServerConfig {
     ) -> bool {
         let SecurityProtocol { has_tls, has_sasl } = listener.protocol;
         let settings = self.of_listener(&listener.name);
-        let settings = mechanism.map_or(settings, |it| settings.of_mechanism(it));
+        let settings = mechanism.map_or(settings, |mechanism| settings.of_mechanism(mechanism));
         let differs = table::server(name).is_some_and(|setting| {
             setting.kind.check(value).ok().as_deref() != Some(settings.text(name).unwrap_or(""))
         });
@@ -274,7 +284,7 @@ impl ServerConfig {
     }
 
     fn has_listener(&self, name: &str) -> bool {
-        self.listeners.iter().any(|it| it.name.to_lowercase() == name)
+        self.listeners.iter().any(|listener| listener.name.to_lowercase() == name)
     }
 
     /// The settings with what was set for all brokers and for this one at run time. What a
@@ -296,7 +306,7 @@ impl ServerConfig {
         let layers = Layers { own: own.clone(), all: all.clone(), fixed: Some(fixed) };
         // None of the fields besides these can be changed at run time.
         let mut config = ServerConfig { given, layers, ..self.clone() };
-        let memory = config.value(CLEANER_MEMORY).and_then(|it| it.parse().ok());
+        let memory = config.value(CLEANER_MEMORY).and_then(|text| text.parse().ok());
         let memory = ByteCount(memory.expect("the setting has a default"));
         let values = Values(&config.given);
         let is_enabled = self.cleaner.is_enabled;

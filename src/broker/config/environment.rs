@@ -79,7 +79,11 @@ pub(super) fn read(sources: &Sources, notes: &mut Notes) -> Vec<Given> {
             }
             (None, _) => None,
         };
-        given.extend(setting.filter(|it| is_text(it, value, notes)));
+        if let Some(setting) = setting
+            && is_text(&setting, value, notes)
+        {
+            given.push(setting);
+        }
     }
     given
 }
@@ -99,10 +103,12 @@ pub(super) fn note_unread(sources: &Sources, written: &[Given], notes: &mut Note
         {
             notes.jvm_options(&origin, value);
         }
-        let Some(name) = name.filter(|it| !is_on && table::is_known(it)) else { continue };
-        let last = written.iter().rfind(|it| it.name == name);
-        let is_missed = !is_declined && last.is_none_or(|it| it.value != value);
-        let protection = Protection::of(&name, value).filter(|_| is_missed);
+        let Some(name) = name.filter(|setting_name| !is_on && table::is_known(setting_name)) else {
+            continue;
+        };
+        let last = written.iter().rfind(|setting| setting.name == name);
+        let is_missed = !is_declined && last.is_none_or(|setting| setting.value != value);
+        let protection = if is_missed { Protection::of(&name, value) } else { None };
         let text = "Kafka's variables are read only with --kafka-env";
         let is_obeyed = table::server(&name).is_some() || name.ends_with("listeners");
         let warning = (is_obeyed && !is_told).then(|| format!("{origin}: {text}"));
@@ -114,9 +120,9 @@ pub(super) fn note_unread(sources: &Sources, written: &[Given], notes: &mut Note
 
 fn is_no_setting(variable: &str, name: &str, value: &str) -> bool {
     let is_link = variable.ends_with("_PORT") && value.starts_with("tcp://");
-    !FREE_NAMES.iter().any(|it| name.starts_with(it))
+    !FREE_NAMES.iter().any(|prefix| name.starts_with(prefix))
         && !refusals::matches("KAFKA_TLS_*_CLIENT_AUTH", variable)
-        && (is_link || NO_SETTINGS.iter().any(|it| refusals::matches(it, variable)))
+        && (is_link || NO_SETTINGS.iter().any(|pattern| refusals::matches(pattern, variable)))
 }
 
 /// The setting that one of our own variables stands for. `written` has its name in Kafka's way.

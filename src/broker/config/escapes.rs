@@ -10,17 +10,18 @@ pub(super) fn read(name: &str, text: &str, origin: &Origin, notes: &mut Notes) -
     let text = text.trim();
     let is_block = name.ends_with("jaas.config") || text.contains("-----BEGIN");
     let text = if is_block { with_line_ends(text) } else { text.to_owned() };
-    let mut pairs = java_properties::parse(&format!("name={text}")).into_iter().map(|it| it.pair);
+    let mut pairs =
+        java_properties::parse(&format!("name={text}")).into_iter().map(|property| property.pair);
     let Some((_, value)) = pairs.next().flatten() else {
         let why = r"\u needs four hex digits; a backslash itself is written \\";
         notes.refuse(origin, why.to_owned());
         return None;
     };
-    let further = Vec::from_iter(pairs);
+    let further: Vec<_> = pairs.collect();
     if !further.is_empty() {
         let why = "Kafka takes only its first line as the value; end each line but the last with a \
                    backslash";
-        let has_setting = further.iter().flatten().any(|it| table::is_known(&it.0));
+        let has_setting = further.iter().flatten().any(|pair| table::is_known(&pair.0));
         if has_setting || security::is_about_access(name) {
             notes.refuse(origin, why.to_owned());
             return None;

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::source::{self, Given, Origin, SyntaxError};
 use super::{ConfigFault, FILE_BYTES_MAX, is_secret, table};
 use crate::format::java_properties::{self, Property};
 use crate::units::u64_of;
 
-/// Most lines with settings; Kafka knows some 350 names.
+/// The largest number of settings in a file. Kafka knows some 350 names.
 const SETTINGS_MAX: usize = 2000;
 const NAME_BYTES_MAX: usize = 255;
 
@@ -27,7 +27,7 @@ const LIBRDKAFKA_KEYS: [&str; 10] = [
     "https.ca.location",
 ];
 
-/// Those that both know, and whose values may have a backslash.
+/// The keys that both librdkafka and Java know, and whose values may have a backslash.
 const SHARED_KEYS: [&str; 5] = [
     "client.id",
     "sasl.oauthbearer.scope",
@@ -36,7 +36,7 @@ const SHARED_KEYS: [&str; 5] = [
     "ssl.keystore.password",
 ];
 
-/// How the keys begin that only Java knows.
+/// The prefixes of the keys that only Java knows.
 const JAVA_KEYS: [&str; 5] = [
     "sasl.jaas.config",
     "ssl.truststore.",
@@ -45,7 +45,46 @@ const JAVA_KEYS: [&str; 5] = [
     "ssl.keystore.certificate.chain",
 ];
 
-/// The settings of a file, and the lines that are none.
+/// The reason why a properties file can't be used. The caller adds the path.
+#[derive(Debug, thiserror::Error)]
+pub enum PropertiesError {
+    /// The file can't be read as text.
+    #[error(transparent)]
+    Unreadable(#[from] io::Error),
+    /// The line with this number is not a setting.
+    #[error("line {0} is not NAME=VALUE")]
+    NotASetting(usize),
+}
+
+/// The reason why a TOML file can't be used. `E` is the error of the caller's check.
+#[derive(Debug, thiserror::Error)]
+pub enum TomlError<E> {
+    /// The file at this path can't be read as text.
+    #[error("{}: {}", .0.display(), .1)]
+    Unreadable(PathBuf, io::Error),
+    /// The text at this place is not valid TOML; the second field has the parser's message.
+    #[error("{0}: {1}")]
+    Syntax(Origin, String),
+    /// The caller's check has refused the setting at this place.
+    #[error("{0}: {1}")]
+    Refused(Origin, E),
+    /// The setting of this name is set for the second time at this place.
+    #[error("{0}: {1:?} is set twice")]
+    Repeated(Origin, String),
+}
+
+/// The reason why a file yields no password.
+#[derive(Debug, thiserror::Error)]
+pub enum PasswordFileError {
+    /// The file at this path can't be read as text.
+    #[error("{0:?}: {1}")]
+    Unreadable(PathBuf, io::Error),
+    /// The file at this path is blank, or has several lines.
+    #[error("{0:?} must hold the password as its one line")]
+    NotOneLine(PathBuf),
+}
+
+/// Reads the settings of a file, and reports each line that is not a valid setting.
 pub(super) fn read(path: &Path) -> Result<(Vec<Given>, Vec<SyntaxError>), ConfigFault> {
     let unreadable = |why| ConfigFault::Unreadable { path: path.display().to_string(), why };
     let text = text(path).map_err(|error| unreadable(error.to_string()))?;
@@ -81,19 +120,22 @@ pub(super) fn read(path: &Path) -> Result<(Vec<Given>, Vec<SyntaxError>), Config
         };
         errors.push(SyntaxError { origin, text: text.to_owned() });
     }
-    // Strange names are put up with beside known ones. Alone, they are some other program's file.
+    // Unknown names are tolerated beside known ones. A file with only unknown names is probably
+    // meant for another program.
     if !given.iter().any(|setting| table::is_known(&setting.name)) {
-        given.iter_mut().for_each(|setting| setting.is_kafkas = false);
+        for setting in &mut given {
+            setting.is_kafkas = false;
+        }
     }
     Ok((given, errors))
 }
 
-/// Java's properties, however they were saved.
+/// Reads a Java properties file in any supported encoding.
 ///
 /// # Errors
-/// Why it can't be read, or which line is no setting.
-pub fn read_properties(path: &Path) -> Result<BTreeMap<String, String>, String> {
-    pairs(&text(path).map_err(|error| error.to_string())?)
+/// If the file can't be read, or a line is not a setting.
+pub fn read_properties(path: &Path) -> Result<BTreeMap<String, String>, PropertiesError> {
+    pairs(&text(path)?)
 }
 
 /// The properties of a Java client or of kcat, which knows no escapes. A backslash stands for
@@ -101,18 +143,20 @@ pub fn read_properties(path: &Path) -> Result<BTreeMap<String, String>, String> 
 ///
 /// # Errors
 /// As [`read_properties`].
-pub fn read_client_properties(path: &Path) -> Result<BTreeMap<String, String>, String> {
-    let text = text(path).map_err(|error| error.to_string())?;
+pub fn read_client_properties(path: &Path) -> Result<BTreeMap<String, String>, PropertiesError> {
+    let text = text(path)?;
     let key = |line: &str| line.split_once('=').unwrap_or_default().0.trim().to_lowercase();
     let is_librdkafkas = |line: &str| LIBRDKAFKA_KEYS.contains(&key(line).as_str());
-    let is_javas = |line: &str| JAVA_KEYS.iter().any(|it| line.trim_start().starts_with(it));
+    let is_javas =
+        |line: &str| JAVA_KEYS.iter().any(|java_key| line.trim_start().starts_with(java_key));
     let is_for_kcat = text.lines().any(is_librdkafkas) && !text.lines().any(is_javas);
     let is_shared = |line: &str| SHARED_KEYS.contains(&key(line).as_str());
-    let escaped = |line: &str| match is_librdkafkas(line) || (is_for_kcat && is_shared(line)) {
-        true => line.replace('\\', r"\\"),
-        false => line.to_owned(),
+    let escaped = |line: &str| {
+        let has_literal_backslashes = is_librdkafkas(line) || (is_for_kcat && is_shared(line));
+        if has_literal_backslashes { line.replace('\\', r"\\") } else { line.to_owned() }
     };
-    pairs(&Vec::from_iter(text.lines().map(escaped)).join("\n"))
+    let lines: Vec<_> = text.lines().map(escaped).collect();
+    pairs(&lines.join("\n"))
 }
 
 /// Reads a TOML file, however it was saved, as dotted names with values. `check` sees each pair
@@ -120,44 +164,45 @@ pub fn read_client_properties(path: &Path) -> Result<BTreeMap<String, String>, S
 ///
 /// # Errors
 /// The path, the line and the cause. The line is not quoted, because it may hold a secret.
-pub fn read_toml(
+pub fn read_toml<E>(
     path: &Path,
-    check: impl Fn(&str, &str) -> Result<String, String>,
-) -> Result<BTreeMap<String, String>, String> {
-    let text = text(path).map_err(|error| format!("{}: {error}", path.display()))?;
+    check: impl Fn(&str, &str) -> Result<String, E>,
+) -> Result<BTreeMap<String, String>, TomlError<E>> {
+    let text = text(path).map_err(|error| TomlError::Unreadable(path.to_owned(), error))?;
     let (given, errors) = source::parse_toml(path, &text, "write NAME = \"VALUE\", as in TOML");
-    if let Some(SyntaxError { origin, text }) = errors.first() {
-        return Err(format!("{origin}: {text}"));
+    if let Some(SyntaxError { origin, text }) = errors.into_iter().next() {
+        return Err(TomlError::Syntax(origin, text));
     }
     let mut settings = BTreeMap::new();
     for Given { name, value, origin, .. } in given {
         let name = name.to_lowercase();
-        let value = check(&name, &value).map_err(|why| format!("{origin}: {why}"))?;
+        let value = check(&name, &value).map_err(|why| TomlError::Refused(origin.clone(), why))?;
         if settings.insert(name.clone(), value).is_some() {
-            return Err(format!("{origin}: {name:?} is set twice"));
+            return Err(TomlError::Repeated(origin, name));
         }
     }
     Ok(settings)
 }
 
-fn pairs(text: &str) -> Result<BTreeMap<String, String>, String> {
+fn pairs(text: &str) -> Result<BTreeMap<String, String>, PropertiesError> {
     let properties = java_properties::parse(text);
     let pair = |Property { line, pair, .. }| match pair {
         Some((name, value)) if is_name(&name) => Ok((name.to_lowercase(), value.trim().to_owned())),
-        _ => Err(format!("line {line} is not NAME=VALUE")),
+        _ => Err(PropertiesError::NotASetting(line)),
     };
     properties.into_iter().map(pair).collect()
 }
 
-/// The one line of a file that isn't blank. Blanks around it belong to it, with a warning.
+/// Reads a password: the only line of the file that isn't blank. Blanks around the line are part
+/// of the password, and cause a warning.
 ///
 /// # Errors
-/// The path, and why it holds no password.
-pub fn read_password(path: &Path, warn: impl FnOnce(String)) -> Result<String, String> {
-    let text = text(path).map_err(|error| format!("{path:?}: {error}"))?;
+/// If the file can't be read, or does not have exactly one such line.
+pub fn read_password(path: &Path, warn: impl FnOnce(String)) -> Result<String, PasswordFileError> {
+    let text = text(path).map_err(|error| PasswordFileError::Unreadable(path.to_owned(), error))?;
     let mut lines = text.lines().filter(|line| !line.trim().is_empty());
     let (Some(line), None) = (lines.next(), lines.next()) else {
-        return Err(format!("{path:?} must hold the password as its one line"));
+        return Err(PasswordFileError::NotOneLine(path.to_owned()));
     };
     if line != line.trim() {
         warn(format!("the password in {path:?} begins or ends with a blank, which is part of it"));
@@ -165,13 +210,15 @@ pub fn read_password(path: &Path, warn: impl FnOnce(String)) -> Result<String, S
     Ok(line.to_owned())
 }
 
-/// The setting that Java would take into the value may be the lock, or a password to be printed
-/// with it. Only a login module has options with such names, before its semicolon.
+/// Whether a trailing backslash has made a known setting part of this value. The lost setting may
+/// be one that protects the server, or a password that would be printed with the value. Only a
+/// login module has options with such names, before its semicolon.
 fn swallows(name: &str, value: &str, inner_names: &[String]) -> bool {
     let is_module = name.ends_with("jaas.config") && value.trim_end().ends_with(';');
-    !is_module && inner_names.iter().any(|it| table::is_known(it))
+    !is_module && inner_names.iter().any(|inner_name| table::is_known(inner_name))
 }
 
+/// Whether a line looks like the continuation of a secret rather than like a setting.
 fn is_fragment(name: &str, value: &str) -> bool {
     !table::is_known(name) && !is_secret(name) && (value.is_empty() || !name.contains('.'))
 }
@@ -213,7 +260,8 @@ pub(super) fn text(path: &Path) -> io::Result<String> {
     Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n"))
 }
 
-/// UTF-16 by its mark; else UTF-8, and Latin-1, which Kafka reads, for bytes that are no UTF-8.
+/// Decodes UTF-16 if there is a byte order mark for it, and UTF-8 otherwise. Bytes that are not
+/// valid UTF-8 are taken as Latin-1, which is the encoding that Kafka reads.
 fn decoded(bytes: &[u8]) -> Option<String> {
     let utf16 = |unit: fn([u8; 2]) -> u16| {
         let (pairs, []) = bytes.as_chunks() else { return None };

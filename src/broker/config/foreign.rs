@@ -21,7 +21,7 @@ pub(super) fn describe(
     let synonym = |(value, source): &(Option<&String>, ConfigSource)| {
         value.map(|value| Synonym { name, value: Some(value.clone()), source: *source })
     };
-    let synonyms = Vec::from_iter(values.iter().filter_map(synonym));
+    let synonyms: Vec<_> = values.iter().filter_map(synonym).collect();
     let kind = if synonyms.iter().all(is_public) { Kind::Text } else { Kind::Password };
     let first = synonyms.first()?;
     Some(Described {
@@ -37,7 +37,7 @@ pub(super) fn describe(
 
 /// A broker's unknown config may be a plugin's secret, so only numbers and flags are shown.
 fn is_public(Synonym { name, value, source }: &Synonym) -> bool {
-    let fits = |kind: Kind| value.as_deref().is_some_and(|it| kind.check(it).is_ok());
+    let fits = |kind: Kind| value.as_deref().is_some_and(|text| kind.check(text).is_ok());
     let is_of_topic = *source == ConfigSource::DynamicTopic;
     !is_secret(name) && (is_of_topic || fits(Kind::LONG) || fits(Kind::Boolean))
 }

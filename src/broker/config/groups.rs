@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::ServerConfig;
 use super::describe::{ConfigSource, Described, Synonym, server_synonyms};
-use super::value::Kind;
+use super::value::{Kind, ValueError};
 use crate::coordinator::group::settings::{
     Bounds, OWN_ASSIGNMENT_INTERVAL, OWN_HEARTBEAT_INTERVAL, OWN_SESSION_TIMEOUT,
 };
@@ -214,7 +214,7 @@ pub fn validate_group(
         let text = check_type(setting, value).map_err(|why| GroupConfigError::Value {
             name: setting.name,
             value: value.clone(),
-            why,
+            why: why.to_string(),
         })?;
         if let (Some((least, most)), Ok(number)) = (bounds(server, setting), text.parse::<i32>()) {
             let name = setting.name;
@@ -238,10 +238,9 @@ pub fn validate_group(
 }
 
 /// Checks a value apart from the bounds that the broker sets.
-fn check_type(setting: &GroupSetting, value: &str) -> Result<String, String> {
+fn check_type(setting: &GroupSetting, value: &str) -> Result<String, ValueError> {
     if setting.name == SHARE_RESET && OffsetReset::parse(value.trim()).is_none() {
-        let why = "Write earliest, latest, or an ISO 8601 duration as in by_duration:PT1H";
-        return Err(why.to_owned());
+        return Err(ValueError::NotAnOffsetReset);
     }
     match setting.kind {
         Kind::Int(_, most) if most < i32::MAX => Kind::INT.check(value),
@@ -324,7 +323,7 @@ mod tests {
         let server = ServerConfig::defaults();
         let refused =
             |name, value| validate_group(&server, &BTreeMap::new(), &overrides(name, value)).err();
-        let message = |name, value| refused(name, value).map(|it| it.to_string());
+        let message = |name, value| refused(name, value).map(|error| error.to_string());
         assert_eq!(
             message("consumer.session.timeout.ms", "5").as_deref(),
             Some(
@@ -368,11 +367,11 @@ mod tests {
     fn a_groups_own_value_comes_first() {
         let server = ServerConfig::defaults();
         let list = describe_group(&server, &overrides("consumer.session.timeout.ms", "50000"));
-        let timeout = list.iter().find(|it| it.name == "consumer.session.timeout.ms");
+        let timeout = list.iter().find(|entry| entry.name == "consumer.session.timeout.ms");
         let timeout = timeout.expect("described");
         assert_eq!((timeout.value.as_deref(), timeout.source.code()), (Some("50000"), 8));
         let synonyms: Vec<_> =
-            timeout.synonyms.iter().map(|it| (it.name, it.source.code())).collect();
+            timeout.synonyms.iter().map(|synonym| (synonym.name, synonym.source.code())).collect();
         let expected =
             [("consumer.session.timeout.ms", 8), ("group.consumer.session.timeout.ms", 5)];
         assert_eq!(synonyms, expected);
@@ -383,7 +382,7 @@ mod tests {
         let set = vec!["group.consumer.session.timeout.ms=55000".to_owned()];
         let server = ServerConfig::load(&Sources { set, ..Sources::default() }).expect("valid");
         let list = describe_group(&server, &BTreeMap::new());
-        let timeout = list.iter().find(|it| it.name == "consumer.session.timeout.ms");
+        let timeout = list.iter().find(|entry| entry.name == "consumer.session.timeout.ms");
         let timeout = timeout.expect("described");
         assert_eq!((timeout.value.as_deref(), timeout.source.code()), (Some("55000"), 4));
     }
@@ -418,7 +417,7 @@ mod tests {
             assert!(text.contains(&expected), "{set}: {text}");
         }
         let set = ["min.session.timeout.ms=1", "session.timeout.ms=5000"];
-        let set = set.map(|it| format!("group.consumer.{it}")).to_vec();
+        let set = set.map(|setting| format!("group.consumer.{setting}")).to_vec();
         let sources = Sources { set, ..Sources::default() };
         let text = ServerConfig::load(&sources).expect_err("refused").to_string();
         assert!(text.contains("must be less than group.consumer.session.timeout.ms"), "{text}");

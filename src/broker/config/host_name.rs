@@ -13,10 +13,16 @@ pub fn canonical_host_name() -> &'static str {
             return own;
         };
         let name = dns_lookup::lookup_addr(&address).ok();
-        name.filter(|it| addresses(it).contains(&address)).unwrap_or_else(|| address.to_string())
+        name.filter(|host_name| addresses(host_name).contains(&address))
+            .unwrap_or_else(|| address.to_string())
     })
 }
 
 fn addresses(host: &str) -> Vec<IpAddr> {
-    (host, 0).to_socket_addrs().into_iter().flatten().map(|it| it.ip()).collect()
+    (host, 0)
+        .to_socket_addrs()
+        .into_iter()
+        .flatten()
+        .map(|socket_address| socket_address.ip())
+        .collect()
 }

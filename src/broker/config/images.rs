@@ -43,11 +43,11 @@ struct Variable {
 /// Whether the variable is read here, and is no setting by its own name.
 pub(super) fn reads(variable: &str) -> bool {
     let direct = variable.strip_suffix("_FILE").unwrap_or(variable);
-    [variable, direct].iter().any(|it| {
-        CLUSTER_ID_VARIABLES.contains(it)
-            || secrets::reads(it)
-            || logins::reads(it)
-            || bitnami::VARIABLES.contains(it)
+    [variable, direct].iter().any(|candidate| {
+        CLUSTER_ID_VARIABLES.contains(candidate)
+            || secrets::reads(candidate)
+            || logins::reads(candidate)
+            || bitnami::VARIABLES.contains(candidate)
     })
 }
 
@@ -62,7 +62,7 @@ pub(super) fn apply(
     }
     let listeners = listeners::protocols(given);
     let mut image = Image { sources, given, notes, listeners };
-    if let Some(id) = CLUSTER_ID_VARIABLES.iter().find_map(|it| image.variable(it)) {
+    if let Some(id) = CLUSTER_ID_VARIABLES.iter().find_map(|variable| image.variable(variable)) {
         image.set_default(CLUSTER_ID, id.value, &id.origin);
     }
     secrets::apply(&mut image);
@@ -106,16 +106,18 @@ impl Image<'_> {
     }
 
     fn setting(&self, name: &str) -> Option<&Given> {
-        self.given.iter().rfind(|it| it.name.eq_ignore_ascii_case(name))
+        self.given.iter().rfind(|setting| setting.name.eq_ignore_ascii_case(name))
     }
 
     fn value(&self, name: &str) -> Option<&str> {
-        self.setting(name).map(|it| it.value.as_str()).filter(|it| !it.is_empty())
+        self.setting(name).map(|setting| setting.value.as_str()).filter(|text| !text.is_empty())
     }
 
     /// Beats the file, as a variable does.
     fn set(&mut self, name: &str, value: String, origin: &Origin) {
-        self.given.retain(|it| it.name != name || !matches!(it.origin, Origin::File { .. }));
+        self.given.retain(|setting| {
+            setting.name != name || !matches!(setting.origin, Origin::File { .. })
+        });
         let name = name.to_owned();
         let origin = origin.clone();
         self.given.insert(0, Given { name, value, origin, is_kafkas: true });
@@ -128,20 +130,20 @@ impl Image<'_> {
     }
 
     fn has_tls(&self) -> bool {
-        self.listeners.iter().any(|it| it.1.has_tls)
+        self.listeners.iter().any(|(_, protocol)| protocol.has_tls)
     }
 
     /// Whether a setting names a key store, of all listeners or of one.
     fn has_key_store(&self) -> bool {
         let ends = ["ssl.keystore.location", "ssl.keystore.key"];
-        self.given.iter().any(|it| ends.iter().any(|end| it.name.ends_with(end)))
+        self.given.iter().any(|setting| ends.iter().any(|end| setting.name.ends_with(end)))
     }
 
     /// Each mechanism of a listener that has no `sasl.jaas.config` yet: the listener, the mechanism
     /// and the name of that setting.
     fn without_module(&self) -> Vec<(String, Mechanism, String)> {
         let mut found = Vec::new();
-        for (listener, _) in self.listeners.iter().filter(|it| it.1.has_sasl) {
+        for (listener, _) in self.listeners.iter().filter(|(_, protocol)| protocol.has_sasl) {
             let own = self.value(&format!("listener.name.{listener}.{MECHANISMS}"));
             let enabled = items(own.or(self.value(MECHANISMS)).unwrap_or_default());
             for mechanism in enabled.filter_map(Mechanism::named) {
@@ -158,7 +160,7 @@ impl Image<'_> {
     /// Files for tests enable every mechanism. Without those that don't exist here fewer clients
     /// get in, so the others are served.
     fn leave_out_mechanisms(&mut self) {
-        let has_keys = self.given.iter().any(|it| it.name.ends_with("jwks.endpoint.url"));
+        let has_keys = self.given.iter().any(|setting| setting.name.ends_with("jwks.endpoint.url"));
         let lack = |name: &str| match name {
             "GSSAPI" => Some("there is no Kerberos"),
             "OAUTHBEARER" if !has_keys => {
@@ -167,10 +169,12 @@ impl Image<'_> {
             _ => None,
         };
         for Given { name, value, origin, .. } in self.given.iter_mut() {
-            let base = prefixed::split(name).map_or(name.as_str(), |it| it.base);
-            let kept = Vec::from_iter(items(value).filter(|it| lack(it).is_none()));
+            let base = prefixed::split(name).map_or(name.as_str(), |parts| parts.base);
+            let kept: Vec<_> = items(value).filter(|mechanism| lack(mechanism).is_none()).collect();
             if base == MECHANISMS && origin.is_kafka_variable() && !kept.is_empty() {
-                for (mechanism, why) in items(value).filter_map(|it| Some((it, lack(it)?))) {
+                for (mechanism, why) in
+                    items(value).filter_map(|offered| Some((offered, lack(offered)?)))
+                {
                     self.notes.warn(origin, format!("{mechanism} is not offered: {why}"));
                 }
                 *value = kept.join(",");

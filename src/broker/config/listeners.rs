@@ -1,5 +1,5 @@
-//! Kafka's `listeners` and `advertised.listeners`. The first is put as `uringlog.listen` and
-//! `uringlog.advertise`.
+//! Kafka's `listeners` and `advertised.listeners`. The first listener is translated to
+//! `uringlog.listen` and `uringlog.advertise`.
 
 use std::net::IpAddr;
 
@@ -26,13 +26,13 @@ const EVERY_INTERFACE: &str = "0.0.0.0";
 /// A listener for clients.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ListenerConfig {
-    /// In upper case.
+    /// The name, in upper case.
     pub name: String,
-    /// What it speaks.
+    /// Whether the listener uses TLS and SASL.
     pub protocol: SecurityProtocol,
-    /// Where it listens.
+    /// The address to bind.
     pub address: HostPort,
-    /// What its clients are told, if that differs.
+    /// The address that clients are told, if that differs.
     pub advertised: Option<HostPort>,
 }
 
@@ -53,11 +53,15 @@ type Pair = (Option<Listener>, Option<Listener>);
 pub(super) fn translate(given: &[Given]) -> Result<Vec<Given>, Vec<ConfigFault>> {
     let (listened, advertised) = pairs(given)?.into_iter().next().unwrap_or_default();
     let listen = match listened {
-        Some(it) => Some(Given::new(LISTEN, it.listened().to_string(), it.origin)),
+        Some(listener) => {
+            Some(Given::new(LISTEN, listener.listened().to_string(), listener.origin))
+        }
         None => old(given, LISTEN, ["host.name", "port"]),
     };
     let advertise = match advertised {
-        Some(it) => Some(Given::new(ADVERTISE, it.advertised().to_string(), it.origin)),
+        Some(listener) => {
+            Some(Given::new(ADVERTISE, listener.advertised().to_string(), listener.origin))
+        }
         None if find(given, LISTENERS).is_some() => None,
         None => old(given, ADVERTISE, ["advertised.host.name", "advertised.port"]),
     };
@@ -69,14 +73,14 @@ pub(super) fn all(given: &[Given], config: &ServerConfig) -> Vec<ListenerConfig>
     let mut pairs = pairs(given).unwrap_or_default().into_iter();
     let first = pairs.next().and_then(|(own, told)| own.or(told));
     let first = ListenerConfig {
-        protocol: first.as_ref().map(|it| it.protocol).unwrap_or_default(),
-        name: first.map_or(DEFAULT_NAME.to_owned(), |it| it.name),
+        protocol: first.as_ref().map(|listener| listener.protocol).unwrap_or_default(),
+        name: first.map_or(DEFAULT_NAME.to_owned(), |listener| listener.name),
         address: config.listen.clone(),
         advertised: config.advertise.clone(),
     };
     let further = pairs.filter_map(|(own, told)| {
         let own = own?;
-        let advertised = told.map(|it| it.advertised());
+        let advertised = told.map(|listener| listener.advertised());
         Some(ListenerConfig {
             address: own.listened(),
             advertised,
@@ -90,8 +94,10 @@ pub(super) fn all(given: &[Given], config: &ServerConfig) -> Vec<ListenerConfig>
 /// Whether a listener of this name is opened; `None` when nothing has the name, a slip most likely.
 pub(super) fn is_opened(given: &[Given], name: &str) -> Option<bool> {
     let is_in = |setting, default| {
-        let entries = items(find(given, setting).map_or(default, |it| &it.value));
-        entries.filter_map(|it| it.split(':').next()).any(|it| it.trim().eq_ignore_ascii_case(name))
+        let entries = items(find(given, setting).map_or(default, |list| &list.value));
+        entries
+            .filter_map(|entry| entry.split(':').next())
+            .any(|entry_name| entry_name.trim().eq_ignore_ascii_case(name))
     };
     if is_in(CONTROLLERS, "CONTROLLER") {
         Some(false)
@@ -107,7 +113,7 @@ pub(super) fn is_opened(given: &[Given], name: &str) -> Option<bool> {
 
 /// The name of the listener at which controllers are reached, in upper case.
 pub(super) fn of_controllers(given: &[Given]) -> String {
-    let first = find(given, CONTROLLERS).and_then(|it| items(&it.value).next());
+    let first = find(given, CONTROLLERS).and_then(|list| items(&list.value).next());
     first.unwrap_or("CONTROLLER").to_uppercase()
 }
 
@@ -119,34 +125,39 @@ pub(super) fn has_entry_for_controllers(given: &[Given]) -> bool {
 
 /// Whether a prefixed setting is meant for a listener of several words, and has dots between them.
 pub(super) fn is_cut_short(given: &[Given], setting: &str) -> bool {
-    let listeners = opened(given).into_iter().filter(|it| it.name.contains(['_', '-', '.']));
-    let mut dotted = listeners.map(|it| it.name.to_lowercase().replace(['_', '-'], "."));
+    let listeners =
+        opened(given).into_iter().filter(|listener| listener.name.contains(['_', '-', '.']));
+    let mut dotted =
+        listeners.map(|listener| listener.name.to_lowercase().replace(['_', '-'], "."));
     dotted.any(|name| setting.to_lowercase().starts_with(&format!("listener.name.{name}.")))
 }
 
 /// The names of the listeners, each with what it speaks.
 pub(super) fn protocols(given: &[Given]) -> Vec<(String, SecurityProtocol)> {
-    opened(given).into_iter().map(|it| (it.name, it.protocol)).collect()
+    opened(given).into_iter().map(|listener| (listener.name, listener.protocol)).collect()
 }
 
 /// Whether any listener has TLS or SASL.
 pub(super) fn have_security(given: &[Given]) -> bool {
-    opened(given).iter().any(|it| it.protocol != SecurityProtocol::default())
+    opened(given).iter().any(|listener| listener.protocol != SecurityProtocol::default())
 }
 
 /// Whether this value of `listeners` would close one of them, or this protocol map protect one.
 pub(super) fn is_stricter(name: &str, value: &str, listeners: &[ListenerConfig]) -> bool {
     let entry = |listener: &ListenerConfig| {
-        let mut entries = items(value).filter_map(|it| it.split_once(':'));
-        entries.find(|it| it.0.trim().eq_ignore_ascii_case(&listener.name)).map(|it| it.1.trim())
+        let mut entries = items(value).filter_map(|item| item.split_once(':'));
+        let (_, rest) = entries.find(|(key, _)| key.trim().eq_ignore_ascii_case(&listener.name))?;
+        Some(rest.trim())
     };
     let has_more = |listener: &ListenerConfig| {
         let own = listener.protocol;
         let wanted = entry(listener).and_then(SecurityProtocol::named);
-        wanted.is_some_and(|it| (it.has_tls && !own.has_tls) || (it.has_sasl && !own.has_sasl))
+        wanted.is_some_and(|new_protocol| {
+            (new_protocol.has_tls && !own.has_tls) || (new_protocol.has_sasl && !own.has_sasl)
+        })
     };
     match name {
-        LISTENERS => listeners.iter().any(|it| entry(it).is_none()),
+        LISTENERS => listeners.iter().any(|listener| entry(listener).is_none()),
         PROTOCOLS => listeners.iter().any(has_more),
         _ => false,
     }
@@ -180,7 +191,8 @@ impl Listener {
 
     /// As in Kafka, only an IPv4 and an IPv6 address can share a port.
     fn collides(&self, other: &Listener) -> bool {
-        let is_v4 = |it: &Listener| it.address.host.parse().ok().map(|it: IpAddr| it.is_ipv4());
+        let is_v4 =
+            |listener: &Listener| listener.address.host.parse().ok().map(|ip: IpAddr| ip.is_ipv4());
         let are_apart = is_v4(self).zip(is_v4(other)).is_some_and(|(one, other)| one != other);
         self.address.port != 0 && self.address.port == other.address.port && !are_apart
     }
@@ -204,13 +216,16 @@ fn pairs(given: &[Given]) -> Result<Vec<Pair>, Vec<ConfigFault>> {
         // As container images do, where a port on the loopback address is of no use.
         ([], [first, ..]) if first.origin.is_kafka_variable() => {
             listened.clone_from(&advertised);
-            listened.iter_mut().for_each(|it| it.address.host.clear());
+            for listener in &mut listened {
+                listener.address.host.clear();
+            }
         }
         ([], [only]) => return Ok(vec![(None, Some(only.clone()))]),
         ([], []) => return default_listener(given),
         _ => {}
     }
-    if let Some(told) = advertised.iter().find(|it| listened.iter().all(|own| own.name != it.name))
+    if let Some(told) =
+        advertised.iter().find(|entry| listened.iter().all(|own| own.name != entry.name))
     {
         return Err(
             told.fault(format!("{ADVERTISED} names {}, which {LISTENERS} lacks", told.name))
@@ -218,20 +233,23 @@ fn pairs(given: &[Given]) -> Result<Vec<Pair>, Vec<ConfigFault>> {
     }
     let pair = |(at, own): (usize, &Listener)| {
         let name = &own.name;
-        let told = advertised.iter().find(|it| it.name == own.name);
+        let told = advertised.iter().find(|entry| entry.name == own.name);
         if let (None, Some(other)) = (told, advertised.first()) {
             return Err(other.fault(format!("{ADVERTISED} lacks {name}; add what its clients use")));
         }
         if let Some(Listener { name: other, .. }) =
-            listened[..at].iter().find(|it| it.collides(own))
+            listened[..at].iter().find(|earlier| earlier.collides(own))
         {
             let port = own.address.port;
             return Err(own.fault(format!("{LISTENERS}: {other} and {name} both have port {port}")));
         }
-        // The first is judged when it is known what beats it.
+        // The first listener is checked later, because options may still override its address.
         let shown = told.unwrap_or(own);
         let host = &shown.address.host;
-        if let Some(why) = address::unusable(host).filter(|_| at != 0 && !host.is_empty()) {
+        if at != 0
+            && !host.is_empty()
+            && let Some(why) = address::unusable(host)
+        {
             let text = format!(
                 "{name}://{} is {why}; give clients an address in {ADVERTISED}",
                 shown.address
@@ -245,8 +263,12 @@ fn pairs(given: &[Given]) -> Result<Vec<Pair>, Vec<ConfigFault>> {
 
 /// Without either list there is one listener in plain text, whatever the map says of its name.
 fn default_listener(given: &[Given]) -> Result<Vec<Pair>, Vec<ConfigFault>> {
-    let is_locked = protocol(given, DEFAULT_NAME).is_ok_and(|it| it != SecurityProtocol::default());
-    let Some(map) = find(given, PROTOCOLS).filter(|_| is_locked) else { return Ok(Vec::new()) };
+    let is_locked =
+        protocol(given, DEFAULT_NAME).is_ok_and(|protocol| protocol != SecurityProtocol::default());
+    if !is_locked {
+        return Ok(Vec::new());
+    }
+    let Some(map) = find(given, PROTOCOLS) else { return Ok(Vec::new()) };
     let text = format!("{PROTOCOLS} has no effect without {LISTENERS}; set that too");
     Err(vec![ConfigFault::Contradiction { origin: map.origin.clone(), text }])
 }
@@ -254,14 +276,18 @@ fn default_listener(given: &[Given]) -> Result<Vec<Pair>, Vec<ConfigFault>> {
 fn old(given: &[Given], name: &str, [host, port]: [&str; 2]) -> Option<Given> {
     let host = find(given, host);
     let port = find(given, port);
-    let origin = host.into_iter().chain(port).map(|it| &it.origin).max_by_key(|it| it.rank())?;
-    let host = host.or(find(given, "host.name")).map_or("127.0.0.1", |it| &it.value);
-    let port = port.or(find(given, "port")).map_or("9092", |it| &it.value);
+    let origin = host
+        .into_iter()
+        .chain(port)
+        .map(|setting| &setting.origin)
+        .max_by_key(|origin| origin.rank())?;
+    let host = host.or(find(given, "host.name")).map_or("127.0.0.1", |setting| &setting.value);
+    let port = port.or(find(given, "port")).map_or("9092", |setting| &setting.value);
     Some(Given::new(name, format!("{host}:{port}"), origin.clone()))
 }
 
 fn find<'a>(given: &'a [Given], name: &str) -> Option<&'a Given> {
-    given.iter().rfind(|it| it.name == name).filter(|it| !it.value.is_empty())
+    given.iter().rfind(|setting| setting.name == name).filter(|setting| !setting.value.is_empty())
 }
 
 /// The listeners for clients in a list; none if it is not given.
@@ -270,16 +296,16 @@ fn list(given: &[Given], name: &str) -> Result<Vec<Listener>, ConfigFault> {
     let origin = list.origin.clone();
     let wrong =
         |why| ConfigFault::Syntax { origin: origin.clone(), text: format!("{name}: {why}") };
-    let controllers = find(given, CONTROLLERS).map_or("CONTROLLER", |it| &it.value);
+    let controllers = find(given, CONTROLLERS).map_or("CONTROLLER", |setting| &setting.value);
     let mut listeners = Vec::<Listener>::new();
     for entry in items(&list.value) {
         let parsed = parse(entry).ok_or_else(|| format!("{entry:?} is not NAME://HOST:PORT"));
         let (name, address) = parsed.map_err(wrong)?;
-        if listeners.iter().any(|it| it.name == name) {
+        if listeners.iter().any(|listener| listener.name == name) {
             return Err(wrong(format!("{name} stands twice; each needs a name of its own")));
         }
-        if !items(controllers).any(|it| it.eq_ignore_ascii_case(&name)) {
-            let protocol = protocol(given, &name).map_err(wrong)?;
+        if !items(controllers).any(|controller| controller.eq_ignore_ascii_case(&name)) {
+            let protocol = protocol(given, &name).map_err(|error| wrong(error.to_string()))?;
             listeners.push(Listener { name, protocol, address, origin: origin.clone() });
         }
     }
@@ -290,7 +316,10 @@ fn list(given: &[Given], name: &str) -> Result<Vec<Listener>, ConfigFault> {
 }
 
 fn parse(entry: &str) -> Option<(String, HostPort)> {
-    let (name, address) = entry.split_once("://").filter(|it| !it.0.contains(char::is_control))?;
+    let (name, address) = entry.split_once("://")?;
+    if name.contains(char::is_control) {
+        return None;
+    }
     let address = match address.strip_prefix(':') {
         Some(port) => HostPort { host: String::new(), port: port.parse().ok()? },
         None => address.parse().ok()?,
@@ -298,12 +327,27 @@ fn parse(entry: &str) -> Option<(String, HostPort)> {
     Some((name.to_uppercase(), address))
 }
 
-pub(super) fn protocol(given: &[Given], listener: &str) -> Result<SecurityProtocol, String> {
-    let map = find(given, PROTOCOLS).map_or("", |it| &it.value);
+/// Neither the protocol map nor the listener's name gives a valid protocol.
+#[derive(Debug, thiserror::Error)]
+#[error("{listener} has no known protocol; give it one in {PROTOCOLS}")]
+pub(super) struct UnknownProtocol {
+    listener: String,
+}
+
+/// The protocol of a listener. Without a protocol map, the listener's name is its protocol.
+pub(super) fn protocol(
+    given: &[Given],
+    listener: &str,
+) -> Result<SecurityProtocol, UnknownProtocol> {
+    let map = find(given, PROTOCOLS).map_or("", |setting| &setting.value);
     let pairs = items(map).filter_map(|pair| pair.split_once(':'));
     let mapped = pairs.filter(|(name, _)| name.trim().eq_ignore_ascii_case(listener)).last();
     // A map that is set replaces the default one.
-    let protocol = mapped.map(|(_, it)| it.trim()).or(map.is_empty().then_some(listener));
-    let unknown = || format!("{listener} has no known protocol; give it one in {PROTOCOLS}");
+    let protocol = match mapped {
+        Some((_, protocol)) => Some(protocol.trim()),
+        None if map.is_empty() => Some(listener),
+        None => None,
+    };
+    let unknown = || UnknownProtocol { listener: listener.to_owned() };
     protocol.and_then(SecurityProtocol::named).ok_or_else(unknown)
 }

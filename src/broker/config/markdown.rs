@@ -163,7 +163,7 @@ fn values_cell(kind: Kind) -> String {
 /// Refers to the topic config where the page would otherwise repeat its description.
 fn meaning_cell(setting: &Setting) -> String {
     let mut twins = TOPIC.iter().filter(|config| config.text == setting.text);
-    match twins.find(|config| config.synonyms.iter().any(|it| it.name == setting.name)) {
+    match twins.find(|config| config.synonyms.iter().any(|synonym| synonym.name == setting.name)) {
         Some(config) => format!("Default for a topic's `{}`.", config.name),
         None => setting.text.to_owned(),
     }
@@ -191,7 +191,10 @@ mod tests {
         for setting in SERVER {
             assert_eq!(text.matches(&format!("\n| `{}` | ", setting.name)).count(), {
                 1 + usize::from(table::topic_setting(setting.name).is_some())
-                    + CLUSTER.iter().filter(|it| it.name == setting.name).count()
+                    + CLUSTER
+                        .iter()
+                        .filter(|cluster_setting| cluster_setting.name == setting.name)
+                        .count()
             });
         }
         assert!(!text.contains("internal.segment.bytes"));

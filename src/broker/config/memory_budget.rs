@@ -281,7 +281,7 @@ impl MemoryBudget {
 
     /// The number of shards that the budget allows by default.
     pub fn shards_max(&self) -> usize {
-        self.bytes.map_or(usize::MAX, |it| usize_of(it.0 / BUDGET_BYTES_PER_SHARD).max(1))
+        self.bytes.map_or(usize::MAX, |budget| usize_of(budget.0 / BUDGET_BYTES_PER_SHARD).max(1))
     }
 
     /// The memory that the process and its shards need apart from all portions.

@@ -104,8 +104,8 @@ impl ServerConfig {
 
     /// The settings whose defaults the memory budget has replaced, with the values in force.
     pub fn fitted_to_memory(&self) -> impl Iterator<Item = (&str, &str)> {
-        let derived = self.derived.iter().filter(|_| self.memory.bytes.is_some());
-        derived.map(|(name, value)| (*name, value.as_str()))
+        let derived = if self.memory.bytes.is_some() { Some(&self.derived) } else { None };
+        derived.into_iter().flatten().map(|(name, value)| (*name, value.as_str()))
     }
 
     /// The number of transactional ids that a partition of their coordinator may have.
@@ -138,16 +138,19 @@ impl ServerConfig {
         let MemoryBudget { bytes: Some(budget), cgroup_bytes, shards, .. } = self.memory else {
             return Vec::new();
         };
-        let mut warnings = Vec::from_iter(cgroup_bytes.filter(|it| *it < budget).map(|limit| {
-            format!(
-                "{BUDGET} is {}, more than the cgroup's limit of {}: the kernel may kill the \
+        let mut warnings =
+            Vec::from_iter(cgroup_bytes.filter(|limit| *limit < budget).map(|limit| {
+                format!(
+                    "{BUDGET} is {}, more than the cgroup's limit of {}: the kernel may kill the \
                  server. Remove the setting, or raise the limit",
-                Mebibytes(budget.0),
-                Mebibytes(limit.0)
-            )
-        }));
+                    Mebibytes(budget.0),
+                    Mebibytes(limit.0)
+                )
+            }));
         let (needed, mut causes) = self.memory_needed();
-        causes.extend((self.memory.shards_max() < shards).then(|| format!("{shards} shards")));
+        if self.memory.shards_max() < shards {
+            causes.push(format!("{shards} shards"));
+        }
         if budget.0 < needed && !causes.is_empty() {
             warnings.push(format!(
                 "the settings add up to {} of memory, more than the limit of {}: under load the \
@@ -197,10 +200,18 @@ impl ServerConfig {
     /// The buffers that this server has.
     fn buffers(&self) -> Vec<MemoryUse> {
         let mut buffers = MemoryUse::COMMON_BUFFERS.to_vec();
-        buffers.extend(self.cleaner.is_enabled.then_some(MemoryUse::Cleaner));
-        buffers.extend(self.rest.address.is_some().then_some(MemoryUse::Rest));
-        buffers.extend(self.remote().is_some().then_some(MemoryUse::Remote));
-        buffers.extend(self.cluster.is_some().then_some(MemoryUse::Replication));
+        if self.cleaner.is_enabled {
+            buffers.push(MemoryUse::Cleaner);
+        }
+        if self.rest.address.is_some() {
+            buffers.push(MemoryUse::Rest);
+        }
+        if self.remote().is_some() {
+            buffers.push(MemoryUse::Remote);
+        }
+        if self.cluster.is_some() {
+            buffers.push(MemoryUse::Replication);
+        }
         buffers
     }
 
@@ -211,7 +222,7 @@ impl ServerConfig {
             _ => &["message.max.bytes"],
         };
         let mut candidates = [name].into_iter().chain(others.iter().copied());
-        candidates.find(|it| self.given.contains_key(it)).unwrap_or(name)
+        candidates.find(|candidate| self.given.contains_key(candidate)).unwrap_or(name)
     }
 }
 
@@ -256,7 +267,8 @@ impl Deriving<'_> {
     fn rest(&mut self) {
         let copies = u64_of(COPIES_OF_A_BODY);
         let portion = self.memory.portion(MemoryUse::Rest);
-        let room = portion.map_or(u64::MAX, |it| it.max(self.given(rest::IN_FLIGHT).unwrap_or(0)));
+        let room =
+            portion.map_or(u64::MAX, |bytes| bytes.max(self.given(rest::IN_FLIGHT).unwrap_or(0)));
         let decoded = default_of(rest::DECODED).min(room.div_ceil(copies));
         let decoded = self.set(rest::DECODED, decoded.max(self.given(rest::BODY).unwrap_or(0)));
         self.lower(rest::BODY, portion.map_or(u64::MAX, |_| decoded));
@@ -291,7 +303,7 @@ impl Deriving<'_> {
 
 /// The default in the table of settings; the largest number for -1.
 fn default_of(name: &str) -> u64 {
-    let default = table::server(name).and_then(|it| it.default);
+    let default = table::server(name).and_then(|setting| setting.default);
     default.expect("the setting has a default").parse().unwrap_or(u64::MAX)
 }
 

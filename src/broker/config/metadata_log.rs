@@ -86,7 +86,9 @@ impl MetadataLogConfig {
         };
         MetadataLogConfig {
             snapshot_bytes: values.parsed(SNAPSHOT_BYTES).map(ByteCount),
-            snapshot_interval_ms: values.parsed(SNAPSHOT_INTERVAL).filter(|it| *it != 0),
+            snapshot_interval_ms: values
+                .parsed(SNAPSHOT_INTERVAL)
+                .filter(|interval_ms| *interval_ms != 0),
             segment_bytes: values.bytes("metadata.log.segment.bytes"),
             segment_ms: values.bytes("metadata.log.segment.ms").0,
             retention_bytes: u64::try_from(bytes).ok().map(ByteCount),

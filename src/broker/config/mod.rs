@@ -67,7 +67,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 pub use access::Access;
-pub use address::{ADDRESS_DEFAULT, HostPort};
+pub use address::{ADDRESS_DEFAULT, AddressError, HostPort};
 pub use authorizer::AuthorizerConfig;
 pub use cluster::{ClusterConfig, NewTopicsConfig, QuorumConfig, ReplicaFetchConfig};
 pub use cluster_changes::{ClusterChange, THROTTLE_RECORD};
@@ -84,7 +84,10 @@ pub use dynamic::{
     DynamicError, dynamic_equivalent, is_dynamic, server_list_default, server_name_of,
     topic_list_default, validate_dynamic,
 };
-pub use file::{read_client_properties, read_password, read_properties, read_toml};
+pub use file::{
+    PasswordFileError, PropertiesError, TomlError, read_client_properties, read_password,
+    read_properties, read_toml,
+};
 pub use groups::{GroupConfigError, describe_group, group_number, validate_group};
 pub use host_name::canonical_host_name;
 pub use images::ScramUser;
@@ -95,15 +98,15 @@ pub use memory_settings::WRITE_CACHE_BYTES_DEFAULT;
 pub use metadata_log::MetadataLogConfig;
 pub use notes::Notes;
 pub use prefixed::{HTTP_LISTENER, ListenerSettings};
-pub use providers::Providers;
-pub use quantity::{parse_size, without_unit};
+pub use providers::{PlaceholderError, Providers};
+pub use quantity::{UnitError, parse_size, without_unit};
 pub use rest::{RestConfig, RestLimits};
 pub use retention::Retention;
 pub use security::is_secret;
 pub use source::Origin;
 pub use tiering::{Tiering, TieringError};
 pub use topic::{TopicConfigError, TopicConfigs};
-pub use value::TypeCode;
+pub use value::{TypeCode, ValueError};
 
 use crate::log::SyncPolicy;
 use crate::log::config::Durability;
@@ -275,7 +278,7 @@ struct Value {
 impl Value {
     fn shown(&self, name: &str) -> &str {
         let setting = prefixed::setting(name, Mode::Cluster);
-        let is_secret = setting.is_some_and(|it| it.kind == value::Kind::Password)
+        let is_secret = setting.is_some_and(|setting| setting.kind == value::Kind::Password)
             || remote::may_hold_keys(name, &self.text);
         if is_secret && !self.text.is_empty() { "(hidden)" } else { &self.text }
     }
@@ -425,9 +428,9 @@ impl ServerConfig {
     pub fn review(sources: &Sources) -> Review {
         let mut notes = Notes::default();
         let (written, mut faults) = gather(sources, &mut notes);
-        let pairs = written.iter().map(|it| (it.name.as_str(), it.value.as_str()));
+        let pairs = written.iter().map(|setting| (setting.name.as_str(), setting.value.as_str()));
         let providers = Providers::new(pairs, &sources.environment);
-        let mut written = Vec::from_iter(written.iter().map(|it| providers.fill(it)));
+        let mut written: Vec<_> = written.iter().map(|setting| providers.fill(setting)).collect();
         let declarations = declared::Declarations::take(sources, &mut written, &mut notes);
         let scram_users = images::apply(sources, &mut written, &mut notes);
         let without_host = listeners::without_host(&written);
@@ -440,8 +443,8 @@ impl ServerConfig {
                 Ok((name, value)) => {
                     let before = values.insert(name, value);
                     match before.and_then(|before| repeated(name, &before, &values)) {
-                        Some(it) if share_settings::is_lenient(name) => {
-                            notes.warnings.push(it.to_string())
+                        Some(fault) if share_settings::is_lenient(name) => {
+                            notes.warnings.push(fault.to_string())
                         }
                         fault => faults.extend(fault),
                     }
@@ -457,14 +460,15 @@ impl ServerConfig {
         faults.extend(config.resolve_remote(&mut notes));
         config.derive_defaults(memory);
         faults.extend(config.memory_fault());
-        let id = config.value(images::CLUSTER_ID).filter(|it| !it.is_empty());
+        let id = config.value(images::CLUSTER_ID).filter(|text| !text.is_empty());
         config.cluster_id = id.map(str::to_owned);
         config.scram_users = scram_users;
         faults.extend(config.unusable_cluster_id());
         config.listeners = listeners::all(&written, &config);
         if mode == Mode::Cluster {
-            config.cluster =
-                ClusterConfig::read(&written, &config).map_err(|it| faults.extend(it)).ok();
+            config.cluster = ClusterConfig::read(&written, &config)
+                .map_err(|cluster_faults| faults.extend(cluster_faults))
+                .ok();
         }
         environment::note_unread(sources, &written, &mut notes);
         faults.extend(notes.unread_faults(&config));
@@ -497,7 +501,7 @@ impl ServerConfig {
         const BYTES_MAX: usize = 255;
         let id = self.cluster_id.as_ref()?;
         let why = format!("write at most {BYTES_MAX} printable ASCII characters");
-        (BYTES_MAX < id.len() || id.bytes().any(|it| it != b' ' && !it.is_ascii_graphic()))
+        (BYTES_MAX < id.len() || id.bytes().any(|byte| byte != b' ' && !byte.is_ascii_graphic()))
             .then(|| self.fault(images::CLUSTER_ID, &why))
     }
 
@@ -614,13 +618,14 @@ impl ServerConfig {
     pub(crate) fn value(&self, name: &str) -> Option<&str> {
         // A given -1 asks for the default.
         let given = self.given.get(name).map(|value| value.text.as_str());
-        let given = given.filter(|it| *it != "-1" || !self.derived.contains_key(name));
+        let given = given.filter(|text| *text != "-1" || !self.derived.contains_key(name));
         given.or_else(|| self.default_value(name))
     }
 
     /// The value of a setting that is not given, which may depend on memory budget and engine.
     fn default_value(&self, name: &str) -> Option<&str> {
-        let of_engine = self.engine_defaults.iter().find(|it| it.0 == name).map(|it| it.1);
+        let of_engine =
+            self.engine_defaults.iter().find(|entry| entry.0 == name).map(|entry| entry.1);
         let derived = self.derived.get(name).map(String::as_str);
         let is_implied = name == remote_settings::ENABLE && self.remote().is_some();
         derived
@@ -739,7 +744,10 @@ impl<'a> Values<'a> {
                 SyncPolicy::JOURNALED_INTERVAL_MS
             },
             bytes: self.bytes("uringlog.sync.bytes"),
-            unsynced_max: Some(self.bytes("uringlog.unsynced.bytes.max")).filter(|it| it.0 != 0),
+            unsynced_max: match self.bytes("uringlog.unsynced.bytes.max") {
+                ByteCount(0) => None,
+                limit => Some(limit),
+            },
             syncs_per_second: self.bytes("uringlog.sync.per.second").0,
             crowded_from: SyncPolicy::CROWDED_FROM,
         })
@@ -757,7 +765,7 @@ impl<'a> Values<'a> {
             load_thousandths: topic::millionths(self.text("log.cleaner.io.buffer.load.factor"))
                 / 1000,
             buffer: self.bytes("log.cleaner.io.buffer.size"),
-            bytes_per_second: rate.filter(|_| is_limited),
+            bytes_per_second: if is_limited { rate } else { None },
             backoff_ms: self.bytes("log.cleaner.backoff.ms").0,
         }
     }
@@ -777,7 +785,7 @@ fn make_room_for_requests(values: &mut BTreeMap<&'static str, Value>) {
     let request = "socket.request.max.bytes";
     let frames = "uringlog.frames.bytes.max";
     let is_short = Values(values).bytes(frames) < Values(values).bytes(request);
-    if let Some(value) = values.get(request).filter(|_| is_short).cloned() {
+    if is_short && let Some(value) = values.get(request).cloned() {
         values.entry(frames).or_insert(value);
     }
 }
@@ -812,7 +820,11 @@ fn gather(sources: &Sources, notes: &mut Notes) -> (Vec<Given>, Vec<ConfigFault>
         };
         given.push(Given::new(name, value.clone(), Origin::Flag(flag)));
     }
-    given.extend(sources.durability.map(|it| durability_setting(it, Origin::Flag("--durability"))));
+    given.extend(
+        sources
+            .durability
+            .map(|durability| durability_setting(durability, Origin::Flag("--durability"))),
+    );
     let syntax = |SyntaxError { origin, text }| ConfigFault::Syntax { origin, text };
     (given, errors.into_iter().map(syntax).collect())
 }
@@ -850,11 +862,13 @@ fn check_one(given: Given, mode: Mode) -> Result<(&'static str, Value), ConfigFa
     };
     let plain = match setting.kind {
         value::Kind::Int(..) | value::Kind::Long(..) | value::Kind::Double(..) => {
-            without_unit(setting.name, &value)
+            without_unit(setting.name, &value).map_err(|error| error.to_string())
         }
         _ => Ok(value.clone()),
     };
-    match plain.and_then(|it| setting.kind.check(&it)) {
+    let checked =
+        plain.and_then(|text| setting.kind.check(&text).map_err(|error| error.to_string()));
+    match checked {
         Ok(text) => Ok((setting.name, Value { text, origin })),
         Err(mut why) => {
             if setting.kind == table::ONE {

@@ -18,28 +18,31 @@ pub(super) enum Mode {
 impl Mode {
     /// An empty `--join` counts: a script's unset variable must not start a standalone server.
     pub fn of(written: &[Given]) -> Mode {
-        let join = written.iter().rfind(|it| Mode::Cluster.own_name(&it.name) == Some(JOIN));
-        let joins = join.is_some_and(|it| !it.value.is_empty() || it.origin == Origin::JOIN);
-        let roles = written.iter().rfind(|it| it.name == ROLES);
-        let is_broker = roles.is_some_and(|it| items(&it.value).eq(["broker"]));
+        let join =
+            written.iter().rfind(|setting| Mode::Cluster.own_name(&setting.name) == Some(JOIN));
+        let joins =
+            join.is_some_and(|setting| !setting.value.is_empty() || setting.origin == Origin::JOIN);
+        let roles = written.iter().rfind(|setting| setting.name == ROLES);
+        let is_broker = roles.is_some_and(|setting| items(&setting.value).eq(["broker"]));
         if joins || is_broker { Mode::Cluster } else { Mode::Standalone }
     }
 
     /// The setting of that name, without a listener's prefix.
     pub fn server(self, name: &str) -> Option<&'static Setting> {
-        self.additions().iter().find(|it| it.name == name).or_else(|| table::server(name))
+        self.additions().iter().find(|setting| setting.name == name).or_else(|| table::server(name))
     }
 
     /// All of them, in the order of the documentation.
     pub fn settings(self) -> impl Iterator<Item = &'static Setting> {
-        let is_kept = move |it: &&Setting| self.additions().iter().all(|new| new.name != it.name);
+        let is_kept =
+            move |existing: &&Setting| self.additions().iter().all(|new| new.name != existing.name);
         SERVER.iter().filter(is_kept).chain(self.additions())
     }
 
     /// The setting that a name stands for: itself, its older name, or the name of its option.
     pub fn own_name(self, name: &str) -> Option<&'static str> {
         let full = if name == "join" { JOIN } else { name };
-        table::own_name(name).or_else(|| self.server(full).map(|it| it.name))
+        table::own_name(name).or_else(|| self.server(full).map(|setting| setting.name))
     }
 
     /// Why a setting is ignored, given the reason of a standalone server.

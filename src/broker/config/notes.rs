@@ -18,7 +18,8 @@ impl Notes {
     /// The ignored settings in one line, if there are any.
     pub fn summary(&self) -> Option<String> {
         const NAMES_MAX: usize = 3;
-        let names: Vec<_> = self.ignored.iter().take(NAMES_MAX).map(|it| it.1.as_str()).collect();
+        let names: Vec<_> =
+            self.ignored.iter().take(NAMES_MAX).map(|ignored| ignored.1.as_str()).collect();
         let more = match self.ignored.len() - names.len() {
             0 => String::new(),
             more => format!(" and {more} more"),

@@ -40,7 +40,7 @@ mod tests {
         assert_eq!(config.has_sync_pool, syncs == "pool");
         assert_eq!(config.writes_plain_files_directly, writes == "direct");
         for (name, value) in [(SYNCS, syncs), (WRITES, writes)] {
-            let described = describe_server(&config).into_iter().find(|it| it.name == name);
+            let described = describe_server(&config).into_iter().find(|entry| entry.name == name);
             assert_eq!(described.expect("a setting").value.as_deref(), Some(value));
         }
     }

@@ -12,7 +12,7 @@ use crate::security::tls::{SettingError, TlsSettings};
 /// The HTTP port's name as a listener.
 pub const HTTP_LISTENER: &str = "HTTP";
 
-/// A name taken apart.
+/// The parts of `listener.name.LISTENER.[MECHANISM.]BASE`.
 pub(super) struct Prefixed<'a> {
     pub listener: &'a str,
     pub mechanism: Option<Mechanism>,
@@ -21,12 +21,12 @@ pub(super) struct Prefixed<'a> {
 
 pub(super) fn split(name: &str) -> Option<Prefixed<'_>> {
     let (listener, rest) = name.strip_prefix("listener.name.")?.split_once('.')?;
-    let inner = rest.split_once('.').and_then(|(word, base)| Some((Mechanism::named(word)?, base)));
-    Some(Prefixed {
-        listener,
-        mechanism: inner.map(|it| it.0),
-        base: inner.map_or(rest, |it| it.1),
-    })
+    if let Some((word, base)) = rest.split_once('.')
+        && let Some(mechanism) = Mechanism::named(word)
+    {
+        return Some(Prefixed { listener, mechanism: Some(mechanism), base });
+    }
+    Some(Prefixed { listener, mechanism: None, base: rest })
 }
 
 impl Prefixed<'_> {
@@ -39,7 +39,7 @@ impl Prefixed<'_> {
             base if self.mechanism.is_some() => base.starts_with("sasl.oauthbearer."),
             base => base.starts_with("ssl.") || base.starts_with("sasl."),
         };
-        mode.server(self.base).filter(|_| is_allowed)
+        if is_allowed { mode.server(self.base) } else { None }
     }
 }
 
@@ -77,32 +77,32 @@ impl ServerConfig {
 
     pub(super) fn origin(&self, name: &str) -> Origin {
         let value = self.given.get(name).or(self.given.get(super::LISTEN));
-        value.map_or(Origin::Flag("default"), |it| it.origin.clone())
+        value.map_or(Origin::Flag("default"), |value| value.origin.clone())
     }
 }
 
 impl<'a> ListenerSettings<'a> {
-    /// As one of its mechanisms sees them.
+    /// The settings as one of the listener's SASL mechanisms sees them.
     pub fn of_mechanism(self, mechanism: Mechanism) -> ListenerSettings<'a> {
         ListenerSettings { mechanism: Some(mechanism), ..self }
     }
 
-    /// What is set with a prefix.
+    /// The value that is set with this listener's prefix.
     pub fn own(self, name: &str) -> Option<&'a str> {
         self.config.value(&self.given_as(name)?)
     }
 
     /// The listener's own value of a setting, or else the server's; `None` if it is empty.
     pub fn text(self, name: &str) -> Option<&'a str> {
-        self.own(name).or(self.config.value(name)).filter(|it| !it.is_empty())
+        self.own(name).or(self.config.value(name)).filter(|text| !text.is_empty())
     }
 
     /// The listener's value of a numeric setting that has a default and can't be negative.
     pub fn number(self, name: &str) -> u64 {
-        self.text(name).and_then(|it| it.parse().ok()).expect("it was checked against its type")
+        self.text(name).and_then(|text| text.parse().ok()).expect("it was checked against its type")
     }
 
-    /// Its `ssl.*`. Where clients prove themselves in another way, only a prefixed
+    /// The listener's `ssl.*` settings. Where clients log in by other means, only a prefixed
     /// `ssl.client.auth` counts (KIP-684).
     pub fn tls(self, has_login: bool) -> TlsSettings {
         TlsSettings::read(|name| match name {
@@ -111,7 +111,7 @@ impl<'a> ListenerSettings<'a> {
         })
     }
 
-    /// What goes for one of its `ssl.*`, on either side of a connection.
+    /// The value of one of the listener's `ssl.*` settings, on either side of a connection.
     pub(super) fn tls_text(self, name: &str) -> Option<&'a str> {
         match name {
             // It belongs to the key store that it was set beside.
@@ -133,7 +133,7 @@ impl<'a> ListenerSettings<'a> {
     }
 
     fn given_as(self, name: &str) -> Option<String> {
-        let inner = self.mechanism.map(|it| format!("{}.", it.name()));
+        let inner = self.mechanism.map(|mechanism| format!("{}.", mechanism.name()));
         let full = |inner| format!("listener.name.{}.{inner}{name}", self.listener).to_lowercase();
         let mut names = inner.into_iter().chain([String::new()]).map(full);
         names.find(|name| self.config.given.contains_key(name.as_str()))

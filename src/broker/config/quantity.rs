@@ -8,37 +8,55 @@ const TIME_UNITS: [(&str, i64); 4] =
 /// The endings of settings that count bytes without having that word in their names.
 const SIZE_ENDINGS: [&str; 3] = [".buffer.size", ".receive.size", ".throttled.rate"];
 
+/// A value's unit is unknown, or does not suit the setting.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum UnitError {
+    /// The setting is a time in the named unit, and the value is not a span.
+    #[error("write a number of {0}, or a span such as 90s, 15min, 1d12h or 2w")]
+    NotASpan(&'static str),
+    /// The span is not a multiple of the named unit.
+    #[error("the span must be a whole number of {0}")]
+    Fractional(&'static str),
+    /// The setting counts bytes, and the value is not a size.
+    #[error("write a number of bytes, or a size such as 500MB or 1.5GiB")]
+    NotASize,
+}
+
 /// Converts a span or a size to the unit in the setting's name. Other values stay as they are.
 /// The name decides, and not our table, so that this works for any broker's settings.
 ///
 /// # Errors
 /// If the value's unit is unknown or doesn't suit the setting.
-pub fn without_unit(name: &str, value: &str) -> Result<String, String> {
+pub fn without_unit(name: &str, value: &str) -> Result<String, UnitError> {
     let text = value.trim();
-    let has_word = |word: &str| name.split('.').any(|it| it == word);
-    let has_unit = text.starts_with(|it: char| it.is_ascii_digit() || it == 'P')
+    let has_unit = text.starts_with(|letter: char| letter.is_ascii_digit() || letter == 'P')
         && text.ends_with(char::is_alphabetic);
     if !has_unit {
-        Ok(value.to_owned())
-    } else if let Some((unit, unit_ms)) = TIME_UNITS.into_iter().find(|it| has_word(it.0)) {
-        // Units are case-sensitive: reading a month's `1M` as a minute would delete records.
-        let Span(ms) = text.parse().map_err(|_| {
-            format!("write a number of {unit}, or a span such as 90s, 15min, 1d12h or 2w")
-        })?;
-        let whole = (ms % unit_ms == 0).then(|| (ms / unit_ms).to_string());
-        whole.ok_or_else(|| format!("the span must be a whole number of {unit}"))
-    } else if has_word("bytes") || SIZE_ENDINGS.iter().any(|it| name.ends_with(it)) {
-        let is_rate = has_word("rate") || has_word("second");
-        let bytes = parse_size(text.strip_suffix("/s").filter(|_| is_rate).unwrap_or(text));
-        Ok(bytes.ok_or("write a number of bytes, or a size such as 500MB or 1.5GiB")?.to_string())
-    } else {
-        Ok(value.to_owned())
+        return Ok(value.to_owned());
     }
+
+    let has_word = |word: &str| name.split('.').any(|part| part == word);
+    if let Some((unit, unit_ms)) = TIME_UNITS.into_iter().find(|(unit, _)| has_word(unit)) {
+        // Units are case-sensitive: reading a month's `1M` as a minute would delete records.
+        let Span(ms) = text.parse().map_err(|_| UnitError::NotASpan(unit))?;
+        if ms % unit_ms != 0 {
+            return Err(UnitError::Fractional(unit));
+        }
+        return Ok((ms / unit_ms).to_string());
+    }
+
+    if has_word("bytes") || SIZE_ENDINGS.iter().any(|ending| name.ends_with(ending)) {
+        let is_rate = has_word("rate") || has_word("second");
+        let size = if is_rate { text.strip_suffix("/s").unwrap_or(text) } else { text };
+        let bytes = parse_size(size).ok_or(UnitError::NotASize)?;
+        return Ok(bytes.to_string());
+    }
+    Ok(value.to_owned())
 }
 
 /// Parses `500000`, `50MB` or `1.5GiB`. A letter alone is a power of 1024, as for curl and dd.
 pub fn parse_size(text: &str) -> Option<u64> {
-    let is_unit = |it: char| !it.is_ascii_digit() && it != '.';
+    let is_unit = |letter: char| !letter.is_ascii_digit() && letter != '.';
     let (number, unit) = text.split_at(text.find(is_unit).unwrap_or(text.len()));
     let factor: u128 = match unit.trim().to_ascii_lowercase().as_str() {
         "" | "b" => 1,

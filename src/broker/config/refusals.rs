@@ -19,7 +19,7 @@ impl Rule {
     }
 
     fn objection(&self, value: &str) -> Option<&'static str> {
-        let is_harmless = |item| self.harmless.iter().any(|it| matches(it, item));
+        let is_harmless = |item| self.harmless.iter().any(|pattern| matches(pattern, item));
         (!items(value).all(is_harmless)).then_some(self.remedy)
     }
 }
@@ -127,5 +127,7 @@ pub(super) fn matches(pattern: &str, text: &str) -> bool {
         return pattern.eq_ignore_ascii_case(text);
     };
     text.get(..first.len()).is_some_and(|start| start.eq_ignore_ascii_case(first))
-        && (first.len()..=text.len()).filter_map(|at| text.get(at..)).any(|it| matches(rest, it))
+        && (first.len()..=text.len())
+            .filter_map(|at| text.get(at..))
+            .any(|tail| matches(rest, tail))
 }

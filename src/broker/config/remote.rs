@@ -41,20 +41,22 @@ impl ServerConfig {
     /// The intervals and the limits of tiered storage.
     pub fn tier_options(&self) -> TierOptions {
         let number = |name| -> u64 {
-            self.value(name).and_then(|it| it.parse().ok()).expect("the setting has a default")
+            self.value(name).and_then(|text| text.parse().ok()).expect("the setting has a default")
         };
         TierOptions {
             interval: Duration::from_millis(number(INTERVAL)),
             delete_delay: Duration::from_millis(number(DELETE_DELAY)),
-            upload_bytes_per_second: Some(number(UPLOAD_RATE))
-                .filter(|it| *it != i64::MAX.unsigned_abs()),
+            upload_bytes_per_second: match number(UPLOAD_RATE) {
+                rate if rate == i64::MAX.unsigned_abs() => None,
+                rate => Some(rate),
+            },
             memory_bytes: number(MEMORY),
         }
     }
 
     /// Derives `uringlog.remote` from Kafka's names if necessary, and checks it.
     pub(super) fn resolve_remote(&mut self, notes: &mut Notes) -> Option<ConfigFault> {
-        let switch = self.nonempty(ENABLE).map(|it| it == "true");
+        let switch = self.nonempty(ENABLE).map(|text| text == "true");
         let (name, url) = match (self.value(LOCATION), self.nonempty(BUCKET), switch) {
             (Some(_), _, Some(false)) => {
                 let why = format!("it is false, but {LOCATION} names a bucket; remove one of them");
@@ -96,13 +98,13 @@ impl ServerConfig {
     }
 
     fn warn_of_bucket(&self, notes: &mut Notes, why: &str) {
-        for name in [BUCKET, PREFIX].into_iter().filter(|it| self.nonempty(it).is_some()) {
+        for name in [BUCKET, PREFIX].into_iter().filter(|name| self.nonempty(name).is_some()) {
             notes.warn(&self.origin(name), format!("{name} has no effect, {why}"));
         }
     }
 
     fn nonempty(&self, name: &str) -> Option<String> {
-        self.given.get(name).map(|it| it.text.clone()).filter(|it| !it.is_empty())
+        self.given.get(name).map(|value| value.text.clone()).filter(|text| !text.is_empty())
     }
 
     /// The keys, with those from the configuration file as that file and its placeholders are now.
@@ -124,12 +126,12 @@ impl ServerConfig {
 /// Whether a setting was written for Kafka's tiered storage while nothing switches that on. Such a
 /// setting never keeps the server from starting.
 pub(super) fn is_left_over(setting: &Given, all: &[Given]) -> bool {
-    let switches_on = |it: &Given| match it.name.as_str() {
-        ENABLE => it.value.eq_ignore_ascii_case("true"),
+    let switches_on = |other: &Given| match other.name.as_str() {
+        ENABLE => other.value.eq_ignore_ascii_case("true"),
         name => matches!(name, LOCATION | "remote"),
     };
     let families = ["rsm.config.", "remote.log.manager.", "log.local.retention."];
-    let is_of_tiering = families.iter().any(|it| setting.name.starts_with(it))
+    let is_of_tiering = families.iter().any(|family| setting.name.starts_with(family))
         || (setting.name == ENABLE && setting.value.is_empty());
     setting.is_kafkas && is_of_tiering && !all.iter().any(switches_on)
 }

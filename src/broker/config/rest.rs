@@ -167,34 +167,36 @@ impl ServerConfig {
     /// any listener has TLS, so has the port.
     pub fn rest_listeners(&self) -> (usize, Option<usize>) {
         let encrypting =
-            |number: usize| self.listeners.get(number).filter(|it| it.protocol.has_tls);
+            |number: usize| self.listeners.get(number).filter(|listener| listener.protocol.has_tls);
         if let Some(named) = self.named_rest_listener() {
             return (named, encrypting(named).map(|_| named));
         }
-        let mut numbers = Vec::from_iter(0..self.listeners.len());
-        numbers.dyn_sort_by_key(|it| std::cmp::Reverse(self.strictness(&self.listeners[*it])));
+        let mut numbers: Vec<_> = (0..self.listeners.len()).collect();
+        numbers
+            .dyn_sort_by_key(|number| std::cmp::Reverse(self.strictness(&self.listeners[*number])));
         let first = numbers.first().copied().unwrap_or_default();
-        (first, numbers.into_iter().find(|it| encrypting(*it).is_some()))
+        (first, numbers.into_iter().find(|number| encrypting(*number).is_some()))
     }
 
     pub(super) fn rest_faults(&self) -> Vec<ConfigFault> {
         let list = |name: &str| items(self.value(name).unwrap_or_default());
         let mut faults = Vec::new();
-        if self.value(LISTENER).is_some_and(|it| !it.is_empty())
+        if self.value(LISTENER).is_some_and(|listener_name| !listener_name.is_empty())
             && self.named_rest_listener().is_none()
         {
-            let names = Vec::from_iter(self.listeners.iter().map(|it| it.name.as_str()));
+            let names: Vec<_> =
+                self.listeners.iter().map(|listener| listener.name.as_str()).collect();
             let why = format!("there is no such listener; choose of {}", names.join(", "));
             faults.push(self.fault(LISTENER, &why));
         }
         if self.cluster.is_some() && self.rest.address.is_some() {
             faults.extend(self.rest_fault_in_cluster().map(|why| self.fault(ADDRESS, &why)));
         }
-        for wrong in list(ORIGINS).filter(|it| origin(it).is_none()) {
+        for wrong in list(ORIGINS).filter(|entry| origin(entry).is_none()) {
             let why = format!("{wrong:?} is no origin; write https://HOST[:PORT], or *");
             faults.push(self.fault(ORIGINS, &why));
         }
-        for wrong in list(HOSTS).filter(|it| *it != "*" && !is_authority(it)) {
+        for wrong in list(HOSTS).filter(|host| *host != "*" && !is_authority(host)) {
             faults.push(self.fault(HOSTS, &format!("{wrong:?} is no name of a host, nor *")));
         }
         faults
@@ -221,16 +223,16 @@ impl ServerConfig {
 
     /// Whether every caller of the port is the subject of a client certificate.
     fn rest_takes_certificates(&self) -> bool {
-        self.listeners.get(self.rest_listeners().0).is_some_and(|it| {
-            it.protocol.has_tls
-                && !it.protocol.has_sasl
-                && self.of_listener(&it.name).tls(false).requires_certificate()
+        self.listeners.get(self.rest_listeners().0).is_some_and(|listener| {
+            listener.protocol.has_tls
+                && !listener.protocol.has_sasl
+                && self.of_listener(&listener.name).tls(false).requires_certificate()
         })
     }
 
     fn named_rest_listener(&self) -> Option<usize> {
         let name = self.value(LISTENER)?;
-        self.listeners.iter().position(|it| it.name.eq_ignore_ascii_case(name))
+        self.listeners.iter().position(|listener| listener.name.eq_ignore_ascii_case(name))
     }
 
     fn strictness(&self, listener: &ListenerConfig) -> [bool; 5] {
@@ -249,7 +251,7 @@ fn origin(written: &str) -> Option<String> {
         return Some(written.to_owned());
     }
     let lower = written.trim_end_matches('/').to_ascii_lowercase();
-    let (scheme, authority) = lower.split_once("://").filter(|it| is_authority(it.1))?;
+    let (scheme, authority) = lower.split_once("://").filter(|parts| is_authority(parts.1))?;
     let usual_port = if scheme == "https" { ":443" } else { ":80" };
     Some(format!("{scheme}://{}", authority.strip_suffix(usual_port).unwrap_or(authority)))
 }

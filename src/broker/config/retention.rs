@@ -87,7 +87,9 @@ impl Retention {
         let defaults = Retention::of_broker(|_| None);
         for rule in &RULES {
             let own = self.0.get(rule.name).unwrap_or(&defaults.0[rule.name]);
-            if let Some(value) = other.0.get(rule.name).filter(|it| (rule.keeps_more)(it, own)) {
+            if let Some(value) =
+                other.0.get(rule.name).filter(|candidate| (rule.keeps_more)(candidate, own))
+            {
                 // Adopting `compact` would remove records that brokers with the default keep.
                 let value = if rule.name == POLICY { String::new() } else { value.clone() };
                 self.0.insert(rule.name.to_owned(), value);
@@ -125,9 +127,9 @@ impl ServerConfig {
     pub fn keep_retention(&mut self, earlier: &Retention) {
         for rule in all_rules() {
             let setting = table::server(rule.name).expect("the rules name settings of the table");
-            let value = earlier.0.get(rule.name).and_then(|it| setting.kind.check(it).ok());
+            let value = earlier.0.get(rule.name).and_then(|text| setting.kind.check(text).ok());
             let value = value.map(|text| self.within_bound(rule, text));
-            if let Some(text) = value.filter(|it| self.should_keep(rule, it)) {
+            if let Some(text) = value.filter(|text| self.should_keep(rule, text)) {
                 self.given.insert(rule.name, Value { text, origin: KEPT });
             }
         }
@@ -147,7 +149,7 @@ impl ServerConfig {
 
     /// Whether the operator has given a setting.
     pub(super) fn is_explicit(&self, name: &str) -> bool {
-        self.given.get(name).is_some_and(|it| it.origin != KEPT)
+        self.given.get(name).is_some_and(|value| value.origin != KEPT)
     }
 
     /// Lowers an earlier minimum lag to a maximum lag that the operator has given.
@@ -182,7 +184,7 @@ fn all_rules() -> impl Iterator<Item = &'static Rule> {
 
 /// The names of the settings that the brokers of a cluster compare.
 pub(super) fn names() -> impl Iterator<Item = &'static str> {
-    RULES.into_iter().flat_map(|it| it.synonyms.iter().copied().chain([it.name]))
+    RULES.into_iter().flat_map(|rule| rule.synonyms.iter().copied().chain([rule.name]))
 }
 
 /// A negative number means that there is no limit.
@@ -196,5 +198,5 @@ fn is_higher_ratio(one: &str, other: &str) -> bool {
 }
 
 fn lacks_a_policy(one: &str, other: &str) -> bool {
-    items(other).any(|policy| items(one).all(|it| it != policy))
+    items(other).any(|policy| items(one).all(|other_policy| other_policy != policy))
 }

@@ -59,18 +59,18 @@ pub fn is_secret(name: &str) -> bool {
 pub(super) fn is_about_access(name: &str) -> bool {
     let patterns =
         ["*listener*", "ssl.*", "sasl.*", "super.users", "config.providers*", "*.builder.class"];
-    patterns.iter().any(|it| refusals::matches(it, name))
-        || RULES.iter().any(|it| it.is_about(name))
+    patterns.iter().any(|pattern| refusals::matches(pattern, name))
+        || RULES.iter().any(|rule| rule.is_about(name))
         || Protection::of(name, "set").is_some()
 }
 
 /// Settings that Kafka or one of its images would read so that fewer clients get in.
 pub(super) fn ambiguities(written: &[Given], config: &ServerConfig) -> Vec<ConfigFault> {
     let mut faults = Vec::new();
-    for (at, setting) in written.iter().enumerate().filter(|it| it.1.is_kafkas) {
+    for (at, setting) in written.iter().enumerate().filter(|(_, setting)| setting.is_kafkas) {
         let before = &written[..at];
         let after = &written[at + 1..];
-        if after.iter().all(|it| it.name != setting.name) {
+        if after.iter().all(|later| later.name != setting.name) {
             let why = second_variable(setting, before)
                 .or_else(|| prefix_in_capitals(setting, written))
                 .or_else(|| emptied_listeners(setting, written));
@@ -79,26 +79,29 @@ pub(super) fn ambiguities(written: &[Given], config: &ServerConfig) -> Vec<Confi
             faults.extend(why.map(|why| ConfigFault::Refused { origin, name, why }));
         }
     }
-    let with_tls = config.listeners.iter().filter(|it| it.protocol.has_tls);
-    faults.extend(with_tls.filter_map(|it| empty_mapping_rules(it, config)));
+    let with_tls = config.listeners.iter().filter(|listener| listener.protocol.has_tls);
+    faults.extend(with_tls.filter_map(|listener| empty_mapping_rules(listener, config)));
     faults.extend(http_without_tls(config));
     faults
 }
 
 /// Each image reads only one of `KAFKA_X` and `KAFKA_CFG_X`, and variables have no order.
 fn second_variable(setting: &Given, before: &[Given]) -> Option<String> {
-    let differs = |it: &&Given| it.name == setting.name && it.value != setting.value;
-    let other = before.iter().filter(differs).find(|it| it.origin.is_kafka_variable())?;
+    let differs = |earlier: &&Given| earlier.name == setting.name && earlier.value != setting.value;
+    let other = before.iter().filter(differs).find(|earlier| earlier.origin.is_kafka_variable())?;
     is_about_access(&setting.name).then(|| format!("{} says otherwise; keep one", other.origin))
 }
 
 /// Kafka passes over such a setting and goes by the common one, which may be the stricter.
 fn prefix_in_capitals(Given { name, value, .. }: &Given, written: &[Given]) -> Option<String> {
-    let parts = prefixed::split(name).filter(|_| name.contains(char::is_uppercase))?;
-    let common = written.iter().rfind(|it| it.name == parts.base)?;
+    if !name.contains(char::is_uppercase) {
+        return None;
+    }
+    let parts = prefixed::split(name)?;
+    let common = written.iter().rfind(|setting| setting.name == parts.base)?;
     let is_harmless = common.value == *value
         || (parts.base == CLIENT_AUTH && value == "required")
-        || ["ssl.key", "max.", "sasl.jaas."].iter().any(|it| parts.base.starts_with(it))
+        || ["ssl.key", "max.", "sasl.jaas."].iter().any(|prefix| parts.base.starts_with(prefix))
         || listeners::is_opened(written, parts.listener) != Some(true);
     (!is_harmless).then(|| {
         format!("Kafka would ignore it and obey {}; write the prefix in lower case", common.origin)
@@ -110,11 +113,12 @@ fn emptied_listeners(setting: &Given, written: &[Given]) -> Option<String> {
     if !setting.value.is_empty() || !listeners::NAMES.contains(&setting.name.as_str()) {
         return None;
     }
-    let others = Vec::from_iter(written.iter().filter(|it| !it.value.is_empty()).cloned());
-    let is_replaced = others.iter().any(|it| it.name == setting.name);
-    (is_replaced && listeners::have_security(&others) && !listeners::have_security(written)).then(
-        || "it is empty, which would take TLS and SASL off the listeners; remove it".to_owned(),
-    )
+    let others: Vec<_> = written.iter().filter(|other| !other.value.is_empty()).cloned().collect();
+    let is_replaced = others.iter().any(|other| other.name == setting.name);
+    let removes_security =
+        is_replaced && listeners::have_security(&others) && !listeners::have_security(written);
+    let why = "it is empty, which would take TLS and SASL off the listeners; remove it";
+    removes_security.then(|| why.to_owned())
 }
 
 fn empty_mapping_rules(listener: &ListenerConfig, config: &ServerConfig) -> Option<ConfigFault> {
@@ -129,37 +133,41 @@ fn http_without_tls(config: &ServerConfig) -> Option<ConfigFault> {
     let settings = config.of_listener(prefixed::HTTP_LISTENER);
     let is_open = config.http.is_some()
         && !config.has_https()
-        && config.listeners.iter().all(|it| it.name != prefixed::HTTP_LISTENER);
+        && config.listeners.iter().all(|listener| listener.name != prefixed::HTTP_LISTENER);
     let why = "the HTTP port has no TLS; set uringlog.metrics.tls=true";
     (is_open && settings.own(CLIENT_AUTH) == Some("required"))
         .then(|| settings.fault(SettingError::new(CLIENT_AUTH, why)))
 }
 
-/// A warning for each setting that looks like a lock and locks nothing.
+/// A warning for each setting that seems to protect the server but has no effect.
 pub(super) fn idle(config: &ServerConfig) -> impl Iterator<Item = String> {
-    let set = config.given.iter().filter(|it| !["", "none", "GSSAPI"].contains(&&*it.1.text));
+    let set = config
+        .given
+        .iter()
+        .filter(|(_, value)| !["", "none", "GSSAPI"].contains(&value.text.as_str()));
     set.filter_map(|(name, value)| {
         let prefixed = prefixed::split(name);
-        let is_meant =
-            |it: &str| prefixed.as_ref().is_none_or(|own| own.listener.eq_ignore_ascii_case(it));
+        let is_meant = |listener_name: &str| {
+            prefixed.as_ref().is_none_or(|own| own.listener.eq_ignore_ascii_case(listener_name))
+        };
         let any = |has: &dyn Fn(&ListenerConfig) -> bool| {
-            config.listeners.iter().any(|it| is_meant(&it.name) && has(it))
+            config.listeners.iter().any(|listener| is_meant(&listener.name) && has(listener))
         };
-        let has_tls = any(&|it| it.protocol.has_tls)
+        let has_tls = any(&|listener| listener.protocol.has_tls)
             || (config.has_https() && is_meant(prefixed::HTTP_LISTENER))
-            || config.cluster.as_ref().is_some_and(|it| {
-                it.to_controllers.protocol.has_tls && is_meant(&it.controller_listener)
+            || config.cluster.as_ref().is_some_and(|cluster| {
+                cluster.to_controllers.protocol.has_tls && is_meant(&cluster.controller_listener)
             });
-        let is_passed_over = |it: &ListenerConfig| {
-            it.protocol.has_tls
-                && it.protocol.has_sasl
-                && config.of_listener(&it.name).own(name).is_none()
+        let is_passed_over = |listener: &ListenerConfig| {
+            listener.protocol.has_tls
+                && listener.protocol.has_sasl
+                && config.of_listener(&listener.name).own(name).is_none()
         };
-        let why = match (prefixed.as_ref().map_or(*name, |it| it.base), &prefixed) {
+        let why = match (prefixed.as_ref().map_or(*name, |parts| parts.base), &prefixed) {
             ("ssl.keystore.location" | "ssl.keystore.key" | "ssl.client.auth", _) if !has_tls => {
                 "without an SSL or SASL_SSL listener"
             }
-            ("sasl.enabled.mechanisms", _) if !any(&|it| it.protocol.has_sasl) => {
+            ("sasl.enabled.mechanisms", _) if !any(&|listener| listener.protocol.has_sasl) => {
                 "without a SASL_SSL or SASL_PLAINTEXT listener"
             }
             ("ssl.client.auth", None) if any(&is_passed_over) => {

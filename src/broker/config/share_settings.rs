@@ -192,7 +192,9 @@ pub(super) fn contradictions(config: &ServerConfig) -> Vec<String> {
         let low = values.number(lower);
         let high = values.number(greater);
         let given = config.given.get(lower).or(config.given.get(greater));
-        if let Some(given) = given.filter(|_| high < low + gap) {
+        if let Some(given) = given
+            && high < low + gap
+        {
             let relation = if gap == 0 { "at least" } else { "greater than" };
             let origin = &given.origin;
             warnings.push(format!(

@@ -1,5 +1,5 @@
-//! From what was written to what is to be obeyed: other names become ours, and of the settings that
-//! only Kafka has each is ignored or refused.
+//! Selects the settings that the server obeys from those that were written. Aliases are translated
+//! to our names, and each setting that only Kafka has is either ignored or refused.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -33,7 +33,8 @@ enum Treatment {
     Ignored(&'static str),
     /// Ignored, though its writer expects something of it.
     Warned(&'static str),
-    /// Nobody knows it, and Kafka would start all the same. With the name that it nearly has.
+    /// The name is unknown, but Kafka would start with it. The second field is a known name that
+    /// it resembles.
     Strange(ConfigFault, Option<&'static str>),
     /// See `listeners.rs` and `providers.rs`.
     ReadElsewhere,
@@ -69,8 +70,8 @@ pub(super) fn sift(
         match judged {
             Ok(Treatment::Obeyed(own)) => obeyed.push(own),
             Ok(Treatment::Ignored(why)) => {
-                let base = prefixed::split(name).map_or(name.as_str(), |it| it.base);
-                if LOOSE_FAMILIES.iter().any(|it| base.starts_with(it)) {
+                let base = prefixed::split(name).map_or(name.as_str(), |parts| parts.base);
+                if LOOSE_FAMILIES.iter().any(|family| base.starts_with(family)) {
                     let fault = not_a_setting(name.clone(), origin.clone());
                     notes.not_read(Protection::of(base, value), fault, None);
                 }
@@ -79,7 +80,7 @@ pub(super) fn sift(
             Ok(Treatment::Warned(why)) => notes.warn(origin, format!("{name} is ignored: {why}")),
             Ok(Treatment::Strange(fault, meant)) => {
                 let warning = Some(format!("{fault} (ignored)"));
-                let protection = meant.and_then(|it| Protection::of(it, value));
+                let protection = meant.and_then(|meant_name| Protection::of(meant_name, value));
                 notes.not_read(protection.or(Protection::of(name, value)), fault, warning);
             }
             Ok(Treatment::ReadElsewhere) => {}
@@ -93,12 +94,13 @@ pub(super) fn sift(
             faults.extend(more);
         }
     }
-    let is_address = |it: &Given| ["listeners", "host.name"].contains(&it.name.as_str());
-    let is_port =
-        |origin: &Origin| given.iter().any(|it| it.name == "port" && it.origin == *origin);
-    let is_said = given.iter().any(is_address)
-        || obeyed.iter().any(|it| it.name == LISTEN && !is_port(&it.origin));
-    if !is_said && given.iter().any(|setting| setting.is_kafkas) {
+    let is_address = |setting: &Given| ["listeners", "host.name"].contains(&setting.name.as_str());
+    let is_port = |origin: &Origin| {
+        given.iter().any(|setting| setting.name == "port" && setting.origin == *origin)
+    };
+    let has_address = given.iter().any(is_address)
+        || obeyed.iter().any(|setting| setting.name == LISTEN && !is_port(&setting.origin));
+    if !has_address && given.iter().any(|setting| setting.is_kafkas) {
         let text = "listeners is not set, so only this host can connect; Kafka's default is \
                     listeners=PLAINTEXT://:9092";
         notes.warnings.push(text.to_owned());
@@ -148,18 +150,22 @@ fn judge(
             }
             (None, _) => return Err(refused("no listener has this name; see listeners")),
             (Some(false), _) => return Ok(Treatment::Ignored("that listener is not opened")),
-            (Some(true), Some(_)) => prefixed::setting(name, mode).map(|it| it.name),
+            (Some(true), Some(_)) => prefixed::setting(name, mode).map(|known| known.name),
             (Some(true), None) => {
-                return judge_prefixed(setting, parts.base).map_err(|it| refused(&it));
+                return judge_prefixed(setting, parts.base)
+                    .map_err(|error| refused(&error.to_string()));
             }
         },
     };
-    let known = own.and_then(|it| prefixed::setting(it, mode));
-    if let Some(secret) = known.filter(|it| it.kind == Kind::Password) {
-        let value = match providers.resolve(value).map_err(|why| refused(&why))? {
-            Some(filled) => filled,
-            None => exposure(setting).map_or(Ok(value.to_owned()), |why| Err(refused(why)))?,
-        };
+    let known = own.and_then(|own_name| prefixed::setting(own_name, mode));
+    if let Some(secret) = known.filter(|known| known.kind == Kind::Password) {
+        let filled = providers.resolve(value).map_err(|why| refused(&why.to_string()))?;
+        if filled.is_none()
+            && let Some(why) = exposure(setting)
+        {
+            return Err(refused(why));
+        }
+        let value = filled.unwrap_or_else(|| value.to_owned());
         return Ok(Treatment::Obeyed(Given::new(secret.name, value, origin.clone())));
     }
     let is_old = listeners::OLD_NAMES.contains(&name);
@@ -168,10 +174,15 @@ fn judge(
     }
     let is_listener = is_old || listeners::NAMES.contains(&name);
     if own.is_some() || is_listener {
-        providers.resolve(value).map_err(|why| refused(&why))?;
-        let slip = misreading(own.unwrap_or(name), value).filter(|_| setting.is_kafkas);
-        let slip = slip.or(value.contains("-----BEGIN").then_some(PEM_AS_PATH));
-        slip.map_or(Ok(()), |why| Err(refused(why)))?;
+        providers.resolve(value).map_err(|why| refused(&why.to_string()))?;
+        if setting.is_kafkas
+            && let Some(why) = misreading(own.unwrap_or(name), value)
+        {
+            return Err(refused(why));
+        }
+        if value.contains("-----BEGIN") {
+            return Err(refused(PEM_AS_PATH));
+        }
     }
     let durability = |mode| Ok(Treatment::Obeyed(durability_setting(mode, origin.clone())));
     match (own, name, value) {
@@ -195,20 +206,21 @@ fn judge(
     }
 }
 
-/// Whether a listener's setting has a use; `None` when no listener has the name. That of the
-/// controllers is not opened, but in a cluster it is connected to.
+/// Whether a listener's setting has a use; `None` when no listener has the name. The controllers'
+/// listener is not opened here, but a broker in a cluster connects to it.
 fn is_in_use(name: &prefixed::Prefixed<'_>, all: &[Given], mode: Mode) -> Option<bool> {
     let is_connected_to = mode == Mode::Cluster
         && name.listener.eq_ignore_ascii_case(&listeners::of_controllers(all))
         && cluster_security::is_of_clients(name.base);
-    is_connected_to.then_some(true).or_else(|| listeners::is_opened(all, name.listener))
+    if is_connected_to { Some(true) } else { listeners::is_opened(all, name.listener) }
 }
 
 /// Why a setting is left to others, though a server that had to obey it would refuse it.
 fn of_others(name: &str, mode: Mode) -> Option<&'static str> {
     match mode {
         Mode::Standalone => {
-            let own = Mode::Cluster.own_name(name).filter(|it| it.starts_with("uringlog."));
+            let own =
+                Mode::Cluster.own_name(name).filter(|own_name| own_name.starts_with("uringlog."));
             own.map(|_| "this server joins no cluster")
         }
         Mode::Cluster => (name == "delete.topic.enable" || name.ends_with("policy.class.name"))
@@ -219,8 +231,9 @@ fn of_others(name: &str, mode: Mode) -> Option<&'static str> {
 /// Why a setting can be passed over with a warning: Kafka would be no stricter with it.
 fn without_effect(setting: &Given, all: &[Given]) -> Option<&'static str> {
     let Given { name, value, origin, is_kafkas } = setting;
-    let is_set =
-        |name: &str| all.iter().rfind(|it| it.name == name).is_some_and(|it| !it.value.is_empty());
+    let is_set = |name: &str| {
+        all.iter().rfind(|other| other.name == name).is_some_and(|other| !other.value.is_empty())
+    };
     let is_open = !is_set("authorizer.class.name");
     let is_variable = origin.is_kafka_variable();
     match name.as_str() {
@@ -237,7 +250,7 @@ fn without_effect(setting: &Given, all: &[Given]) -> Option<&'static str> {
         }
         _ if table::own_name(name).is_some() => None,
         _ => match table::topic_setting(name) {
-            Some(topics) if topics.synonyms.iter().any(|it| is_set(it.name)) => {
+            Some(topics) if topics.synonyms.iter().any(|synonym| is_set(synonym.name)) => {
                 Some("it is a topic's config, and the server's setting is given too")
             }
             _ => refusals::warning(name, value),
@@ -245,19 +258,34 @@ fn without_effect(setting: &Given, all: &[Given]) -> Option<&'static str> {
     }
 }
 
-/// A listener's setting that is not obeyed fares as it would without the prefix.
-fn judge_prefixed(setting: &Given, base: &str) -> Result<Treatment, String> {
+/// The reason why a setting with a listener's prefix is refused.
+#[derive(Debug, thiserror::Error)]
+enum PrefixedError {
+    #[error("{base} can't have this prefix; see docs/dev/security.md")]
+    NotPerListener { base: String },
+    #[error("{remedy}")]
+    Unsupported { remedy: &'static str },
+    #[error("{hint}")]
+    Misspelled { hint: String },
+    #[error("no such setting or mechanism exists here; remove it")]
+    Unknown,
+}
+
+/// Judges a listener's setting that is not obeyed, as it would be judged without the prefix.
+fn judge_prefixed(setting: &Given, base: &str) -> Result<Treatment, PrefixedError> {
     if table::own_name(base).is_some() {
-        return Err(format!("{base} can't have this prefix; see docs/dev/security.md"));
+        return Err(PrefixedError::NotPerListener { base: base.to_owned() });
     }
     if let Some(remedy) = refusals::remedy(base, &setting.value) {
-        return Err(remedy.to_owned());
+        return Err(PrefixedError::Unsupported { remedy });
     }
     match judge_foreign(&Given { name: base.to_owned(), ..setting.clone() }, Mode::Standalone) {
         Ok(ignored @ Treatment::Ignored(_)) => Ok(ignored),
         Ok(Treatment::Strange(ConfigFault::Unknown { hint: Some(hint), .. }, Some(_)))
-        | Err(ConfigFault::Unknown { hint: Some(hint), .. }) => Err(hint),
-        _ => Err("no such setting or mechanism exists here; remove it".to_owned()),
+        | Err(ConfigFault::Unknown { hint: Some(hint), .. }) => {
+            Err(PrefixedError::Misspelled { hint })
+        }
+        _ => Err(PrefixedError::Unknown),
     }
 }
 
@@ -268,7 +296,7 @@ fn exposure(Given { name, value, origin, is_kafkas }: &Given) -> Option<&'static
         || (name.ends_with("jaas.config") && !value.contains('='));
     let has_placeholder = [("${", "}"), ("{{", "}}")]
         .iter()
-        .any(|(start, end)| value.split_once(start).is_some_and(|it| it.1.contains(end)));
+        .any(|(start, end)| value.split_once(start).is_some_and(|(_, after)| after.contains(end)));
     if *origin == Origin::Set && !is_public {
         Some("all users of the host see arguments; put it into the file or the environment")
     } else {
@@ -328,6 +356,8 @@ fn misreading(name: &str, value: &str) -> Option<&'static str> {
 }
 
 fn is_data_directory(path: &str, all: &[Given]) -> bool {
-    let find = |name| all.iter().rfind(|it| table::own_name(&it.name) == Some(name));
-    find("log.dirs").or(find("log.dir")).is_some_and(|it| Path::new(&it.value) == Path::new(path))
+    let find = |name| all.iter().rfind(|setting| table::own_name(&setting.name) == Some(name));
+    find("log.dirs")
+        .or(find("log.dir"))
+        .is_some_and(|setting| Path::new(&setting.value) == Path::new(path))
 }

@@ -64,14 +64,14 @@ pub struct Given {
     pub name: String,
     /// The value.
     pub value: String,
-    /// Where it stands.
+    /// The place where the setting was given.
     pub origin: Origin,
     /// Whether it was written for Kafka, which puts up with repeated and unknown names.
     pub is_kafkas: bool,
 }
 
 impl Given {
-    /// One that was written for this server.
+    /// Creates a setting that was written for this server, and not for Kafka.
     pub fn new(name: &str, value: String, origin: Origin) -> Given {
         Given { name: name.to_owned(), value, origin, is_kafkas: false }
     }
@@ -80,9 +80,9 @@ impl Given {
 /// A file or an argument that isn't even names and values.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SyntaxError {
-    /// Where.
+    /// The place of the error.
     pub origin: Origin,
-    /// What is wrong.
+    /// The message.
     pub text: String,
 }
 
@@ -111,7 +111,7 @@ fn with_quoted_stems(text: &str) -> String {
     let mut is_at_top = true;
     let lines = text.split_inclusive('\n').map(|line| {
         is_at_top &= !line.trim_start().starts_with('[');
-        let pair = line.split_once('=').filter(|_| is_at_top);
+        let pair = if is_at_top { line.split_once('=') } else { None };
         match pair.map(|(name, value)| (name.trim(), value)) {
             Some(("uringlog.rest", value)) => format!("'uringlog.rest' ={value}"),
             Some(("uringlog.remote" | "remote", value)) => format!("'uringlog.remote' ={value}"),
@@ -183,20 +183,32 @@ impl Walk<'_> {
     }
 }
 
-fn scalar(value: &DeValue<'_>) -> Result<String, String> {
+/// The reason why a TOML value can't be the value of a setting.
+#[derive(Debug, thiserror::Error)]
+enum ScalarError {
+    #[error("the number is too large")]
+    TooLarge,
+    #[error("no setting is a date")]
+    Date,
+    #[error("a table can't stand in a list")]
+    TableInList,
+}
+
+/// Converts a TOML value to the text that a properties file would have.
+fn scalar(value: &DeValue<'_>) -> Result<String, ScalarError> {
     match value {
         DeValue::String(text) => Ok(text.to_string()),
         DeValue::Boolean(value) => Ok(value.to_string()),
         DeValue::Float(number) => Ok(number.as_str().to_owned()),
         DeValue::Integer(number) => i128::from_str_radix(number.as_str(), number.radix())
             .map(|number| number.to_string())
-            .map_err(|_| "the number is too large".to_owned()),
+            .map_err(|_| ScalarError::TooLarge),
         DeValue::Array(items) => {
             let items = items.iter().map(|item| scalar(item.get_ref()));
             items.collect::<Result<Vec<_>, _>>().map(|items| items.join(","))
         }
-        DeValue::Datetime(_) => Err("no setting is a date".to_owned()),
-        DeValue::Table(_) => Err("a table can't stand in a list".to_owned()),
+        DeValue::Datetime(_) => Err(ScalarError::Date),
+        DeValue::Table(_) => Err(ScalarError::TableInList),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-/// Milliseconds of each.
+/// One second in milliseconds.
 pub const SECOND_MS: i64 = 1_000;
 /// One minute.
 pub const MINUTE_MS: i64 = 60 * SECOND_MS;
@@ -25,44 +25,53 @@ const SHORT_UNITS: &[(&str, i64)] = &[
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Span(pub i64);
 
-impl FromStr for Span {
-    type Err = String;
+/// This text is not a span of time.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{0:?} is no span; write 90s, 15m, 2h, 1d")]
+pub struct InvalidSpan(String);
 
-    /// `90s`, `1d12h`, or ISO 8601 with days and less: `P1DT12H`.
-    fn from_str(text: &str) -> Result<Span, String> {
+impl FromStr for Span {
+    type Err = InvalidSpan;
+
+    /// Parses `90s`, `1d12h`, or an ISO 8601 duration without months and years, such as `P1DT12H`.
+    fn from_str(text: &str) -> Result<Span, InvalidSpan> {
         let parsed = match text.strip_prefix(['P', 'p']) {
             Some(iso) => iso_span(iso),
             None => units(text, SHORT_UNITS),
         };
-        parsed.map(Span).ok_or_else(|| format!("{text:?} is no span; write 90s, 15m, 2h, 1d"))
+        parsed.map(Span).ok_or_else(|| InvalidSpan(text.to_owned()))
     }
 }
 
 /// Parses a number without a sign.
 pub fn digits(text: &str) -> Option<i64> {
     let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    text.parse().ok().filter(|_| is_number)
+    if is_number { text.parse().ok() } else { None }
 }
 
-/// Numbers with their units, each at most once and without anything between: `1d12h`.
+/// Adds up numbers with their units, such as `1d12h`, in milliseconds. Each unit may occur once,
+/// and nothing may stand between the parts.
 fn units(text: &str, known: &[(&str, i64)]) -> Option<i64> {
     let mut rest = text;
-    let mut total = 0_i64;
-    let mut seen = Vec::new();
+    let mut total_ms = 0_i64;
+    let mut used_units = Vec::new();
     while !rest.is_empty() {
-        let end = rest.find(|it: char| !it.is_ascii_digit())?;
-        let (number, behind) = rest.split_at(end);
-        let end = behind.find(|it: char| it.is_ascii_digit()).unwrap_or(behind.len());
-        let (unit, behind) = behind.split_at(end);
-        let (_, size) = known.iter().find(|(name, _)| *name == unit)?;
-        if seen.contains(&unit) {
+        let number_end = rest.find(|letter: char| !letter.is_ascii_digit())?;
+        let (number, after_number) = rest.split_at(number_end);
+        let next_digit = after_number.find(|letter: char| letter.is_ascii_digit());
+        let (unit, after_unit) = after_number.split_at(next_digit.unwrap_or(after_number.len()));
+
+        let (_, unit_ms) = known.iter().find(|(name, _)| *name == unit)?;
+        if used_units.contains(&unit) {
             return None;
         }
-        seen.push(unit);
-        total = total.checked_add(digits(number)?.checked_mul(*size)?)?;
-        rest = behind;
+        used_units.push(unit);
+
+        let part_ms = digits(number)?.checked_mul(*unit_ms)?;
+        total_ms = total_ms.checked_add(part_ms)?;
+        rest = after_unit;
     }
-    (!seen.is_empty()).then_some(total)
+    if used_units.is_empty() { None } else { Some(total_ms) }
 }
 
 fn iso_span(text: &str) -> Option<i64> {

@@ -111,7 +111,7 @@ fn user_interfaces_find_the_configs_that_they_read() {
         .map(|entry| format!("{}={}", entry.name, entry.value.as_deref().unwrap_or("")));
     let expected =
         "broker.id=7 log.dirs=/d process.roles=broker,controller delete.topic.enable=true";
-    assert_eq!(Vec::from_iter(lines).join(" "), expected);
+    assert_eq!(lines.collect::<Vec<_>>().join(" "), expected);
 }
 
 #[test]
@@ -271,7 +271,7 @@ fn descriptions_tell_where_values_come_from() {
 fn a_lock_that_kafka_took_at_run_time_is_heeded_or_named() {
     let unheeded = ["listeners", "listener.name.plaintext.ssl.client.auth"];
     let others = ["listener.name.plaintext.ssl.truststore.location", "log.retention.ms"];
-    let names = Vec::from_iter(unheeded.into_iter().chain(others).map(str::to_owned));
+    let names: Vec<_> = unheeded.into_iter().chain(others).map(str::to_owned).collect();
     let config = ServerConfig::load(&Sources::default()).expect("valid");
     assert_eq!(config.unheeded(names.iter()), unheeded);
 }

@@ -84,7 +84,7 @@ impl<'a> TopicConfigs<'a> {
             setting.kind.check(value).map_err(|why| TopicConfigError::Value {
                 name: setting.name,
                 value: value.clone(),
-                why,
+                why: why.to_string(),
             })?;
         }
         if !is_changed("min.compaction.lag.ms") && !is_changed("max.compaction.lag.ms") {
@@ -147,10 +147,8 @@ impl<'a> TopicConfigs<'a> {
     /// The memory budget never lowers this limit below the topic's largest batch.
     fn decompressed_bytes_max(&self, batch_bytes_max: ByteCount) -> ByteCount {
         let limit = ByteCount(self.millis(DECOMPRESSED));
-        match self.server.derived.contains_key(DECOMPRESSED) {
-            true => limit.max(batch_bytes_max),
-            false => limit,
-        }
+        let is_from_budget = self.server.derived.contains_key(DECOMPRESSED);
+        if is_from_budget { limit.max(batch_bytes_max) } else { limit }
     }
 
     /// Whether `follower.replication.throttled.replicas` names this broker's replica: as
@@ -183,7 +181,8 @@ impl<'a> TopicConfigs<'a> {
                 && broker.trim().parse() == Ok(self.server.node_id.0)
         };
         list.is_some_and(|list| {
-            value::items(list).any(|it| it == "*" || it.split_once(':').is_some_and(is_own))
+            value::items(list)
+                .any(|replica| replica == "*" || replica.split_once(':').is_some_and(is_own))
         })
     }
 

@@ -87,18 +87,20 @@ impl Notes {
     /// Takes note of a variable that stops the start on any server.
     pub(super) fn refuse(&mut self, origin: &Origin, text: String) {
         let fault = ConfigFault::Contradiction { origin: origin.clone(), text };
-        if self.unread.iter().all(|it| it.fault != fault) {
+        if self.unread.iter().all(|unread| unread.fault != fault) {
             self.not_read(Some(Protection::Any), fault, None);
         }
     }
 
     /// Takes note of the options in a variable for a JVM.
     pub(super) fn jvm_options(&mut self, origin: &Origin, options: &str) {
-        for option in options.split_whitespace().map(|it| it.trim_matches(['"', '\''])) {
+        for option in options.split_whitespace().map(|option| option.trim_matches(['"', '\''])) {
             let Some(property) = option.strip_prefix("-D") else { continue };
-            let known = JVM_PROPERTIES.iter().find(|it| property.starts_with(it.0));
-            if let Some((start, protection, remedy)) = known.filter(|_| !option.ends_with("=false"))
-            {
+            if option.ends_with("=false") {
+                continue;
+            }
+            let known = JVM_PROPERTIES.iter().find(|(start, ..)| property.starts_with(start));
+            if let Some((start, protection, remedy)) = known {
                 let name = format!("-D{}", start.trim_end_matches('='));
                 let why = format!("there is no JVM to obey it; {remedy}");
                 let fault = ConfigFault::Refused { origin: origin.clone(), name, why };
@@ -110,16 +112,16 @@ impl Notes {
     /// Those of the unread settings that matter on this server. The others become warnings.
     pub(super) fn unread_faults(&mut self, config: &ServerConfig) -> Vec<ConfigFault> {
         let (faults, harmless): (Vec<_>, Vec<_>) =
-            self.unread.drain(..).partition(|it| it.protection.matters(config));
-        self.warnings.extend(harmless.into_iter().filter_map(|it| it.warning));
-        faults.into_iter().map(|it| it.fault).collect()
+            self.unread.drain(..).partition(|unread| unread.protection.matters(config));
+        self.warnings.extend(harmless.into_iter().filter_map(|unread| unread.warning));
+        faults.into_iter().map(|unread| unread.fault).collect()
     }
 }
 
 impl Protection {
     /// What a setting asks for, by the words in its name, however that is misspelt otherwise.
     pub fn of(name: &str, value: &str) -> Option<Protection> {
-        let name = name.to_lowercase().replace(|it: char| !it.is_ascii_alphanumeric(), "");
+        let name = name.to_lowercase().replace(|letter: char| !letter.is_ascii_alphanumeric(), "");
         let value = value.to_lowercase();
         if name.contains("alloweveryone") {
             return (value != "true").then_some(Protection::DenyByDefault);
@@ -131,27 +133,36 @@ impl Protection {
         if is_of_listener && items(&value).any(names_a_secure_protocol) {
             return Some(Protection::Any);
         }
-        let mut all = WORDS.iter().chain(LISTENER_WORDS.iter().filter(|_| is_of_listener));
-        all.find(|(_, words)| words.iter().any(|it| name.contains(it))).map(|it| it.0)
+        let listener_words = if is_of_listener { LISTENER_WORDS } else { &[] };
+        for (protection, words) in WORDS.iter().chain(listener_words) {
+            if words.iter().any(|word| name.contains(word)) {
+                return Some(*protection);
+            }
+        }
+        None
     }
 
     fn matters(self, config: &ServerConfig) -> bool {
-        let mut protocols = config.listeners.iter().map(|it| it.protocol);
-        let module = |it: ListenerSettings<'_>| it.own("sasl.jaas.config").map(str::to_owned);
+        let mut protocols = config.listeners.iter().map(|listener| listener.protocol);
+        let module =
+            |settings: ListenerSettings<'_>| settings.own("sasl.jaas.config").map(str::to_owned);
         match self {
             Protection::Any => true,
-            Protection::Tls => config.has_https() || protocols.any(|it| it.has_tls),
-            Protection::Sasl => protocols.any(|it| it.has_sasl),
+            Protection::Tls => config.has_https() || protocols.any(|protocol| protocol.has_tls),
+            Protection::Sasl => protocols.any(|protocol| protocol.has_sasl),
             Protection::Tokens => with_tokens(config).next().is_some(),
-            Protection::TokenModule => with_tokens(config).any(|it| module(it).is_none()),
-            Protection::ProviderTrust => with_tokens(config).any(|it| {
-                let url = it.text("sasl.oauthbearer.jwks.endpoint.url").unwrap_or_default();
+            Protection::TokenModule => {
+                with_tokens(config).any(|settings| module(settings).is_none())
+            }
+            Protection::ProviderTrust => with_tokens(config).any(|settings| {
+                let url = settings.text("sasl.oauthbearer.jwks.endpoint.url").unwrap_or_default();
                 url.starts_with("https:")
-                    && !module(it).is_some_and(|it| it.contains("ssl.truststore."))
+                    && !module(settings)
+                        .is_some_and(|jaas_config| jaas_config.contains("ssl.truststore."))
             }),
             Protection::Authorizer => config.authorizer.is_none(),
             Protection::DenyByDefault => {
-                config.authorizer.as_ref().is_some_and(|it| it.allows_without_acl)
+                config.authorizer.as_ref().is_some_and(|authorizer| authorizer.allows_without_acl)
             }
         }
     }
@@ -160,22 +171,23 @@ impl Protection {
 /// Whether an entry of `listeners` or of the protocol map asks for TLS or SASL. The default map's
 /// entries, such as `SSL:SSL`, ask for nothing.
 fn names_a_secure_protocol(entry: &str) -> bool {
-    let Some((name, rest)) = entry.split_once(':').map(|it| (it.0.trim(), it.1.trim())) else {
-        return false;
-    };
+    let Some((name, rest)) = entry.split_once(':') else { return false };
+    let name = name.trim();
+    let rest = rest.trim();
     let protocol = if rest.starts_with("//") { name } else { rest };
     name != rest
         && name != "controller"
-        && SecurityProtocol::named(protocol).is_some_and(|it| it.has_tls || it.has_sasl)
+        && SecurityProtocol::named(protocol)
+            .is_some_and(|protocol| protocol.has_tls || protocol.has_sasl)
 }
 
 /// The listeners that offer OAUTHBEARER, as that mechanism sees the settings.
 fn with_tokens(config: &ServerConfig) -> impl Iterator<Item = ListenerSettings<'_>> {
-    let offers = |it: &ListenerSettings<'_>| {
-        let mut names = items(it.text("sasl.enabled.mechanisms").unwrap_or_default());
+    let offers = |settings: &ListenerSettings<'_>| {
+        let mut names = items(settings.text("sasl.enabled.mechanisms").unwrap_or_default());
         names.any(|name| Mechanism::named(name) == Some(Mechanism::OAuthBearer))
     };
-    let with_sasl = config.listeners.iter().filter(|it| it.protocol.has_sasl);
-    let settings = with_sasl.map(|it| config.of_listener(&it.name));
-    settings.filter(offers).map(|it| it.of_mechanism(Mechanism::OAuthBearer))
+    let with_sasl = config.listeners.iter().filter(|listener| listener.protocol.has_sasl);
+    let settings = with_sasl.map(|listener| config.of_listener(&listener.name));
+    settings.filter(offers).map(|settings| settings.of_mechanism(Mechanism::OAuthBearer))
 }

@@ -2,9 +2,45 @@
 
 use std::fmt;
 
-use super::address::HostPort;
+use super::address::{AddressError, HostPort};
 
-/// What values a setting takes.
+/// The reason why a value does not fit a setting's type. The messages are those that Kafka's
+/// clients show after the setting's name.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum ValueError {
+    /// The value is neither `true` nor `false`.
+    #[error("Expected value to be either true or false")]
+    NotABoolean,
+    /// The value is not a number of the type that Kafka calls by this name.
+    #[error("Not a number of type {0}")]
+    NotANumber(&'static str),
+    /// The number is below the lower bound.
+    #[error("Value must be at least {least}")]
+    TooSmall {
+        /// The lower bound, formatted, since its type varies.
+        least: String,
+    },
+    /// The number is above the upper bound.
+    #[error("Value must be no more than {most}")]
+    TooLarge {
+        /// The upper bound, formatted, since its type varies.
+        most: String,
+    },
+    /// The value is none of these words.
+    #[error("String must be one of: {}", .0.join(", "))]
+    UnknownWord(&'static [&'static str]),
+    /// The number is not a compression level of gzip.
+    #[error("Value must be between 1 and 9 or equal to -1")]
+    NotAGzipLevel,
+    /// The value does not say where a share group starts to read.
+    #[error("Write earliest, latest, or an ISO 8601 duration as in by_duration:PT1H")]
+    NotAnOffsetReset,
+    /// The value is not an address.
+    #[error(transparent)]
+    Address(#[from] AddressError),
+}
+
+/// The type of a setting, with the range of its values.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub enum Kind {
     /// `true` or `false`.
@@ -49,53 +85,55 @@ impl Kind {
     /// Any number of 32 bits.
     pub const INT: Kind = Kind::Int(i32::MIN, i32::MAX);
 
-    /// Checks a value and writes it in its one way: without blanks around it, numbers without a
+    /// Checks a value and returns its canonical form: without blanks around it, numbers without a
     /// plus sign, booleans in lower case.
     ///
     /// # Errors
-    /// What is wrong, in the words that Kafka's clients show behind the name.
-    pub fn check(self, text: &str) -> Result<String, String> {
-        let whole = text;
+    /// If the value has another type, or lies outside the range.
+    pub fn check(self, untrimmed: &str) -> Result<String, ValueError> {
         // Java trims control characters too.
-        let text = text.trim_matches(|letter: char| letter <= ' ' || letter.is_whitespace());
+        let text = untrimmed.trim_matches(|letter: char| letter <= ' ' || letter.is_whitespace());
         match self {
             Kind::Boolean => match text.to_ascii_lowercase().as_str() {
                 word @ ("true" | "false") => Ok(word.to_owned()),
-                _ => Err("Expected value to be either true or false".to_owned()),
+                _ => Err(ValueError::NotABoolean),
             },
             Kind::Int(least, most) => {
-                let number: i32 = text.parse().map_err(|_| "Not a number of type INT")?;
-                in_range(number, least, most).map(|()| number.to_string())
+                let number: i32 = text.parse().map_err(|_| ValueError::NotANumber("INT"))?;
+                check_range(number, least, most)?;
+                Ok(number.to_string())
             }
             Kind::Long(least, most) => {
-                let number: i64 = text.parse().map_err(|_| "Not a number of type LONG")?;
-                in_range(number, least, most).map(|()| number.to_string())
+                let number: i64 = text.parse().map_err(|_| ValueError::NotANumber("LONG"))?;
+                check_range(number, least, most)?;
+                Ok(number.to_string())
             }
             Kind::Double(least, most) => {
                 // Java reads its own literals, such as 0.5d.
                 let text = text.strip_suffix(['d', 'D', 'f', 'F']).unwrap_or(text);
-                let number: f64 = text.parse().map_err(|_| "Not a number of type DOUBLE")?;
+                let number: f64 = text.parse().map_err(|_| ValueError::NotANumber("DOUBLE"))?;
                 if number.is_nan() {
-                    return Err("Not a number of type DOUBLE".to_owned());
+                    return Err(ValueError::NotANumber("DOUBLE"));
                 }
-                in_range(number, least, most).map(|()| text.to_owned())
+                check_range(number, least, most)?;
+                Ok(text.to_owned())
             }
             Kind::OneOf(words) if words.contains(&text) => Ok(text.to_owned()),
-            Kind::OneOf(words) => Err(format!("String must be one of: {}", words.join(", "))),
+            Kind::OneOf(words) => Err(ValueError::UnknownWord(words)),
             Kind::AnyOf(words) => any_of(text, words),
             Kind::List => Ok(items(text).collect::<Vec<_>>().join(",")),
-            Kind::Address => HostPort::or_port(text).map(|address| address.to_string()),
-            Kind::Password => Ok(whole.to_owned()),
+            Kind::Address => Ok(HostPort::or_port(text)?.to_string()),
+            Kind::Password => Ok(untrimmed.to_owned()),
             Kind::Text => Ok(text.to_owned()),
             Kind::GzipLevel => match text.parse::<i32>() {
                 Ok(level @ (-1 | 1..=9)) => Ok(level.to_string()),
-                Ok(_) => Err("Value must be between 1 and 9 or equal to -1".to_owned()),
-                Err(_) => Err("Not a number of type INT".to_owned()),
+                Ok(_) => Err(ValueError::NotAGzipLevel),
+                Err(_) => Err(ValueError::NotANumber("INT")),
             },
         }
     }
 
-    /// A value from the metadata log, unless it doesn't fit.
+    /// The canonical form of a value from the metadata log, or `None` if the value doesn't fit.
     pub fn stored(self, text: &str) -> Option<String> {
         self.check(text).ok()
     }
@@ -144,25 +182,30 @@ pub fn items(text: &str) -> impl Iterator<Item = &str> {
     text.split(',').map(str::trim).filter(|item| !item.is_empty())
 }
 
-fn any_of(text: &str, words: &[&str]) -> Result<String, String> {
-    let mut seen: Vec<&str> = Vec::new();
+/// Checks that each item of a list is one of `words`, and removes repeated items.
+fn any_of(text: &str, words: &'static [&'static str]) -> Result<String, ValueError> {
+    let mut distinct: Vec<&str> = Vec::new();
     for item in items(text) {
         if !words.contains(&item) {
-            return Err(format!("String must be one of: {}", words.join(", ")));
+            return Err(ValueError::UnknownWord(words));
         }
-        if !seen.contains(&item) {
-            seen.push(item);
+        if !distinct.contains(&item) {
+            distinct.push(item);
         }
     }
-    Ok(seen.join(","))
+    Ok(distinct.join(","))
 }
 
-fn in_range<T: PartialOrd + fmt::Display>(number: T, least: T, most: T) -> Result<(), String> {
+fn check_range<T: PartialOrd + fmt::Display + Copy>(
+    number: T,
+    least: T,
+    most: T,
+) -> Result<(), ValueError> {
     if number < least {
-        return Err(format!("Value must be at least {least}"));
+        return Err(ValueError::TooSmall { least: least.to_string() });
     }
     if number > most {
-        return Err(format!("Value must be no more than {most}"));
+        return Err(ValueError::TooLarge { most: most.to_string() });
     }
     Ok(())
 }
@@ -191,7 +234,8 @@ mod tests {
     #[test]
     fn refusals_have_kafkas_words() {
         let check = |kind: Kind, text: &str, expected: &str| {
-            assert_eq!(kind.check(text), Err(expected.to_owned()), "{text:?}");
+            let outcome = kind.check(text).map_err(|error| error.to_string());
+            assert_eq!(outcome, Err(expected.to_owned()), "{text:?}");
         };
         check(Kind::Int(1_048_576, i32::MAX), "300", "Value must be at least 1048576");
         check(Kind::Int(1, 17), "18", "Value must be no more than 17");

@@ -58,7 +58,7 @@ fn refusal(path: &Path, why: &str) -> ClientError {
 
 fn properties(path: &Path) -> Result<BTreeMap<String, String>, ClientError> {
     let fault = |why: String| refusal(path, &why);
-    let mut properties = read_client_properties(path).map_err(fault)?;
+    let mut properties = read_client_properties(path).map_err(|error| fault(error.to_string()))?;
     // As a pipe is when it is read again; going on would mean plain text.
     if properties.is_empty() && !path.is_file() && path != "/dev/null" {
         return Err(fault("it is empty; a pipe can be read only once".to_owned()));

@@ -55,7 +55,9 @@ pub(super) fn password(file: Option<&Path>, variable: &str) -> Result<String, St
     };
     let warn = |text: String| super::output::say(&format!("warning: {text}"));
     let password = match (file, std::env::var_os(variable)) {
-        (Some(path), _) if path != "-" => read_password(path, warn)?,
+        (Some(path), _) if path != "-" => {
+            read_password(path, warn).map_err(|error| error.to_string())?
+        }
         (None, Some(value)) => {
             value.into_string().map_err(|_| format!("{variable} is not UTF-8"))?
         }

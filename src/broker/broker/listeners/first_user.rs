@@ -28,7 +28,7 @@ pub(super) fn credentials(
         (Some(password), None) => (PASSWORD, password.to_owned()),
         (None, Some(path)) => {
             let password = config::read_password(Path::new(path), |warning| warnings.push(warning))
-                .map_err(|why| config.fault(FILE, &why))?;
+                .map_err(|why| config.fault(FILE, &why.to_string()))?;
             (FILE, password)
         }
         (Some(_), Some(_)) => {

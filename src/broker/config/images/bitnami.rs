@@ -13,7 +13,7 @@ use crate::security::jaas::Jaas;
 use crate::security::protocol::Mechanism;
 use crate::security::scram::{self, Scram};
 
-/// Those that no other image has.
+/// The variables that no other image has.
 pub(super) const VARIABLES: [&str; 11] = [
     "KAFKA_CLIENT_USERS",
     "KAFKA_CLIENT_PASSWORDS",
@@ -40,7 +40,7 @@ const INSTALLED: &str = "/opt/bitnami/kafka/config";
 const CLIENT_AUTH: &str = "ssl.client.auth";
 const USER_DEFAULT: &str = "user";
 
-/// Each costs two key derivations at every start.
+/// The largest number of users. Each costs two key derivations at every start.
 const USERS_MAX: usize = 1000;
 
 /// A user that a new data directory begins with.
@@ -77,9 +77,11 @@ pub(super) fn apply(image: &mut Image<'_>) -> Vec<ScramUser> {
         image.notes.refuse(&origin, why);
     }
     for (old, name) in OLD_NAMES {
-        let is_free = image.setting(name).is_none_or(|it| !it.origin.is_kafka_variable());
-        let is_old = |it: &Given| it.name == old && it.origin.is_kafka_variable() && !is_own(it);
-        if let Some(at) = image.given.iter().position(is_old).filter(|_| is_free) {
+        let is_free = image.setting(name).is_none_or(|setting| !setting.origin.is_kafka_variable());
+        let is_old = |setting: &Given| {
+            setting.name == old && setting.origin.is_kafka_variable() && !is_own(setting)
+        };
+        if is_free && let Some(at) = image.given.iter().position(is_old) {
             let Given { value, origin, .. } = image.given.remove(at);
             image.set(name, value, &origin);
         }
@@ -100,19 +102,25 @@ pub(super) fn jaas_file(image: &mut Image<'_>) -> Option<Variable> {
 
 /// A variable that shows that the environment was written for this image.
 fn first_variable(image: &Image<'_>) -> Option<Origin> {
-    let is_listed = |it: &str| VARIABLES.contains(&it);
-    let is_bitnamis = |it: &&String| {
-        it.starts_with(BITNAMIS) || is_listed(it) || it.strip_suffix("_FILE").is_some_and(is_listed)
+    let is_listed = |variable: &str| VARIABLES.contains(&variable);
+    let is_bitnamis = |variable: &&String| {
+        variable.starts_with(BITNAMIS)
+            || is_listed(variable)
+            || variable.strip_suffix("_FILE").is_some_and(is_listed)
     };
-    let listeners = image.setting("listeners").filter(|it| is_own(it)).map(|it| it.origin.clone());
+    let listeners = image
+        .setting("listeners")
+        .filter(|setting| is_own(setting))
+        .map(|setting| setting.origin.clone());
     let any = image.sources.environment.keys().find(is_bitnamis).cloned().map(Origin::Variable);
     listeners.or(any)
 }
 
 /// A `KAFKA_CFG_*` variable about the listeners: no other image would start with those.
 fn own_listeners(image: &Image<'_>) -> Option<Origin> {
-    let mut all = image.given.iter().filter(|it| listeners::NAMES.contains(&it.name.as_str()));
-    all.find(|it| is_own(it)).map(|it| it.origin.clone())
+    let mut all =
+        image.given.iter().filter(|setting| listeners::NAMES.contains(&setting.name.as_str()));
+    all.find(|setting| is_own(setting)).map(|setting| setting.origin.clone())
 }
 
 fn is_own(setting: &Given) -> bool {
@@ -121,7 +129,7 @@ fn is_own(setting: &Given) -> bool {
 
 /// `KAFKA_CFG_*` beats what the image derives from its other variables.
 fn set(image: &mut Image<'_>, name: &str, Variable { origin, value }: &Variable) {
-    if image.given.iter().any(|it| it.name == name && is_own(it)) {
+    if image.given.iter().any(|setting| setting.name == name && is_own(setting)) {
         image.notes.ignored.push((origin.clone(), name.to_owned(), "KAFKA_CFG_* beats it"));
     } else {
         image.set(name, value.clone(), origin);
@@ -129,7 +137,9 @@ fn set(image: &mut Image<'_>, name: &str, Variable { origin, value }: &Variable)
 }
 
 fn mounted(image: &mut Image<'_>) -> PathBuf {
-    image.variable("KAFKA_MOUNTED_CONF_DIR").map_or(MOUNTED.into(), |it| it.value.into())
+    image
+        .variable("KAFKA_MOUNTED_CONF_DIR")
+        .map_or(MOUNTED.into(), |variable| variable.value.into())
 }
 
 /// The image copies the mounted directory over the installed one.
@@ -140,11 +150,14 @@ fn find(image: &mut Image<'_>, name: &str) -> PathBuf {
 }
 
 fn client_auth(image: &mut Image<'_>) {
-    let names = image.listeners.iter().map(|it| it.0.as_str());
+    let names = image.listeners.iter().map(|(name, _)| name.as_str());
     let controllers = items(image.value("controller.listener.names").unwrap_or("CONTROLLER"));
-    for listener in Vec::from_iter(names.chain(controllers).map(str::to_uppercase)) {
+    let listeners: Vec<_> = names.chain(controllers).map(str::to_uppercase).collect();
+    for listener in listeners {
         let origin = Origin::Variable(format!("KAFKA_TLS_{listener}_CLIENT_AUTH"));
-        let Some(at) = image.given.iter().position(|it| it.origin == origin) else { continue };
+        let Some(at) = image.given.iter().position(|setting| setting.origin == origin) else {
+            continue;
+        };
         let value = image.given.remove(at).value;
         if !value.is_empty() {
             let name = format!("listener.name.{}.{CLIENT_AUTH}", listener.to_lowercase());
@@ -157,14 +170,17 @@ fn client_auth(image: &mut Image<'_>) {
     // Kafka's default is none, and this image's is required.
     let by_stores = ["KAFKA_CERTIFICATE_PASSWORD", "KAFKA_TLS_TYPE", "KAFKA_TLS_TRUSTSTORE_FILE"];
     let origin = own_listeners(image)
-        .or_else(|| by_stores.iter().find_map(|it| image.variable(it)).map(|it| it.origin))
-        .or_else(|| first_variable(image).filter(|_| !image.has_key_store()));
-    let has_ssl = image.listeners.iter().any(|it| it.1.has_tls && !it.1.has_sasl);
-    if let Some(origin) = origin.filter(|_| has_ssl) {
+        .or_else(|| {
+            by_stores.iter().find_map(|name| image.variable(name)).map(|variable| variable.origin)
+        })
+        .or_else(|| if image.has_key_store() { None } else { first_variable(image) });
+    let has_ssl =
+        image.listeners.iter().any(|(_, protocol)| protocol.has_tls && !protocol.has_sasl);
+    if has_ssl && let Some(origin) = origin {
         image.set_default(CLIENT_AUTH, "required".to_owned(), &origin);
         let apaches = Origin::Variable("KAFKA_SSL_CLIENT_AUTH".to_owned());
-        let mut all = image.given.iter().filter(|it| it.name == CLIENT_AUTH);
-        if all.all(|it| it.origin == apaches && it.value != "required") {
+        let mut all = image.given.iter().filter(|setting| setting.name == CLIENT_AUTH);
+        if all.all(|setting| setting.origin == apaches && setting.value != "required") {
             let why = "Bitnami's image doesn't read it, and requires client certificates; write \
                        KAFKA_TLS_CLIENT_AUTH";
             image.notes.refuse(&apaches, why.to_owned());
@@ -174,7 +190,7 @@ fn client_auth(image: &mut Image<'_>) {
 
 fn stores(image: &mut Image<'_>, origin: &Origin) {
     let kind = image.variable("KAFKA_TLS_TYPE");
-    let is_pem = kind.is_some_and(|it| it.value.eq_ignore_ascii_case("PEM"));
+    let is_pem = kind.is_some_and(|variable| variable.value.eq_ignore_ascii_case("PEM"));
     let ending = if is_pem { "pem" } else { "jks" };
     let text = |path: PathBuf| path.display().to_string();
     let keys = find(image, &format!("certs/kafka.keystore.{ending}"));
@@ -201,10 +217,11 @@ fn stores(image: &mut Image<'_>, origin: &Origin) {
     let names = ["ssl.key.password", "ssl.keystore.password", "ssl.truststore.password"];
     let Some(value) = escapes::read(names[0], &value, &origin, image.notes) else { return };
     let password = Variable { origin, value };
-    names
-        .iter()
-        .take(if is_pem { 1 } else { names.len() })
-        .for_each(|it| set(image, it, &password));
+    // PEM files have no store passwords.
+    let names = if is_pem { &names[..1] } else { &names[..] };
+    for name in names {
+        set(image, name, &password);
+    }
 }
 
 /// Writes the login modules of PLAIN, and returns the users of SCRAM.
@@ -215,7 +232,7 @@ fn users(image: &mut Image<'_>, origin: &Origin) -> Vec<ScramUser> {
         image.notes.refuse(&old.origin, format!("{} is set too; keep one", new.origin));
     }
     let clients = clients.or(old);
-    if image.listeners.iter().all(|it| !it.1.has_sasl) {
+    if image.listeners.iter().all(|(_, protocol)| !protocol.has_sasl) {
         if let Some(Users { origin, .. }) = &clients {
             let text = "it has no effect without a SASL_SSL or SASL_PLAINTEXT listener";
             image.notes.warn(origin, text.to_owned());
@@ -224,7 +241,7 @@ fn users(image: &mut Image<'_>, origin: &Origin) -> Vec<ScramUser> {
     }
     let broker = image.variable("KAFKA_INTER_BROKER_PASSWORD").map(|password| {
         let user = image.variable("KAFKA_INTER_BROKER_USER");
-        let user = user.map_or(USER_DEFAULT.to_owned(), |it| it.value);
+        let user = user.map_or(USER_DEFAULT.to_owned(), |variable| variable.value);
         Users { origin: password.origin, passwords: [(user, password.value)].into() }
     });
     if own_listeners(image).is_none() {
@@ -243,20 +260,30 @@ fn users(image: &mut Image<'_>, origin: &Origin) -> Vec<ScramUser> {
     for mechanism in Scram::ALL {
         let is_in = |name| {
             let mut names = items(image.value(name).unwrap_or_default());
-            names.any(|it| Mechanism::named(it) == Some(Mechanism::Scram(mechanism)))
+            names.any(|mechanism_name| {
+                Mechanism::named(mechanism_name) == Some(Mechanism::Scram(mechanism))
+            })
         };
-        let clients = clients.iter().filter(|_| is_in(MECHANISMS));
-        let broker = broker.iter().filter(|_| is_in("sasl.mechanism.inter.broker.protocol"));
-        let users = BTreeMap::from_iter(clients.chain(broker).flat_map(|it| it.passwords.clone()));
+        let mut users = BTreeMap::new();
+        if is_in(MECHANISMS)
+            && let Some(clients) = &clients
+        {
+            users.extend(clients.passwords.clone());
+        }
+        if is_in("sasl.mechanism.inter.broker.protocol")
+            && let Some(broker) = &broker
+        {
+            users.extend(broker.passwords.clone());
+        }
         all.extend(users.into_iter().map(|(name, password)| ScramUser {
             mechanism,
             name,
             password,
         }));
     }
-    if all.iter().any(|it| scram::USER_BYTES_MAX < it.name.len()) {
+    if all.iter().any(|user| scram::USER_BYTES_MAX < user.name.len()) {
         let why = format!("a user's name has more than {} bytes", scram::USER_BYTES_MAX);
-        image.notes.refuse(clients.or(broker).as_ref().map_or(origin, |it| &it.origin), why);
+        image.notes.refuse(clients.or(broker).as_ref().map_or(origin, |users| &users.origin), why);
     }
     all
 }
@@ -265,11 +292,17 @@ fn users(image: &mut Image<'_>, origin: &Origin) -> Vec<ScramUser> {
 fn plain_modules(image: &mut Image<'_>, clients: Option<&Users>, broker: Option<&Users>) {
     let internal = image.value("inter.broker.listener.name").unwrap_or("INTERNAL").to_uppercase();
     for (listener, mechanism, name) in image.without_module() {
-        let users =
-            Vec::from_iter(clients.into_iter().chain(broker.filter(|_| listener == internal)));
-        let Some(first) = users.first().filter(|_| mechanism == Mechanism::Plain) else { continue };
-        let passwords = users.iter().flat_map(|it| &it.passwords);
-        let options = passwords.map(|it| (format!("user_{}", it.0), it.1.clone())).collect();
+        if mechanism != Mechanism::Plain {
+            continue;
+        }
+        let mut users: Vec<_> = clients.into_iter().collect();
+        if listener == internal {
+            users.extend(broker);
+        }
+        let Some(first) = users.first() else { continue };
+        let passwords = users.iter().flat_map(|users| &users.passwords);
+        let options =
+            passwords.map(|(user, password)| (format!("user_{user}"), password.clone())).collect();
         let module = Jaas { class: mechanism.login_module().to_owned(), options };
         image.set(&name, module.to_setting(), &first.origin);
     }
@@ -278,15 +311,15 @@ fn plain_modules(image: &mut Image<'_>, clients: Option<&Users>, broker: Option<
 /// Two lists of one length. Older images have a default password, which is never taken here.
 fn listed(image: &mut Image<'_>, users: &str, passwords: &str) -> Option<Users> {
     let words = |text: &str| {
-        let words = text.split([',', ';', ' ', '\t', '\n']).filter(|it| !it.is_empty());
-        Vec::from_iter(words.map(str::to_owned))
+        let words = text.split([',', ';', ' ', '\t', '\n']).filter(|word| !word.is_empty());
+        words.map(str::to_owned).collect::<Vec<_>>()
     };
     let names = image.variable(users);
     let secrets = image.variable(passwords);
     let origin = names.as_ref().or(secrets.as_ref())?.origin.clone();
-    let names = words(names.as_ref().map_or(USER_DEFAULT, |it| &it.value));
-    let secrets = words(secrets.as_ref().map_or("", |it| &it.value));
-    let has_sasl = image.listeners.iter().any(|it| it.1.has_sasl);
+    let names = words(names.as_ref().map_or(USER_DEFAULT, |variable| &variable.value));
+    let secrets = words(secrets.as_ref().map_or("", |variable| &variable.value));
+    let has_sasl = image.listeners.iter().any(|(_, protocol)| protocol.has_sasl);
     if has_sasl && names.len() != secrets.len() {
         let why = format!(
             "{users} has {} entries and {passwords} has {}; commas, semicolons and blanks separate \

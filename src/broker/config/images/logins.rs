@@ -38,12 +38,13 @@ pub(super) fn apply(image: &mut Image<'_>, file: Option<&Variable>) {
 
 fn logins(image: &Image<'_>) -> Vec<Login> {
     let named = image.value(INTER_BROKER_LISTENER).or(image.value(INTER_BROKER_PROTOCOL));
-    let only = image.listeners.first().filter(|_| image.listeners.len() == 1);
-    let of_brokers = named.map(str::to_uppercase).or(only.map(|it| it.0.clone()));
+    let only = if let [(name, _)] = &image.listeners[..] { Some(name) } else { None };
+    let of_brokers = named.map(str::to_uppercase).or(only.cloned());
     let of_controllers = Some(listeners::of_controllers(image.given));
     let login = |listener: Option<String>, setting: &str, bitnami| {
-        let has_sasl =
-            |it: &String| listeners::protocol(image.given, it).is_ok_and(|it| it.has_sasl);
+        let has_sasl = |name: &String| {
+            listeners::protocol(image.given, name).is_ok_and(|protocol| protocol.has_sasl)
+        };
         let mechanism = Mechanism::named(image.value(setting)?)?;
         Some(Login { listener: listener.filter(has_sasl)?, mechanism, bitnami })
     };
@@ -61,11 +62,12 @@ fn add_bitnamis(image: &mut Image<'_>, login: &Login, name: &str) {
     let user = image.variable(&format!("{start}_USER"));
     let new = Jaas { class: login.mechanism.login_module().to_owned(), ..Jaas::default() };
     let module = image.value(name).map_or(Ok(new), str::parse::<Jaas>);
-    let Some(mut module) = module.ok().filter(|it| !it.options.contains_key("username")) else {
+    let Some(mut module) = module.ok().filter(|module| !module.options.contains_key("username"))
+    else {
         return;
     };
-    let user = user.map_or(user_default.to_owned(), |it| it.value);
+    let user = user.map_or(user_default.to_owned(), |variable| variable.value);
     module.options.extend([("username".to_owned(), user), ("password".to_owned(), password.value)]);
-    image.given.retain(|it| !it.name.eq_ignore_ascii_case(name));
+    image.given.retain(|setting| !setting.name.eq_ignore_ascii_case(name));
     image.set(name, module.to_setting(), &password.origin);
 }

@@ -18,17 +18,18 @@ const VARIABLES: [(&str, &str); 5] = [
 ];
 
 pub(super) fn reads(variable: &str) -> bool {
-    VARIABLES.iter().any(|it| it.0 == variable)
+    VARIABLES.iter().any(|entry| entry.0 == variable)
 }
 
 /// Where the scripts pass over a variable, another trust store counts in Kafka, and so it does
 /// here.
 pub(super) fn apply(image: &mut Image<'_>) {
     let advertised = image.plain_variable("KAFKA_ADVERTISED_LISTENERS");
-    let is_used = advertised.is_some_and(|it| it.value.contains("SSL://"))
+    let is_used = advertised.is_some_and(|variable| variable.value.contains("SSL://"))
         || (image.has_tls() && !image.has_key_store());
     let client_auth = image.plain_variable("KAFKA_SSL_CLIENT_AUTH");
-    let asks = client_auth.is_some_and(|it| ["required", "requested"].contains(&&*it.value));
+    let asks =
+        client_auth.is_some_and(|variable| ["required", "requested"].contains(&&*variable.value));
     for (variable, name) in VARIABLES {
         let Some(Variable { origin, value }) = image.variable(variable) else { continue };
         if !is_used {
@@ -36,7 +37,9 @@ pub(super) fn apply(image: &mut Image<'_>) {
         } else if name.contains("truststore") && !asks {
             pass_over(image, origin, name, "KAFKA_SSL_CLIENT_AUTH asks for no certificates");
         } else if let Some(value) = value_of(image, name, &path(&value), &origin) {
-            image.given.retain(|it| it.name != name || !it.origin.is_kafka_variable());
+            image
+                .given
+                .retain(|setting| setting.name != name || !setting.origin.is_kafka_variable());
             image.set(name, value, &origin);
         }
     }

@@ -559,7 +559,7 @@ fn parse_command(text: &str) -> Result<String, String> {
 }
 
 fn parse_time_limit(text: &str) -> Result<Duration, String> {
-    let Span(ms) = text.parse()?;
+    let Span(ms) = text.parse::<Span>().map_err(|error| error.to_string())?;
     match u64::try_from(ms) {
         Ok(0) | Err(_) => Err("a job needs some time; for no limit, omit the option".to_owned()),
         Ok(ms) => Ok(Duration::from_millis(ms)),

@@ -181,7 +181,7 @@ fn server_of_cluster(command: &mut ClusterCommand) -> Option<&mut Server> {
 }
 
 pub(in crate::cli) fn parse_bootstrap(text: &str) -> Result<String, String> {
-    let default: HostPort = ADDRESS_DEFAULT.parse()?;
+    let default = ADDRESS_DEFAULT.parse::<HostPort>().map_err(|error| error.to_string())?;
     let address = |text: &str| {
         let text = match text.trim().split_once("://") {
             Some((scheme, rest)) if scheme.eq_ignore_ascii_case("PLAINTEXT") => rest,
@@ -194,7 +194,7 @@ pub(in crate::cli) fn parse_bootstrap(text: &str) -> Result<String, String> {
         } else {
             text.to_owned()
         };
-        whole.parse::<HostPort>().map(|_| whole)
+        whole.parse::<HostPort>().map(|_| whole).map_err(|error| error.to_string())
     };
     Ok(text.split(',').map(address).collect::<Result<Vec<_>, _>>()?.join(","))
 }

@@ -75,6 +75,7 @@ fn http_address(text: &str) -> Result<HttpAddress, String> {
     if address.contains("://") || address.contains('@') {
         return Err("write HOST:PORT or http[s]://HOST:PORT".to_owned());
     }
-    let address = HostPort::or_port(address.split('/').next().unwrap_or_default())?;
+    let address = HostPort::or_port(address.split('/').next().unwrap_or_default())
+        .map_err(|error| error.to_string())?;
     Ok(HttpAddress { address, is_https: secure.is_some() })
 }

@@ -40,7 +40,7 @@ pub(super) fn run(store: &Store, options: &CreateProfile) -> Result<String, Stri
 
 /// The file may be an application's, so settings that are not about the connection are dropped.
 fn of_file(path: &Path) -> Result<Settings, String> {
-    let mut settings = read_client_properties(path)?;
+    let mut settings = read_client_properties(path).map_err(|error| error.to_string())?;
     if settings.is_empty() {
         return Err("the file has no settings".to_owned());
     }

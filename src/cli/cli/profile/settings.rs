@@ -45,7 +45,7 @@ impl fmt::Debug for Profile {
 impl Profile {
     /// Reads a profile's file. Relative paths in the file start at the file's directory.
     pub(super) fn read(path: PathBuf) -> Result<Profile, String> {
-        let mut settings = read_toml(&path, checked)?;
+        let mut settings = read_toml(&path, checked).map_err(|error| error.to_string())?;
         if !settings.contains_key(ADDRESS) {
             return Err(format!("{}: add a line {ADDRESS} = \"HOST:PORT\"", path.display()));
         }

@@ -67,7 +67,8 @@ impl Store {
             (DEFAULT_KEY, _) => parse_name(value),
             _ => Err(format!("the only setting of this file is {DEFAULT_KEY} = \"NAME\"")),
         });
-        Ok(settings?.remove(DEFAULT_KEY).filter(|it| !it.is_empty()))
+        let mut settings = settings.map_err(|error| error.to_string())?;
+        Ok(settings.remove(DEFAULT_KEY).filter(|it| !it.is_empty()))
     }
 
     pub fn set_default(&self, name: Option<&str>) -> Result<(), String> {

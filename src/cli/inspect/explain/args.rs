@@ -53,5 +53,5 @@ fn parse_time(text: &str) -> Result<When, String> {
 
 fn parse_config(text: &str) -> Result<(String, String), String> {
     let (name, value) = parse_pair(text)?;
-    without_unit(&name, &value).map(|plain| (name, plain))
+    without_unit(&name, &value).map(|plain| (name, plain)).map_err(|error| error.to_string())
 }

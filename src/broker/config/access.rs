@@ -23,7 +23,7 @@ pub struct Access {
 /// A port at which records are written and read.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 struct Port {
-    /// As messages name it, such as `listener EXTERNAL`.
+    /// The name that messages use, such as `listener EXTERNAL`.
     name: String,
     is_loopback: bool,
     has_tls: bool,

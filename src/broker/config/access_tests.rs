@@ -22,7 +22,7 @@ fn review(file: &str, variables: &str) -> Review {
     ServerConfig::review(&Sources {
         file: Some(saved.path().to_owned()),
         environment: pairs
-            .map(|pair| (pair.0.to_owned(), OsString::from_vec(value(pair.1))))
+            .map(|(name, text)| (name.to_owned(), OsString::from_vec(value(text))))
             .collect(),
         reads_kafka_variables: variables.contains("--kafka-env"),
         ..Sources::default()

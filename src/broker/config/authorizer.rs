@@ -9,7 +9,7 @@ const CLASS_NAME: &str = "authorizer.class.name";
 const SUPER_USERS: &str = "super.users";
 const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
 
-/// What the authorizer decides by, beside the ACLs.
+/// The settings that the authorizer applies in addition to the ACLs.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct AuthorizerConfig {
     /// `super.users`.
@@ -90,7 +90,7 @@ fn super_users<'a>(values: &Values<'a>) -> impl Iterator<Item = &'a str> {
     all.map(str::trim).filter(|user| !user.is_empty())
 }
 
-/// Why no client would ever be this super user.
+/// The reason why no client could ever match this super user, if there is one.
 fn slip(user: &str) -> Option<&'static str> {
     if !user.starts_with("User:") {
         Some("is nobody's principal; write User:NAME")

@@ -27,7 +27,7 @@ const LEADER_ONLY: &str = "org.apache.kafka.common.replica.LeaderSelector";
 /// The settings of a broker in a cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClusterConfig {
-    /// Where controllers are looked for; at least one.
+    /// The addresses at which the broker looks for controllers. There is at least one.
     pub controllers: Vec<HostPort>,
     /// The controllers' node ids, as far as the settings name them.
     pub voters: Vec<BrokerId>,
@@ -49,7 +49,7 @@ pub struct ClusterConfig {
     pub session_timeout_ms: u64,
     /// `initial.broker.registration.timeout.ms`.
     pub registration_timeout_ms: u64,
-    /// How long a stop waits for the controller; `None` without `controlled.shutdown.enable`.
+    /// The time that a stop waits for the controller; `None` without `controlled.shutdown.enable`.
     pub controlled_shutdown_ms: Option<u64>,
     /// `controller.quorum.*`.
     pub quorum: QuorumConfig,
@@ -63,7 +63,7 @@ pub struct ClusterConfig {
     pub request_timeout_ms: u64,
     /// `offsets.commit.timeout.ms`.
     pub commit_timeout_ms: u64,
-    /// What this broker asks for when it has a topic created.
+    /// The values that this broker requests when it has a topic created.
     pub new_topics: NewTopicsConfig,
     /// [`ClusterConfig::IGNORE_ACLS`].
     pub ignores_acls: bool,
@@ -71,7 +71,7 @@ pub struct ClusterConfig {
     pub truncated_bytes_max: ByteCount,
 }
 
-/// How the metadata log is fetched.
+/// The settings for fetching the metadata log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct QuorumConfig {
     /// `controller.quorum.request.timeout.ms`.
@@ -86,7 +86,7 @@ pub struct QuorumConfig {
     pub snapshot_bytes_max: i32,
 }
 
-/// How replicas are fetched.
+/// The settings for fetching replicas from their leaders.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ReplicaFetchConfig {
     /// `replica.fetch.wait.max.ms`.

@@ -17,7 +17,7 @@ use crate::security::tls::TlsSettings;
 
 const JAAS: &str = "sasl.jaas.config";
 
-/// What a TLS client is given.
+/// The settings of a TLS client.
 const TLS: [&str; 11] = [
     "ssl.keystore.location",
     "ssl.keystore.password",
@@ -32,7 +32,7 @@ const TLS: [&str; 11] = [
     "ssl.cipher.suites",
 ];
 
-/// What a client of OAUTHBEARER is given beside its login module.
+/// The settings of an OAUTHBEARER client, apart from its login module.
 const TOKENS: [&str; 4] = [
     "sasl.oauthbearer.token.endpoint.url",
     "sasl.oauthbearer.client.credentials.client.id",
@@ -40,17 +40,18 @@ const TOKENS: [&str; 4] = [
     "sasl.oauthbearer.scope",
 ];
 
-/// How this broker connects to one listener of other nodes. No file has been read for it.
+/// The settings with which this broker connects to one listener of other nodes. The files that they
+/// name have not been read yet.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ClientSettings {
-    /// What the listener speaks.
+    /// The listener's security protocol.
     pub protocol: SecurityProtocol,
     listener: String,
     /// By the names of Kafka's clients, secrets among them.
     properties: BTreeMap<String, String>,
     /// Whether the key store is used, if there is one.
     shows_certificate: bool,
-    /// Where a fault is reported.
+    /// The place at which a fault in these settings is reported.
     origin: Origin,
 }
 
@@ -187,8 +188,8 @@ fn inter_broker_listener(config: &ServerConfig) -> Result<&ListenerConfig, Confi
     let named = |name: &str| {
         config.listeners.iter().find(|candidate| candidate.name.eq_ignore_ascii_case(name))
     };
-    let all =
-        Vec::from_iter(config.listeners.iter().map(|candidate| candidate.name.as_str())).join(", ");
+    let names: Vec<_> = config.listeners.iter().map(|listener| listener.name.as_str()).collect();
+    let all = names.join(", ");
     let lacking = |setting: &str, name: &str| {
         let why = format!("this broker has no listener {name:?}, only {all}; add it to listeners");
         config.fault(setting, &why)

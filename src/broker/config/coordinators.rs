@@ -12,7 +12,7 @@ const MINUTE_MS: i64 = 60_000;
 /// An internal topic.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct InternalTopicConfig {
-    /// How many partitions it is made with.
+    /// The number of partitions that the topic is created with.
     pub partitions: u32,
     /// `segment.bytes` of the topic.
     pub segment_bytes: u32,
@@ -40,13 +40,13 @@ pub struct CoordinatorConfig {
 pub struct TransactionConfig {
     /// Longest timeout that a producer may ask for.
     pub timeout_ms_max: i32,
-    /// How long an unused transactional id is kept.
+    /// The time for which an unused transactional id is kept.
     pub id_expiration_ms: u64,
-    /// How often transactions that are open for too long are looked for.
+    /// The interval between checks for transactions that have been open for too long.
     pub abort_interval_ms: u64,
-    /// How often unused ids are looked for.
+    /// The interval between checks for unused transactional ids.
     pub expiration_interval_ms: u64,
-    /// How long a batch waits for the end of the transaction before.
+    /// The longest time that a batch waits for the previous transaction to end.
     pub add_wait_ms_max: u64,
     /// Time between two tries meanwhile.
     pub add_again_after_ms: u64,
@@ -75,7 +75,8 @@ impl CoordinatorConfig {
 }
 
 impl CoordinatorConfig {
-    /// What contradicts itself (`GroupCoordinatorConfig`): the setting at fault, and why.
+    /// The contradictions that Kafka's `GroupCoordinatorConfig` refuses, each as the name of the
+    /// faulty setting and the reason.
     pub(super) fn contradictions(&self) -> Vec<(String, String)> {
         let consumer = &self.groups.consumer;
         let mut faults = Vec::new();

@@ -27,13 +27,13 @@ const LIST_NAMES: [&str; 3] = ["topics", "uringlog.topics", "create.topics"];
 /// A topic that the start creates unless it exists.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DeclaredTopic {
-    /// Its name.
+    /// The topic's name.
     pub name: TopicName,
     /// The number of partitions; `None` for the default.
     pub partitions: Option<u32>,
     /// The replication factor; `None` for the default.
     pub replicas: Option<u16>,
-    /// Its configs, with plain numbers in place of units.
+    /// The topic's configs, with plain numbers in place of units.
     pub configs: BTreeMap<String, String>,
     /// The place of its first declaration.
     pub origin: Origin,

@@ -11,7 +11,7 @@ use super::value::{Kind, TypeCode};
 use super::{HostPort, ListenerConfig, ServerConfig, dynamic, foreign, listeners, prefixed};
 use crate::wire::topics::NodeEndpoint;
 
-/// Where a value comes from, with Kafka's numbers.
+/// The source of a value, numbered as in Kafka.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ConfigSource {
     /// Set on the topic.
@@ -51,19 +51,19 @@ impl ConfigSource {
 /// One config of a topic or broker.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Described {
-    /// Its name.
+    /// The config's name.
     pub name: &'static str,
-    /// Its value; `None` is null.
+    /// The config's value; `None` is null.
     pub value: Option<String>,
-    /// Where the value comes from.
+    /// The source of the value.
     pub source: ConfigSource,
     /// All values that were considered, the strongest first.
     pub synonyms: Vec<Synonym>,
-    /// Its type.
+    /// The config's type.
     pub type_code: TypeCode,
     /// Whether no request can change it: most of the server's settings are fixed at the start.
     pub is_read_only: bool,
-    /// What it does.
+    /// A description of the config's effect.
     pub documentation: &'static str,
 }
 
@@ -95,9 +95,9 @@ impl Described {
 pub struct Synonym {
     /// The name.
     pub name: &'static str,
-    /// Its value, in its own unit.
+    /// The synonym's value, in the synonym's own unit.
     pub value: Option<String>,
-    /// Where that comes from.
+    /// The source of the value.
     pub source: ConfigSource,
 }
 
@@ -126,8 +126,8 @@ fn with_foreign(
     }
     let names: BTreeSet<_> = layers.iter().flat_map(|(layer, _)| layer.keys()).collect();
     let describe = |name: &String| {
-        let values =
-            Vec::from_iter(layers.iter().map(|(layer, source)| (layer.get(name), *source)));
+        let values: Vec<_> =
+            layers.iter().map(|(layer, source)| (layer.get(name), *source)).collect();
         foreign::describe(name, &values).map(Described::without_secret)
     };
     // `describe_listeners` has the names of the listeners.
@@ -302,7 +302,7 @@ pub fn describe_listeners(server: &ServerConfig, endpoints: &[NodeEndpoint]) -> 
     ]
 }
 
-/// What was set for all brokers.
+/// Describes the settings that were set for all brokers.
 pub fn describe_common(server: &ServerConfig, all: &BTreeMap<String, String>) -> Vec<Described> {
     let source = ConfigSource::DynamicDefaultBroker;
     let describe = |(name, value): (&String, &String)| {

@@ -17,7 +17,7 @@ const DESCRIPTORS_PER_REST_CONNECTION: u64 = 2;
 /// REST connections take at most one in so many of the connections' descriptors.
 const REST_FRACTION: u64 = 4;
 
-/// How many files and connections there may be.
+/// The limits on the numbers of open files and connections.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DescriptorLimits {
     /// The open segment files of all shards.

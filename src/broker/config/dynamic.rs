@@ -26,11 +26,11 @@ pub(super) const CLEANER_MEMORY: &str = "log.cleaner.dedupe.buffer.size";
 /// A setting that is taken at run time and kept, but changes nothing.
 #[derive(Clone, Copy, Debug)]
 pub struct Ignored {
-    /// Its name.
+    /// The setting's name.
     pub name: &'static str,
     /// The values it takes.
     pub kind: Kind,
-    /// Why it has no effect.
+    /// The reason why the setting has no effect.
     pub text: &'static str,
 }
 
@@ -67,7 +67,7 @@ pub fn ignored(name: &str) -> Option<&'static Ignored> {
     WITHOUT_EFFECT.iter().find(|setting| setting.name == name)
 }
 
-/// What was set at run time.
+/// The settings that were changed at run time.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(super) struct Layers {
     /// For this broker.
@@ -78,10 +78,11 @@ pub(super) struct Layers {
     pub fixed: Option<BTreeMap<&'static str, Value>>,
 }
 
-/// Why a setting can't be changed at run time: the message of an INVALID_REQUEST answer.
+/// The reason why a setting can't be changed at run time. It becomes the message of an
+/// INVALID_REQUEST response.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum DynamicError {
-    /// It is fixed at the start.
+    /// The setting is fixed when the server starts.
     #[error("Cannot update these configs dynamically: [{0}]")]
     Fixed(&'static str),
     /// Kafka knows it, and it means nothing here.
@@ -89,7 +90,7 @@ pub enum DynamicError {
     Unsupported {
         /// The name.
         name: String,
-        /// Why, or what to do instead.
+        /// The reason, or an alternative.
         instead: &'static str,
     },
     /// Nobody knows it.
@@ -97,7 +98,7 @@ pub enum DynamicError {
     Unknown {
         /// The name.
         name: String,
-        /// What was perhaps meant.
+        /// A hint at the name that was probably meant.
         hint: Option<&'static str>,
     },
     /// A value out of range or of another type.
@@ -107,10 +108,10 @@ pub enum DynamicError {
         name: String,
         /// The value.
         value: String,
-        /// What is wrong with it.
+        /// The reason why the value is invalid.
         why: String,
     },
-    /// It contradicts another one.
+    /// The setting contradicts another one.
     #[error("{0}")]
     Contradiction(String),
 }
@@ -215,8 +216,8 @@ impl ServerConfig {
         if exists { prefixed::setting(name, self.mode) } else { None }
     }
 
-    /// Those of the names set at run time, by a Kafka most likely, that [`Self::changed`] passes
-    /// over though they bear on who gets in.
+    /// Selects the names that [`Self::changed`] ignores although they affect access. They were set
+    /// at run time, most likely by a Kafka broker.
     pub fn unheeded<'a>(&self, names: impl Iterator<Item = &'a String>) -> Vec<&'a str> {
         let families = ["listener", "advertised.", "ssl.", "sasl.", "principal."];
         let is_heeded = |name: &str| {

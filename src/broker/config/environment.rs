@@ -41,7 +41,7 @@ const NO_SETTINGS: &[&str] = &[
 /// Settings whose names hold a word of the operator's choice, which may fit any of those patterns.
 const FREE_NAMES: [&str; 2] = ["listener.name.", "config.providers."];
 
-/// Where Kafka's scripts and Java take system properties from, the weakest first.
+/// The variables from which Kafka's scripts and Java take system properties, the weakest first.
 pub(super) const JVM_VARIABLES: [&str; 7] = [
     "JAVA_TOOL_OPTIONS",
     "JDK_JAVA_OPTIONS",
@@ -52,7 +52,7 @@ pub(super) const JVM_VARIABLES: [&str; 7] = [
     "_JAVA_OPTIONS",
 ];
 
-/// What the variables say, Kafka's first.
+/// Reads the settings in the environment. Those from Kafka's variables come first.
 pub(super) fn read(sources: &Sources, notes: &mut Notes) -> Vec<Given> {
     let mut given = Vec::new();
     for (variable, value) in &sources.environment {
@@ -182,7 +182,8 @@ fn kafka_name(variable: &str) -> Option<String> {
     Some(name.replace(".scram.sha.", ".scram-sha-").replace(".scram_sha_", ".scram-sha-"))
 }
 
-/// As in Apache's and Confluent's images: `_` is a dot, `__` an underscore, `___` a dash.
+/// Converts a variable's name as Apache's and Confluent's images do: `_` is a dot, `__` an
+/// underscore, and `___` a dash.
 fn dotted(name: &str) -> String {
     name.to_lowercase().replace('_', ".").replace("...", "-").replace("..", "_")
 }

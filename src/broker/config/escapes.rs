@@ -21,7 +21,7 @@ pub(super) fn read(name: &str, text: &str, origin: &Origin, notes: &mut Notes) -
     if !further.is_empty() {
         let why = "Kafka takes only its first line as the value; end each line but the last with a \
                    backslash";
-        let has_setting = further.iter().flatten().any(|pair| table::is_known(&pair.0));
+        let has_setting = further.iter().flatten().any(|(key, _)| table::is_known(key));
         if has_setting || security::is_about_access(name) {
             notes.refuse(origin, why.to_owned());
             return None;

@@ -12,7 +12,8 @@ use super::value::Kind;
 const FOREIGN_NAMES_MAX: usize = 4096;
 const FOREIGN_NAME_BYTES_MAX: usize = 512;
 
-/// One config by its values, the strongest first; `None` without a value, or beyond the limits.
+/// Describes a config, given its values with the strongest first. Returns `None` if the config has
+/// no value or exceeds the limits.
 pub(super) fn describe(
     name: &str,
     values: &[(Option<&String>, ConfigSource)],

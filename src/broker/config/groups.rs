@@ -161,7 +161,8 @@ const GROUP: &[GroupSetting] = &[
     ),
 ];
 
-/// Why a group's configs are refused: the message of an INVALID_CONFIG answer.
+/// The reason why a group's configs are refused. It becomes the message of an INVALID_CONFIG
+/// response.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum GroupConfigError {
     /// No such config.
@@ -174,7 +175,7 @@ pub enum GroupConfigError {
         name: &'static str,
         /// The value.
         value: String,
-        /// What is wrong with it.
+        /// The reason why the value is invalid.
         why: String,
     },
     /// Below what the broker allows.

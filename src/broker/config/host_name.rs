@@ -3,8 +3,9 @@
 use std::net::{IpAddr, ToSocketAddrs};
 use std::sync::OnceLock;
 
-/// As Java's `getCanonicalHostName`, which Kafka uses: the name of the host's first address, or the
-/// address itself if no name leads back to it. A host name without an address stays as it is.
+/// The name of the host's first address, or the address itself if no name leads back to it. A host
+/// name without an address stays as it is. This imitates Java's `getCanonicalHostName`, which Kafka
+/// uses.
 pub fn canonical_host_name() -> &'static str {
     static NAME: OnceLock<String> = OnceLock::new();
     NAME.get_or_init(|| {

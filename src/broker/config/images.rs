@@ -19,7 +19,7 @@ pub use bitnami::ScramUser;
 /// The id of a new data directory.
 pub(super) const CLUSTER_ID: &str = "uringlog.cluster.id";
 
-/// The strongest first.
+/// The variables that can name the cluster, the strongest first.
 const CLUSTER_ID_VARIABLES: [&str; 3] =
     ["CLUSTER_ID", "KAFKA_CLUSTER_ID", "KAFKA_KRAFT_CLUSTER_ID"];
 
@@ -30,7 +30,7 @@ struct Image<'a> {
     sources: &'a Sources,
     given: &'a mut Vec<Given>,
     notes: &'a mut Notes,
-    /// Those that are opened, by name.
+    /// The name and protocol of each listener that is opened.
     listeners: Vec<(String, SecurityProtocol)>,
 }
 
@@ -79,7 +79,8 @@ pub(super) fn apply(
 }
 
 impl Image<'_> {
-    /// As in Bitnami's image, `NAME_FILE` may name a file with the value, and beats `NAME`.
+    /// Reads the variable `NAME`. As in Bitnami's image, `NAME_FILE` may name a file with the
+    /// value, and overrides `NAME`.
     fn variable(&mut self, name: &str) -> Option<Variable> {
         match self.plain_variable(&format!("{name}_FILE")) {
             Some(Variable { origin, value }) => {
@@ -113,7 +114,7 @@ impl Image<'_> {
         self.setting(name).map(|setting| setting.value.as_str()).filter(|text| !text.is_empty())
     }
 
-    /// Beats the file, as a variable does.
+    /// Sets a value that overrides the configuration file, as a variable does.
     fn set(&mut self, name: &str, value: String, origin: &Origin) {
         self.given.retain(|setting| {
             setting.name != name || !matches!(setting.origin, Origin::File { .. })
@@ -157,8 +158,9 @@ impl Image<'_> {
         found
     }
 
-    /// Files for tests enable every mechanism. Without those that don't exist here fewer clients
-    /// get in, so the others are served.
+    /// Removes the unsupported SASL mechanisms from Kafka's variables, with a warning. Compose
+    /// files for tests often enable every mechanism. Removing one only lets fewer clients in, so
+    /// the server can safely start with the others.
     fn leave_out_mechanisms(&mut self) {
         let has_keys = self.given.iter().any(|setting| setting.name.ends_with("jwks.endpoint.url"));
         let lack = |name: &str| match name {
@@ -170,15 +172,19 @@ impl Image<'_> {
         };
         for Given { name, value, origin, .. } in self.given.iter_mut() {
             let base = prefixed::split(name).map_or(name.as_str(), |parts| parts.base);
+            if base != MECHANISMS || !origin.is_kafka_variable() {
+                continue;
+            }
             let kept: Vec<_> = items(value).filter(|mechanism| lack(mechanism).is_none()).collect();
-            if base == MECHANISMS && origin.is_kafka_variable() && !kept.is_empty() {
-                for (mechanism, why) in
-                    items(value).filter_map(|offered| Some((offered, lack(offered)?)))
-                {
+            if kept.is_empty() {
+                continue;
+            }
+            for mechanism in items(value) {
+                if let Some(why) = lack(mechanism) {
                     self.notes.warn(origin, format!("{mechanism} is not offered: {why}"));
                 }
-                *value = kept.join(",");
             }
+            *value = kept.join(",");
         }
     }
 }

@@ -12,7 +12,8 @@ use crate::security::protocol::SecurityProtocol;
 
 /// The settings that are read here.
 pub(super) const NAMES: &[&str] = &[LISTENERS, ADVERTISED, PROTOCOLS, CONTROLLERS];
-/// What files had before there were listeners; Kafka ignored them beside `listeners`.
+/// The settings that Kafka had before there were listeners. Kafka ignored them if `listeners` was
+/// set.
 pub(super) const OLD_NAMES: &[&str] =
     &["port", "host.name", "advertised.port", "advertised.host.name"];
 
@@ -46,12 +47,24 @@ struct Listener {
     origin: Origin,
 }
 
-/// An entry of `listeners`, with that of `advertised.listeners`; a list may not be given.
-type Pair = (Option<Listener>, Option<Listener>);
+/// A listener's entries in `listeners` and in `advertised.listeners`. Either list may be unset.
+#[derive(Default)]
+struct Pair {
+    listened: Option<Listener>,
+    advertised: Option<Listener>,
+}
 
-/// Our settings for Kafka's first listener. Options may beat its addresses, never its protocol.
+impl Pair {
+    /// An entry that has the listener's name and protocol.
+    fn either(self) -> Option<Listener> {
+        self.listened.or(self.advertised)
+    }
+}
+
+/// Translates Kafka's first listener to our settings. Options may override its addresses, but never
+/// its protocol.
 pub(super) fn translate(given: &[Given]) -> Result<Vec<Given>, Vec<ConfigFault>> {
-    let (listened, advertised) = pairs(given)?.into_iter().next().unwrap_or_default();
+    let Pair { listened, advertised } = pairs(given)?.into_iter().next().unwrap_or_default();
     let listen = match listened {
         Some(listener) => {
             Some(Given::new(LISTEN, listener.listened().to_string(), listener.origin))
@@ -68,19 +81,19 @@ pub(super) fn translate(given: &[Given]) -> Result<Vec<Given>, Vec<ConfigFault>>
     Ok(listen.into_iter().chain(advertise).collect())
 }
 
-/// All listeners, the first with the addresses that have won.
+/// All listeners. The first gets its addresses from `config`, where options have been applied.
 pub(super) fn all(given: &[Given], config: &ServerConfig) -> Vec<ListenerConfig> {
     let mut pairs = pairs(given).unwrap_or_default().into_iter();
-    let first = pairs.next().and_then(|(own, told)| own.or(told));
+    let first = pairs.next().and_then(Pair::either);
     let first = ListenerConfig {
         protocol: first.as_ref().map(|listener| listener.protocol).unwrap_or_default(),
         name: first.map_or(DEFAULT_NAME.to_owned(), |listener| listener.name),
         address: config.listen.clone(),
         advertised: config.advertise.clone(),
     };
-    let further = pairs.filter_map(|(own, told)| {
-        let own = own?;
-        let advertised = told.map(|listener| listener.advertised());
+    let further = pairs.filter_map(|pair| {
+        let own = pair.listened?;
+        let advertised = pair.advertised.map(|listener| listener.advertised());
         Some(ListenerConfig {
             address: own.listened(),
             advertised,
@@ -91,7 +104,8 @@ pub(super) fn all(given: &[Given], config: &ServerConfig) -> Vec<ListenerConfig>
     [first].into_iter().chain(further).collect()
 }
 
-/// Whether a listener of this name is opened; `None` when nothing has the name, a slip most likely.
+/// Whether a listener of this name is opened. Returns `None` if no setting mentions the name, which
+/// is then probably misspelled.
 pub(super) fn is_opened(given: &[Given], name: &str) -> Option<bool> {
     let is_in = |setting, default| {
         let entries = items(find(given, setting).map_or(default, |list| &list.value));
@@ -117,13 +131,15 @@ pub(super) fn of_controllers(given: &[Given]) -> String {
     first.unwrap_or("CONTROLLER").to_uppercase()
 }
 
-/// Whether the protocol map has an entry for that listener, or should have: both are written out.
+/// Whether the protocol map has an entry for the controllers' listener, or should have one because
+/// both the map and `controller.listener.names` are set.
 pub(super) fn has_entry_for_controllers(given: &[Given]) -> bool {
     let Some(map) = find(given, PROTOCOLS) else { return false };
     find(given, CONTROLLERS).is_some() || map.value.to_uppercase().contains("CONTROLLER")
 }
 
-/// Whether a prefixed setting is meant for a listener of several words, and has dots between them.
+/// Whether a prefixed setting is meant for a listener whose name has several words, but joins those
+/// words with dots.
 pub(super) fn is_cut_short(given: &[Given], setting: &str) -> bool {
     let listeners =
         opened(given).into_iter().filter(|listener| listener.name.contains(['_', '-', '.']));
@@ -132,7 +148,7 @@ pub(super) fn is_cut_short(given: &[Given], setting: &str) -> bool {
     dotted.any(|name| setting.to_lowercase().starts_with(&format!("listener.name.{name}.")))
 }
 
-/// The names of the listeners, each with what it speaks.
+/// The name and protocol of each listener.
 pub(super) fn protocols(given: &[Given]) -> Vec<(String, SecurityProtocol)> {
     opened(given).into_iter().map(|listener| (listener.name, listener.protocol)).collect()
 }
@@ -142,7 +158,8 @@ pub(super) fn have_security(given: &[Given]) -> bool {
     opened(given).iter().any(|listener| listener.protocol != SecurityProtocol::default())
 }
 
-/// Whether this value of `listeners` would close one of them, or this protocol map protect one.
+/// Whether `value` would close one of the listeners (as the setting `listeners`), or add TLS or
+/// SASL to one (as the protocol map).
 pub(super) fn is_stricter(name: &str, value: &str, listeners: &[ListenerConfig]) -> bool {
     let entry = |listener: &ListenerConfig| {
         let mut entries = items(value).filter_map(|item| item.split_once(':'));
@@ -163,7 +180,8 @@ pub(super) fn is_stricter(name: &str, value: &str, listeners: &[ListenerConfig])
     }
 }
 
-/// Where `listeners` stands, if its first leaves the host out: the host's name is advertised then.
+/// The origin of `listeners`, if its first entry omits the host. The host's name is advertised in
+/// that case.
 pub(super) fn without_host(given: &[Given]) -> Option<Origin> {
     let listener = list(given, LISTENERS).ok()?.into_iter().next()?;
     listener.address.host.is_empty().then_some(listener.origin)
@@ -189,7 +207,8 @@ impl Listener {
         HostPort { host: host.to_owned(), port: self.address.port }
     }
 
-    /// As in Kafka, only an IPv4 and an IPv6 address can share a port.
+    /// Whether two listeners conflict over a port. As in Kafka, only an IPv4 and an IPv6 address
+    /// can share one.
     fn collides(&self, other: &Listener) -> bool {
         let is_v4 =
             |listener: &Listener| listener.address.host.parse().ok().map(|ip: IpAddr| ip.is_ipv4());
@@ -203,24 +222,26 @@ impl Listener {
 }
 
 fn opened(given: &[Given]) -> Vec<Listener> {
-    pairs(given).unwrap_or_default().into_iter().filter_map(|(own, told)| own.or(told)).collect()
+    pairs(given).unwrap_or_default().into_iter().filter_map(Pair::either).collect()
 }
 
-/// The controller's listener is skipped: nothing would come by it.
+/// Matches the entries of the two lists by name. The controllers' listener is skipped, because
+/// nothing would connect to it.
 fn pairs(given: &[Given]) -> Result<Vec<Pair>, Vec<ConfigFault>> {
     let (mut listened, advertised) = match (list(given, LISTENERS), list(given, ADVERTISED)) {
         (Ok(listened), Ok(advertised)) => (listened, advertised),
         (one, other) => return Err(one.err().into_iter().chain(other.err()).collect()),
     };
     match (&listened[..], &advertised[..]) {
-        // As container images do, where a port on the loopback address is of no use.
+        // Like Kafka's container images, open the advertised ports on every interface. In a
+        // container, a port on the loopback address is of no use.
         ([], [first, ..]) if first.origin.is_kafka_variable() => {
             listened.clone_from(&advertised);
             for listener in &mut listened {
                 listener.address.host.clear();
             }
         }
-        ([], [only]) => return Ok(vec![(None, Some(only.clone()))]),
+        ([], [only]) => return Ok(vec![Pair { listened: None, advertised: Some(only.clone()) }]),
         ([], []) => return default_listener(given),
         _ => {}
     }
@@ -256,16 +277,16 @@ fn pairs(given: &[Given]) -> Result<Vec<Pair>, Vec<ConfigFault>> {
             );
             return Err(shown.fault(text));
         }
-        Ok((Some(own.clone()), told.cloned()))
+        Ok(Pair { listened: Some(own.clone()), advertised: told.cloned() })
     };
     listened.iter().enumerate().map(pair).collect()
 }
 
 /// Without either list there is one listener in plain text, whatever the map says of its name.
 fn default_listener(given: &[Given]) -> Result<Vec<Pair>, Vec<ConfigFault>> {
-    let is_locked =
+    let is_protected =
         protocol(given, DEFAULT_NAME).is_ok_and(|protocol| protocol != SecurityProtocol::default());
-    if !is_locked {
+    if !is_protected {
         return Ok(Vec::new());
     }
     let Some(map) = find(given, PROTOCOLS) else { return Ok(Vec::new()) };
@@ -273,6 +294,7 @@ fn default_listener(given: &[Given]) -> Result<Vec<Pair>, Vec<ConfigFault>> {
     Err(vec![ConfigFault::Contradiction { origin: map.origin.clone(), text }])
 }
 
+/// Builds our address setting `name` from a host and a port among the [`OLD_NAMES`].
 fn old(given: &[Given], name: &str, [host, port]: [&str; 2]) -> Option<Given> {
     let host = find(given, host);
     let port = find(given, port);

@@ -36,14 +36,14 @@ const SHARD_BYTES: u64 = 4 * MIB;
 /// Unless shards are asked for, the budget allows one for so many bytes.
 const BUDGET_BYTES_PER_SHARD: u64 = 64 * MIB;
 
-/// How much memory the server may use.
+/// The amount of memory that the server may use.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct MemoryBudget {
     /// `uringlog.memory.bytes.max`, or the cgroup's limit; `None` if nothing limits the memory.
     pub bytes: Option<ByteCount>,
     /// The lowest memory limit of the process's cgroup and its ancestors.
     pub cgroup_bytes: Option<ByteCount>,
-    /// How many shards divide the portions that each shard has for itself.
+    /// The number of shards among which the per-shard portions are divided.
     pub shards: usize,
     /// The size of one part of a buffer's portion, which [`MemoryBudget::divided_among`] sets.
     pub(super) buffer_part_bytes: u64,

@@ -138,15 +138,17 @@ impl ServerConfig {
         let MemoryBudget { bytes: Some(budget), cgroup_bytes, shards, .. } = self.memory else {
             return Vec::new();
         };
-        let mut warnings =
-            Vec::from_iter(cgroup_bytes.filter(|limit| *limit < budget).map(|limit| {
-                format!(
-                    "{BUDGET} is {}, more than the cgroup's limit of {}: the kernel may kill the \
+        let mut warnings = Vec::new();
+        if let Some(limit) = cgroup_bytes
+            && limit < budget
+        {
+            warnings.push(format!(
+                "{BUDGET} is {}, more than the cgroup's limit of {}: the kernel may kill the \
                  server. Remove the setting, or raise the limit",
-                    Mebibytes(budget.0),
-                    Mebibytes(limit.0)
-                )
-            }));
+                Mebibytes(budget.0),
+                Mebibytes(limit.0)
+            ));
+        }
         let (needed, mut causes) = self.memory_needed();
         if self.memory.shards_max() < shards {
             causes.push(format!("{shards} shards"));

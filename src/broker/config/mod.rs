@@ -123,7 +123,7 @@ pub const FILE_BYTES_MAX: u64 = 1 << 20;
 const LISTEN: &str = "uringlog.listen";
 const ADVERTISE: &str = "uringlog.advertise";
 
-/// Where to look for settings.
+/// The sources of settings.
 #[derive(Clone, Debug, Default)]
 pub struct Sources {
     /// `--config`.
@@ -162,7 +162,7 @@ pub struct ServerConfig {
     pub node_id: BrokerId,
     /// `uringlog.cluster.id`, when given.
     pub cluster_id: Option<String>,
-    /// Those of Bitnami's variables, for a new data directory.
+    /// The users from Bitnami's variables, which a new data directory starts with.
     pub scram_users: Vec<ScramUser>,
     /// The topics that the start creates, sorted by name.
     pub declared_topics: Vec<DeclaredTopic>,
@@ -214,7 +214,7 @@ pub struct ServerConfig {
     pub high_watermark_checkpoint_ms: u64,
     /// `authorizer.class.name` and what goes with it; `None` allows everything.
     pub authorizer: Option<AuthorizerConfig>,
-    /// What groups and transactions are configured with.
+    /// The settings of groups and transactions.
     pub coordinators: CoordinatorConfig,
     /// `log.cleaner.enable` and the others of the cleaner, of all shards.
     pub cleaner: CleanerOptions,
@@ -268,7 +268,7 @@ pub struct ServerConfig {
     pub partitions_max: u32,
 }
 
-/// A value that fits its setting, in its one way of writing.
+/// A value that fits its setting, in its canonical form.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Value {
     text: String,
@@ -290,49 +290,49 @@ pub enum ConfigFault {
     /// The file can't be read.
     #[error("{path}: can't read the configuration file: {why}")]
     Unreadable {
-        /// As given to `--config`.
+        /// The path as it was given to `--config`.
         path: String,
-        /// What the system says.
+        /// The cause, usually from the operating system.
         why: String,
     },
     /// Neither a name with a value nor TOML.
     #[error("{origin}: {text}")]
     Syntax {
-        /// Where.
+        /// The place of the fault.
         origin: Origin,
-        /// What is wrong.
+        /// The message.
         text: String,
     },
     /// Neither Kafka nor uringlog knows the name.
     #[error("{origin}: unknown setting {name}{}", Hint(.hint))]
     Unknown {
-        /// Where.
+        /// The place of the setting.
         origin: Origin,
         /// The name.
         name: String,
-        /// What was perhaps meant.
+        /// A hint at the name that was probably meant.
         hint: Option<String>,
     },
-    /// It can't be obeyed, and must not be ignored.
+    /// The setting can't be obeyed, and must not be ignored.
     #[error("{origin}: {name} is refused: {why}")]
     Refused {
-        /// Where.
+        /// The place of the setting.
         origin: Origin,
         /// The name.
         name: String,
-        /// Why, and what to do instead.
+        /// The reason and the remedy.
         why: String,
     },
     /// A value out of range or of another type.
     #[error("{origin}: invalid value {value:?} for {name}: {why} (allowed: {allowed})")]
     Value {
-        /// Where.
+        /// The place of the setting.
         origin: Origin,
         /// The name.
         name: &'static str,
-        /// As it was given.
+        /// The value as it was given.
         value: String,
-        /// What is wrong with it.
+        /// The reason why the value is invalid.
         why: String,
         /// The values allowed.
         allowed: String,
@@ -340,15 +340,15 @@ pub enum ConfigFault {
     /// Settings that contradict each other.
     #[error("{origin}: {text}")]
     Contradiction {
-        /// Where one of them stands.
+        /// The place of one of the settings.
         origin: Origin,
-        /// Which and why.
+        /// A message that names the settings and the reason.
         text: String,
     },
 }
 
 impl ConfigFault {
-    /// Where it stands, unless it is about a whole file.
+    /// The place of the fault, unless the fault concerns a whole file.
     pub fn origin(&self) -> Option<&Origin> {
         match self {
             ConfigFault::Unreadable { .. } => None,
@@ -385,14 +385,14 @@ impl fmt::Display for ConfigError {
 
 impl std::error::Error for ConfigError {}
 
-/// All that there is to say about a configuration.
+/// A configuration with all findings about it.
 #[derive(Clone, Debug)]
 pub struct Review {
-    /// Not to be served with while there are faults.
+    /// The configuration. A server must not start with it while there are faults.
     pub config: ServerConfig,
-    /// What has no effect.
+    /// The settings that have no effect, and the warnings.
     pub notes: Notes,
-    /// What is refused, in the order of the lines.
+    /// The faults, in the order of their lines.
     pub faults: Vec<ConfigFault>,
 }
 
@@ -435,23 +435,12 @@ impl ServerConfig {
         let scram_users = images::apply(sources, &mut written, &mut notes);
         let without_host = listeners::without_host(&written);
         let mode = Mode::of(&written);
+
+        // Keep the settings that this server obeys, and check each value by itself.
         let (given, refused) = sift::sift(written.clone(), mode, &providers, &mut notes);
         faults.extend(refused);
-        let mut values = BTreeMap::new();
-        for setting in given {
-            match check_one(setting, mode) {
-                Ok((name, value)) => {
-                    let before = values.insert(name, value);
-                    match before.and_then(|before| repeated(name, &before, &values)) {
-                        Some(fault) if share_settings::is_lenient(name) => {
-                            notes.warnings.push(fault.to_string())
-                        }
-                        fault => faults.extend(fault),
-                    }
-                }
-                Err(fault) => faults.push(fault),
-            }
-        }
+        let mut values = check_all(given, mode, &mut notes, &mut faults);
+
         let memory = MemoryBudget::of(&Values(&values), sources.cgroup_bytes);
         if memory.bytes.is_none() {
             make_room_for_requests(&mut values);
@@ -466,10 +455,13 @@ impl ServerConfig {
         faults.extend(config.unusable_cluster_id());
         config.listeners = listeners::all(&written, &config);
         if mode == Mode::Cluster {
-            config.cluster = ClusterConfig::read(&written, &config)
-                .map_err(|cluster_faults| faults.extend(cluster_faults))
-                .ok();
+            match ClusterConfig::read(&written, &config) {
+                Ok(cluster) => config.cluster = Some(cluster),
+                Err(cluster_faults) => faults.extend(cluster_faults),
+            }
         }
+
+        // These checks need the whole configuration.
         environment::note_unread(sources, &written, &mut notes);
         faults.extend(notes.unread_faults(&config));
         faults.extend(security::ambiguities(&written, &config));
@@ -478,6 +470,7 @@ impl ServerConfig {
         faults.extend(declarations.apply(&mut config, &mut notes));
         faults.extend(config.unreachable().filter(|fault| fault.origin() != without_host.as_ref()));
         faults.dyn_sort_by(|one, other| one.origin().cmp(&other.origin()));
+        // Warnings do not prevent a start.
         notes.warnings.extend(config.shadowed());
         notes.warnings.extend(share_settings::contradictions(&config));
         notes.warnings.extend(security::idle(&config));
@@ -486,7 +479,7 @@ impl ServerConfig {
         Review { config, notes, faults }
     }
 
-    /// That clients would be told an address which nobody can connect to.
+    /// A fault if clients would be told an address that nobody can connect to.
     fn unreachable(&self) -> Option<ConfigFault> {
         let Value { text, origin } = self.given.get(ADVERTISE).or(self.given.get(LISTEN))?.clone();
         let reason = address::unusable(&self.advertise.as_ref().unwrap_or(&self.listen).host)?;
@@ -501,8 +494,11 @@ impl ServerConfig {
         const BYTES_MAX: usize = 255;
         let id = self.cluster_id.as_ref()?;
         let why = format!("write at most {BYTES_MAX} printable ASCII characters");
-        (BYTES_MAX < id.len() || id.bytes().any(|byte| byte != b' ' && !byte.is_ascii_graphic()))
-            .then(|| self.fault(images::CLUSTER_ID, &why))
+        let is_printable = id.bytes().all(|byte| byte == b' ' || byte.is_ascii_graphic());
+        if id.len() <= BYTES_MAX && is_printable {
+            return None;
+        }
+        Some(self.fault(images::CLUSTER_ID, &why))
     }
 
     fn from_values(given: BTreeMap<&'static str, Value>, mode: Mode) -> ServerConfig {
@@ -580,7 +576,7 @@ impl ServerConfig {
         self.given.iter().map(|(name, value)| (&value.origin, *name, value.shown(name)))
     }
 
-    /// What an acknowledgement promises, unless a topic says otherwise.
+    /// The durability mode of topics that do not set their own.
     pub fn durability(&self) -> Durability {
         TopicConfigs::new(self).resolve(&BTreeMap::new()).durability()
     }
@@ -614,7 +610,7 @@ impl ServerConfig {
         self.value("uringlog.metrics.tls") == Some("true")
     }
 
-    /// What goes for a setting, a secret one too.
+    /// The effective value of a setting. Secrets are not hidden.
     pub(crate) fn value(&self, name: &str) -> Option<&str> {
         // A given -1 asks for the default.
         let given = self.given.get(name).map(|value| value.text.as_str());
@@ -624,14 +620,16 @@ impl ServerConfig {
 
     /// The value of a setting that is not given, which may depend on memory budget and engine.
     fn default_value(&self, name: &str) -> Option<&str> {
-        let of_engine =
-            self.engine_defaults.iter().find(|entry| entry.0 == name).map(|entry| entry.1);
-        let derived = self.derived.get(name).map(String::as_str);
-        let is_implied = name == remote_settings::ENABLE && self.remote().is_some();
-        derived
-            .or(of_engine)
-            .or(is_implied.then_some("true"))
-            .or_else(|| self.mode.server(name)?.default)
+        if let Some(derived) = self.derived.get(name) {
+            return Some(derived);
+        }
+        if let Some((_, of_engine)) = self.engine_defaults.iter().find(|(key, _)| *key == name) {
+            return Some(of_engine);
+        }
+        if name == remote_settings::ENABLE && self.remote().is_some() {
+            return Some("true");
+        }
+        self.mode.server(name)?.default
     }
 
     fn contradictions(&self) -> Vec<ConfigFault> {
@@ -755,7 +753,7 @@ impl<'a> Values<'a> {
 
     fn cleaner(&self) -> CleanerOptions {
         let rate: f64 = self.share("log.cleaner.io.max.bytes.per.second");
-        // Rates beyond 2^53 are none; and 0 would never come to an end.
+        // A rate of 2^53 or more means no limit. At a rate of 0 the cleaner would never finish.
         let is_limited = rate < LIMITED_RATE_MAX;
         let rate = format!("{:.0}", rate.clamp(1.0, LIMITED_RATE_MAX)).parse().ok();
         CleanerOptions {
@@ -779,6 +777,34 @@ impl<'a> Values<'a> {
     }
 }
 
+/// Checks each setting against its type and range, and returns the valid values by name. If a name
+/// repeats, the last value counts.
+fn check_all(
+    given: Vec<Given>,
+    mode: Mode,
+    notes: &mut Notes,
+    faults: &mut Vec<ConfigFault>,
+) -> BTreeMap<&'static str, Value> {
+    let mut values = BTreeMap::new();
+    for setting in given {
+        let (name, value) = match check_one(setting, mode) {
+            Ok(checked) => checked,
+            Err(fault) => {
+                faults.push(fault);
+                continue;
+            }
+        };
+        let Some(previous) = values.insert(name, value) else { continue };
+        let Some(fault) = repeated(name, &previous, &values) else { continue };
+        if share_settings::is_lenient(name) {
+            notes.warnings.push(fault.to_string());
+        } else {
+            faults.push(fault);
+        }
+    }
+    values
+}
+
 /// Kafka has no limit like `uringlog.frames.bytes.max`, so its default grows with the largest
 /// request.
 fn make_room_for_requests(values: &mut BTreeMap<&'static str, Value>) {
@@ -790,15 +816,16 @@ fn make_room_for_requests(values: &mut BTreeMap<&'static str, Value>) {
     }
 }
 
-/// Unless a directory of that very name exists, and may hold records.
+/// Whether a path starts with a character that only a shell would interpret. A directory that
+/// exists under that very name is accepted, since it may hold records.
 fn is_meant_for_a_shell(path: &str) -> bool {
     path.starts_with(['~', '$', '"', '\'', '“', '”', '„', '‘']) && !PathBuf::from(path).exists()
 }
 
-/// Limits of rates from here on are none: 2^53 bytes per second.
+/// A rate of at least this many bytes per second (2^53) means that there is no limit.
 const LIMITED_RATE_MAX: f64 = 9_007_199_254_740_992.0;
 
-/// All that the sources say, the weakest first, and what in them is no setting.
+/// Collects the settings of all sources, the weakest first, and the faults in their syntax.
 fn gather(sources: &Sources, notes: &mut Notes) -> (Vec<Given>, Vec<ConfigFault>) {
     let (mut given, mut errors) = match sources.file.as_deref().map(file::read).transpose() {
         Ok(read) => read.unwrap_or_default(),

@@ -7,11 +7,11 @@ use super::table::{self, Setting};
 use super::unsupported::{IN_ONE, NO_LOGIN, ONE_BROKER, ONE_REPLICA};
 use super::value::items;
 
-/// Which settings exist.
+/// Whether the server is standalone or in a cluster, which decides the settings that exist.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Mode {
     Standalone,
-    /// Those of `cluster_settings.rs` are added, or replace the ones of the same name.
+    /// The settings of `cluster_settings.rs` are added, or replace the ones of the same name.
     Cluster,
 }
 
@@ -32,7 +32,7 @@ impl Mode {
         self.additions().iter().find(|setting| setting.name == name).or_else(|| table::server(name))
     }
 
-    /// All of them, in the order of the documentation.
+    /// All settings of this mode, in the order of the documentation.
     pub fn settings(self) -> impl Iterator<Item = &'static Setting> {
         let is_kept =
             move |existing: &&Setting| self.additions().iter().all(|new| new.name != existing.name);
@@ -45,7 +45,7 @@ impl Mode {
         table::own_name(name).or_else(|| self.server(full).map(|setting| setting.name))
     }
 
-    /// Why a setting is ignored, given the reason of a standalone server.
+    /// Adapts the reason why a standalone server ignores a setting to this mode.
     pub fn reason(self, standalone: &'static str) -> &'static str {
         match (self, standalone) {
             (Mode::Cluster, ONE_BROKER | ONE_REPLICA | IN_ONE) => "a broker here needs none",

@@ -1,4 +1,4 @@
-//! What there is to say about a configuration beside its faults.
+//! The findings about a configuration that do not prevent a start.
 
 use super::source::Origin;
 use super::unread::Unread;
@@ -6,11 +6,11 @@ use super::unread::Unread;
 /// Settings that were given and have no effect.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Notes {
-    /// Those of Kafka's that mean nothing here: where, which and why.
+    /// Kafka's settings that mean nothing here, each as its origin, its name and the reason.
     pub ignored: Vec<(Origin, String, &'static str)>,
-    /// What is probably not meant, a line each.
+    /// One line for each setting that is probably a mistake.
     pub warnings: Vec<String>,
-    /// Become faults or warnings when the listeners are known.
+    /// Settings that are not read. Each becomes a fault or a warning when the listeners are known.
     pub(super) unread: Vec<Unread>,
 }
 
@@ -19,17 +19,16 @@ impl Notes {
     pub fn summary(&self) -> Option<String> {
         const NAMES_MAX: usize = 3;
         let names: Vec<_> =
-            self.ignored.iter().take(NAMES_MAX).map(|ignored| ignored.1.as_str()).collect();
+            self.ignored.iter().take(NAMES_MAX).map(|(_, name, _)| name.as_str()).collect();
+        if names.is_empty() {
+            return None;
+        }
         let more = match self.ignored.len() - names.len() {
             0 => String::new(),
             more => format!(" and {more} more"),
         };
-        (!names.is_empty()).then(|| {
-            format!(
-                "without effect here: {}{more}; uringlog config check says why",
-                names.join(", ")
-            )
-        })
+        let names = names.join(", ");
+        Some(format!("without effect here: {names}{more}; uringlog config check says why"))
     }
 
     pub(super) fn warn(&mut self, origin: &Origin, text: String) {

@@ -78,7 +78,7 @@ const RULES: &[Rule] = &[
     unless("principal.builder.class", &["org.apache.kafka.*.DefaultKafkaPrincipalBuilder"], PLUGIN),
 ];
 
-/// What is missed here without harm to access or to records.
+/// The features whose absence harms neither access control nor records.
 const WARNED: &[Rule] = &[
     unless("metric.reporters", &["*.JmxReporter"], REPORTERS),
     always("kafka.metrics.reporters", REPORTERS),
@@ -96,12 +96,13 @@ const WARNED: &[Rule] = &[
     always("create.topics", "declare them in KAFKA_CREATE_TOPICS"),
 ];
 
-/// Why a setting that is ignored deserves a warning.
+/// The reason why an ignored setting deserves a warning, if it does.
 pub(super) fn warning(name: &str, value: &str) -> Option<&'static str> {
     WARNED.iter().find(|rule| rule.is_about(name))?.objection(value)
 }
 
-/// Why the setting is refused, and what to do. Its value is never shown: it may be a password.
+/// The reason and the remedy if a setting is refused. The text never shows the value, which may be
+/// a password.
 pub(super) fn remedy(name: &str, value: &str) -> Option<&'static str> {
     match name {
         "process.roles" => (items(value).count() == 1).then_some(ROLES),

@@ -202,7 +202,7 @@ impl ServerConfig {
         faults
     }
 
-    /// Why the port can't act for its callers at other brokers.
+    /// The reason why the REST port can't act for its callers at other brokers, if there is one.
     fn rest_fault_in_cluster(&self) -> Option<String> {
         if self.rest_takes_certificates() {
             return Some(format!(
@@ -245,13 +245,14 @@ impl ServerConfig {
     }
 }
 
-/// As a browser sends it: in lower case, without a path and without the scheme's usual port.
+/// Normalizes an origin to the form that a browser sends: in lower case, without a path and without
+/// the scheme's usual port.
 fn origin(written: &str) -> Option<String> {
     if written == "*" {
         return Some(written.to_owned());
     }
     let lower = written.trim_end_matches('/').to_ascii_lowercase();
-    let (scheme, authority) = lower.split_once("://").filter(|parts| is_authority(parts.1))?;
+    let (scheme, authority) = lower.split_once("://").filter(|(_, rest)| is_authority(rest))?;
     let usual_port = if scheme == "https" { ":443" } else { ":80" };
     Some(format!("{scheme}://{}", authority.strip_suffix(usual_port).unwrap_or(authority)))
 }

@@ -27,7 +27,7 @@ const NO_AUTHORIZER: &str = "without authorizer.class.name every client may do a
 /// Families that are ignored whole, and where a protection under a wrong name would land.
 const LOOSE_FAMILIES: [&str; 3] = ["listener.", "principal.", "broker."];
 
-/// How the server treats a setting.
+/// The way in which the server treats a setting.
 enum Treatment {
     Obeyed(Given),
     Ignored(&'static str),
@@ -109,7 +109,8 @@ pub(super) fn sift(
     (obeyed, faults)
 }
 
-/// As in Kafka, only the last value of a name is looked at: scripts append to the stock file.
+/// Keeps only the last value of each name that was written for Kafka. Kafka does the same, and
+/// scripts rely on it when they append to the stock file.
 fn last_ones(given: Vec<Given>, notes: &mut Notes) -> Vec<Given> {
     let last: HashMap<_, _> = given.iter().map(|setting| (&setting.name, setting)).collect();
     let counts = |setting: &&Given| {
@@ -215,7 +216,8 @@ fn is_in_use(name: &prefixed::Prefixed<'_>, all: &[Given], mode: Mode) -> Option
     if is_connected_to { Some(true) } else { listeners::is_opened(all, name.listener) }
 }
 
-/// Why a setting is left to others, though a server that had to obey it would refuse it.
+/// The reason for ignoring a setting that is meant for other nodes, although a server that had to
+/// obey the setting would refuse it.
 fn of_others(name: &str, mode: Mode) -> Option<&'static str> {
     match mode {
         Mode::Standalone => {
@@ -228,7 +230,8 @@ fn of_others(name: &str, mode: Mode) -> Option<&'static str> {
     }
 }
 
-/// Why a setting can be passed over with a warning: Kafka would be no stricter with it.
+/// The reason for ignoring a setting with a warning, in cases where Kafka would be no stricter with
+/// that setting.
 fn without_effect(setting: &Given, all: &[Given]) -> Option<&'static str> {
     let Given { name, value, origin, is_kafkas } = setting;
     let is_set = |name: &str| {
@@ -289,7 +292,8 @@ fn judge_prefixed(setting: &Given, base: &str) -> Result<Treatment, PrefixedErro
     }
 }
 
-/// Why a secret is not taken. Quotes and `#` may well be part of it.
+/// The reason for refusing a secret, if there is one. Quotes and `#` are no reason, since they may
+/// well be part of the secret.
 fn exposure(Given { name, value, origin, is_kafkas }: &Given) -> Option<&'static str> {
     let is_public = value.is_empty()
         || name.contains("certificate")
@@ -336,8 +340,8 @@ fn judge_foreign(setting: &Given, mode: Mode) -> Result<Treatment, ConfigFault> 
     }
 }
 
-/// Why a value in Kafka's syntax, which has no quotes and no comments behind a value, isn't what
-/// its writer meant.
+/// The reason why a value in Kafka's syntax does not mean what its writer intended. That syntax has
+/// no quotes, and no comments after a value.
 fn misreading(name: &str, value: &str) -> Option<&'static str> {
     let is_directory = name.starts_with("log.dir");
     if value.contains("${") || value.contains("{{") {

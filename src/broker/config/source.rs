@@ -10,12 +10,12 @@ use super::declared;
 
 const AS_TOML: &str = "its quotes or brackets make the file TOML; Kafka's properties have none";
 
-/// Where a setting was given.
+/// The place where a setting was given.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Origin {
     /// In the file, at a line counted from 1.
     File {
-        /// As it was given to `--config`.
+        /// The path as it was given to `--config`.
         path: Arc<Path>,
         /// Line of the value.
         line: usize,

@@ -13,28 +13,28 @@ use super::{listeners, refusals};
 /// One setting of the server.
 #[derive(Clone, Copy, Debug)]
 pub struct Setting {
-    /// Its name.
+    /// The setting's name.
     pub name: &'static str,
     /// The values it takes.
     pub kind: Kind,
-    /// Its default; `None` for null.
+    /// The default value; `None` for null.
     pub default: Option<&'static str>,
-    /// What it does, in a sentence or two.
+    /// The setting's effect, in a sentence or two.
     pub text: &'static str,
 }
 
 /// One config of topics.
 #[derive(Clone, Copy, Debug)]
 pub struct TopicSetting {
-    /// Its name.
+    /// The config's name.
     pub name: &'static str,
     /// The values it takes.
     pub kind: Kind,
     /// Names of the server's settings that give its default, the strongest first.
     pub synonyms: &'static [Synonym],
-    /// Its default where no setting of the server gives one; `None` for null.
+    /// The default value if no setting of the server gives one; `None` for null.
     pub default: Option<&'static str>,
-    /// What it does.
+    /// A description of the config's effect.
     pub text: &'static str,
     /// Left out of lists unless it is set.
     pub is_hidden: bool,
@@ -43,9 +43,10 @@ pub struct TopicSetting {
 /// A setting of the server that gives a topic config its default.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Synonym {
-    /// Its name.
+    /// The name of the server's setting.
     pub name: &'static str,
-    /// How many of the topic config's unit its unit has: 60,000 for minutes against milliseconds.
+    /// The factor that converts this setting's unit to the topic config's unit, such as 60,000 from
+    /// minutes to milliseconds.
     pub factor: i64,
 }
 
@@ -101,7 +102,8 @@ pub fn topic_setting(name: &str) -> Option<&'static TopicSetting> {
     TOPIC.iter().find(|setting| setting.name == name)
 }
 
-/// Why a name that Kafka knows isn't supported; `None` when Kafka doesn't know it either.
+/// The reason why a name that Kafka knows isn't supported; `None` if Kafka doesn't know the name
+/// either.
 pub fn unsupported(name: &str) -> Option<&'static str> {
     let matches = |pattern: &str| match pattern.strip_suffix('.') {
         Some(_) => name.starts_with(pattern) && name.len() > pattern.len(),

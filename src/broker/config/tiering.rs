@@ -24,16 +24,17 @@ const AS_TOTAL: i64 = -2;
 
 type Overrides = BTreeMap<String, String>;
 
-/// How a topic uses the server's bucket.
+/// The way in which a topic uses the server's bucket.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Tiering {
-    /// It is not tiered. If it once was, its records in the bucket stay readable.
+    /// The topic is not tiered. If it once was, its records in the bucket stay readable.
     Off,
-    /// Its sealed segments are uploaded, and leave the disk.
+    /// The topic's sealed segments are uploaded, and leave the disk.
     On(LocalRetention),
     /// `remote.log.copy.disable`: nothing is uploaded or evicted.
     ReadOnly,
-    /// It was switched off with `remote.log.delete.on.disable`, which gives up the remote records.
+    /// Tiering was switched off with `remote.log.delete.on.disable`, which gives up the remote
+    /// records.
     Deleted,
 }
 
@@ -85,7 +86,7 @@ pub enum TieringError {
 }
 
 impl TopicConfigs<'_> {
-    /// How a topic with these configs uses the bucket.
+    /// Decides how a topic with these configs uses the bucket.
     pub fn tiering(&self, overrides: &Overrides) -> Tiering {
         if !overrides.keys().any(|name| name.starts_with("remote.")) {
             return Tiering::Off;

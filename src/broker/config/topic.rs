@@ -14,7 +14,8 @@ use crate::units::{ByteCount, PartitionId};
 /// Two entries of the time index. Kafka accepts less, and then fails or rolls at every batch.
 const INDEX_BYTES_MIN: ByteCount = ByteCount(24);
 
-/// Why a topic's configs are refused: the message of an INVALID_CONFIG answer.
+/// The reason why a topic's configs are refused. It becomes the message of an INVALID_CONFIG
+/// response.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum TopicConfigError {
     /// No such config.
@@ -22,7 +23,7 @@ pub enum TopicConfigError {
     Unknown {
         /// The name.
         name: String,
-        /// What was perhaps meant, as the end of the sentence.
+        /// A hint at the name that was probably meant, worded as the end of the message.
         hint: Option<String>,
     },
     /// A value out of range or of another type.
@@ -32,7 +33,7 @@ pub enum TopicConfigError {
         name: &'static str,
         /// The value.
         value: String,
-        /// What is wrong with it.
+        /// The reason why the value is invalid.
         why: String,
     },
     /// The shortest lag before compaction exceeds the longest.
@@ -48,7 +49,7 @@ pub enum TopicConfigError {
     },
 }
 
-/// What topics' configs mean, given the server's settings.
+/// Interprets topics' configs, given the server's settings.
 #[derive(Clone, Copy, Debug)]
 pub struct TopicConfigs<'a> {
     pub(super) server: &'a ServerConfig,
@@ -96,8 +97,8 @@ impl<'a> TopicConfigs<'a> {
         if least > most { Err(TopicConfigError::Lag { least, most }) } else { Ok(()) }
     }
 
-    /// What a partition's log is told. A config that a controller or a former version took and
-    /// this one doesn't is left at its default.
+    /// Builds the configuration of a partition's log. A value that a controller or an earlier
+    /// version accepted and this version doesn't is left at its default.
     pub fn resolve(&self, overrides: &BTreeMap<String, String>) -> LogConfig {
         let resolved = self.resolved(overrides);
         let segment_bytes = match resolved.optional("internal.segment.bytes") {

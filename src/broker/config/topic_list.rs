@@ -22,7 +22,8 @@ pub(super) fn parse(
     // Docker's env files and the list form of Compose keep the quotes and the backslashes.
     let separators = separators.replace(r"\n", "\n").replace(r"\t", "\t");
     let list = list.trim().trim_matches(['"', '\'']).replace(r"\n", "\n").replace("\\\n", "\n");
-    let list = Vec::from_iter(list.split(':').map(|part| part.trim_matches(' '))).join(":");
+    let parts: Vec<_> = list.split(':').map(|part| part.trim_matches(' ')).collect();
+    let list = parts.join(":");
     let entries = list.split(|letter: char| letter.is_whitespace() || separators.contains(letter));
     let mut entries = entries.filter(|entry| !entry.is_empty());
     let mut fields: Vec<Field> = Vec::new();

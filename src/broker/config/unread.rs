@@ -6,10 +6,10 @@ use super::value::items;
 use super::{ConfigFault, ListenerSettings, Notes, ServerConfig};
 use crate::security::protocol::{Mechanism, SecurityProtocol};
 
-/// What a setting tightens, which decides on which servers it matters.
+/// The protection that a setting asks for. It decides on which servers the setting matters.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Protection {
-    /// It matters on every server.
+    /// The setting matters on every server.
     Any,
     Tls,
     Sasl,
@@ -66,7 +66,7 @@ const JAVAS_TLS: &str =
 pub(super) struct Unread {
     protection: Protection,
     fault: ConfigFault,
-    /// What is said where it doesn't matter.
+    /// The warning for a server on which the setting doesn't matter.
     warning: Option<String>,
 }
 
@@ -109,7 +109,8 @@ impl Notes {
         }
     }
 
-    /// Those of the unread settings that matter on this server. The others become warnings.
+    /// Returns the faults of the unread settings that matter on this server. The other unread
+    /// settings become warnings.
     pub(super) fn unread_faults(&mut self, config: &ServerConfig) -> Vec<ConfigFault> {
         let (faults, harmless): (Vec<_>, Vec<_>) =
             self.unread.drain(..).partition(|unread| unread.protection.matters(config));
@@ -119,7 +120,8 @@ impl Notes {
 }
 
 impl Protection {
-    /// What a setting asks for, by the words in its name, however that is misspelt otherwise.
+    /// Guesses the protection that a setting asks for from the words in its name, even if the rest
+    /// of the name is misspelled.
     pub fn of(name: &str, value: &str) -> Option<Protection> {
         let name = name.to_lowercase().replace(|letter: char| !letter.is_ascii_alphanumeric(), "");
         let value = value.to_lowercase();

@@ -12,7 +12,7 @@ use crate::security::protocol::Mechanism;
 struct Login {
     listener: String,
     mechanism: Mechanism,
-    /// What Bitnami's variables for it begin with, and its default user.
+    /// The prefix of Bitnami's variables for this login, and Bitnami's default user.
     bitnami: (&'static str, &'static str),
 }
 

@@ -12,7 +12,7 @@ const MINUTE_MS: i64 = 60_000;
 /// An internal topic.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct InternalTopicConfig {
-    /// How many partitions it is made with.
+    /// The number of partitions that the topic is created with.
     pub partitions: u32,
     /// `segment.bytes` of the topic.
     pub segment_bytes: u32,
@@ -40,13 +40,13 @@ pub struct CoordinatorConfig {
 pub struct TransactionConfig {
     /// Longest timeout that a producer may ask for.
     pub timeout_ms_max: i32,
-    /// How long an unused transactional id is kept.
+    /// The time for which an unused transactional id is kept.
     pub id_expiration_ms: u64,
-    /// How often transactions that are open for too long are looked for.
+    /// The interval between checks for transactions that have been open for too long.
     pub abort_interval_ms: u64,
-    /// How often unused ids are looked for.
+    /// The interval between checks for unused transactional ids.
     pub expiration_interval_ms: u64,
-    /// How long a batch waits for the end of the transaction before.
+    /// The longest time that a batch waits for the previous transaction to end.
     pub add_wait_ms_max: u64,
     /// Time between two tries meanwhile.
     pub add_again_after_ms: u64,
@@ -75,14 +75,23 @@ impl CoordinatorConfig {
 }
 
 impl CoordinatorConfig {
-    /// What contradicts itself (`GroupCoordinatorConfig`): the setting at fault, and why.
+    /// The contradictions that Kafka's `GroupCoordinatorConfig` refuses, each as the name of the
+    /// faulty setting and the reason.
     pub(super) fn contradictions(&self) -> Vec<(String, String)> {
-        let it = &self.groups.consumer;
+        let consumer = &self.groups.consumer;
         let mut faults = Vec::new();
         for (name, value, (least, most)) in [
-            ("session.timeout.ms", it.session_timeout_ms, it.session_timeout_bounds),
-            ("heartbeat.interval.ms", it.heartbeat_interval_ms, it.heartbeat_interval_bounds),
-            ("assignment.interval.ms", it.assignment_interval_ms, it.assignment_interval_bounds),
+            ("session.timeout.ms", consumer.session_timeout_ms, consumer.session_timeout_bounds),
+            (
+                "heartbeat.interval.ms",
+                consumer.heartbeat_interval_ms,
+                consumer.heartbeat_interval_bounds,
+            ),
+            (
+                "assignment.interval.ms",
+                consumer.assignment_interval_ms,
+                consumer.assignment_interval_bounds,
+            ),
         ] {
             let setting = |bound: &str| format!("group.consumer.{bound}{name}");
             let mut check = |is_wrong, (lower, greater): (&str, &str)| {
@@ -97,7 +106,7 @@ impl CoordinatorConfig {
             check(value < least, ("min.", ""));
             check(most < value, ("", "max."));
         }
-        if it.session_timeout_ms <= it.heartbeat_interval_ms {
+        if consumer.session_timeout_ms <= consumer.heartbeat_interval_ms {
             let name = "group.consumer.heartbeat.interval.ms";
             let text = format!("{name} must be less than group.consumer.session.timeout.ms");
             faults.push((name.to_owned(), text));
@@ -142,7 +151,8 @@ fn groups(values: &Values<'_>) -> GroupSettings {
 fn consumer(values: &Values<'_>) -> ConsumerSettings {
     let policy = values.text("group.consumer.migration.policy");
     let named = items(values.text("group.consumer.assignors"));
-    let assignors = named.map(|it| Assignor::named(it).expect("the value was checked"));
+    let assignors =
+        named.map(|assignor_name| Assignor::named(assignor_name).expect("the value was checked"));
     let mut assignors: Vec<Assignor> = assignors.collect();
     if assignors.is_empty() {
         // As if it were not set: groups can't do without.

@@ -3,8 +3,9 @@
 use std::net::{IpAddr, ToSocketAddrs};
 use std::sync::OnceLock;
 
-/// As Java's `getCanonicalHostName`, which Kafka uses: the name of the host's first address, or the
-/// address itself if no name leads back to it. A host name without an address stays as it is.
+/// The name of the host's first address, or the address itself if no name leads back to it. A host
+/// name without an address stays as it is. This imitates Java's `getCanonicalHostName`, which Kafka
+/// uses.
 pub fn canonical_host_name() -> &'static str {
     static NAME: OnceLock<String> = OnceLock::new();
     NAME.get_or_init(|| {
@@ -13,10 +14,16 @@ pub fn canonical_host_name() -> &'static str {
             return own;
         };
         let name = dns_lookup::lookup_addr(&address).ok();
-        name.filter(|it| addresses(it).contains(&address)).unwrap_or_else(|| address.to_string())
+        name.filter(|host_name| addresses(host_name).contains(&address))
+            .unwrap_or_else(|| address.to_string())
     })
 }
 
 fn addresses(host: &str) -> Vec<IpAddr> {
-    (host, 0).to_socket_addrs().into_iter().flatten().map(|it| it.ip()).collect()
+    (host, 0)
+        .to_socket_addrs()
+        .into_iter()
+        .flatten()
+        .map(|socket_address| socket_address.ip())
+        .collect()
 }

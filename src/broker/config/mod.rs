@@ -67,7 +67,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 pub use access::Access;
-pub use address::{ADDRESS_DEFAULT, HostPort};
+pub use address::{ADDRESS_DEFAULT, AddressError, HostPort};
 pub use authorizer::AuthorizerConfig;
 pub use cluster::{ClusterConfig, NewTopicsConfig, QuorumConfig, ReplicaFetchConfig};
 pub use cluster_changes::{ClusterChange, THROTTLE_RECORD};
@@ -84,7 +84,10 @@ pub use dynamic::{
     DynamicError, dynamic_equivalent, is_dynamic, server_list_default, server_name_of,
     topic_list_default, validate_dynamic,
 };
-pub use file::{read_client_properties, read_password, read_properties, read_toml};
+pub use file::{
+    PasswordFileError, PropertiesError, TomlError, read_client_properties, read_password,
+    read_properties, read_toml,
+};
 pub use groups::{GroupConfigError, describe_group, group_number, validate_group};
 pub use host_name::canonical_host_name;
 pub use images::ScramUser;
@@ -95,15 +98,15 @@ pub use memory_settings::WRITE_CACHE_BYTES_DEFAULT;
 pub use metadata_log::MetadataLogConfig;
 pub use notes::Notes;
 pub use prefixed::{HTTP_LISTENER, ListenerSettings};
-pub use providers::Providers;
-pub use quantity::{parse_size, without_unit};
+pub use providers::{PlaceholderError, Providers};
+pub use quantity::{UnitError, parse_size, without_unit};
 pub use rest::{RestConfig, RestLimits};
 pub use retention::Retention;
 pub use security::is_secret;
 pub use source::Origin;
 pub use tiering::{Tiering, TieringError};
 pub use topic::{TopicConfigError, TopicConfigs};
-pub use value::TypeCode;
+pub use value::{TypeCode, ValueError};
 
 use crate::log::SyncPolicy;
 use crate::log::config::Durability;
@@ -120,7 +123,7 @@ pub const FILE_BYTES_MAX: u64 = 1 << 20;
 const LISTEN: &str = "uringlog.listen";
 const ADVERTISE: &str = "uringlog.advertise";
 
-/// Where to look for settings.
+/// The sources of settings.
 #[derive(Clone, Debug, Default)]
 pub struct Sources {
     /// `--config`.
@@ -159,7 +162,7 @@ pub struct ServerConfig {
     pub node_id: BrokerId,
     /// `uringlog.cluster.id`, when given.
     pub cluster_id: Option<String>,
-    /// Those of Bitnami's variables, for a new data directory.
+    /// The users from Bitnami's variables, which a new data directory starts with.
     pub scram_users: Vec<ScramUser>,
     /// The topics that the start creates, sorted by name.
     pub declared_topics: Vec<DeclaredTopic>,
@@ -211,7 +214,7 @@ pub struct ServerConfig {
     pub high_watermark_checkpoint_ms: u64,
     /// `authorizer.class.name` and what goes with it; `None` allows everything.
     pub authorizer: Option<AuthorizerConfig>,
-    /// What groups and transactions are configured with.
+    /// The settings of groups and transactions.
     pub coordinators: CoordinatorConfig,
     /// `log.cleaner.enable` and the others of the cleaner, of all shards.
     pub cleaner: CleanerOptions,
@@ -265,7 +268,7 @@ pub struct ServerConfig {
     pub partitions_max: u32,
 }
 
-/// A value that fits its setting, in its one way of writing.
+/// A value that fits its setting, in its canonical form.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Value {
     text: String,
@@ -275,7 +278,7 @@ struct Value {
 impl Value {
     fn shown(&self, name: &str) -> &str {
         let setting = prefixed::setting(name, Mode::Cluster);
-        let is_secret = setting.is_some_and(|it| it.kind == value::Kind::Password)
+        let is_secret = setting.is_some_and(|setting| setting.kind == value::Kind::Password)
             || remote::may_hold_keys(name, &self.text);
         if is_secret && !self.text.is_empty() { "(hidden)" } else { &self.text }
     }
@@ -287,49 +290,49 @@ pub enum ConfigFault {
     /// The file can't be read.
     #[error("{path}: can't read the configuration file: {why}")]
     Unreadable {
-        /// As given to `--config`.
+        /// The path as it was given to `--config`.
         path: String,
-        /// What the system says.
+        /// The cause, usually from the operating system.
         why: String,
     },
     /// Neither a name with a value nor TOML.
     #[error("{origin}: {text}")]
     Syntax {
-        /// Where.
+        /// The place of the fault.
         origin: Origin,
-        /// What is wrong.
+        /// The message.
         text: String,
     },
     /// Neither Kafka nor uringlog knows the name.
     #[error("{origin}: unknown setting {name}{}", Hint(.hint))]
     Unknown {
-        /// Where.
+        /// The place of the setting.
         origin: Origin,
         /// The name.
         name: String,
-        /// What was perhaps meant.
+        /// A hint at the name that was probably meant.
         hint: Option<String>,
     },
-    /// It can't be obeyed, and must not be ignored.
+    /// The setting can't be obeyed, and must not be ignored.
     #[error("{origin}: {name} is refused: {why}")]
     Refused {
-        /// Where.
+        /// The place of the setting.
         origin: Origin,
         /// The name.
         name: String,
-        /// Why, and what to do instead.
+        /// The reason and the remedy.
         why: String,
     },
     /// A value out of range or of another type.
     #[error("{origin}: invalid value {value:?} for {name}: {why} (allowed: {allowed})")]
     Value {
-        /// Where.
+        /// The place of the setting.
         origin: Origin,
         /// The name.
         name: &'static str,
-        /// As it was given.
+        /// The value as it was given.
         value: String,
-        /// What is wrong with it.
+        /// The reason why the value is invalid.
         why: String,
         /// The values allowed.
         allowed: String,
@@ -337,15 +340,15 @@ pub enum ConfigFault {
     /// Settings that contradict each other.
     #[error("{origin}: {text}")]
     Contradiction {
-        /// Where one of them stands.
+        /// The place of one of the settings.
         origin: Origin,
-        /// Which and why.
+        /// A message that names the settings and the reason.
         text: String,
     },
 }
 
 impl ConfigFault {
-    /// Where it stands, unless it is about a whole file.
+    /// The place of the fault, unless the fault concerns a whole file.
     pub fn origin(&self) -> Option<&Origin> {
         match self {
             ConfigFault::Unreadable { .. } => None,
@@ -382,14 +385,14 @@ impl fmt::Display for ConfigError {
 
 impl std::error::Error for ConfigError {}
 
-/// All that there is to say about a configuration.
+/// A configuration with all findings about it.
 #[derive(Clone, Debug)]
 pub struct Review {
-    /// Not to be served with while there are faults.
+    /// The configuration. A server must not start with it while there are faults.
     pub config: ServerConfig,
-    /// What has no effect.
+    /// The settings that have no effect, and the warnings.
     pub notes: Notes,
-    /// What is refused, in the order of the lines.
+    /// The faults, in the order of their lines.
     pub faults: Vec<ConfigFault>,
 }
 
@@ -425,30 +428,19 @@ impl ServerConfig {
     pub fn review(sources: &Sources) -> Review {
         let mut notes = Notes::default();
         let (written, mut faults) = gather(sources, &mut notes);
-        let pairs = written.iter().map(|it| (it.name.as_str(), it.value.as_str()));
+        let pairs = written.iter().map(|setting| (setting.name.as_str(), setting.value.as_str()));
         let providers = Providers::new(pairs, &sources.environment);
-        let mut written = Vec::from_iter(written.iter().map(|it| providers.fill(it)));
+        let mut written: Vec<_> = written.iter().map(|setting| providers.fill(setting)).collect();
         let declarations = declared::Declarations::take(sources, &mut written, &mut notes);
         let scram_users = images::apply(sources, &mut written, &mut notes);
         let without_host = listeners::without_host(&written);
         let mode = Mode::of(&written);
+
+        // Keep the settings that this server obeys, and check each value by itself.
         let (given, refused) = sift::sift(written.clone(), mode, &providers, &mut notes);
         faults.extend(refused);
-        let mut values = BTreeMap::new();
-        for setting in given {
-            match check_one(setting, mode) {
-                Ok((name, value)) => {
-                    let before = values.insert(name, value);
-                    match before.and_then(|before| repeated(name, &before, &values)) {
-                        Some(it) if share_settings::is_lenient(name) => {
-                            notes.warnings.push(it.to_string())
-                        }
-                        fault => faults.extend(fault),
-                    }
-                }
-                Err(fault) => faults.push(fault),
-            }
-        }
+        let mut values = check_all(given, mode, &mut notes, &mut faults);
+
         let memory = MemoryBudget::of(&Values(&values), sources.cgroup_bytes);
         if memory.bytes.is_none() {
             make_room_for_requests(&mut values);
@@ -457,15 +449,19 @@ impl ServerConfig {
         faults.extend(config.resolve_remote(&mut notes));
         config.derive_defaults(memory);
         faults.extend(config.memory_fault());
-        let id = config.value(images::CLUSTER_ID).filter(|it| !it.is_empty());
+        let id = config.value(images::CLUSTER_ID).filter(|text| !text.is_empty());
         config.cluster_id = id.map(str::to_owned);
         config.scram_users = scram_users;
         faults.extend(config.unusable_cluster_id());
         config.listeners = listeners::all(&written, &config);
         if mode == Mode::Cluster {
-            config.cluster =
-                ClusterConfig::read(&written, &config).map_err(|it| faults.extend(it)).ok();
+            match ClusterConfig::read(&written, &config) {
+                Ok(cluster) => config.cluster = Some(cluster),
+                Err(cluster_faults) => faults.extend(cluster_faults),
+            }
         }
+
+        // These checks need the whole configuration.
         environment::note_unread(sources, &written, &mut notes);
         faults.extend(notes.unread_faults(&config));
         faults.extend(security::ambiguities(&written, &config));
@@ -474,6 +470,7 @@ impl ServerConfig {
         faults.extend(declarations.apply(&mut config, &mut notes));
         faults.extend(config.unreachable().filter(|fault| fault.origin() != without_host.as_ref()));
         faults.dyn_sort_by(|one, other| one.origin().cmp(&other.origin()));
+        // Warnings do not prevent a start.
         notes.warnings.extend(config.shadowed());
         notes.warnings.extend(share_settings::contradictions(&config));
         notes.warnings.extend(security::idle(&config));
@@ -482,7 +479,7 @@ impl ServerConfig {
         Review { config, notes, faults }
     }
 
-    /// That clients would be told an address which nobody can connect to.
+    /// A fault if clients would be told an address that nobody can connect to.
     fn unreachable(&self) -> Option<ConfigFault> {
         let Value { text, origin } = self.given.get(ADVERTISE).or(self.given.get(LISTEN))?.clone();
         let reason = address::unusable(&self.advertise.as_ref().unwrap_or(&self.listen).host)?;
@@ -497,8 +494,11 @@ impl ServerConfig {
         const BYTES_MAX: usize = 255;
         let id = self.cluster_id.as_ref()?;
         let why = format!("write at most {BYTES_MAX} printable ASCII characters");
-        (BYTES_MAX < id.len() || id.bytes().any(|it| it != b' ' && !it.is_ascii_graphic()))
-            .then(|| self.fault(images::CLUSTER_ID, &why))
+        let is_printable = id.bytes().all(|byte| byte == b' ' || byte.is_ascii_graphic());
+        if id.len() <= BYTES_MAX && is_printable {
+            return None;
+        }
+        Some(self.fault(images::CLUSTER_ID, &why))
     }
 
     fn from_values(given: BTreeMap<&'static str, Value>, mode: Mode) -> ServerConfig {
@@ -576,7 +576,7 @@ impl ServerConfig {
         self.given.iter().map(|(name, value)| (&value.origin, *name, value.shown(name)))
     }
 
-    /// What an acknowledgement promises, unless a topic says otherwise.
+    /// The durability mode of topics that do not set their own.
     pub fn durability(&self) -> Durability {
         TopicConfigs::new(self).resolve(&BTreeMap::new()).durability()
     }
@@ -610,23 +610,26 @@ impl ServerConfig {
         self.value("uringlog.metrics.tls") == Some("true")
     }
 
-    /// What goes for a setting, a secret one too.
+    /// The effective value of a setting. Secrets are not hidden.
     pub(crate) fn value(&self, name: &str) -> Option<&str> {
         // A given -1 asks for the default.
         let given = self.given.get(name).map(|value| value.text.as_str());
-        let given = given.filter(|it| *it != "-1" || !self.derived.contains_key(name));
+        let given = given.filter(|text| *text != "-1" || !self.derived.contains_key(name));
         given.or_else(|| self.default_value(name))
     }
 
     /// The value of a setting that is not given, which may depend on memory budget and engine.
     fn default_value(&self, name: &str) -> Option<&str> {
-        let of_engine = self.engine_defaults.iter().find(|it| it.0 == name).map(|it| it.1);
-        let derived = self.derived.get(name).map(String::as_str);
-        let is_implied = name == remote_settings::ENABLE && self.remote().is_some();
-        derived
-            .or(of_engine)
-            .or(is_implied.then_some("true"))
-            .or_else(|| self.mode.server(name)?.default)
+        if let Some(derived) = self.derived.get(name) {
+            return Some(derived);
+        }
+        if let Some((_, of_engine)) = self.engine_defaults.iter().find(|(key, _)| *key == name) {
+            return Some(of_engine);
+        }
+        if name == remote_settings::ENABLE && self.remote().is_some() {
+            return Some("true");
+        }
+        self.mode.server(name)?.default
     }
 
     fn contradictions(&self) -> Vec<ConfigFault> {
@@ -739,7 +742,10 @@ impl<'a> Values<'a> {
                 SyncPolicy::JOURNALED_INTERVAL_MS
             },
             bytes: self.bytes("uringlog.sync.bytes"),
-            unsynced_max: Some(self.bytes("uringlog.unsynced.bytes.max")).filter(|it| it.0 != 0),
+            unsynced_max: match self.bytes("uringlog.unsynced.bytes.max") {
+                ByteCount(0) => None,
+                limit => Some(limit),
+            },
             syncs_per_second: self.bytes("uringlog.sync.per.second").0,
             crowded_from: SyncPolicy::CROWDED_FROM,
         })
@@ -747,7 +753,7 @@ impl<'a> Values<'a> {
 
     fn cleaner(&self) -> CleanerOptions {
         let rate: f64 = self.share("log.cleaner.io.max.bytes.per.second");
-        // Rates beyond 2^53 are none; and 0 would never come to an end.
+        // A rate of 2^53 or more means no limit. At a rate of 0 the cleaner would never finish.
         let is_limited = rate < LIMITED_RATE_MAX;
         let rate = format!("{:.0}", rate.clamp(1.0, LIMITED_RATE_MAX)).parse().ok();
         CleanerOptions {
@@ -757,7 +763,7 @@ impl<'a> Values<'a> {
             load_thousandths: topic::millionths(self.text("log.cleaner.io.buffer.load.factor"))
                 / 1000,
             buffer: self.bytes("log.cleaner.io.buffer.size"),
-            bytes_per_second: rate.filter(|_| is_limited),
+            bytes_per_second: if is_limited { rate } else { None },
             backoff_ms: self.bytes("log.cleaner.backoff.ms").0,
         }
     }
@@ -771,26 +777,55 @@ impl<'a> Values<'a> {
     }
 }
 
+/// Checks each setting against its type and range, and returns the valid values by name. If a name
+/// repeats, the last value counts.
+fn check_all(
+    given: Vec<Given>,
+    mode: Mode,
+    notes: &mut Notes,
+    faults: &mut Vec<ConfigFault>,
+) -> BTreeMap<&'static str, Value> {
+    let mut values = BTreeMap::new();
+    for setting in given {
+        let (name, value) = match check_one(setting, mode) {
+            Ok(checked) => checked,
+            Err(fault) => {
+                faults.push(fault);
+                continue;
+            }
+        };
+        let Some(previous) = values.insert(name, value) else { continue };
+        let Some(fault) = repeated(name, &previous, &values) else { continue };
+        if share_settings::is_lenient(name) {
+            notes.warnings.push(fault.to_string());
+        } else {
+            faults.push(fault);
+        }
+    }
+    values
+}
+
 /// Kafka has no limit like `uringlog.frames.bytes.max`, so its default grows with the largest
 /// request.
 fn make_room_for_requests(values: &mut BTreeMap<&'static str, Value>) {
     let request = "socket.request.max.bytes";
     let frames = "uringlog.frames.bytes.max";
     let is_short = Values(values).bytes(frames) < Values(values).bytes(request);
-    if let Some(value) = values.get(request).filter(|_| is_short).cloned() {
+    if is_short && let Some(value) = values.get(request).cloned() {
         values.entry(frames).or_insert(value);
     }
 }
 
-/// Unless a directory of that very name exists, and may hold records.
+/// Whether a path starts with a character that only a shell would interpret. A directory that
+/// exists under that very name is accepted, since it may hold records.
 fn is_meant_for_a_shell(path: &str) -> bool {
     path.starts_with(['~', '$', '"', '\'', '“', '”', '„', '‘']) && !PathBuf::from(path).exists()
 }
 
-/// Limits of rates from here on are none: 2^53 bytes per second.
+/// A rate of at least this many bytes per second (2^53) means that there is no limit.
 const LIMITED_RATE_MAX: f64 = 9_007_199_254_740_992.0;
 
-/// All that the sources say, the weakest first, and what in them is no setting.
+/// Collects the settings of all sources, the weakest first, and the faults in their syntax.
 fn gather(sources: &Sources, notes: &mut Notes) -> (Vec<Given>, Vec<ConfigFault>) {
     let (mut given, mut errors) = match sources.file.as_deref().map(file::read).transpose() {
         Ok(read) => read.unwrap_or_default(),
@@ -812,7 +847,11 @@ fn gather(sources: &Sources, notes: &mut Notes) -> (Vec<Given>, Vec<ConfigFault>
         };
         given.push(Given::new(name, value.clone(), Origin::Flag(flag)));
     }
-    given.extend(sources.durability.map(|it| durability_setting(it, Origin::Flag("--durability"))));
+    given.extend(
+        sources
+            .durability
+            .map(|durability| durability_setting(durability, Origin::Flag("--durability"))),
+    );
     let syntax = |SyntaxError { origin, text }| ConfigFault::Syntax { origin, text };
     (given, errors.into_iter().map(syntax).collect())
 }
@@ -850,11 +889,13 @@ fn check_one(given: Given, mode: Mode) -> Result<(&'static str, Value), ConfigFa
     };
     let plain = match setting.kind {
         value::Kind::Int(..) | value::Kind::Long(..) | value::Kind::Double(..) => {
-            without_unit(setting.name, &value)
+            without_unit(setting.name, &value).map_err(|error| error.to_string())
         }
         _ => Ok(value.clone()),
     };
-    match plain.and_then(|it| setting.kind.check(&it)) {
+    let checked =
+        plain.and_then(|text| setting.kind.check(&text).map_err(|error| error.to_string()));
+    match checked {
         Ok(text) => Ok((setting.name, Value { text, origin })),
         Err(mut why) => {
             if setting.kind == table::ONE {

@@ -19,7 +19,7 @@ impl Rule {
     }
 
     fn objection(&self, value: &str) -> Option<&'static str> {
-        let is_harmless = |item| self.harmless.iter().any(|it| matches(it, item));
+        let is_harmless = |item| self.harmless.iter().any(|pattern| matches(pattern, item));
         (!items(value).all(is_harmless)).then_some(self.remedy)
     }
 }
@@ -78,7 +78,7 @@ const RULES: &[Rule] = &[
     unless("principal.builder.class", &["org.apache.kafka.*.DefaultKafkaPrincipalBuilder"], PLUGIN),
 ];
 
-/// What is missed here without harm to access or to records.
+/// The features whose absence harms neither access control nor records.
 const WARNED: &[Rule] = &[
     unless("metric.reporters", &["*.JmxReporter"], REPORTERS),
     always("kafka.metrics.reporters", REPORTERS),
@@ -96,12 +96,13 @@ const WARNED: &[Rule] = &[
     always("create.topics", "declare them in KAFKA_CREATE_TOPICS"),
 ];
 
-/// Why a setting that is ignored deserves a warning.
+/// The reason why an ignored setting deserves a warning, if it does.
 pub(super) fn warning(name: &str, value: &str) -> Option<&'static str> {
     WARNED.iter().find(|rule| rule.is_about(name))?.objection(value)
 }
 
-/// Why the setting is refused, and what to do. Its value is never shown: it may be a password.
+/// The reason and the remedy if a setting is refused. The text never shows the value, which may be
+/// a password.
 pub(super) fn remedy(name: &str, value: &str) -> Option<&'static str> {
     match name {
         "process.roles" => (items(value).count() == 1).then_some(ROLES),
@@ -127,5 +128,7 @@ pub(super) fn matches(pattern: &str, text: &str) -> bool {
         return pattern.eq_ignore_ascii_case(text);
     };
     text.get(..first.len()).is_some_and(|start| start.eq_ignore_ascii_case(first))
-        && (first.len()..=text.len()).filter_map(|at| text.get(at..)).any(|it| matches(rest, it))
+        && (first.len()..=text.len())
+            .filter_map(|at| text.get(at..))
+            .any(|tail| matches(rest, tail))
 }

@@ -59,7 +59,7 @@ fn refusal(path: &Path, why: &str) -> ClientError {
 
 fn properties(path: &Path) -> Result<BTreeMap<String, String>, ClientError> {
     let fault = |why: String| refusal(path, &why);
-    let mut properties = read_client_properties(path).map_err(fault)?;
+    let mut properties = read_client_properties(path).map_err(|error| fault(error.to_string()))?;
     // A pipe is empty when it is read a second time. Without settings, the client would connect in
     // plain text.
     if properties.is_empty() && !path.is_file() && path != "/dev/null" {

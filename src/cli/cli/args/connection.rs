@@ -182,11 +182,11 @@ fn server_of_cluster(command: &mut ClusterCommand) -> Option<&mut Server> {
 
 /// Parses a comma-separated list of addresses, and returns it with each address as `HOST:PORT`.
 pub(in crate::cli) fn parse_bootstrap(text: &str) -> Result<String, String> {
-    let default: HostPort = ADDRESS_DEFAULT.parse()?;
+    let default = ADDRESS_DEFAULT.parse::<HostPort>().map_err(|error| error.to_string())?;
     let mut addresses = Vec::new();
     for entry in text.split(',') {
         let address = complete_address(entry.trim(), &default);
-        address.parse::<HostPort>()?;
+        address.parse::<HostPort>().map_err(|error| error.to_string())?;
         addresses.push(address);
     }
     Ok(addresses.join(","))

@@ -76,5 +76,6 @@ fn http_address(text: &str) -> Result<HttpAddress, String> {
         return Err("write HOST:PORT or http[s]://HOST:PORT".to_owned());
     }
     let without_path = address.split('/').next().unwrap_or_default();
-    Ok(HttpAddress { address: HostPort::or_port(without_path)?, is_https })
+    let address = HostPort::or_port(without_path).map_err(|error| error.to_string())?;
+    Ok(HttpAddress { address, is_https })
 }

@@ -55,6 +55,6 @@ fn parse_time(text: &str) -> Result<When, String> {
 /// Parses `NAME=VALUE` for clap, and converts a value with a unit to a plain number.
 fn parse_config(text: &str) -> Result<(String, String), String> {
     let (name, value) = parse_pair(text)?;
-    let plain_value = without_unit(&name, &value)?;
+    let plain_value = without_unit(&name, &value).map_err(|error| error.to_string())?;
     Ok((name, plain_value))
 }

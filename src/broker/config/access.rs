@@ -1,5 +1,5 @@
-//! The settings that decide who gets in, as a data directory records them, and whether one
-//! configuration lets in more than another. Nothing here is a secret or the path of one.
+//! The settings that decide which clients get in, in the form in which a data directory records
+//! them, and the comparison of two such records. The record holds no secret, and no path of one.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -23,7 +23,7 @@ pub struct Access {
 /// A port at which records are written and read.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 struct Port {
-    /// The name that messages use, such as `listener EXTERNAL`.
+    /// The name for messages, such as `listener EXTERNAL`.
     name: String,
     is_loopback: bool,
     has_tls: bool,
@@ -47,7 +47,7 @@ struct Monitoring {
 }
 
 impl ServerConfig {
-    /// Whether the operator accepts that this start lets in more clients than was recorded.
+    /// Whether the operator accepts weaker security than the data directory has recorded.
     pub fn allows_less_security(&self) -> bool {
         self.value(ALLOW_LESS) == Some("true")
     }
@@ -57,98 +57,121 @@ impl Access {
     /// Describes a configuration. The HTTP port's token is no setting, so the caller says whether
     /// there is one.
     pub fn of(config: &ServerConfig, has_http_token: bool) -> Access {
-        let mut ports: Vec<_> =
+        let mut ports: Vec<Port> =
             config.listeners.iter().map(|listener| Port::of(config, listener)).collect();
-        let (logins, tls) = config.rest_listeners();
-        let rest = config.rest.address.as_ref().zip(ports.get(logins)).map(|(address, rules)| {
-            let name = "the REST port".to_owned();
-            let is_loopback = is_loopback(address);
-            Port { name, is_loopback, has_tls: tls.is_some(), ..*rules }
-        });
-        ports.extend(rest);
+        let (login_listener, tls_listener) = config.rest_listeners();
+        if let Some(address) = &config.rest.address
+            && let Some(login_port) = ports.get(login_listener)
+        {
+            let rest_port = Port {
+                name: "the REST port".to_owned(),
+                is_loopback: is_loopback(address),
+                has_tls: tls_listener.is_some(),
+                ..*login_port
+            };
+            ports.push(rest_port);
+        }
+
         let authorizer = config.authorizer.as_ref().map(|authorizer| Authorizer {
             super_users: authorizer.super_users.clone(),
             allows_without_acl: authorizer.allows_without_acl,
         });
-        let monitoring = config.http.as_ref().map(|_| Monitoring {
+        let monitoring = config.http.is_some().then(|| Monitoring {
             has_tls: config.has_https(),
             has_token: has_http_token,
             is_public: config.is_http_public,
             requires_certificate: config.has_https()
-                && config.of_listener(HTTP_LISTENER).tls(true).requires_certificate(),
+                && config.of_listener(HTTP_LISTENER).tls_with_login().requires_certificate(),
         });
         Access { ports, authorizer, monitoring }
     }
 
-    /// The ways in which this lets in more clients than `earlier` did, a phrase each.
+    /// A phrase for each way in which this configuration lets in more clients than `earlier` did.
     pub fn weaker_than(&self, earlier: &Access) -> Vec<String> {
-        let mut found = self.weaker_ports(earlier);
+        let mut phrases = self.weaker_ports(earlier);
+
         match (&earlier.authorizer, &self.authorizer) {
             (Some(_), None) => {
-                found.push("ACLs were enforced, and authorizer.class.name is not set".to_owned());
+                phrases.push("ACLs were enforced, and authorizer.class.name is not set".to_owned());
             }
             (Some(before), Some(now)) => {
                 if now.allows_without_acl && !before.allows_without_acl {
-                    found.push("allow.everyone.if.no.acl.found was false".to_owned());
+                    phrases.push("allow.everyone.if.no.acl.found was false".to_owned());
                 }
-                let added = now.super_users.difference(&before.super_users);
-                found.extend(added.map(|user| format!("{user} was not among the super.users")));
+                for user in now.super_users.difference(&before.super_users) {
+                    phrases.push(format!("{user} was not among the super.users"));
+                }
             }
             (None, _) => {}
         }
-        if let Some((before, now)) = earlier.monitoring.zip(self.monitoring) {
-            let changes = [
-                (before.has_tls && !now.has_tls, "had TLS"),
-                (before.has_token && !now.has_token, "had a token"),
-                (
-                    before.requires_certificate && !now.requires_certificate,
-                    "required client certificates",
-                ),
-                (!before.is_public && now.is_public && !now.has_token, "was not public"),
-            ];
-            let changes = changes.into_iter().filter(|(is_weaker, _)| *is_weaker);
-            found.extend(changes.map(|(_, what)| format!("the HTTP port {what}")));
+
+        if let Some(before) = earlier.monitoring
+            && let Some(now) = self.monitoring
+        {
+            if before.has_tls && !now.has_tls {
+                phrases.push("the HTTP port had TLS".to_owned());
+            }
+            if before.has_token && !now.has_token {
+                phrases.push("the HTTP port had a token".to_owned());
+            }
+            if before.requires_certificate && !now.requires_certificate {
+                phrases.push("the HTTP port required client certificates".to_owned());
+            }
+            if !before.is_public && now.is_public && !now.has_token {
+                phrases.push("the HTTP port was not public".to_owned());
+            }
         }
-        found
+        phrases
     }
 
-    /// Whether it has any protection that a start with the defaults would lack.
+    /// Whether this configuration has any protection that a start with the defaults would lack.
     pub fn is_protected(&self) -> bool {
-        !Access::of(&ServerConfig::defaults(), false).weaker_than(self).is_empty()
+        let has_http_token = false;
+        let default_access = Access::of(&ServerConfig::defaults(), has_http_token);
+        !default_access.weaker_than(self).is_empty()
     }
 
     fn weaker_ports(&self, earlier: &Access) -> Vec<String> {
-        let weakened = self.ports.iter().filter_map(|port| {
-            let before = earlier.counterparts(port);
-            if before.iter().any(|old_port| port.is_as_safe(old_port)) {
-                return None;
+        let mut phrases = Vec::new();
+        for port in &self.ports {
+            let counterparts = earlier.counterparts(port);
+            let is_as_safe = counterparts.iter().any(|counterpart| port.is_as_safe(counterpart));
+            if !is_as_safe && let Some(counterpart) = counterparts.first() {
+                phrases.push(port.describe_change(counterpart));
             }
-            Some(port.contrast(before.first()?))
-        });
-        let found: Vec<_> = weakened.collect();
-        // An open port beside a protected one does not excuse dropping the protected one.
-        let is_dropped = |old_port: &&Port| {
-            (old_port.has_tls && !self.ports.iter().any(|port| port.has_tls))
-                || (0 < old_port.proofs() && self.ports.iter().all(|port| port.proofs() == 0))
-        };
-        match (earlier.ports.iter().find(is_dropped), self.ports.first()) {
-            (Some(before), Some(port)) if found.is_empty() => vec![port.contrast(before)],
-            _ => found,
         }
+        if !phrases.is_empty() {
+            return phrases;
+        }
+
+        // An open port beside a protected one does not excuse dropping the protected one.
+        let has_tls = self.ports.iter().any(|port| port.has_tls);
+        let has_authentication = self.ports.iter().any(|port| port.proofs() > 0);
+        let dropped_port = earlier
+            .ports
+            .iter()
+            .find(|port| (port.has_tls && !has_tls) || (port.proofs() > 0 && !has_authentication));
+        if let Some(dropped_port) = dropped_port
+            && let Some(first_port) = self.ports.first()
+        {
+            phrases.push(first_port.describe_change(dropped_port));
+        }
+        phrases
     }
 
-    /// The ports that `port` has to match one of: its namesake, or else those that the same hosts
-    /// could reach.
+    /// The ports that `port` is compared with. It has to be as safe as one of them.
+    ///
+    /// The choice is narrowed to the ports that the same hosts could reach, and then to the port of
+    /// the same name. A step that would leave no port is skipped.
     fn counterparts(&self, port: &Port) -> Vec<&Port> {
-        let narrow = |ports: &mut Vec<&Port>, is_closer: &dyn Fn(&Port) -> bool| {
-            if ports.iter().any(|candidate| is_closer(candidate)) {
-                ports.retain(|candidate| is_closer(candidate));
-            }
-        };
-        let mut ports: Vec<_> = self.ports.iter().collect();
-        narrow(&mut ports, &|candidate| port.is_loopback || !candidate.is_loopback);
-        narrow(&mut ports, &|candidate| candidate.name == port.name);
-        ports
+        let mut candidates: Vec<&Port> = self.ports.iter().collect();
+        if !port.is_loopback && candidates.iter().any(|candidate| !candidate.is_loopback) {
+            candidates.retain(|candidate| !candidate.is_loopback);
+        }
+        if candidates.iter().any(|candidate| candidate.name == port.name) {
+            candidates.retain(|candidate| candidate.name == port.name);
+        }
+        candidates
     }
 }
 
@@ -166,7 +189,7 @@ impl Port {
         }
     }
 
-    /// In how many ways a client has to prove who it is.
+    /// The number of ways in which a client has to prove its identity.
     fn proofs(&self) -> u8 {
         u8::from(self.has_sasl) + u8::from(self.requires_certificate)
     }
@@ -175,7 +198,7 @@ impl Port {
         (self.has_tls || !other.has_tls) && other.proofs() <= self.proofs()
     }
 
-    fn contrast(&self, before: &Port) -> String {
+    fn describe_change(&self, before: &Port) -> String {
         let had = before.protection();
         let has = self.protection();
         format!("{} had {had}, and {} has {has}", before.name, self.name)
@@ -194,7 +217,7 @@ impl Port {
 }
 
 /// Whether only this host can reach the address, as far as that shows without resolving a name.
-pub(super) fn is_loopback(HostPort { host, .. }: &HostPort) -> bool {
-    host.eq_ignore_ascii_case("localhost")
-        || host.parse().is_ok_and(|address: IpAddr| address.to_canonical().is_loopback())
+pub(super) fn is_loopback(address: &HostPort) -> bool {
+    address.host.eq_ignore_ascii_case("localhost")
+        || address.host.parse::<IpAddr>().is_ok_and(|ip| ip.to_canonical().is_loopback())
 }

@@ -12,18 +12,19 @@ const TOKENS: &str = "listeners=SASL_SSL://localhost:1\nsasl.enabled.mechanisms=
                       sasl.oauthbearer.jwks.endpoint.url=https://localhost/keys";
 const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
-/// `variables` are `NAME=VALUE` or `--kafka-env`, apart by blanks; `~` is a byte that is no UTF-8.
+/// Reviews a file with an environment. `variables` has words of the form `NAME=VALUE` or
+/// `--kafka-env`, separated by blanks. In a value, `~` stands for a byte that is no UTF-8.
 fn review(file: &str, variables: &str) -> Review {
     let mut saved = tempfile::NamedTempFile::new().expect("a file");
     saved.write_all(file.as_bytes()).expect("written");
-    let value =
-        |text: &str| text.bytes().map(|byte| if byte == b'~' { 0xff } else { byte }).collect();
-    let pairs = variables.split_whitespace().filter_map(|variable| variable.split_once('='));
+    let os_string = |value: &str| {
+        let bytes = value.bytes().map(|byte| if byte == b'~' { 0xff } else { byte });
+        OsString::from_vec(bytes.collect())
+    };
+    let pairs = variables.split_whitespace().filter_map(|word| word.split_once('='));
     ServerConfig::review(&Sources {
         file: Some(saved.path().to_owned()),
-        environment: pairs
-            .map(|(name, text)| (name.to_owned(), OsString::from_vec(value(text))))
-            .collect(),
+        environment: pairs.map(|(name, value)| (name.to_owned(), os_string(value))).collect(),
         reads_kafka_variables: variables.contains("--kafka-env"),
         ..Sources::default()
     })
@@ -37,17 +38,17 @@ fn refused(file: &str, variables: &str, cause: &str) {
 
 #[track_caller]
 fn accepted(file: &str, variables: &str) -> ServerConfig {
-    review(file, variables)
-        .accepted()
-        .unwrap_or_else(|error| panic!("{file} {variables}: {error}"))
-        .0
+    match review(file, variables).accepted() {
+        Ok((config, _)) => config,
+        Err(error) => panic!("{file} {variables}: {error}"),
+    }
 }
 
 #[test]
 fn a_listener_keeps_its_variables_whatever_it_is_called() {
     let names = ["TCP", "tcp", "HOME", "OPTS", "JMX", "LOG4J", "SERVICE_PORT", "A_PORT_1_TCP"];
     for (start, name) in
-        ["KAFKA", "KAFKA_CFG", "URINGLOG"].iter().flat_map(|a| names.map(|b| (a, b)))
+        ["KAFKA", "KAFKA_CFG", "URINGLOG"].iter().flat_map(|start| names.map(|name| (start, name)))
     {
         let escaped = name.to_uppercase().replace('_', "__");
         let config = accepted(

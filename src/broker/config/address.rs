@@ -1,41 +1,41 @@
 //! Addresses as they are written in settings and options.
 
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv6Addr};
 use std::str::FromStr;
 
-/// The address of a server if none is given.
+/// The address of a server for which none is given.
 pub const ADDRESS_DEFAULT: &str = "127.0.0.1:9092";
 
-/// The reason why a text is not an address.
+/// A host name or an IP address, and a port.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct HostPort {
+    /// The name or the IP address. An IPv6 address has no brackets here.
+    pub host: String,
+    /// The TCP port.
+    pub port: u16,
+}
+
+/// A text that is no address.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum AddressError {
-    /// This text has no colon, or no valid host before it.
+    /// This text has no colon, or no valid host before the colon.
     #[error("{0:?} is not HOST:PORT")]
     Malformed(String),
-    /// The text has the form `:PORT`.
+    /// This text after the colon is no port.
+    #[error("{0:?} is no port from 0 to 65535")]
+    InvalidPort(String),
+    /// The text is `:PORT`. Programs disagree about which host that means.
     #[error(
         "{text:?} is not HOST:PORT; write {port} for this host only, or put a host before the \
          colon (0.0.0.0 listens on every interface)"
     )]
-    EmptyHost {
+    MissingHost {
         /// The whole text.
         text: String,
         /// The part after the colon.
         port: String,
     },
-    /// This part after the colon is not a port.
-    #[error("{0:?} is no port from 0 to 65535")]
-    Port(String),
-}
-
-/// A host, by name or number, and a port.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct HostPort {
-    /// Name or number; an IPv6 number without its brackets.
-    pub host: String,
-    /// Port.
-    pub port: u16,
 }
 
 impl HostPort {
@@ -45,20 +45,18 @@ impl HostPort {
     /// If the text is neither.
     pub fn or_port(text: &str) -> Result<HostPort, AddressError> {
         let is_number = |text: &str| text.parse::<u64>().is_ok();
-        match text.strip_prefix(':') {
-            // Programs disagree about this form, and a wrong guess would expose the port.
-            Some(port) if is_number(port) => {
-                Err(AddressError::EmptyHost { text: text.to_owned(), port: port.to_owned() })
-            }
-            _ if is_number(text) => format!("127.0.0.1:{text}").parse(),
-            _ => text.parse(),
+        // A wrong guess at the meaning of `:PORT` would expose the port.
+        if let Some(port) = text.strip_prefix(':')
+            && is_number(port)
+        {
+            return Err(AddressError::MissingHost { text: text.to_owned(), port: port.to_owned() });
         }
+        if is_number(text) { format!("127.0.0.1:{text}").parse() } else { text.parse() }
     }
 
-    /// Whether it means every address of this host.
+    /// Whether the address stands for every interface of this host.
     pub fn is_wildcard(&self) -> bool {
-        let address: IpAddr = self.host.parse().unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
-        address.is_unspecified()
+        self.host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified())
     }
 }
 
@@ -76,43 +74,49 @@ impl FromStr for HostPort {
     type Err = AddressError;
 
     fn from_str(text: &str) -> Result<HostPort, AddressError> {
-        let wrong = || AddressError::Malformed(text.to_owned());
-        let (host, port) = text.rsplit_once(':').ok_or_else(wrong)?;
-        let bracketed = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
-        let host = bracketed.unwrap_or(host);
-        let is_host = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
-        let is_valid = match bracketed {
-            Some(host) => host.parse::<std::net::Ipv6Addr>().is_ok(),
-            None => !host.is_empty() && host.bytes().all(is_host),
+        let malformed = || AddressError::Malformed(text.to_owned());
+        let (host, port) = text.rsplit_once(':').ok_or_else(malformed)?;
+
+        let in_brackets = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+        let is_name_byte = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
+        let is_valid_host = match in_brackets {
+            Some(ipv6) => ipv6.parse::<Ipv6Addr>().is_ok(),
+            None => !host.is_empty() && host.bytes().all(is_name_byte),
         };
-        if !is_valid {
-            return Err(wrong());
+        if !is_valid_host {
+            return Err(malformed());
         }
-        let port = port.parse().map_err(|_| AddressError::Port(port.to_owned()))?;
-        Ok(HostPort { host: host.to_owned(), port })
+
+        let port = port.parse().map_err(|_| AddressError::InvalidPort(port.to_owned()))?;
+        Ok(HostPort { host: in_brackets.unwrap_or(host).to_owned(), port })
     }
 }
 
-/// The reason why no client can connect to `host`, if there is one. The name is not resolved,
-/// because clients may know names that this machine doesn't.
+/// The reason why no client can connect to this host, if there is one. A name is not resolved,
+/// because clients may know names that this host doesn't.
 pub(super) fn unusable(host: &str) -> Option<&'static str> {
-    let number = host.split_once('%').map_or(host, |(number, _zone)| number);
-    let is_label = |label: &str| {
-        let is_legal = |letter: char| letter.is_ascii_alphanumeric() || "-_".contains(letter);
-        (1..=63).contains(&label.len()) && label.chars().all(is_legal)
-    };
-    let labels = || host.strip_suffix('.').unwrap_or(host).split('.');
-    // A container's name may be all digits; with dots, or as zero, it is meant as an address.
-    let is_number = labels().all(|label| label.bytes().all(|byte| byte.is_ascii_digit()))
-        && (host.contains('.') || host.bytes().all(|byte| byte == b'0'));
-    match number.parse::<IpAddr>().map(|address| address.to_canonical()) {
+    let without_zone = host.split_once('%').map_or(host, |(address, _zone)| address);
+    match without_zone.parse::<IpAddr>().map(|address| address.to_canonical()) {
         Ok(address) if address.is_unspecified() => Some("every interface"),
         Ok(address) if address.is_multicast() => Some("a multicast address"),
         Ok(IpAddr::V4(address)) if address.is_broadcast() => Some("the broadcast address"),
         Ok(_) => None,
-        Err(_) if host.len() <= 254 && labels().all(is_label) && !is_number => None,
+        Err(_) if is_host_name(host) => None,
         Err(_) => Some("neither a host's name nor an address"),
     }
+}
+
+fn is_host_name(host: &str) -> bool {
+    let labels = || host.strip_suffix('.').unwrap_or(host).split('.');
+    let is_valid_label = |label: &str| {
+        let is_legal = |letter: char| letter.is_ascii_alphanumeric() || "-_".contains(letter);
+        (1..=63).contains(&label.len()) && label.chars().all(is_legal)
+    };
+    // A container's name may be all digits. Digits with dots, or only zeros, are a faulty address.
+    let is_numeric = labels().all(|label| label.bytes().all(|byte| byte.is_ascii_digit()));
+    let is_zero = host.bytes().all(|byte| byte == b'0');
+    let is_meant_as_address = is_numeric && (host.contains('.') || is_zero);
+    host.len() <= 254 && labels().all(is_valid_label) && !is_meant_as_address
 }
 
 #[cfg(test)]

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use super::{ServerConfig, Values};
+use super::{ServerConfig, SettingFault, Values};
 use crate::format::acl::EVERYONE;
 
 const CLASS_NAME: &str = "authorizer.class.name";
 const SUPER_USERS: &str = "super.users";
 const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
 
-/// The settings that the authorizer applies in addition to the ACLs.
+/// The settings that the authorizer applies beside the ACLs.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct AuthorizerConfig {
     /// `super.users`.
@@ -19,79 +19,96 @@ pub struct AuthorizerConfig {
 }
 
 impl AuthorizerConfig {
-    /// The one authorizer that there is, by Kafka's name.
+    /// Kafka's name for the only authorizer that this server has.
     pub const CLASS: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
     pub(super) fn from_values(values: &Values<'_>) -> Option<AuthorizerConfig> {
-        (!values.text(CLASS_NAME).is_empty()).then(|| AuthorizerConfig {
+        if values.text(CLASS_NAME).is_empty() {
+            return None;
+        }
+        Some(AuthorizerConfig {
             super_users: super_users(values).map(str::to_owned).collect(),
-            allows_without_acl: values.text(ALLOW_EVERYONE) == "true",
+            allows_without_acl: values.flag(ALLOW_EVERYONE),
         })
     }
 }
 
-/// Settings that would leave the server open, or its administrator locked out, with the reason.
-pub(super) fn contradictions(values: &Values<'_>) -> Vec<(&'static str, String)> {
+/// The faults of settings that would leave the server open, or lock its administrator out.
+pub(super) fn contradictions(values: &Values<'_>) -> Vec<SettingFault> {
     let class = AuthorizerConfig::CLASS;
+    let refusal = |name: &str, why: &str| SettingFault {
+        name: name.to_owned(),
+        text: format!("{name} is refused: {why}"),
+    };
+
     let mut faults = Vec::new();
     match values.text(CLASS_NAME) {
         "" => {
             let why = format!("without {CLASS_NAME}={class} every client may do anything");
-            let denies =
-                values.0.get(ALLOW_EVERYONE).is_some_and(|setting| setting.text == "false");
-            if denies {
-                faults.push((ALLOW_EVERYONE, why.clone()));
+            if values.given(ALLOW_EVERYONE).is_some_and(|value| value.text == "false") {
+                faults.push(refusal(ALLOW_EVERYONE, &why));
             }
             if super_users(values).next().is_some() {
-                faults.push((SUPER_USERS, why));
+                faults.push(refusal(SUPER_USERS, &why));
             }
         }
         AuthorizerConfig::CLASS => {
-            let fault = |user| Some((SUPER_USERS, format!("{user:?} {}", slip(user)?)));
-            let is_copied =
-                values.0.get(SUPER_USERS).is_some_and(|setting| setting.origin.is_kafka_variable());
-            if !is_copied {
-                faults.extend(super_users(values).find_map(fault));
+            let is_from_kafka_variable =
+                values.given(SUPER_USERS).is_some_and(|value| value.origin.is_kafka_variable());
+            if !is_from_kafka_variable && let Some(mistake) = first_super_user_mistake(values) {
+                faults.push(refusal(SUPER_USERS, &mistake));
             }
         }
-        _ => faults.push((CLASS_NAME, format!("Java plugins can't be loaded; use {class}"))),
+        _ => {
+            let why = format!("Java plugins can't be loaded; use {class}");
+            faults.push(refusal(CLASS_NAME, &why));
+        }
     }
-    faults.into_iter().map(|(name, why)| (name, format!("{name} is refused: {why}"))).collect()
+    faults
 }
 
-/// A warning about a super user that probably matches no client.
-///
-/// keytool and OpenSSL print a subject with blanks that its principal lacks. Such a name is not
-/// refused, because a SASL user may have any name. A malformed principal in one of Kafka's
-/// variables also gets only this warning, since Kafka starts with it.
-pub(super) fn doubt(config: &ServerConfig) -> Option<String> {
-    let is_spaced = |user: &&str| {
-        user.starts_with("User: ")
-            || user.contains(" = ")
-            || (user.contains('=') && user.replace(r"\,", "").contains(", "))
-    };
+/// A warning about a super user that will probably match no client.
+pub(super) fn super_user_warning(config: &ServerConfig) -> Option<String> {
     let values = Values(&config.given);
     let origin = &config.given.get(SUPER_USERS)?.origin;
-    let slipped = super_users(&values).find_map(|user| Some((user, slip(user)?)));
+    // A mistake in one of Kafka's variables is only a warning, because Kafka starts with it.
     if origin.is_kafka_variable()
-        && let Some((user, why)) = slipped
+        && let Some(mistake) = first_super_user_mistake(&values)
     {
-        return Some(format!("{origin}: {SUPER_USERS}: {user:?} {why}"));
+        return Some(format!("{origin}: {SUPER_USERS}: {mistake}"));
     }
-    let user = super_users(&values).find(is_spaced)?;
+
+    // Blanks are not refused, because a SASL user may have any name.
+    let user = super_users(&values).find(|user| has_stray_blanks(user))?;
     Some(format!(
         "{origin}: {SUPER_USERS}: {user:?} will hardly match: blanks count, and a certificate's \
          principal is written User:CN=a,OU=b"
     ))
 }
 
-fn super_users<'a>(values: &Values<'a>) -> impl Iterator<Item = &'a str> {
-    let all = values.optional(SUPER_USERS).unwrap_or_default().split(';');
-    all.map(str::trim).filter(|user| !user.is_empty())
+/// Whether a principal has the blanks with which keytool and OpenSSL print a certificate's subject.
+fn has_stray_blanks(user: &str) -> bool {
+    let has_blank_after_comma = user.replace(r"\,", "").contains(", ");
+    user.starts_with("User: ")
+        || user.contains(" = ")
+        || (user.contains('=') && has_blank_after_comma)
 }
 
-/// The reason why no client could ever match this super user, if there is one.
-fn slip(user: &str) -> Option<&'static str> {
+fn super_users<'a>(values: &Values<'a>) -> impl Iterator<Item = &'a str> {
+    let users = values.optional(SUPER_USERS).unwrap_or_default().split(';');
+    users.map(str::trim).filter(|user| !user.is_empty())
+}
+
+/// Describes the first super user that no client could ever be.
+fn first_super_user_mistake(values: &Values<'_>) -> Option<String> {
+    super_users(values).find_map(|user| {
+        let why = principal_mistake(user)?;
+        Some(format!("{user:?} {why}"))
+    })
+}
+
+/// The reason why no client could ever be this super user.
+fn principal_mistake(user: &str) -> Option<&'static str> {
     if !user.starts_with("User:") {
         Some("is nobody's principal; write User:NAME")
     } else if user.contains(",User:") || user.contains(" User:") {

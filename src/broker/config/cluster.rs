@@ -1,9 +1,9 @@
-//! What a broker in an Apache Kafka cluster is configured with.
+//! The checked settings of a broker in an Apache Kafka cluster.
 
-use std::net::IpAddr;
 use std::str::FromStr;
 
-use super::address::{self, HostPort};
+use super::access::is_loopback;
+use super::address::{self, AddressError, HostPort};
 use super::cluster_security::{self, ClientSettings};
 use super::cluster_settings::{
     BOOTSTRAP, CORDONED, FOLLOWER_RATE, IGNORE_ACLS, JOIN, LEADER_RATE, RACK, ROLES, SELECTOR,
@@ -14,10 +14,10 @@ use super::value::items;
 use super::{ConfigFault, ServerConfig, listeners};
 use crate::units::{BrokerId, ByteCount};
 
-/// Longest `broker.rack`. Every Metadata response of the cluster repeats it.
+/// The limit on the length of `broker.rack`, which every Metadata response of the cluster repeats.
 const RACK_BYTES_MAX: usize = 255;
 
-/// Needs a standalone server.
+/// A setting that only a standalone server can obey.
 const FIRST_USER: &str = "uringlog.first.user";
 
 /// The classes that Kafka itself has for `replica.selector.class`.
@@ -31,7 +31,7 @@ pub struct ClusterConfig {
     pub controllers: Vec<HostPort>,
     /// The controllers' node ids, as far as the settings name them.
     pub voters: Vec<BrokerId>,
-    /// The addresses at which the settings say that this broker reaches certain controllers.
+    /// The addresses of the controllers that the settings name together with their ids.
     pub voter_addresses: Vec<(BrokerId, HostPort)>,
     /// The first of `controller.listener.names`, in upper case.
     pub controller_listener: String,
@@ -49,7 +49,8 @@ pub struct ClusterConfig {
     pub session_timeout_ms: u64,
     /// `initial.broker.registration.timeout.ms`.
     pub registration_timeout_ms: u64,
-    /// The time that a stop waits for the controller; `None` without `controlled.shutdown.enable`.
+    /// The time that a shutdown waits for the controller; `None` without
+    /// `controlled.shutdown.enable`.
     pub controlled_shutdown_ms: Option<u64>,
     /// `controller.quorum.*`.
     pub quorum: QuorumConfig,
@@ -86,7 +87,7 @@ pub struct QuorumConfig {
     pub snapshot_bytes_max: i32,
 }
 
-/// The settings for fetching replicas from their leaders.
+/// The settings for a follower's fetches.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ReplicaFetchConfig {
     /// `replica.fetch.wait.max.ms`.
@@ -103,7 +104,7 @@ pub struct ReplicaFetchConfig {
     pub socket_timeout_ms: u64,
 }
 
-/// The shape of topics that are created without a client's CreateTopics.
+/// The partition and replica counts of topics that are created without a client's CreateTopics.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct NewTopicsConfig {
     /// `num.partitions`; `None` leaves it to the controller.
@@ -128,43 +129,62 @@ struct Controller {
     address: HostPort,
 }
 
+/// A faulty entry in a list of controllers.
+#[derive(Debug, thiserror::Error)]
+enum ControllerError {
+    #[error("{id:?} in {entry:?} is no node id")]
+    InvalidId { id: String, entry: String },
+    #[error(
+        "write {entry:?} as HOST:PORT; the controllers' protocol comes from \
+         listener.security.protocol.map"
+    )]
+    HasScheme { entry: String },
+    #[error("{0}; name the controllers' own listeners, as in c1:9093,c2:9093")]
+    InvalidAddress(#[from] AddressError),
+    #[error("{address} is {why}; write where a controller is reached")]
+    Unreachable { address: HostPort, why: &'static str },
+}
+
 impl ClusterConfig {
     /// The setting that lets a broker without an authorizer join a cluster that has ACLs.
     pub const IGNORE_ACLS: &str = IGNORE_ACLS;
 
-    /// The setting that limits the copies of committed batches that followers have cut.
+    /// The setting that limits the copies of committed batches that followers have truncated.
     pub const TRUNCATED_BYTES_MAX: &str = TRUNCATED_BYTES_MAX;
 
-    /// `config` has its listeners already.
+    /// Reads and checks the cluster's settings. The listeners of `config` must be set already.
     pub(super) fn read(
         written: &[Given],
         config: &ServerConfig,
     ) -> Result<ClusterConfig, Vec<ConfigFault>> {
         let mut faults = contradictions(config);
-        let controller_listener = listeners::of_controllers(written);
-        let controllers = controllers(config).map_err(|fault| faults.push(fault));
+        let controllers = controllers(config);
         let to_controllers = cluster_security::to_controllers(written, config);
-        let to_controllers = to_controllers.map_err(|fault| faults.push(fault));
-        let to_leaders = cluster_security::to_leaders(config).map_err(|fault| faults.push(fault));
-        let (Ok(controllers), Ok(to_controllers), Ok((inter_broker_listener, to_leaders)), []) =
-            (controllers, to_controllers, to_leaders, faults.as_slice())
-        else {
+        let to_leaders = cluster_security::to_leaders(config);
+        faults.extend(controllers.as_ref().err().cloned());
+        faults.extend(to_controllers.as_ref().err().cloned());
+        faults.extend(to_leaders.as_ref().err().cloned());
+        let Ok(controllers) = controllers else { return Err(faults) };
+        let Ok(to_controllers) = to_controllers else { return Err(faults) };
+        let Ok(to_leaders) = to_leaders else { return Err(faults) };
+        if !faults.is_empty() {
             return Err(faults);
-        };
-        let is_controlled: bool = config.parsed("controlled.shutdown.enable");
+        }
+
+        let has_controlled_shutdown: bool = config.parsed("controlled.shutdown.enable");
         Ok(ClusterConfig {
             voters: controllers.iter().filter_map(|controller| controller.id).collect(),
             voter_addresses: voter_addresses(config),
             controllers: controllers.into_iter().map(|controller| controller.address).collect(),
-            controller_listener,
-            inter_broker_listener,
+            controller_listener: listeners::controller_listener(written),
+            inter_broker_listener: to_leaders.listener().to_owned(),
             to_controllers,
             to_leaders,
             rack: config.non_empty(RACK).map(str::to_owned),
             heartbeat_interval_ms: config.parsed("broker.heartbeat.interval.ms"),
             session_timeout_ms: config.parsed("broker.session.timeout.ms"),
             registration_timeout_ms: config.parsed("initial.broker.registration.timeout.ms"),
-            controlled_shutdown_ms: is_controlled
+            controlled_shutdown_ms: has_controlled_shutdown
                 .then(|| config.parsed("uringlog.controlled.shutdown.timeout.ms")),
             quorum: QuorumConfig::read(config),
             fetch: ReplicaFetchConfig::read(config),
@@ -221,49 +241,53 @@ impl NewTopicsConfig {
 }
 
 impl ServerConfig {
-    /// Whether controllers are to place no new replicas here by themselves. With one data directory
-    /// any entry of `cordoned.log.dirs` means that one. May change at run time.
+    /// Whether the controllers must not choose this broker for new replicas. The broker has one
+    /// data directory, so any entry of `cordoned.log.dirs` means that one. This may change at run
+    /// time.
     pub fn is_cordoned(&self) -> bool {
         self.non_empty(CORDONED).is_some()
     }
 
-    /// Bytes per second that throttled replicas may be fetched with. May change at run time.
+    /// The limit on fetching throttled replicas, in bytes per second. It may change at run time.
     pub fn follower_throttle(&self) -> Option<u64> {
         self.rate(FOLLOWER_RATE)
     }
 
-    /// Bytes per second that they may be sent with. May change at run time.
+    /// The limit on sending throttled replicas, in bytes per second. It may change at run time.
     pub fn leader_throttle(&self) -> Option<u64> {
         self.rate(LEADER_RATE)
     }
 
     fn rate(&self, name: &str) -> Option<u64> {
         let rate: i64 = self.value(name)?.parse().ok()?;
-        if rate == i64::MAX { None } else { u64::try_from(rate).ok() }
+        let is_unlimited = rate == i64::MAX;
+        if is_unlimited { None } else { u64::try_from(rate).ok() }
     }
 
-    /// A warning for each listener that tells clients a loopback address in a cluster that seems to
-    /// span hosts. No refusal: a controller's name may stand for this host.
+    /// A warning for each listener that advertises a loopback address in a cluster that seems to
+    /// span hosts. This is no fault, because a controller's name may stand for this host.
     pub(super) fn loopback_warnings(&self) -> Vec<String> {
-        let mut controllers = self.cluster.iter().flat_map(|cluster| &cluster.controllers);
-        let Some(remote) = controllers.find(|controller| !is_loopback(controller)) else {
+        let Some(cluster) = &self.cluster else { return Vec::new() };
+        let Some(remote) = cluster.controllers.iter().find(|address| !is_loopback(address)) else {
             return Vec::new();
         };
-        let told = self
-            .listeners
-            .iter()
-            .map(|listener| listener.advertised.as_ref().unwrap_or(&listener.address));
-        let warning = |address: &HostPort| {
-            format!(
-                "the cluster at {remote} will send clients to {address}, which other hosts can't \
-                 reach; give this host's address with --listen HOST:PORT or --advertise"
-            )
-        };
-        told.filter(|advertised| is_loopback(advertised)).map(warning).collect()
+
+        let mut warnings = Vec::new();
+        for listener in &self.listeners {
+            let address = listener.advertised.as_ref().unwrap_or(&listener.address);
+            if is_loopback(address) {
+                warnings.push(format!(
+                    "the cluster at {remote} will send clients to {address}, which other hosts \
+                     can't reach; give this host's address with --listen HOST:PORT or --advertise"
+                ));
+            }
+        }
+        warnings
     }
 
+    /// The value in force for a setting; `None` if it is unset or empty.
     pub(super) fn non_empty(&self, name: &str) -> Option<&str> {
-        self.value(name).filter(|text| !text.is_empty())
+        self.value(name).filter(|value| !value.is_empty())
     }
 
     fn if_given<T: FromStr>(&self, name: &str) -> Option<T> {
@@ -271,13 +295,14 @@ impl ServerConfig {
     }
 
     fn parsed<T: FromStr>(&self, name: &str) -> T {
-        let parsed = self.value(name).and_then(|text| text.parse().ok());
+        let parsed = self.value(name).and_then(|value| value.parse().ok());
         parsed.expect("the setting has a default, and the value was checked against its range")
     }
 }
 
-/// The setting that makes this server join, where faults of absent settings are reported.
-pub(super) fn joining(config: &ServerConfig) -> &'static str {
+/// The setting that makes this server join a cluster. A missing setting has no origin, so its fault
+/// is reported at this one.
+pub(super) fn join_setting(config: &ServerConfig) -> &'static str {
     if config.given.contains_key(JOIN) { JOIN } else { ROLES }
 }
 
@@ -286,14 +311,15 @@ fn contradictions(config: &ServerConfig) -> Vec<ConfigFault> {
     if !config.given.contains_key("node.id") {
         let why = "a broker in a cluster needs an id that no other broker or controller has; give \
                    it with --node-id N (node.id)";
-        faults.push(config.fault(joining(config), why));
+        faults.push(config.fault(join_setting(config), why));
     }
     if config.non_empty(ROLES).is_some_and(|roles| roles != "broker") {
         let why = "in a cluster this server is a broker and never a controller; write broker";
         faults.push(config.fault(ROLES, why));
     }
-    let is_legible = |rack: &str| rack.len() <= RACK_BYTES_MAX && !rack.contains(char::is_control);
-    if !config.value(RACK).is_none_or(is_legible) {
+    if let Some(rack) = config.value(RACK)
+        && (rack.len() > RACK_BYTES_MAX || rack.contains(char::is_control))
+    {
         let why = format!("write at most {RACK_BYTES_MAX} bytes, without control characters");
         faults.push(config.fault(RACK, &why));
     }
@@ -304,10 +330,7 @@ fn contradictions(config: &ServerConfig) -> Vec<ConfigFault> {
         let why = format!("{wait} exceeds {timeout}, so every idle fetch would time out");
         faults.push(config.fault(given, &why));
     }
-    if config
-        .non_empty(SELECTOR)
-        .is_some_and(|selector| ![BY_RACK, LEADER_ONLY].contains(&selector))
-    {
+    if config.non_empty(SELECTOR).is_some_and(|class| class != BY_RACK && class != LEADER_ONLY) {
         let why = format!("Java plugins can't be loaded; write {BY_RACK}, or remove it");
         faults.push(config.fault(SELECTOR, &why));
     }
@@ -319,51 +342,44 @@ fn contradictions(config: &ServerConfig) -> Vec<ConfigFault> {
     faults
 }
 
+/// The controllers in the strongest setting that names any.
 fn controllers(config: &ServerConfig) -> Result<Vec<Controller>, ConfigFault> {
-    let named =
-        [JOIN, BOOTSTRAP, VOTERS].into_iter().find(|setting| config.non_empty(setting).is_some());
-    let Some(name) = named else {
+    let strongest =
+        [JOIN, BOOTSTRAP, VOTERS].into_iter().find(|name| config.non_empty(name).is_some());
+    let Some(name) = strongest else {
         let why = format!("no controller is named; write --join HOST:PORT[,...] or {BOOTSTRAP}");
-        return Err(config.fault(joining(config), &why));
+        return Err(config.fault(join_setting(config), &why));
     };
-    let entries = items(config.value(name).unwrap_or_default());
-    let all = entries.map(|entry| controller(entry, name)).collect::<Result<Vec<_>, _>>();
-    let all = all.map_err(|why| config.fault(name, &why.to_string()))?;
-    if all.iter().any(|controller| controller.id == Some(config.node_id))
-        && config.given.contains_key("node.id")
-    {
+
+    let mut controllers = Vec::new();
+    for entry in items(config.value(name).unwrap_or_default()) {
+        let controller = parse_controller(entry, name)
+            .map_err(|error| config.fault(name, &error.to_string()))?;
+        controllers.push(controller);
+    }
+
+    let is_id_taken = controllers.iter().any(|controller| controller.id == Some(config.node_id));
+    if is_id_taken && config.given.contains_key("node.id") {
         let why = format!("{} is a controller's id in {name}; choose another", config.node_id);
         return Err(config.fault("node.id", &why));
     }
-    Ok(all)
+    Ok(controllers)
 }
 
 /// As in Kafka, the voters' addresses count beside bootstrap servers too. `--join` replaces both.
 fn voter_addresses(config: &ServerConfig) -> Vec<(BrokerId, HostPort)> {
     let name = if config.non_empty(JOIN).is_some() { JOIN } else { VOTERS };
-    let entries = items(config.value(name).unwrap_or_default());
-    let voters = entries.filter_map(|entry| controller(entry, name).ok());
-    voters.filter_map(|voter| Some((voter.id?, voter.address))).collect()
+    let mut addresses = Vec::new();
+    for entry in items(config.value(name).unwrap_or_default()) {
+        if let Ok(Controller { id: Some(id), address }) = parse_controller(entry, name) {
+            addresses.push((id, address));
+        }
+    }
+    addresses
 }
 
-/// The reason why an entry in a list of controllers is invalid.
-#[derive(Debug, thiserror::Error)]
-enum ControllerEntryError {
-    #[error("{id:?} in {entry:?} is no node id")]
-    Id { id: String, entry: String },
-    #[error(
-        "write {entry:?} as HOST:PORT; the controllers' protocol comes from \
-         listener.security.protocol.map"
-    )]
-    Scheme { entry: String },
-    #[error("{0}; name the controllers' own listeners, as in c1:9093,c2:9093")]
-    Address(address::AddressError),
-    #[error("{address} is {why}; write where a controller is reached")]
-    Unusable { address: HostPort, why: &'static str },
-}
-
-/// Parses `[ID@]HOST:PORT`, an entry of the setting `name`.
-fn controller(entry: &str, name: &str) -> Result<Controller, ControllerEntryError> {
+/// Parses `[ID@]HOST:PORT`, which is an entry of the list in the named `setting`.
+fn parse_controller(entry: &str, setting: &str) -> Result<Controller, ControllerError> {
     let (id, address) = match entry.split_once('@') {
         Some((id, address)) => (Some(id), address),
         None => (None, entry),
@@ -371,29 +387,23 @@ fn controller(entry: &str, name: &str) -> Result<Controller, ControllerEntryErro
 
     let address = match address.split_once("://") {
         // Kafka ignores the scheme. Whoever writes one after --join would expect its protocol.
-        Some(_) if name == JOIN => {
-            return Err(ControllerEntryError::Scheme { entry: entry.to_owned() });
+        Some(_) if setting == JOIN => {
+            return Err(ControllerError::HasScheme { entry: entry.to_owned() });
         }
-        Some((_, address)) => address,
+        Some((_scheme, address)) => address,
         None => address,
     };
-    let address = if name == JOIN { HostPort::or_port(address) } else { address.parse() };
-    let address = address.map_err(ControllerEntryError::Address)?;
+    let address = if setting == JOIN { HostPort::or_port(address)? } else { address.parse()? };
     if let Some(why) = address::unusable(&address.host) {
-        return Err(ControllerEntryError::Unusable { address, why });
+        return Err(ControllerError::Unreachable { address, why });
     }
     if address.port == 0 {
-        return Err(ControllerEntryError::Unusable { address, why: "without a port" });
+        return Err(ControllerError::Unreachable { address, why: "without a port" });
     }
 
     let Some(id) = id else { return Ok(Controller { id: None, address }) };
     match id.parse::<i32>() {
-        Ok(number) if number >= 0 => Ok(Controller { id: Some(BrokerId(number)), address }),
-        _ => Err(ControllerEntryError::Id { id: id.to_owned(), entry: entry.to_owned() }),
+        Ok(number @ 0..) => Ok(Controller { id: Some(BrokerId(number)), address }),
+        _ => Err(ControllerError::InvalidId { id: id.to_owned(), entry: entry.to_owned() }),
     }
-}
-
-fn is_loopback(address: &HostPort) -> bool {
-    address.host.eq_ignore_ascii_case("localhost")
-        || address.host.parse().is_ok_and(|ip: IpAddr| ip.to_canonical().is_loopback())
 }

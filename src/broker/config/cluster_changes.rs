@@ -12,6 +12,7 @@ use super::dynamic::{self, ASSIGNMENT_INTERVAL, CLEANER_MEMORY, DynamicError};
 use super::value::{Kind, ValueError, items};
 use super::{listeners, prefixed, topic};
 
+/// Settings that the metadata log stores, by name.
 type Stored = BTreeMap<String, String>;
 
 /// The prefix of the names in which `cluster reassign --throttle` records a broker's earlier rates.
@@ -48,15 +49,15 @@ pub struct ClusterChange<'a> {
 
 /// The reason why Kafka refuses a value that this server's own table accepts.
 #[derive(Debug, thiserror::Error)]
-enum KafkaRefusal {
+enum KafkaValueError {
     #[error("it has white space that is not ASCII")]
-    UnicodeWhitespace,
+    NonAsciiWhiteSpace,
     #[error("an item is empty")]
     EmptyItem,
     #[error("write HOST:NUMBER, without brackets")]
-    NotAHostLimit,
+    InvalidHostLimit,
     #[error("write * or {}", .data_directory.display())]
-    ForeignDirectory { data_directory: PathBuf },
+    OtherDirectory { data_directory: PathBuf },
     #[error(transparent)]
     Value(#[from] ValueError),
 }
@@ -67,65 +68,74 @@ impl ClusterChange<'_> {
     /// # Errors
     /// The first value or combination that Kafka refuses, or that this broker could not obey.
     pub fn check(&self) -> Result<(), DynamicError> {
-        for (name, value) in self.values() {
+        for (name, value) in self.written_values() {
             self.check_value(name, value)?;
         }
+
         // Faults that are stored already may be deleted one by one.
-        if self.written.is_empty() && self.conflict(self.before()).is_some() {
+        let only_deletes = self.written.is_empty();
+        if only_deletes && self.first_conflict(self.before()).is_some() {
             return Ok(());
         }
-        match self.conflict(self.after) {
+        match self.first_conflict(self.after) {
             Some(conflict) => Err(DynamicError::Contradiction(conflict)),
             None => Ok(()),
         }
     }
 
-    /// Applies the other rules, for a change that no Apache broker has validated. Kafka's defaults
-    /// stand in for a broker's configuration, unless the change `concerns_apache` brokers.
+    /// Applies the remaining rules to a change that no Apache broker has validated.
+    ///
+    /// These rules depend on a broker's configuration file, for which Kafka's defaults stand in.
+    /// If the change `concerns_apache` brokers, whose files are unknown, such a value is refused.
     ///
     /// # Errors
     /// The first new value that Kafka refuses, or that only Kafka could judge.
     pub fn check_alone(&self, concerns_apache: bool) -> Result<(), DynamicError> {
-        let is_new = |(name, value): &(&String, &String)| self.before().get(*name) != Some(*value);
-        for (name, value) in self.values().filter(is_new) {
-            if !self.is_for_all && name.starts_with(THROTTLE_RECORD) {
+        for (name, value) in self.written_values() {
+            let is_unchanged = self.before().get(name) == Some(value);
+            let is_throttle_record = !self.is_for_all && name.starts_with(THROTTLE_RECORD);
+            if is_unchanged || is_throttle_record {
                 continue;
             }
+
             let pool = POOLS.iter().find(|(pool_name, _)| pool_name == name);
             let depends_on_file =
                 pool.is_some() || [CLEANER_MEMORY, ASSIGNMENT_INTERVAL].contains(&name.as_str());
             if self.is_foreign(name) || (concerns_apache && depends_on_file) {
-                return Err(DynamicError::Contradiction(self.unverifiable(name)));
+                return Err(DynamicError::Contradiction(self.unverifiable_message(name)));
             }
-            let Some((_, default)) = pool else { continue };
-            let old = stored_number(self.server, name).unwrap_or(*default);
-            let least = (old / 2).max(1);
-            let most = old.saturating_mul(2);
-            if !value.trim().parse().is_ok_and(|threads: i64| (least..=most).contains(&threads)) {
-                let why = format!("one change may at most halve or double the {old} threads");
-                return Err(invalid(name, value, why));
+
+            let Some((_, default_threads)) = pool else { continue };
+            let threads = stored_number(self.server, name).unwrap_or(*default_threads);
+            let allowed = (threads / 2).max(1)..=threads.saturating_mul(2);
+            if !value.trim().parse::<i64>().is_ok_and(|number| allowed.contains(&number)) {
+                let why = format!("one change may at most halve or double the {threads} threads");
+                return Err(DynamicError::invalid(name, value, why));
             }
         }
         Ok(())
     }
 
-    fn values(&self) -> impl Iterator<Item = (&String, &String)> {
+    fn written_values(&self) -> impl Iterator<Item = (&String, &String)> {
         self.written.iter().filter_map(|name| self.after.get_key_value(name))
     }
 
+    /// The stored values before the change.
     fn before(&self) -> &Stored {
-        if self.is_for_all { &self.server.layers.all } else { &self.server.layers.own }
+        let layers = &self.server.layers;
+        if self.is_for_all { &layers.all_brokers } else { &layers.this_broker }
     }
 
+    /// Whether this server has no setting of that name.
     fn is_foreign(&self, name: &str) -> bool {
         matches!(
-            dynamic::check_one(self.server, name, ""),
+            dynamic::check_setting(self.server, name, ""),
             Err(DynamicError::Unknown { .. } | DynamicError::Unsupported { .. })
         )
     }
 
-    fn unverifiable(&self, name: &str) -> String {
-        let why = match dynamic::check_one(self.server, name, "") {
+    fn unverifiable_message(&self, name: &str) -> String {
+        let why = match dynamic::check_setting(self.server, name, "") {
             Err(error @ DynamicError::Unknown { hint: Some(_), .. }) => error.to_string(),
             _ if self.is_for_all => "It needs validation by a running Apache Kafka broker".into(),
             _ => "This broker would not obey it".into(),
@@ -135,7 +145,7 @@ impl ClusterChange<'_> {
 
     fn check_value(&self, name: &str, value: &str) -> Result<(), DynamicError> {
         if let Some(fixed) =
-            [REAUTH, "advertised.listeners"].into_iter().find(|fixed_name| *fixed_name == name)
+            [REAUTH, "advertised.listeners"].into_iter().find(|fixed| *fixed == name)
         {
             return Err(DynamicError::Fixed(fixed));
         }
@@ -149,65 +159,71 @@ impl ClusterChange<'_> {
             return Ok(());
         }
         if name != CLEANER_THREADS {
-            dynamic::check_one(self.server, name, value)?;
+            dynamic::check_setting(self.server, name, value)?;
         }
-        self.check_as_kafka(name, value).map_err(|why| invalid(name, value, why.to_string()))
+        self.check_as_kafka(name, value).map_err(|error| DynamicError::invalid(name, value, error))
     }
 
-    /// Covers the values that this server's own table takes and Kafka doesn't.
-    fn check_as_kafka(&self, name: &str, value: &str) -> Result<(), KafkaRefusal> {
+    /// Refuses the values that this server's own table accepts and Kafka doesn't.
+    fn check_as_kafka(&self, name: &str, value: &str) -> Result<(), KafkaValueError> {
         let kind = self.server.setting(name).map(|setting| setting.kind);
         let is_free_text = matches!(kind, Some(Kind::Text | Kind::Password));
-        let is_unicode_space = |letter: char| letter.is_whitespace() && !letter.is_ascii();
-        if !is_free_text && value.contains(is_unicode_space) {
-            return Err(KafkaRefusal::UnicodeWhitespace);
+        let is_non_ascii_space = |letter: char| letter.is_whitespace() && !letter.is_ascii();
+        if !is_free_text && value.contains(is_non_ascii_space) {
+            return Err(KafkaValueError::NonAsciiWhiteSpace);
         }
-        let has_items = kind.is_some_and(Kind::is_list) && !value.trim().is_empty();
-        if has_items && items(value).count() != value.split(',').count() {
-            return Err(KafkaRefusal::EmptyItem);
+        let has_empty_item = value.split(',').any(|item| item.trim().is_empty());
+        if kind.is_some_and(Kind::is_list) && !value.trim().is_empty() && has_empty_item {
+            return Err(KafkaValueError::EmptyItem);
         }
 
-        match prefixed::split(name).map_or(name, |parts| parts.base) {
+        match prefixed::base_name(name) {
             CLEANER_THREADS | "max.connections" | "max.connection.creation.rate" => {
                 Kind::INT_POSITIVE.check(value)?;
             }
             "max.connections.per.ip.overrides" if !items(value).all(is_host_limit) => {
-                return Err(KafkaRefusal::NotAHostLimit);
+                return Err(KafkaValueError::InvalidHostLimit);
             }
             "ssl.keystore.type" | "ssl.truststore.type" => {
                 let types = Kind::OneOf(&["JKS", "JCEKS", "PKCS12", "PEM"]);
                 types.check(&value.to_ascii_uppercase())?;
             }
-            CORDONED => {
-                let directories = [Some(self.directory), self.server.directory.as_deref()];
-                let is_own = items(value).all(|path| directories.contains(&Some(Path::new(path))));
-                if !is_own && value.trim() != "*" {
-                    let data_directory = self.directory.to_owned();
-                    return Err(KafkaRefusal::ForeignDirectory { data_directory });
-                }
+            CORDONED if value.trim() != "*" && !self.lists_only_data_directory(value) => {
+                let data_directory = self.directory.to_owned();
+                return Err(KafkaValueError::OtherDirectory { data_directory });
             }
             _ => {}
         }
         Ok(())
     }
 
-    /// The first contradiction that these stored values add to the configuration file's. Defaults
-    /// must also hold for the brokers that lack this broker's own values.
-    fn conflict(&self, stored: &Stored) -> Option<String> {
+    fn lists_only_data_directory(&self, list: &str) -> bool {
+        let configured = self.server.directory.as_deref();
+        items(list).map(Path::new).all(|path| path == self.directory || Some(path) == configured)
+    }
+
+    /// The first contradiction that the `stored` values cause, and that the configuration file
+    /// doesn't have by itself.
+    fn first_conflict(&self, stored: &Stored) -> Option<String> {
         let layers = &self.server.layers;
-        let none = Stored::new();
-        let conflicts_with = |all: &Stored, own: &Stored| conflicts(&self.server.changed(all, own));
-        let with_stored = if self.is_for_all {
-            [conflicts_with(stored, &none), conflicts_with(stored, &layers.own)].concat()
-        } else {
-            conflicts_with(&layers.all, stored)
+        let nothing = Stored::new();
+        let conflicts_with = |all_brokers: &Stored, this_broker: &Stored| {
+            conflicts(&self.server.changed(all_brokers, this_broker))
         };
-        let of_file = conflicts_with(&none, &none);
-        with_stored.into_iter().find(|conflict| !of_file.contains(conflict))
+
+        let stored_conflicts = if self.is_for_all {
+            // The defaults must also hold for the brokers that lack this broker's own values.
+            [conflicts_with(stored, &nothing), conflicts_with(stored, &layers.this_broker)].concat()
+        } else {
+            conflicts_with(&layers.all_brokers, stored)
+        };
+        let file_conflicts = conflicts_with(&nothing, &nothing);
+        stored_conflicts.into_iter().find(|conflict| !file_conflicts.contains(conflict))
     }
 }
 
-/// Whether Kafka refuses and ignores a name among the cluster's defaults.
+/// Whether a setting can be stored only for a single broker. Among the cluster's defaults, Kafka
+/// refuses such a name, and ignores it if it is stored there anyway.
 pub(super) fn is_per_broker(name: &str) -> bool {
     const FOR_ALL: [&str; 3] =
         ["max.connections", "max.connection.creation.rate", "num.network.threads"];
@@ -221,43 +237,46 @@ pub(super) fn is_per_broker(name: &str) -> bool {
     }
 }
 
+/// A message for each contradiction in a configuration, by this server's rules and by Kafka's.
 fn conflicts(config: &ServerConfig) -> Vec<String> {
-    let mut found: Vec<_> = config.contradictions().iter().map(ToString::to_string).collect();
-    let threads = stored_number(config, CLEANER_THREADS).unwrap_or(1).max(1);
-    if stored_number(config, CLEANER_MEMORY).unwrap_or(128 << 20) / threads <= 1 << 20 {
-        found.push(format!("{CLEANER_MEMORY} must be above 1 MiB for each of {CLEANER_THREADS}"));
+    let mut messages: Vec<String> =
+        config.contradictions().iter().map(ToString::to_string).collect();
+
+    let cleaner_threads = stored_number(config, CLEANER_THREADS).unwrap_or(1).max(1);
+    let cleaner_bytes = stored_number(config, CLEANER_MEMORY).unwrap_or(128 << 20);
+    if cleaner_bytes / cleaner_threads <= 1 << 20 {
+        messages
+            .push(format!("{CLEANER_MEMORY} must be above 1 MiB for each of {CLEANER_THREADS}"));
     }
+
     for name in ["retention.ms", "retention.bytes"] {
-        let whole = topic::server_value(config, name).and_then(|text| text.parse::<i64>().ok());
-        let local = stored_number(config, &format!("log.local.{name}"));
-        if let Some((whole, local)) = whole.zip(local)
-            && 0 <= whole
-            && (local == -1 || whole < local)
-        {
-            found.push(format!("log.local.{name} ({local}) exceeds log.{name} ({whole})"));
+        let total = topic::server_value(config, name).and_then(|text| text.parse::<i64>().ok());
+        let Some(total) = total else { continue };
+        let Some(local) = stored_number(config, &format!("log.local.{name}")) else { continue };
+        // A value of -1 means no limit.
+        if total >= 0 && (local == -1 || local > total) {
+            messages.push(format!("log.local.{name} ({local}) exceeds log.{name} ({total})"));
         }
     }
+
     if config.value("max.connections.per.ip") == Some("0")
         && config.value("max.connections.per.ip.overrides") == Some("")
     {
-        found.push("max.connections.per.ip=0 needs max.connections.per.ip.overrides".to_owned());
+        messages.push("max.connections.per.ip=0 needs max.connections.per.ip.overrides".to_owned());
     }
-    found
+    messages
 }
 
 /// The number that an Apache broker in this one's place would have been given.
 fn stored_number(config: &ServerConfig, name: &str) -> Option<i64> {
-    let stored = config.layers.own.get(name).or(config.layers.all.get(name));
-    stored.or(config.given.get(name).map(|setting| &setting.text))?.trim().parse().ok()
+    let stored = config.layers.this_broker.get(name).or(config.layers.all_brokers.get(name));
+    let given = config.given.get(name).map(|value| &value.text);
+    stored.or(given)?.trim().parse().ok()
 }
 
+/// Whether an item of `max.connections.per.ip.overrides` is `HOST:NUMBER`.
 fn is_host_limit(item: &str) -> bool {
+    let Some((host, limit)) = item.rsplit_once(':') else { return false };
     let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "-%._:".contains(letter);
-    item.rsplit_once(':').is_some_and(|(host, limit)| {
-        host.trim().chars().all(is_allowed) && Kind::INT_NOT_NEGATIVE.check(limit).is_ok()
-    })
-}
-
-fn invalid(name: &str, value: &str, why: String) -> DynamicError {
-    DynamicError::Value { name: name.to_owned(), value: value.to_owned(), why }
+    host.trim().chars().all(is_allowed) && Kind::INT_NOT_NEGATIVE.check(limit).is_ok()
 }

@@ -1,7 +1,8 @@
 //! The rule that a broker's defaults never delete what the other brokers of its cluster keep.
 //!
 //! A broker's configuration file is not in the metadata log, and all replicas follow a leader that
-//! deletes. So each broker asks the others, and remembers the values that keep the most.
+//! deletes. So each broker asks the others, and remembers the values that keep the most. This
+//! knowledge is the broker's *survey*. While responses are missing, deletion by defaults is paused.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -15,13 +16,14 @@ use super::{ServerConfig, table};
 use crate::log::LogConfig;
 use crate::units::BrokerId;
 
-/// Most ids in each list of a [`RetentionSurvey`].
+/// The largest number of ids in each list of a [`RetentionSurvey`].
 const SURVEYED_BROKERS_MAX: usize = 2048;
 
 /// The topic configs whose defaults decide what compaction removes.
-const OF_COMPACTION: [&str; 2] = ["min.compaction.lag.ms", "delete.retention.ms"];
+const COMPACTION_CONFIGS: [&str; 2] = ["min.compaction.lag.ms", "delete.retention.ms"];
 
-/// A broker's knowledge of the others' retention. Brokers of this kind pass it on to each other.
+/// A broker's knowledge of the other brokers' retention. uringlog brokers pass their surveys on to
+/// each other.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
 pub struct RetentionSurvey {
     /// The values that keep more than the defaults.
@@ -44,7 +46,7 @@ pub struct RetentionSurvey {
 pub struct Inherited {
     /// The values that replace defaults.
     pub kept: Retention,
-    /// Whether defaults delete nothing, because answers are missing.
+    /// Whether defaults delete nothing, because responses are missing.
     pub is_paused: bool,
 }
 
@@ -58,7 +60,7 @@ pub struct RetentionPause {
 }
 
 impl RetentionPause {
-    /// The name under which DescribeConfigs has a broker's pause, if a request names it.
+    /// The name under which DescribeConfigs returns a broker's pause, on request only.
     pub const NAME: &str = "uringlog.retention.pause";
 
     /// The entry of DescribeConfigs; it has no value unless there is a pause.
@@ -74,7 +76,7 @@ impl RetentionPause {
 
 impl fmt::Display for RetentionPause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ids: Vec<_> = self.brokers.iter().map(BrokerId::to_string).collect();
+        let ids: Vec<String> = self.brokers.iter().map(BrokerId::to_string).collect();
         let noun = if ids.len() == 1 { "broker" } else { "brokers" };
         write!(
             f,
@@ -94,10 +96,10 @@ impl fmt::Display for RetentionPause {
 }
 
 impl RetentionSurvey {
-    /// The name under which DescribeConfigs has a broker's survey, if a request names it.
+    /// The name under which DescribeConfigs returns a broker's survey, on request only.
     pub const NAME: &str = "uringlog.retention.survey";
 
-    /// The setting that is only compared, since it deletes nothing.
+    /// A setting that brokers compare but never adopt from each other, since it deletes nothing.
     pub const MIN_ISR: &str = "min.insync.replicas";
 
     /// Stands for a survey that can't be read any more.
@@ -110,12 +112,12 @@ impl RetentionSurvey {
         retention::names().chain([Self::MIN_ISR, Self::NAME])
     }
 
-    /// Whether a broker is in one of the two lists.
+    /// Whether a broker has responded, or its response is awaited.
     pub fn has(&self, broker: BrokerId) -> bool {
         self.answered.contains(&broker.0) || self.unanswered.contains(&broker.0)
     }
 
-    /// Notes that a broker has replicas.
+    /// Notes that a broker has replicas, so that its response is awaited.
     pub fn expect(&mut self, broker: BrokerId) {
         if !self.has(broker) && self.unanswered.len() < SURVEYED_BROKERS_MAX {
             self.unanswered.insert(broker.0);
@@ -134,25 +136,27 @@ impl RetentionSurvey {
         if let Some(theirs) = theirs {
             self.kept.widen(&theirs.kept);
             self.answered.extend(&theirs.answered);
-            for id in &theirs.unanswered {
-                self.expect(BrokerId(*id));
+            for &id in &theirs.unanswered {
+                self.expect(BrokerId(id));
             }
         }
-        while SURVEYED_BROKERS_MAX <= self.answered.len() {
+
+        while self.answered.len() >= SURVEYED_BROKERS_MAX {
             self.answered.pop_first();
         }
         self.answered.insert(broker.0);
         self.unanswered.retain(|id| !self.answered.contains(id));
     }
 
-    /// The brokers other than `own` for whose responses deletion waits.
+    /// The other brokers for whose responses deletion waits.
     pub fn awaited(
         &self,
-        own: BrokerId,
+        this_broker: BrokerId,
         is_registered: impl Fn(BrokerId) -> bool,
     ) -> Vec<BrokerId> {
-        let others = self.unanswered.iter().map(|id| BrokerId(*id)).filter(|broker| *broker != own);
-        others.filter(|broker| !self.has_reference || is_registered(*broker)).collect()
+        let brokers = self.unanswered.iter().copied().map(BrokerId);
+        let others = brokers.filter(|&broker| broker != this_broker);
+        others.filter(|&broker| !self.has_reference || is_registered(broker)).collect()
     }
 
     /// The values that keep more than the defaults.
@@ -165,8 +169,11 @@ impl RetentionSurvey {
     }
 
     /// The values for a server that has left its cluster, and can't ask anybody any more.
-    pub fn kept_alone(mut self, own: BrokerId) -> Retention {
-        self.is_lost |= !self.awaited(own, |_| false).is_empty();
+    pub fn kept_alone(mut self, this_broker: BrokerId) -> Retention {
+        let is_registered = |_| false;
+        if !self.awaited(this_broker, is_registered).is_empty() {
+            self.is_lost = true;
+        }
         self.kept()
     }
 
@@ -197,37 +204,45 @@ impl ServerConfig {
 
     /// The settings that a pause concerns, because nobody has set them.
     pub fn unset_retention(&self) -> Vec<&'static str> {
-        let topic_configs = ["retention.ms", "cleanup.policy"].into_iter().chain(OF_COMPACTION);
-        let undecided = topic_configs.filter(|name| !self.decides(name));
-        let mut unset: Vec<_> = undecided.filter_map(super::server_name_of).collect();
-        if !self.is_explicit(retention::OFFSETS) {
-            unset.push(retention::OFFSETS);
+        let mut names = Vec::new();
+        for topic_config in ["retention.ms", "cleanup.policy"].into_iter().chain(COMPACTION_CONFIGS)
+        {
+            if !self.has_explicit_default(topic_config) {
+                names.extend(super::server_name_of(topic_config));
+            }
         }
-        unset
+        if !self.is_explicit(retention::OFFSETS) {
+            names.push(retention::OFFSETS);
+        }
+        names
     }
 
     /// During a pause, keeps a topic from losing records by values that nobody has set.
     pub(super) fn pause_deletion(&self, overrides: &BTreeMap<String, String>, log: &mut LogConfig) {
         let is_paused = |name: &str| {
-            self.is_deletion_paused && !overrides.contains_key(name) && !self.decides(name)
+            self.is_deletion_paused
+                && !overrides.contains_key(name)
+                && !self.has_explicit_default(name)
         };
         if is_paused("retention.ms") {
             log.retention_ms = None;
         }
-        // The others may compact by default. A topic with its own retention is meant to expire.
-        let expires =
-            ["retention.ms", "retention.bytes"].iter().any(|name| overrides.contains_key(*name));
-        if is_paused("cleanup.policy") && !expires {
+        // Other brokers may compact by default. A topic with its own retention is meant to expire.
+        let has_own_retention =
+            overrides.contains_key("retention.ms") || overrides.contains_key("retention.bytes");
+        if is_paused("cleanup.policy") && !has_own_retention {
             log.retention_ms = None;
             log.retention_bytes = None;
         }
-        // A longer `delete.retention.ms` would outlast the pause, since batches record it.
-        if log.cleanup_policy.compact && OF_COMPACTION.into_iter().any(is_paused) {
+        // Compaction stops altogether. Raising `delete.retention.ms` instead would outlast the
+        // pause, since batches record that value.
+        if log.cleanup_policy.compact && COMPACTION_CONFIGS.into_iter().any(is_paused) {
             log.compaction_lag_min_ms = u64::MAX;
         }
     }
 
-    fn decides(&self, topic_config: &str) -> bool {
+    /// Whether the operator has given a server setting that is the default of this topic config.
+    fn has_explicit_default(&self, topic_config: &str) -> bool {
         let setting = table::topic_setting(topic_config).expect("the names here are in the table");
         setting.synonyms.iter().any(|synonym| self.is_explicit(synonym.name))
     }

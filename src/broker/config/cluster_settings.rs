@@ -1,6 +1,6 @@
 //! The settings of a broker in a cluster. A standalone server ignores or refuses them.
 
-use super::server_settings::of;
+use super::server_settings::setting;
 use super::table::Setting;
 use super::value::Kind;
 
@@ -21,104 +21,114 @@ pub(super) const SELECTOR: &str = "replica.selector.class";
 pub(super) const IGNORE_ACLS: &str = "uringlog.ignore.cluster.acls";
 pub(super) const TRUNCATED_BYTES_MAX: &str = "uringlog.truncated.bytes.max";
 
-/// The protocol has 16 bits for it.
-const FACTOR: Kind = Kind::Int(1, 32_767);
+/// The range of a replication factor, for which the protocol has 16 bits.
+const REPLICATION_FACTOR: Kind = Kind::Int(1, 32_767);
 const MEBIBYTE: &str = "1048576";
 
 const fn positive(name: &'static str, default: &'static str, text: &'static str) -> Setting {
-    of(name, Kind::INT_POSITIVE, Some(default), text)
+    setting(name, Kind::INT_POSITIVE, Some(default), text)
 }
 
-const fn count(name: &'static str, default: &'static str, text: &'static str) -> Setting {
-    of(name, Kind::INT_NOT_NEGATIVE, Some(default), text)
+const fn not_negative(name: &'static str, default: &'static str, text: &'static str) -> Setting {
+    setting(name, Kind::INT_NOT_NEGATIVE, Some(default), text)
 }
 
 /// The settings, in the order of the documentation.
 pub(super) const CLUSTER: &[Setting] = &[
-    of(
+    setting(
         JOIN,
         Kind::List,
         None,
         "Controllers of the cluster to join, as HOST:PORT. This list overrides all other settings \
          that name controllers.",
     ),
-    of(
+    setting(
         ROLES,
         Kind::List,
         None,
         "Set to `broker` to join a cluster. List the controllers in \
          `controller.quorum.bootstrap.servers` or `controller.quorum.voters`.",
     ),
-    of(BOOTSTRAP, Kind::List, None, "Controller addresses, as HOST:PORT."),
-    of(
+    setting(BOOTSTRAP, Kind::List, None, "Controller addresses, as HOST:PORT."),
+    setting(
         VOTERS,
         Kind::List,
         None,
         "Controller addresses, as ID@HOST:PORT. Used if `controller.quorum.bootstrap.servers` is \
          not set.",
     ),
-    of(RACK, Kind::Text, None, "The broker's rack or availability zone."),
-    of(
+    setting(RACK, Kind::Text, None, "The broker's rack or availability zone."),
+    setting(
         INTER_BROKER_LISTENER,
         Kind::Text,
         None,
         "Listener for traffic between brokers. If there are several listeners, the default is the \
          one named PLAINTEXT.",
     ),
-    of(
+    setting(
         INTER_BROKER_PROTOCOL,
         Kind::Text,
         None,
         "Security protocol between brokers. For example, `SSL` selects the listener named SSL.",
     ),
-    of(
+    setting(
         INTER_BROKER_MECHANISM,
         Kind::Text,
         None,
         "SASL mechanism for connections to other brokers.",
     ),
-    of(CONTROLLER_MECHANISM, Kind::Text, None, "SASL mechanism for connections to controllers."),
-    of(
+    setting(
+        CONTROLLER_MECHANISM,
+        Kind::Text,
+        None,
+        "SASL mechanism for connections to controllers.",
+    ),
+    setting(
         NAME_CHECK,
         Kind::Text,
         Some("https"),
         "An empty value disables host name verification for connections to controllers and \
          brokers.",
     ),
-    of(
+    setting(
         "sasl.oauthbearer.token.endpoint.url",
         Kind::Text,
         None,
         "URL from which the broker obtains its own OAuth tokens (https, http or file).",
     ),
-    of(
+    setting(
         "sasl.oauthbearer.client.credentials.client.id",
         Kind::Text,
         None,
         "The broker's OAuth client id.",
     ),
-    of(
+    setting(
         "sasl.oauthbearer.client.credentials.client.secret",
         Kind::Password,
         None,
         "The broker's OAuth client secret.",
     ),
-    of("sasl.oauthbearer.scope", Kind::Text, None, "The OAuth scope that the broker requests."),
-    of(
+    setting(
+        "sasl.oauthbearer.scope",
+        Kind::Text,
+        None,
+        "The OAuth scope that the broker requests.",
+    ),
+    setting(
         IGNORE_ACLS,
         Kind::Boolean,
         Some("false"),
         "Lets a broker without an authorizer join a cluster that has ACLs. Any client can then \
          read all data on that broker.",
     ),
-    of(
+    setting(
         TRUNCATED_BYTES_MAX,
         Kind::LONG_NOT_NEGATIVE,
         Some("10737418240"),
         "Before a follower truncates committed records, it saves a copy. This setting limits the \
          total size of the copies. If a copy does not fit, the replica stays offline.",
     ),
-    of(
+    setting(
         CORDONED,
         Kind::List,
         None,
@@ -141,7 +151,7 @@ pub(super) const CLUSTER: &[Setting] = &[
         "60000",
         "Timeout for registering with the controller at startup.",
     ),
-    of(
+    setting(
         "controlled.shutdown.enable",
         Kind::Boolean,
         Some("true"),
@@ -162,7 +172,7 @@ pub(super) const CLUSTER: &[Setting] = &[
         "2000",
         "How long the broker waits for metadata before trying another controller.",
     ),
-    count(
+    not_negative(
         "controller.quorum.retry.backoff.ms",
         "20",
         "Delay before retrying a failed request to a controller.",
@@ -173,47 +183,51 @@ pub(super) const CLUSTER: &[Setting] = &[
         MEBIBYTE,
         "Maximum size of one fetch from a metadata snapshot.",
     ),
-    count(
+    not_negative(
         "replica.fetch.wait.max.ms",
         "500",
         "Maximum time that a follower's fetch waits for new records.",
     ),
-    count(
+    not_negative(
         "replica.fetch.min.bytes",
         "1",
         "Minimum amount of data that a follower's fetch waits for.",
     ),
-    count(
+    not_negative(
         "replica.fetch.max.bytes",
         MEBIBYTE,
         "Maximum size of a follower's fetch, per partition.",
     ),
-    count(
+    not_negative(
         "replica.fetch.response.max.bytes",
         "10485760",
         "Maximum total size of a follower's fetch.",
     ),
-    count("replica.fetch.backoff.ms", "1000", "Delay before a follower retries a failed fetch."),
+    not_negative(
+        "replica.fetch.backoff.ms",
+        "1000",
+        "Delay before a follower retries a failed fetch.",
+    ),
     positive("replica.socket.timeout.ms", "30000", "Timeout for a follower's request to a leader."),
-    of(
+    setting(
         FOLLOWER_RATE,
         Kind::LONG_NOT_NEGATIVE,
         None,
         "Maximum bytes per second fetched for throttled replicas that are out of sync.",
     ),
-    of(
+    setting(
         LEADER_RATE,
         Kind::LONG_NOT_NEGATIVE,
         None,
         "Maximum bytes per second sent to throttled replicas that are out of sync.",
     ),
-    of(
+    setting(
         "replica.lag.time.max.ms",
         Kind::LONG_POSITIVE,
         Some("30000"),
         "Time after which a lagging follower is removed from the in-sync replicas.",
     ),
-    of(
+    setting(
         SELECTOR,
         Kind::Text,
         None,
@@ -226,9 +240,9 @@ pub(super) const CLUSTER: &[Setting] = &[
         "5000",
         "How long a group coordinator waits for a write to be replicated.",
     ),
-    of(
+    setting(
         "default.replication.factor",
-        FACTOR,
+        REPLICATION_FACTOR,
         Some("1"),
         "Replication factor of automatically created topics. You can also set it on the \
          controllers instead of the brokers.",
@@ -239,16 +253,16 @@ pub(super) const CLUSTER: &[Setting] = &[
         "Default minimum number of in-sync replicas. If the cluster uses eligible leader replicas \
          (KIP-966), the cluster-wide value applies instead.",
     ),
-    of(
+    setting(
         "offsets.topic.replication.factor",
-        FACTOR,
+        REPLICATION_FACTOR,
         Some("3"),
         "Replication factor of `__consumer_offsets`. The topic is not created until this many \
          brokers are running.",
     ),
-    of(
+    setting(
         "transaction.state.log.replication.factor",
-        FACTOR,
+        REPLICATION_FACTOR,
         Some("3"),
         "Replication factor of `__transaction_state`.",
     ),
@@ -257,15 +271,15 @@ pub(super) const CLUSTER: &[Setting] = &[
         "2",
         "Minimum number of in-sync replicas for `__transaction_state`.",
     ),
-    of(
+    setting(
         "share.coordinator.state.topic.replication.factor",
-        FACTOR,
+        REPLICATION_FACTOR,
         Some("3"),
         "Replication factor of `__share_group_state`.",
     ),
-    of(
+    setting(
         "share.coordinator.state.topic.min.isr",
-        FACTOR,
+        REPLICATION_FACTOR,
         Some("2"),
         "Minimum number of in-sync replicas for `__share_group_state`.",
     ),

@@ -1,226 +1,226 @@
 //! The settings of groups and transactions.
 
-use super::server_settings::of;
+use super::server_settings::setting;
 use super::table::{ONE, SEGMENT_BYTES, Setting};
 use super::value::Kind;
 
 /// The settings of groups and transactions, in the order of the documentation.
 pub const COORDINATORS: &[Setting] = &[
-    of(
+    setting(
         "offsets.topic.num.partitions",
         Kind::Int(1, 10_000),
         Some("50"),
         "Number of partitions in `__consumer_offsets`. Do not change it once the topic exists.",
     ),
-    of(
+    setting(
         "offsets.topic.segment.bytes",
         SEGMENT_BYTES,
         Some("104857600"),
         "Segment size of `__consumer_offsets`.",
     ),
-    of(
+    setting(
         "offsets.topic.replication.factor",
         ONE,
         Some("1"),
         "Replication factor of `__consumer_offsets`.",
     ),
-    of(
+    setting(
         "offset.metadata.max.bytes",
         Kind::INT,
         Some("4096"),
         "Maximum length of a committed offset's metadata, in UTF-16 code units.",
     ),
-    of(
+    setting(
         "offsets.retention.minutes",
         Kind::INT_POSITIVE,
         Some("10080"),
         "How long offsets are kept after their group becomes empty or unsubscribes from the \
          topic.",
     ),
-    of(
+    setting(
         "offsets.retention.check.interval.ms",
         Kind::LONG_POSITIVE,
         Some("600000"),
         "Interval between checks for expired offsets.",
     ),
-    of(
+    setting(
         "group.min.session.timeout.ms",
         Kind::INT,
         Some("6000"),
         "Minimum session timeout in a classic group.",
     ),
-    of(
+    setting(
         "group.max.session.timeout.ms",
         Kind::INT,
         Some("1800000"),
         "Maximum session timeout in a classic group.",
     ),
-    of(
+    setting(
         "group.initial.rebalance.delay.ms",
         Kind::INT_NOT_NEGATIVE,
         Some("3000"),
         "How long a new or empty group waits for more members before rebalancing.",
     ),
-    of(
+    setting(
         "group.max.size",
         Kind::INT_POSITIVE,
         Some("10000"),
         "Maximum number of members in a classic group.",
     ),
-    of(
+    setting(
         "group.consumer.session.timeout.ms",
         Kind::INT_POSITIVE,
         Some("45000"),
         "Session timeout in groups that use the consumer protocol (KIP-848).",
     ),
-    of(
+    setting(
         "group.consumer.min.session.timeout.ms",
         Kind::INT_POSITIVE,
         Some("45000"),
         "Minimum session timeout with the consumer protocol.",
     ),
-    of(
+    setting(
         "group.consumer.max.session.timeout.ms",
         Kind::INT_POSITIVE,
         Some("60000"),
         "Maximum session timeout with the consumer protocol.",
     ),
-    of(
+    setting(
         "group.consumer.heartbeat.interval.ms",
         Kind::INT_POSITIVE,
         Some("5000"),
         "Heartbeat interval with the consumer protocol.",
     ),
-    of(
+    setting(
         "group.consumer.min.heartbeat.interval.ms",
         Kind::INT_POSITIVE,
         Some("5000"),
         "Minimum heartbeat interval with the consumer protocol.",
     ),
-    of(
+    setting(
         "group.consumer.max.heartbeat.interval.ms",
         Kind::INT_POSITIVE,
         Some("15000"),
         "Maximum heartbeat interval with the consumer protocol.",
     ),
-    of(
+    setting(
         "group.consumer.max.size",
         Kind::INT_POSITIVE,
         Some("10000"),
         "Maximum group size with the consumer protocol.",
     ),
-    of(
+    setting(
         "group.consumer.assignors",
         Kind::AnyOf(&["uniform", "range"]),
         Some("uniform,range"),
         "Available partition assignors. The first is the default.",
     ),
-    of(
+    setting(
         "group.consumer.migration.policy",
         Kind::OneOf(&["bidirectional", "upgrade", "downgrade", "disabled"]),
         Some("bidirectional"),
         "Allows a running group to switch to the consumer protocol (`upgrade`), to the classic \
          protocol (`downgrade`), or both.",
     ),
-    of(
+    setting(
         "group.consumer.assignment.interval.ms",
         Kind::INT_NOT_NEGATIVE,
         Some("1000"),
         "Minimum interval between partition assignments with the consumer protocol.",
     ),
-    of(
+    setting(
         "group.consumer.min.assignment.interval.ms",
         Kind::INT_NOT_NEGATIVE,
         Some("0"),
         "Lower bound for the assignment interval.",
     ),
-    of(
+    setting(
         "group.consumer.max.assignment.interval.ms",
         Kind::INT_NOT_NEGATIVE,
         Some("15000"),
         "Upper bound for the assignment interval.",
     ),
-    of(
+    setting(
         "group.consumer.regex.refresh.interval.ms",
         Kind::INT_POSITIVE,
         Some("600000"),
         "Interval between refreshes of regular expression subscriptions.",
     ),
-    of(
+    setting(
         "uringlog.groups.max",
         Kind::INT_POSITIVE,
         Some("100000"),
         "Maximum number of groups per partition of `__consumer_offsets`. A memory budget can \
          lower the default.",
     ),
-    of(
+    setting(
         "uringlog.group.offsets.max",
         Kind::INT_POSITIVE,
         Some("100000"),
         "Maximum number of committed offsets per group.",
     ),
-    of(
+    setting(
         "transaction.state.log.num.partitions",
         Kind::Int(1, 10_000),
         Some("50"),
         "Number of partitions in `__transaction_state`. Do not change it once the topic exists.",
     ),
-    of(
+    setting(
         "transaction.state.log.segment.bytes",
         SEGMENT_BYTES,
         Some("104857600"),
         "Segment size of `__transaction_state`.",
     ),
-    of(
+    setting(
         "transaction.state.log.replication.factor",
         ONE,
         Some("1"),
         "Replication factor of `__transaction_state`.",
     ),
-    of(
+    setting(
         "transaction.state.log.min.isr",
         ONE,
         Some("1"),
         "Minimum number of in-sync replicas for `__transaction_state`.",
     ),
-    of(
+    setting(
         "transaction.max.timeout.ms",
         Kind::INT_POSITIVE,
         Some("900000"),
         "Maximum transaction timeout that a producer may request.",
     ),
-    of(
+    setting(
         "transaction.abort.timed.out.transaction.cleanup.interval.ms",
         Kind::INT_POSITIVE,
         Some("10000"),
         "Interval between checks for timed-out transactions.",
     ),
-    of(
+    setting(
         "transactional.id.expiration.ms",
         Kind::INT_POSITIVE,
         Some("604800000"),
         "Time after which an unused transactional id expires.",
     ),
-    of(
+    setting(
         "transaction.remove.expired.transaction.cleanup.interval.ms",
         Kind::INT_POSITIVE,
         Some("3600000"),
         "Interval between checks for expired transactional ids.",
     ),
-    of(
+    setting(
         "transaction.partition.verification.enable",
         Kind::Boolean,
         Some("true"),
         "Prevents hanging transactions by checking that each transactional batch from an older \
          client belongs to an open transaction.",
     ),
-    of(
+    setting(
         "add.partitions.to.txn.retry.backoff.max.ms",
         Kind::INT_NOT_NEGATIVE,
         Some("100"),
         "How long a Produce request may wait for the producer's previous transaction to finish.",
     ),
-    of(
+    setting(
         "add.partitions.to.txn.retry.backoff.ms",
         Kind::INT_POSITIVE,
         Some("20"),

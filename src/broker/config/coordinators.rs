@@ -1,6 +1,6 @@
-//! What coordinators are configured with.
+//! The checked settings of the group, transaction and share coordinators.
 
-use super::{Values, share_settings};
+use super::{SettingFault, Values, share_settings};
 use crate::config::value::items;
 use crate::coordinator::group::GroupSettings;
 use crate::coordinator::group::settings::{Assignor, ConsumerSettings};
@@ -9,7 +9,7 @@ use crate::units::usize_of;
 
 const MINUTE_MS: i64 = 60_000;
 
-/// An internal topic.
+/// The settings of an internal topic.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct InternalTopicConfig {
     /// The number of partitions that the topic is created with.
@@ -27,28 +27,28 @@ pub struct CoordinatorConfig {
     pub transaction_topic: InternalTopicConfig,
     /// `__share_group_state`.
     pub share_topic: InternalTopicConfig,
-    /// Share groups and the share coordinator.
+    /// The settings of share groups and the share coordinator.
     pub shares: ShareSettings,
-    /// Groups.
+    /// The settings of consumer groups.
     pub groups: GroupSettings,
-    /// Transactions.
+    /// The settings of transactions.
     pub transactions: TransactionConfig,
 }
 
 /// The settings of transactions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TransactionConfig {
-    /// Longest timeout that a producer may ask for.
+    /// The longest timeout that a producer may ask for.
     pub timeout_ms_max: i32,
-    /// The time for which an unused transactional id is kept.
+    /// The time after which an unused transactional id expires.
     pub id_expiration_ms: u64,
-    /// The interval between checks for transactions that have been open for too long.
+    /// The interval between checks for transactions that have timed out.
     pub abort_interval_ms: u64,
-    /// The interval between checks for unused transactional ids.
+    /// The interval between checks for expired transactional ids.
     pub expiration_interval_ms: u64,
-    /// The longest time that a batch waits for the previous transaction to end.
+    /// The longest time that a batch waits for the end of its producer's previous transaction.
     pub add_wait_ms_max: u64,
-    /// Time between two tries meanwhile.
+    /// The interval between two attempts during that wait.
     pub add_again_after_ms: u64,
 }
 
@@ -68,19 +68,16 @@ impl CoordinatorConfig {
                 segment_bytes: values.count("share.coordinator.state.topic.segment.bytes"),
             },
             shares: share_settings::read(values),
-            groups: groups(values),
+            groups: group_settings(values),
             transactions: TransactionConfig::from_values(values),
         }
     }
-}
 
-impl CoordinatorConfig {
-    /// The contradictions that Kafka's `GroupCoordinatorConfig` refuses, each as the name of the
-    /// faulty setting and the reason.
-    pub(super) fn contradictions(&self) -> Vec<(String, String)> {
+    /// The settings of the consumer protocol that contradict each other, by the rules of Kafka's
+    /// `GroupCoordinatorConfig`.
+    pub(super) fn contradictions(&self) -> Vec<SettingFault> {
         let consumer = &self.groups.consumer;
-        let mut faults = Vec::new();
-        for (name, value, (least, most)) in [
+        let bounded_settings = [
             ("session.timeout.ms", consumer.session_timeout_ms, consumer.session_timeout_bounds),
             (
                 "heartbeat.interval.ms",
@@ -92,24 +89,32 @@ impl CoordinatorConfig {
                 consumer.assignment_interval_ms,
                 consumer.assignment_interval_bounds,
             ),
-        ] {
-            let setting = |bound: &str| format!("group.consumer.{bound}{name}");
-            let mut check = |is_wrong, (lower, greater): (&str, &str)| {
-                let lower = setting(lower);
-                let greater = setting(greater);
-                if is_wrong {
-                    let text = format!("{greater} must be greater than or equal to {lower}");
-                    faults.push((greater, text));
-                }
-            };
-            check(most < least, ("min.", "max."));
-            check(value < least, ("min.", ""));
-            check(most < value, ("", "max."));
+        ];
+        let too_small = |name: &str, lower_name: &str| SettingFault {
+            name: name.to_owned(),
+            text: format!("{name} must be greater than or equal to {lower_name}"),
+        };
+
+        let mut faults = Vec::new();
+        for (suffix, value, (min, max)) in bounded_settings {
+            let name = format!("group.consumer.{suffix}");
+            let min_name = format!("group.consumer.min.{suffix}");
+            let max_name = format!("group.consumer.max.{suffix}");
+            if max < min {
+                faults.push(too_small(&max_name, &min_name));
+            }
+            if value < min {
+                faults.push(too_small(&name, &min_name));
+            }
+            if max < value {
+                faults.push(too_small(&max_name, &name));
+            }
         }
+
         if consumer.session_timeout_ms <= consumer.heartbeat_interval_ms {
             let name = "group.consumer.heartbeat.interval.ms";
             let text = format!("{name} must be less than group.consumer.session.timeout.ms");
-            faults.push((name.to_owned(), text));
+            faults.push(SettingFault { name: name.to_owned(), text });
         }
         faults
     }
@@ -131,7 +136,7 @@ impl TransactionConfig {
     }
 }
 
-fn groups(values: &Values<'_>) -> GroupSettings {
+fn group_settings(values: &Values<'_>) -> GroupSettings {
     let count = |name| usize_of(u64::from(values.count(name)));
     GroupSettings {
         session_timeout_min_ms: values.int("group.min.session.timeout.ms"),
@@ -143,19 +148,18 @@ fn groups(values: &Values<'_>) -> GroupSettings {
         metadata_max: values.int("offset.metadata.max.bytes"),
         retention_ms: values.number("offsets.retention.minutes").saturating_mul(MINUTE_MS),
         retention_check_ms: values.number("offsets.retention.check.interval.ms"),
-        consumer: consumer(values),
-        write_bytes_max: usize_of(values.bytes("message.max.bytes").0),
+        consumer: consumer_settings(values),
+        write_bytes_max: usize_of(values.unsigned("message.max.bytes")),
     }
 }
 
-fn consumer(values: &Values<'_>) -> ConsumerSettings {
+fn consumer_settings(values: &Values<'_>) -> ConsumerSettings {
     let policy = values.text("group.consumer.migration.policy");
-    let named = items(values.text("group.consumer.assignors"));
-    let assignors =
-        named.map(|assignor_name| Assignor::named(assignor_name).expect("the value was checked"));
-    let mut assignors: Vec<Assignor> = assignors.collect();
+    let mut assignors: Vec<Assignor> = items(values.text("group.consumer.assignors"))
+        .map(|name| Assignor::named(name).expect("the value was checked"))
+        .collect();
     if assignors.is_empty() {
-        // As if it were not set: groups can't do without.
+        // Groups need an assignor, so an empty list counts as the default.
         assignors = vec![Assignor::Uniform, Assignor::Range];
     }
     let bounds = |name: &str| {

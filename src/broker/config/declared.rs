@@ -10,7 +10,7 @@ use super::{environment, table, topic, topic_list, without_unit};
 use crate::format::names::TopicName;
 use crate::sorting::DynSort;
 
-/// The variable of wurstmeister's image, and of those that copy it.
+/// The variable of wurstmeister's Kafka container image, and of the images that copy it.
 pub(super) const LIST_VARIABLE: &str = "KAFKA_CREATE_TOPICS";
 pub(super) const SEPARATOR_VARIABLE: &str = "KAFKA_CREATE_TOPICS_SEPARATOR";
 
@@ -35,7 +35,7 @@ pub struct DeclaredTopic {
     pub replicas: Option<u16>,
     /// The topic's configs, with plain numbers in place of units.
     pub configs: BTreeMap<String, String>,
-    /// The place of its first declaration.
+    /// The place of the topic's first declaration.
     pub origin: Origin,
 }
 
@@ -68,7 +68,7 @@ impl DeclaredTopic {
         overrides: &BTreeMap<String, String>,
     ) -> Vec<String> {
         let sorted = |text: &str| {
-            let mut words: Vec<_> = items(text).map(str::to_owned).collect();
+            let mut words: Vec<String> = items(text).map(str::to_owned).collect();
             words.dyn_sort();
             words
         };
@@ -87,22 +87,29 @@ impl DeclaredTopic {
 impl ServerConfig {
     /// The declaration of a topic, if it has one.
     pub fn declared_topic(&self, name: &TopicName) -> Option<&DeclaredTopic> {
-        let place = self.declared_topics.binary_search_by(|topic| topic.name.cmp(name));
-        self.declared_topics.get(place.ok()?)
+        let index = self.declared_topics.binary_search_by(|topic| topic.name.cmp(name)).ok()?;
+        self.declared_topics.get(index)
     }
 }
 
-/// Whether an empty TOML table of this name declares a topic with the defaults.
+/// Whether the empty TOML table `prefix.key` declares a topic with the defaults.
 pub(super) fn is_topic_table(prefix: &str, key: &str) -> bool {
-    let is_of_topics = PREFIXES.iter().any(|start| format!("{prefix}.").starts_with(start));
-    is_of_topics && (key != "config" || LIST_NAMES.contains(&prefix))
+    let is_under_topics = PREFIXES.iter().any(|start| format!("{prefix}.").starts_with(start));
+    // `[topics.NAME.config]` holds a topic's configs, but `[topics.config]` is a topic.
+    let holds_configs = key == "config" && !LIST_NAMES.contains(&prefix);
+    is_under_topics && !holds_configs
 }
 
 impl Declarations {
     /// Takes the declarations out of the `written` settings, and reads those of the environment.
     pub fn take(sources: &Sources, written: &mut Vec<Given>, notes: &mut Notes) -> Declarations {
         let mut declarations = Declarations::default();
-        written.retain(|setting| !declarations.read_setting(setting));
+        for setting in std::mem::take(written) {
+            let is_declaration = declarations.read_setting(&setting);
+            if !is_declaration {
+                written.push(setting);
+            }
+        }
         declarations.read_variable(sources, notes);
         declarations.fields.dyn_sort_by_key(|field| field.origin.rank());
         declarations
@@ -112,24 +119,33 @@ impl Declarations {
     pub fn apply(self, config: &mut ServerConfig, notes: &mut Notes) -> Vec<ConfigFault> {
         let Declarations { fields, mut faults } = self;
         let mut topics = BTreeMap::new();
-        let mut earlier = BTreeMap::new();
+        let mut last_fields = BTreeMap::new();
         for field in &fields {
-            if let Some(before) = earlier.insert((&field.topic, &field.key), field) {
-                faults.extend(field.contradiction(before));
+            let earlier = last_fields.insert((&field.topic, &field.key), field);
+            if let Some(earlier) = earlier {
+                faults.extend(field.contradiction(earlier));
             }
-            faults.extend(field.add_to(&mut topics).err());
+            if let Err(fault) = field.add_to(&mut topics) {
+                faults.push(fault);
+            }
         }
+
         for topic in topics.values_mut() {
-            faults.extend(check_replicas(topic, config, notes).err());
-            faults.extend(check_configs(topic, config).err());
+            if let Err(fault) = check_replicas(topic, config, notes) {
+                faults.push(fault);
+            }
+            if let Err(fault) = check_configs(topic, config) {
+                faults.push(fault);
+            }
         }
         faults.dedup();
         config.declared_topics = topics.into_values().collect();
         faults
     }
 
-    /// Returns whether the setting is a declaration.
-    fn read_setting(&mut self, Given { name, value, origin, .. }: &Given) -> bool {
+    /// Reads the setting if it is a declaration, and returns whether it is one.
+    fn read_setting(&mut self, setting: &Given) -> bool {
+        let Given { name, value, origin, .. } = setting;
         // Applications set variables such as KAFKA_TOPICS for themselves.
         if origin.is_kafka_variable() {
             return false;
@@ -141,7 +157,7 @@ impl Declarations {
         let Some(rest) = PREFIXES.iter().find_map(|prefix| name.strip_prefix(prefix)) else {
             return false;
         };
-        match split(rest) {
+        match split_topic_and_key(rest) {
             Some((topic, key)) => self.fields.push(Field::new(topic, key, value, origin)),
             None => {
                 let hint = "write topics.NAME.partitions, topics.NAME.replication.factor or \
@@ -185,12 +201,14 @@ impl Field {
         }
     }
 
+    /// The fault if a source of the same rank has given this field another value `before`.
     fn contradiction(&self, before: &Field) -> Option<ConfigFault> {
         if before.origin.rank() != self.origin.rank() || before.value == self.value {
             return None;
         }
-        let is_open = |field: &Field| field.value == DEFAULT && !field.key.starts_with(CONFIG);
-        if is_open(self) || is_open(before) {
+        let asks_for_default =
+            |field: &Field| field.value == DEFAULT && !field.key.starts_with(CONFIG);
+        if asks_for_default(self) || asks_for_default(before) {
             return None;
         }
         let Field { key, value, .. } = self;
@@ -210,7 +228,10 @@ impl Field {
             origin: self.origin.clone(),
         });
         match self.key.strip_prefix(CONFIG) {
-            Some(config) => drop(topic.configs.insert(config.to_owned(), self.config(config)?)),
+            Some(config_name) => {
+                let value = self.config_value(config_name)?;
+                topic.configs.insert(config_name.to_owned(), value);
+            }
             None if self.value == DEFAULT => {}
             None if self.key == PARTITIONS => topic.partitions = Some(self.count(i32::MAX)?),
             None => topic.replicas = Some(self.count(i16::MAX.into())?),
@@ -218,21 +239,21 @@ impl Field {
         Ok(())
     }
 
-    fn count<T: std::str::FromStr>(&self, most: i32) -> Result<T, ConfigFault> {
-        let text =
-            Kind::Int(1, most).check(&self.value).map_err(|why| self.invalid(&why.to_string()))?;
+    /// Parses the value as a number from 1 to `max`.
+    fn count<T: std::str::FromStr>(&self, max: i32) -> Result<T, ConfigFault> {
+        let text = Kind::Int(1, max).check(&self.value).map_err(|error| self.invalid(error))?;
         let count = text.parse().ok();
         Ok(count.expect("the value was checked against its range"))
     }
 
-    fn config(&self, name: &str) -> Result<String, ConfigFault> {
+    /// Checks the value as one of the topic config `name`, and returns it without a unit.
+    fn config_value(&self, name: &str) -> Result<String, ConfigFault> {
         let setting = table::topic_setting(name).ok_or_else(|| self.fault(topic::unknown(name)))?;
-        let plain =
-            without_unit(name, &self.value).map_err(|why| self.invalid(&why.to_string()))?;
-        setting.kind.check(&plain).map_err(|why| self.invalid(&why.to_string()))
+        let plain = without_unit(name, &self.value).map_err(|error| self.invalid(error))?;
+        setting.kind.check(&plain).map_err(|error| self.invalid(error))
     }
 
-    fn invalid(&self, why: &str) -> ConfigFault {
+    fn invalid(&self, why: impl std::fmt::Display) -> ConfigFault {
         self.fault(format!("invalid value {:?} for {}: {why}", self.value, self.key))
     }
 
@@ -242,19 +263,20 @@ impl Field {
 }
 
 /// Splits `NAME.KEY` into the topic's name and the key.
-fn split(rest: &str) -> Option<(&str, &str)> {
-    let own = [PARTITIONS, REPLICAS].into_iter().find_map(|key| {
-        let topic = rest.strip_suffix(key)?.strip_suffix('.')?;
-        Some((topic, key))
-    });
-    own.or_else(|| {
-        let dot = rest.rfind(&format!(".{CONFIG}"))?;
-        Some((&rest[..dot], &rest[dot + 1..]))
-    })
+fn split_topic_and_key(name: &str) -> Option<(&str, &str)> {
+    for key in [PARTITIONS, REPLICAS] {
+        if let Some(topic) = name.strip_suffix(key).and_then(|rest| rest.strip_suffix('.')) {
+            return Some((topic, key));
+        }
+    }
+    let dot = name.rfind(&format!(".{CONFIG}"))?;
+    Some((&name[..dot], &name[dot + 1..]))
 }
 
-/// Compose files are copied with three replicas for their one broker, and the images start with
-/// them. So the variable gets a warning where a configuration file is refused.
+/// Refuses more than one replica on a standalone server.
+///
+/// Compose files are often copied with three replicas for their one broker, and Kafka's images
+/// start with them. So a `KAFKA_*` variable only gets a warning, and the default number.
 fn check_replicas(
     topic: &mut DeclaredTopic,
     config: &ServerConfig,
@@ -276,7 +298,8 @@ fn check_replicas(
 fn check_configs(topic: &DeclaredTopic, config: &ServerConfig) -> Result<(), ConfigFault> {
     let configs = TopicConfigs::new(config);
     configs.validate(&topic.configs).map_err(|error| topic.fault(error))?;
-    let tiering = configs.validate_tiering(false, &BTreeMap::new(), &topic.configs);
+    let is_internal = false;
+    let tiering = configs.validate_tiering(is_internal, &BTreeMap::new(), &topic.configs);
     tiering.map_err(|error| topic.fault(error))
 }
 

@@ -1,17 +1,18 @@
-//! What DescribeConfigs tells about topics and brokers.
+//! The entries of DescribeConfigs responses for topics and brokers.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::Path;
 
+use super::dynamic::Scope;
 use super::mode::Mode;
 use super::table::{Setting, TopicSetting};
 use super::topic::server_value;
 use super::topic_settings::TOPIC;
 use super::value::{Kind, TypeCode};
-use super::{HostPort, ListenerConfig, ServerConfig, dynamic, foreign, listeners, prefixed};
+use super::{HostPort, ServerConfig, dynamic, foreign, listeners, prefixed};
 use crate::wire::topics::NodeEndpoint;
 
-/// The source of a value, numbered as in Kafka.
+/// The source of a config's value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ConfigSource {
     /// Set on the topic.
@@ -53,7 +54,7 @@ impl ConfigSource {
 pub struct Described {
     /// The config's name.
     pub name: &'static str,
-    /// The config's value; `None` is null.
+    /// The value in force; `None` is null.
     pub value: Option<String>,
     /// The source of the value.
     pub source: ConfigSource,
@@ -61,14 +62,14 @@ pub struct Described {
     pub synonyms: Vec<Synonym>,
     /// The config's type.
     pub type_code: TypeCode,
-    /// Whether no request can change it: most of the server's settings are fixed at the start.
+    /// Whether no request can change the config. Most server settings are fixed at the start.
     pub is_read_only: bool,
-    /// A description of the config's effect.
+    /// The description of the config.
     pub documentation: &'static str,
 }
 
 impl Described {
-    /// Whether it is a secret, which has no value here.
+    /// Whether the config is a secret, whose value is left out.
     pub fn is_sensitive(&self) -> bool {
         self.type_code == Kind::Password.type_code()
     }
@@ -84,21 +85,39 @@ impl Described {
         self
     }
 
-    /// Whether nobody set it.
+    /// Whether the config has its default, because nobody has set it.
     pub fn is_default(&self) -> bool {
         self.source == ConfigSource::Default
     }
 }
 
-/// A value under one of the names that give it.
+/// One of the values that compete for a config, under the name with which it was set.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Synonym {
     /// The name.
     pub name: &'static str,
-    /// The synonym's value, in the synonym's own unit.
+    /// The value, in the unit of that name.
     pub value: Option<String>,
     /// The source of the value.
     pub source: ConfigSource,
+}
+
+/// The values that were set at run time at one level, such as a topic or a broker.
+#[derive(Clone, Copy)]
+pub(super) struct Layer<'a> {
+    values: &'a BTreeMap<String, String>,
+    source: ConfigSource,
+}
+
+/// The value of a config in each of the layers that has one.
+pub(super) fn layer_synonyms(name: &'static str, layers: &[Layer<'_>]) -> Vec<Synonym> {
+    let mut synonyms = Vec::new();
+    for layer in layers {
+        if let Some(value) = layer.values.get(name) {
+            synonyms.push(Synonym { name, value: Some(value.clone()), source: layer.source });
+        }
+    }
+    synonyms
 }
 
 /// All configs of a topic with these overrides.
@@ -106,38 +125,34 @@ pub fn describe_topic(
     server: &ServerConfig,
     overrides: &BTreeMap<String, String>,
 ) -> Vec<Described> {
-    let is_shown =
-        |setting: &&TopicSetting| !setting.is_hidden || overrides.contains_key(setting.name);
-    let known = TOPIC
+    let mut entries: Vec<Described> = TOPIC
         .iter()
-        .filter(is_shown)
-        .map(|topic_setting| topic_config(server, overrides, topic_setting));
-    with_foreign(server, known.collect(), &[(overrides, ConfigSource::DynamicTopic)])
+        .filter(|setting| !setting.is_hidden || overrides.contains_key(setting.name))
+        .map(|setting| topic_config(server, overrides, setting))
+        .collect();
+    let layer = Layer { values: overrides, source: ConfigSource::DynamicTopic };
+    entries.extend(foreign_entries(server, &entries, layer));
+    entries
 }
 
-/// In a cluster, adds what the layers have beside the known configs.
-fn with_foreign(
-    server: &ServerConfig,
-    mut known: Vec<Described>,
-    layers: &[(&BTreeMap<String, String>, ConfigSource)],
-) -> Vec<Described> {
+/// The entries for the names in a layer that are not among the `known` entries. Only a cluster has
+/// such names, because its Apache brokers know more configs than this server.
+fn foreign_entries(server: &ServerConfig, known: &[Described], layer: Layer<'_>) -> Vec<Described> {
     if server.mode == Mode::Standalone {
-        return known;
+        return Vec::new();
     }
-    let names: BTreeSet<_> = layers.iter().flat_map(|(layer, _)| layer.keys()).collect();
-    let describe = |name: &String| {
-        let values: Vec<_> =
-            layers.iter().map(|(layer, source)| (layer.get(name), *source)).collect();
-        foreign::describe(name, &values).map(Described::without_secret)
-    };
-    // `describe_listeners` has the names of the listeners.
-    let is_foreign = |name: &&String| {
-        known.iter().all(|entry| entry.name != name.as_str())
-            && !listeners::NAMES.contains(&name.as_str())
-    };
-    let others: Vec<_> = names.into_iter().filter(is_foreign).filter_map(describe).collect();
-    known.extend(others);
-    known
+    let mut entries = Vec::new();
+    for name in layer.values.keys() {
+        let is_known = known.iter().any(|entry| entry.name == name);
+        // `describe_listeners` describes the settings that define the listeners.
+        if is_known || listeners::NAMES.contains(&name.as_str()) {
+            continue;
+        }
+        if let Some(entry) = foreign::describe(name, layer) {
+            entries.push(entry.without_secret());
+        }
+    }
+    entries
 }
 
 fn topic_config(
@@ -145,10 +160,10 @@ fn topic_config(
     overrides: &BTreeMap<String, String>,
     setting: &TopicSetting,
 ) -> Described {
-    let plain = |text: &String| setting.kind.stored(text).unwrap_or_else(|| text.clone());
-    let own = overrides.get(setting.name).map(plain);
+    let canonical = |text: &String| setting.kind.stored(text).unwrap_or_else(|| text.clone());
+    let topic_value = overrides.get(setting.name).map(canonical);
     let mut synonyms = Vec::new();
-    if let Some(value) = own.clone() {
+    if let Some(value) = topic_value.clone() {
         let source = ConfigSource::DynamicTopic;
         synonyms.push(Synonym { name: setting.name, value: Some(value), source });
     }
@@ -157,7 +172,7 @@ fn topic_config(
     Described {
         name: setting.name,
         source: synonyms.first().map_or(ConfigSource::Default, |first| first.source),
-        value: own.or_else(|| server_value(server, setting.name)),
+        value: topic_value.or_else(|| server_value(server, setting.name)),
         synonyms,
         type_code: setting.kind.type_code(),
         is_read_only: false,
@@ -167,35 +182,41 @@ fn topic_config(
 
 /// Settings of the server that stand for each other, the strongest first
 /// (`DynamicBrokerConfig#brokerConfigSynonyms`).
-const GROUPS: &[&[&str]] = &[
+const SYNONYM_GROUPS: &[&[&str]] = &[
     &["log.roll.ms", "log.roll.hours"],
     &["log.roll.jitter.ms", "log.roll.jitter.hours"],
     &["log.flush.interval.ms", "log.flush.scheduler.interval.ms"],
     &["log.retention.ms", "log.retention.minutes", "log.retention.hours"],
 ];
 
-/// By where they were set, the strongest first; then the names that have a default.
+/// The values of the server's settings with these `names`, ordered by their sources. The strongest
+/// source comes first, and the defaults come last.
 pub(super) fn server_synonyms(server: &ServerConfig, names: &[&'static str]) -> Vec<Synonym> {
-    let of = |source: ConfigSource, value: &dyn Fn(&str) -> Option<String>| {
-        let synonym =
-            |name: &&'static str| Some(Synonym { name, value: Some(value(name)?), source });
-        names.iter().filter_map(synonym).collect::<Vec<_>>()
+    let mut synonyms = Vec::new();
+    let mut add = |source: ConfigSource, value_of: &dyn Fn(&str) -> Option<String>| {
+        for &name in names {
+            if let Some(value) = value_of(name) {
+                synonyms.push(Synonym { name, value: Some(value), source });
+            }
+        }
     };
-    let layers = &server.layers;
-    let fixed = layers.fixed.as_ref().unwrap_or(&server.given);
-    let dynamic = |name: &str, is_for_all: bool| {
-        let layer = if is_for_all { &layers.all } else { &layers.own };
-        layer.get(name).filter(|stored| server.obeyed(name, stored, is_for_all).is_some()).cloned()
+    let dynamic_value = |name: &str, scope: Scope| {
+        let value = server.layers.of_scope(scope).get(name)?;
+        let is_obeyed = server.effective_setting(name, value, scope).is_some();
+        is_obeyed.then(|| value.clone())
     };
-    let mut synonyms = of(ConfigSource::DynamicBroker, &|name| dynamic(name, false));
-    synonyms.extend(of(ConfigSource::DynamicDefaultBroker, &|name| dynamic(name, true)));
-    synonyms.extend(of(ConfigSource::StaticBroker, &|name| Some(fixed.get(name)?.text.clone())));
-    synonyms
-        .extend(of(ConfigSource::Default, &|name| server.default_value(name).map(str::to_owned)));
+    let static_values = server.static_values();
+
+    add(ConfigSource::DynamicBroker, &|name| dynamic_value(name, Scope::ThisBroker));
+    add(ConfigSource::DynamicDefaultBroker, &|name| dynamic_value(name, Scope::AllBrokers));
+    add(ConfigSource::StaticBroker, &|name| {
+        static_values.get(name).map(|value| value.text.clone())
+    });
+    add(ConfigSource::Default, &|name| server.default_value(name).map(str::to_owned));
     synonyms
 }
 
-/// A logger and its level; Kafka tells of no type.
+/// A logger and its level. As in Kafka, the entry has no type.
 pub fn describe_logger(name: &'static str, level: &str) -> Described {
     Described {
         name,
@@ -208,36 +229,35 @@ pub fn describe_logger(name: &'static str, level: &str) -> Described {
     }
 }
 
-/// All settings of the server. In a cluster it shows only the values that it obeys.
+/// All settings of the server. A broker in a cluster shows only the values that it obeys.
 pub fn describe_server(server: &ServerConfig) -> Vec<Described> {
-    let of_listeners = server.given.keys().filter(|name| prefixed::split(name).is_some());
-    let of_listeners =
-        of_listeners.filter_map(|prefixed_name| prefixed::setting(prefixed_name, server.mode));
-    let known = server.mode.settings().copied().chain(of_listeners);
-    let known = known.map(|setting| server_setting(server, &setting).without_secret());
-    let all = &server.layers.all;
-    let own = &server.layers.own;
-    if server.mode == Mode::Cluster {
-        let known: Vec<_> = known.collect();
-        let count = known.len();
-        let mut entries = with_foreign(server, known, &[(own, ConfigSource::DynamicBroker)]);
-        // These have no effect, and so no value. Tools need their names to delete them.
-        for entry in &mut entries[count..] {
-            entry.value = None;
+    let prefixed_names = server.given.keys().filter(|name| prefixed::split(name).is_some());
+    let listener_settings = prefixed_names.filter_map(|name| prefixed::setting(name, server.mode));
+    let settings = server.mode.settings().copied().chain(listener_settings);
+    let mut entries: Vec<Described> =
+        settings.map(|setting| server_setting(server, &setting).without_secret()).collect();
+
+    let this_broker =
+        Layer { values: &server.layers.this_broker, source: ConfigSource::DynamicBroker };
+    let all_brokers =
+        Layer { values: &server.layers.all_brokers, source: ConfigSource::DynamicDefaultBroker };
+    match server.mode {
+        Mode::Cluster => {
+            // Foreign settings have no effect, and so no value. Tools need their names to delete
+            // them.
+            for entry in foreign_entries(server, &entries, this_broker) {
+                entries.push(Described { value: None, ..entry });
+            }
         }
-        return entries;
+        Mode::Standalone => {
+            for setting in dynamic::WITHOUT_EFFECT {
+                if server.mode.server(setting.name).is_none() {
+                    entries.extend(describe_ignored(setting, &[this_broker, all_brokers]));
+                }
+            }
+        }
     }
-    let taken = dynamic::WITHOUT_EFFECT
-        .iter()
-        .filter(|candidate| server.mode.server(candidate.name).is_none());
-    let taken = taken.filter_map(|setting| {
-        let values = [
-            (own.get(setting.name), ConfigSource::DynamicBroker),
-            (all.get(setting.name), ConfigSource::DynamicDefaultBroker),
-        ];
-        without_effect(setting, &values)
-    });
-    known.chain(taken).collect()
+    entries
 }
 
 /// The broker configs that user interfaces read, and that follow from the way the server runs.
@@ -275,13 +295,22 @@ pub fn describe_identity(server: &ServerConfig, directory: &Path) -> Vec<Describ
     ]
 }
 
-/// The listeners under Kafka's names, whichever options gave them.
+/// The listeners under the names of Kafka's settings, whichever options have defined them.
+/// `endpoints` has the advertised address of each listener.
 pub fn describe_listeners(server: &ServerConfig, endpoints: &[NodeEndpoint]) -> [Described; 3] {
-    let describe = |name, documentation, rest: fn(&ListenerConfig, HostPort) -> String| {
-        let entries = server.listeners.iter().zip(endpoints).map(|(own, told)| {
-            own.name.clone() + &rest(own, HostPort { host: told.host.clone(), port: told.port })
-        });
-        let value = Some(entries.collect::<Vec<_>>().join(","));
+    let mut addresses = Vec::new();
+    let mut advertised_addresses = Vec::new();
+    let mut protocols = Vec::new();
+    for (listener, endpoint) in server.listeners.iter().zip(endpoints) {
+        let name = &listener.name;
+        let advertised = HostPort { host: endpoint.host.clone(), port: endpoint.port };
+        addresses.push(format!("{name}://{}", listener.address));
+        advertised_addresses.push(format!("{name}://{advertised}"));
+        protocols.push(format!("{name}:{}", listener.protocol.name()));
+    }
+
+    let describe = |name, documentation, entries: Vec<String>| {
+        let value = Some(entries.join(","));
         let source = ConfigSource::StaticBroker;
         Described {
             name,
@@ -294,55 +323,51 @@ pub fn describe_listeners(server: &ServerConfig, endpoints: &[NodeEndpoint]) -> 
         }
     };
     [
-        describe("listeners", "Where clients connect.", |own, _| format!("://{}", own.address)),
-        describe("advertised.listeners", "What they are told.", |_, told| format!("://{told}")),
-        describe("listener.security.protocol.map", "What each listener speaks.", |own, _| {
-            format!(":{}", own.protocol.name())
-        }),
+        describe("listeners", "Where clients connect.", addresses),
+        describe("advertised.listeners", "What they are told.", advertised_addresses),
+        describe("listener.security.protocol.map", "What each listener speaks.", protocols),
     ]
 }
 
-/// Describes the settings that were set for all brokers.
-pub fn describe_common(server: &ServerConfig, all: &BTreeMap<String, String>) -> Vec<Described> {
+/// The settings that were `stored` at run time for all brokers.
+pub fn describe_common(server: &ServerConfig, stored: &BTreeMap<String, String>) -> Vec<Described> {
     let source = ConfigSource::DynamicDefaultBroker;
+    let layer = Layer { values: stored, source };
     let describe = |(name, value): (&String, &String)| {
-        // A prefixed name is kept for ever, so in a cluster it must be of a listener here.
+        // Looking up a prefixed name leaks its text. So in a cluster, where other brokers can store
+        // any name, it must belong to a listener of this broker.
         let setting = match server.mode {
             Mode::Standalone => prefixed::setting(name, server.mode),
             Mode::Cluster => server.setting(name),
         };
         let Some(setting) = setting else {
-            return without_effect(dynamic::ignored(name)?, &[(Some(value), source)]);
+            return describe_ignored(dynamic::ignored(name)?, &[layer]);
         };
-        let synonyms = vec![Synonym { name: setting.name, value: Some(value.clone()), source }];
         Some(Described {
             name: setting.name,
             value: Some(value.clone()),
             source,
-            synonyms,
+            synonyms: vec![Synonym { name: setting.name, value: Some(value.clone()), source }],
             type_code: setting.kind.type_code(),
             is_read_only: !dynamic::is_dynamic(name),
             documentation: setting.text,
         })
     };
-    let known = all.iter().filter_map(describe).map(Described::without_secret);
-    with_foreign(server, known.collect(), &[(all, source)])
+
+    let mut entries: Vec<Described> =
+        stored.iter().filter_map(describe).map(Described::without_secret).collect();
+    entries.extend(foreign_entries(server, &entries, layer));
+    entries
 }
 
-fn without_effect(
-    setting: &dynamic::Ignored,
-    values: &[(Option<&String>, ConfigSource)],
-) -> Option<Described> {
-    let name = setting.name;
-    let synonym = |(value, source): &(Option<&String>, ConfigSource)| {
-        value.map(|value| Synonym { name, value: Some(value.clone()), source: *source })
-    };
-    let synonyms: Vec<Synonym> = values.iter().filter_map(synonym).collect();
-    let first = synonyms.first()?;
+/// Describes a setting that is stored but has no effect; `None` if no layer has a value for it.
+fn describe_ignored(setting: &dynamic::Ignored, layers: &[Layer<'_>]) -> Option<Described> {
+    let synonyms = layer_synonyms(setting.name, layers);
+    let strongest = synonyms.first()?;
     Some(Described {
-        name,
-        value: first.value.clone(),
-        source: first.source,
+        name: setting.name,
+        value: strongest.value.clone(),
+        source: strongest.source,
         type_code: setting.kind.type_code(),
         is_read_only: false,
         documentation: setting.text,
@@ -351,10 +376,10 @@ fn without_effect(
 }
 
 fn server_setting(server: &ServerConfig, setting: &Setting) -> Described {
-    let own = [setting.name];
-    let group = GROUPS.iter().find(|group| group.contains(&setting.name)).copied();
-    let synonyms = server_synonyms(server, group.unwrap_or(&own));
-    // As Kafka cuts them: what stands before the setting's own name is left out.
+    let name_alone = [setting.name];
+    let group = SYNONYM_GROUPS.iter().find(|group| group.contains(&setting.name)).copied();
+    let synonyms = server_synonyms(server, group.unwrap_or(&name_alone));
+    // As in Kafka, the synonyms before the setting's own name are left out.
     let synonyms: Vec<Synonym> =
         synonyms.into_iter().skip_while(|synonym| synonym.name != setting.name).collect();
     Described {
@@ -368,28 +393,33 @@ fn server_setting(server: &ServerConfig, setting: &Setting) -> Described {
     }
 }
 
-/// The configs of a subscription to clients' metrics (KIP-714).
+/// The configs of a subscription to clients' metrics (KIP-714), each as its name, kind, default and
+/// description.
 const METRICS: &[(&str, Kind, &str, &str)] = &[
     ("interval.ms", Kind::Int(100, 3_600_000), "300000", "Interval between a client's reports."),
     ("match", Kind::List, "", "Patterns that select the clients that report metrics."),
     ("metrics", Kind::List, "", "Name prefixes of the metrics to report."),
 ];
 
-/// All configs of a subscription to clients' metrics. Nobody is told of it: no receiver is there.
+/// All configs of a subscription to clients' metrics. No client is told of a subscription, because
+/// the server has no receiver for metrics.
 pub fn describe_metrics(overrides: &BTreeMap<String, String>) -> Vec<Described> {
-    let describe = |(name, kind, default, text): &(&'static str, Kind, &str, &'static str)| {
-        let own = overrides.get(*name);
-        let source = own.map_or(ConfigSource::Default, |_| ConfigSource::ClientMetrics);
-        let synonym = |value: &String| Synonym { name, value: Some(value.clone()), source };
-        Described {
+    let layer = Layer { values: overrides, source: ConfigSource::ClientMetrics };
+    let mut entries = Vec::new();
+    for &(name, kind, default, documentation) in METRICS {
+        let (value, source) = match overrides.get(name) {
+            Some(value) => (value.as_str(), ConfigSource::ClientMetrics),
+            None => (default, ConfigSource::Default),
+        };
+        entries.push(Described {
             name,
-            value: Some(own.map_or(*default, String::as_str).to_owned()),
+            value: Some(value.to_owned()),
             source,
-            synonyms: own.map(synonym).into_iter().collect(),
+            synonyms: layer_synonyms(name, &[layer]),
             type_code: kind.type_code(),
             is_read_only: false,
-            documentation: text,
-        }
-    };
-    METRICS.iter().map(describe).collect()
+            documentation,
+        });
+    }
+    entries
 }

@@ -1,7 +1,7 @@
 //! The division of the process's file descriptors between segment files and connections.
 //!
-//! Files beyond their portion are closed and opened again, which only costs time. Connections
-//! beyond theirs are refused. So when descriptors are short, connections get the larger part.
+//! If files run out of descriptors, they are closed and opened again, which only costs time. If
+//! connections run out, they are refused. So when descriptors are short, connections get more.
 
 /// The reserve is for the shards' rings and pipes, lent files, partitions that are being opened,
 /// the monitoring port and outgoing connections. It is at least this fraction of the limit.
@@ -9,12 +9,12 @@ const RESERVED_SIXTEENTHS: u64 = 3;
 const RESERVED_FOR_PROCESS: u64 = 64;
 const RESERVED_FOR_SHARD: u64 = 32;
 
-/// Files get at least one descriptor in so many of those outside the reserve.
+/// Files get at least the descriptors outside the reserve, divided by this number.
 const FILES_FRACTION: u64 = 4;
 
 /// A REST connection has its socket, and its own end of a connection to the broker.
 const DESCRIPTORS_PER_REST_CONNECTION: u64 = 2;
-/// REST connections take at most one in so many of the connections' descriptors.
+/// When descriptors are short, REST connections get at most the sockets divided by this number.
 const REST_FRACTION: u64 = 4;
 
 /// The limits on the numbers of open files and connections.
@@ -33,18 +33,23 @@ impl DescriptorLimits {
     pub const UNLIMITED: DescriptorLimits =
         DescriptorLimits { files: u64::MAX, connections: u64::MAX, rest_connections: u64::MAX };
 
-    /// Fits these wishes into `limit` descriptors. Connections also get all that is left over,
-    /// since `max.connections` can be raised at run time.
+    /// Fits these requested numbers into `limit` descriptors. Connections also get all descriptors
+    /// that are left over, since `max.connections` can be raised at run time.
     #[must_use]
     pub fn within(self, limit: u64, shards: u64) -> DescriptorLimits {
-        let fixed = RESERVED_FOR_PROCESS + RESERVED_FOR_SHARD * shards;
-        let reserved = fixed.max(limit / 16 * RESERVED_SIXTEENTHS).min(limit / 2);
+        let fixed_reserve = RESERVED_FOR_PROCESS + RESERVED_FOR_SHARD * shards;
+        let reserved = fixed_reserve.max(limit / 16 * RESERVED_SIXTEENTHS).min(limit / 2);
         let available = limit - reserved;
-        let wanted = self.connections + DESCRIPTORS_PER_REST_CONNECTION * self.rest_connections;
-        let files =
-            available.saturating_sub(wanted).max(available / FILES_FRACTION).min(self.files);
+
+        let requested_sockets =
+            self.connections + DESCRIPTORS_PER_REST_CONNECTION * self.rest_connections;
+        let files = available
+            .saturating_sub(requested_sockets)
+            .max(available / FILES_FRACTION)
+            .min(self.files);
+
         let sockets = available - files;
-        let rest_connections = if wanted <= sockets {
+        let rest_connections = if requested_sockets <= sockets {
             self.rest_connections
         } else {
             self.rest_connections.min(sockets / REST_FRACTION / DESCRIPTORS_PER_REST_CONNECTION)

@@ -1,8 +1,8 @@
-//! Settings of the server that are changed at run time: which ones may be, and what they do to the
-//! others.
+//! Settings of the server that are changed at run time: which settings allow that, and how their
+//! values combine with the others.
 //!
-//! Kafka's precedence: what was set for this broker, for all brokers, in the file or on the command
-//! line, the default.
+//! The precedence is Kafka's. A value for this broker is the strongest. A value for all brokers
+//! follows, then one from the file or the command line, and then the default.
 
 use std::collections::BTreeMap;
 
@@ -23,19 +23,20 @@ use crate::units::ByteCount;
 pub(super) const ASSIGNMENT_INTERVAL: &str = "group.consumer.assignment.interval.ms";
 pub(super) const CLEANER_MEMORY: &str = "log.cleaner.dedupe.buffer.size";
 
-/// A setting that is taken at run time and kept, but changes nothing.
+/// A setting that is accepted and stored at run time, but has no effect.
 #[derive(Clone, Copy, Debug)]
 pub struct Ignored {
     /// The setting's name.
     pub name: &'static str,
-    /// The values it takes.
+    /// The type and the range of the setting's values.
     pub kind: Kind,
     /// The reason why the setting has no effect.
     pub text: &'static str,
 }
 
-/// Tools set the first ones around a reassignment, operators and client libraries' own tests the
-/// others; Kafka takes each of them at run time (`DynamicBrokerConfig`).
+/// The settings that Kafka accepts at run time (`DynamicBrokerConfig`) and that have no effect
+/// here. Tools set the throttles around a reassignment. Operators and the tests of client libraries
+/// set the others.
 pub const WITHOUT_EFFECT: &[Ignored] = &[
     replication("leader.replication.throttled.rate"),
     replication("follower.replication.throttled.rate"),
@@ -62,49 +63,64 @@ const fn threads(name: &'static str) -> Ignored {
     Ignored { name, kind: Kind::Int(1, i32::MAX), text }
 }
 
-/// The setting of that name, if it is one that changes nothing.
+/// The setting of that name, if it is among [`WITHOUT_EFFECT`].
 pub fn ignored(name: &str) -> Option<&'static Ignored> {
     WITHOUT_EFFECT.iter().find(|setting| setting.name == name)
 }
 
-/// The settings that were changed at run time.
-#[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub(super) struct Layers {
-    /// For this broker.
-    pub own: BTreeMap<String, String>,
-    /// For all brokers.
-    pub all: BTreeMap<String, String>,
-    /// From the file and the command line; `None` as long as nothing was changed.
-    pub fixed: Option<BTreeMap<&'static str, Value>>,
+/// The brokers for which a value was set at run time.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Scope {
+    AllBrokers,
+    ThisBroker,
 }
 
-/// The reason why a setting can't be changed at run time. It becomes the message of an
-/// INVALID_REQUEST response.
+/// The values of a configuration that was changed at run time, by their sources.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub(super) struct Layers {
+    /// The values that were set at run time for this broker.
+    pub this_broker: BTreeMap<String, String>,
+    /// The values that were set at run time for all brokers.
+    pub all_brokers: BTreeMap<String, String>,
+    /// The values from the file and the command line; `None` as long as nothing was changed.
+    at_start: Option<BTreeMap<&'static str, Value>>,
+}
+
+impl Layers {
+    pub fn of_scope(&self, scope: Scope) -> &BTreeMap<String, String> {
+        match scope {
+            Scope::AllBrokers => &self.all_brokers,
+            Scope::ThisBroker => &self.this_broker,
+        }
+    }
+}
+
+/// The reason why a setting can't be changed at run time. An INVALID_REQUEST response carries it.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum DynamicError {
-    /// The setting is fixed when the server starts.
+    /// The setting is fixed at the start.
     #[error("Cannot update these configs dynamically: [{0}]")]
     Fixed(&'static str),
-    /// Kafka knows it, and it means nothing here.
+    /// Kafka knows the setting, but this server doesn't have it.
     #[error("{name} is known to Kafka but not supported here: {instead}")]
     Unsupported {
-        /// The name.
+        /// The setting's name.
         name: String,
-        /// The reason, or an alternative.
+        /// The reason, or the remedy.
         instead: &'static str,
     },
-    /// Nobody knows it.
-    #[error("Unknown broker config name: {name}{}", .hint.map_or(String::new(), hinted))]
+    /// Neither Kafka nor this server knows the name.
+    #[error("Unknown broker config name: {name}{}", .hint.map_or(String::new(), did_you_mean))]
     Unknown {
-        /// The name.
+        /// The setting's name.
         name: String,
-        /// A hint at the name that was probably meant.
+        /// A similar name that was perhaps meant.
         hint: Option<&'static str>,
     },
-    /// A value out of range or of another type.
+    /// The value is out of range or of another type.
     #[error("Invalid value {value} for configuration {name}: {why}")]
     Value {
-        /// The name.
+        /// The setting's name.
         name: String,
         /// The value.
         value: String,
@@ -116,30 +132,46 @@ pub enum DynamicError {
     Contradiction(String),
 }
 
-fn hinted(name: &'static str) -> String {
+impl DynamicError {
+    pub(super) fn invalid(name: &str, value: &str, why: impl ToString) -> DynamicError {
+        DynamicError::Value { name: name.to_owned(), value: value.to_owned(), why: why.to_string() }
+    }
+}
+
+fn did_you_mean(name: &'static str) -> String {
     format!(" (did you mean {name}?)")
 }
 
-/// Whether a setting of the server may be changed at run time
-/// (`DynamicBrokerConfig#ALL_DYNAMIC_CONFIGS`): the defaults of topics, and what else is asked for
-/// whenever it is needed.
+/// Whether a setting of the server may be changed at run time (Kafka's
+/// `DynamicBrokerConfig#ALL_DYNAMIC_CONFIGS`). These are the defaults of topics, and the settings
+/// that the server looks up whenever it needs them.
 pub fn is_dynamic(name: &str) -> bool {
-    let is_default = |name| {
-        TOPIC
-            .iter()
-            .any(|topic_setting| topic_setting.synonyms.first().is_some_and(|s| s.name == name))
-    };
-    let base = prefixed::split(name).map_or(name, |parts| parts.base);
-    let is_store = base != name && (base.starts_with("ssl.key") || base.starts_with("ssl.trust"));
-    is_default(name)
-        || is_store
+    const OTHER_NAMES: [&str; 9] = [
+        CLEANER_MEMORY,
+        "log.cleaner.backoff.ms",
+        ASSIGNMENT_INTERVAL,
+        CORDONED,
+        FOLLOWER_RATE,
+        LEADER_RATE,
+        UPLOAD_RATE,
+        "producer.id.expiration.ms",
+        "transaction.partition.verification.enable",
+    ];
+    // Of a topic config's synonyms, only the strongest can be changed.
+    let is_topic_default = TOPIC
+        .iter()
+        .filter_map(|config| config.synonyms.first())
+        .any(|synonym| synonym.name == name);
+    let is_listener_store = prefixed::split(name).is_some_and(|parts| parts.is_store_setting());
+    let base = prefixed::base_name(name);
+    let is_connection_limit =
+        base.starts_with("max.connection") || base == "connections.max.reauth.ms";
+
+    is_topic_default
+        || is_listener_store
+        || is_connection_limit
         || name.starts_with("log.cleaner.io.")
-        || [CLEANER_MEMORY, "log.cleaner.backoff.ms", ASSIGNMENT_INTERVAL].contains(&name)
-        || base.starts_with("max.connection")
-        || base == "connections.max.reauth.ms"
-        || [CORDONED, FOLLOWER_RATE, LEADER_RATE, UPLOAD_RATE].contains(&name)
-        || ["producer.id.expiration.ms", "transaction.partition.verification.enable"]
-            .contains(&name)
+        || OTHER_NAMES.contains(&name)
 }
 
 /// For a setting that is fixed at the start, the `NAME=VALUE` that has its effect at run time.
@@ -154,8 +186,8 @@ pub fn dynamic_equivalent(name: &str, value: &str) -> Option<String> {
     })
 }
 
-/// Checks what is to be set at run time for one broker, or for all. A value that was stored
-/// `before` is not checked again, because it may be one that only Kafka knows.
+/// Checks the values that are to be set at run time for one broker, or for all. A value that was
+/// stored `before` is not checked again, because it may be one that only Kafka knows.
 ///
 /// # Errors
 /// The first fault, in the order of the names.
@@ -164,102 +196,120 @@ pub fn validate_dynamic(
     before: &BTreeMap<String, String>,
     overrides: &BTreeMap<String, String>,
 ) -> Result<(), DynamicError> {
-    for (name, value) in overrides.iter().filter(|(name, value)| before.get(*name) != Some(*value))
-    {
-        check_one(server, name, value)?;
+    for (name, value) in overrides {
+        if before.get(name) != Some(value) {
+            check_setting(server, name, value)?;
+        }
     }
-    match server.changed(&BTreeMap::new(), overrides).contradictions().into_iter().next() {
+
+    let changed_config = server.changed(&BTreeMap::new(), overrides);
+    match changed_config.contradictions().first() {
         Some(fault) => Err(DynamicError::Contradiction(fault.to_string())),
         None => Ok(()),
     }
 }
 
-pub(super) fn check_one(
+/// Checks that a setting may be changed at run time, and that the value fits it.
+pub(super) fn check_setting(
     server: &ServerConfig,
     name: &str,
     value: &str,
 ) -> Result<(), DynamicError> {
-    let invalid = |error: super::ValueError| {
-        let why = error.to_string();
-        let name = name.to_owned();
-        let value = value.to_owned();
-        DynamicError::Value { name, value, why }
+    let check_value = |kind: Kind| match kind.check(value) {
+        Ok(_) => Ok(()),
+        Err(error) => Err(DynamicError::invalid(name, value, error)),
     };
     if let Some(setting) = ignored(name) {
-        return setting.kind.check(value).map(drop).map_err(invalid);
+        return check_value(setting.kind);
     }
-    // Kafka's manual has the type set together with the location.
-    let is_type = |base| ["ssl.keystore.type", "ssl.truststore.type"].contains(&base);
-    let is_used =
-        |listener: &str| server.has_listener(listener) || server.is_store_for_controllers(name);
-    if prefixed::split(name).is_some_and(|parts| is_used(parts.listener) && is_type(parts.base)) {
+
+    // This server needs no store types, but Kafka's manual sets them together with the locations.
+    if let Some(parts) = prefixed::split(name)
+        && matches!(parts.base, "ssl.keystore.type" | "ssl.truststore.type")
+        && (server.has_listener(parts.listener) || server.is_store_for_controllers(name))
+    {
         return Ok(());
     }
-    match server.setting(name) {
-        Some(setting) if is_dynamic(name) => setting.kind.check(value).map(drop).map_err(invalid),
-        Some(setting) => Err(DynamicError::Fixed(setting.name)),
-        None => Err(match table::unsupported(name) {
-            Some(instead) => DynamicError::Unsupported { name: name.to_owned(), instead },
-            None => DynamicError::Unknown {
-                name: name.to_owned(),
-                hint: table::nearest(name, SERVER.iter().map(|setting| setting.name)),
-            },
-        }),
+
+    if let Some(setting) = server.setting(name) {
+        if !is_dynamic(name) {
+            return Err(DynamicError::Fixed(setting.name));
+        }
+        return check_value(setting.kind);
     }
+    if let Some(instead) = table::unsupported(name) {
+        return Err(DynamicError::Unsupported { name: name.to_owned(), instead });
+    }
+    let hint = table::nearest(name, SERVER.iter().map(|setting| setting.name));
+    Err(DynamicError::Unknown { name: name.to_owned(), hint })
 }
 
 impl ServerConfig {
-    /// The setting that a name given at run time stands for.
+    /// The setting that a name given at run time stands for. A prefix must name a listener in use.
     pub(super) fn setting(&self, name: &str) -> Option<table::Setting> {
-        let exists = prefixed::split(name).is_none_or(|parts| self.has_listener(parts.listener));
-        let exists = exists || self.is_store_for_controllers(name);
-        if exists { prefixed::setting(name, self.mode) } else { None }
+        if let Some(parts) = prefixed::split(name)
+            && !self.has_listener(parts.listener)
+            && !self.is_store_for_controllers(name)
+        {
+            return None;
+        }
+        prefixed::setting(name, self.mode)
     }
 
-    /// Selects the names that [`Self::changed`] ignores although they affect access. They were set
-    /// at run time, most likely by a Kafka broker.
+    /// The values from the file and the command line, without those that were set at run time.
+    pub(super) fn static_values(&self) -> &BTreeMap<&'static str, Value> {
+        self.layers.at_start.as_ref().unwrap_or(&self.given)
+    }
+
+    /// Selects the names that concern access, but that [`Self::changed`] ignores. Most likely an
+    /// Apache Kafka broker has accepted them at run time.
     pub fn unheeded<'a>(&self, names: impl Iterator<Item = &'a String>) -> Vec<&'a str> {
-        let families = ["listener", "advertised.", "ssl.", "sasl.", "principal."];
         let is_heeded = |name: &str| {
             (is_dynamic(name) && self.setting(name).is_some())
                 || ignored(name).is_some()
                 || name.ends_with("store.type")
         };
-        let names = names.map(String::as_str).filter(|name| !is_heeded(name));
-        names.filter(|name| families.iter().any(|family| name.starts_with(family))).collect()
-    }
-
-    /// The first of the [`Self::unheeded`] settings without which more clients could get in: the
-    /// server's own value differs from it.
-    pub fn weakened<'a>(&self, stored: &'a BTreeMap<String, String>) -> Option<&'a str> {
-        let is_missed = |name: &&str| {
-            let value = stored[*name].trim();
-            let Some(parts) = prefixed::split(name) else {
-                let is_overridden = |listener: &ListenerConfig| {
-                    stored.contains_key(&format!(
-                        "listener.name.{}.{name}",
-                        listener.name.to_lowercase()
-                    ))
-                };
-                // On SASL_SSL, `ssl.client.auth` counts only with a prefix.
-                let is_meant = |listener: &&ListenerConfig| {
-                    !is_overridden(listener)
-                        && (*name != "ssl.client.auth" || !listener.protocol.has_sasl)
-                };
-                let mut listeners = self.listeners.iter().filter(is_meant);
-                return listeners::is_stricter(name, value, &self.listeners)
-                    || listeners.any(|candidate| self.misses(candidate, None, name, value));
-            };
-            let mut listeners = self.listeners.iter();
-            let listener =
-                listeners.find(|candidate| candidate.name.to_lowercase() == parts.listener);
-            listener
-                .is_some_and(|candidate| self.misses(candidate, parts.mechanism, parts.base, value))
+        let concerns_access = |name: &str| {
+            let prefixes = ["listener", "advertised.", "ssl.", "sasl.", "principal."];
+            prefixes.iter().any(|prefix| name.starts_with(prefix))
         };
-        self.unheeded(stored.keys()).into_iter().find(is_missed)
+        names.map(String::as_str).filter(|name| !is_heeded(name) && concerns_access(name)).collect()
     }
 
-    fn misses(
+    /// The first of the [`Self::unheeded`] settings that differs from the server's own value in a
+    /// way that could let more clients in.
+    pub fn weakened<'a>(&self, stored: &'a BTreeMap<String, String>) -> Option<&'a str> {
+        self.unheeded(stored.keys()).into_iter().find(|name| self.is_weaker_without(name, stored))
+    }
+
+    /// Whether ignoring the `stored` setting of this name could let more clients in.
+    fn is_weaker_without(&self, name: &str, stored: &BTreeMap<String, String>) -> bool {
+        let value = stored[name].trim();
+        if let Some(parts) = prefixed::split(name) {
+            let listener = self
+                .listeners
+                .iter()
+                .find(|listener| listener.name.to_lowercase() == parts.listener);
+            return listener.is_some_and(|listener| {
+                self.lacks_restriction(listener, parts.mechanism, parts.base, value)
+            });
+        }
+        if listeners::is_stricter(name, value, &self.listeners) {
+            return true;
+        }
+
+        // Without a prefix, the setting applies to each listener that has no value of its own.
+        self.listeners.iter().any(|listener| {
+            let prefixed_name = format!("listener.name.{}.{name}", listener.name.to_lowercase());
+            // On SASL_SSL, `ssl.client.auth` counts only with a prefix.
+            let needs_prefix = name == "ssl.client.auth" && listener.protocol.has_sasl;
+            let applies = !stored.contains_key(&prefixed_name) && !needs_prefix;
+            applies && self.lacks_restriction(listener, None, name, value)
+        })
+    }
+
+    /// Whether `name=value` would restrict the listener in a way that its own settings don't.
+    fn lacks_restriction(
         &self,
         listener: &ListenerConfig,
         mechanism: Option<Mechanism>,
@@ -267,11 +317,15 @@ impl ServerConfig {
         value: &str,
     ) -> bool {
         let SecurityProtocol { has_tls, has_sasl } = listener.protocol;
-        let settings = self.of_listener(&listener.name);
-        let settings = mechanism.map_or(settings, |mechanism| settings.of_mechanism(mechanism));
+        let mut settings = self.of_listener(&listener.name);
+        if let Some(mechanism) = mechanism {
+            settings = settings.of_mechanism(mechanism);
+        }
         let differs = table::server(name).is_some_and(|setting| {
-            setting.kind.check(value).ok().as_deref() != Some(settings.text(name).unwrap_or(""))
+            let value_in_force = settings.text(name).unwrap_or("");
+            setting.kind.check(value).as_deref() != Ok(value_in_force)
         });
+
         match name {
             _ if refusals::remedy(name, value).is_some() => has_tls || has_sasl,
             "ssl.client.auth" => {
@@ -280,7 +334,8 @@ impl ServerConfig {
             // SCRAM's users are in the metadata log, whatever its module says.
             "sasl.jaas.config" if matches!(mechanism, None | Some(Mechanism::Scram(_))) => false,
             _ if name.starts_with("ssl.key") => false,
-            _ => differs && if name.starts_with("ssl.") { has_tls } else { has_sasl },
+            _ if name.starts_with("ssl.") => differs && has_tls,
+            _ => differs && has_sasl,
         }
     }
 
@@ -288,27 +343,36 @@ impl ServerConfig {
         self.listeners.iter().any(|listener| listener.name.to_lowercase() == name)
     }
 
-    /// The settings with what was set for all brokers and for this one at run time. What a
-    /// controller or a former version took and this one doesn't has no effect.
+    /// This configuration with the values that were set at run time, for all brokers and for this
+    /// one. A value has no effect if this release refuses it, even though a controller or another
+    /// release has accepted it.
     pub fn changed(
         &self,
-        all: &BTreeMap<String, String>,
-        own: &BTreeMap<String, String>,
+        all_brokers: &BTreeMap<String, String>,
+        this_broker: &BTreeMap<String, String>,
     ) -> ServerConfig {
-        let fixed = self.layers.fixed.as_ref().unwrap_or(&self.given).clone();
-        let mut given = fixed.clone();
-        for (overrides, is_for_all) in [(all, true), (own, false)] {
-            let origin = if is_for_all { "all brokers' config" } else { "the broker's config" };
-            for (name, value) in overrides {
-                let Some((name, text)) = self.obeyed(name, value, is_for_all) else { continue };
-                given.insert(name, Value { text, origin: Origin::Flag(origin) });
+        let layers = Layers {
+            this_broker: this_broker.clone(),
+            all_brokers: all_brokers.clone(),
+            at_start: Some(self.static_values().clone()),
+        };
+        let mut given = self.static_values().clone();
+        for scope in [Scope::AllBrokers, Scope::ThisBroker] {
+            let origin = match scope {
+                Scope::AllBrokers => Origin::Flag("all brokers' config"),
+                Scope::ThisBroker => Origin::Flag("the broker's config"),
+            };
+            for (name, value) in layers.of_scope(scope) {
+                if let Some((name, text)) = self.effective_setting(name, value, scope) {
+                    given.insert(name, Value { text, origin: origin.clone() });
+                }
             }
         }
-        let layers = Layers { own: own.clone(), all: all.clone(), fixed: Some(fixed) };
-        // None of the fields besides these can be changed at run time.
         let mut config = ServerConfig { given, layers, ..self.clone() };
-        let memory = config.value(CLEANER_MEMORY).and_then(|text| text.parse().ok());
-        let memory = ByteCount(memory.expect("the setting has a default"));
+
+        // Only the fields below can be changed at run time.
+        let cleaner_bytes = config.value(CLEANER_MEMORY).and_then(|text| text.parse().ok());
+        let memory = ByteCount(cleaner_bytes.expect("the setting has a default"));
         let values = Values(&config.given);
         let is_enabled = self.cleaner.is_enabled;
         config.cleaner = CleanerOptions { is_enabled, memory, ..values.cleaner() };
@@ -318,13 +382,13 @@ impl ServerConfig {
     }
 
     /// The name and value under which a stored setting takes effect, if it does.
-    pub(super) fn obeyed(
+    pub(super) fn effective_setting(
         &self,
         name: &str,
         value: &str,
-        is_for_all: bool,
+        scope: Scope,
     ) -> Option<(&'static str, String)> {
-        if !is_dynamic(name) || (is_for_all && self.ignores_as_default(name)) {
+        if !is_dynamic(name) || (scope == Scope::AllBrokers && self.ignores_as_default(name)) {
             return None;
         }
         let setting = self.setting(name)?;
@@ -337,7 +401,7 @@ impl ServerConfig {
     }
 }
 
-/// The value that an unset topic config has, if it is a list; `None` when it is none.
+/// The default of a topic config that is a list; `None` for any other config.
 pub fn topic_list_default(server: &ServerConfig, name: &str) -> Option<String> {
     let is_list = table::topic_setting(name)?.kind.is_list();
     is_list.then(|| super::topic::server_value(server, name).unwrap_or_default())

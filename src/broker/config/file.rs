@@ -1,6 +1,7 @@
 //! The configuration file: its encoding, and whether it is TOML or Kafka's `server.properties`.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
@@ -13,7 +14,7 @@ use crate::units::u64_of;
 const SETTINGS_MAX: usize = 2000;
 const NAME_BYTES_MAX: usize = 255;
 
-/// The keys that a command reads and that only librdkafka knows.
+/// The client keys that the commands read, and that only librdkafka knows.
 const LIBRDKAFKA_KEYS: [&str; 10] = [
     "sasl.mechanisms",
     "sasl.username",
@@ -27,7 +28,7 @@ const LIBRDKAFKA_KEYS: [&str; 10] = [
     "https.ca.location",
 ];
 
-/// The keys that both librdkafka and Java know, and whose values may have a backslash.
+/// The client keys that both librdkafka and Java know, and whose values may have a backslash.
 const SHARED_KEYS: [&str; 5] = [
     "client.id",
     "sasl.oauthbearer.scope",
@@ -36,7 +37,7 @@ const SHARED_KEYS: [&str; 5] = [
     "ssl.keystore.password",
 ];
 
-/// The prefixes of the keys that only Java knows.
+/// The prefixes of the client keys that only Java knows.
 const JAVA_KEYS: [&str; 5] = [
     "sasl.jaas.config",
     "ssl.truststore.",
@@ -45,49 +46,58 @@ const JAVA_KEYS: [&str; 5] = [
     "ssl.keystore.certificate.chain",
 ];
 
-/// The reason why a properties file can't be used. The caller adds the path.
+/// The reason why a file with properties, TOML or a password can't be used. No message quotes a
+/// line, because the line may hold a secret.
 #[derive(Debug, thiserror::Error)]
-pub enum PropertiesError {
-    /// The file can't be read as text.
-    #[error(transparent)]
-    Unreadable(#[from] io::Error),
-    /// The line with this number is not a setting.
+pub enum FileError {
+    /// A properties file can't be read. The caller names the path.
+    #[error("{0}")]
+    UnreadableProperties(io::Error),
+    /// The line with this number is no property.
     #[error("line {0} is not NAME=VALUE")]
-    NotASetting(usize),
-}
-
-/// The reason why a TOML file can't be used. `E` is the error of the caller's check.
-#[derive(Debug, thiserror::Error)]
-pub enum TomlError<E> {
-    /// The file at this path can't be read as text.
-    #[error("{}: {}", .0.display(), .1)]
-    Unreadable(PathBuf, io::Error),
-    /// The text at this place is not valid TOML; the second field has the parser's message.
-    #[error("{0}: {1}")]
-    Syntax(Origin, String),
-    /// The caller's check has refused the setting at this place.
-    #[error("{0}: {1}")]
-    Refused(Origin, E),
-    /// The setting of this name is set for the second time at this place.
-    #[error("{0}: {1:?} is set twice")]
-    Repeated(Origin, String),
-}
-
-/// The reason why a file yields no password.
-#[derive(Debug, thiserror::Error)]
-pub enum PasswordFileError {
-    /// The file at this path can't be read as text.
-    #[error("{0:?}: {1}")]
-    Unreadable(PathBuf, io::Error),
-    /// The file at this path is blank, or has several lines.
+    NotAProperty(usize),
+    /// A TOML file can't be read.
+    #[error("{}: {error}", .path.display())]
+    UnreadableToml {
+        /// The file's path.
+        path: PathBuf,
+        /// The cause.
+        error: io::Error,
+    },
+    /// A TOML file has a syntax error, or an entry that the caller's check rejects.
+    #[error("{origin}: {why}")]
+    InvalidToml {
+        /// The file and the line.
+        origin: Origin,
+        /// The message of the parser or of the check.
+        why: String,
+    },
+    /// A TOML file has one name twice.
+    #[error("{origin}: {name:?} is set twice")]
+    RepeatedName {
+        /// The file and the line.
+        origin: Origin,
+        /// The name, in lower case.
+        name: String,
+    },
+    /// A password file can't be read.
+    #[error("{path:?}: {error}")]
+    UnreadablePassword {
+        /// The file's path.
+        path: PathBuf,
+        /// The cause.
+        error: io::Error,
+    },
+    /// The password file at this path is blank, or has several lines.
     #[error("{0:?} must hold the password as its one line")]
     NotOneLine(PathBuf),
 }
 
-/// Reads the settings of a file, and reports each line that is not a valid setting.
+/// Reads the server's configuration file. Returns its settings, and an error for each line that is
+/// no setting.
 pub(super) fn read(path: &Path) -> Result<(Vec<Given>, Vec<SyntaxError>), ConfigFault> {
     let unreadable = |why| ConfigFault::Unreadable { path: path.display().to_string(), why };
-    let text = text(path).map_err(|error| unreadable(error.to_string()))?;
+    let text = read_text(path).map_err(|error| unreadable(error.to_string()))?;
     let properties = java_properties::parse(&text);
     if properties.len() > SETTINGS_MAX {
         return Err(unreadable(format!("it has more than {SETTINGS_MAX} settings")));
@@ -95,13 +105,20 @@ pub(super) fn read(path: &Path) -> Result<(Vec<Given>, Vec<SyntaxError>), Config
     if toml::de::DeTable::parse(&text).is_ok() || is_meant_as_toml(&properties) {
         return Ok(source::parse_file(path, &text));
     }
+    Ok(settings_of_properties(path, properties))
+}
+
+fn settings_of_properties(
+    path: &Path,
+    properties: Vec<Property>,
+) -> (Vec<Given>, Vec<SyntaxError>) {
     let mut given = Vec::new();
     let mut errors = Vec::new();
     let mut follows_secret = false;
     for Property { line, pair, inner_names } in properties {
         let origin = Origin::File { path: path.into(), line };
-        let text = match pair {
-            Some((name, value)) if swallows(&name, &value, &inner_names) => {
+        let message = match pair {
+            Some((name, value)) if contains_next_setting(&name, &value, &inner_names) => {
                 "a backslash at a line's end makes the next setting part of this value; remove it"
             }
             Some((name, value)) if follows_secret && is_fragment(&name, &value) => {
@@ -111,172 +128,213 @@ pub(super) fn read(path: &Path) -> Result<(Vec<Given>, Vec<SyntaxError>), Config
             Some((name, value)) if is_name(&name) => {
                 follows_secret = is_secret(&name);
                 let value = value.trim().to_owned();
-                given.push(Given { name, value, origin, is_kafkas: true });
+                given.push(Given { name, value, origin, is_for_kafka: true });
                 continue;
             }
-            // Not shown: it may be a part of a key or password that has lost its backslash.
+            // The line is not quoted: it may be part of a secret that has lost its backslash.
             Some(_) => "not NAME=VALUE (the file is no valid TOML, so it is read as properties)",
             None => r"\u needs four hex digits; a backslash itself is written \\",
         };
-        errors.push(SyntaxError { origin, text: text.to_owned() });
+        errors.push(SyntaxError { origin, text: message.to_owned() });
     }
-    // Unknown names are tolerated beside known ones. A file with only unknown names is probably
-    // meant for another program.
+
+    // Unknown names are tolerated only beside known ones. A file without any known name belongs to
+    // some other program.
     if !given.iter().any(|setting| table::is_known(&setting.name)) {
         for setting in &mut given {
-            setting.is_kafkas = false;
+            setting.is_for_kafka = false;
         }
     }
-    Ok((given, errors))
+    (given, errors)
 }
 
-/// Reads a Java properties file in any supported encoding.
+/// Reads a file of Java properties in any common encoding. The names are returned in lower case.
 ///
 /// # Errors
-/// If the file can't be read, or a line is not a setting.
-pub fn read_properties(path: &Path) -> Result<BTreeMap<String, String>, PropertiesError> {
-    pairs(&text(path)?)
+/// If the file can't be read, or a line is no setting.
+pub fn read_properties(path: &Path) -> Result<BTreeMap<String, String>, FileError> {
+    let text = read_text(path).map_err(FileError::UnreadableProperties)?;
+    parse_properties(&text)
 }
 
-/// The properties of a Java client or of kcat, which knows no escapes. A backslash stands for
-/// itself in librdkafka's own keys, and in the keys of both unless the file has one of Java's.
+/// Reads the properties of a Java client or of kcat. Unlike Java, kcat knows no escapes.
+///
+/// So a backslash stands for itself in the keys that only librdkafka knows. It also does in the
+/// keys that both know, if the file has a key of librdkafka and none of Java.
 ///
 /// # Errors
 /// As [`read_properties`].
-pub fn read_client_properties(path: &Path) -> Result<BTreeMap<String, String>, PropertiesError> {
-    let text = text(path)?;
-    let key = |line: &str| line.split_once('=').unwrap_or_default().0.trim().to_lowercase();
-    let is_librdkafkas = |line: &str| LIBRDKAFKA_KEYS.contains(&key(line).as_str());
-    let is_javas =
-        |line: &str| JAVA_KEYS.iter().any(|java_key| line.trim_start().starts_with(java_key));
-    let is_for_kcat = text.lines().any(is_librdkafkas) && !text.lines().any(is_javas);
-    let is_shared = |line: &str| SHARED_KEYS.contains(&key(line).as_str());
-    let escaped = |line: &str| {
-        let has_literal_backslashes = is_librdkafkas(line) || (is_for_kcat && is_shared(line));
-        if has_literal_backslashes { line.replace('\\', r"\\") } else { line.to_owned() }
-    };
-    let lines: Vec<_> = text.lines().map(escaped).collect();
-    pairs(&lines.join("\n"))
+pub fn read_client_properties(path: &Path) -> Result<BTreeMap<String, String>, FileError> {
+    let text = read_text(path).map_err(FileError::UnreadableProperties)?;
+    let has_librdkafka_key = text.lines().any(|line| has_key_in(line, &LIBRDKAFKA_KEYS));
+    let has_java_key = text
+        .lines()
+        .any(|line| JAVA_KEYS.iter().any(|prefix| line.trim_start().starts_with(prefix)));
+    let is_for_kcat = has_librdkafka_key && !has_java_key;
+
+    let mut escaped_lines = Vec::new();
+    for line in text.lines() {
+        if has_key_in(line, &LIBRDKAFKA_KEYS) || (is_for_kcat && has_key_in(line, &SHARED_KEYS)) {
+            escaped_lines.push(line.replace('\\', r"\\"));
+        } else {
+            escaped_lines.push(line.to_owned());
+        }
+    }
+    parse_properties(&escaped_lines.join("\n"))
 }
 
-/// Reads a TOML file, however it was saved, as dotted names with values. `check` sees each pair
-/// and returns the value to keep.
+fn has_key_in(line: &str, keys: &[&str]) -> bool {
+    let Some((key, _)) = line.split_once('=') else { return false };
+    keys.contains(&key.trim().to_lowercase().as_str())
+}
+
+/// Reads a TOML file in any common encoding, as dotted names with values. `check` gets each name
+/// and its value, and returns the value to keep.
 ///
 /// # Errors
-/// The path, the line and the cause. The line is not quoted, because it may hold a secret.
-pub fn read_toml<E>(
+/// If the file can't be read, is no TOML, repeats a name, or has an entry that `check` rejects.
+pub fn read_toml<E: Display>(
     path: &Path,
     check: impl Fn(&str, &str) -> Result<String, E>,
-) -> Result<BTreeMap<String, String>, TomlError<E>> {
-    let text = text(path).map_err(|error| TomlError::Unreadable(path.to_owned(), error))?;
+) -> Result<BTreeMap<String, String>, FileError> {
+    let text = read_text(path)
+        .map_err(|error| FileError::UnreadableToml { path: path.to_owned(), error })?;
     let (given, errors) = source::parse_toml(path, &text, "write NAME = \"VALUE\", as in TOML");
-    if let Some(SyntaxError { origin, text }) = errors.into_iter().next() {
-        return Err(TomlError::Syntax(origin, text));
+    if let Some(error) = errors.into_iter().next() {
+        return Err(FileError::InvalidToml { origin: error.origin, why: error.text });
     }
+
     let mut settings = BTreeMap::new();
     for Given { name, value, origin, .. } in given {
         let name = name.to_lowercase();
-        let value = check(&name, &value).map_err(|why| TomlError::Refused(origin.clone(), why))?;
-        if settings.insert(name.clone(), value).is_some() {
-            return Err(TomlError::Repeated(origin, name));
+        let value = match check(&name, &value) {
+            Ok(value) => value,
+            Err(error) => return Err(FileError::InvalidToml { origin, why: error.to_string() }),
+        };
+        if settings.contains_key(&name) {
+            return Err(FileError::RepeatedName { origin, name });
+        }
+        settings.insert(name, value);
+    }
+    Ok(settings)
+}
+
+fn parse_properties(text: &str) -> Result<BTreeMap<String, String>, FileError> {
+    let mut settings = BTreeMap::new();
+    for Property { line, pair, .. } in java_properties::parse(text) {
+        match pair {
+            Some((name, value)) if is_name(&name) => {
+                settings.insert(name.to_lowercase(), value.trim().to_owned());
+            }
+            _ => return Err(FileError::NotAProperty(line)),
         }
     }
     Ok(settings)
 }
 
-fn pairs(text: &str) -> Result<BTreeMap<String, String>, PropertiesError> {
-    let properties = java_properties::parse(text);
-    let pair = |Property { line, pair, .. }| match pair {
-        Some((name, value)) if is_name(&name) => Ok((name.to_lowercase(), value.trim().to_owned())),
-        _ => Err(PropertiesError::NotASetting(line)),
-    };
-    properties.into_iter().map(pair).collect()
-}
-
-/// Reads a password: the only line of the file that isn't blank. Blanks around the line are part
-/// of the password, and cause a warning.
+/// Reads a password, which is the file's only line that isn't blank. Blanks around the password
+/// are part of it, and cause a call of `warn`.
 ///
 /// # Errors
-/// If the file can't be read, or does not have exactly one such line.
-pub fn read_password(path: &Path, warn: impl FnOnce(String)) -> Result<String, PasswordFileError> {
-    let text = text(path).map_err(|error| PasswordFileError::Unreadable(path.to_owned(), error))?;
-    let mut lines = text.lines().filter(|line| !line.trim().is_empty());
-    let (Some(line), None) = (lines.next(), lines.next()) else {
-        return Err(PasswordFileError::NotOneLine(path.to_owned()));
-    };
-    if line != line.trim() {
+/// If the file can't be read, or doesn't have exactly one such line.
+pub fn read_password(path: &Path, warn: impl FnOnce(String)) -> Result<String, FileError> {
+    let text = read_text(path)
+        .map_err(|error| FileError::UnreadablePassword { path: path.to_owned(), error })?;
+    let lines: Vec<&str> = text.lines().filter(|line| !line.trim().is_empty()).collect();
+    let [password] = lines[..] else { return Err(FileError::NotOneLine(path.to_owned())) };
+    if password != password.trim() {
         warn(format!("the password in {path:?} begins or ends with a blank, which is part of it"));
     }
-    Ok(line.to_owned())
+    Ok(password.to_owned())
 }
 
-/// Whether a trailing backslash has made a known setting part of this value. The lost setting may
-/// be one that protects the server, or a password that would be printed with the value. Only a
-/// login module has options with such names, before its semicolon.
-fn swallows(name: &str, value: &str, inner_names: &[String]) -> bool {
-    let is_module = name.ends_with("jaas.config") && value.trim_end().ends_with(';');
-    !is_module && inner_names.iter().any(|inner_name| table::is_known(inner_name))
+/// Whether a trailing backslash has joined the next setting to this value. That setting may be one
+/// that restricts access, or a password that would be printed with the value.
+///
+/// `inner_names` are the names on the value's continuation lines. Only a login module may have
+/// options with the names of settings, before its semicolon.
+fn contains_next_setting(name: &str, value: &str, inner_names: &[String]) -> bool {
+    let is_login_module = name.ends_with("jaas.config") && value.trim_end().ends_with(';');
+    !is_login_module && inner_names.iter().any(|inner_name| table::is_known(inner_name))
 }
 
-/// Whether a line looks like the continuation of a secret rather than like a setting.
+/// Whether a line looks more like a piece of a secret with several lines than like a setting.
 fn is_fragment(name: &str, value: &str) -> bool {
     !table::is_known(name) && !is_secret(name) && (value.is_empty() || !name.contains('.'))
 }
 
-/// Nearly any text is valid as properties, TOML with a slip in it too. Quotes and brackets speak
-/// for TOML, words without quotes against it.
+/// Guesses whether a file that is no valid TOML was meant as TOML. Nearly any text is valid as
+/// properties, so the lines vote: quotes and brackets count for TOML, and bare words against it.
 fn is_meant_as_toml(properties: &[Property]) -> bool {
-    let is_marked = |text: &str| text.starts_with(['"', '\'', '[']);
-    let is_word = |text: &str| {
-        let text = text.split('#').next().unwrap_or_default().trim();
-        text.parse::<f64>().is_err() && text.parse::<bool>().is_err()
-    };
-    let pairs = properties.iter().filter_map(|property| property.pair.as_ref());
-    let (marked, others): (Vec<_>, Vec<_>) =
-        pairs.partition(|(name, value)| is_marked(name) || is_marked(value));
-    // The options of a login module have quotes, and look like TOML without their backslashes.
-    !others.iter().any(|(name, _)| name.ends_with("jaas.config"))
-        && marked.len() >= others.iter().filter(|(_, value)| is_word(value)).count().max(1)
+    let has_toml_syntax = |text: &str| text.starts_with(['"', '\'', '[']);
+    let mut toml_lines = 0_usize;
+    let mut bare_word_lines = 0_usize;
+    for (name, value) in properties.iter().filter_map(|property| property.pair.as_ref()) {
+        if has_toml_syntax(name) || has_toml_syntax(value) {
+            toml_lines += 1;
+        } else if name.ends_with("jaas.config") {
+            // A login module's options have quotes, and look like TOML without their backslashes.
+            return false;
+        } else if is_bare_word(value) {
+            bare_word_lines += 1;
+        }
+    }
+    toml_lines >= bare_word_lines.max(1)
+}
+
+/// Whether an unquoted value is neither a number nor a boolean, apart from a comment after it.
+fn is_bare_word(value: &str) -> bool {
+    let text = value.split('#').next().unwrap_or_default().trim();
+    text.parse::<f64>().is_err() && text.parse::<bool>().is_err()
 }
 
 fn is_name(text: &str) -> bool {
-    /// A longer word without a dot is rather a line of base64.
+    /// A longer word without a dot is more likely a line of base64.
     const WORD_BYTES_MAX: usize = 40;
     let bytes_max = if text.contains('.') { NAME_BYTES_MAX } else { WORD_BYTES_MAX };
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
     (1..=bytes_max).contains(&text.len()) && text.bytes().all(is_plain)
 }
 
-/// The text without a byte order mark, its lines ending in `\n`.
-pub(super) fn text(path: &Path) -> io::Result<String> {
+/// Reads a text file. The result has no byte order mark, and its lines end in `\n`.
+pub(super) fn read_text(path: &Path) -> io::Result<String> {
     let mut bytes = Vec::new();
-    // A pipe or a device has no length to ask for.
+    // The read itself is limited, because a pipe or a device has no length to check beforehand.
     std::fs::File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
     if u64_of(bytes.len()) > FILE_BYTES_MAX {
         return Err(io::Error::other(format!("it has more than {FILE_BYTES_MAX} bytes")));
     }
-    let text = decoded(&bytes).filter(|text| !text.contains('\0'));
-    let text = text.ok_or_else(|| io::Error::other("it is not text; save it as UTF-8"))?;
+
+    let Some(text) = decode(&bytes).filter(|text| !text.contains('\0')) else {
+        return Err(io::Error::other("it is not text; save it as UTF-8"));
+    };
     Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n"))
 }
 
-/// Decodes UTF-16 if there is a byte order mark for it, and UTF-8 otherwise. Bytes that are not
-/// valid UTF-8 are taken as Latin-1, which is the encoding that Kafka reads.
-fn decoded(bytes: &[u8]) -> Option<String> {
-    let utf16 = |unit: fn([u8; 2]) -> u16| {
-        let (pairs, []) = bytes.as_chunks() else { return None };
-        char::decode_utf16(pairs.iter().copied().map(unit)).map(Result::ok).collect()
-    };
+/// Decodes UTF-16 if the bytes begin with its byte order mark, and UTF-8 otherwise.
+fn decode(bytes: &[u8]) -> Option<String> {
     match bytes {
-        [0xff, 0xfe, ..] => utf16(u16::from_le_bytes),
-        [0xfe, 0xff, ..] => utf16(u16::from_be_bytes),
-        _ => {
-            let mut text = String::with_capacity(bytes.len());
-            for chunk in bytes.utf8_chunks() {
-                text.push_str(chunk.valid());
-                text.extend(chunk.invalid().iter().copied().map(char::from));
-            }
-            Some(text)
-        }
+        [0xff, 0xfe, ..] => decode_utf16(bytes, u16::from_le_bytes),
+        [0xfe, 0xff, ..] => decode_utf16(bytes, u16::from_be_bytes),
+        _ => Some(decode_utf8_or_latin1(bytes)),
     }
+}
+
+fn decode_utf16(bytes: &[u8], to_code_unit: fn([u8; 2]) -> u16) -> Option<String> {
+    let (pairs, remainder) = bytes.as_chunks();
+    if !remainder.is_empty() {
+        return None;
+    }
+    let code_units = pairs.iter().copied().map(to_code_unit);
+    char::decode_utf16(code_units).map(Result::ok).collect()
+}
+
+/// Bytes that are no valid UTF-8 are read as Latin-1, which is the encoding that Kafka reads.
+fn decode_utf8_or_latin1(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        text.push_str(chunk.valid());
+        text.extend(chunk.invalid().iter().copied().map(char::from));
+    }
+    text
 }

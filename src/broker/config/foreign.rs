@@ -4,31 +4,26 @@
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 
-use super::describe::{ConfigSource, Described, Synonym};
+use super::describe::{ConfigSource, Described, Layer, Synonym, layer_synonyms};
 use super::security::is_secret;
 use super::value::Kind;
 
-/// Most such names that a process ever shows; it keeps them for ever, like those of the tables.
+/// The largest number of such names that a process ever shows. Their memory is never freed, because
+/// [`Described`] needs static names.
 const FOREIGN_NAMES_MAX: usize = 4096;
 const FOREIGN_NAME_BYTES_MAX: usize = 512;
 
-/// Describes a config, given its values with the strongest first. Returns `None` if the config has
-/// no value or exceeds the limits.
-pub(super) fn describe(
-    name: &str,
-    values: &[(Option<&String>, ConfigSource)],
-) -> Option<Described> {
-    let name = kept(name)?;
-    let synonym = |(value, source): &(Option<&String>, ConfigSource)| {
-        value.map(|value| Synonym { name, value: Some(value.clone()), source: *source })
-    };
-    let synonyms: Vec<_> = values.iter().filter_map(synonym).collect();
+/// Describes a config of the layer; `None` if the config has no value there, or if its name is
+/// beyond the limits.
+pub(super) fn describe(name: &str, layer: Layer<'_>) -> Option<Described> {
+    let name = intern(name)?;
+    let synonyms = layer_synonyms(name, &[layer]);
     let kind = if synonyms.iter().all(is_public) { Kind::Text } else { Kind::Password };
-    let first = synonyms.first()?;
+    let strongest = synonyms.first()?;
     Some(Described {
         name,
-        value: first.value.clone(),
-        source: first.source,
+        value: strongest.value.clone(),
+        source: strongest.source,
         type_code: kind.type_code(),
         is_read_only: false,
         documentation: "Set in the cluster; it has no effect on this broker.",
@@ -37,13 +32,15 @@ pub(super) fn describe(
 }
 
 /// A broker's unknown config may be a plugin's secret, so only numbers and flags are shown.
-fn is_public(Synonym { name, value, source }: &Synonym) -> bool {
+fn is_public(synonym: &Synonym) -> bool {
+    let Synonym { name, value, source } = synonym;
     let fits = |kind: Kind| value.as_deref().is_some_and(|text| kind.check(text).is_ok());
-    let is_of_topic = *source == ConfigSource::DynamicTopic;
-    !is_secret(name) && (is_of_topic || fits(Kind::LONG) || fits(Kind::Boolean))
+    let is_topic_config = *source == ConfigSource::DynamicTopic;
+    !is_secret(name) && (is_topic_config || fits(Kind::LONG) || fits(Kind::Boolean))
 }
 
-fn kept(name: &str) -> Option<&'static str> {
+/// Returns a static copy of the name, which is made only once; `None` beyond the limits.
+fn intern(name: &str) -> Option<&'static str> {
     static NAMES: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
     let mut names = NAMES.lock().unwrap_or_else(PoisonError::into_inner);
     if !names.contains(name)

@@ -1,4 +1,4 @@
-//! The configs of groups (KIP-848, KIP-932, KIP-1071): checks, and what DescribeConfigs tells.
+//! The configs of groups (KIP-848, KIP-932, KIP-1071): their checks and their descriptions.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ struct GroupSetting {
     text: &'static str,
 }
 
-const fn of(
+const fn setting(
     name: &'static str,
     kind: Kind,
     synonym: &'static str,
@@ -39,35 +39,35 @@ const HEARTBEAT: Kind = Kind::Int(5_000, 15_000);
 const ASSIGNMENT: Kind = Kind::Int(0, 15_000);
 
 const GROUP: &[GroupSetting] = &[
-    of(
+    setting(
         "consumer.assignment.interval.ms",
         ASSIGNMENT,
         "group.consumer.assignment.interval.ms",
         "1000",
         "Minimum interval between partition assignments.",
     ),
-    of(
+    setting(
         "consumer.heartbeat.interval.ms",
         HEARTBEAT,
         "group.consumer.heartbeat.interval.ms",
         "5000",
         "Heartbeat interval for the group's members.",
     ),
-    of(
+    setting(
         "consumer.session.timeout.ms",
         SESSION,
         "group.consumer.session.timeout.ms",
         "45000",
         "Time without a heartbeat after which a member is removed from the group.",
     ),
-    of(
+    setting(
         "share.assignment.interval.ms",
         ASSIGNMENT,
         "group.share.assignment.interval.ms",
         "1000",
         "Has no effect, because members get their assignments at once.",
     ),
-    of(
+    setting(
         SHARE_RESET,
         Kind::Text,
         SHARE_RESET,
@@ -75,84 +75,84 @@ const GROUP: &[GroupSetting] = &[
         "Position at which the group begins to read a topic: `latest`, `earliest`, or an age \
          such as `by_duration:PT1H`.",
     ),
-    of(
+    setting(
         "share.delivery.count.limit",
         Kind::Int(2, i32::MAX),
         "group.share.delivery.count.limit",
         "5",
         "Number of deliveries after which a record that was not accepted is skipped.",
     ),
-    of(
+    setting(
         SHARE_HEARTBEAT_INTERVAL,
         Kind::INT_POSITIVE,
         "group.share.heartbeat.interval.ms",
         "5000",
         "Heartbeat interval for the members of a share group.",
     ),
-    of(
+    setting(
         "share.isolation.level",
         Kind::OneOf(&["read_committed", "read_uncommitted"]),
         "share.isolation.level",
         "read_uncommitted",
         "With `read_committed`, records of open and aborted transactions are not delivered.",
     ),
-    of(
+    setting(
         "share.partition.max.record.locks",
         Kind::Int(100, i32::MAX),
         "group.share.partition.max.record.locks",
         "2000",
         "Number of offsets that are delivered from a partition's oldest unfinished record on.",
     ),
-    of(
+    setting(
         "share.record.lock.duration.ms",
         Kind::Int(1000, i32::MAX),
         "group.share.record.lock.duration.ms",
         "30000",
         "Time after which an unacknowledged record is delivered again.",
     ),
-    of(
+    setting(
         "share.renew.acknowledge.enable",
         Kind::Boolean,
         "share.renew.acknowledge.enable",
         "true",
         "Allows a consumer to renew the lock on a record.",
     ),
-    of(
+    setting(
         SHARE_SESSION_TIMEOUT,
         Kind::INT_POSITIVE,
         "group.share.session.timeout.ms",
         "45000",
         "Time without a heartbeat after which a member is removed from a share group.",
     ),
-    of(
+    setting(
         "streams.assignment.interval.ms",
         ASSIGNMENT,
         "group.streams.assignment.interval.ms",
         "1000",
         "Ignored, because the broker does not support streams groups.",
     ),
-    of(
+    setting(
         "streams.heartbeat.interval.ms",
         HEARTBEAT,
         "group.streams.heartbeat.interval.ms",
         "5000",
         "Ignored, because the broker does not support streams groups.",
     ),
-    of(
+    setting(
         "streams.initial.rebalance.delay.ms",
         Kind::INT_NOT_NEGATIVE,
         "group.streams.initial.rebalance.delay.ms",
         "3000",
         "Ignored, because the broker does not support streams groups.",
     ),
-    of(
+    setting(
         "streams.num.standby.replicas",
         Kind::Int(0, 2),
         "group.streams.num.standby.replicas",
         "0",
         "Ignored, because the broker does not support streams groups.",
     ),
-    of(
+    setting(
         "streams.session.timeout.ms",
         SESSION,
         "group.streams.session.timeout.ms",
@@ -161,37 +161,36 @@ const GROUP: &[GroupSetting] = &[
     ),
 ];
 
-/// The reason why a group's configs are refused. It becomes the message of an INVALID_CONFIG
-/// response.
+/// The reason why a group's configs are refused. An INVALID_CONFIG response carries it.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum GroupConfigError {
-    /// No such config.
+    /// No config has this name.
     #[error("Unknown group config name: {0}")]
     Unknown(String),
-    /// A value of another type.
+    /// The value has another type.
     #[error("Invalid value {value} for configuration {name}: {why}")]
     Value {
-        /// The name.
+        /// The config's name.
         name: &'static str,
         /// The value.
         value: String,
         /// The reason why the value is invalid.
         why: String,
     },
-    /// Below what the broker allows.
-    #[error("{0} must be greater than or equal to group.{bound}", bound = with("min", .0))]
+    /// The value of this config is below the broker's minimum.
+    #[error("{0} must be greater than or equal to group.{bound}", bound = bound_name("min", .0))]
     TooSmall(&'static str),
-    /// Above what the broker allows.
-    #[error("{0} must be less than or equal to group.{bound}", bound = with("max", .0))]
+    /// The value of this config is above the broker's maximum.
+    #[error("{0} must be less than or equal to group.{bound}", bound = bound_name("max", .0))]
     TooLarge(&'static str),
     /// Members would time out between two heartbeats.
     #[error("share.session.timeout.ms must be greater than share.heartbeat.interval.ms")]
     SessionTooShort,
 }
 
-/// The broker's setting that bounds a group's: `consumer.session.timeout.ms` is bounded by
-/// `group.consumer.min.session.timeout.ms`.
-fn with(bound: &str, name: &str) -> String {
+/// The name of the broker's setting that bounds a group's config, without the prefix `group.`. For
+/// example, `consumer.session.timeout.ms` is bounded by `consumer.min.session.timeout.ms`.
+fn bound_name(bound: &str, name: &str) -> String {
     match name.split_once('.') {
         Some((kind, rest)) => format!("{kind}.{bound}.{rest}"),
         None => name.to_owned(),
@@ -212,41 +211,57 @@ pub fn validate_group(
     for (name, value) in overrides.iter().filter(|(name, _)| is_changed(name)) {
         let setting = GROUP.iter().find(|setting| setting.name == name);
         let setting = setting.ok_or_else(|| GroupConfigError::Unknown(name.clone()))?;
-        let text = check_type(setting, value).map_err(|why| GroupConfigError::Value {
+        let text = check_type(setting, value).map_err(|error| GroupConfigError::Value {
             name: setting.name,
             value: value.clone(),
-            why: why.to_string(),
+            why: error.to_string(),
         })?;
-        if let (Some((least, most)), Ok(number)) = (bounds(server, setting), text.parse::<i32>()) {
+        if let Some((min, max)) = bounds(server, setting)
+            && let Ok(number) = text.parse::<i32>()
+        {
             let name = setting.name;
-            if number < least {
+            if number < min {
                 return Err(GroupConfigError::TooSmall(name));
             }
-            if number > most {
+            if number > max {
                 return Err(GroupConfigError::TooLarge(name));
             }
         }
     }
+
     let shares = &server.coordinators.shares;
-    let own = |name: &str| overrides.get(name)?.trim().parse::<i32>().ok();
-    let session = own(SHARE_SESSION_TIMEOUT).unwrap_or(shares.session_timeout_ms.default);
-    let heartbeat = own(SHARE_HEARTBEAT_INTERVAL).unwrap_or(shares.heartbeat_interval_ms.default);
-    let is_new = is_changed(SHARE_SESSION_TIMEOUT) || is_changed(SHARE_HEARTBEAT_INTERVAL);
-    if is_new && session <= heartbeat {
+    let group_value = |name: &str| overrides.get(name)?.trim().parse::<i32>().ok();
+    let session = group_value(SHARE_SESSION_TIMEOUT).unwrap_or(shares.session_timeout_ms.default);
+    let heartbeat =
+        group_value(SHARE_HEARTBEAT_INTERVAL).unwrap_or(shares.heartbeat_interval_ms.default);
+    let is_timing_changed =
+        is_changed(SHARE_SESSION_TIMEOUT) || is_changed(SHARE_HEARTBEAT_INTERVAL);
+    if is_timing_changed && session <= heartbeat {
         return Err(GroupConfigError::SessionTooShort);
     }
     Ok(())
 }
 
-/// Checks a value apart from the bounds that the broker sets.
-fn check_type(setting: &GroupSetting, value: &str) -> Result<String, ValueError> {
+/// The reason why a value doesn't have the type of its config.
+#[derive(Debug, thiserror::Error)]
+enum TypeError {
+    #[error("Write earliest, latest, or an ISO 8601 duration as in by_duration:PT1H")]
+    InvalidOffsetReset,
+    #[error(transparent)]
+    Value(#[from] ValueError),
+}
+
+/// Checks a value apart from the bounds that the broker sets, and returns its canonical spelling.
+fn check_type(setting: &GroupSetting, value: &str) -> Result<String, TypeError> {
     if setting.name == SHARE_RESET && OffsetReset::parse(value.trim()).is_none() {
-        return Err(ValueError::NotAnOffsetReset);
+        return Err(TypeError::InvalidOffsetReset);
     }
-    match setting.kind {
-        Kind::Int(_, most) if most < i32::MAX => Kind::INT.check(value),
-        other => other.check(value),
-    }
+    let kind = match setting.kind {
+        // Such a range is checked through `bounds`, because it has messages of its own.
+        Kind::Int(_, max) if max < i32::MAX => Kind::INT,
+        other => other,
+    };
+    Ok(kind.check(value)?)
 }
 
 /// The range of a number. For consumer groups and share groups, the server's settings give it.
@@ -260,12 +275,13 @@ fn bounds(server: &ServerConfig, setting: &GroupSetting) -> Option<Bounds> {
         (OWN_SESSION_TIMEOUT, _) => Some(consumer.session_timeout_bounds),
         (OWN_HEARTBEAT_INTERVAL, _) => Some(consumer.heartbeat_interval_bounds),
         (OWN_ASSIGNMENT_INTERVAL, _) => Some(consumer.assignment_interval_bounds),
-        (_, Kind::Int(least, most)) => Some((least, most)),
+        (_, Kind::Int(min, max)) => Some((min, max)),
         _ => None,
     }
 }
 
-/// A number that was set for a group; whoever uses it holds it against the bounds of now.
+/// Parses the value of a group's numeric config. The caller has to compare the number with the
+/// broker's current bounds.
 pub fn group_number(name: &str, value: &str) -> Option<i32> {
     match GROUP.iter().find(|setting| setting.name == name)?.kind {
         Kind::Int(..) => value.parse().ok(),
@@ -279,20 +295,19 @@ pub fn describe_group(
     overrides: &BTreeMap<String, String>,
 ) -> Vec<Described> {
     let describe = |setting: &GroupSetting| {
-        let own = overrides.get(setting.name);
         let mut synonyms = Vec::new();
-        if let Some(value) = own {
+        if let Some(value) = overrides.get(setting.name) {
             let name = setting.name;
             let source = ConfigSource::Group;
             synonyms.push(Synonym { name, value: Some(value.clone()), source });
         }
-        let of_all = server_synonyms(server, &[setting.synonym]);
-        if of_all.is_empty() {
+        let broker_values = server_synonyms(server, &[setting.synonym]);
+        if broker_values.is_empty() {
             let name = setting.synonym;
             let source = ConfigSource::Default;
             synonyms.push(Synonym { name, value: Some(setting.default.to_owned()), source });
         }
-        synonyms.extend(of_all);
+        synonyms.extend(broker_values);
         Described {
             name: setting.name,
             value: synonyms[0].value.clone(),

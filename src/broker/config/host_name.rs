@@ -3,27 +3,28 @@
 use std::net::{IpAddr, ToSocketAddrs};
 use std::sync::OnceLock;
 
-/// The name of the host's first address, or the address itself if no name leads back to it. A host
-/// name without an address stays as it is. This imitates Java's `getCanonicalHostName`, which Kafka
-/// uses.
+/// This host's name as Java's `getCanonicalHostName` finds it, which Kafka uses.
+///
+/// That is the name of the host's first address, or the address itself if no name leads back to it.
+/// A host name without an address stays as it is.
 pub fn canonical_host_name() -> &'static str {
     static NAME: OnceLock<String> = OnceLock::new();
     NAME.get_or_init(|| {
-        let own = rustix::system::uname().nodename().to_string_lossy().into_owned();
-        let Some(address) = addresses(&own).into_iter().min_by_key(IpAddr::is_ipv6) else {
-            return own;
+        let node_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        // The first IPv4 address is preferred.
+        let Some(address) = resolve(&node_name).into_iter().min_by_key(IpAddr::is_ipv6) else {
+            return node_name;
         };
-        let name = dns_lookup::lookup_addr(&address).ok();
-        name.filter(|host_name| addresses(host_name).contains(&address))
-            .unwrap_or_else(|| address.to_string())
+        match dns_lookup::lookup_addr(&address) {
+            Ok(name) if resolve(&name).contains(&address) => name,
+            _ => address.to_string(),
+        }
     })
 }
 
-fn addresses(host: &str) -> Vec<IpAddr> {
-    (host, 0)
-        .to_socket_addrs()
-        .into_iter()
-        .flatten()
-        .map(|socket_address| socket_address.ip())
-        .collect()
+fn resolve(host: &str) -> Vec<IpAddr> {
+    match (host, 0).to_socket_addrs() {
+        Ok(addresses) => addresses.map(|address| address.ip()).collect(),
+        Err(_) => Vec::new(),
+    }
 }

@@ -1,5 +1,5 @@
-//! What the start scripts of Kafka's container images do beyond turning a variable into a setting:
-//! they name the cluster, find key stores and passwords, and add users.
+//! Imitates the start scripts of Kafka's container images. Beyond turning each variable into a
+//! setting, those scripts name the cluster, find key stores and passwords, and add users.
 
 mod bitnami;
 mod jaas_file;
@@ -8,30 +8,31 @@ mod secrets;
 
 use std::path::Path;
 
+use super::listeners::ListenerProtocol;
 use super::mode::Mode;
 use super::source::{Given, Origin};
 use super::value::items;
 use super::{Notes, Sources, file, listeners, prefixed};
-use crate::security::protocol::{Mechanism, SecurityProtocol};
+use crate::security::protocol::Mechanism;
 
 pub use bitnami::ScramUser;
 
-/// The id of a new data directory.
+/// The setting with the cluster id for a new data directory.
 pub(super) const CLUSTER_ID: &str = "uringlog.cluster.id";
 
-/// The variables that can name the cluster, the strongest first.
+/// The variables that may hold the cluster id, the strongest first.
 const CLUSTER_ID_VARIABLES: [&str; 3] =
     ["CLUSTER_ID", "KAFKA_CLUSTER_ID", "KAFKA_KRAFT_CLUSTER_ID"];
 
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
 
-/// The settings while the variables of the scripts are applied to them.
+/// The state of the imitated start script: the environment, and the settings that it edits.
 struct Image<'a> {
     sources: &'a Sources,
     given: &'a mut Vec<Given>,
     notes: &'a mut Notes,
-    /// The name and protocol of each listener that is opened.
-    listeners: Vec<(String, SecurityProtocol)>,
+    /// The listeners that the server opens.
+    listeners: Vec<ListenerProtocol>,
 }
 
 /// A variable that is set and not empty.
@@ -40,15 +41,23 @@ struct Variable {
     value: String,
 }
 
-/// Whether the variable is read here, and is no setting by its own name.
+/// A mechanism that a listener offers, and for which it has no `sasl.jaas.config` yet.
+struct MissingModule {
+    listener: String,
+    mechanism: Mechanism,
+    /// The name of the missing setting.
+    setting: String,
+}
+
+/// Whether this module reads the variable, so that its name doesn't stand for a setting.
 pub(super) fn reads(variable: &str) -> bool {
-    let direct = variable.strip_suffix("_FILE").unwrap_or(variable);
-    [variable, direct].iter().any(|candidate| {
-        CLUSTER_ID_VARIABLES.contains(candidate)
-            || secrets::reads(candidate)
-            || logins::reads(candidate)
-            || bitnami::VARIABLES.contains(candidate)
-    })
+    let is_read = |name: &str| {
+        CLUSTER_ID_VARIABLES.contains(&name)
+            || secrets::reads(name)
+            || logins::reads(name)
+            || bitnami::VARIABLES.contains(&name)
+    };
+    is_read(variable) || variable.strip_suffix("_FILE").is_some_and(is_read)
 }
 
 /// Adds the settings that the scripts would write, and returns the users that they would create.
@@ -62,35 +71,36 @@ pub(super) fn apply(
     }
     let listeners = listeners::protocols(given);
     let mut image = Image { sources, given, notes, listeners };
-    if let Some(id) = CLUSTER_ID_VARIABLES.iter().find_map(|variable| image.variable(variable)) {
+    if let Some(id) = CLUSTER_ID_VARIABLES.iter().find_map(|name| image.variable(name)) {
         image.set_default(CLUSTER_ID, id.value, &id.origin);
     }
     secrets::apply(&mut image);
-    image.leave_out_mechanisms();
+    image.drop_unsupported_mechanisms();
     let users = bitnami::apply(&mut image);
-    let path = bitnami::jaas_file(&mut image).or_else(|| jaas_file::named_in(sources));
-    if let Some(path) = &path {
+
+    let jaas_path = bitnami::jaas_file(&mut image).or_else(|| jaas_file::named_in(sources));
+    if let Some(path) = &jaas_path {
         jaas_file::apply(&mut image, path);
     }
     if Mode::of(image.given) == Mode::Cluster {
-        logins::apply(&mut image, path.as_ref());
+        logins::apply(&mut image, jaas_path.as_ref());
     }
     users
 }
 
 impl Image<'_> {
-    /// Reads the variable `NAME`. As in Bitnami's image, `NAME_FILE` may name a file with the
-    /// value, and overrides `NAME`.
+    /// Reads a variable. As in Bitnami's image, `NAME_FILE` may name a file with the value, and
+    /// overrides `NAME`.
     fn variable(&mut self, name: &str) -> Option<Variable> {
-        match self.plain_variable(&format!("{name}_FILE")) {
-            Some(Variable { origin, value }) => {
-                let value = self.text_of(Path::new(&value), &origin)?.trim().to_owned();
-                (!value.is_empty()).then_some(Variable { origin, value })
-            }
-            None => self.plain_variable(name),
-        }
+        let Some(Variable { origin, value: path }) = self.plain_variable(&format!("{name}_FILE"))
+        else {
+            return self.plain_variable(name);
+        };
+        let value = self.read_file(Path::new(&path), &origin)?.trim().to_owned();
+        (!value.is_empty()).then_some(Variable { origin, value })
     }
 
+    /// Reads a variable without regard to `NAME_FILE`. A value that is no UTF-8 stops the start.
     fn plain_variable(&mut self, name: &str) -> Option<Variable> {
         let origin = Origin::Variable(name.to_owned());
         let Some(value) = self.sources.environment.get(name)?.to_str().map(str::trim) else {
@@ -100,10 +110,15 @@ impl Image<'_> {
         (!value.is_empty()).then(|| Variable { origin, value: value.to_owned() })
     }
 
-    /// A file that can't be read stops the start.
-    fn text_of(&mut self, path: &Path, origin: &Origin) -> Option<String> {
-        let refuse = |error| self.notes.refuse(origin, format!("can't read {path:?}: {error}"));
-        file::text(path).map_err(refuse).ok()
+    /// Reads a file that the variable at `origin` names. A failure stops the start.
+    fn read_file(&mut self, path: &Path, origin: &Origin) -> Option<String> {
+        match file::read_text(path) {
+            Ok(text) => Some(text),
+            Err(error) => {
+                self.notes.refuse(origin, format!("can't read {path:?}: {error}"));
+                None
+            }
+        }
     }
 
     fn setting(&self, name: &str) -> Option<&Given> {
@@ -111,17 +126,18 @@ impl Image<'_> {
     }
 
     fn value(&self, name: &str) -> Option<&str> {
-        self.setting(name).map(|setting| setting.value.as_str()).filter(|text| !text.is_empty())
+        self.setting(name).map(|setting| setting.value.as_str()).filter(|value| !value.is_empty())
     }
 
-    /// Sets a value that overrides the configuration file, as a variable does.
+    /// Adds a setting. Like any variable, it replaces the configuration file's value.
     fn set(&mut self, name: &str, value: String, origin: &Origin) {
         self.given.retain(|setting| {
-            setting.name != name || !matches!(setting.origin, Origin::File { .. })
+            let is_from_file = matches!(setting.origin, Origin::File { .. });
+            !(is_from_file && setting.name == name)
         });
         let name = name.to_owned();
         let origin = origin.clone();
-        self.given.insert(0, Given { name, value, origin, is_kafkas: true });
+        self.given.insert(0, Given { name, value, origin, is_for_kafka: true });
     }
 
     fn set_default(&mut self, name: &str, value: String, origin: &Origin) {
@@ -131,60 +147,70 @@ impl Image<'_> {
     }
 
     fn has_tls(&self) -> bool {
-        self.listeners.iter().any(|(_, protocol)| protocol.has_tls)
+        self.listeners.iter().any(|listener| listener.protocol.has_tls)
     }
 
-    /// Whether a setting names a key store, of all listeners or of one.
+    fn has_sasl(&self) -> bool {
+        self.listeners.iter().any(|listener| listener.protocol.has_sasl)
+    }
+
+    /// Whether a setting names a key store, for all listeners or for one.
     fn has_key_store(&self) -> bool {
-        let ends = ["ssl.keystore.location", "ssl.keystore.key"];
-        self.given.iter().any(|setting| ends.iter().any(|end| setting.name.ends_with(end)))
+        self.given.iter().any(|setting| {
+            setting.name.ends_with("ssl.keystore.location")
+                || setting.name.ends_with("ssl.keystore.key")
+        })
     }
 
-    /// Each mechanism of a listener that has no `sasl.jaas.config` yet: the listener, the mechanism
-    /// and the name of that setting.
-    fn without_module(&self) -> Vec<(String, Mechanism, String)> {
-        let mut found = Vec::new();
-        for (listener, _) in self.listeners.iter().filter(|(_, protocol)| protocol.has_sasl) {
-            let own = self.value(&format!("listener.name.{listener}.{MECHANISMS}"));
-            let enabled = items(own.or(self.value(MECHANISMS)).unwrap_or_default());
-            for mechanism in enabled.filter_map(Mechanism::named) {
-                let name =
-                    format!("listener.name.{listener}.{}.sasl.jaas.config", mechanism.name());
+    /// The enabled mechanisms of the SASL listeners that have no login module yet.
+    fn missing_modules(&self) -> Vec<MissingModule> {
+        let mut missing = Vec::new();
+        for ListenerProtocol { name: listener, protocol } in &self.listeners {
+            if !protocol.has_sasl {
+                continue;
+            }
+            let listener_mechanisms = self.value(&format!("listener.name.{listener}.{MECHANISMS}"));
+            let mechanisms = listener_mechanisms.or(self.value(MECHANISMS)).unwrap_or_default();
+            for mechanism in items(mechanisms).filter_map(Mechanism::named) {
+                let name = prefixed::jaas_config_name(listener, mechanism);
                 if self.setting(&name).is_none() {
-                    found.push((listener.clone(), mechanism, name.to_lowercase()));
+                    let setting = name.to_lowercase();
+                    missing.push(MissingModule { listener: listener.clone(), mechanism, setting });
                 }
             }
         }
-        found
+        missing
     }
 
-    /// Removes the unsupported SASL mechanisms from Kafka's variables, with a warning. Compose
-    /// files for tests often enable every mechanism. Removing one only lets fewer clients in, so
-    /// the server can safely start with the others.
-    fn leave_out_mechanisms(&mut self) {
-        let has_keys = self.given.iter().any(|setting| setting.name.ends_with("jwks.endpoint.url"));
-        let lack = |name: &str| match name {
+    /// Removes the mechanisms that this server can't offer from Kafka's variables, with a warning.
+    ///
+    /// Compose files for tests enable every mechanism. With fewer mechanisms fewer clients get in,
+    /// so it is safe to serve the remaining ones.
+    fn drop_unsupported_mechanisms(&mut self) {
+        let has_jwks = self.given.iter().any(|setting| setting.name.ends_with("jwks.endpoint.url"));
+        let reason_to_drop = |mechanism: &str| match mechanism {
             "GSSAPI" => Some("there is no Kerberos"),
-            "OAUTHBEARER" if !has_keys => {
+            "OAUTHBEARER" if !has_jwks => {
                 Some("unsigned tokens are never taken; set sasl.oauthbearer.jwks.endpoint.url")
             }
             _ => None,
         };
+
         for Given { name, value, origin, .. } in self.given.iter_mut() {
-            let base = prefixed::split(name).map_or(name.as_str(), |parts| parts.base);
-            if base != MECHANISMS || !origin.is_kafka_variable() {
+            if prefixed::base_name(name) != MECHANISMS || !origin.is_kafka_variable() {
                 continue;
             }
-            let kept: Vec<_> = items(value).filter(|mechanism| lack(mechanism).is_none()).collect();
-            if kept.is_empty() {
+            let supported: Vec<&str> =
+                items(value).filter(|mechanism| reason_to_drop(mechanism).is_none()).collect();
+            if supported.is_empty() {
                 continue;
             }
             for mechanism in items(value) {
-                if let Some(why) = lack(mechanism) {
+                if let Some(why) = reason_to_drop(mechanism) {
                     self.notes.warn(origin, format!("{mechanism} is not offered: {why}"));
                 }
             }
-            *value = kept.join(",");
+            *value = supported.join(",");
         }
     }
 }

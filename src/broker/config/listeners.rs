@@ -1,5 +1,5 @@
-//! Kafka's `listeners` and `advertised.listeners`. The first listener is translated to
-//! `uringlog.listen` and `uringlog.advertise`.
+//! Kafka's `listeners` and `advertised.listeners`. The addresses of the first listener become the
+//! settings `uringlog.listen` and `uringlog.advertise`, so that options can override them.
 
 use std::net::IpAddr;
 
@@ -12,8 +12,7 @@ use crate::security::protocol::SecurityProtocol;
 
 /// The settings that are read here.
 pub(super) const NAMES: &[&str] = &[LISTENERS, ADVERTISED, PROTOCOLS, CONTROLLERS];
-/// The settings that Kafka had before there were listeners. Kafka ignored them if `listeners` was
-/// set.
+/// The settings that Kafka had before there were listeners. It ignored them beside `listeners`.
 pub(super) const OLD_NAMES: &[&str] =
     &["port", "host.name", "advertised.port", "advertised.host.name"];
 
@@ -27,17 +26,17 @@ const EVERY_INTERFACE: &str = "0.0.0.0";
 /// A listener for clients.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ListenerConfig {
-    /// The name, in upper case.
+    /// The listener's name, in upper case.
     pub name: String,
-    /// Whether the listener uses TLS and SASL.
+    /// The security protocol.
     pub protocol: SecurityProtocol,
-    /// The address to bind.
+    /// The address that the server listens on.
     pub address: HostPort,
-    /// The address that clients are told, if that differs.
+    /// The address that clients are told, if it is given separately.
     pub advertised: Option<HostPort>,
 }
 
-/// An entry of either list.
+/// An entry of `listeners` or of `advertised.listeners`.
 #[derive(Clone, Debug)]
 struct Listener {
     name: String,
@@ -47,173 +46,206 @@ struct Listener {
     origin: Origin,
 }
 
-/// A listener's entries in `listeners` and in `advertised.listeners`. Either list may be unset.
+/// The entries of one listener in the two lists. An entry is missing if its list is not given.
 #[derive(Default)]
-struct Pair {
-    listened: Option<Listener>,
+struct Entries {
+    listening: Option<Listener>,
     advertised: Option<Listener>,
 }
 
-impl Pair {
-    /// An entry that has the listener's name and protocol.
-    fn either(self) -> Option<Listener> {
-        self.listened.or(self.advertised)
+impl Entries {
+    /// An entry from which the listener's name and protocol can be taken.
+    fn into_either(self) -> Option<Listener> {
+        self.listening.or(self.advertised)
     }
 }
 
-/// Translates Kafka's first listener to our settings. Options may override its addresses, but never
-/// its protocol.
+/// The name and the protocol of a listener that the server opens.
+pub(super) struct ListenerProtocol {
+    pub name: String,
+    pub protocol: SecurityProtocol,
+}
+
+/// The use that the server makes of a listener's name.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum ListenerState {
+    InUse,
+    /// Only the protocol map or the controllers have the name, so no port is opened for it.
+    Unused,
+    /// No setting has the name, which is most likely misspelt.
+    Unknown,
+}
+
+/// The protocol map gives a listener no valid protocol.
+#[derive(Debug, thiserror::Error)]
+#[error("{listener} has no known protocol; give it one in {PROTOCOLS}")]
+pub(super) struct UnknownProtocol {
+    listener: String,
+}
+
+/// Translates Kafka's first listener into `uringlog.listen` and `uringlog.advertise`. Options may
+/// override these addresses, but never the listener's protocol.
 pub(super) fn translate(given: &[Given]) -> Result<Vec<Given>, Vec<ConfigFault>> {
-    let Pair { listened, advertised } = pairs(given)?.into_iter().next().unwrap_or_default();
-    let listen = match listened {
-        Some(listener) => {
-            Some(Given::new(LISTEN, listener.listened().to_string(), listener.origin))
-        }
-        None => old(given, LISTEN, ["host.name", "port"]),
+    let first = match_lists(given)?.into_iter().next().unwrap_or_default();
+    let listen = match first.listening {
+        Some(entry) => Some(Given::new(LISTEN, entry.listen_address().to_string(), entry.origin)),
+        None => from_old_names(given, LISTEN, "host.name", "port"),
     };
-    let advertise = match advertised {
-        Some(listener) => {
-            Some(Given::new(ADVERTISE, listener.advertised().to_string(), listener.origin))
+    let advertise = match first.advertised {
+        Some(entry) => {
+            Some(Given::new(ADVERTISE, entry.advertised_address().to_string(), entry.origin))
         }
         None if find(given, LISTENERS).is_some() => None,
-        None => old(given, ADVERTISE, ["advertised.host.name", "advertised.port"]),
+        None => from_old_names(given, ADVERTISE, "advertised.host.name", "advertised.port"),
     };
     Ok(listen.into_iter().chain(advertise).collect())
 }
 
-/// All listeners. The first gets its addresses from `config`, where options have been applied.
-pub(super) fn all(given: &[Given], config: &ServerConfig) -> Vec<ListenerConfig> {
-    let mut pairs = pairs(given).unwrap_or_default().into_iter();
-    let first = pairs.next().and_then(Pair::either);
-    let first = ListenerConfig {
-        protocol: first.as_ref().map(|listener| listener.protocol).unwrap_or_default(),
-        name: first.map_or(DEFAULT_NAME.to_owned(), |listener| listener.name),
+/// All listeners. The first has the addresses of `config`, which options may have overridden.
+pub(super) fn configs(given: &[Given], config: &ServerConfig) -> Vec<ListenerConfig> {
+    let mut listeners = match_lists(given).unwrap_or_default().into_iter();
+    let (name, protocol) = match listeners.next().and_then(Entries::into_either) {
+        Some(first) => (first.name, first.protocol),
+        None => (DEFAULT_NAME.to_owned(), SecurityProtocol::default()),
+    };
+    let mut configs = vec![ListenerConfig {
+        name,
+        protocol,
         address: config.listen.clone(),
         advertised: config.advertise.clone(),
-    };
-    let further = pairs.filter_map(|pair| {
-        let own = pair.listened?;
-        let advertised = pair.advertised.map(|listener| listener.advertised());
-        Some(ListenerConfig {
-            address: own.listened(),
-            advertised,
-            protocol: own.protocol,
-            name: own.name,
-        })
-    });
-    [first].into_iter().chain(further).collect()
+    }];
+
+    for Entries { listening, advertised } in listeners {
+        let Some(listening) = listening else { continue };
+        configs.push(ListenerConfig {
+            address: listening.listen_address(),
+            advertised: advertised.map(|entry| entry.advertised_address()),
+            protocol: listening.protocol,
+            name: listening.name,
+        });
+    }
+    configs
 }
 
-/// Whether a listener of this name is opened. Returns `None` if no setting mentions the name, which
-/// is then probably misspelled.
-pub(super) fn is_opened(given: &[Given], name: &str) -> Option<bool> {
-    let is_in = |setting, default| {
-        let entries = items(find(given, setting).map_or(default, |list| &list.value));
-        entries
-            .filter_map(|entry| entry.split(':').next())
-            .any(|entry_name| entry_name.trim().eq_ignore_ascii_case(name))
+/// Finds out whether the server opens a listener of this name.
+pub(super) fn state(given: &[Given], name: &str) -> ListenerState {
+    let is_listed_in = |setting, default| {
+        let entries = items(value_or(given, setting, default));
+        let mut names = entries.filter_map(|entry| entry.split(':').next());
+        names.any(|listed_name| listed_name.trim().eq_ignore_ascii_case(name))
     };
-    if is_in(CONTROLLERS, "CONTROLLER") {
-        Some(false)
-    } else if is_in(LISTENERS, DEFAULT_NAME)
-        || is_in(ADVERTISED, "")
+    if is_listed_in(CONTROLLERS, "CONTROLLER") {
+        ListenerState::Unused
+    } else if is_listed_in(LISTENERS, DEFAULT_NAME)
+        || is_listed_in(ADVERTISED, "")
         || name.eq_ignore_ascii_case(HTTP_LISTENER)
     {
-        Some(true)
+        ListenerState::InUse
+    } else if is_listed_in(PROTOCOLS, "") {
+        ListenerState::Unused
     } else {
-        is_in(PROTOCOLS, "").then_some(false)
+        ListenerState::Unknown
     }
 }
 
 /// The name of the listener at which controllers are reached, in upper case.
-pub(super) fn of_controllers(given: &[Given]) -> String {
-    let first = find(given, CONTROLLERS).and_then(|list| items(&list.value).next());
+pub(super) fn controller_listener(given: &[Given]) -> String {
+    let first = find(given, CONTROLLERS).and_then(|setting| items(&setting.value).next());
     first.unwrap_or("CONTROLLER").to_uppercase()
 }
 
-/// Whether the protocol map has an entry for the controllers' listener, or should have one because
-/// both the map and `controller.listener.names` are set.
-pub(super) fn has_entry_for_controllers(given: &[Given]) -> bool {
+/// Whether the protocol map has to give the controllers' listener its protocol. That is so if the
+/// map mentions controllers, or if both the map and `controller.listener.names` are given.
+pub(super) fn must_map_controllers(given: &[Given]) -> bool {
     let Some(map) = find(given, PROTOCOLS) else { return false };
     find(given, CONTROLLERS).is_some() || map.value.to_uppercase().contains("CONTROLLER")
 }
 
-/// Whether a prefixed setting is meant for a listener whose name has several words, but joins those
-/// words with dots.
+/// Whether a prefixed setting has dots in place of the `_` or `-` in its listener's name, as a
+/// variable produces them. The listener's name would then end at the first of those dots.
 pub(super) fn is_cut_short(given: &[Given], setting: &str) -> bool {
-    let listeners =
-        opened(given).into_iter().filter(|listener| listener.name.contains(['_', '-', '.']));
-    let mut dotted =
-        listeners.map(|listener| listener.name.to_lowercase().replace(['_', '-'], "."));
-    dotted.any(|name| setting.to_lowercase().starts_with(&format!("listener.name.{name}.")))
+    let setting = setting.to_lowercase();
+    protocols(given).iter().any(|listener| {
+        let has_several_words = listener.name.contains(['_', '-', '.']);
+        let dotted_name = listener.name.to_lowercase().replace(['_', '-'], ".");
+        has_several_words && setting.starts_with(&format!("listener.name.{dotted_name}."))
+    })
 }
 
-/// The name and protocol of each listener.
-pub(super) fn protocols(given: &[Given]) -> Vec<(String, SecurityProtocol)> {
-    opened(given).into_iter().map(|listener| (listener.name, listener.protocol)).collect()
+/// The listeners that the server opens; none if the lists are faulty or not given.
+pub(super) fn protocols(given: &[Given]) -> Vec<ListenerProtocol> {
+    let listeners = match_lists(given).unwrap_or_default();
+    listeners
+        .into_iter()
+        .filter_map(Entries::into_either)
+        .map(|entry| ListenerProtocol { name: entry.name, protocol: entry.protocol })
+        .collect()
 }
 
 /// Whether any listener has TLS or SASL.
 pub(super) fn have_security(given: &[Given]) -> bool {
-    opened(given).iter().any(|listener| listener.protocol != SecurityProtocol::default())
+    protocols(given).iter().any(|listener| listener.protocol != SecurityProtocol::default())
 }
 
-/// Whether `value` would close one of the listeners (as the setting `listeners`), or add TLS or
-/// SASL to one (as the protocol map).
+/// Whether `name=value` is stricter than the running `listeners`. A value of `listeners` is
+/// stricter if it leaves one of them out, and a protocol map if it adds TLS or SASL to one.
 pub(super) fn is_stricter(name: &str, value: &str, listeners: &[ListenerConfig]) -> bool {
-    let entry = |listener: &ListenerConfig| {
-        let mut entries = items(value).filter_map(|item| item.split_once(':'));
-        let (_, rest) = entries.find(|(key, _)| key.trim().eq_ignore_ascii_case(&listener.name))?;
+    // Finds the listener's entry in `value`, and returns the text after the first colon.
+    let entry_of = |listener: &ListenerConfig| {
+        let mut entries = items(value).filter_map(|entry| entry.split_once(':'));
+        let (_, rest) = entries
+            .find(|(entry_name, _)| entry_name.trim().eq_ignore_ascii_case(&listener.name))?;
         Some(rest.trim())
     };
-    let has_more = |listener: &ListenerConfig| {
-        let own = listener.protocol;
-        let wanted = entry(listener).and_then(SecurityProtocol::named);
-        wanted.is_some_and(|new_protocol| {
-            (new_protocol.has_tls && !own.has_tls) || (new_protocol.has_sasl && !own.has_sasl)
-        })
+    let gains_protection = |listener: &ListenerConfig| {
+        let Some(mapped) = entry_of(listener).and_then(SecurityProtocol::named) else {
+            return false;
+        };
+        let current = listener.protocol;
+        (mapped.has_tls && !current.has_tls) || (mapped.has_sasl && !current.has_sasl)
     };
     match name {
-        LISTENERS => listeners.iter().any(|listener| entry(listener).is_none()),
-        PROTOCOLS => listeners.iter().any(has_more),
+        LISTENERS => listeners.iter().any(|listener| entry_of(listener).is_none()),
+        PROTOCOLS => listeners.iter().any(gains_protection),
         _ => false,
     }
 }
 
-/// The origin of `listeners`, if its first entry omits the host. The host's name is advertised in
-/// that case.
-pub(super) fn without_host(given: &[Given]) -> Option<Origin> {
-    let listener = list(given, LISTENERS).ok()?.into_iter().next()?;
+/// The origin of `listeners`, if its first entry has no host. This host's name is advertised then.
+pub(super) fn origin_if_first_lacks_host(given: &[Given]) -> Option<Origin> {
+    let listener = parse_list(given, LISTENERS).ok()?.into_iter().next()?;
     listener.address.host.is_empty().then_some(listener.origin)
 }
 
-/// Whether one of [`OLD_NAMES`] gives way to listeners.
+/// Whether one of [`OLD_NAMES`] is ignored because a list of listeners is given.
 pub(super) fn is_superseded(given: &[Given], name: &str) -> bool {
-    let is_told = name.starts_with("advertised.") && find(given, ADVERTISED).is_some();
-    is_told || find(given, LISTENERS).is_some()
+    let has_advertised_list = name.starts_with("advertised.") && find(given, ADVERTISED).is_some();
+    has_advertised_list || find(given, LISTENERS).is_some()
 }
 
 impl Listener {
-    fn listened(&self) -> HostPort {
+    fn listen_address(&self) -> HostPort {
         self.address_or(|| EVERY_INTERFACE)
     }
 
-    fn advertised(&self) -> HostPort {
+    fn advertised_address(&self) -> HostPort {
         self.address_or(canonical_host_name)
     }
 
-    fn address_or(&self, empty_host: fn() -> &'static str) -> HostPort {
-        let host = if self.address.host.is_empty() { empty_host() } else { &self.address.host };
+    fn address_or(&self, default_host: fn() -> &'static str) -> HostPort {
+        let host = if self.address.host.is_empty() { default_host() } else { &self.address.host };
         HostPort { host: host.to_owned(), port: self.address.port }
     }
 
-    /// Whether two listeners conflict over a port. As in Kafka, only an IPv4 and an IPv6 address
-    /// can share one.
+    /// Whether both entries have the same port. As in Kafka, only an IPv4 and an IPv6 address can
+    /// share a port.
     fn collides(&self, other: &Listener) -> bool {
-        let is_v4 =
-            |listener: &Listener| listener.address.host.parse().ok().map(|ip: IpAddr| ip.is_ipv4());
-        let are_apart = is_v4(self).zip(is_v4(other)).is_some_and(|(one, other)| one != other);
-        self.address.port != 0 && self.address.port == other.address.port && !are_apart
+        let is_other_ip_version =
+            match (self.address.host.parse::<IpAddr>(), other.address.host.parse::<IpAddr>()) {
+                (Ok(ip), Ok(other_ip)) => ip.is_ipv4() != other_ip.is_ipv4(),
+                _ => false,
+            };
+        self.address.port != 0 && self.address.port == other.address.port && !is_other_ip_version
     }
 
     fn fault(&self, text: String) -> Vec<ConfigFault> {
@@ -221,123 +253,151 @@ impl Listener {
     }
 }
 
-fn opened(given: &[Given]) -> Vec<Listener> {
-    pairs(given).unwrap_or_default().into_iter().filter_map(Pair::either).collect()
-}
-
-/// Matches the entries of the two lists by name. The controllers' listener is skipped, because
-/// nothing would connect to it.
-fn pairs(given: &[Given]) -> Result<Vec<Pair>, Vec<ConfigFault>> {
-    let (mut listened, advertised) = match (list(given, LISTENERS), list(given, ADVERTISED)) {
-        (Ok(listened), Ok(advertised)) => (listened, advertised),
-        (one, other) => return Err(one.err().into_iter().chain(other.err()).collect()),
+/// Matches the entries of `listeners` with those of `advertised.listeners`, and checks them. The
+/// controllers' listener is left out, because nothing would connect to it.
+fn match_lists(given: &[Given]) -> Result<Vec<Entries>, Vec<ConfigFault>> {
+    let listening = parse_list(given, LISTENERS);
+    let advertised = parse_list(given, ADVERTISED);
+    let (mut listening, advertised) = match (listening, advertised) {
+        (Ok(listening), Ok(advertised)) => (listening, advertised),
+        (Err(fault), Ok(_)) | (Ok(_), Err(fault)) => return Err(vec![fault]),
+        (Err(first), Err(second)) => return Err(vec![first, second]),
     };
-    match (&listened[..], &advertised[..]) {
-        // Like Kafka's container images, open the advertised ports on every interface. In a
-        // container, a port on the loopback address is of no use.
-        ([], [first, ..]) if first.origin.is_kafka_variable() => {
-            listened.clone_from(&advertised);
-            for listener in &mut listened {
-                listener.address.host.clear();
+
+    if listening.is_empty() {
+        match advertised.as_slice() {
+            [] => {
+                check_default_listener(given)?;
+                return Ok(Vec::new());
             }
-        }
-        ([], [only]) => return Ok(vec![Pair { listened: None, advertised: Some(only.clone()) }]),
-        ([], []) => return default_listener(given),
-        _ => {}
-    }
-    if let Some(told) =
-        advertised.iter().find(|entry| listened.iter().all(|own| own.name != entry.name))
-    {
-        return Err(
-            told.fault(format!("{ADVERTISED} names {}, which {LISTENERS} lacks", told.name))
-        );
-    }
-    let pair = |(at, own): (usize, &Listener)| {
-        let name = &own.name;
-        let told = advertised.iter().find(|entry| entry.name == own.name);
-        if let (None, Some(other)) = (told, advertised.first()) {
-            return Err(other.fault(format!("{ADVERTISED} lacks {name}; add what its clients use")));
-        }
-        if let Some(Listener { name: other, .. }) =
-            listened[..at].iter().find(|earlier| earlier.collides(own))
-        {
-            let port = own.address.port;
-            return Err(own.fault(format!("{LISTENERS}: {other} and {name} both have port {port}")));
-        }
-        // The first listener is checked later, because options may still override its address.
-        let shown = told.unwrap_or(own);
-        let host = &shown.address.host;
-        if at != 0
-            && !host.is_empty()
-            && let Some(why) = address::unusable(host)
-        {
-            let text = format!(
-                "{name}://{} is {why}; give clients an address in {ADVERTISED}",
-                shown.address
-            );
-            return Err(shown.fault(text));
-        }
-        Ok(Pair { listened: Some(own.clone()), advertised: told.cloned() })
-    };
-    listened.iter().enumerate().map(pair).collect()
-}
-
-/// Without either list there is one listener in plain text, whatever the map says of its name.
-fn default_listener(given: &[Given]) -> Result<Vec<Pair>, Vec<ConfigFault>> {
-    let is_protected =
-        protocol(given, DEFAULT_NAME).is_ok_and(|protocol| protocol != SecurityProtocol::default());
-    if !is_protected {
-        return Ok(Vec::new());
-    }
-    let Some(map) = find(given, PROTOCOLS) else { return Ok(Vec::new()) };
-    let text = format!("{PROTOCOLS} has no effect without {LISTENERS}; set that too");
-    Err(vec![ConfigFault::Contradiction { origin: map.origin.clone(), text }])
-}
-
-/// Builds our address setting `name` from a host and a port among the [`OLD_NAMES`].
-fn old(given: &[Given], name: &str, [host, port]: [&str; 2]) -> Option<Given> {
-    let host = find(given, host);
-    let port = find(given, port);
-    let origin = host
-        .into_iter()
-        .chain(port)
-        .map(|setting| &setting.origin)
-        .max_by_key(|origin| origin.rank())?;
-    let host = host.or(find(given, "host.name")).map_or("127.0.0.1", |setting| &setting.value);
-    let port = port.or(find(given, "port")).map_or("9092", |setting| &setting.value);
-    Some(Given::new(name, format!("{host}:{port}"), origin.clone()))
-}
-
-fn find<'a>(given: &'a [Given], name: &str) -> Option<&'a Given> {
-    given.iter().rfind(|setting| setting.name == name).filter(|setting| !setting.value.is_empty())
-}
-
-/// The listeners for clients in a list; none if it is not given.
-fn list(given: &[Given], name: &str) -> Result<Vec<Listener>, ConfigFault> {
-    let Some(list) = find(given, name) else { return Ok(Vec::new()) };
-    let origin = list.origin.clone();
-    let wrong =
-        |why| ConfigFault::Syntax { origin: origin.clone(), text: format!("{name}: {why}") };
-    let controllers = find(given, CONTROLLERS).map_or("CONTROLLER", |setting| &setting.value);
-    let mut listeners = Vec::<Listener>::new();
-    for entry in items(&list.value) {
-        let parsed = parse(entry).ok_or_else(|| format!("{entry:?} is not NAME://HOST:PORT"));
-        let (name, address) = parsed.map_err(wrong)?;
-        if listeners.iter().any(|listener| listener.name == name) {
-            return Err(wrong(format!("{name} stands twice; each needs a name of its own")));
-        }
-        if !items(controllers).any(|controller| controller.eq_ignore_ascii_case(&name)) {
-            let protocol = protocol(given, &name).map_err(|error| wrong(error.to_string()))?;
-            listeners.push(Listener { name, protocol, address, origin: origin.clone() });
+            // Container images listen on every interface, since nobody could reach their loopback.
+            [first, ..] if first.origin.is_kafka_variable() => {
+                listening.clone_from(&advertised);
+                for entry in &mut listening {
+                    entry.address.host.clear();
+                }
+            }
+            [only] => return Ok(vec![Entries { listening: None, advertised: Some(only.clone()) }]),
+            _ => {}
         }
     }
-    if listeners.is_empty() && name == LISTENERS {
-        return Err(wrong("none is for clients; add PLAINTEXT://HOST:PORT".to_owned()));
+    for entry in &advertised {
+        if listening.iter().all(|other| other.name != entry.name) {
+            let text = format!("{ADVERTISED} names {}, which {LISTENERS} lacks", entry.name);
+            return Err(entry.fault(text));
+        }
+    }
+
+    let mut listeners = Vec::new();
+    for (index, entry) in listening.iter().enumerate() {
+        listeners.push(match_entry(entry, &listening[..index], &advertised)?);
     }
     Ok(listeners)
 }
 
-fn parse(entry: &str) -> Option<(String, HostPort)> {
+/// Checks an entry of `listeners` against the `earlier` ones, and finds its advertised entry.
+fn match_entry(
+    entry: &Listener,
+    earlier: &[Listener],
+    advertised_list: &[Listener],
+) -> Result<Entries, Vec<ConfigFault>> {
+    let name = &entry.name;
+    let advertised = advertised_list.iter().find(|other| other.name == entry.name);
+    if advertised.is_none()
+        && let Some(other) = advertised_list.first()
+    {
+        return Err(other.fault(format!("{ADVERTISED} lacks {name}; add what its clients use")));
+    }
+    if let Some(other) = earlier.iter().find(|other| other.collides(entry)) {
+        let port = entry.address.port;
+        let text = format!("{LISTENERS}: {} and {name} both have port {port}", other.name);
+        return Err(entry.fault(text));
+    }
+
+    // Options may override the first listener's address, so that one is checked later.
+    let is_first = earlier.is_empty();
+    let for_clients = advertised.unwrap_or(entry);
+    let address = &for_clients.address;
+    if !is_first
+        && !address.host.is_empty()
+        && let Some(why) = address::unusable(&address.host)
+    {
+        let text = format!("{name}://{address} is {why}; give clients an address in {ADVERTISED}");
+        return Err(for_clients.fault(text));
+    }
+    Ok(Entries { listening: Some(entry.clone()), advertised: advertised.cloned() })
+}
+
+/// Without either list there is one listener in plain text, whatever the protocol map says of its
+/// name. So a map that asks for TLS or SASL on that listener is refused.
+fn check_default_listener(given: &[Given]) -> Result<(), Vec<ConfigFault>> {
+    let asks_for_security =
+        protocol(given, DEFAULT_NAME).is_ok_and(|mapped| mapped != SecurityProtocol::default());
+    if asks_for_security && let Some(map) = find(given, PROTOCOLS) {
+        let text = format!("{PROTOCOLS} has no effect without {LISTENERS}; set that too");
+        return Err(vec![ConfigFault::Contradiction { origin: map.origin.clone(), text }]);
+    }
+    Ok(())
+}
+
+/// Makes the address setting `name` from two of [`OLD_NAMES`], if at least one of them is given.
+fn from_old_names(
+    given: &[Given],
+    name: &str,
+    host_setting: &str,
+    port_setting: &str,
+) -> Option<Given> {
+    let host = find(given, host_setting);
+    let port = find(given, port_setting);
+    let strongest = host.into_iter().chain(port).max_by_key(|setting| setting.origin.rank())?;
+
+    let host = value_or(given, host_setting, value_or(given, "host.name", "127.0.0.1"));
+    let port = value_or(given, port_setting, value_or(given, "port", "9092"));
+    Some(Given::new(name, format!("{host}:{port}"), strongest.origin.clone()))
+}
+
+/// The last setting of this name, unless its value is empty.
+fn find<'a>(given: &'a [Given], name: &str) -> Option<&'a Given> {
+    let last = given.iter().rfind(|setting| setting.name == name)?;
+    (!last.value.is_empty()).then_some(last)
+}
+
+fn value_or<'a>(given: &'a [Given], name: &str, default: &'a str) -> &'a str {
+    find(given, name).map_or(default, |setting| &setting.value)
+}
+
+/// Parses the list in `setting`, and returns its listeners for clients; none if it is not given.
+fn parse_list(given: &[Given], setting: &str) -> Result<Vec<Listener>, ConfigFault> {
+    let Some(list) = find(given, setting) else { return Ok(Vec::new()) };
+    let fault = |why: String| ConfigFault::Syntax {
+        origin: list.origin.clone(),
+        text: format!("{setting}: {why}"),
+    };
+    let controller_names = value_or(given, CONTROLLERS, "CONTROLLER");
+
+    let mut listeners = Vec::<Listener>::new();
+    for entry in items(&list.value) {
+        let Some((name, address)) = parse_entry(entry) else {
+            return Err(fault(format!("{entry:?} is not NAME://HOST:PORT")));
+        };
+        if listeners.iter().any(|listener| listener.name == name) {
+            return Err(fault(format!("{name} stands twice; each needs a name of its own")));
+        }
+        if items(controller_names).any(|controller| controller.eq_ignore_ascii_case(&name)) {
+            continue;
+        }
+        let protocol = protocol(given, &name).map_err(|error| fault(error.to_string()))?;
+        listeners.push(Listener { name, protocol, address, origin: list.origin.clone() });
+    }
+
+    if listeners.is_empty() && setting == LISTENERS {
+        return Err(fault("none is for clients; add PLAINTEXT://HOST:PORT".to_owned()));
+    }
+    Ok(listeners)
+}
+
+/// Parses `NAME://[HOST]:PORT` into the name, in upper case, and the address.
+fn parse_entry(entry: &str) -> Option<(String, HostPort)> {
     let (name, address) = entry.split_once("://")?;
     if name.contains(char::is_control) {
         return None;
@@ -349,27 +409,22 @@ fn parse(entry: &str) -> Option<(String, HostPort)> {
     Some((name.to_uppercase(), address))
 }
 
-/// Neither the protocol map nor the listener's name gives a valid protocol.
-#[derive(Debug, thiserror::Error)]
-#[error("{listener} has no known protocol; give it one in {PROTOCOLS}")]
-pub(super) struct UnknownProtocol {
-    listener: String,
-}
-
-/// The protocol of a listener. Without a protocol map, the listener's name is its protocol.
+/// The protocol that `listener.security.protocol.map` gives a listener.
 pub(super) fn protocol(
     given: &[Given],
     listener: &str,
 ) -> Result<SecurityProtocol, UnknownProtocol> {
-    let map = find(given, PROTOCOLS).map_or("", |setting| &setting.value);
-    let pairs = items(map).filter_map(|pair| pair.split_once(':'));
-    let mapped = pairs.filter(|(name, _)| name.trim().eq_ignore_ascii_case(listener)).last();
-    // A map that is set replaces the default one.
-    let protocol = match mapped {
-        Some((_, protocol)) => Some(protocol.trim()),
-        None if map.is_empty() => Some(listener),
-        None => None,
+    let protocol_name = match find(given, PROTOCOLS) {
+        // A map that is given replaces the default one, and its last entry for a name counts.
+        Some(map) => items(&map.value)
+            .filter_map(|entry| entry.split_once(':'))
+            .filter(|(name, _)| name.trim().eq_ignore_ascii_case(listener))
+            .last()
+            .map(|(_, protocol_name)| protocol_name.trim()),
+        // In the default map each listener is named after its protocol.
+        None => Some(listener),
     };
-    let unknown = || UnknownProtocol { listener: listener.to_owned() };
-    protocol.and_then(SecurityProtocol::named).ok_or_else(unknown)
+    protocol_name
+        .and_then(SecurityProtocol::named)
+        .ok_or_else(|| UnknownProtocol { listener: listener.to_owned() })
 }

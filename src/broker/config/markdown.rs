@@ -69,9 +69,9 @@ const UNLIMITED: &[&str] = &["2147483647", "9223372036854775807", "1.79769313486
 /// The settings that people change most, as one Markdown table.
 pub fn common_markdown_table() -> String {
     let mut out = String::new();
-    table_head(&mut out);
+    write_table_head(&mut out);
     for setting in COMMON.into_iter().filter_map(table::server) {
-        setting_row(&mut out, setting, setting.text);
+        write_setting_row(&mut out, setting, setting.text);
     }
     out
 }
@@ -79,9 +79,9 @@ pub fn common_markdown_table() -> String {
 /// The settings that tune the I/O engine, as one Markdown table.
 pub fn tuning_markdown_table() -> String {
     let mut out = String::new();
-    table_head(&mut out);
+    write_table_head(&mut out);
     for setting in SERVER.iter().filter(|setting| is_for_tuning(setting)) {
-        setting_row(&mut out, setting, setting.text);
+        write_setting_row(&mut out, setting, setting.text);
     }
     out
 }
@@ -93,20 +93,24 @@ pub fn markdown_table() -> String {
     begin_table(&mut out, "Topic configs");
     for setting in TOPIC.iter().filter(|setting| !setting.is_hidden) {
         let names: Vec<_> = setting.synonyms.iter().map(|synonym| synonym.name).collect();
-        let default = if names.is_empty() { default_cell(setting.default) } else { list(&names) };
-        row(&mut out, [&code(setting.name), &default, &values_cell(setting.kind), setting.text]);
+        let default =
+            if names.is_empty() { default_cell(setting.default) } else { code_list(&names) };
+        write_row(
+            &mut out,
+            [&code(setting.name), &default, &values_cell(setting.kind), setting.text],
+        );
     }
     for setting in SERVER {
         if let Some((_, heading)) = SECTIONS.iter().find(|(first, _)| *first == setting.name) {
             begin_table(&mut out, heading);
         }
         if !COMMON.contains(&setting.name) && !is_for_tuning(setting) {
-            setting_row(&mut out, setting, &meaning_cell(setting));
+            write_setting_row(&mut out, setting, &meaning_cell(setting));
         }
     }
     begin_table(&mut out, "Settings in a cluster");
     for setting in CLUSTER {
-        setting_row(&mut out, setting, setting.text);
+        write_setting_row(&mut out, setting, setting.text);
     }
     out.trim_start().to_owned()
 }
@@ -117,20 +121,20 @@ fn is_for_tuning(setting: &Setting) -> bool {
 
 fn begin_table(out: &mut String, heading: &str) {
     writeln!(out, "\n### {heading}\n").expect("writing to a string can't fail");
-    table_head(out);
+    write_table_head(out);
 }
 
-fn table_head(out: &mut String) {
-    row(out, ["name", "default", "values", "meaning"]);
+fn write_table_head(out: &mut String) {
+    write_row(out, ["name", "default", "values", "meaning"]);
     out.push_str("|---|---|---|---|\n");
 }
 
-fn setting_row(out: &mut String, setting: &Setting, meaning: &str) {
+fn write_setting_row(out: &mut String, setting: &Setting, meaning: &str) {
     let default = default_cell(setting.default);
-    row(out, [&code(setting.name), &default, &values_cell(setting.kind), meaning]);
+    write_row(out, [&code(setting.name), &default, &values_cell(setting.kind), meaning]);
 }
 
-fn row(out: &mut String, cells: [&str; 4]) {
+fn write_row(out: &mut String, cells: [&str; 4]) {
     let line = cells.join(" | ");
     writeln!(out, "| {line} |").expect("writing to a string can't fail");
 }
@@ -148,12 +152,12 @@ fn default_cell(default: Option<&str>) -> String {
 fn values_cell(kind: Kind) -> String {
     match kind {
         Kind::Int(i32::MIN, i32::MAX) | Kind::Long(i64::MIN, i64::MAX) => "integer".to_owned(),
-        Kind::Int(least, i32::MAX) => format!("≥{least}"),
-        Kind::Long(least, i64::MAX) => format!("≥{least}"),
+        Kind::Int(min, i32::MAX) => format!("≥{min}"),
+        Kind::Long(min, i64::MAX) => format!("≥{min}"),
         Kind::Int(1, 1) => "1 if standalone".to_owned(),
         Kind::Boolean => "boolean".to_owned(),
-        Kind::OneOf(words) => list(words),
-        Kind::AnyOf(words) => format!("list of {}", list(words)),
+        Kind::OneOf(words) => code_list(words),
+        Kind::AnyOf(words) => format!("list of {}", code_list(words)),
         Kind::List => "list".to_owned(),
         Kind::Password => "secret".to_owned(),
         _ => kind.to_string(),
@@ -162,14 +166,17 @@ fn values_cell(kind: Kind) -> String {
 
 /// Refers to the topic config where the page would otherwise repeat its description.
 fn meaning_cell(setting: &Setting) -> String {
-    let mut twins = TOPIC.iter().filter(|config| config.text == setting.text);
-    match twins.find(|config| config.synonyms.iter().any(|synonym| synonym.name == setting.name)) {
+    let topic_config = TOPIC.iter().find(|config| {
+        let is_synonym = config.synonyms.iter().any(|synonym| synonym.name == setting.name);
+        is_synonym && config.text == setting.text
+    });
+    match topic_config {
         Some(config) => format!("Default for a topic's `{}`.", config.name),
         None => setting.text.to_owned(),
     }
 }
 
-fn list(words: &[&str]) -> String {
+fn code_list(words: &[&str]) -> String {
     words.iter().copied().map(code).collect::<Vec<_>>().join(", ")
 }
 
@@ -189,13 +196,10 @@ mod tests {
     fn every_setting_has_its_row() {
         let text = all_tables();
         for setting in SERVER {
-            assert_eq!(text.matches(&format!("\n| `{}` | ", setting.name)).count(), {
-                1 + usize::from(table::topic_setting(setting.name).is_some())
-                    + CLUSTER
-                        .iter()
-                        .filter(|cluster_setting| cluster_setting.name == setting.name)
-                        .count()
-            });
+            let rows = text.matches(&format!("\n| `{}` | ", setting.name)).count();
+            let topic_rows = usize::from(table::topic_setting(setting.name).is_some());
+            let cluster_rows = CLUSTER.iter().filter(|other| other.name == setting.name).count();
+            assert_eq!(rows, 1 + topic_rows + cluster_rows);
         }
         assert!(!text.contains("internal.segment.bytes"));
         for line in text.lines().filter(|line| line.starts_with('|')) {

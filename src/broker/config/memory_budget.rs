@@ -3,9 +3,10 @@
 //! A portion only ever lowers a limit: with a large budget, or without one, each user keeps its own
 //! default. `memory_settings` turns portions into the defaults of settings.
 //!
-//! Buffers can all be full at once. They divide what the budget has left after the fixed bytes and
-//! a quarter for the state that clients create. State can only be limited by refusing clients, so
-//! each kind of it may grow to that quarter.
+//! A user of memory is either a buffer, or state that clients create, such as groups. A quarter of
+//! the budget is set aside for state. State can only be limited by refusing clients, so each kind
+//! of state may grow to that whole quarter. Buffers can all be full at once, so they divide the
+//! memory that is left after that quarter and the process's fixed needs.
 
 use std::fmt;
 
@@ -14,26 +15,27 @@ use crate::units::{ByteCount, u64_of, usize_of};
 
 pub(super) const MIB: u64 = 1 << 20;
 
-/// Portions are counted in so many parts of the budget.
+/// The budget is divided into this many parts, and each portion is a number of parts. The parts of
+/// buffers shrink until all buffers fit; see [`MemoryBudget::divided_among`].
 const PARTS: u64 = 64;
 
 /// The parts that buffers leave for the state that clients create.
 const STATE_PARTS: u64 = 16;
 
-/// A buffer's part is at least this fraction of the budget. With smaller buffers a server would be
-/// too slow to use, so the start warns instead.
+/// A buffer's part is at least the budget divided by this number. With smaller buffers a server
+/// would be too slow to use, so the start warns instead.
 const BUFFER_PARTS_MAX: u64 = 4 * PARTS;
 
 /// A buffer's part is a multiple of this, so that the sizes that people see are round.
 const BUFFER_PART_STEP_BYTES: u64 = 64 << 10;
 
-/// The program's code, its threads and their stacks.
+/// The memory for the program's code, its threads and their stacks.
 const PROCESS_BYTES: u64 = 12 * MIB;
 
-/// A shard's journal buffers, io_uring queues and histograms.
+/// The memory for a shard's journal buffers, io_uring queues and histograms.
 const SHARD_BYTES: u64 = 4 * MIB;
 
-/// Unless shards are asked for, the budget allows one for so many bytes.
+/// Unless `uringlog.shards` is given, each shard needs this much of the budget.
 const BUDGET_BYTES_PER_SHARD: u64 = 64 * MIB;
 
 /// The amount of memory that the server may use.
@@ -43,7 +45,7 @@ pub struct MemoryBudget {
     pub bytes: Option<ByteCount>,
     /// The lowest memory limit of the process's cgroup and its ancestors.
     pub cgroup_bytes: Option<ByteCount>,
-    /// The number of shards among which the per-shard portions are divided.
+    /// The number of shards. They divide the portions that are counted per shard.
     pub shards: usize,
     /// The size of one part of a buffer's portion, which [`MemoryBudget::divided_among`] sets.
     pub(super) buffer_part_bytes: u64,
@@ -134,11 +136,11 @@ pub enum MemoryUse {
 struct Portion {
     /// Parts of the budget, out of [`PARTS`].
     parts: u64,
-    /// Whether the shards divide it.
+    /// Whether each shard gets its own fraction of the portion.
     is_per_shard: bool,
     /// The memory that one unit takes.
     unit_bytes: u64,
-    /// The number of units without which the user can't work.
+    /// The smallest number of units with which the user can work.
     units_min: u64,
 }
 
@@ -200,20 +202,20 @@ impl MemoryUse {
             MemoryUse::FetchPartitions => {
                 Portion { unit_bytes: 640, units_min: 1024, ..per_shard(2) }
             }
-            // The Metadata response for a name takes that much while it is being encoded.
+            // The unit is the memory for encoding the Metadata response for one name.
             MemoryUse::RequestElements => {
                 Portion { unit_bytes: 700, units_min: 10_000, ..per_shard(8) }
             }
             MemoryUse::Openings => Portion { unit_bytes: 4 * MIB, ..whole(8) },
             MemoryUse::Connections => Portion { unit_bytes: 16 << 10, ..whole(16) },
             MemoryUse::RestConnections => Portion { unit_bytes: 128 << 10, ..whole(16) },
-            // Half of that is the kernel's memory for a partition's open files.
+            // Half of the unit is the kernel's memory for a partition's open files.
             MemoryUse::Partitions => Portion { unit_bytes: 16 << 10, ..whole(16) },
             MemoryUse::Producers | MemoryUse::Segments => {
                 Portion { unit_bytes: 512, ..per_shard(16) }
             }
             MemoryUse::CoordinatorState => whole(STATE_PARTS),
-            // The decoded requests that wait with the records take about as much again.
+            // Each byte counts twice, because the decoded request waits with the records.
             MemoryUse::CoordinatorWrites => {
                 Portion { unit_bytes: 2, units_min: 2 * MIB, ..whole(4) }
             }
@@ -236,42 +238,52 @@ impl MemoryBudget {
     pub fn portion(&self, user: MemoryUse) -> Option<u64> {
         let Portion { parts, is_per_shard, unit_bytes, units_min } = user.portion();
         let holders = if is_per_shard { self.shard_count() } else { 1 };
-        let budget = self.bytes?.0;
+        let ByteCount(budget) = self.bytes?;
         let part_bytes = if user.is_buffer() { self.buffer_part_bytes } else { budget / PARTS };
-        Some((part_bytes * parts / holders / unit_bytes).max(units_min))
+        let units = part_bytes * parts / holders / unit_bytes;
+        Some(units.max(units_min))
     }
 
     /// The budget with the largest portions that fit it, for a server that has these buffers.
     pub(super) fn divided_among(self, buffers: &[MemoryUse]) -> MemoryBudget {
         let Some(ByteCount(budget)) = self.bytes else { return self };
-        let room = (budget - budget / PARTS * STATE_PARTS).saturating_sub(self.fixed_bytes());
-        let with =
+        let state_bytes = budget / PARTS * STATE_PARTS;
+        let room = (budget - state_bytes).saturating_sub(self.fixed_bytes());
+        let with_steps =
             |steps| MemoryBudget { buffer_part_bytes: steps * BUFFER_PART_STEP_BYTES, ..self };
-        // A bisection, because buffers at their minimum take more than their parts.
+
+        // A binary search finds the largest part that fits. No formula gives it, because buffers at
+        // their minimum take more than their parts.
         let mut low = (budget / BUFFER_PARTS_MAX / BUFFER_PART_STEP_BYTES).max(1);
         let mut high = budget / PARTS / BUFFER_PART_STEP_BYTES;
         while low < high {
             let middle = (low + high).div_ceil(2);
-            if with(middle).bytes_of_portions(buffers) <= room {
+            if with_steps(middle).bytes_of_portions(buffers) <= room {
                 low = middle;
             } else {
                 high = middle - 1;
             }
         }
-        with(low)
+        with_steps(low)
     }
 
     /// The memory that these users take in the whole server when their portions are full.
     pub(super) fn bytes_of_portions(&self, users: &[MemoryUse]) -> u64 {
-        let bytes = users.iter().map(|user| self.bytes_of(*user, self.portion(*user).unwrap_or(0)));
-        bytes.fold(0, u64::saturating_add)
+        let mut total = 0_u64;
+        for &user in users {
+            let units = self.portion(user).unwrap_or(0);
+            total = total.saturating_add(self.bytes_of(user, units));
+        }
+        total
     }
 
-    /// The memory of the process from which on no state grows, however far each kind is from its
-    /// portion. The rest is for the kernel's memory for files and sockets, and for buffers that
-    /// fill later. `None` unless a cgroup can have the server killed.
+    /// The memory use of the process at which all state stops growing, even state that is below its
+    /// portion. The rest of the limit is for the kernel's memory for files and sockets, and for
+    /// buffers that fill later. `None` without a budget, or without a cgroup that can have the
+    /// server killed.
     pub fn growth_ends_at_bytes(&self) -> Option<u64> {
-        Some(self.bytes?.max(self.cgroup_bytes?).0 / PARTS * (PARTS - STATE_PARTS))
+        let ByteCount(limit) = self.bytes?.max(self.cgroup_bytes?);
+        Some(limit / PARTS * (PARTS - STATE_PARTS))
     }
 
     /// A user's own limit, or its portion if that is less.
@@ -281,7 +293,8 @@ impl MemoryBudget {
 
     /// The number of shards that the budget allows by default.
     pub fn shards_max(&self) -> usize {
-        self.bytes.map_or(usize::MAX, |budget| usize_of(budget.0 / BUDGET_BYTES_PER_SHARD).max(1))
+        let Some(ByteCount(budget)) = self.bytes else { return usize::MAX };
+        usize_of(budget / BUDGET_BYTES_PER_SHARD).max(1)
     }
 
     /// The memory that the process and its shards need apart from all portions.
@@ -289,10 +302,12 @@ impl MemoryBudget {
         PROCESS_BYTES + SHARD_BYTES * self.shard_count()
     }
 
-    /// The memory that a user of `units` takes in the whole server.
+    /// The memory that a user takes in the whole server, if each of its holders has this many
+    /// `units`. The holders are the shards, or the server as a whole.
     pub(super) fn bytes_of(&self, user: MemoryUse, units: u64) -> u64 {
         let Portion { is_per_shard, unit_bytes, .. } = user.portion();
-        units.saturating_mul(unit_bytes * if is_per_shard { self.shard_count() } else { 1 })
+        let holders = if is_per_shard { self.shard_count() } else { 1 };
+        units.saturating_mul(unit_bytes * holders)
     }
 
     fn shard_count(&self) -> u64 {
@@ -300,14 +315,14 @@ impl MemoryBudget {
     }
 }
 
-/// An amount of memory, for people.
+/// A number of bytes that is displayed in MiB, with at most one decimal.
 pub struct Mebibytes(pub u64);
 
 impl fmt::Display for Mebibytes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0 % MIB * 10 / MIB {
-            0 => write!(f, "{} MiB", self.0 / MIB),
-            tenths => write!(f, "{}.{tenths} MiB", self.0 / MIB),
-        }
+        let Mebibytes(bytes) = *self;
+        let whole = bytes / MIB;
+        let tenths = bytes % MIB * 10 / MIB;
+        if tenths == 0 { write!(f, "{whole} MiB") } else { write!(f, "{whole}.{tenths} MiB") }
     }
 }

@@ -1,4 +1,4 @@
-//! The defaults that follow the memory budget, and what a start says about them.
+//! The defaults that follow the memory budget, and the messages about them at the start.
 //!
 //! A setting that is given is always obeyed. If such settings need more than the budget, the start
 //! warns.
@@ -15,7 +15,7 @@ use crate::units::{ByteCount, u64_of, usize_of};
 const BUDGET: &str = "uringlog.memory.bytes.max";
 const WRITE_CACHE: &str = "uringlog.write.cache.bytes.max";
 const REQUEST: &str = "socket.request.max.bytes";
-const REQUESTS: &str = "uringlog.frames.bytes.max";
+const FRAMES: &str = "uringlog.frames.bytes.max";
 pub(super) const DECOMPRESSED: &str = "uringlog.decompressed.bytes.max";
 const CLEANER: &str = "log.cleaner.dedupe.buffer.size";
 const UNSYNCED: &str = "uringlog.unsynced.bytes.max";
@@ -23,19 +23,19 @@ const UNSYNCED: &str = "uringlog.unsynced.bytes.max";
 /// The size of the write cache where no budget lowers it.
 pub const WRITE_CACHE_BYTES_DEFAULT: u64 = 256 * MIB;
 
-/// A smaller setting is refused: its number was probably meant in another unit.
+/// A smaller budget is refused, because its number was probably meant in another unit.
 const BUDGET_BYTES_MIN: u64 = 32 * MIB;
 
 /// A request's room for everything but its batch.
 const REQUEST_OVERHEAD_BYTES: u64 = 64 << 10;
 
-/// Background syncs begin at this fraction of the limit on unsynced bytes.
+/// Background syncs begin at the limit on unsynced bytes, divided by this number.
 const SYNCS_PER_UNSYNCED_LIMIT: u64 = 4;
 
 /// The settings that size a buffer.
 const BUFFER_SETTINGS: [(&str, MemoryUse); 7] = [
     (WRITE_CACHE, MemoryUse::WriteCache),
-    (REQUESTS, MemoryUse::Requests),
+    (FRAMES, MemoryUse::Requests),
     (REQUEST, MemoryUse::LargestRequest),
     (DECOMPRESSED, MemoryUse::Decompression),
     (CLEANER, MemoryUse::Cleaner),
@@ -45,6 +45,13 @@ const BUFFER_SETTINGS: [(&str, MemoryUse); 7] = [
 
 /// The values of the settings that nobody gave and that differ from the table's defaults.
 pub(super) type Derived = BTreeMap<&'static str, String>;
+
+/// The memory that a configuration needs when all buffers are full.
+struct MemoryNeed {
+    bytes: u64,
+    /// A phrase for each setting that makes a buffer larger than its portion.
+    causes: Vec<String>,
+}
 
 impl MemoryBudget {
     /// The budget that the settings give in a cgroup with this limit.
@@ -60,11 +67,10 @@ impl MemoryBudget {
 }
 
 impl ServerConfig {
-    /// Fits the defaults to the memory budget of a server with so many shards, in a cgroup with
-    /// this limit.
+    /// Fits the defaults to the memory budget, for this cgroup limit and this number of shards.
     pub fn fit_memory(&mut self, cgroup_bytes: Option<ByteCount>, shards: usize) {
-        let memory =
-            MemoryBudget { shards, ..MemoryBudget::of(&Values(&self.given), cgroup_bytes) };
+        let mut memory = MemoryBudget::of(&Values(&self.given), cgroup_bytes);
+        memory.shards = shards;
         if memory.bytes.is_some() || self.memory.bytes.is_some() {
             self.derive_defaults(memory);
         } else {
@@ -75,20 +81,23 @@ impl ServerConfig {
     /// Replaces the defaults that depend on the budget or on other settings.
     pub(super) fn derive_defaults(&mut self, memory: MemoryBudget) {
         let memory = memory.divided_among(&self.buffers());
-        let mut deriving =
-            Deriving { values: Values(&self.given), memory, derived: Derived::new() };
-        deriving.requests();
-        deriving.storage();
-        deriving.state();
-        deriving.rest();
+        let mut derivation =
+            Derivation { values: Values(&self.given), memory, derived: Derived::new() };
+        derivation.derive_requests();
+        derivation.derive_storage();
+        derivation.derive_state();
+        derivation.derive_rest();
         if self.remote().is_some() {
-            deriving.lower(remote_settings::MEMORY, deriving.portion(MemoryUse::Remote));
+            derivation.lower(remote_settings::MEMORY, derivation.portion(MemoryUse::Remote));
         }
-        let derived = deriving.derived;
-        let mut all = self.given.clone();
-        let value = |text: &String| Value { text: text.clone(), origin: Origin::Flag("default") };
-        all.extend(derived.iter().map(|(name, text)| (*name, value(text))));
-        let fitted = ServerConfig::from_values(all, self.mode);
+        let derived = derivation.derived;
+
+        // Read the values again with the new defaults, and copy the fields that those can change.
+        let mut values = self.given.clone();
+        for (name, text) in &derived {
+            values.insert(name, Value { text: text.clone(), origin: Origin::Flag("default") });
+        }
+        let fitted = ServerConfig::from_values(values, self.mode);
         self.request_bytes_max = fitted.request_bytes_max;
         self.frames_bytes_max = fitted.frames_bytes_max;
         self.write_cache_bytes_max = fitted.write_cache_bytes_max;
@@ -104,23 +113,27 @@ impl ServerConfig {
 
     /// The settings whose defaults the memory budget has replaced, with the values in force.
     pub fn fitted_to_memory(&self) -> impl Iterator<Item = (&str, &str)> {
-        let derived = if self.memory.bytes.is_some() { Some(&self.derived) } else { None };
-        derived.into_iter().flatten().map(|(name, value)| (*name, value.as_str()))
+        let mut settings = Vec::new();
+        if self.memory.bytes.is_some() {
+            settings.extend(self.derived.iter().map(|(name, value)| (*name, value.as_str())));
+        }
+        settings.into_iter()
     }
 
     /// The number of transactional ids that a partition of their coordinator may have.
     pub fn transactional_ids_max(&self) -> usize {
         let partitions = u64::from(self.coordinators.transaction_topic.partitions);
         let portion = self.memory.portion(MemoryUse::TransactionalIds).unwrap_or(u64::MAX);
-        let most = u64_of(TRANSACTIONAL_IDS_MAX);
-        usize_of((portion / partitions).clamp(1, most))
+        let per_partition = portion / partitions;
+        usize_of(per_partition.clamp(1, u64_of(TRANSACTIONAL_IDS_MAX)))
     }
 
-    /// The budget, where it comes from, and the limits that clients notice; `None` without one.
+    /// A line about the budget, its source, and the limits that clients notice; `None` without a
+    /// budget.
     pub fn memory_summary(&self) -> Option<String> {
         let bytes = self.memory.bytes?;
-        let is_of_cgroup = self.derived.contains_key(BUDGET);
-        let source = if is_of_cgroup { "the cgroup's limit" } else { BUDGET };
+        let is_from_cgroup = self.derived.contains_key(BUDGET);
+        let source = if is_from_cgroup { "the cgroup's limit" } else { BUDGET };
         let mut text = format!("{} ({source})", Mebibytes(bytes.0));
         if self.derived.contains_key(REQUEST) {
             let request = Mebibytes(self.request_bytes_max.0);
@@ -135,33 +148,35 @@ impl ServerConfig {
 
     /// A sentence for each reason why the server may use more memory than it has.
     pub fn memory_warnings(&self) -> Vec<String> {
-        let MemoryBudget { bytes: Some(budget), cgroup_bytes, shards, .. } = self.memory else {
+        let MemoryBudget { bytes: Some(ByteCount(budget)), cgroup_bytes, shards, .. } = self.memory
+        else {
             return Vec::new();
         };
         let mut warnings = Vec::new();
-        if let Some(limit) = cgroup_bytes
-            && limit < budget
+        if let Some(ByteCount(cgroup_limit)) = cgroup_bytes
+            && cgroup_limit < budget
         {
             warnings.push(format!(
                 "{BUDGET} is {}, more than the cgroup's limit of {}: the kernel may kill the \
                  server. Remove the setting, or raise the limit",
-                Mebibytes(budget.0),
-                Mebibytes(limit.0)
+                Mebibytes(budget),
+                Mebibytes(cgroup_limit)
             ));
         }
-        let (needed, mut causes) = self.memory_needed();
-        if self.memory.shards_max() < shards {
+
+        let MemoryNeed { bytes: needed, mut causes } = self.memory_needed();
+        if shards > self.memory.shards_max() {
             causes.push(format!("{shards} shards"));
         }
-        if budget.0 < needed && !causes.is_empty() {
+        if budget < needed && !causes.is_empty() {
             warnings.push(format!(
                 "the settings add up to {} of memory, more than the limit of {}: under load the \
                  kernel may kill the server. Give it more memory, or lower or remove these: {}",
                 Mebibytes(needed),
-                Mebibytes(budget.0),
+                Mebibytes(budget),
                 causes.join(", ")
             ));
-        } else if budget.0 < needed.max(BUDGET_BYTES_MIN) {
+        } else if budget < needed.max(BUDGET_BYTES_MIN) {
             warnings.push(format!(
                 "the memory budget is below {}: under load the kernel may kill the server. Give \
                  it more memory",
@@ -177,17 +192,17 @@ impl ServerConfig {
         (1..BUDGET_BYTES_MIN).contains(&bytes).then(|| self.fault(BUDGET, &why))
     }
 
-    /// The memory that all buffers take when they are full, and the settings above their portions.
-    fn memory_needed(&self) -> (u64, Vec<String>) {
+    fn memory_needed(&self) -> MemoryNeed {
         let memory = &self.memory;
         let mut needed = memory.fixed_bytes();
         let mut causes = Vec::new();
         for user in self.buffers() {
             let portion = memory.portion(user).unwrap_or(0);
-            let Some((name, _)) = BUFFER_SETTINGS.iter().find(|(_, sized)| *sized == user) else {
+            let Some((name, _)) = BUFFER_SETTINGS.iter().find(|(_, buffer)| *buffer == user) else {
                 needed = needed.saturating_add(memory.bytes_of(user, portion));
                 continue;
             };
+            // Only the write cache's -1, which stands for its default size, fails to parse.
             let value = self.value(name).and_then(|text| text.parse().ok());
             let value = value.unwrap_or(WRITE_CACHE_BYTES_DEFAULT);
             let bytes = memory.bytes_of(user, value);
@@ -196,7 +211,7 @@ impl ServerConfig {
                 causes.push(format!("{} ({})", self.raised_by(name), Mebibytes(bytes)));
             }
         }
-        (needed, causes)
+        MemoryNeed { bytes: needed, causes }
     }
 
     /// The buffers that this server has.
@@ -217,7 +232,7 @@ impl ServerConfig {
         buffers
     }
 
-    /// The given setting that has raised this one above its portion; usually that is itself.
+    /// The given setting that has raised `name` above its portion. Usually that is `name` itself.
     fn raised_by(&self, name: &'static str) -> &'static str {
         let others: &[&'static str] = match name {
             rest::IN_FLIGHT => &[rest::DECODED, rest::BODY],
@@ -229,26 +244,33 @@ impl ServerConfig {
 }
 
 /// Works out the defaults one after the other, since some depend on others.
-struct Deriving<'a> {
+struct Derivation<'a> {
     values: Values<'a>,
     memory: MemoryBudget,
     derived: Derived,
 }
 
-impl Deriving<'_> {
-    fn requests(&mut self) {
-        let Some(budget) = self.memory.bytes else { return };
-        self.set(BUDGET, budget.0);
-        let batch = self.values.bytes("message.max.bytes").0;
-        let largest = self.portion(MemoryUse::LargestRequest).max(batch + REQUEST_OVERHEAD_BYTES);
-        let largest = self.lower(REQUEST, largest.min(self.given(REQUESTS).unwrap_or(u64::MAX)));
-        // One request at a time may exceed this limit, so a large one needs no room in it.
-        let unlimited = default_of(REQUESTS).max(largest);
-        self.set(REQUESTS, self.portion(MemoryUse::Requests).min(unlimited));
-        self.lower(DECOMPRESSED, self.portion(MemoryUse::Decompression).max(batch));
+impl Derivation<'_> {
+    fn derive_requests(&mut self) {
+        let Some(ByteCount(budget)) = self.memory.bytes else { return };
+        self.set(BUDGET, budget);
+
+        // A request has to hold the largest batch, and to fit into the given memory for requests.
+        let batch_bytes = self.values.unsigned("message.max.bytes");
+        let request_limit = self
+            .portion(MemoryUse::LargestRequest)
+            .max(batch_bytes + REQUEST_OVERHEAD_BYTES)
+            .min(self.given(FRAMES).unwrap_or(u64::MAX));
+        let request_bytes = self.lower(REQUEST, request_limit);
+
+        // One request at a time may exceed the memory for requests, so the portion may be smaller
+        // than the largest request.
+        let frames_without_budget = default_of(FRAMES).max(request_bytes);
+        self.set(FRAMES, self.portion(MemoryUse::Requests).min(frames_without_budget));
+        self.lower(DECOMPRESSED, self.portion(MemoryUse::Decompression).max(batch_bytes));
     }
 
-    fn storage(&mut self) {
+    fn derive_storage(&mut self) {
         if let Some(portion) = self.memory.portion(MemoryUse::WriteCache) {
             self.set(WRITE_CACHE, portion.min(WRITE_CACHE_BYTES_DEFAULT));
         }
@@ -258,52 +280,66 @@ impl Deriving<'_> {
         self.lower("uringlog.sync.bytes", unsynced / SYNCS_PER_UNSYNCED_LIMIT);
     }
 
-    fn state(&mut self) {
+    fn derive_state(&mut self) {
         self.lower("max.connections", self.portion(MemoryUse::Connections));
         self.lower("uringlog.partitions.max", self.portion(MemoryUse::Partitions));
-        let coordinators = self.values.bytes("offsets.topic.num.partitions").0;
+        let coordinators = self.values.unsigned("offsets.topic.num.partitions");
         self.lower("uringlog.groups.max", self.portion(MemoryUse::Groups).div_ceil(coordinators));
     }
 
     /// The limits of the REST port also grow with one another, with a budget or without.
-    fn rest(&mut self) {
+    fn derive_rest(&mut self) {
         let copies = u64_of(COPIES_OF_A_BODY);
         let portion = self.memory.portion(MemoryUse::Rest);
-        let room =
-            portion.map_or(u64::MAX, |bytes| bytes.max(self.given(rest::IN_FLIGHT).unwrap_or(0)));
-        let decoded = default_of(rest::DECODED).min(room.div_ceil(copies));
-        let decoded = self.set(rest::DECODED, decoded.max(self.given(rest::BODY).unwrap_or(0)));
-        self.lower(rest::BODY, portion.map_or(u64::MAX, |_| decoded));
-        self.set(rest::IN_FLIGHT, default_of(rest::IN_FLIGHT).min(room).max(copies * decoded));
+        let room = match portion {
+            Some(portion) => portion.max(self.given(rest::IN_FLIGHT).unwrap_or(0)),
+            None => u64::MAX,
+        };
+
+        // All copies of a decoded body have to fit into the room, unless a larger body is given.
+        let decoded_default = default_of(rest::DECODED)
+            .min(room.div_ceil(copies))
+            .max(self.given(rest::BODY).unwrap_or(0));
+        let decoded_bytes = self.set(rest::DECODED, decoded_default);
+        if portion.is_some() {
+            self.lower(rest::BODY, decoded_bytes);
+        }
+        let in_flight_bytes = default_of(rest::IN_FLIGHT).min(room).max(copies * decoded_bytes);
+        self.set(rest::IN_FLIGHT, in_flight_bytes);
+
         let connections = self.portion(MemoryUse::RestConnections);
         self.lower(rest::CONNECTIONS, connections);
         self.lower(rest::FOLLOWERS, connections / 2);
     }
 
+    /// The user's portion, which is unlimited without a budget.
     fn portion(&self, user: MemoryUse) -> u64 {
         self.memory.portion(user).unwrap_or(u64::MAX)
     }
 
-    /// A setting that is given as -1 counts as not given.
+    /// The given value of a setting. A value of -1 counts as not given.
     fn given(&self, name: &str) -> Option<u64> {
-        self.values.0.get(name)?.text.parse().ok()
+        self.values.given(name)?.text.parse().ok()
     }
 
-    /// Lowers a setting's default to `most`, and returns the value in force.
-    fn lower(&mut self, name: &'static str, most: u64) -> u64 {
-        self.set(name, default_of(name).min(most))
+    /// Lowers a setting's default to `max`, and returns the value in force.
+    fn lower(&mut self, name: &'static str, max: u64) -> u64 {
+        self.set(name, default_of(name).min(max))
     }
 
     /// Replaces a setting's default, and returns the value in force.
     fn set(&mut self, name: &'static str, value: u64) -> u64 {
-        if self.given(name).is_none() && value != default_of(name) {
+        if let Some(given) = self.given(name) {
+            return given;
+        }
+        if value != default_of(name) {
             self.derived.insert(name, value.to_string());
         }
-        self.given(name).unwrap_or(value)
+        value
     }
 }
 
-/// The default in the table of settings; the largest number for -1.
+/// The default in the table of settings. A default of -1 is returned as `u64::MAX`.
 fn default_of(name: &str) -> u64 {
     let default = table::server(name).and_then(|setting| setting.default);
     default.expect("the setting has a default").parse().unwrap_or(u64::MAX)
@@ -339,7 +375,7 @@ mod tests {
                 for shards in [1, 2, 3, 8, 16, 64] {
                     let budget = mebibytes * MIB;
                     config.fit_memory(Some(ByteCount(budget)), shards);
-                    let (needed, _) = config.memory_needed();
+                    let needed = config.memory_needed().bytes;
                     let case = format!("{chosen:b}, {mebibytes} MiB, {shards} shards: {needed}");
                     assert_eq!(config.memory_warnings().is_empty(), needed <= budget, "{case}");
                     let is_default = shards <= config.memory.shards_max();

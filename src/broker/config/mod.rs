@@ -1,9 +1,12 @@
 //! Configuration: a file (TOML or `server.properties`), variables and options, with Kafka's names.
 //!
-//! Later sources beat earlier ones for the same name (file, environment, command line).
-//! Between names that mean the same Kafka's precedence holds, wherever they stand:
-//! `log.retention.ms` beats `log.retention.minutes` beats `log.retention.hours`, and a topic's
-//! config beats them all.
+//! For one name, a later source overrides an earlier one: the file comes first, then the
+//! environment, then the command line. Between synonyms Kafka's precedence holds, whatever their
+//! sources are: `log.retention.ms` overrides `log.retention.minutes`, which overrides
+//! `log.retention.hours`. A topic's config overrides them all.
+//!
+//! [`ServerConfig::review`] shows the steps from the sources to a checked configuration. A setting
+//! is *given* if a source names it. A *fault* stops the start, and a *warning* does not.
 //!
 //! This module is not a stable interface.
 
@@ -84,10 +87,7 @@ pub use dynamic::{
     DynamicError, dynamic_equivalent, is_dynamic, server_list_default, server_name_of,
     topic_list_default, validate_dynamic,
 };
-pub use file::{
-    PasswordFileError, PropertiesError, TomlError, read_client_properties, read_password,
-    read_properties, read_toml,
-};
+pub use file::{FileError, read_client_properties, read_password, read_properties, read_toml};
 pub use groups::{GroupConfigError, describe_group, group_number, validate_group};
 pub use host_name::canonical_host_name;
 pub use images::ScramUser;
@@ -106,7 +106,7 @@ pub use security::is_secret;
 pub use source::Origin;
 pub use tiering::{Tiering, TieringError};
 pub use topic::{TopicConfigError, TopicConfigs};
-pub use value::{TypeCode, ValueError};
+pub use value::TypeCode;
 
 use crate::log::SyncPolicy;
 use crate::log::config::Durability;
@@ -117,18 +117,22 @@ use crate::units::{BrokerId, ByteCount};
 use mode::Mode;
 use source::{Given, SyntaxError};
 
-/// Largest configuration file that is read, in bytes.
+/// The size of the largest configuration file that is read, in bytes.
 pub const FILE_BYTES_MAX: u64 = 1 << 20;
 
 const LISTEN: &str = "uringlog.listen";
 const ADVERTISE: &str = "uringlog.advertise";
+const DURABILITY_SETTING: &str = "log.flush.interval.messages";
 
-/// The sources of settings.
+/// A limit of 2^53 bytes per second or more counts as no limit.
+const LIMITED_RATE_MAX: f64 = 9_007_199_254_740_992.0;
+
+/// The places from which settings are read.
 #[derive(Clone, Debug, Default)]
 pub struct Sources {
     /// `--config`.
     pub file: Option<PathBuf>,
-    /// Variables and their values.
+    /// The environment variables and their values.
     pub environment: BTreeMap<String, OsString>,
     /// `--kafka-env`.
     pub reads_kafka_variables: bool,
@@ -142,27 +146,30 @@ pub struct Sources {
     pub cgroup_bytes: Option<ByteCount>,
 }
 
-/// The server's settings, checked. Numbers that the parts of the server need are fields; the rest
-/// comes by topic configs and descriptions.
+/// The server's checked settings. The values that the parts of the server need are fields. The
+/// others are read through [`TopicConfigs`] and the `describe_*` functions.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ServerConfig {
+    /// The settings that a source has named, or that were changed at run time.
     given: BTreeMap<&'static str, Value>,
+    /// The defaults that were derived from the memory budget or from other settings.
     derived: memory_settings::Derived,
     /// The names and values of the defaults that the choice of the engine has replaced.
     engine_defaults: &'static [(&'static str, &'static str)],
+    /// The values that were set at run time, and those that they have overridden.
     layers: dynamic::Layers,
     /// See [`Inherited::is_paused`].
     is_deletion_paused: bool,
     mode: Mode,
     /// `uringlog.memory.bytes.max`, or the cgroup's limit.
     pub memory: MemoryBudget,
-    /// `--join` or `process.roles=broker`, and what goes with it; `None` is standalone.
+    /// The settings for `--join` or `process.roles=broker`; `None` on a standalone server.
     pub cluster: Option<ClusterConfig>,
     /// `node.id`.
     pub node_id: BrokerId,
     /// `uringlog.cluster.id`, when given.
     pub cluster_id: Option<String>,
-    /// The users from Bitnami's variables, which a new data directory starts with.
+    /// The users that the variables of Bitnami's container image create in a new data directory.
     pub scram_users: Vec<ScramUser>,
     /// The topics that the start creates, sorted by name.
     pub declared_topics: Vec<DeclaredTopic>,
@@ -172,7 +179,8 @@ pub struct ServerConfig {
     pub listen: HostPort,
     /// `uringlog.advertise`.
     pub advertise: Option<HostPort>,
-    /// At least one; the first has the two addresses above.
+    /// The listeners, of which there is at least one. The first has the addresses `listen` and
+    /// `advertise`.
     pub listeners: Vec<ListenerConfig>,
     /// `uringlog.http`.
     pub http: Option<HostPort>,
@@ -200,7 +208,7 @@ pub struct ServerConfig {
     pub connections_max: u32,
     /// `max.incremental.fetch.session.cache.slots`, for each shard.
     pub fetch_sessions_max: u32,
-    /// `connections.max.idle.ms`; `None` is for ever.
+    /// `connections.max.idle.ms`; `None` means no limit.
     pub connection_idle_ms_max: Option<u64>,
     /// `log.retention.check.interval.ms`.
     pub retention_check_ms: u64,
@@ -212,11 +220,11 @@ pub struct ServerConfig {
     pub log_start_checkpoint_ms: u64,
     /// `replica.high.watermark.checkpoint.interval.ms`.
     pub high_watermark_checkpoint_ms: u64,
-    /// `authorizer.class.name` and what goes with it; `None` allows everything.
+    /// `authorizer.class.name` and its related settings; `None` allows everything.
     pub authorizer: Option<AuthorizerConfig>,
     /// The settings of groups and transactions.
     pub coordinators: CoordinatorConfig,
-    /// `log.cleaner.enable` and the others of the cleaner, of all shards.
+    /// The `log.cleaner.*` settings. Their limits hold for all shards together.
     pub cleaner: CleanerOptions,
     /// `journal.enable`, `journal.bytes` and `journal.plan.bytes.max`.
     pub journal: JournalOptions,
@@ -244,7 +252,7 @@ pub struct ServerConfig {
     pub frames_bytes_max: ByteCount,
     /// `uringlog.disk.timeout.ms`.
     pub disk_timeout: Duration,
-    /// The division of the process's descriptors, which the start works out.
+    /// The division of the process's file descriptors, which is computed at the start.
     pub descriptors: DescriptorLimits,
     /// `uringlog.connection.pipeline.max`.
     pub pipeline_max: u32,
@@ -268,7 +276,7 @@ pub struct ServerConfig {
     pub partitions_max: u32,
 }
 
-/// A value that fits its setting, in its canonical form.
+/// A value that has passed the check of its setting, in its canonical spelling.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Value {
     text: String,
@@ -276,59 +284,60 @@ struct Value {
 }
 
 impl Value {
+    /// The text for messages about the setting `name`. A secret is replaced by `(hidden)`.
     fn shown(&self, name: &str) -> &str {
         let setting = prefixed::setting(name, Mode::Cluster);
-        let is_secret = setting.is_some_and(|setting| setting.kind == value::Kind::Password)
-            || remote::may_hold_keys(name, &self.text);
+        let is_password = setting.is_some_and(|setting| setting.kind == value::Kind::Password);
+        let is_secret = is_password || remote::may_hold_keys(name, &self.text);
         if is_secret && !self.text.is_empty() { "(hidden)" } else { &self.text }
     }
 }
 
-/// Something about a setting that can't be obeyed, and where it stands.
+/// A reason why the configuration can't be obeyed, with the place that causes it.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ConfigFault {
     /// The file can't be read.
     #[error("{path}: can't read the configuration file: {why}")]
     Unreadable {
-        /// The path as it was given to `--config`.
+        /// The path that was given to `--config`.
         path: String,
-        /// The cause, usually from the operating system.
+        /// The cause, usually the operating system's message.
         why: String,
     },
-    /// Neither a name with a value nor TOML.
+    /// The text is neither a name with a value nor TOML.
     #[error("{origin}: {text}")]
     Syntax {
         /// The place of the fault.
         origin: Origin,
-        /// The message.
+        /// The description of the fault.
         text: String,
     },
     /// Neither Kafka nor uringlog knows the name.
     #[error("{origin}: unknown setting {name}{}", Hint(.hint))]
     Unknown {
-        /// The place of the setting.
+        /// The place of the fault.
         origin: Origin,
-        /// The name.
+        /// The setting's name.
         name: String,
-        /// A hint at the name that was probably meant.
+        /// A suggestion, such as a similar name.
         hint: Option<String>,
     },
     /// The setting can't be obeyed, and must not be ignored.
     #[error("{origin}: {name} is refused: {why}")]
     Refused {
-        /// The place of the setting.
+        /// The place of the fault.
         origin: Origin,
-        /// The name.
+        /// The setting's name.
         name: String,
         /// The reason and the remedy.
         why: String,
     },
-    /// A value out of range or of another type.
+    /// The value is out of range or of another type.
     #[error("{origin}: invalid value {value:?} for {name}: {why} (allowed: {allowed})")]
     Value {
-        /// The place of the setting.
+        /// The place of the fault.
         origin: Origin,
-        /// The name.
+        /// The setting's name.
         name: &'static str,
         /// The value as it was given.
         value: String,
@@ -342,13 +351,13 @@ pub enum ConfigFault {
     Contradiction {
         /// The place of one of the settings.
         origin: Origin,
-        /// A message that names the settings and the reason.
+        /// The description of the contradiction.
         text: String,
     },
 }
 
 impl ConfigFault {
-    /// The place of the fault, unless the fault concerns a whole file.
+    /// The place of the fault; `None` if the fault concerns a whole file.
     pub fn origin(&self) -> Option<&Origin> {
         match self {
             ConfigFault::Unreadable { .. } => None,
@@ -361,23 +370,27 @@ impl ConfigFault {
     }
 }
 
+/// Displays a suggestion as the end of a message, if there is a suggestion.
 struct Hint<'a>(&'a Option<String>);
 
 impl fmt::Display for Hint<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.as_ref().map_or(Ok(()), |hint| write!(f, "; {hint}"))
+        match self.0 {
+            Some(hint) => write!(f, "; {hint}"),
+            None => Ok(()),
+        }
     }
 }
 
-/// Everything that is wrong with a configuration, one fault a line.
+/// All faults of a configuration. Each is displayed on a line of its own.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ConfigError(pub Vec<ConfigFault>);
 
 impl fmt::Display for ConfigError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (number, fault) in self.0.iter().enumerate() {
-            let end = if number == 0 { "" } else { "\n" };
-            write!(f, "{end}{fault}")?;
+            let separator = if number == 0 { "" } else { "\n" };
+            write!(f, "{separator}{fault}")?;
         }
         Ok(())
     }
@@ -385,22 +398,22 @@ impl fmt::Display for ConfigError {
 
 impl std::error::Error for ConfigError {}
 
-/// A configuration with all findings about it.
+/// A configuration together with its faults and warnings.
 #[derive(Clone, Debug)]
 pub struct Review {
-    /// The configuration. A server must not start with it while there are faults.
+    /// The configuration. No server may run with it while there are faults.
     pub config: ServerConfig,
-    /// The settings that have no effect, and the warnings.
+    /// The warnings, and the settings that have no effect.
     pub notes: Notes,
-    /// The faults, in the order of their lines.
+    /// The faults, in the order of their sources and lines.
     pub faults: Vec<ConfigFault>,
 }
 
 impl Review {
-    /// The configuration, if it can be obeyed.
+    /// Returns the configuration and the notes, if the configuration can be obeyed.
     ///
     /// # Errors
-    /// Its faults.
+    /// The faults, if there are any.
     pub fn accepted(self) -> Result<(ServerConfig, Notes), ConfigError> {
         if self.faults.is_empty() {
             Ok((self.config, self.notes))
@@ -424,36 +437,40 @@ impl ServerConfig {
         ServerConfig::load(&Sources::default()).expect("the defaults are valid, a test says")
     }
 
-    /// Reads the sources, and says what becomes of each setting.
+    /// Reads the sources, and decides for each setting whether it is obeyed, ignored or refused.
     pub fn review(sources: &Sources) -> Review {
+        // Collect the settings as they were written, and fill in their placeholders.
         let mut notes = Notes::default();
-        let (written, mut faults) = gather(sources, &mut notes);
-        let pairs = written.iter().map(|setting| (setting.name.as_str(), setting.value.as_str()));
+        let (unfilled, mut faults) = read_sources(sources, &mut notes);
+        let pairs = unfilled.iter().map(|setting| (setting.name.as_str(), setting.value.as_str()));
         let providers = Providers::new(pairs, &sources.environment);
-        let mut written: Vec<_> = written.iter().map(|setting| providers.fill(setting)).collect();
+        let mut written: Vec<Given> =
+            unfilled.iter().map(|setting| providers.fill(setting)).collect();
         let declarations = declared::Declarations::take(sources, &mut written, &mut notes);
         let scram_users = images::apply(sources, &mut written, &mut notes);
-        let without_host = listeners::without_host(&written);
+        let hostless_listener = listeners::origin_if_first_lacks_host(&written);
+
+        // Choose the settings that are obeyed, and check their values.
         let mode = Mode::of(&written);
+        let (obeyed, refusals) = sift::sift(written.clone(), mode, &providers, &mut notes);
+        faults.extend(refusals);
+        let mut values = check_settings(obeyed, mode, &mut notes, &mut faults);
 
-        // Keep the settings that this server obeys, and check each value by itself.
-        let (given, refused) = sift::sift(written.clone(), mode, &providers, &mut notes);
-        faults.extend(refused);
-        let mut values = check_all(given, mode, &mut notes, &mut faults);
-
+        // Build the configuration.
         let memory = MemoryBudget::of(&Values(&values), sources.cgroup_bytes);
         if memory.bytes.is_none() {
             make_room_for_requests(&mut values);
         }
         let mut config = ServerConfig::from_values(values, mode);
-        faults.extend(config.resolve_remote(&mut notes));
+        if let Err(fault) = config.resolve_remote(&mut notes) {
+            faults.push(fault);
+        }
         config.derive_defaults(memory);
         faults.extend(config.memory_fault());
-        let id = config.value(images::CLUSTER_ID).filter(|text| !text.is_empty());
-        config.cluster_id = id.map(str::to_owned);
+        config.cluster_id = config.non_empty(images::CLUSTER_ID).map(str::to_owned);
         config.scram_users = scram_users;
-        faults.extend(config.unusable_cluster_id());
-        config.listeners = listeners::all(&written, &config);
+        faults.extend(config.cluster_id_fault());
+        config.listeners = listeners::configs(&written, &config);
         if mode == Mode::Cluster {
             match ClusterConfig::read(&written, &config) {
                 Ok(cluster) => config.cluster = Some(cluster),
@@ -461,28 +478,34 @@ impl ServerConfig {
             }
         }
 
-        // These checks need the whole configuration.
+        // Check the settings against each other.
         environment::note_unread(sources, &written, &mut notes);
-        faults.extend(notes.unread_faults(&config));
+        faults.extend(notes.take_unread_faults(&config));
         faults.extend(security::ambiguities(&written, &config));
         faults.extend(config.contradictions());
         faults.extend(config.rest_faults());
         faults.extend(declarations.apply(&mut config, &mut notes));
-        faults.extend(config.unreachable().filter(|fault| fault.origin() != without_host.as_ref()));
-        faults.dyn_sort_by(|one, other| one.origin().cmp(&other.origin()));
-        // Warnings do not prevent a start.
+        // A listener without a host advertises this host's name, which clients can reach.
+        if let Some(fault) = config.advertised_address_fault()
+            && fault.origin() != hostless_listener.as_ref()
+        {
+            faults.push(fault);
+        }
+        faults.dyn_sort_by(|left, right| left.origin().cmp(&right.origin()));
+
         notes.warnings.extend(config.shadowed());
         notes.warnings.extend(share_settings::contradictions(&config));
-        notes.warnings.extend(security::idle(&config));
-        notes.warnings.extend(authorizer::doubt(&config));
+        notes.warnings.extend(security::unused_setting_warnings(&config));
+        notes.warnings.extend(authorizer::super_user_warning(&config));
         notes.warnings.extend(config.loopback_warnings());
         Review { config, notes, faults }
     }
 
-    /// A fault if clients would be told an address that nobody can connect to.
-    fn unreachable(&self) -> Option<ConfigFault> {
+    /// The fault if clients would be told an address that nobody can connect to.
+    fn advertised_address_fault(&self) -> Option<ConfigFault> {
         let Value { text, origin } = self.given.get(ADVERTISE).or(self.given.get(LISTEN))?.clone();
-        let reason = address::unusable(&self.advertise.as_ref().unwrap_or(&self.listen).host)?;
+        let advertised = self.advertise.as_ref().unwrap_or(&self.listen);
+        let reason = address::unusable(&advertised.host)?;
         let text = format!(
             "{text} is {reason}; clients can't connect to that address: say with --advertise \
              HOST:PORT (or advertised.listeners) what they should use"
@@ -490,20 +513,20 @@ impl ServerConfig {
         Some(ConfigFault::Contradiction { origin, text })
     }
 
-    fn unusable_cluster_id(&self) -> Option<ConfigFault> {
+    fn cluster_id_fault(&self) -> Option<ConfigFault> {
         const BYTES_MAX: usize = 255;
         let id = self.cluster_id.as_ref()?;
-        let why = format!("write at most {BYTES_MAX} printable ASCII characters");
         let is_printable = id.bytes().all(|byte| byte == b' ' || byte.is_ascii_graphic());
         if id.len() <= BYTES_MAX && is_printable {
             return None;
         }
+        let why = format!("write at most {BYTES_MAX} printable ASCII characters");
         Some(self.fault(images::CLUSTER_ID, &why))
     }
 
+    /// Sets the fields that follow from single values. [`Self::review`] fills in the others.
     fn from_values(given: BTreeMap<&'static str, Value>, mode: Mode) -> ServerConfig {
         let values = Values(&given);
-        let ms = |name| values.bytes(name).0;
         let idle_ms = values.number("connections.max.idle.ms");
         ServerConfig {
             node_id: BrokerId(values.int("node.id")),
@@ -516,23 +539,26 @@ impl ServerConfig {
             listeners: Vec::new(),
             http: values.parsed("uringlog.http"),
             http_token_file: values.parsed("uringlog.metrics.token.file"),
-            is_http_public: values.text("uringlog.metrics.public") == "true",
+            is_http_public: values.flag("uringlog.metrics.public"),
             series_max: values.parsed("uringlog.metrics.series.max").expect("it has a default"),
             rest: RestConfig::from_values(&values),
             shards: values.parsed("uringlog.shards"),
             engine: values.text("uringlog.engine").to_owned(),
             partitions_default: values.count("num.partitions"),
-            creates_topics: values.text("auto.create.topics.enable") == "true",
+            creates_topics: values.flag("auto.create.topics.enable"),
             request_bytes_max: values.bytes("socket.request.max.bytes"),
             fetch_bytes_max: values.bytes("fetch.max.bytes"),
             connections_max: values.count("max.connections"),
             fetch_sessions_max: values.count("max.incremental.fetch.session.cache.slots"),
             connection_idle_ms_max: u64::try_from(idle_ms).ok(),
-            retention_check_ms: values.bytes("log.retention.check.interval.ms").0,
-            first_task_delay_ms: values.bytes("log.initial.task.delay.ms").0,
-            recovery_point_checkpoint_ms: values.bytes("log.flush.offset.checkpoint.interval.ms").0,
-            log_start_checkpoint_ms: ms("log.flush.start.offset.checkpoint.interval.ms"),
-            high_watermark_checkpoint_ms: ms("replica.high.watermark.checkpoint.interval.ms"),
+            retention_check_ms: values.unsigned("log.retention.check.interval.ms"),
+            first_task_delay_ms: values.unsigned("log.initial.task.delay.ms"),
+            recovery_point_checkpoint_ms: values
+                .unsigned("log.flush.offset.checkpoint.interval.ms"),
+            log_start_checkpoint_ms: values
+                .unsigned("log.flush.start.offset.checkpoint.interval.ms"),
+            high_watermark_checkpoint_ms: values
+                .unsigned("replica.high.watermark.checkpoint.interval.ms"),
             coordinators: CoordinatorConfig::from_values(&values),
             metadata_log: MetadataLogConfig::from_values(&values),
             cleaner: values.cleaner(),
@@ -543,12 +569,12 @@ impl ServerConfig {
             sync: values.sync_policy(),
             reserve_bytes: values.bytes("uringlog.reserve.bytes"),
             cache_bytes_max: values.bytes("uringlog.cache.bytes.max"),
-            scrub_bytes_per_second: values.bytes("uringlog.scrub.bytes.per.second").0,
-            scrub_interval_ms: values.bytes("uringlog.scrub.interval.ms").0,
-            loss_pause_ms: values.bytes("uringlog.metadata.loss.pause.ms").0,
+            scrub_bytes_per_second: values.unsigned("uringlog.scrub.bytes.per.second"),
+            scrub_interval_ms: values.unsigned("uringlog.scrub.interval.ms"),
+            loss_pause_ms: values.unsigned("uringlog.metadata.loss.pause.ms"),
             splice_bytes_min: values.bytes("uringlog.splice.bytes.min"),
             frames_bytes_max: values.bytes("uringlog.frames.bytes.max"),
-            connections_follow: values.text("uringlog.connection.follow.enable") == "true",
+            connections_follow: values.flag("uringlog.connection.follow.enable"),
             disk_timeout: Duration::from_millis(values.count("uringlog.disk.timeout.ms").into()),
             descriptors: DescriptorLimits::UNLIMITED,
             pipeline_max: values.count("uringlog.connection.pipeline.max"),
@@ -571,30 +597,30 @@ impl ServerConfig {
         }
     }
 
-    /// The settings that aren't defaults: where from, name and value.
+    /// The origin, the name and the value of each setting that is given. Secrets are hidden.
     pub fn given(&self) -> impl Iterator<Item = (&Origin, &str, &str)> {
         self.given.iter().map(|(name, value)| (&value.origin, *name, value.shown(name)))
     }
 
-    /// The durability mode of topics that do not set their own.
+    /// The durability mode of the topics that don't choose their own.
     pub fn durability(&self) -> Durability {
         TopicConfigs::new(self).resolve(&BTreeMap::new()).durability()
     }
 
-    /// Settings that are given and have no effect, because another one beats them; one line each.
+    /// A line for each given setting that has no effect, because a stronger synonym is given too.
     pub fn shadowed(&self) -> Vec<String> {
         let mut lines = Vec::new();
         for setting in topic_settings::TOPIC {
-            let mut given = setting.synonyms.iter().filter_map(|synonym| {
-                self.given.get(synonym.name).map(|value| (synonym.name, value))
+            let mut given_synonyms = setting.synonyms.iter().filter_map(|synonym| {
+                let value = self.given.get(synonym.name)?;
+                Some((synonym.name, &value.origin))
             });
-            let Some((strongest, value)) = given.next() else { continue };
-            lines.extend(given.map(|(name, weaker)| {
-                format!(
-                    "{}: {name} has no effect, {strongest} ({}) beats it",
-                    weaker.origin, value.origin
-                )
-            }));
+            let Some((strongest, strongest_origin)) = given_synonyms.next() else { continue };
+            for (name, origin) in given_synonyms {
+                lines.push(format!(
+                    "{origin}: {name} has no effect, {strongest} ({strongest_origin}) beats it"
+                ));
+            }
         }
         lines
     }
@@ -610,12 +636,11 @@ impl ServerConfig {
         self.value("uringlog.metrics.tls") == Some("true")
     }
 
-    /// The effective value of a setting. Secrets are not hidden.
+    /// The value in force for a setting. Secrets are not hidden.
     pub(crate) fn value(&self, name: &str) -> Option<&str> {
-        // A given -1 asks for the default.
-        let given = self.given.get(name).map(|value| value.text.as_str());
-        let given = given.filter(|text| *text != "-1" || !self.derived.contains_key(name));
-        given.or_else(|| self.default_value(name))
+        let Some(given) = self.given.get(name) else { return self.default_value(name) };
+        let asks_for_derived_default = given.text == "-1" && self.derived.contains_key(name);
+        if asks_for_derived_default { self.default_value(name) } else { Some(&given.text) }
     }
 
     /// The value of a setting that is not given, which may depend on memory budget and engine.
@@ -623,23 +648,21 @@ impl ServerConfig {
         if let Some(derived) = self.derived.get(name) {
             return Some(derived);
         }
-        if let Some((_, of_engine)) = self.engine_defaults.iter().find(|(key, _)| *key == name) {
-            return Some(of_engine);
+        if let Some((_, value)) = self.engine_defaults.iter().find(|(setting, _)| *setting == name)
+        {
+            return Some(value);
         }
+        // Naming a bucket switches tiered storage on.
         if name == remote_settings::ENABLE && self.remote().is_some() {
             return Some("true");
         }
         self.mode.server(name)?.default
     }
 
+    /// The faults that a check of each value by itself doesn't find.
     fn contradictions(&self) -> Vec<ConfigFault> {
-        let origin = |name: &str| {
-            let value = self.given.get(name);
-            value.map_or(Origin::Flag("default"), |value| value.origin.clone())
-        };
-        let contradiction =
-            |name: &str, text| ConfigFault::Contradiction { origin: origin(name), text };
         let mut faults = Vec::new();
+
         let frames = "uringlog.frames.bytes.max";
         if self.given.contains_key(frames) && self.frames_bytes_max < self.request_bytes_max {
             let text = format!(
@@ -647,50 +670,75 @@ impl ServerConfig {
                  request could never be received",
                 self.frames_bytes_max, self.request_bytes_max
             );
-            faults.push(contradiction(frames, text));
+            faults.push(self.contradiction(frames, text));
         }
+
         for name in ["log.dirs", "log.dir"] {
-            let several = self.given.get(name).filter(|value| value.text.contains(','));
-            if several.is_some() {
+            let Some(directory) = self.given.get(name) else { continue };
+            if directory.text.contains(',') {
                 let text = format!(
                     "{name}: exactly one data directory is supported; join the disks (LVM, RAID), \
                      or move all partitions into one directory with Kafka first"
                 );
-                faults.push(contradiction(name, text));
+                faults.push(self.contradiction(name, text));
             }
-            if self.given.get(name).is_some_and(|value| is_meant_for_a_shell(&value.text)) {
+            if is_meant_for_a_shell(&directory.text) {
                 let why =
                     "quotes, ~ and $ would be part of the directory's name; write the full path";
-                faults.push(contradiction(name, format!("{name}: {why}")));
+                faults.push(self.contradiction(name, format!("{name}: {why}")));
             }
         }
-        let retention = topic::server_value(self, "retention.ms");
-        if retention.as_deref() == Some("0") {
+
+        let retention_ms = topic::server_value(self, "retention.ms");
+        if retention_ms.as_deref() == Some("0") {
             let text = "log.retention.ms, .minutes or .hours must give -1 or at least 1 ms";
             let names = ["log.retention.ms", "log.retention.minutes", "log.retention.hours"];
-            let name = names.into_iter().find(|name| self.given.contains_key(name));
-            faults.push(contradiction(name.unwrap_or(names[0]), text.to_owned()));
+            let given_name = names.into_iter().find(|name| self.given.contains_key(name));
+            faults.push(self.contradiction(given_name.unwrap_or(names[0]), text.to_owned()));
         }
-        let lag = |name| topic::server_value(self, name).and_then(|text| text.parse::<i64>().ok());
-        if lag("min.compaction.lag.ms") > lag("max.compaction.lag.ms") {
-            let least = "log.cleaner.min.compaction.lag.ms";
-            let most = "log.cleaner.max.compaction.lag.ms";
-            faults.push(contradiction(least, format!("{least} exceeds {most}")));
+
+        let lag_ms = |name| topic::server_value(self, name)?.parse::<i64>().ok();
+        if lag_ms("min.compaction.lag.ms") > lag_ms("max.compaction.lag.ms") {
+            let min_name = "log.cleaner.min.compaction.lag.ms";
+            let max_name = "log.cleaner.max.compaction.lag.ms";
+            faults.push(self.contradiction(min_name, format!("{min_name} exceeds {max_name}")));
         }
-        let of_acls = authorizer::contradictions(&Values(&self.given));
-        faults.extend(of_acls.into_iter().map(|(name, text)| contradiction(name, text)));
-        let of_groups = self.coordinators.contradictions();
-        faults.extend(of_groups.into_iter().map(|(name, text)| contradiction(&name, text)));
+
+        for SettingFault { name, text } in authorizer::contradictions(&Values(&self.given)) {
+            faults.push(self.contradiction(&name, text));
+        }
+        for SettingFault { name, text } in self.coordinators.contradictions() {
+            faults.push(self.contradiction(&name, text));
+        }
         faults
+    }
+
+    /// A fault with the message `text`, at the place where the setting `name` was given.
+    fn contradiction(&self, name: &str, text: String) -> ConfigFault {
+        let origin = match self.given.get(name) {
+            Some(value) => value.origin.clone(),
+            None => Origin::Flag("default"),
+        };
+        ConfigFault::Contradiction { origin, text }
     }
 }
 
-/// Values by name, the defaults included; each fits its setting.
+/// A fault whose origin has not been looked up yet.
+struct SettingFault {
+    /// The setting at whose origin the fault is reported.
+    name: String,
+    /// The whole message.
+    text: String,
+}
+
+/// Typed access to checked values by name. A setting that is not given has its table's default.
+///
+/// The methods that return no `Option` panic if the setting has no default, or another type.
 struct Values<'a>(&'a BTreeMap<&'static str, Value>);
 
 impl<'a> Values<'a> {
     fn optional(&self, name: &str) -> Option<&'a str> {
-        let given = self.0.get(name).map(|value| value.text.as_str());
+        let given = self.given(name).map(|value| value.text.as_str());
         given.or_else(|| table::server(name)?.default)
     }
 
@@ -714,9 +762,25 @@ impl<'a> Values<'a> {
         u32::try_from(self.number(name)).expect("the value was checked against its range")
     }
 
+    fn unsigned(&self, name: &str) -> u64 {
+        u64::try_from(self.number(name)).expect("the value was checked against its range")
+    }
+
     fn bytes(&self, name: &str) -> ByteCount {
-        let number = u64::try_from(self.number(name));
-        ByteCount(number.expect("the value was checked against its range"))
+        ByteCount(self.unsigned(name))
+    }
+
+    fn flag(&self, name: &str) -> bool {
+        self.text(name) == "true"
+    }
+
+    fn is_given(&self, name: &str) -> bool {
+        self.given(name).is_some()
+    }
+
+    /// The value that a source has named, without the fallback to the default.
+    fn given(&self, name: &str) -> Option<&'a Value> {
+        self.0.get(name)
     }
 
     fn journal(&self) -> JournalOptions {
@@ -726,83 +790,61 @@ impl<'a> Values<'a> {
                 "false" => JournalMode::Never,
                 _ => JournalMode::Auto,
             },
-            bytes: ByteCount(self.bytes("journal.bytes").0.next_multiple_of(4096)),
+            bytes: ByteCount(self.unsigned("journal.bytes").next_multiple_of(4096)),
             plan_bytes_max: self.bytes("journal.plan.bytes.max"),
         }
     }
 
     fn sync_policy(&self) -> Option<SyncPolicy> {
-        let interval_ms = self.bytes("uringlog.sync.interval.ms").0;
-        let is_given = self.0.contains_key("uringlog.sync.interval.ms");
-        (interval_ms != 0).then(|| SyncPolicy {
+        let interval_ms = self.unsigned("uringlog.sync.interval.ms");
+        if interval_ms == 0 {
+            return None;
+        }
+        let journaled_interval_ms = if self.is_given("uringlog.sync.interval.ms") {
+            interval_ms
+        } else {
+            SyncPolicy::JOURNALED_INTERVAL_MS
+        };
+        let unsynced_max = match self.unsigned("uringlog.unsynced.bytes.max") {
+            0 => None,
+            bytes => Some(ByteCount(bytes)),
+        };
+        Some(SyncPolicy {
             interval_ms,
-            journaled_interval_ms: if is_given {
-                interval_ms
-            } else {
-                SyncPolicy::JOURNALED_INTERVAL_MS
-            },
+            journaled_interval_ms,
             bytes: self.bytes("uringlog.sync.bytes"),
-            unsynced_max: match self.bytes("uringlog.unsynced.bytes.max") {
-                ByteCount(0) => None,
-                limit => Some(limit),
-            },
-            syncs_per_second: self.bytes("uringlog.sync.per.second").0,
+            unsynced_max,
+            syncs_per_second: self.unsigned("uringlog.sync.per.second"),
             crowded_from: SyncPolicy::CROWDED_FROM,
         })
     }
 
     fn cleaner(&self) -> CleanerOptions {
-        let rate: f64 = self.share("log.cleaner.io.max.bytes.per.second");
-        // A rate of 2^53 or more means no limit. At a rate of 0 the cleaner would never finish.
-        let is_limited = rate < LIMITED_RATE_MAX;
-        let rate = format!("{:.0}", rate.clamp(1.0, LIMITED_RATE_MAX)).parse().ok();
+        let rate = self.double("log.cleaner.io.max.bytes.per.second");
+        let bytes_per_second = if rate < LIMITED_RATE_MAX {
+            // At a rate of 0 the cleaner would never finish. Formatting rounds to an integer.
+            format!("{:.0}", rate.max(1.0)).parse().ok()
+        } else {
+            None
+        };
+        let load_factor = self.text("log.cleaner.io.buffer.load.factor");
         CleanerOptions {
-            is_enabled: self.text("log.cleaner.enable") == "true"
-                && self.number("log.cleaner.threads") != 0,
+            is_enabled: self.flag("log.cleaner.enable") && self.number("log.cleaner.threads") != 0,
             memory: self.bytes("log.cleaner.dedupe.buffer.size"),
-            load_thousandths: topic::millionths(self.text("log.cleaner.io.buffer.load.factor"))
-                / 1000,
+            load_thousandths: topic::millionths(load_factor) / 1000,
             buffer: self.bytes("log.cleaner.io.buffer.size"),
-            bytes_per_second: if is_limited { rate } else { None },
-            backoff_ms: self.bytes("log.cleaner.backoff.ms").0,
+            bytes_per_second,
+            backoff_ms: self.unsigned("log.cleaner.backoff.ms"),
         }
     }
 
-    fn share(&self, name: &str) -> f64 {
+    fn double(&self, name: &str) -> f64 {
         self.text(name).parse().expect("the value was checked against its type")
     }
 
     fn directory(&self) -> Option<PathBuf> {
         self.optional("log.dirs").or_else(|| self.optional("log.dir")).map(PathBuf::from)
     }
-}
-
-/// Checks each setting against its type and range, and returns the valid values by name. If a name
-/// repeats, the last value counts.
-fn check_all(
-    given: Vec<Given>,
-    mode: Mode,
-    notes: &mut Notes,
-    faults: &mut Vec<ConfigFault>,
-) -> BTreeMap<&'static str, Value> {
-    let mut values = BTreeMap::new();
-    for setting in given {
-        let (name, value) = match check_one(setting, mode) {
-            Ok(checked) => checked,
-            Err(fault) => {
-                faults.push(fault);
-                continue;
-            }
-        };
-        let Some(previous) = values.insert(name, value) else { continue };
-        let Some(fault) = repeated(name, &previous, &values) else { continue };
-        if share_settings::is_lenient(name) {
-            notes.warnings.push(fault.to_string());
-        } else {
-            faults.push(fault);
-        }
-    }
-    values
 }
 
 /// Kafka has no limit like `uringlog.frames.bytes.max`, so its default grows with the largest
@@ -816,22 +858,21 @@ fn make_room_for_requests(values: &mut BTreeMap<&'static str, Value>) {
     }
 }
 
-/// Whether a path starts with a character that only a shell would interpret. A directory that
-/// exists under that very name is accepted, since it may hold records.
+/// Whether a path begins with a character that only a shell would interpret. A directory that
+/// exists under that very name is accepted, because it may hold records.
 fn is_meant_for_a_shell(path: &str) -> bool {
     path.starts_with(['~', '$', '"', '\'', '“', '”', '„', '‘']) && !PathBuf::from(path).exists()
 }
 
-/// A rate of at least this many bytes per second (2^53) means that there is no limit.
-const LIMITED_RATE_MAX: f64 = 9_007_199_254_740_992.0;
-
-/// Collects the settings of all sources, the weakest first, and the faults in their syntax.
-fn gather(sources: &Sources, notes: &mut Notes) -> (Vec<Given>, Vec<ConfigFault>) {
-    let (mut given, mut errors) = match sources.file.as_deref().map(file::read).transpose() {
-        Ok(read) => read.unwrap_or_default(),
-        Err(fault) => return (Vec::new(), vec![fault]),
+/// Returns the settings of all sources, the weakest source first, and the syntax faults.
+fn read_sources(sources: &Sources, notes: &mut Notes) -> (Vec<Given>, Vec<ConfigFault>) {
+    let (mut given, mut errors) = match sources.file.as_deref().map(file::read) {
+        None => (Vec::new(), Vec::new()),
+        Some(Ok(contents)) => contents,
+        Some(Err(fault)) => return (Vec::new(), vec![fault]),
     };
     given.extend(environment::read(sources, notes));
+
     for argument in &sources.set {
         match source::parse_set(argument) {
             Ok(setting) => given.push(setting),
@@ -847,15 +888,15 @@ fn gather(sources: &Sources, notes: &mut Notes) -> (Vec<Given>, Vec<ConfigFault>
         };
         given.push(Given::new(name, value.clone(), Origin::Flag(flag)));
     }
-    given.extend(
-        sources
-            .durability
-            .map(|durability| durability_setting(durability, Origin::Flag("--durability"))),
-    );
-    let syntax = |SyntaxError { origin, text }| ConfigFault::Syntax { origin, text };
-    (given, errors.into_iter().map(syntax).collect())
+    if let Some(durability) = sources.durability {
+        given.push(durability_setting(durability, Origin::Flag("--durability")));
+    }
+
+    let to_fault = |SyntaxError { origin, text }| ConfigFault::Syntax { origin, text };
+    (given, errors.into_iter().map(to_fault).collect())
 }
 
+/// The Kafka setting that selects a durability mode.
 fn durability_setting(durability: Durability, origin: Origin) -> Given {
     let value = match durability {
         Durability::Device => 1,
@@ -864,55 +905,89 @@ fn durability_setting(durability: Durability, origin: Origin) -> Given {
     Given::new(DURABILITY_SETTING, value.to_string(), origin)
 }
 
-const DURABILITY_SETTING: &str = "log.flush.interval.messages";
+/// Checks each setting, and returns the last valid value of each name.
+fn check_settings(
+    settings: Vec<Given>,
+    mode: Mode,
+    notes: &mut Notes,
+    faults: &mut Vec<ConfigFault>,
+) -> BTreeMap<&'static str, Value> {
+    let mut values = BTreeMap::new();
+    for setting in settings {
+        let (name, value) = match check_setting(setting, mode) {
+            Ok(checked) => checked,
+            Err(fault) => {
+                faults.push(fault);
+                continue;
+            }
+        };
+        if let Some(earlier) = values.get(name)
+            && let Some(fault) = repetition_fault(name, earlier, &value)
+        {
+            if share_settings::is_lenient(name) {
+                notes.warnings.push(fault.to_string());
+            } else {
+                faults.push(fault);
+            }
+        }
+        values.insert(name, value);
+    }
+    values
+}
 
-/// Two values of one name: a later source beats an earlier one, but a flag and `--set` that
-/// disagree stand on one command line, and so do two of `--set`, or two lines of the file.
-fn repeated(
-    name: &'static str,
-    before: &Value,
-    values: &BTreeMap<&'static str, Value>,
-) -> Option<ConfigFault> {
-    let now = &values[name];
-    if before.origin.rank() != now.origin.rank() || before.text == now.text {
+/// The fault if two different values of one name have sources of the same rank. Examples are a
+/// flag and `--set`, two of `--set`, and two lines of the file.
+fn repetition_fault(name: &str, earlier: &Value, later: &Value) -> Option<ConfigFault> {
+    if earlier.origin.rank() != later.origin.rank() || earlier.text == later.text {
         return None;
     }
-    let text =
-        format!("{name} is {}, but {} says {}", now.shown(name), before.origin, before.shown(name));
-    Some(ConfigFault::Contradiction { origin: now.origin.clone(), text })
+    let text = format!(
+        "{name} is {}, but {} says {}",
+        later.shown(name),
+        earlier.origin,
+        earlier.shown(name)
+    );
+    Some(ConfigFault::Contradiction { origin: later.origin.clone(), text })
 }
 
-fn check_one(given: Given, mode: Mode) -> Result<(&'static str, Value), ConfigFault> {
+/// Checks a value against the type and range of its setting. Returns the setting's name and the
+/// value in its canonical spelling.
+fn check_setting(given: Given, mode: Mode) -> Result<(&'static str, Value), ConfigFault> {
     let Given { name, value, origin, .. } = given;
     let Some(setting) = prefixed::setting(&name, mode) else {
-        return Err(not_a_setting(name, origin));
+        return Err(unknown_setting(name, origin));
     };
+    let invalid = |mut why: String| {
+        if setting.kind == table::ONE {
+            why.push_str(
+                "; a standalone server has no replication, so set it to 1 if one copy is \
+                 enough, or see docs/cluster.md",
+            );
+        }
+        ConfigFault::Value {
+            origin: origin.clone(),
+            name: setting.name,
+            value: value.clone(),
+            why,
+            allowed: setting.kind.to_string(),
+        }
+    };
+
     let plain = match setting.kind {
         value::Kind::Int(..) | value::Kind::Long(..) | value::Kind::Double(..) => {
-            without_unit(setting.name, &value).map_err(|error| error.to_string())
+            without_unit(setting.name, &value).map_err(|error| invalid(error.to_string()))?
         }
-        _ => Ok(value.clone()),
+        _ => value.clone(),
     };
-    let checked =
-        plain.and_then(|text| setting.kind.check(&text).map_err(|error| error.to_string()));
-    match checked {
-        Ok(text) => Ok((setting.name, Value { text, origin })),
-        Err(mut why) => {
-            if setting.kind == table::ONE {
-                why.push_str(
-                    "; a standalone server has no replication, so set it to 1 if one copy is \
-                     enough, or see docs/cluster.md",
-                );
-            }
-            let allowed = setting.kind.to_string();
-            Err(ConfigFault::Value { origin, name: setting.name, value, why, allowed })
-        }
-    }
+    let text = setting.kind.check(&plain).map_err(|error| invalid(error.to_string()))?;
+    Ok((setting.name, Value { text, origin }))
 }
 
-fn not_a_setting(name: String, origin: Origin) -> ConfigFault {
-    let topic = table::topic_setting(&name).filter(|setting| !setting.is_hidden);
-    if let Some(setting) = topic {
+/// The fault for an unknown name, with a hint at the setting that was perhaps meant.
+fn unknown_setting(name: String, origin: Origin) -> ConfigFault {
+    if let Some(setting) = table::topic_setting(&name)
+        && !setting.is_hidden
+    {
         let hint = match setting.synonyms.first() {
             Some(synonym) => {
                 format!("it is a topic's config, the server's setting is {}", synonym.name)
@@ -921,7 +996,7 @@ fn not_a_setting(name: String, origin: Origin) -> ConfigFault {
         };
         return ConfigFault::Unknown { origin, name, hint: Some(hint) };
     }
-    let nearest = table::nearest(&name, table::names_that_matter());
+    let nearest = table::nearest(&name, table::important_names());
     let hint = nearest.map(|known| format!("did you mean {known}?"));
     ConfigFault::Unknown { origin, name, hint }
 }

@@ -1,4 +1,4 @@
-//! Standalone or in a cluster: the two have different settings.
+//! A server runs standalone or in a cluster, and the two modes have different settings.
 
 use super::cluster_settings::{CLUSTER, JOIN, ROLES};
 use super::server_settings::SERVER;
@@ -7,42 +7,45 @@ use super::table::{self, Setting};
 use super::unsupported::{IN_ONE, NO_LOGIN, ONE_BROKER, ONE_REPLICA};
 use super::value::items;
 
-/// Whether the server is standalone or in a cluster, which decides the settings that exist.
+/// The way in which the server runs, which decides which settings exist.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Mode {
     Standalone,
-    /// The settings of `cluster_settings.rs` are added, or replace the ones of the same name.
+    /// The settings of `cluster_settings.rs` are added, or replace those of the same name.
     Cluster,
 }
 
 impl Mode {
-    /// An empty `--join` counts: a script's unset variable must not start a standalone server.
+    /// The mode that the settings ask for.
     pub fn of(written: &[Given]) -> Mode {
-        let join =
-            written.iter().rfind(|setting| Mode::Cluster.own_name(&setting.name) == Some(JOIN));
-        let joins =
-            join.is_some_and(|setting| !setting.value.is_empty() || setting.origin == Origin::JOIN);
+        let join = written
+            .iter()
+            .rfind(|setting| Mode::Cluster.canonical_name(&setting.name) == Some(JOIN));
+        // An empty `--join` counts: a script's unset variable must not start a standalone server.
+        let joins = join.is_some_and(|join| !join.value.is_empty() || join.origin == Origin::JOIN);
         let roles = written.iter().rfind(|setting| setting.name == ROLES);
-        let is_broker = roles.is_some_and(|setting| items(&setting.value).eq(["broker"]));
-        if joins || is_broker { Mode::Cluster } else { Mode::Standalone }
+        let is_only_broker = roles.is_some_and(|roles| items(&roles.value).eq(["broker"]));
+        if joins || is_only_broker { Mode::Cluster } else { Mode::Standalone }
     }
 
     /// The setting of that name, without a listener's prefix.
     pub fn server(self, name: &str) -> Option<&'static Setting> {
-        self.additions().iter().find(|setting| setting.name == name).or_else(|| table::server(name))
+        let addition = self.additions().iter().find(|setting| setting.name == name);
+        addition.or_else(|| table::server(name))
     }
 
     /// All settings of this mode, in the order of the documentation.
     pub fn settings(self) -> impl Iterator<Item = &'static Setting> {
-        let is_kept =
-            move |existing: &&Setting| self.additions().iter().all(|new| new.name != existing.name);
-        SERVER.iter().filter(is_kept).chain(self.additions())
+        let additions = self.additions();
+        let is_replaced = move |name| additions.iter().any(|addition| addition.name == name);
+        SERVER.iter().filter(move |setting| !is_replaced(setting.name)).chain(additions)
     }
 
-    /// The setting that a name stands for: itself, its older name, or the name of its option.
-    pub fn own_name(self, name: &str) -> Option<&'static str> {
-        let full = if name == "join" { JOIN } else { name };
-        table::own_name(name).or_else(|| self.server(full).map(|setting| setting.name))
+    /// The name of the setting that `name` stands for. `name` may also be an older name of the
+    /// setting, or the name of its command-line option.
+    pub fn canonical_name(self, name: &str) -> Option<&'static str> {
+        let full_name = if name == "join" { JOIN } else { name };
+        table::canonical_name(name).or_else(|| self.server(full_name).map(|setting| setting.name))
     }
 
     /// Adapts the reason why a standalone server ignores a setting to this mode.

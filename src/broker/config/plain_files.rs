@@ -8,15 +8,20 @@ use super::ServerConfig;
 const SYNCS: &str = "uringlog.plain.syncs";
 const WRITES: &str = "uringlog.plain.writes";
 
-/// Direct writes need no probe here: a directory that refuses them gets no write cache.
+/// The defaults after a fallback. Direct writes need no probe here, because a directory that
+/// refuses them gets no write cache.
 const FALLBACK_DEFAULTS: [(&str, &str); 2] = [(SYNCS, "pool"), (WRITES, "direct")];
 
 impl ServerConfig {
     /// Takes the defaults for a host that refuses io_uring. Settings that are given stay.
     pub fn fall_back_to_plain_files(&mut self) {
         self.engine_defaults = &FALLBACK_DEFAULTS;
-        self.has_sync_pool |= !self.given.contains_key(SYNCS);
-        self.writes_plain_files_directly |= !self.given.contains_key(WRITES);
+        if !self.given.contains_key(SYNCS) {
+            self.has_sync_pool = true;
+        }
+        if !self.given.contains_key(WRITES) {
+            self.writes_plain_files_directly = true;
+        }
     }
 
     /// The plain-file engine's settings with the values in effect.

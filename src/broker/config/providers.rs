@@ -1,6 +1,7 @@
-//! Placeholders, `${PROVIDER:[PATH:]KEY}`, which keep passwords out of a file (KIP-421). The three
-//! providers that come with Kafka are built in. Nothing that is set at run time comes by here: a
-//! client could read the server's files that way (CVE-2024-31141).
+//! Placeholders of the form `${PROVIDER:[PATH:]KEY}`, which keep passwords out of a file (KIP-421).
+//!
+//! The three providers that come with Kafka are built in. Values that are set at run time are never
+//! resolved, because a client could read the server's files that way (CVE-2024-31141).
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -16,11 +17,11 @@ use crate::format::java_properties;
 
 const DECLARED: &str = "config.providers";
 
-/// The names that guides give their providers. A placeholder with one of these names is never meant
-/// as the literal text of a password.
+/// The names that guides give their providers. A placeholder with such a name is never meant as the
+/// literal text of a password, even if the provider is not declared.
 const USUAL_NAMES: [&str; 4] = ["env", "file", "dir", "directory"];
 
-/// A placeholder that can't be filled, with the cause.
+/// A placeholder that can't be filled.
 #[derive(Debug, thiserror::Error)]
 #[error("${{{placeholder}}}: {cause}")]
 pub struct PlaceholderError {
@@ -34,15 +35,15 @@ pub struct PlaceholderError {
 enum LookupError {
     #[error("name {provider} in {DECLARED}, and set {DECLARED}.{provider}.class")]
     Undeclared { provider: String },
-    #[error("write ${{{provider}:PATH:KEY}}")]
-    MissingPath { provider: String },
     #[error(
         "Java plugins can't be loaded; use Kafka's EnvVarConfigProvider, FileConfigProvider or \
          DirectoryConfigProvider"
     )]
-    UnknownClass,
+    Plugin,
+    #[error("write ${{{provider}:PATH:KEY}}")]
+    PathMissing { provider: String },
     #[error("the file has no such key")]
-    MissingKey,
+    KeyMissing,
     #[error("the provider's allowlist.pattern does not match it")]
     VariableNotAllowed,
     #[error("the variable is not set")]
@@ -54,7 +55,7 @@ enum LookupError {
     #[error("it is no regular file")]
     NotAFile,
     #[error(transparent)]
-    Unreadable(#[from] io::Error),
+    Io(#[from] io::Error),
 }
 
 /// The providers that a configuration declares.
@@ -74,36 +75,41 @@ impl<'a> Providers<'a> {
         Providers { settings, environment }
     }
 
-    /// The value with its placeholders filled; `None` when it has none, or one of another kind.
+    /// Returns the value with its placeholders filled. Returns `None` if the value has no
+    /// placeholder, or has a `${...}` that names no provider.
     ///
     /// # Errors
-    /// If a placeholder can't be filled. Kafka would go on with its text as the value.
+    /// If a placeholder can't be filled. Kafka would go on with the placeholder as the value.
     pub fn resolve(&self, value: &str) -> Result<Option<String>, PlaceholderError> {
         let mut filled = String::new();
         let mut rest = value;
-        while let Some((before, opened)) = rest.split_once("${") {
-            let Some((placeholder, after)) = opened.split_once('}') else { break };
-            let Some((provider, place)) = placeholder.split_once(':') else { return Ok(None) };
+        while let Some((before, from_placeholder)) = rest.split_once("${")
+            && let Some((placeholder, after)) = from_placeholder.split_once('}')
+        {
+            let Some((provider, location)) = placeholder.split_once(':') else { return Ok(None) };
             if !self.is_declared(provider) && !USUAL_NAMES.contains(&provider) {
                 return Ok(None);
             }
-            let replacement = self
-                .look_up(provider, place)
+            let text = self
+                .look_up(provider, location)
                 .map_err(|cause| PlaceholderError { placeholder: placeholder.to_owned(), cause })?;
             filled.push_str(before);
-            filled.push_str(replacement.trim_end_matches('\n'));
+            filled.push_str(text.trim_end_matches('\n'));
             rest = after;
         }
 
-        if rest == value {
+        let had_no_placeholder = rest == value;
+        if had_no_placeholder {
             return Ok(None);
         }
         filled.push_str(rest);
         Ok(Some(filled.trim().to_owned()))
     }
 
-    /// Fills the placeholders of a setting, but leaves failures and secrets to `sift.rs`. A failure
-    /// matters only in a setting that is obeyed, and a secret may itself look like a placeholder.
+    /// Returns the setting with its placeholders filled, or unchanged if that fails.
+    ///
+    /// `sift.rs` reports a failure, which matters only in a setting that is obeyed. It also fills
+    /// the secrets, which must be resolved only once, since their text may look like a placeholder.
     pub(super) fn fill(&self, setting: &Given) -> Given {
         if !is_secret(&setting.name)
             && let Ok(Some(value)) = self.resolve(&setting.value)
@@ -114,61 +120,71 @@ impl<'a> Providers<'a> {
     }
 
     fn setting(&self, name: &str) -> Option<&'a str> {
-        let (_, value) = self.settings.iter().rfind(|(key, _)| key.eq_ignore_ascii_case(name))?;
+        let (_, value) =
+            self.settings.iter().rfind(|(other, _)| other.eq_ignore_ascii_case(name))?;
         Some(value)
     }
 
     fn is_declared(&self, provider: &str) -> bool {
-        items(self.setting(DECLARED).unwrap_or_default()).any(|declared| declared == provider)
+        items(self.setting(DECLARED).unwrap_or_default()).any(|name| name == provider)
     }
 
-    /// The value that `provider` has for `place`, which is a placeholder's `[PATH:]KEY`.
-    fn look_up(&self, provider: &str, place: &str) -> Result<String, LookupError> {
-        let option = |name| self.setting(&format!("{DECLARED}.{provider}.{name}"));
-        let class = match option("class") {
+    /// Gets a value from a provider. `location` is the `[PATH:]KEY` of a placeholder.
+    fn look_up(&self, provider: &str, location: &str) -> Result<String, LookupError> {
+        let provider_setting = |name| self.setting(&format!("{DECLARED}.{provider}.{name}"));
+        let class = match provider_setting("class") {
             Some(class) if self.is_declared(provider) => class,
             _ => return Err(LookupError::Undeclared { provider: provider.to_owned() }),
         };
-        let read = |path: &Path| read_allowed(path, option("param.allowed.paths"));
         let class = class.trim_start_matches("org.apache.kafka.common.config.provider.");
-        match (class, place.split_once(':')) {
+        let allowed_paths = provider_setting("param.allowed.paths");
+
+        match (class, location.split_once(':')) {
             ("EnvVarConfigProvider" | "io.strimzi.kafka.EnvVarConfigProvider", _) => {
-                self.variable(place, option("param.allowlist.pattern").unwrap_or(".*"))
+                let allowed_pattern = provider_setting("param.allowlist.pattern").unwrap_or(".*");
+                self.read_variable(location, allowed_pattern)
             }
             ("FileConfigProvider", Some((path, key))) => {
-                let properties = java_properties::parse(&read(Path::new(path))?);
+                let text = read_allowed_file(Path::new(path), allowed_paths)?;
+                let properties = java_properties::parse(&text);
                 let mut pairs = properties.into_iter().filter_map(|property| property.pair);
                 let (_, value) =
-                    pairs.rfind(|(name, _)| name == key).ok_or(LookupError::MissingKey)?;
+                    pairs.rfind(|(name, _)| name == key).ok_or(LookupError::KeyMissing)?;
                 Ok(value)
             }
-            ("DirectoryConfigProvider", Some((path, name))) => read(&Path::new(path).join(name)),
-            ("FileConfigProvider" | "DirectoryConfigProvider", None) => {
-                Err(LookupError::MissingPath { provider: provider.to_owned() })
+            ("DirectoryConfigProvider", Some((directory, name))) => {
+                read_allowed_file(&Path::new(directory).join(name), allowed_paths)
             }
-            _ => Err(LookupError::UnknownClass),
+            ("FileConfigProvider" | "DirectoryConfigProvider", None) => {
+                Err(LookupError::PathMissing { provider: provider.to_owned() })
+            }
+            _ => Err(LookupError::Plugin),
         }
     }
 
-    fn variable(&self, name: &str, pattern: &str) -> Result<String, LookupError> {
-        if !Regex::new(&format!("^(?:{pattern})$")).is_ok_and(|regex| regex.is_match(name)) {
+    fn read_variable(&self, name: &str, allowed_pattern: &str) -> Result<String, LookupError> {
+        let regex = Regex::new(&format!("^(?:{allowed_pattern})$"));
+        if !regex.is_ok_and(|regex| regex.is_match(name)) {
             return Err(LookupError::VariableNotAllowed);
         }
         let value = self.environment.get(name).ok_or(LookupError::VariableUnset)?;
-        Ok(value.to_str().ok_or(LookupError::VariableNotUtf8)?.to_owned())
+        let text = value.to_str().ok_or(LookupError::VariableNotUtf8)?;
+        Ok(text.to_owned())
     }
 }
 
-fn read_allowed(path: &Path, allowed: Option<&str>) -> Result<String, LookupError> {
+/// Reads a file that lies under one of the `allowed_paths`. An empty list allows every path.
+fn read_allowed_file(path: &Path, allowed_paths: Option<&str>) -> Result<String, LookupError> {
     let path = path.canonicalize()?;
-    let covers =
+    let is_under =
         |root: &str| Path::new(root).canonicalize().is_ok_and(|root| path.starts_with(root));
-    if allowed.is_some_and(|roots| !roots.is_empty() && !items(roots).any(covers)) {
+    let roots = allowed_paths.unwrap_or_default();
+    if !roots.is_empty() && !items(roots).any(is_under) {
         return Err(LookupError::PathNotAllowed);
     }
     // A pipe could not be read for a second placeholder, and might never end.
     if !path.is_file() {
         return Err(LookupError::NotAFile);
     }
-    Ok(file::text(&path)?)
+    Ok(file::read_text(&path)?)
 }

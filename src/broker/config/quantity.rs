@@ -3,21 +3,22 @@
 
 use super::span::{HOUR_MS, MINUTE_MS, SECOND_MS, Span};
 
+/// The words that name a unit of time in a setting's name, each with its length in milliseconds.
 const TIME_UNITS: [(&str, i64); 4] =
     [("ms", 1), ("seconds", SECOND_MS), ("minutes", MINUTE_MS), ("hours", HOUR_MS)];
 /// The endings of settings that count bytes without having that word in their names.
 const SIZE_ENDINGS: [&str; 3] = [".buffer.size", ".receive.size", ".throttled.rate"];
 
-/// A value's unit is unknown, or does not suit the setting.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+/// A value whose unit is unknown, or doesn't suit its setting.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum UnitError {
-    /// The setting is a time in the named unit, and the value is not a span.
+    /// The setting counts this unit of time, and the value is no span.
     #[error("write a number of {0}, or a span such as 90s, 15min, 1d12h or 2w")]
     NotASpan(&'static str),
-    /// The span is not a multiple of the named unit.
+    /// The setting counts this unit of time, and the span is no multiple of the unit.
     #[error("the span must be a whole number of {0}")]
-    Fractional(&'static str),
-    /// The setting counts bytes, and the value is not a size.
+    NotWhole(&'static str),
+    /// The setting counts bytes, and the value is no size.
     #[error("write a number of bytes, or a size such as 500MB or 1.5GiB")]
     NotASize,
 }
@@ -29,24 +30,25 @@ pub enum UnitError {
 /// If the value's unit is unknown or doesn't suit the setting.
 pub fn without_unit(name: &str, value: &str) -> Result<String, UnitError> {
     let text = value.trim();
-    let has_unit = text.starts_with(|letter: char| letter.is_ascii_digit() || letter == 'P')
+    // A span in ISO 8601 begins with `P`.
+    let has_unit = text.starts_with(|first: char| first.is_ascii_digit() || first == 'P')
         && text.ends_with(char::is_alphabetic);
     if !has_unit {
         return Ok(value.to_owned());
     }
 
-    let has_word = |word: &str| name.split('.').any(|part| part == word);
-    if let Some((unit, unit_ms)) = TIME_UNITS.into_iter().find(|(unit, _)| has_word(unit)) {
+    let name_has = |word: &str| name.split('.').any(|part| part == word);
+    if let Some((unit, unit_ms)) = TIME_UNITS.into_iter().find(|(unit, _)| name_has(unit)) {
         // Units are case-sensitive: reading a month's `1M` as a minute would delete records.
         let Span(ms) = text.parse().map_err(|_| UnitError::NotASpan(unit))?;
         if ms % unit_ms != 0 {
-            return Err(UnitError::Fractional(unit));
+            return Err(UnitError::NotWhole(unit));
         }
         return Ok((ms / unit_ms).to_string());
     }
 
-    if has_word("bytes") || SIZE_ENDINGS.iter().any(|ending| name.ends_with(ending)) {
-        let is_rate = has_word("rate") || has_word("second");
+    if name_has("bytes") || SIZE_ENDINGS.iter().any(|ending| name.ends_with(ending)) {
+        let is_rate = name_has("rate") || name_has("second");
         let size = if is_rate { text.strip_suffix("/s").unwrap_or(text) } else { text };
         let bytes = parse_size(size).ok_or(UnitError::NotASize)?;
         return Ok(bytes.to_string());
@@ -57,7 +59,8 @@ pub fn without_unit(name: &str, value: &str) -> Result<String, UnitError> {
 /// Parses `500000`, `50MB` or `1.5GiB`. A letter alone is a power of 1024, as for curl and dd.
 pub fn parse_size(text: &str) -> Option<u64> {
     let is_unit = |letter: char| !letter.is_ascii_digit() && letter != '.';
-    let (number, unit) = text.split_at(text.find(is_unit).unwrap_or(text.len()));
+    let unit_start = text.find(is_unit).unwrap_or(text.len());
+    let (number, unit) = text.split_at(unit_start);
     let factor: u128 = match unit.trim().to_ascii_lowercase().as_str() {
         "" | "b" => 1,
         "kb" => 1_000,
@@ -70,10 +73,14 @@ pub fn parse_size(text: &str) -> Option<u64> {
         "t" | "ti" | "tib" => 1 << 40,
         _ => return None,
     };
+
+    // The arithmetic is exact: 1.5 is computed as 15 / 10.
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     let digits: u64 = format!("{whole}{fraction}").parse().ok()?;
-    let scale = 10_u128.checked_pow(u32::try_from(fraction.len()).ok()?)?;
-    u64::try_from((u128::from(digits) * factor).div_ceil(scale)).ok()
+    let decimals = u32::try_from(fraction.len()).ok()?;
+    let scale = 10_u128.checked_pow(decimals)?;
+    let bytes = (u128::from(digits) * factor).div_ceil(scale);
+    u64::try_from(bytes).ok()
 }
 
 #[cfg(test)]

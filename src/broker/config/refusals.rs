@@ -5,11 +5,14 @@ use super::unsupported::{OF_GROUPS, SHARE_SWITCH};
 use super::value::items;
 use super::{remote_settings, security};
 
-/// Settings that are refused unless they are empty or ask for what is done anyway.
+/// A rule that objects to some settings, unless they are empty or ask for what the server does
+/// anyway.
 pub(super) struct Rule {
-    /// `*` stands for anything.
+    /// The names of the settings. `*` stands for any text.
     pattern: &'static str,
+    /// Patterns for the items of a value that the rule accepts.
     harmless: &'static [&'static str],
+    /// The reason for the objection, and the advice for the operator.
     remedy: &'static str,
 }
 
@@ -18,16 +21,19 @@ impl Rule {
         matches(self.pattern, name)
     }
 
+    /// The remedy, if the value has an item that is not harmless.
     fn objection(&self, value: &str) -> Option<&'static str> {
         let is_harmless = |item| self.harmless.iter().any(|pattern| matches(pattern, item));
         (!items(value).all(is_harmless)).then_some(self.remedy)
     }
 }
 
+/// A rule that objects to every value that isn't empty.
 pub(super) const fn always(pattern: &'static str, remedy: &'static str) -> Rule {
     unless(pattern, &[], remedy)
 }
 
+/// A rule that objects to a value unless all its items are `harmless`.
 pub(super) const fn unless(
     pattern: &'static str,
     harmless: &'static [&'static str],
@@ -78,7 +84,8 @@ const RULES: &[Rule] = &[
     unless("principal.builder.class", &["org.apache.kafka.*.DefaultKafkaPrincipalBuilder"], PLUGIN),
 ];
 
-/// The features whose absence harms neither access control nor records.
+/// Settings that only get a warning, because ignoring them harms neither access control nor
+/// records.
 const WARNED: &[Rule] = &[
     unless("metric.reporters", &["*.JmxReporter"], REPORTERS),
     always("kafka.metrics.reporters", REPORTERS),
@@ -101,8 +108,8 @@ pub(super) fn warning(name: &str, value: &str) -> Option<&'static str> {
     WARNED.iter().find(|rule| rule.is_about(name))?.objection(value)
 }
 
-/// The reason and the remedy if a setting is refused. The text never shows the value, which may be
-/// a password.
+/// The reason and the remedy, if the setting is refused. The text never quotes the value, which may
+/// be a password.
 pub(super) fn remedy(name: &str, value: &str) -> Option<&'static str> {
     match name {
         "process.roles" => (items(value).count() == 1).then_some(ROLES),
@@ -122,13 +129,13 @@ pub(super) fn rule(name: &str) -> Option<&'static Rule> {
         .find(|rule| rule.is_about(name))
 }
 
-/// In any case; `*` stands for anything.
+/// Whether a text matches a pattern, ignoring case. In the pattern, `*` stands for any text.
 pub(super) fn matches(pattern: &str, text: &str) -> bool {
-    let Some((first, rest)) = pattern.split_once('*') else {
+    let Some((prefix, after_star)) = pattern.split_once('*') else {
         return pattern.eq_ignore_ascii_case(text);
     };
-    text.get(..first.len()).is_some_and(|start| start.eq_ignore_ascii_case(first))
-        && (first.len()..=text.len())
-            .filter_map(|at| text.get(at..))
-            .any(|tail| matches(rest, tail))
+    let has_prefix =
+        text.get(..prefix.len()).is_some_and(|start| start.eq_ignore_ascii_case(prefix));
+    let mut suffixes = (prefix.len()..=text.len()).filter_map(|start| text.get(start..));
+    has_prefix && suffixes.any(|suffix| matches(after_star, suffix))
 }

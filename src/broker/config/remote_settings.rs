@@ -1,7 +1,7 @@
 //! The settings of tiered storage, and those of Aiven's plugin for Kafka that cannot be obeyed.
 
 use super::refusals::{Rule, unless};
-use super::server_settings::of;
+use super::server_settings::setting;
 use super::table::{LOCAL_RETENTION, Setting};
 use super::value::Kind;
 use crate::bucket::configured::{
@@ -17,100 +17,100 @@ pub(super) const UPLOAD_RATE: &str = "remote.log.manager.copy.max.bytes.per.seco
 pub(super) const DELETE_DELAY: &str = "uringlog.remote.delete.delay.ms";
 pub(super) const MEMORY: &str = "uringlog.remote.memory.bytes.max";
 
-/// Stores close the connection of an upload that is much slower.
+/// The lowest limit on the upload rate. Object stores close the connection of a much slower upload.
 const UPLOAD_BYTES_PER_SECOND_MIN: i64 = 100_000;
-/// One upload and one reader need this much.
+/// The memory that one upload and one reader need.
 pub(super) const MEMORY_BYTES_MIN: i64 = 8 << 20;
 
 pub(super) const REMOTE: &[Setting] = &[
-    of(
+    setting(
         LOCATION,
         Kind::Text,
         None,
         "The bucket for tiered topics, as `s3://BUCKET/PREFIX`. Same as `--remote`.",
     ),
-    of(
+    setting(
         "log.local.retention.ms",
         LOCAL_RETENTION,
         Some("-2"),
         "Default for a topic's `local.retention.ms`.",
     ),
-    of(
+    setting(
         "log.local.retention.bytes",
         LOCAL_RETENTION,
         Some("-2"),
         "Default for a topic's `local.retention.bytes`.",
     ),
-    of(
+    setting(
         INTERVAL,
         Kind::LONG_POSITIVE,
         Some("1000"),
         "Interval between checks for segments to upload, or to remove from the disk.",
     ),
-    of(
+    setting(
         UPLOAD_RATE,
         Kind::Long(UPLOAD_BYTES_PER_SECOND_MIN, i64::MAX),
         Some("9223372036854775807"),
         "Rate limit for all uploads of this broker together.",
     ),
-    of(
+    setting(
         DELETE_DELAY,
         Kind::LONG_NOT_NEGATIVE,
         Some("86400000"),
         "Time for which objects stay in the bucket after their records were deleted.",
     ),
-    of(
+    setting(
         MEMORY,
         Kind::Long(MEMORY_BYTES_MIN, i64::MAX),
         Some("134217728"),
         "Memory for uploads and for reads from the bucket. The memory budget lowers the default.",
     ),
-    of(
+    setting(
         INSTANCE_ROLE,
         Kind::Boolean,
         Some("false"),
         "Gets keys from the EC2 instance metadata service if no other source has any.",
     ),
-    of(
+    setting(
         ENCRYPTION,
         Kind::Text,
         None,
         "Sends the header `x-amz-server-side-encryption` with each upload: `AES256`, `aws:kms` or \
          `aws:kms:dsse`.",
     ),
-    of(
+    setting(
         ENABLE,
         Kind::Boolean,
         Some("false"),
         "Kafka's switch for tiered storage, which `uringlog.remote` implies. In a cluster, the \
          controllers need it in their own files.",
     ),
-    of(
+    setting(
         BUCKET,
         Kind::Text,
         None,
         "The bucket, if `remote.log.storage.system.enable` is true and `uringlog.remote` is unset.",
     ),
-    of(PREFIX, Kind::Text, None, "The prefix in that bucket. A missing final slash is added."),
-    of(ENDPOINT, Kind::Text, None, "A store other than AWS. Overrides `AWS_ENDPOINT_URL`."),
-    of(REGION, Kind::Text, None, "The bucket's region. Overrides `AWS_REGION`."),
-    of(
+    setting(PREFIX, Kind::Text, None, "The prefix in that bucket. A missing final slash is added."),
+    setting(ENDPOINT, Kind::Text, None, "A store other than AWS. Overrides `AWS_ENDPOINT_URL`."),
+    setting(REGION, Kind::Text, None, "The bucket's region. Overrides `AWS_REGION`."),
+    setting(
         PATH_STYLE,
         Kind::Boolean,
         None,
         "Puts the bucket's name in the path of a URL instead of the host. If unset, this is done \
          for stores other than AWS.",
     ),
-    of(
+    setting(
         KEYS[0],
         Kind::Password,
         None,
         "The access key id. Overrides the AWS variables and files. Keys in the configuration file \
          are read again when the store rejects them.",
     ),
-    of(KEYS[1], Kind::Password, None, "The secret access key."),
-    of(KEYS[2], Kind::Password, None, "The session token of temporary keys."),
-    of(
+    setting(KEYS[1], Kind::Password, None, "The secret access key."),
+    setting(KEYS[2], Kind::Password, None, "The session token of temporary keys."),
+    setting(
         KEYS_FILE,
         Kind::Text,
         None,
@@ -122,6 +122,7 @@ pub(super) const REMOTE: &[Setting] = &[
 const AS_THEY_ARE: &str = "segments are uploaded as they are; remove it, and have the producers \
                            or the topic's compression.type compress the records";
 
+/// The settings of Aiven's plugin that are refused.
 pub(super) const RULES: &[Rule] = &[
     unless("rsm.config.compression.enabled", &["false"], AS_THEY_ARE),
     unless(

@@ -2,7 +2,7 @@
 //! rule that a default never deletes what an earlier configuration kept.
 //!
 //! Only the server's own settings are concerned. Topic configs and what was set at run time are in
-//! the metadata log, and beat these as usual.
+//! the metadata log, and override these settings as usual.
 
 use std::collections::BTreeMap;
 
@@ -22,13 +22,13 @@ const LAG_MAX: &str = "log.cleaner.max.compaction.lag.ms";
 const CLEANER: &str = "log.cleaner.enable";
 const LOSS_PAUSE: &str = "uringlog.metadata.loss.pause.ms";
 
-/// The origin of a value that stands in for a default.
+/// The origin of an earlier value that has replaced a default.
 const KEPT: Origin = Origin::Flag("the recorded settings");
 
-/// One setting that decides what is deleted.
+/// A setting that decides which records are deleted.
 struct Rule {
     name: &'static str,
-    /// Other settings by which the operator decides the same.
+    /// Other settings with which the operator makes the same decision.
     synonyms: &'static [&'static str],
     /// Whether the first value keeps records that the second one deletes.
     keeps_more: fn(&str, &str) -> bool,
@@ -48,7 +48,7 @@ const RULES: [Rule; 7] = [
     Rule {
         name: CLEANER,
         synonyms: &["log.cleaner.threads"],
-        keeps_more: |one, other| (one, other) == ("false", "true"),
+        keeps_more: |value, other| value == "false" && other == "true",
     },
     Rule { name: OFFSETS, synonyms: &[], keeps_more: is_higher_limit },
 ];
@@ -73,22 +73,27 @@ impl Retention {
         Retention(values.into_iter().map(|(name, value)| (name.to_owned(), value)).collect())
     }
 
-    /// The values of another broker, whose settings `value` gives by name.
-    pub fn of_broker<'a>(value: impl Fn(&str) -> Option<&'a str>) -> Retention {
+    /// The values of another broker. `value_of` looks up that broker's settings by name.
+    pub fn of_broker<'a>(value_of: impl Fn(&str) -> Option<&'a str>) -> Retention {
         let given = names().filter_map(|name| {
-            let text = table::server(name)?.kind.stored(value(name)?)?;
+            let kind = table::server(name)?.kind;
+            let text = kind.stored(value_of(name)?)?;
             Some((name, Value { text, origin: Origin::Set }))
         });
         ServerConfig::from_values(given.collect(), Mode::Cluster).retention()
     }
 
-    /// Takes each value of `other` that keeps more than both this one and the default.
+    fn get(&self, name: &str) -> Option<&String> {
+        self.0.get(name)
+    }
+
+    /// Adopts each value of `other` that keeps more than both the current value and the default.
     pub(super) fn widen(&mut self, other: &Retention) {
         let defaults = Retention::of_broker(|_| None);
         for rule in &RULES {
-            let own = self.0.get(rule.name).unwrap_or(&defaults.0[rule.name]);
-            if let Some(value) =
-                other.0.get(rule.name).filter(|candidate| (rule.keeps_more)(candidate, own))
+            let current = self.get(rule.name).unwrap_or(&defaults.0[rule.name]);
+            if let Some(value) = other.get(rule.name)
+                && (rule.keeps_more)(value, current)
             {
                 // Adopting `compact` would remove records that brokers with the default keep.
                 let value = if rule.name == POLICY { String::new() } else { value.clone() };
@@ -111,7 +116,7 @@ impl Retention {
     /// The values that differ from the defaults, each as `NAME=VALUE`.
     pub fn changes(&self) -> Vec<String> {
         let defaults = ServerConfig::defaults().retention();
-        let changed = self.0.iter().filter(|(name, value)| defaults.0.get(*name) != Some(*value));
+        let changed = self.0.iter().filter(|(name, value)| defaults.get(name) != Some(*value));
         changed.map(|(name, value)| format!("{name}={value}")).collect()
     }
 }
@@ -127,15 +132,18 @@ impl ServerConfig {
     pub fn keep_retention(&mut self, earlier: &Retention) {
         for rule in all_rules() {
             let setting = table::server(rule.name).expect("the rules name settings of the table");
-            let value = earlier.0.get(rule.name).and_then(|text| setting.kind.check(text).ok());
-            let value = value.map(|text| self.within_bound(rule, text));
-            if let Some(text) = value.filter(|text| self.should_keep(rule, text)) {
+            let Some(recorded) = earlier.get(rule.name) else { continue };
+            let Ok(text) = setting.kind.check(recorded) else { continue };
+            let text = self.within_bound(rule, text);
+            if self.should_keep(rule, &text) {
                 self.given.insert(rule.name, Value { text, origin: KEPT });
             }
         }
+
+        // Update the fields that were computed from the replaced values.
         let values = Values(&self.given);
         self.cleaner.is_enabled &= values.cleaner().is_enabled;
-        self.loss_pause_ms = values.bytes(LOSS_PAUSE).0;
+        self.loss_pause_ms = values.unsigned(LOSS_PAUSE);
         let kept = CoordinatorConfig::from_values(&values);
         self.coordinators.groups.retention_ms = kept.groups.retention_ms;
         self.coordinators.transactions.id_expiration_ms = kept.transactions.id_expiration_ms;
@@ -162,10 +170,11 @@ impl ServerConfig {
         }
     }
 
+    /// Whether the operator has left the decision to the default, which keeps less than `earlier`.
     fn should_keep(&self, rule: &Rule, earlier: &str) -> bool {
-        let decides = |name: &&str| self.is_explicit(name);
-        !rule.synonyms.iter().chain([&rule.name]).any(decides)
-            && (rule.keeps_more)(earlier, &self.value_of(rule))
+        let is_explicit =
+            self.is_explicit(rule.name) || rule.synonyms.iter().any(|name| self.is_explicit(name));
+        !is_explicit && (rule.keeps_more)(earlier, &self.value_of(rule))
     }
 
     fn value_of(&self, rule: &Rule) -> String {
@@ -187,16 +196,17 @@ pub(super) fn names() -> impl Iterator<Item = &'static str> {
     RULES.into_iter().flat_map(|rule| rule.synonyms.iter().copied().chain([rule.name]))
 }
 
-/// A negative number means that there is no limit.
-fn is_higher_limit(one: &str, other: &str) -> bool {
+/// Whether `value` is a higher limit than `other`. A negative number means that there is no limit.
+fn is_higher_limit(value: &str, other: &str) -> bool {
     let limit = |text: &str| text.parse::<u64>().unwrap_or(u64::MAX);
-    limit(other) < limit(one)
+    limit(value) > limit(other)
 }
 
-fn is_higher_ratio(one: &str, other: &str) -> bool {
-    topic::millionths(other) < topic::millionths(one)
+fn is_higher_ratio(value: &str, other: &str) -> bool {
+    topic::millionths(value) > topic::millionths(other)
 }
 
-fn lacks_a_policy(one: &str, other: &str) -> bool {
-    items(other).any(|policy| items(one).all(|other_policy| other_policy != policy))
+/// Whether the cleanup policy `value` lacks `delete` or `compact` where `other` has it.
+fn lacks_a_policy(value: &str, other: &str) -> bool {
+    items(other).any(|policy| !items(value).any(|item| item == policy))
 }

@@ -1,6 +1,7 @@
-//! Security settings that can't be obeyed, or that no listener uses. A server that passed over
-//! one of them in silence would be open where its operator thinks it locked.
+//! Security settings that can't be obeyed, or that no listener uses. A server that silently ignored
+//! one of them would be open where its operator believes it to be protected.
 
+use super::listeners::ListenerState;
 use super::refusals::{self, PLUGIN, Rule, always, unless};
 use super::source::Given;
 use super::unread::{Protection, REVOCATION};
@@ -14,7 +15,7 @@ const USERS: &str = "add users with uringlog.first.user and uringlog user add";
 const ACLS: &str =
     "only StandardAuthorizer's ACLs are enforced; remove it, and grant rights by ACLs";
 
-/// The first rule that matches decides.
+/// The security settings that are refused. The first rule that matches a name decides.
 pub(super) const RULES: &[Rule] = &[
     unless("ssl.engine.factory.class", &["org.apache.kafka.*.DefaultSslEngineFactory"], PLUGIN),
     unless("ssl.trustmanager.algorithm", &["PKIX", "SunPKIX", "X509", "X.509", "SunX509"], PLUGIN),
@@ -50,9 +51,9 @@ pub(super) const RULES: &[Rule] = &[
 /// Whether a setting of this name, ours or not, holds a password or a key.
 pub fn is_secret(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
-    let ends = [".password", ".secret", ".jaas.config", ".keystore.key", ".secret.key"];
-    let of_buckets = [".access.key", ".access.key.id", ".session.token"];
-    ends.iter().chain(&of_buckets).any(|end| name.ends_with(end))
+    let endings = [".password", ".secret", ".jaas.config", ".keystore.key", ".secret.key"];
+    let bucket_endings = [".access.key", ".access.key.id", ".session.token"];
+    endings.iter().chain(&bucket_endings).any(|ending| name.ends_with(ending))
 }
 
 /// Whether a setting of this name bears on who gets in, with which rights, or on encryption.
@@ -64,118 +65,156 @@ pub(super) fn is_about_access(name: &str) -> bool {
         || Protection::of(name, "set").is_some()
 }
 
-/// Settings that Kafka or one of its images would read so that fewer clients get in.
+/// The faults of settings that Kafka, or one of its images, would read more strictly than this
+/// server.
 pub(super) fn ambiguities(written: &[Given], config: &ServerConfig) -> Vec<ConfigFault> {
     let mut faults = Vec::new();
-    for (at, setting) in written.iter().enumerate().filter(|(_, setting)| setting.is_kafkas) {
-        let before = &written[..at];
-        let after = &written[at + 1..];
-        if after.iter().all(|later| later.name != setting.name) {
-            let why = second_variable(setting, before)
-                .or_else(|| prefix_in_capitals(setting, written))
-                .or_else(|| emptied_listeners(setting, written));
+    for (index, setting) in written.iter().enumerate() {
+        let is_given_again = written[index + 1..].iter().any(|later| later.name == setting.name);
+        if !setting.is_for_kafka || is_given_again {
+            continue;
+        }
+        let objection = conflicting_variable(setting, &written[..index])
+            .or_else(|| prefix_in_capitals(setting, written))
+            .or_else(|| emptied_listeners(setting, written));
+        if let Some(why) = objection {
             let origin = setting.origin.clone();
-            let name = setting.name.clone();
-            faults.extend(why.map(|why| ConfigFault::Refused { origin, name, why }));
+            faults.push(ConfigFault::Refused { origin, name: setting.name.clone(), why });
         }
     }
-    let with_tls = config.listeners.iter().filter(|listener| listener.protocol.has_tls);
-    faults.extend(with_tls.filter_map(|listener| empty_mapping_rules(listener, config)));
+
+    for listener in &config.listeners {
+        if listener.protocol.has_tls {
+            faults.extend(empty_mapping_rules(listener, config));
+        }
+    }
     faults.extend(http_without_tls(config));
     faults
 }
 
-/// Each image reads only one of `KAFKA_X` and `KAFKA_CFG_X`, and variables have no order.
-fn second_variable(setting: &Given, before: &[Given]) -> Option<String> {
-    let differs = |earlier: &&Given| earlier.name == setting.name && earlier.value != setting.value;
-    let other = before.iter().filter(differs).find(|earlier| earlier.origin.is_kafka_variable())?;
+/// Objects if an `earlier` variable gives a setting about access another value. Each image reads
+/// only one of `KAFKA_X` and `KAFKA_CFG_X`, and variables have no order.
+fn conflicting_variable(setting: &Given, earlier: &[Given]) -> Option<String> {
+    let other = earlier.iter().find(|other| {
+        other.name == setting.name
+            && other.value != setting.value
+            && other.origin.is_kafka_variable()
+    })?;
     is_about_access(&setting.name).then(|| format!("{} says otherwise; keep one", other.origin))
 }
 
-/// Kafka passes over such a setting and goes by the common one, which may be the stricter.
-fn prefix_in_capitals(Given { name, value, .. }: &Given, written: &[Given]) -> Option<String> {
-    if !name.contains(char::is_uppercase) {
+/// Objects to a listener's setting with capitals in its name. Kafka ignores such a setting and uses
+/// the one without a prefix, which may be stricter.
+fn prefix_in_capitals(setting: &Given, written: &[Given]) -> Option<String> {
+    if !setting.name.contains(char::is_uppercase) {
         return None;
     }
-    let parts = prefixed::split(name)?;
-    let common = written.iter().rfind(|setting| setting.name == parts.base)?;
-    let is_harmless = common.value == *value
-        || (parts.base == CLIENT_AUTH && value == "required")
-        || ["ssl.key", "max.", "sasl.jaas."].iter().any(|prefix| parts.base.starts_with(prefix))
-        || listeners::is_opened(written, parts.listener) != Some(true);
-    (!is_harmless).then(|| {
-        format!("Kafka would ignore it and obey {}; write the prefix in lower case", common.origin)
-    })
+    let parts = prefixed::split(&setting.name)?;
+    let common = written.iter().rfind(|other| other.name == parts.base)?;
+
+    let harmless_prefixes = ["ssl.key", "max.", "sasl.jaas."];
+    let is_harmless = common.value == setting.value
+        || (parts.base == CLIENT_AUTH && setting.value == "required")
+        || harmless_prefixes.iter().any(|prefix| parts.base.starts_with(prefix))
+        || listeners::state(written, parts.listener) != ListenerState::InUse;
+    if is_harmless {
+        return None;
+    }
+    Some(format!(
+        "Kafka would ignore it and obey {}; write the prefix in lower case",
+        common.origin
+    ))
 }
 
-/// An empty variable, as a template leaves it, must not turn a file's listeners into the default.
+/// Objects to an empty value that would replace protected listeners by the default. A template
+/// can leave such an empty variable behind.
 fn emptied_listeners(setting: &Given, written: &[Given]) -> Option<String> {
     if !setting.value.is_empty() || !listeners::NAMES.contains(&setting.name.as_str()) {
         return None;
     }
-    let others: Vec<_> = written.iter().filter(|other| !other.value.is_empty()).cloned().collect();
-    let is_replaced = others.iter().any(|other| other.name == setting.name);
+    let non_empty: Vec<Given> =
+        written.iter().filter(|other| !other.value.is_empty()).cloned().collect();
+    let overrides_a_value = non_empty.iter().any(|other| other.name == setting.name);
     let removes_security =
-        is_replaced && listeners::have_security(&others) && !listeners::have_security(written);
+        listeners::have_security(&non_empty) && !listeners::have_security(written);
     let why = "it is empty, which would take TLS and SASL off the listeners; remove it";
-    removes_security.then(|| why.to_owned())
+    (overrides_a_value && removes_security).then(|| why.to_owned())
 }
 
+/// The fault if a TLS listener identifies clients by their certificates, but has no mapping rules.
 fn empty_mapping_rules(listener: &ListenerConfig, config: &ServerConfig) -> Option<ConfigFault> {
     let settings = config.of_listener(&listener.name);
+    let maps_certificates =
+        !listener.protocol.has_sasl && settings.text(CLIENT_AUTH) != Some("none");
+    if !maps_certificates || settings.text(MAPPING_RULES).is_some() {
+        return None;
+    }
     let why = "it is empty, so Kafka would refuse every certificate; write DEFAULT";
-    let asks = !listener.protocol.has_sasl && settings.text(CLIENT_AUTH) != Some("none");
-    (asks && settings.text(MAPPING_RULES).is_none())
-        .then(|| settings.fault(SettingError::new(MAPPING_RULES, why)))
+    Some(settings.fault(SettingError::new(MAPPING_RULES, why)))
 }
 
+/// The fault if client certificates are required on an HTTP port that has no TLS.
 fn http_without_tls(config: &ServerConfig) -> Option<ConfigFault> {
     let settings = config.of_listener(prefixed::HTTP_LISTENER);
-    let is_open = config.http.is_some()
-        && !config.has_https()
-        && config.listeners.iter().all(|listener| listener.name != prefixed::HTTP_LISTENER);
+    let has_plain_http = config.http.is_some() && !config.has_https();
+    // The prefix could also be meant for a Kafka listener of the same name.
+    let is_name_shared =
+        config.listeners.iter().any(|listener| listener.name == prefixed::HTTP_LISTENER);
+    if !has_plain_http || is_name_shared || settings.own(CLIENT_AUTH) != Some("required") {
+        return None;
+    }
     let why = "the HTTP port has no TLS; set uringlog.metrics.tls=true";
-    (is_open && settings.own(CLIENT_AUTH) == Some("required"))
-        .then(|| settings.fault(SettingError::new(CLIENT_AUTH, why)))
+    Some(settings.fault(SettingError::new(CLIENT_AUTH, why)))
 }
 
-/// A warning for each setting that seems to protect the server but has no effect.
-pub(super) fn idle(config: &ServerConfig) -> impl Iterator<Item = String> {
-    let set = config
-        .given
-        .iter()
-        .filter(|(_, value)| !["", "none", "GSSAPI"].contains(&value.text.as_str()));
-    set.filter_map(|(name, value)| {
-        let prefixed = prefixed::split(name);
-        let is_meant = |listener_name: &str| {
-            prefixed.as_ref().is_none_or(|own| own.listener.eq_ignore_ascii_case(listener_name))
-        };
-        let any = |has: &dyn Fn(&ListenerConfig) -> bool| {
-            config.listeners.iter().any(|listener| is_meant(&listener.name) && has(listener))
-        };
-        let has_tls = any(&|listener| listener.protocol.has_tls)
-            || (config.has_https() && is_meant(prefixed::HTTP_LISTENER))
-            || config.cluster.as_ref().is_some_and(|cluster| {
-                cluster.to_controllers.protocol.has_tls && is_meant(&cluster.controller_listener)
-            });
-        let is_passed_over = |listener: &ListenerConfig| {
-            listener.protocol.has_tls
-                && listener.protocol.has_sasl
-                && config.of_listener(&listener.name).own(name).is_none()
-        };
-        let why = match (prefixed.as_ref().map_or(*name, |parts| parts.base), &prefixed) {
-            ("ssl.keystore.location" | "ssl.keystore.key" | "ssl.client.auth", _) if !has_tls => {
-                "without an SSL or SASL_SSL listener"
-            }
-            ("sasl.enabled.mechanisms", _) if !any(&|listener| listener.protocol.has_sasl) => {
-                "without a SASL_SSL or SASL_PLAINTEXT listener"
-            }
-            ("ssl.client.auth", None) if any(&is_passed_over) => {
-                "on SASL_SSL without the prefix listener.name.LISTENER."
-            }
-            ("sasl.jaas.config", None) => "without the prefix listener.name.LISTENER.MECHANISM.",
-            _ => return None,
-        };
-        Some(format!("{}: {name} has no effect {why}", value.origin))
-    })
+/// A warning for each security setting that is given, but protects nothing.
+pub(super) fn unused_setting_warnings(config: &ServerConfig) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (name, value) in &config.given {
+        let asks_for_nothing = matches!(value.text.as_str(), "" | "none" | "GSSAPI");
+        if !asks_for_nothing && let Some(why) = reason_for_no_effect(name, config) {
+            warnings.push(format!("{}: {name} has no effect {why}", value.origin));
+        }
+    }
+    warnings
+}
+
+/// The end of the sentence "the setting has no effect", if the security setting `name` has none.
+fn reason_for_no_effect(name: &str, config: &ServerConfig) -> Option<&'static str> {
+    let parts = prefixed::split(name);
+    let has_prefix = parts.is_some();
+    let applies_to = |listener: &str| {
+        parts.as_ref().is_none_or(|parts| parts.listener.eq_ignore_ascii_case(listener))
+    };
+    let listeners: Vec<&ListenerConfig> =
+        config.listeners.iter().filter(|listener| applies_to(&listener.name)).collect();
+
+    let has_sasl = listeners.iter().any(|listener| listener.protocol.has_sasl);
+    let has_https = config.has_https() && applies_to(prefixed::HTTP_LISTENER);
+    let has_tls_to_controllers = config.cluster.as_ref().is_some_and(|cluster| {
+        cluster.to_controllers.protocol.has_tls && applies_to(&cluster.controller_listener)
+    });
+    let has_tls = listeners.iter().any(|listener| listener.protocol.has_tls)
+        || has_https
+        || has_tls_to_controllers;
+    let is_sasl_ssl_without_own_value = |listener: &&ListenerConfig| {
+        let is_sasl_ssl = listener.protocol.has_tls && listener.protocol.has_sasl;
+        is_sasl_ssl && config.of_listener(&listener.name).own(name).is_none()
+    };
+
+    match prefixed::base_name(name) {
+        "ssl.keystore.location" | "ssl.keystore.key" | CLIENT_AUTH if !has_tls => {
+            Some("without an SSL or SASL_SSL listener")
+        }
+        "sasl.enabled.mechanisms" if !has_sasl => {
+            Some("without a SASL_SSL or SASL_PLAINTEXT listener")
+        }
+        CLIENT_AUTH if !has_prefix && listeners.iter().any(is_sasl_ssl_without_own_value) => {
+            Some("on SASL_SSL without the prefix listener.name.LISTENER.")
+        }
+        "sasl.jaas.config" if !has_prefix => {
+            Some("without the prefix listener.name.LISTENER.MECHANISM.")
+        }
+        _ => None,
+    }
 }

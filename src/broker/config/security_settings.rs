@@ -1,17 +1,17 @@
 //! The settings of TLS, SASL and limits of connections.
 
-use super::server_settings::of;
+use super::server_settings::setting;
 use super::table::Setting;
 use super::value::Kind;
 
 const INT_MAX: Option<&str> = Some("2147483647");
 
 const fn text(name: &'static str, meaning: &'static str) -> Setting {
-    of(name, Kind::Text, None, meaning)
+    setting(name, Kind::Text, None, meaning)
 }
 
 const fn secret(name: &'static str, meaning: &'static str) -> Setting {
-    of(name, Kind::Password, None, meaning)
+    setting(name, Kind::Password, None, meaning)
 }
 
 pub(super) const SECURITY: &[Setting] = &[
@@ -27,32 +27,32 @@ pub(super) const SECURITY: &[Setting] = &[
     text("ssl.truststore.location", "PEM, PKCS12 or JKS file with the trusted CA certificates."),
     secret("ssl.truststore.password", "Password of the trust store."),
     secret("ssl.truststore.certificates", "The trusted CA certificates as PEM text."),
-    of(
+    setting(
         "ssl.client.auth",
         Kind::OneOf(&["none", "requested", "required"]),
         Some("none"),
         "Whether clients must present a certificate. For a SASL_SSL listener, set \
          `listener.name.NAME.ssl.client.auth` instead.",
     ),
-    of(
+    setting(
         "ssl.enabled.protocols",
         Kind::List,
         Some("TLSv1.2,TLSv1.3"),
         "Allowed TLS versions. Versions before 1.2 are not supported.",
     ),
-    of(
+    setting(
         "ssl.cipher.suites",
         Kind::List,
         Some(""),
         "Allowed cipher suites, by IANA name. If empty, all supported suites are allowed.",
     ),
-    of(
+    setting(
         "ssl.principal.mapping.rules",
         Kind::Text,
         Some("DEFAULT"),
         "Rules that map a certificate's subject to a user name.",
     ),
-    of(
+    setting(
         "sasl.enabled.mechanisms",
         Kind::List,
         None,
@@ -63,7 +63,7 @@ pub(super) const SECURITY: &[Setting] = &[
         "PLAIN users, OAUTHBEARER options, or the broker's own login in a cluster. Set it as \
          `listener.name.NAME.MECHANISM.sasl.jaas.config`.",
     ),
-    of(
+    setting(
         "sasl.server.max.receive.size",
         Kind::INT_POSITIVE,
         Some("524288"),
@@ -73,7 +73,7 @@ pub(super) const SECURITY: &[Setting] = &[
         "sasl.oauthbearer.jwks.endpoint.url",
         "URL of the OAuth issuer's public keys (https, http or file).",
     ),
-    of(
+    setting(
         "sasl.oauthbearer.jwks.endpoint.refresh.ms",
         Kind::LONG_POSITIVE,
         Some("3600000"),
@@ -84,31 +84,31 @@ pub(super) const SECURITY: &[Setting] = &[
         "sasl.oauthbearer.expected.audience",
         "Accepted values of a token's `aud` claim, separated by commas.",
     ),
-    of(
+    setting(
         "sasl.oauthbearer.clock.skew.seconds",
         Kind::INT_NOT_NEGATIVE,
         Some("30"),
         "Allowed clock difference between the issuer and the broker.",
     ),
-    of(
+    setting(
         "sasl.oauthbearer.sub.claim.name",
         Kind::Text,
         Some("sub"),
         "The token claim that contains the user name.",
     ),
-    of(
+    setting(
         "connections.max.reauth.ms",
         Kind::LONG_NOT_NEGATIVE,
         Some("0"),
         "Time after which a SASL client must authenticate again. `0` means never.",
     ),
-    of(
+    setting(
         "connection.failed.authentication.delay.ms",
         Kind::INT_NOT_NEGATIVE,
         Some("100"),
         "Delay before the broker responds to a failed login.",
     ),
-    of(
+    setting(
         "uringlog.login.timeout.ms",
         Kind::INT_POSITIVE,
         Some("10000"),
@@ -120,32 +120,32 @@ pub(super) const SECURITY: &[Setting] = &[
     ),
     secret("uringlog.first.password", "Password for `uringlog.first.user`."),
     text("uringlog.first.password.file", "File containing the password for `uringlog.first.user`."),
-    of(
+    setting(
         "uringlog.metrics.tls",
         Kind::Boolean,
         Some("false"),
         "Enables HTTPS on the monitoring port.",
     ),
-    of(
+    setting(
         super::access::ALLOW_LESS,
         Kind::Boolean,
         Some("false"),
         "Accepts weaker security settings than the data directory has recorded. This ends the \
          warning, and lets a restored broker start.",
     ),
-    of(
+    setting(
         "max.connections.per.ip",
         Kind::INT_NOT_NEGATIVE,
         INT_MAX,
         "Maximum number of connections from one IP address.",
     ),
-    of(
+    setting(
         "max.connections.per.ip.overrides",
         Kind::List,
         Some(""),
         "Connection limits for individual hosts, such as `127.0.0.1:200,app:50`.",
     ),
-    of(
+    setting(
         "max.connection.creation.rate",
         Kind::INT_NOT_NEGATIVE,
         INT_MAX,

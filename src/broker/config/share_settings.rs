@@ -3,7 +3,7 @@
 //! Faults in these settings are warnings. Releases without share groups accept any value for them,
 //! and a server that starts with such a release has to start after an upgrade.
 
-use super::server_settings::of;
+use super::server_settings::setting;
 use super::table::{ONE, SEGMENT_BYTES, Setting};
 use super::value::Kind;
 use super::{ServerConfig, Values};
@@ -17,140 +17,145 @@ const HEARTBEAT_INTERVAL: &str = "group.share.heartbeat.interval.ms";
 
 /// The settings, in the order of the documentation.
 pub const SHARES: &[Setting] = &[
-    of(
+    setting(
         "group.share.record.lock.duration.ms",
         Kind::Int(1_000, 3_600_000),
         Some("30000"),
         "Time after which an unacknowledged record is delivered again.",
     ),
-    of(
+    setting(
         "group.share.min.record.lock.duration.ms",
         Kind::Int(1_000, 30_000),
         Some("15000"),
         "Minimum for a group's `share.record.lock.duration.ms`.",
     ),
-    of(
+    setting(
         "group.share.max.record.lock.duration.ms",
         Kind::Int(30_000, 3_600_000),
         Some("60000"),
         "Maximum for a group's `share.record.lock.duration.ms`.",
     ),
-    of(
+    setting(
         "group.share.delivery.count.limit",
         Kind::Int(2, 10),
         Some("5"),
         "Number of deliveries after which a record that was not accepted is skipped.",
     ),
-    of(
+    setting(
         "group.share.min.delivery.count.limit",
         Kind::Int(2, 5),
         Some("2"),
         "Minimum for a group's `share.delivery.count.limit`.",
     ),
-    of(
+    setting(
         "group.share.max.delivery.count.limit",
         Kind::Int(5, 25),
         Some("10"),
         "Maximum for a group's `share.delivery.count.limit`.",
     ),
-    of(
+    setting(
         "group.share.partition.max.record.locks",
         Kind::Int(100, 10_000),
         Some("2000"),
         "Number of offsets that are delivered from a partition's oldest unfinished record on.",
     ),
-    of(
+    setting(
         "group.share.min.partition.max.record.locks",
         Kind::Int(100, 2_000),
         Some("100"),
         "Minimum for a group's `share.partition.max.record.locks`.",
     ),
-    of(
+    setting(
         "group.share.max.partition.max.record.locks",
         Kind::Int(2_000, 10_000),
         Some("4000"),
         "Maximum for a group's `share.partition.max.record.locks`.",
     ),
-    of(
+    setting(
         SESSION_TIMEOUT,
         Kind::INT_POSITIVE,
         Some("45000"),
         "Time without a heartbeat after which a member is removed from a share group.",
     ),
-    of(
+    setting(
         "group.share.min.session.timeout.ms",
         Kind::INT_POSITIVE,
         Some("45000"),
         "Minimum for a group's `share.session.timeout.ms`.",
     ),
-    of(
+    setting(
         "group.share.max.session.timeout.ms",
         Kind::INT_POSITIVE,
         Some("60000"),
         "Maximum for a group's `share.session.timeout.ms`.",
     ),
-    of(
+    setting(
         HEARTBEAT_INTERVAL,
         Kind::INT_POSITIVE,
         Some("5000"),
         "Heartbeat interval for the members of a share group.",
     ),
-    of(
+    setting(
         "group.share.min.heartbeat.interval.ms",
         Kind::INT_POSITIVE,
         Some("5000"),
         "Minimum for a group's `share.heartbeat.interval.ms`.",
     ),
-    of(
+    setting(
         "group.share.max.heartbeat.interval.ms",
         Kind::INT_POSITIVE,
         Some("15000"),
         "Maximum for a group's `share.heartbeat.interval.ms`.",
     ),
-    of(MEMBERS, Kind::Int(1, 1_000), Some("200"), "Maximum number of members in a share group."),
-    of(
+    setting(
+        MEMBERS,
+        Kind::Int(1, 1_000),
+        Some("200"),
+        "Maximum number of members in a share group.",
+    ),
+    setting(
         SESSIONS,
         Kind::INT_POSITIVE,
         Some("2000"),
         "Maximum number of share consumers that fetch from this broker.",
     ),
-    of(
+    setting(
         "share.coordinator.write.timeout.ms",
         Kind::INT_POSITIVE,
         Some("5000"),
         "Timeout for a write to `__share_group_state`.",
     ),
-    of(
+    setting(
         "share.coordinator.snapshot.update.records.per.snapshot",
         Kind::Int(0, 500),
         Some("500"),
         "Number of updates between two snapshots of a group's state in a partition.",
     ),
-    of(
+    setting(
         "share.coordinator.state.topic.prune.interval.ms",
         Kind::INT_POSITIVE,
         Some("300000"),
         "Interval between deletions of obsolete records from `__share_group_state`.",
     ),
-    of(
+    setting(
         "share.coordinator.state.topic.num.partitions",
         Kind::Int(1, 10_000),
         Some("50"),
         "Number of partitions in `__share_group_state`. Do not change it once the topic exists.",
     ),
-    of(
+    setting(
         "share.coordinator.state.topic.segment.bytes",
         SEGMENT_BYTES,
         Some("104857600"),
         "Segment size of `__share_group_state`.",
     ),
-    of(
+    setting(
         "share.coordinator.state.topic.replication.factor",
         ONE,
         Some("1"),
         "Replication factor of `__share_group_state`.",
     ),
-    of(
+    setting(
         "share.coordinator.state.topic.min.isr",
         ONE,
         Some("1"),
@@ -185,32 +190,51 @@ pub(super) fn read(values: &Values<'_>) -> ShareSettings {
 
 /// A warning for each pair of settings with which Apache Kafka would not start.
 pub(super) fn contradictions(config: &ServerConfig) -> Vec<String> {
-    let values = Values(&config.given);
-    let shares = &config.coordinators.shares;
     let mut warnings = Vec::new();
-    let mut check = |lower: &str, greater: &str, gap: i64, effect: &str| {
-        let low = values.number(lower);
-        let high = values.number(greater);
-        let given = config.given.get(lower).or(config.given.get(greater));
-        if let Some(given) = given
-            && high < low + gap
-        {
-            let relation = if gap == 0 { "at least" } else { "greater than" };
-            let origin = &given.origin;
-            warnings.push(format!(
-                "{origin}: {greater} ({high}) should be {relation} {lower} ({low}); {effect}"
-            ));
-        }
+    let mut check = |greater: &str, relation: Relation, lower: &str, effect: &str| {
+        warnings.extend(relation_warning(config, greater, relation, lower, effect));
     };
-    for (name, Overridable { default, .. }) in shares.overridable() {
-        let named = |bound: &str| name.replacen("share.", &format!("group.share.{bound}"), 1);
+
+    for (group_config, Overridable { default, .. }) in config.coordinators.shares.overridable() {
+        let name = group_config.replacen("share.", "group.share.", 1);
+        let min_name = group_config.replacen("share.", "group.share.min.", 1);
+        let max_name = group_config.replacen("share.", "group.share.max.", 1);
         let effect = format!("groups without a value of their own use {default}");
-        check(&named("min."), &named(""), 0, &effect);
-        check(&named(""), &named("max."), 0, &effect);
+        check(&name, Relation::AtLeast, &min_name, &effect);
+        check(&max_name, Relation::AtLeast, &name, &effect);
     }
-    check(HEARTBEAT_INTERVAL, SESSION_TIMEOUT, 1, "members are given a shorter interval");
-    check(MEMBERS, SESSIONS, 0, "some members of a full group cannot fetch");
+    let effect = "members are given a shorter interval";
+    check(SESSION_TIMEOUT, Relation::GreaterThan, HEARTBEAT_INTERVAL, effect);
+    check(SESSIONS, Relation::AtLeast, MEMBERS, "some members of a full group cannot fetch");
     warnings
+}
+
+/// The relation that Kafka requires between the values of two settings.
+#[derive(Clone, Copy)]
+enum Relation {
+    AtLeast,
+    GreaterThan,
+}
+
+/// The warning if the settings `greater` and `lower` are not in this relation. `effect` describes
+/// what this server does instead of refusing to start.
+fn relation_warning(
+    config: &ServerConfig,
+    greater: &str,
+    relation: Relation,
+    lower: &str,
+    effect: &str,
+) -> Option<String> {
+    let values = Values(&config.given);
+    let low = values.number(lower);
+    let high = values.number(greater);
+    let words = match relation {
+        Relation::AtLeast if high < low => "at least",
+        Relation::GreaterThan if high <= low => "greater than",
+        _ => return None,
+    };
+    let origin = &values.given(lower).or(values.given(greater))?.origin;
+    Some(format!("{origin}: {greater} ({high}) should be {words} {lower} ({low}); {effect}"))
 }
 
 #[cfg(test)]

@@ -1,16 +1,19 @@
-//! Selects the settings that the server obeys from those that were written. Aliases are translated
-//! to our names, and each setting that only Kafka has is either ignored or refused.
+//! Decides for each written setting whether the server obeys, ignores or refuses it.
+//!
+//! An alias is replaced by the setting's canonical name. A setting that only Kafka has is ignored
+//! or refused.
 
 use std::collections::HashMap;
 use std::path::Path;
 
+use super::listeners::ListenerState;
 use super::mode::Mode;
 use super::source::{Given, Origin};
 use super::unread::Protection;
 use super::value::Kind;
 use super::{
-    ConfigFault, LISTEN, Notes, Providers, check_one, cluster_security, durability_setting,
-    listeners, not_a_setting, prefixed, refusals, remote, share_settings, table,
+    ConfigFault, LISTEN, Notes, Providers, check_setting, cluster_security, durability_setting,
+    listeners, prefixed, refusals, remote, share_settings, table, unknown_setting,
 };
 use crate::log::config::Durability;
 use crate::security::PEM_AS_PATH;
@@ -24,236 +27,319 @@ const CUT_SHORT: &str = "a listener's name ends at the first dot; in a variable,
 
 const NO_AUTHORIZER: &str = "without authorizer.class.name every client may do anything";
 
-/// Families that are ignored whole, and where a protection under a wrong name would land.
-const LOOSE_FAMILIES: [&str; 3] = ["listener.", "principal.", "broker."];
+/// Prefixes under which every unknown name is ignored. A misspelt security setting could be among
+/// those names, so each of them is examined for the protection that it asks for.
+const IGNORED_PREFIXES: [&str; 3] = ["listener.", "principal.", "broker."];
 
-/// The way in which the server treats a setting.
+/// The treatment of a setting that is not refused.
 enum Treatment {
+    /// The setting is obeyed. It has its canonical name here.
     Obeyed(Given),
+    /// The setting is ignored for this reason.
     Ignored(&'static str),
-    /// Ignored, though its writer expects something of it.
+    /// The setting is ignored for this reason. Its writer expects an effect, and so gets a warning.
     Warned(&'static str),
-    /// The name is unknown, but Kafka would start with it. The second field is a known name that
-    /// it resembles.
-    Strange(ConfigFault, Option<&'static str>),
-    /// See `listeners.rs` and `providers.rs`.
+    /// Neither Kafka nor this server knows the name, but Kafka would start with it.
+    Unknown { fault: ConfigFault, similar_name: Option<&'static str> },
+    /// The setting is read by `listeners.rs` or `providers.rs`.
     ReadElsewhere,
 }
 
-/// The settings to be obeyed, the weakest source first, and what is refused.
+/// Returns the settings to be obeyed, the weakest source first, and the faults of the refused ones.
 pub(super) fn sift(
-    given: Vec<Given>,
+    written: Vec<Given>,
     mode: Mode,
     providers: &Providers<'_>,
     notes: &mut Notes,
 ) -> (Vec<Given>, Vec<ConfigFault>) {
-    let given = last_ones(given, notes);
+    let settings = drop_overridden(&written, notes);
     let mut obeyed = Vec::new();
     let mut faults = Vec::new();
-    for setting in &given {
+    for setting in &settings {
         let Given { name, value, origin, .. } = setting;
-        let judged = judge(setting, &given, mode, providers);
-        let fault = || match &judged {
-            Ok(Treatment::Obeyed(own)) => check_one(own.clone(), mode).err(),
-            other => other.as_ref().err().cloned(),
-        };
-        if remote::is_left_over(setting, &given) && fault().is_some() {
-            notes.ignored.push((origin.clone(), name.clone(), "tiered storage is off"));
+        let verdict = judge(setting, &settings, mode, providers);
+
+        // Two kinds of settings never stop the start, even if they are faulty.
+        if remote::is_left_over(setting, &settings) && fault_of(&verdict, mode).is_some() {
+            notes.ignore(origin, name, "tiered storage is off");
             continue;
         }
         if share_settings::is_lenient(name)
-            && let Some(fault) = fault()
+            && let Some(fault) = fault_of(&verdict, mode)
         {
             notes.warnings.push(format!("{fault} (ignored)"));
             continue;
         }
-        match judged {
-            Ok(Treatment::Obeyed(own)) => obeyed.push(own),
+
+        match verdict {
+            Ok(Treatment::Obeyed(canonical)) => obeyed.push(canonical),
             Ok(Treatment::Ignored(why)) => {
-                let base = prefixed::split(name).map_or(name.as_str(), |parts| parts.base);
-                if LOOSE_FAMILIES.iter().any(|family| base.starts_with(family)) {
-                    let fault = not_a_setting(name.clone(), origin.clone());
+                let base = prefixed::base_name(name);
+                if IGNORED_PREFIXES.iter().any(|prefix| base.starts_with(prefix)) {
+                    let fault = unknown_setting(name.clone(), origin.clone());
                     notes.not_read(Protection::of(base, value), fault, None);
                 }
-                notes.ignored.push((origin.clone(), name.clone(), mode.reason(why)));
+                notes.ignore(origin, name, mode.reason(why));
             }
             Ok(Treatment::Warned(why)) => notes.warn(origin, format!("{name} is ignored: {why}")),
-            Ok(Treatment::Strange(fault, meant)) => {
-                let warning = Some(format!("{fault} (ignored)"));
-                let protection = meant.and_then(|meant_name| Protection::of(meant_name, value));
-                notes.not_read(protection.or(Protection::of(name, value)), fault, warning);
+            Ok(Treatment::Unknown { fault, similar_name }) => {
+                let warning = format!("{fault} (ignored)");
+                let protection = similar_name
+                    .and_then(|similar| Protection::of(similar, value))
+                    .or(Protection::of(name, value));
+                notes.not_read(protection, fault, Some(warning));
             }
             Ok(Treatment::ReadElsewhere) => {}
             Err(fault) => faults.push(fault),
         }
     }
-    match listeners::translate(&given) {
+
+    match listeners::translate(&settings) {
         Ok(addresses) => obeyed.extend(addresses),
-        Err(mut more) => {
-            more.retain(|new| faults.iter().all(|told| told.origin() != new.origin()));
-            faults.extend(more);
+        Err(mut listener_faults) => {
+            // A place that has a fault already gets no second one.
+            listener_faults.retain(|new| faults.iter().all(|old| old.origin() != new.origin()));
+            faults.extend(listener_faults);
         }
     }
-    let is_address = |setting: &Given| ["listeners", "host.name"].contains(&setting.name.as_str());
-    let is_port = |origin: &Origin| {
-        given.iter().any(|setting| setting.name == "port" && setting.origin == *origin)
-    };
-    let has_address = given.iter().any(is_address)
-        || obeyed.iter().any(|setting| setting.name == LISTEN && !is_port(&setting.origin));
-    if !has_address && given.iter().any(|setting| setting.is_kafkas) {
+    if !names_listen_host(&settings, &obeyed) && settings.iter().any(|setting| setting.is_for_kafka)
+    {
         let text = "listeners is not set, so only this host can connect; Kafka's default is \
                     listeners=PLAINTEXT://:9092";
         notes.warnings.push(text.to_owned());
     }
+
     obeyed.dyn_sort_by_key(|setting| setting.origin.rank());
     (obeyed, faults)
 }
 
-/// Keeps only the last value of each name that was written for Kafka. Kafka does the same, and
-/// scripts rely on it when they append to the stock file.
-fn last_ones(given: Vec<Given>, notes: &mut Notes) -> Vec<Given> {
-    let last: HashMap<_, _> = given.iter().map(|setting| (&setting.name, setting)).collect();
-    let counts = |setting: &&Given| {
-        let last = last[&setting.name];
-        if setting.is_kafkas
-            && last.origin.rank() == setting.origin.rank()
-            && last.value != setting.value
-        {
-            notes.warn(&setting.origin, format!("{} is set again at {}", last.name, last.origin));
-        }
-        !setting.is_kafkas || last == *setting
-    };
-    given.iter().filter(counts).cloned().collect()
+/// The fault of a setting that is refused, or that would be obeyed but has an invalid value.
+fn fault_of(verdict: &Result<Treatment, ConfigFault>, mode: Mode) -> Option<ConfigFault> {
+    match verdict {
+        Ok(Treatment::Obeyed(setting)) => check_setting(setting.clone(), mode).err(),
+        Ok(_) => None,
+        Err(fault) => Some(fault.clone()),
+    }
 }
 
+/// Whether the operator has chosen the host to listen on. A `port` alone chooses none.
+fn names_listen_host(settings: &[Given], obeyed: &[Given]) -> bool {
+    let names_host = |setting: &Given| matches!(setting.name.as_str(), "listeners" | "host.name");
+    let comes_from_port = |listen: &Given| {
+        settings.iter().any(|setting| setting.name == "port" && setting.origin == listen.origin)
+    };
+    settings.iter().any(names_host)
+        || obeyed.iter().any(|setting| setting.name == LISTEN && !comes_from_port(setting))
+}
+
+/// Drops each setting for Kafka whose name is given again later. Kafka reads only the last value,
+/// and scripts rely on that when they append to the stock file.
+fn drop_overridden(written: &[Given], notes: &mut Notes) -> Vec<Given> {
+    let last_by_name: HashMap<_, _> =
+        written.iter().map(|setting| (&setting.name, setting)).collect();
+    let mut kept = Vec::new();
+    for setting in written {
+        let last = last_by_name[&setting.name];
+        if !setting.is_for_kafka || last == setting {
+            kept.push(setting.clone());
+        } else if last.origin.rank() == setting.origin.rank() && last.value != setting.value {
+            notes.warn(&setting.origin, format!("{} is set again at {}", last.name, last.origin));
+        }
+    }
+    kept
+}
+
+/// Decides on the treatment of one of the `settings`, or refuses it.
 fn judge(
     setting: &Given,
-    all: &[Given],
+    settings: &[Given],
     mode: Mode,
     providers: &Providers<'_>,
 ) -> Result<Treatment, ConfigFault> {
     let name = setting.name.as_str();
-    let value = setting.value.as_str();
-    let origin = &setting.origin;
-    let refused = |why: &str| ConfigFault::Refused {
-        origin: origin.clone(),
-        name: name.to_owned(),
-        why: why.to_owned(),
-    };
-    if let Some(why) = without_effect(setting, all) {
+    if let Some(why) = reason_to_warn(setting, settings) {
         return Ok(Treatment::Warned(why));
     }
-    let own = match prefixed::split(name) {
-        None => mode.own_name(name),
-        Some(parts) => match (is_in_use(&parts, all, mode), parts.setting(mode)) {
-            (None | Some(false), _) if listeners::is_cut_short(all, name) => {
-                return Err(refused(CUT_SHORT));
+
+    let canonical_name = match prefixed::split(name) {
+        None => mode.canonical_name(name),
+        Some(parts) => match listener_state(&parts, settings, mode) {
+            ListenerState::Unknown | ListenerState::Unused
+                if listeners::is_cut_short(settings, name) =>
+            {
+                return Err(refusal(setting, CUT_SHORT));
             }
-            (None, _) => return Err(refused("no listener has this name; see listeners")),
-            (Some(false), _) => return Ok(Treatment::Ignored("that listener is not opened")),
-            (Some(true), Some(_)) => prefixed::setting(name, mode).map(|known| known.name),
-            (Some(true), None) => {
-                return judge_prefixed(setting, parts.base)
-                    .map_err(|error| refused(&error.to_string()));
+            ListenerState::Unknown => {
+                return Err(refusal(setting, "no listener has this name; see listeners"));
             }
+            ListenerState::Unused => return Ok(Treatment::Ignored("that listener is not opened")),
+            ListenerState::InUse if parts.setting(mode).is_none() => {
+                return judge_prefixed(setting, parts.base);
+            }
+            ListenerState::InUse => prefixed::setting(name, mode).map(|definition| definition.name),
         },
     };
-    let known = own.and_then(|own_name| prefixed::setting(own_name, mode));
-    if let Some(secret) = known.filter(|known| known.kind == Kind::Password) {
-        let filled = providers.resolve(value).map_err(|why| refused(&why.to_string()))?;
-        if filled.is_none()
-            && let Some(why) = exposure(setting)
-        {
-            return Err(refused(why));
-        }
-        let value = filled.unwrap_or_else(|| value.to_owned());
-        return Ok(Treatment::Obeyed(Given::new(secret.name, value, origin.clone())));
+    if let Some(canonical_name) = canonical_name
+        && let Some(definition) = prefixed::setting(canonical_name, mode)
+        && definition.kind == Kind::Password
+    {
+        return judge_secret(setting, definition.name, providers);
     }
-    let is_old = listeners::OLD_NAMES.contains(&name);
-    if is_old && listeners::is_superseded(all, name) {
+
+    let is_old_listener_name = listeners::OLD_NAMES.contains(&name);
+    if is_old_listener_name && listeners::is_superseded(settings, name) {
         return Ok(Treatment::Ignored("the listeners beat it"));
     }
-    let is_listener = is_old || listeners::NAMES.contains(&name);
-    if own.is_some() || is_listener {
-        providers.resolve(value).map_err(|why| refused(&why.to_string()))?;
-        if setting.is_kafkas
-            && let Some(why) = misreading(own.unwrap_or(name), value)
-        {
-            return Err(refused(why));
-        }
-        if value.contains("-----BEGIN") {
-            return Err(refused(PEM_AS_PATH));
-        }
+    let defines_listeners = is_old_listener_name || listeners::NAMES.contains(&name);
+    if canonical_name.is_some() || defines_listeners {
+        check_value_syntax(setting, canonical_name.unwrap_or(name), providers)?;
     }
-    let durability = |mode| Ok(Treatment::Obeyed(durability_setting(mode, origin.clone())));
-    match (own, name, value) {
-        _ if is_listener || name.starts_with("config.providers") => Ok(Treatment::ReadElsewhere),
-        (_, "broker.id", "-1") => Ok(Treatment::Ignored("ids are not generated; see node.id")),
-        (Some(table::DURABILITY), _, "device") => durability(Durability::Device),
-        (Some(table::DURABILITY), _, "page-cache") => durability(Durability::PageCache),
-        (Some(table::DURABILITY), ..) => Err(refused("write device or page-cache")),
-        (Some(own), ..) => Ok(Treatment::Obeyed(Given::new(own, value.to_owned(), origin.clone()))),
-        (_, "metadata.log.dir", _) if !value.is_empty() && !is_data_directory(value, all) => {
-            Err(refused(
-                "the metadata log lies in the data directory; move __cluster_metadata-0 there and \
-                 remove it",
-            ))
+    if defines_listeners || name.starts_with("config.providers") {
+        return Ok(Treatment::ReadElsewhere);
+    }
+    if name == "broker.id" && setting.value == "-1" {
+        return Ok(Treatment::Ignored("ids are not generated; see node.id"));
+    }
+
+    match canonical_name {
+        Some(table::DURABILITY) => judge_durability(setting),
+        Some(canonical_name) => {
+            let canonical =
+                Given::new(canonical_name, setting.value.clone(), setting.origin.clone());
+            Ok(Treatment::Obeyed(canonical))
         }
-        _ => match (of_others(name, mode), refusals::remedy(name, value)) {
-            (Some(why), _) => Ok(Treatment::Ignored(why)),
-            (None, Some(remedy)) => Err(refused(remedy)),
-            (None, None) => judge_foreign(setting, mode),
-        },
+        None => judge_unsupported(setting, settings, mode),
     }
 }
 
-/// Whether a listener's setting has a use; `None` when no listener has the name. The controllers'
-/// listener is not opened here, but a broker in a cluster connects to it.
-fn is_in_use(name: &prefixed::Prefixed<'_>, all: &[Given], mode: Mode) -> Option<bool> {
-    let is_connected_to = mode == Mode::Cluster
-        && name.listener.eq_ignore_ascii_case(&listeners::of_controllers(all))
-        && cluster_security::is_of_clients(name.base);
-    if is_connected_to { Some(true) } else { listeners::is_opened(all, name.listener) }
+fn refusal(setting: &Given, why: impl ToString) -> ConfigFault {
+    ConfigFault::Refused {
+        origin: setting.origin.clone(),
+        name: setting.name.clone(),
+        why: why.to_string(),
+    }
 }
 
-/// The reason for ignoring a setting that is meant for other nodes, although a server that had to
-/// obey the setting would refuse it.
-fn of_others(name: &str, mode: Mode) -> Option<&'static str> {
+/// Fills in the placeholders of a secret, or checks a secret that has none.
+fn judge_secret(
+    setting: &Given,
+    canonical_name: &str,
+    providers: &Providers<'_>,
+) -> Result<Treatment, ConfigFault> {
+    let filled = providers.resolve(&setting.value).map_err(|error| refusal(setting, error))?;
+    if filled.is_none()
+        && let Some(why) = reason_to_refuse_secret(setting)
+    {
+        return Err(refusal(setting, why));
+    }
+    let value = filled.unwrap_or_else(|| setting.value.clone());
+    Ok(Treatment::Obeyed(Given::new(canonical_name, value, setting.origin.clone())))
+}
+
+/// Refuses a value with a placeholder that can't be filled, with stray syntax, or with PEM text.
+fn check_value_syntax(
+    setting: &Given,
+    canonical_name: &str,
+    providers: &Providers<'_>,
+) -> Result<(), ConfigFault> {
+    providers.resolve(&setting.value).map_err(|error| refusal(setting, error))?;
+    if setting.is_for_kafka
+        && let Some(why) = syntax_mistake(canonical_name, &setting.value)
+    {
+        return Err(refusal(setting, why));
+    }
+    if setting.value.contains("-----BEGIN") {
+        return Err(refusal(setting, PEM_AS_PATH));
+    }
+    Ok(())
+}
+
+fn judge_durability(setting: &Given) -> Result<Treatment, ConfigFault> {
+    let durability = match setting.value.as_str() {
+        "device" => Durability::Device,
+        "page-cache" => Durability::PageCache,
+        _ => return Err(refusal(setting, "write device or page-cache")),
+    };
+    Ok(Treatment::Obeyed(durability_setting(durability, setting.origin.clone())))
+}
+
+/// Judges a name that is no setting of this server in this mode.
+fn judge_unsupported(
+    setting: &Given,
+    settings: &[Given],
+    mode: Mode,
+) -> Result<Treatment, ConfigFault> {
+    let Given { name, value, .. } = setting;
+    if name == "metadata.log.dir" && !value.is_empty() && !is_data_directory(value, settings) {
+        let why = "the metadata log lies in the data directory; move __cluster_metadata-0 there \
+                   and remove it";
+        return Err(refusal(setting, why));
+    }
+    if let Some(why) = reason_to_ignore_in_mode(name, mode) {
+        return Ok(Treatment::Ignored(why));
+    }
+    if let Some(remedy) = refusals::remedy(name, value) {
+        return Err(refusal(setting, remedy));
+    }
+    judge_foreign(setting, mode)
+}
+
+/// The state of the listener that a prefixed name refers to. The controllers' listener is never
+/// opened, but a broker in a cluster connects to it, and so uses its settings for clients.
+fn listener_state(parts: &prefixed::Prefixed<'_>, settings: &[Given], mode: Mode) -> ListenerState {
+    let is_for_connecting_to_controllers = mode == Mode::Cluster
+        && parts.listener.eq_ignore_ascii_case(&listeners::controller_listener(settings))
+        && cluster_security::is_client_setting(parts.base);
+    if is_for_connecting_to_controllers {
+        ListenerState::InUse
+    } else {
+        listeners::state(settings, parts.listener)
+    }
+}
+
+/// The reason to ignore a setting that concerns other nodes or the other mode. A server that had to
+/// obey such a setting would refuse it.
+fn reason_to_ignore_in_mode(name: &str, mode: Mode) -> Option<&'static str> {
     match mode {
         Mode::Standalone => {
-            let own =
-                Mode::Cluster.own_name(name).filter(|own_name| own_name.starts_with("uringlog."));
-            own.map(|_| "this server joins no cluster")
+            let name_in_cluster = Mode::Cluster.canonical_name(name)?;
+            name_in_cluster.starts_with("uringlog.").then_some("this server joins no cluster")
         }
-        Mode::Cluster => (name == "delete.topic.enable" || name.ends_with("policy.class.name"))
-            .then_some("the controllers' own setting decides"),
+        Mode::Cluster => {
+            let is_for_controllers =
+                name == "delete.topic.enable" || name.ends_with("policy.class.name");
+            is_for_controllers.then_some("the controllers' own setting decides")
+        }
     }
 }
 
-/// The reason for ignoring a setting with a warning, in cases where Kafka would be no stricter with
-/// that setting.
-fn without_effect(setting: &Given, all: &[Given]) -> Option<&'static str> {
-    let Given { name, value, origin, is_kafkas } = setting;
-    let is_set = |name: &str| {
-        all.iter().rfind(|other| other.name == name).is_some_and(|other| !other.value.is_empty())
+/// The reason to ignore a setting with a warning. Kafka would be no stricter with such a setting.
+fn reason_to_warn(setting: &Given, settings: &[Given]) -> Option<&'static str> {
+    let Given { name, value, origin, is_for_kafka } = setting;
+    if !is_for_kafka || value.is_empty() {
+        return refusals::warning(name, value);
+    }
+
+    let is_set = |other_name: &str| {
+        let last = settings.iter().rfind(|other| other.name == other_name);
+        last.is_some_and(|other| !other.value.is_empty())
     };
-    let is_open = !is_set("authorizer.class.name");
+    let has_authorizer = is_set("authorizer.class.name");
     let is_variable = origin.is_kafka_variable();
     match name.as_str() {
-        _ if !is_kafkas || value.is_empty() => refusals::warning(name, value),
-        "super.users" if is_open => Some(NO_AUTHORIZER),
-        "allow.everyone.if.no.acl.found" if is_open && is_variable => {
+        "super.users" if !has_authorizer => Some(NO_AUTHORIZER),
+        "allow.everyone.if.no.acl.found" if !has_authorizer && is_variable => {
             value.eq_ignore_ascii_case("false").then_some(NO_AUTHORIZER)
         }
-        "security.protocol" if listeners::have_security(all) => {
+        "security.protocol" if listeners::have_security(settings) => {
             Some("it is a client's setting; each listener has its own protocol")
         }
         "zookeeper.connect" if is_variable && is_set("process.roles") => {
             Some("with process.roles Kafka has no ZooKeeper either")
         }
-        _ if table::own_name(name).is_some() => None,
+        _ if table::canonical_name(name).is_some() => None,
         _ => match table::topic_setting(name) {
-            Some(topics) if topics.synonyms.iter().any(|synonym| is_set(synonym.name)) => {
+            Some(config) if config.synonyms.iter().any(|synonym| is_set(synonym.name)) => {
                 Some("it is a topic's config, and the server's setting is given too")
             }
             _ => refusals::warning(name, value),
@@ -261,89 +347,91 @@ fn without_effect(setting: &Given, all: &[Given]) -> Option<&'static str> {
     }
 }
 
-/// The reason why a setting with a listener's prefix is refused.
-#[derive(Debug, thiserror::Error)]
-enum PrefixedError {
-    #[error("{base} can't have this prefix; see docs/dev/security.md")]
-    NotPerListener { base: String },
-    #[error("{remedy}")]
-    Unsupported { remedy: &'static str },
-    #[error("{hint}")]
-    Misspelled { hint: String },
-    #[error("no such setting or mechanism exists here; remove it")]
-    Unknown,
-}
-
-/// Judges a listener's setting that is not obeyed, as it would be judged without the prefix.
-fn judge_prefixed(setting: &Given, base: &str) -> Result<Treatment, PrefixedError> {
-    if table::own_name(base).is_some() {
-        return Err(PrefixedError::NotPerListener { base: base.to_owned() });
+/// Judges a listener's setting that the server can't obey. `base` is its name without the prefix.
+/// The setting is ignored if `base` would be ignored, and refused otherwise.
+fn judge_prefixed(setting: &Given, base: &str) -> Result<Treatment, ConfigFault> {
+    if table::canonical_name(base).is_some() {
+        let why = format!("{base} can't have this prefix; see docs/dev/security.md");
+        return Err(refusal(setting, why));
     }
     if let Some(remedy) = refusals::remedy(base, &setting.value) {
-        return Err(PrefixedError::Unsupported { remedy });
+        return Err(refusal(setting, remedy));
     }
-    match judge_foreign(&Given { name: base.to_owned(), ..setting.clone() }, Mode::Standalone) {
-        Ok(ignored @ Treatment::Ignored(_)) => Ok(ignored),
-        Ok(Treatment::Strange(ConfigFault::Unknown { hint: Some(hint), .. }, Some(_)))
-        | Err(ConfigFault::Unknown { hint: Some(hint), .. }) => {
-            Err(PrefixedError::Misspelled { hint })
-        }
-        _ => Err(PrefixedError::Unknown),
-    }
+
+    let unprefixed = Given { name: base.to_owned(), ..setting.clone() };
+    let hint = match judge_foreign(&unprefixed, Mode::Standalone) {
+        Ok(Treatment::Ignored(why)) => return Ok(Treatment::Ignored(why)),
+        Ok(Treatment::Unknown {
+            fault: ConfigFault::Unknown { hint, .. },
+            similar_name: Some(_),
+        }) => hint,
+        Err(ConfigFault::Unknown { hint, .. }) => hint,
+        _ => None,
+    };
+    let why = hint.as_deref().unwrap_or("no such setting or mechanism exists here; remove it");
+    Err(refusal(setting, why))
 }
 
-/// The reason for refusing a secret, if there is one. Quotes and `#` are no reason, since they may
-/// well be part of the secret.
-fn exposure(Given { name, value, origin, is_kafkas }: &Given) -> Option<&'static str> {
-    let is_public = value.is_empty()
-        || name.contains("certificate")
-        || (name.ends_with("jaas.config") && !value.contains('='));
-    let has_placeholder = [("${", "}"), ("{{", "}}")]
-        .iter()
-        .any(|(start, end)| value.split_once(start).is_some_and(|(_, after)| after.contains(end)));
+/// The reason to refuse a secret: it is visible as an argument, or has an unfilled placeholder.
+/// Quotes and `#` are accepted, because they may well be part of a secret.
+fn reason_to_refuse_secret(setting: &Given) -> Option<&'static str> {
+    let Given { name, value, origin, is_for_kafka } = setting;
+    let is_module_without_options = name.ends_with("jaas.config") && !value.contains('=');
+    let is_public = value.is_empty() || name.contains("certificate") || is_module_without_options;
     if *origin == Origin::Set && !is_public {
-        Some("all users of the host see arguments; put it into the file or the environment")
-    } else {
-        (*is_kafkas && has_placeholder).then_some(OPEN_PLACEHOLDER)
+        return Some(
+            "all users of the host see arguments; put it into the file or the environment",
+        );
     }
+
+    let has_brackets = |open: &str, close: &str| {
+        value.split_once(open).is_some_and(|(_, rest)| rest.contains(close))
+    };
+    let has_placeholder = has_brackets("${", "}") || has_brackets("{{", "}}");
+    (*is_for_kafka && has_placeholder).then_some(OPEN_PLACEHOLDER)
 }
 
-/// A name that is neither ours nor refused.
+/// Judges a name that this server doesn't have, and that no rule in `refusals.rs` objects to.
 fn judge_foreign(setting: &Given, mode: Mode) -> Result<Treatment, ConfigFault> {
-    let Given { name, origin, is_kafkas, .. } = setting.clone();
-    // Whole families are ignored by their prefix; a slip must not vanish among them.
-    let lower = name.to_lowercase();
-    let meant = table::names_that_matter().find(|known| {
+    let Given { name, origin, is_for_kafka, .. } = setting.clone();
+
+    // Many names are ignored by their prefix, so misspellings have to be found first.
+    let lower_name = name.to_lowercase();
+    let similar_name = table::important_names().find(|known| {
         *known != name
             && known.len().abs_diff(name.len()) <= 2
-            && strsim::osa_distance(&lower, known) <= 2
+            && strsim::osa_distance(&lower_name, known) <= 2
     });
-    let is_slip = meant.is_some() || table::topic_setting(&name).is_some();
-    // Compose files are copied with their slips, and so is the file of a cluster's other brokers.
-    let is_copied = origin.is_kafka_variable() || (is_kafkas && mode == Mode::Cluster);
-    if name.starts_with("uringlog.") || (is_slip && !is_copied) {
-        return Err(not_a_setting(name, origin));
+    let is_misspelt = similar_name.is_some() || table::topic_setting(&name).is_some();
+    // People copy Compose files, and the file of a cluster's other brokers, with their
+    // misspellings. Kafka starts with those, so this server does too.
+    let is_copied = origin.is_kafka_variable() || (is_for_kafka && mode == Mode::Cluster);
+    if name.starts_with("uringlog.") || (is_misspelt && !is_copied) {
+        return Err(unknown_setting(name, origin));
     }
-    // Kafka starts with them.
-    if is_slip {
-        return Ok(Treatment::Strange(not_a_setting(name, origin), meant));
+    if is_misspelt {
+        return Ok(Treatment::Unknown { fault: unknown_setting(name, origin), similar_name });
     }
-    match table::unsupported(&name).or(refusals::rule(&name).map(|_| "it is switched off")) {
-        Some(why) => Ok(Treatment::Ignored(why)),
-        None if name.contains(".class") => {
-            Err(ConfigFault::Refused { origin, name, why: refusals::PLUGIN.to_owned() })
-        }
-        None if origin.is_kafka_variable() || (is_kafkas && name.contains('.')) => {
-            Ok(Treatment::Strange(not_a_setting(name, origin), None))
-        }
-        None => Err(not_a_setting(name, origin)),
+
+    if let Some(why) = table::unsupported(&name) {
+        return Ok(Treatment::Ignored(why));
     }
+    if refusals::rule(&name).is_some() {
+        return Ok(Treatment::Ignored("it is switched off"));
+    }
+    if name.contains(".class") {
+        return Err(refusal(setting, refusals::PLUGIN));
+    }
+    let is_tolerated = origin.is_kafka_variable() || (is_for_kafka && name.contains('.'));
+    let fault = unknown_setting(name, origin);
+    if is_tolerated { Ok(Treatment::Unknown { fault, similar_name: None }) } else { Err(fault) }
 }
 
-/// The reason why a value in Kafka's syntax does not mean what its writer intended. That syntax has
-/// no quotes, and no comments after a value.
-fn misreading(name: &str, value: &str) -> Option<&'static str> {
+/// The reason why a value in Kafka's syntax is not what its writer meant. That syntax has no
+/// quotes, and no comments after a value.
+fn syntax_mistake(name: &str, value: &str) -> Option<&'static str> {
     let is_directory = name.starts_with("log.dir");
+    let has_drive_letter = value.get(1..2) == Some(":");
     if value.contains("${") || value.contains("{{") {
         Some(OPEN_PLACEHOLDER)
     } else if value.starts_with(['"', '\'', '[']) {
@@ -351,7 +439,7 @@ fn misreading(name: &str, value: &str) -> Option<&'static str> {
     } else if value.contains(" #") || value.contains("\t#") {
         Some("the comment would be part of the value; give it a line of its own")
     } else if is_directory
-        && (value.is_empty() || value.get(1..2) == Some(":") || value.contains(char::is_control))
+        && (value.is_empty() || has_drive_letter || value.contains(char::is_control))
     {
         Some("this is no path on Linux; write one such as /var/lib/kafka")
     } else {
@@ -359,9 +447,9 @@ fn misreading(name: &str, value: &str) -> Option<&'static str> {
     }
 }
 
-fn is_data_directory(path: &str, all: &[Given]) -> bool {
-    let find = |name| all.iter().rfind(|setting| table::own_name(&setting.name) == Some(name));
-    find("log.dirs")
-        .or(find("log.dir"))
-        .is_some_and(|setting| Path::new(&setting.value) == Path::new(path))
+fn is_data_directory(path: &str, settings: &[Given]) -> bool {
+    let last_given =
+        |name| settings.iter().rfind(|setting| table::canonical_name(&setting.name) == Some(name));
+    let directory = last_given("log.dirs").or(last_given("log.dir"));
+    directory.is_some_and(|setting| Path::new(&setting.value) == Path::new(path))
 }

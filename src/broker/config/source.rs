@@ -1,4 +1,4 @@
-//! Where settings come from: the TOML file and `--set`, as flat names and values.
+//! The origin of a setting, and the parsers that turn TOML and `--set` into flat names and values.
 
 use std::fmt;
 use std::path::Path;
@@ -15,9 +15,9 @@ const AS_TOML: &str = "its quotes or brackets make the file TOML; Kafka's proper
 pub enum Origin {
     /// In the file, at a line counted from 1.
     File {
-        /// The path as it was given to `--config`.
+        /// The path that was given to `--config`.
         path: Arc<Path>,
-        /// Line of the value.
+        /// The line of the value.
         line: usize,
     },
     /// In this variable of the environment.
@@ -31,7 +31,7 @@ pub enum Origin {
 impl Origin {
     pub(super) const JOIN: Origin = Origin::Flag("--join");
 
-    /// A source of a higher rank beats one of a lower.
+    /// The precedence of the source. A higher rank overrides a lower one.
     pub(super) fn rank(&self) -> u8 {
         match self {
             Origin::File { .. } => 0,
@@ -42,7 +42,7 @@ impl Origin {
     }
 
     pub(super) fn is_kafka_variable(&self) -> bool {
-        matches!(self, Origin::Variable(name) if name.starts_with(super::environment::KAFKAS))
+        matches!(self, Origin::Variable(name) if name.starts_with(super::environment::KAFKA_PREFIX))
     }
 }
 
@@ -60,71 +60,84 @@ impl fmt::Display for Origin {
 /// A name and its value as text, not checked yet.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Given {
-    /// Dotted name.
+    /// The dotted name.
     pub name: String,
     /// The value.
     pub value: String,
     /// The place where the setting was given.
     pub origin: Origin,
-    /// Whether it was written for Kafka, which puts up with repeated and unknown names.
-    pub is_kafkas: bool,
+    /// Whether the setting was written for Kafka, which tolerates repeated and unknown names.
+    pub is_for_kafka: bool,
 }
 
 impl Given {
-    /// Creates a setting that was written for this server, and not for Kafka.
+    /// A setting that was written for this server, and not for Kafka.
     pub fn new(name: &str, value: String, origin: Origin) -> Given {
-        Given { name: name.to_owned(), value, origin, is_kafkas: false }
+        Given { name: name.to_owned(), value, origin, is_for_kafka: false }
     }
 }
 
-/// A file or an argument that isn't even names and values.
+/// Text in a file or an argument that can't be read as a name and a value.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SyntaxError {
     /// The place of the error.
     pub origin: Origin,
-    /// The message.
+    /// The description of the error.
     pub text: String,
 }
 
-/// Reads the text of a TOML file. Tables and dotted keys make dotted names; a quoted key with dots
-/// means the same. What can't be read is reported beside the rest.
+/// Reads the text of a TOML file. Tables and dotted keys make dotted names, and so does a quoted
+/// key with dots. Returns the settings that could be read, and an error for each other entry.
 pub fn parse_file(path: &Path, text: &str) -> (Vec<Given>, Vec<SyntaxError>) {
-    parse_toml(path, &with_quoted_stems(text), AS_TOML)
+    parse_toml(path, &quote_prefix_keys(text), AS_TOML)
 }
 
 /// Reads any TOML text as [`parse_file`] does. `hint` follows the message of a syntax error.
 pub fn parse_toml(path: &Path, text: &str, hint: &str) -> (Vec<Given>, Vec<SyntaxError>) {
-    let mut walk = Walk { path: path.into(), text, given: Vec::new(), errors: Vec::new() };
+    let mut flattener =
+        Flattener { path: path.into(), text, given: Vec::new(), errors: Vec::new() };
     match DeTable::parse(text) {
-        Ok(table) => walk.table("", table.get_ref()),
+        Ok(table) => flattener.add_table("", table.get_ref()),
         Err(error) => {
             let at = error.span().map_or(0, |span| span.start);
-            walk.error(at, format!("{} ({hint})", error.message()));
+            flattener.add_error(at, format!("{} ({hint})", error.message()));
         }
     }
-    (walk.given, walk.errors)
+    (flattener.given, flattener.errors)
 }
 
-/// In TOML `uringlog.rest` can't be both a value and the start of `uringlog.rest.hosts`, so above
-/// the first table such a name is read as one quoted key.
-fn with_quoted_stems(text: &str) -> String {
-    let mut is_at_top = true;
-    let lines = text.split_inclusive('\n').map(|line| {
-        is_at_top &= !line.trim_start().starts_with('[');
-        let pair = if is_at_top { line.split_once('=') } else { None };
-        match pair.map(|(name, value)| (name.trim(), value)) {
-            Some(("uringlog.rest", value)) => format!("'uringlog.rest' ={value}"),
-            Some(("uringlog.remote" | "remote", value)) => format!("'uringlog.remote' ={value}"),
-            _ => line.to_owned(),
+/// Quotes the keys that are both a setting and the prefix of other settings, above the first table.
+/// Without quotes, TOML allows no `uringlog.rest` beside `uringlog.rest.hosts`.
+fn quote_prefix_keys(text: &str) -> String {
+    let mut quoted = String::new();
+    let mut is_in_table = false;
+    for line in text.split_inclusive('\n') {
+        is_in_table |= line.trim_start().starts_with('[');
+        if !is_in_table
+            && let Some((name, value)) = line.split_once('=')
+            && let Some(key) = prefix_key(name.trim())
+        {
+            quoted.push_str(&format!("'{key}' ={value}"));
+        } else {
+            quoted.push_str(line);
         }
-    });
-    lines.collect()
+    }
+    quoted
+}
+
+/// The full name of a setting whose name is also the prefix of other settings.
+fn prefix_key(name: &str) -> Option<&'static str> {
+    match name {
+        "uringlog.rest" => Some("uringlog.rest"),
+        "uringlog.remote" | "remote" => Some("uringlog.remote"),
+        _ => None,
+    }
 }
 
 /// Reads an argument of `--set`.
 ///
 /// # Errors
-/// Without a `=`, or without a name before it.
+/// If the argument has no `=`, or no name before the `=`.
 pub fn parse_set(argument: &str) -> Result<Given, SyntaxError> {
     let pair = argument.split_once('=').map(|(name, value)| (name.trim(), value.trim()));
     match pair {
@@ -138,15 +151,16 @@ pub fn parse_set(argument: &str) -> Result<Given, SyntaxError> {
     }
 }
 
-struct Walk<'a> {
+/// Flattens nested TOML tables into settings with dotted names.
+struct Flattener<'a> {
     path: Arc<Path>,
     text: &'a str,
     given: Vec<Given>,
     errors: Vec<SyntaxError>,
 }
 
-impl Walk<'_> {
-    fn table(&mut self, prefix: &str, table: &DeTable<'_>) {
+impl Flattener<'_> {
+    fn add_table(&mut self, prefix: &str, table: &DeTable<'_>) {
         for (key, value) in table {
             let key = key.get_ref();
             let name = if prefix.is_empty() { key.to_string() } else { format!("{prefix}.{key}") };
@@ -159,56 +173,61 @@ impl Walk<'_> {
                     let origin = self.origin(at);
                     self.given.push(Given::new(&name, declared::DEFAULT.to_owned(), origin));
                 }
-                DeValue::Table(inner) => self.table(&name, inner),
-                other => match scalar(other) {
+                DeValue::Table(inner) => self.add_table(&name, inner),
+                other => match value_as_text(other) {
                     Ok(value) => {
                         let origin = self.origin(at);
                         self.given.push(Given::new(&name, value, origin));
                     }
-                    Err(text) => self.error(at, format!("{name}: {text}")),
+                    Err(error) => self.add_error(at, format!("{name}: {error}")),
                 },
             }
         }
     }
 
+    /// The line that contains the byte at position `at` of the text.
     fn origin(&self, at: usize) -> Origin {
         let before = self.text.get(..at).unwrap_or(self.text);
         let line = before.bytes().filter(|byte| *byte == b'\n').count() + 1;
         Origin::File { path: self.path.clone(), line }
     }
 
-    fn error(&mut self, at: usize, text: String) {
+    fn add_error(&mut self, at: usize, text: String) {
         let origin = self.origin(at);
         self.errors.push(SyntaxError { origin, text });
     }
 }
 
-/// The reason why a TOML value can't be the value of a setting.
+/// A TOML value that no setting can have.
 #[derive(Debug, thiserror::Error)]
-enum ScalarError {
+enum TomlValueError {
     #[error("the number is too large")]
-    TooLarge,
+    NumberTooLarge,
     #[error("no setting is a date")]
     Date,
     #[error("a table can't stand in a list")]
     TableInList,
 }
 
-/// Converts a TOML value to the text that a properties file would have.
-fn scalar(value: &DeValue<'_>) -> Result<String, ScalarError> {
+/// Writes a TOML value as Kafka's properties would have it. Commas join the items of an array.
+fn value_as_text(value: &DeValue<'_>) -> Result<String, TomlValueError> {
     match value {
         DeValue::String(text) => Ok(text.to_string()),
         DeValue::Boolean(value) => Ok(value.to_string()),
         DeValue::Float(number) => Ok(number.as_str().to_owned()),
-        DeValue::Integer(number) => i128::from_str_radix(number.as_str(), number.radix())
-            .map(|number| number.to_string())
-            .map_err(|_| ScalarError::TooLarge),
+        DeValue::Integer(number) => match i128::from_str_radix(number.as_str(), number.radix()) {
+            Ok(integer) => Ok(integer.to_string()),
+            Err(_) => Err(TomlValueError::NumberTooLarge),
+        },
         DeValue::Array(items) => {
-            let items = items.iter().map(|item| scalar(item.get_ref()));
-            items.collect::<Result<Vec<_>, _>>().map(|items| items.join(","))
+            let mut texts = Vec::new();
+            for item in items.iter() {
+                texts.push(value_as_text(item.get_ref())?);
+            }
+            Ok(texts.join(","))
         }
-        DeValue::Datetime(_) => Err(ScalarError::Date),
-        DeValue::Table(_) => Err(ScalarError::TableInList),
+        DeValue::Datetime(_) => Err(TomlValueError::Date),
+        DeValue::Table(_) => Err(TomlValueError::TableInList),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Every setting of the server and of topics: name, values, default, meaning.
+//! The definition of a setting, and lookups in the tables of server settings and topic configs.
 //!
 //! Names, ranges and defaults are Kafka's, except as docs/compatibility.md says. Our own settings
 //! begin with `uringlog.`.
@@ -13,40 +13,40 @@ use super::{listeners, refusals};
 /// One setting of the server.
 #[derive(Clone, Copy, Debug)]
 pub struct Setting {
-    /// The setting's name.
+    /// The dotted name.
     pub name: &'static str,
-    /// The values it takes.
+    /// The type and the range of the values.
     pub kind: Kind,
-    /// The default value; `None` for null.
+    /// The default; `None` for null.
     pub default: Option<&'static str>,
-    /// The setting's effect, in a sentence or two.
+    /// The description for users, in a sentence or two.
     pub text: &'static str,
 }
 
 /// One config of topics.
 #[derive(Clone, Copy, Debug)]
 pub struct TopicSetting {
-    /// The config's name.
+    /// The dotted name.
     pub name: &'static str,
-    /// The values it takes.
+    /// The type and the range of the values.
     pub kind: Kind,
-    /// Names of the server's settings that give its default, the strongest first.
+    /// The server's settings that give this config its default, the strongest first.
     pub synonyms: &'static [Synonym],
-    /// The default value if no setting of the server gives one; `None` for null.
+    /// The default where no setting of the server gives one; `None` for null.
     pub default: Option<&'static str>,
-    /// A description of the config's effect.
+    /// The description for users.
     pub text: &'static str,
-    /// Left out of lists unless it is set.
+    /// Whether the config is left out of lists unless it is set.
     pub is_hidden: bool,
 }
 
 /// A setting of the server that gives a topic config its default.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Synonym {
-    /// The name of the server's setting.
+    /// The dotted name.
     pub name: &'static str,
-    /// The factor that converts this setting's unit to the topic config's unit, such as 60,000 from
-    /// minutes to milliseconds.
+    /// The factor from this setting's unit to the topic config's, such as 60,000 from minutes to
+    /// milliseconds.
     pub factor: i64,
 }
 
@@ -60,7 +60,7 @@ pub(super) const INDEX_BYTES: Kind = Kind::Int(4, i32::MAX);
 pub(super) const LZ4_LEVEL: Kind = Kind::Int(1, 17);
 pub(super) const ZSTD_LEVEL: Kind = Kind::Int(-131_072, 22);
 pub(super) const LOCAL_RETENTION: Kind = Kind::Long(-2, i64::MAX);
-/// A standalone server has one replica.
+/// The range of a count of replicas on a standalone server, which has only one replica.
 pub(super) const ONE: Kind = Kind::Int(1, 1);
 
 /// The server's setting of that name.
@@ -71,8 +71,9 @@ pub fn server(name: &str) -> Option<&'static Setting> {
 /// Another way to write `log.flush.interval.messages`, in the words of `--durability`.
 pub(super) const DURABILITY: &str = "uringlog.durability";
 
-/// The setting that a name stands for: itself, its older name, or the name of its option.
-pub(super) fn own_name(name: &str) -> Option<&'static str> {
+/// The name of the setting that `name` stands for. `name` may also be an older name of the setting,
+/// or the name of its command-line option.
+pub(super) fn canonical_name(name: &str) -> Option<&'static str> {
     let setting = match name {
         "durability" | DURABILITY => return Some(DURABILITY),
         "broker.id" => server("node.id"),
@@ -88,11 +89,11 @@ pub(super) fn own_name(name: &str) -> Option<&'static str> {
 
 /// Whether Kafka or this server knows the name.
 pub(super) fn is_known(name: &str) -> bool {
-    own_name(name).is_some() || unsupported(name).is_some() || refusals::rule(name).is_some()
+    canonical_name(name).is_some() || unsupported(name).is_some() || refusals::rule(name).is_some()
 }
 
 /// Names that must not be misspelt unnoticed.
-pub(super) fn names_that_matter() -> impl Iterator<Item = &'static str> {
+pub(super) fn important_names() -> impl Iterator<Item = &'static str> {
     let others = [DURABILITY, JOIN, "broker.id", "delete.topic.enable"];
     SERVER.iter().map(|setting| setting.name).chain(listeners::NAMES.iter().copied()).chain(others)
 }
@@ -102,25 +103,25 @@ pub fn topic_setting(name: &str) -> Option<&'static TopicSetting> {
     TOPIC.iter().find(|setting| setting.name == name)
 }
 
-/// The reason why a name that Kafka knows isn't supported; `None` if Kafka doesn't know the name
-/// either.
+/// The reason why a name that Kafka knows isn't supported; `None` if Kafka doesn't know it either.
 pub fn unsupported(name: &str) -> Option<&'static str> {
-    let matches = |pattern: &str| match pattern.strip_suffix('.') {
-        Some(_) => name.starts_with(pattern) && name.len() > pattern.len(),
-        None => name == pattern,
+    let matches = |pattern: &str| {
+        let is_prefix = pattern.ends_with('.');
+        if is_prefix { name.starts_with(pattern) && name != pattern } else { name == pattern }
     };
-    UNSUPPORTED.iter().find(|(pattern, _)| matches(pattern)).map(|(_, instead)| *instead)
+    let (_, reason) = UNSUPPORTED.iter().find(|(pattern, _)| matches(pattern))?;
+    Some(reason)
 }
 
 /// The entry of `names` that is most similar to `name`, if any is similar enough.
 pub fn nearest(name: &str, names: impl Iterator<Item = &'static str>) -> Option<&'static str> {
-    /// Below this likeness a guess would rather mislead.
-    const LIKENESS_MIN: f64 = 0.6;
+    /// A guess with a lower similarity would mislead more than it helps.
+    const SIMILARITY_MIN: f64 = 0.6;
     let name = name.to_ascii_lowercase();
     names
         .map(|known| (strsim::normalized_damerau_levenshtein(&name, known), known))
-        .filter(|(likeness, _)| *likeness >= LIKENESS_MIN)
-        .max_by(|a, b| a.0.total_cmp(&b.0))
+        .filter(|(similarity, _)| *similarity >= SIMILARITY_MIN)
+        .max_by(|(left, _), (right, _)| left.total_cmp(right))
         .map(|(_, known)| known)
 }
 

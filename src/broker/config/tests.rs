@@ -136,17 +136,23 @@ fn topic_refusals_have_kafkas_words() {
     };
     let least = "Invalid value 300 for configuration segment.bytes: Value must be at least 1048576";
     check("segment.bytes", "300", least);
-    check("segment.byte", "1", {
-        "Unknown topic config name: segment.byte (did you mean segment.bytes?)"
-    });
-    check("log.segment.bytes", "1", {
+    check(
+        "segment.byte",
+        "1",
+        "Unknown topic config name: segment.byte (did you mean segment.bytes?)",
+    );
+    check(
+        "log.segment.bytes",
+        "1",
         "Unknown topic config name: log.segment.bytes (it is a broker's config, topics have \
-         segment.bytes)"
-    });
+         segment.bytes)",
+    );
     check("colour", "red", "Unknown topic config name: colour");
-    check("retention.ms", "x", {
-        "Invalid value x for configuration retention.ms: Not a number of type LONG"
-    });
+    check(
+        "retention.ms",
+        "x",
+        "Invalid value x for configuration retention.ms: Not a number of type LONG",
+    );
     let lag = overrides(&[("min.compaction.lag.ms", "5"), ("max.compaction.lag.ms", "4")]);
     let error = TopicConfigs::new(&server).validate(&lag).expect_err("refused");
     assert_eq!(error, TopicConfigError::Lag { least: 5, most: 4 });
@@ -154,32 +160,34 @@ fn topic_refusals_have_kafkas_words() {
 
 #[test]
 fn refusals_name_the_setting_the_range_and_the_nearest_name() {
-    assert_eq!(refused(&["log.segment.bytes=300"]), {
+    assert_eq!(
+        refused(&["log.segment.bytes=300"]),
         "--set: invalid value \"300\" for log.segment.bytes: Value must be at least 1048576 \
          (allowed: 1048576 to 2147483647)"
-    });
-    assert_eq!(refused(&["log.segment.byte=1"]), {
+    );
+    assert_eq!(
+        refused(&["log.segment.byte=1"]),
         "--set: unknown setting log.segment.byte; did you mean log.segment.bytes?"
-    });
-    assert_eq!(refused(&["segment.bytes=1"]), {
+    );
+    assert_eq!(
+        refused(&["segment.bytes=1"]),
         "--set: unknown setting segment.bytes; it is a topic's config, the server's setting is \
          log.segment.bytes"
-    });
+    );
     assert_eq!(refused(&["colour=red"]), "--set: unknown setting colour");
-    assert_eq!(refused(&["ssl.key.password=x"]), {
+    assert_eq!(
+        refused(&["ssl.key.password=x"]),
         "--set: ssl.key.password is refused: all users of the host see arguments; put it into \
          the file or the environment"
-    });
-    assert_eq!(refused(&["listeners=x"]), { "--set: listeners: \"x\" is not NAME://HOST:PORT" });
+    );
+    assert_eq!(refused(&["listeners=x"]), "--set: listeners: \"x\" is not NAME://HOST:PORT");
     assert!(refused(&["default.replication.factor=3"]).contains("no more than 1"));
     assert!(refused(&["log.dirs=/a,/b"]).contains("exactly one data directory"));
     assert!(refused(&["log.retention.hours=0"]).contains("at least 1 ms"));
     assert!(refused(&["uringlog.frames.bytes.max=5"]).contains("socket.request.max.bytes"));
     assert!(
-        refused(&["log.cleaner.min.compaction.lag.ms=5", {
-            "log.cleaner.max.compaction.lag.ms=4"
-        }])
-        .contains("exceeds")
+        refused(&["log.cleaner.min.compaction.lag.ms=5", "log.cleaner.max.compaction.lag.ms=4"])
+            .contains("exceeds")
     );
     assert!(refused(&["num.partitions=1", "num.partitions=2"]).contains("--set says 1"));
     assert!(refused(&["num.partitions"]).contains("NAME=VALUE"));
@@ -194,7 +202,7 @@ fn all_faults_of_a_file_are_reported_with_their_lines() {
     let path = file.path().to_owned();
     let sources = |set: &[&str]| Sources {
         file: Some(path.clone()),
-        set: set.iter().map(|one| (*one).to_owned()).collect(),
+        set: set.iter().map(|pair| (*pair).to_owned()).collect(),
         ..Sources::default()
     };
     let error = ServerConfig::load(&sources(&["also=bad"])).expect_err("four faults");
@@ -234,7 +242,7 @@ fn the_command_line_beats_the_file() {
     assert!(error.starts_with("/no/such/file: can't read the configuration file: "), "{error}");
 }
 
-fn found<'a>(list: &'a [Described], name: &str) -> &'a Described {
+fn entry_named<'a>(list: &'a [Described], name: &str) -> &'a Described {
     list.iter().find(|config| config.name == name).expect("described")
 }
 
@@ -242,29 +250,31 @@ fn found<'a>(list: &'a [Described], name: &str) -> &'a Described {
 fn descriptions_tell_where_values_come_from() {
     let server = set(&["log.retention.minutes=2", "num.partitions=6"]).expect("valid");
     let list = describe_topic(&server, &overrides(&[("segment.bytes", "1048576")]));
-    let retention = found(&list, "retention.ms");
+    let retention = entry_named(&list, "retention.ms");
     assert_eq!(retention.value.as_deref(), Some("120000"));
     assert_eq!((retention.source.code(), retention.type_code.0), (4, 5));
     let names: Vec<_> = retention
         .synonyms
         .iter()
-        .map(|one| (one.name, one.value.as_deref().unwrap_or("null"), one.source.code()))
+        .map(|synonym| {
+            (synonym.name, synonym.value.as_deref().unwrap_or("null"), synonym.source.code())
+        })
         .collect();
     assert_eq!(names, [("log.retention.minutes", "2", 4), ("log.retention.hours", "168", 5)]);
-    let segment = found(&list, "segment.bytes");
+    let segment = entry_named(&list, "segment.bytes");
     assert_eq!((segment.value.as_deref(), segment.source.code()), (Some("1048576"), 1));
     assert_eq!(segment.synonyms.len(), 2);
     assert!(!segment.is_default());
-    let cleanup = found(&list, "cleanup.policy");
+    let cleanup = entry_named(&list, "cleanup.policy");
     assert!(cleanup.is_default());
     assert_eq!((cleanup.value.as_deref(), cleanup.type_code.0), (Some("delete"), 7));
     assert!(list.iter().all(|config| config.name != "internal.segment.bytes"));
 
     let list = describe_server(&server);
-    let partitions = found(&list, "num.partitions");
+    let partitions = entry_named(&list, "num.partitions");
     assert_eq!((partitions.value.as_deref(), partitions.source.code()), (Some("6"), 4));
     assert!(partitions.is_read_only);
-    assert_eq!(found(&list, "log.retention.ms").value, None);
+    assert_eq!(entry_named(&list, "log.retention.ms").value, None);
 }
 
 #[test]

@@ -10,8 +10,8 @@ use crate::units::ByteCount;
 const ENABLE: &str = "remote.storage.enable";
 const COPY_DISABLE: &str = "remote.log.copy.disable";
 const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
-/// The configs that the rules for a tiered topic concern.
-const RULED: [&str; 6] = [
+/// The configs that the rules for a tiered topic concern. The rules are checked when one changes.
+const CHECKED_CONFIGS: [&str; 6] = [
     COPY_DISABLE,
     "cleanup.policy",
     "retention.ms",
@@ -24,7 +24,7 @@ const AS_TOTAL: i64 = -2;
 
 type Overrides = BTreeMap<String, String>;
 
-/// The way in which a topic uses the server's bucket.
+/// A topic's use of the server's bucket.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Tiering {
     /// The topic is not tiered. If it once was, its records in the bucket stay readable.
@@ -86,7 +86,7 @@ pub enum TieringError {
 }
 
 impl TopicConfigs<'_> {
-    /// Decides how a topic with these configs uses the bucket.
+    /// The use that a topic with these configs makes of the bucket.
     pub fn tiering(&self, overrides: &Overrides) -> Tiering {
         if !overrides.keys().any(|name| name.starts_with("remote.")) {
             return Tiering::Off;
@@ -125,19 +125,31 @@ impl TopicConfigs<'_> {
         after: &Overrides,
     ) -> Result<(), TieringError> {
         let resolved = self.resolved(after);
-        match (self.is_tiered(before), self.is_tiered(after)) {
-            (false, true) if self.server.remote().is_none() => Err(TieringError::NoBucket),
-            (false, true) if is_internal => Err(TieringError::Internal),
+        let has_bucket = self.server.remote().is_some();
+        let was_tiered = self.is_tiered(before);
+
+        if !self.is_tiered(after) {
             // A server without a bucket deletes nothing there, and its catalogs stay.
-            (true, false) if self.server.remote().is_none() => Ok(()),
-            (true, false) if !resolved.flag(DELETE_ON_DISABLE) => Err(TieringError::SwitchedOff),
-            (_, false) => Ok(()),
-            (true, true) if RULED.iter().all(|name| before.get(*name) == after.get(*name)) => {
-                Ok(())
+            if was_tiered && has_bucket && !resolved.flag(DELETE_ON_DISABLE) {
+                return Err(TieringError::SwitchedOff);
             }
-            (_, true) if resolved.cleanup_policy().compact => Err(TieringError::Compacted),
-            (_, true) => check_retention(&resolved),
+            return Ok(());
         }
+
+        if was_tiered {
+            if CHECKED_CONFIGS.iter().all(|name| before.get(*name) == after.get(*name)) {
+                return Ok(());
+            }
+        } else if !has_bucket {
+            return Err(TieringError::NoBucket);
+        } else if is_internal {
+            return Err(TieringError::Internal);
+        }
+
+        if resolved.cleanup_policy().compact {
+            return Err(TieringError::Compacted);
+        }
+        check_retention(&resolved)
     }
 }
 
@@ -145,7 +157,8 @@ fn check_retention(resolved: &Resolved<'_>) -> Result<(), TieringError> {
     for name in ["retention.bytes", "retention.ms"] {
         let local = resolved.number(&format!("local.{name}"));
         let total = resolved.number(name);
-        if 0 <= total && (local == -1 || total < local) {
+        // A value of -1 means no limit.
+        if total >= 0 && (local == -1 || local > total) {
             return Err(TieringError::LocalExceedsTotal { name, local, total });
         }
         if resolved.flag(COPY_DISABLE) && local != AS_TOTAL && local != total {

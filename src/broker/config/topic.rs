@@ -1,4 +1,5 @@
-//! Topic configs: checking what a client sends, and what a partition's log is told.
+//! Checks the topic configs that a client sends, and turns them into the config of a partition's
+//! log. A topic's *overrides* are the configs that are set on the topic itself.
 
 use std::collections::BTreeMap;
 
@@ -14,22 +15,21 @@ use crate::units::{ByteCount, PartitionId};
 /// Two entries of the time index. Kafka accepts less, and then fails or rolls at every batch.
 const INDEX_BYTES_MIN: ByteCount = ByteCount(24);
 
-/// The reason why a topic's configs are refused. It becomes the message of an INVALID_CONFIG
-/// response.
+/// The reason why a topic's configs are refused. An INVALID_CONFIG response carries it.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum TopicConfigError {
-    /// No such config.
+    /// No config has this name.
     #[error("Unknown topic config name: {name}{}", .hint.as_deref().unwrap_or(""))]
     Unknown {
-        /// The name.
+        /// The config's name.
         name: String,
-        /// A hint at the name that was probably meant, worded as the end of the message.
+        /// A suggestion of another name, worded as the end of the message.
         hint: Option<String>,
     },
-    /// A value out of range or of another type.
+    /// The value is out of range or of another type.
     #[error("Invalid value {value} for configuration {name}: {why}")]
     Value {
-        /// The name.
+        /// The config's name.
         name: &'static str,
         /// The value.
         value: String,
@@ -49,14 +49,14 @@ pub enum TopicConfigError {
     },
 }
 
-/// Interprets topics' configs, given the server's settings.
+/// Checks and interprets the configs of topics, with the server's settings as their defaults.
 #[derive(Clone, Copy, Debug)]
 pub struct TopicConfigs<'a> {
     pub(super) server: &'a ServerConfig,
 }
 
 impl<'a> TopicConfigs<'a> {
-    /// On top of these settings.
+    /// Takes the defaults from these settings.
     pub fn new(server: &'a ServerConfig) -> TopicConfigs<'a> {
         TopicConfigs { server }
     }
@@ -82,10 +82,10 @@ impl<'a> TopicConfigs<'a> {
         let is_changed = |name: &str| before.get(name) != overrides.get(name);
         for (name, value) in overrides.iter().filter(|(name, _)| is_changed(name)) {
             let setting = table::topic_setting(name).ok_or_else(|| unknown(name))?;
-            setting.kind.check(value).map_err(|why| TopicConfigError::Value {
+            setting.kind.check(value).map_err(|error| TopicConfigError::Value {
                 name: setting.name,
                 value: value.clone(),
-                why: why.to_string(),
+                why: error.to_string(),
             })?;
         }
         if !is_changed("min.compaction.lag.ms") && !is_changed("max.compaction.lag.ms") {
@@ -97,8 +97,8 @@ impl<'a> TopicConfigs<'a> {
         if least > most { Err(TopicConfigError::Lag { least, most }) } else { Ok(()) }
     }
 
-    /// Builds the configuration of a partition's log. A value that a controller or an earlier
-    /// version accepted and this version doesn't is left at its default.
+    /// The config for the logs of a topic's partitions. A value that this release refuses is
+    /// replaced by the default, even though a controller or another release has accepted it.
     pub fn resolve(&self, overrides: &BTreeMap<String, String>) -> LogConfig {
         let resolved = self.resolved(overrides);
         let segment_bytes = match resolved.optional("internal.segment.bytes") {
@@ -107,16 +107,16 @@ impl<'a> TopicConfigs<'a> {
         };
         let mut config = LogConfig {
             segment_bytes,
-            segment_ms: resolved.millis("segment.ms"),
-            segment_jitter_ms: resolved.millis("segment.jitter.ms"),
+            segment_ms: resolved.limit("segment.ms"),
+            segment_jitter_ms: resolved.limit("segment.jitter.ms"),
             segment_index_bytes: resolved.bytes("segment.index.bytes").max(INDEX_BYTES_MIN),
             index_interval_bytes: resolved.bytes("index.interval.bytes"),
             retention_ms: u64::try_from(resolved.number("retention.ms")).ok(),
             retention_bytes: u64::try_from(resolved.number("retention.bytes")).ok().map(ByteCount),
-            file_delete_delay_ms: resolved.millis("file.delete.delay.ms"),
+            file_delete_delay_ms: resolved.limit("file.delete.delay.ms"),
             batch_bytes_max: resolved.bytes("max.message.bytes"),
-            flush_messages: resolved.millis("flush.messages"),
-            flush_ms: resolved.millis("flush.ms"),
+            flush_messages: resolved.limit("flush.messages"),
+            flush_ms: resolved.limit("flush.ms"),
             cleanup_policy: resolved.cleanup_policy(),
             compression: resolved.compression(),
             gzip_level: parse(&resolved.text("compression.gzip.level")),
@@ -126,14 +126,14 @@ impl<'a> TopicConfigs<'a> {
                 "LogAppendTime" => TimestampType::LogAppendTime,
                 _ => TimestampType::CreateTime,
             },
-            timestamp_before_max_ms: resolved.millis("message.timestamp.before.max.ms"),
-            timestamp_after_max_ms: resolved.millis("message.timestamp.after.max.ms"),
+            timestamp_before_max_ms: resolved.limit("message.timestamp.before.max.ms"),
+            timestamp_after_max_ms: resolved.limit("message.timestamp.after.max.ms"),
             preallocate: resolved.flag("preallocate"),
-            compaction_lag_min_ms: resolved.millis("min.compaction.lag.ms"),
-            compaction_lag_max_ms: resolved.millis("max.compaction.lag.ms"),
-            delete_retention_ms: resolved.millis("delete.retention.ms"),
+            compaction_lag_min_ms: resolved.limit("min.compaction.lag.ms"),
+            compaction_lag_max_ms: resolved.limit("max.compaction.lag.ms"),
+            delete_retention_ms: resolved.limit("delete.retention.ms"),
             cleanable_ratio_millionths: millionths(&resolved.text("min.cleanable.dirty.ratio")),
-            producer_expiration_ms: self.millis("producer.id.expiration.ms"),
+            producer_expiration_ms: self.server_number("producer.id.expiration.ms"),
             decompressed_bytes_max: self
                 .decompressed_bytes_max(resolved.bytes("max.message.bytes")),
         };
@@ -147,9 +147,9 @@ impl<'a> TopicConfigs<'a> {
 
     /// The memory budget never lowers this limit below the topic's largest batch.
     fn decompressed_bytes_max(&self, batch_bytes_max: ByteCount) -> ByteCount {
-        let limit = ByteCount(self.millis(DECOMPRESSED));
-        let is_from_budget = self.server.derived.contains_key(DECOMPRESSED);
-        if is_from_budget { limit.max(batch_bytes_max) } else { limit }
+        let limit = ByteCount(self.server_number(DECOMPRESSED));
+        let is_lowered_by_budget = self.server.derived.contains_key(DECOMPRESSED);
+        if is_lowered_by_budget { limit.max(batch_bytes_max) } else { limit }
     }
 
     /// Whether `follower.replication.throttled.replicas` names this broker's replica: as
@@ -159,7 +159,7 @@ impl<'a> TopicConfigs<'a> {
         overrides: &BTreeMap<String, String>,
         partition: PartitionId,
     ) -> bool {
-        self.lists(overrides.get("follower.replication.throttled.replicas"), partition)
+        self.lists_own_replica(overrides.get("follower.replication.throttled.replicas"), partition)
     }
 
     /// Whether `leader.replication.throttled.replicas` names this broker's replica.
@@ -168,7 +168,7 @@ impl<'a> TopicConfigs<'a> {
         overrides: &BTreeMap<String, String>,
         partition: PartitionId,
     ) -> bool {
-        self.lists(overrides.get("leader.replication.throttled.replicas"), partition)
+        self.lists_own_replica(overrides.get("leader.replication.throttled.replicas"), partition)
     }
 
     /// `min.insync.replicas`, before it is capped at the number of replicas.
@@ -176,18 +176,19 @@ impl<'a> TopicConfigs<'a> {
         parse(&self.resolved(overrides).text("min.insync.replicas"))
     }
 
-    fn lists(&self, list: Option<&String>, partition: PartitionId) -> bool {
-        let is_own = |(number, broker): (&str, &str)| {
-            number.trim().parse() == Ok(partition.0)
-                && broker.trim().parse() == Ok(self.server.node_id.0)
-        };
-        list.is_some_and(|list| {
-            value::items(list)
-                .any(|replica| replica == "*" || replica.split_once(':').is_some_and(is_own))
+    /// Whether a list of throttled replicas includes this broker's replica of the partition.
+    fn lists_own_replica(&self, list: Option<&String>, partition: PartitionId) -> bool {
+        let Some(list) = list else { return false };
+        value::items(list).any(|item| match item.split_once(':') {
+            Some((partition_text, broker_text)) => {
+                partition_text.trim().parse() == Ok(partition.0)
+                    && broker_text.trim().parse() == Ok(self.server.node_id.0)
+            }
+            None => item == "*",
         })
     }
 
-    fn millis(&self, name: &str) -> u64 {
+    fn server_number(&self, name: &str) -> u64 {
         parse(self.server.value(name).expect("the setting has a default"))
     }
 }
@@ -195,22 +196,23 @@ impl<'a> TopicConfigs<'a> {
 /// The value that the server's settings give a topic config.
 pub(super) fn server_value(server: &ServerConfig, name: &str) -> Option<String> {
     let setting = table::topic_setting(name)?;
-    // What is given beats every default: only one of the names has one, usually the last.
-    let given = setting
-        .synonyms
-        .iter()
-        .find_map(|synonym| server.given.get(synonym.name).map(|value| (synonym, &*value.text)));
-    let with_default =
-        || setting.synonyms.iter().find_map(|one| Some((one, table::server(one.name)?.default?)));
-    match given.or_else(with_default) {
-        Some((synonym, text)) => Some(converted(setting, synonym, text)),
-        None => setting.default.map(str::to_owned),
+    // Any given synonym overrides the default. Only one synonym has a default, usually the last.
+    for synonym in setting.synonyms {
+        if let Some(value) = server.given.get(synonym.name) {
+            return Some(in_topic_unit(setting, synonym, &value.text));
+        }
     }
+    for synonym in setting.synonyms {
+        if let Some(default) = table::server(synonym.name).and_then(|setting| setting.default) {
+            return Some(in_topic_unit(setting, synonym, default));
+        }
+    }
+    setting.default.map(str::to_owned)
 }
 
-/// A value of the server's setting in the topic config's unit. Kafka takes every negative retention
-/// for unlimited.
-fn converted(setting: &TopicSetting, synonym: &Synonym, text: &str) -> String {
+/// Converts a value of the server's setting to the topic config's unit. As in Kafka, every negative
+/// retention means no limit.
+fn in_topic_unit(setting: &TopicSetting, synonym: &Synonym, text: &str) -> String {
     if synonym.factor == 1 && setting.name != "retention.ms" {
         return text.to_owned();
     }
@@ -218,6 +220,7 @@ fn converted(setting: &TopicSetting, synonym: &Synonym, text: &str) -> String {
     if number < 0 { "-1".to_owned() } else { number.saturating_mul(synonym.factor).to_string() }
 }
 
+/// Typed access to one topic's configs, with the server's settings as their defaults.
 pub(super) struct Resolved<'a> {
     server: &'a ServerConfig,
     overrides: &'a BTreeMap<String, String>,
@@ -226,8 +229,8 @@ pub(super) struct Resolved<'a> {
 impl Resolved<'_> {
     pub fn optional(&self, name: &str) -> Option<String> {
         let setting = table::topic_setting(name).expect("the names here are in the table");
-        let own = self.overrides.get(name).and_then(|text| setting.kind.stored(text));
-        own.or_else(|| server_value(self.server, name))
+        let topic_value = self.overrides.get(name).and_then(|text| setting.kind.stored(text));
+        topic_value.or_else(|| server_value(self.server, name))
     }
 
     fn text(&self, name: &str) -> String {
@@ -246,8 +249,8 @@ impl Resolved<'_> {
         ByteCount(parse(&self.text(name)))
     }
 
-    /// A number of which the largest that Kafka can write means "never".
-    fn millis(&self, name: &str) -> u64 {
+    /// A limit on a time or a count. The largest number that Kafka can write means "never".
+    fn limit(&self, name: &str) -> u64 {
         let number = self.number(name);
         if number == i64::MAX { u64::MAX } else { u64::try_from(number).unwrap_or(0) }
     }
@@ -270,11 +273,12 @@ impl Resolved<'_> {
     }
 }
 
-/// A share between 0 and 1, written with a point, an exponent or both.
-pub(super) fn millionths(share: &str) -> u64 {
-    let share: f64 = parse(share);
-    // "-0" is within the range, and keeps its sign.
-    let text = format!("{:.0}", share.clamp(0.0, 1.0).abs() * 1e6);
+/// Parses a ratio between 0 and 1 to millionths. It may be written with a point, an exponent or
+/// both.
+pub(super) fn millionths(ratio: &str) -> u64 {
+    let ratio: f64 = parse(ratio);
+    // "-0" is within the range, and would be formatted with its sign.
+    let text = format!("{:.0}", ratio.clamp(0.0, 1.0).abs() * 1e6);
     parse(&text)
 }
 
@@ -283,6 +287,7 @@ fn parse<T: std::str::FromStr>(text: &str) -> T {
     number.expect("the value was checked against its type and range")
 }
 
+/// The error for an unknown name, with a hint at the config that was perhaps meant.
 pub(super) fn unknown(name: &str) -> TopicConfigError {
     let is_synonym =
         |setting: &&TopicSetting| setting.synonyms.iter().any(|synonym| synonym.name == name);

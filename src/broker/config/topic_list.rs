@@ -1,7 +1,7 @@
 //! The syntax of `KAFKA_CREATE_TOPICS`: `NAME[:PARTITIONS[:REPLICAS[:CLEANUP_POLICY]]]`, repeated.
 //!
-//! wurstmeister's script passes the policy unquoted to `kafka-topics.sh`, so compose files append
-//! `--config NAME=VALUE` to it.
+//! The variable comes from wurstmeister's container image. Its script passes the policy unquoted to
+//! `kafka-topics.sh`, so Compose files append `--config NAME=VALUE` to the policy.
 
 use super::ConfigFault;
 use super::declared::{CONFIG, DEFAULT, Field, PARTITIONS, REPLICAS};
@@ -22,7 +22,8 @@ pub(super) fn parse(
     // Docker's env files and the list form of Compose keep the quotes and the backslashes.
     let separators = separators.replace(r"\n", "\n").replace(r"\t", "\t");
     let list = list.trim().trim_matches(['"', '\'']).replace(r"\n", "\n").replace("\\\n", "\n");
-    let parts: Vec<_> = list.split(':').map(|part| part.trim_matches(' ')).collect();
+    // Blanks around a colon don't end an entry.
+    let parts: Vec<&str> = list.split(':').map(|part| part.trim_matches(' ')).collect();
     let list = parts.join(":");
     let entries = list.split(|letter: char| letter.is_whitespace() || separators.contains(letter));
     let mut entries = entries.filter(|entry| !entry.is_empty());
@@ -40,13 +41,17 @@ pub(super) fn parse(
                 fields.push(field);
             }
             _ if entry.starts_with("--") => return Err(malformed(entry)),
-            _ => fields.extend(fields_of(entry, origin).ok_or_else(|| malformed(entry))?),
+            _ => {
+                let entry_fields = parse_entry(entry, origin).ok_or_else(|| malformed(entry))?;
+                fields.extend(entry_fields);
+            }
         }
     }
     Ok(fields)
 }
 
-fn fields_of(entry: &str, origin: &Origin) -> Option<Vec<Field>> {
+/// Parses the entry of one topic; `None` if the entry has too many parts.
+fn parse_entry(entry: &str, origin: &Origin) -> Option<Vec<Field>> {
     let mut parts = entry.split(':');
     let topic = parts.next()?;
     let mut fields = Vec::new();
@@ -54,7 +59,10 @@ fn fields_of(entry: &str, origin: &Origin) -> Option<Vec<Field>> {
         let count = parts.next().filter(|part| !part.is_empty());
         fields.push(Field::new(topic, key, count.unwrap_or(DEFAULT), origin));
     }
-    let policy = parts.next().filter(|part| !part.is_empty());
-    fields.extend(policy.map(|policy| Field::new(topic, POLICY, policy, origin)));
+    if let Some(policy) = parts.next()
+        && !policy.is_empty()
+    {
+        fields.push(Field::new(topic, POLICY, policy, origin));
+    }
     parts.next().is_none().then_some(fields)
 }

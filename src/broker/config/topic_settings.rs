@@ -9,10 +9,12 @@ use super::value::Kind;
 const HOUR_MS: i64 = 3_600_000;
 const MINUTE_MS: i64 = 60_000;
 
-const fn syn(name: &'static str) -> Synonym {
+/// A server setting that has the same unit as its topic config.
+const fn synonym(name: &'static str) -> Synonym {
     Synonym { name, factor: 1 }
 }
 
+/// A config whose default comes from the server's settings.
 const fn topic(
     name: &'static str,
     kind: Kind,
@@ -22,6 +24,7 @@ const fn topic(
     TopicSetting { name, kind, synonyms, default: None, text, is_hidden: false }
 }
 
+/// A config that has no server setting, and so has a default of its own.
 const fn topic_only(
     name: &'static str,
     kind: Kind,
@@ -36,131 +39,131 @@ pub const TOPIC: &[TopicSetting] = &[
     topic(
         "cleanup.policy",
         CLEANUP,
-        &[syn("log.cleanup.policy")],
+        &[synonym("log.cleanup.policy")],
         "`delete` removes old segments. `compact` keeps the newest record for each key, and \
          rejects records without a key.",
     ),
     topic(
         "compression.type",
         COMPRESSION,
-        &[syn("compression.type")],
+        &[synonym("compression.type")],
         "Compression codec for stored batches. `producer` keeps the producer's codec.",
     ),
     topic(
         "compression.gzip.level",
         Kind::GzipLevel,
-        &[syn("compression.gzip.level")],
+        &[synonym("compression.gzip.level")],
         "Compression level for gzip.",
     ),
     topic(
         "compression.lz4.level",
         LZ4_LEVEL,
-        &[syn("compression.lz4.level")],
+        &[synonym("compression.lz4.level")],
         "Ignored, because the LZ4 encoder has only one level.",
     ),
     topic(
         "compression.zstd.level",
         ZSTD_LEVEL,
-        &[syn("compression.zstd.level")],
+        &[synonym("compression.zstd.level")],
         "Compression level for zstd.",
     ),
     topic(
         "delete.retention.ms",
         Kind::LONG_NOT_NEGATIVE,
-        &[syn("log.cleaner.delete.retention.ms")],
+        &[synonym("log.cleaner.delete.retention.ms")],
         "How long compaction retains tombstones and obsolete transaction markers.",
     ),
     topic(
         "file.delete.delay.ms",
         Kind::LONG_NOT_NEGATIVE,
-        &[syn("log.segment.delete.delay.ms")],
+        &[synonym("log.segment.delete.delay.ms")],
         "Delay before a deleted segment's files are removed from the disk.",
     ),
     topic(
         "flush.messages",
         Kind::LONG_POSITIVE,
-        &[syn("log.flush.interval.messages")],
+        &[synonym("log.flush.interval.messages")],
         "Number of records between syncs. `1` selects device mode, which syncs records before \
          acknowledging them. Larger values select page-cache mode.",
     ),
     topic(
         "flush.ms",
         Kind::LONG_NOT_NEGATIVE,
-        &[syn("log.flush.interval.ms"), syn("log.flush.scheduler.interval.ms")],
+        &[synonym("log.flush.interval.ms"), synonym("log.flush.scheduler.interval.ms")],
         "Time after which records are synced in page-cache mode.",
     ),
     topic(
         "index.interval.bytes",
         Kind::INT_NOT_NEGATIVE,
-        &[syn("log.index.interval.bytes")],
+        &[synonym("log.index.interval.bytes")],
         "Bytes of records between two index entries.",
     ),
     topic(
         "max.message.bytes",
         Kind::INT_NOT_NEGATIVE,
-        &[syn("message.max.bytes")],
+        &[synonym("message.max.bytes")],
         "Maximum size of a record batch, after compression.",
     ),
     topic(
         "max.compaction.lag.ms",
         Kind::LONG_POSITIVE,
-        &[syn("log.cleaner.max.compaction.lag.ms")],
+        &[synonym("log.cleaner.max.compaction.lag.ms")],
         "Forces compaction when an uncompacted record reaches this age.",
     ),
     topic(
         "min.compaction.lag.ms",
         Kind::LONG_NOT_NEGATIVE,
-        &[syn("log.cleaner.min.compaction.lag.ms")],
+        &[synonym("log.cleaner.min.compaction.lag.ms")],
         "Minimum age of a record before it can be compacted.",
     ),
     topic(
         "min.cleanable.dirty.ratio",
         Kind::Double(0.0, 1.0),
-        &[syn("log.cleaner.min.cleanable.ratio")],
+        &[synonym("log.cleaner.min.cleanable.ratio")],
         "Compaction starts when more than this fraction of the log is uncompacted.",
     ),
     topic(
         "message.timestamp.type",
         TIMESTAMP_TYPE,
-        &[syn("log.message.timestamp.type")],
+        &[synonym("log.message.timestamp.type")],
         "Selects whether the producer or the broker sets record timestamps.",
     ),
     topic(
         "message.timestamp.before.max.ms",
         Kind::LONG_NOT_NEGATIVE,
-        &[syn("log.message.timestamp.before.max.ms")],
+        &[synonym("log.message.timestamp.before.max.ms")],
         "How far in the past a record's timestamp may be.",
     ),
     topic(
         "message.timestamp.after.max.ms",
         Kind::LONG_NOT_NEGATIVE,
-        &[syn("log.message.timestamp.after.max.ms")],
+        &[synonym("log.message.timestamp.after.max.ms")],
         "How far in the future a record's timestamp may be.",
     ),
     topic(
         "min.insync.replicas",
         Kind::INT_POSITIVE,
-        &[syn("min.insync.replicas")],
+        &[synonym("min.insync.replicas")],
         "Minimum number of in-sync replicas, capped at the replication factor. Below this number, \
          `acks=all` writes fail and consumers receive no new records.",
     ),
     topic(
         "preallocate",
         Kind::Boolean,
-        &[syn("log.preallocate")],
+        &[synonym("log.preallocate")],
         "Creates each segment file at its full size.",
     ),
     topic(
         "retention.bytes",
         Kind::LONG,
-        &[syn("log.retention.bytes")],
+        &[synonym("log.retention.bytes")],
         "Partition size above which the oldest segments are deleted. `-1` means no limit.",
     ),
     topic(
         "retention.ms",
         Kind::Long(-1, i64::MAX),
         &[
-            syn("log.retention.ms"),
+            synonym("log.retention.ms"),
             Synonym { name: "log.retention.minutes", factor: MINUTE_MS },
             Synonym { name: "log.retention.hours", factor: HOUR_MS },
         ],
@@ -169,32 +172,35 @@ pub const TOPIC: &[TopicSetting] = &[
     topic(
         "segment.bytes",
         SEGMENT_BYTES,
-        &[syn("log.segment.bytes")],
+        &[synonym("log.segment.bytes")],
         "Segment size at which a new segment is started.",
     ),
     topic(
         "segment.ms",
         Kind::LONG_POSITIVE,
-        &[syn("log.roll.ms"), Synonym { name: "log.roll.hours", factor: HOUR_MS }],
+        &[synonym("log.roll.ms"), Synonym { name: "log.roll.hours", factor: HOUR_MS }],
         "Segment age at which a new segment is started, measured by record timestamps.",
     ),
     topic(
         "segment.jitter.ms",
         Kind::LONG_NOT_NEGATIVE,
-        &[syn("log.roll.jitter.ms"), Synonym { name: "log.roll.jitter.hours", factor: HOUR_MS }],
+        &[
+            synonym("log.roll.jitter.ms"),
+            Synonym { name: "log.roll.jitter.hours", factor: HOUR_MS },
+        ],
         "Maximum random time subtracted from `segment.ms`, so that partitions roll at different \
          times.",
     ),
     topic(
         "segment.index.bytes",
         INDEX_BYTES,
-        &[syn("log.index.size.max.bytes")],
+        &[synonym("log.index.size.max.bytes")],
         "Maximum size of a segment's index. A new segment is started when an index is full.",
     ),
     topic(
         "unclean.leader.election.enable",
         Kind::Boolean,
-        &[syn("unclean.leader.election.enable")],
+        &[synonym("unclean.leader.election.enable")],
         "Allows an out-of-sync replica to become the leader, which can lose committed records.",
     ),
     topic_only(
@@ -230,13 +236,13 @@ pub const TOPIC: &[TopicSetting] = &[
     topic(
         "local.retention.ms",
         LOCAL_RETENTION,
-        &[syn("log.local.retention.ms")],
+        &[synonym("log.local.retention.ms")],
         "Age at which an uploaded segment leaves the disk. -2 means the same as `retention.ms`.",
     ),
     topic(
         "local.retention.bytes",
         LOCAL_RETENTION,
-        &[syn("log.local.retention.bytes")],
+        &[synonym("log.local.retention.bytes")],
         "Size of a partition on the disk above which its oldest uploaded segments leave the disk. \
          -2 means the same as `retention.bytes`.",
     ),

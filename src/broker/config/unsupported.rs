@@ -1,5 +1,5 @@
-//! What Kafka knows and this server doesn't. At run time all of it is refused; in a configuration
-//! it is ignored, unless `sift.rs` has a use for it or `refusals.rs` an objection.
+//! The settings that Kafka has and this server lacks. At run time all of them are refused. At the
+//! start they are ignored, unless `sift.rs` has a use for one or `refusals.rs` objects to it.
 
 // Reasons that hold only for a standalone server; see `Mode::reason`.
 pub(super) const ONE_BROKER: &str = "there is one broker";
@@ -13,8 +13,8 @@ pub(super) const OF_GROUPS: &str = "it is a group's config; set it for each grou
 const ASSIGNED_AT_ONCE: &str = "share groups get their assignments at once";
 const BUILT_IN: &str = "tiered storage is built in, and needs no plugin or metadata topic";
 
-/// Names that Kafka knows and that mean nothing here: the whole name, or its beginning when it ends
-/// in a dot; and what to do instead.
+/// Names that Kafka knows and that mean nothing here, each with the reason or the remedy. A name
+/// that ends in a dot is a prefix, and stands for all names that begin with it.
 pub const UNSUPPORTED: &[(&str, &str)] = &[
     ("listeners", "use --listen"),
     ("port", "use --listen"),
@@ -49,7 +49,8 @@ pub const UNSUPPORTED: &[(&str, &str)] = &[
     ("ssl.protocol", "see ssl.enabled.protocols"),
     ("ssl.endpoint.identification.algorithm", "it is a client's setting"),
     ("ssl.allow.", "a new certificate may have any name"),
-    // No whole `ssl.`, `sasl.` or `security.`: a lock under a wrong name would vanish among them.
+    // `ssl.`, `sasl.` and `security.` are not listed as prefixes, because a misspelt security
+    // setting would then be ignored.
     ("ssl.provider", "it belongs to Java's TLS"),
     ("ssl.engine.factory.class", "it belongs to Java's TLS"),
     ("ssl.keymanager.algorithm", "it belongs to Java's TLS"),
@@ -115,7 +116,8 @@ pub const UNSUPPORTED: &[(&str, &str)] = &[
     ("telemetry.", "see --http"),
     ("remote.", BUILT_IN),
     ("rlmm.config.", BUILT_IN),
-    // No whole `rsm.config.`: an endpoint under a wrong name would send the records to AWS.
+    // `rsm.config.` is not listed as a prefix, because a misspelt endpoint would then be ignored,
+    // and the records would go to AWS.
     ("rsm.config.chunk.size", BUILT_IN),
     ("rsm.config.compression.", BUILT_IN),
     ("rsm.config.encryption.", BUILT_IN),

@@ -4,52 +4,16 @@ use std::fmt;
 
 use super::address::{AddressError, HostPort};
 
-/// The reason why a value does not fit a setting's type. The messages are those that Kafka's
-/// clients show after the setting's name.
-#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum ValueError {
-    /// The value is neither `true` nor `false`.
-    #[error("Expected value to be either true or false")]
-    NotABoolean,
-    /// The value is not a number of the type that Kafka calls by this name.
-    #[error("Not a number of type {0}")]
-    NotANumber(&'static str),
-    /// The number is below the lower bound.
-    #[error("Value must be at least {least}")]
-    TooSmall {
-        /// The lower bound, formatted, since its type varies.
-        least: String,
-    },
-    /// The number is above the upper bound.
-    #[error("Value must be no more than {most}")]
-    TooLarge {
-        /// The upper bound, formatted, since its type varies.
-        most: String,
-    },
-    /// The value is none of these words.
-    #[error("String must be one of: {}", .0.join(", "))]
-    UnknownWord(&'static [&'static str]),
-    /// The number is not a compression level of gzip.
-    #[error("Value must be between 1 and 9 or equal to -1")]
-    NotAGzipLevel,
-    /// The value does not say where a share group starts to read.
-    #[error("Write earliest, latest, or an ISO 8601 duration as in by_duration:PT1H")]
-    NotAnOffsetReset,
-    /// The value is not an address.
-    #[error(transparent)]
-    Address(#[from] AddressError),
-}
-
-/// The type of a setting, with the range of its values.
+/// The type and the range of a setting's values.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub enum Kind {
     /// `true` or `false`.
     Boolean,
-    /// 32 bits, within the bounds.
+    /// A 32-bit integer between a minimum and a maximum, both included.
     Int(i32, i32),
-    /// 64 bits, within the bounds.
+    /// A 64-bit integer between a minimum and a maximum, both included.
     Long(i64, i64),
-    /// A fraction within the bounds.
+    /// A floating-point number between a minimum and a maximum, both included.
     Double(f64, f64),
     /// One of the words.
     OneOf(&'static [&'static str]),
@@ -70,6 +34,28 @@ pub enum Kind {
 /// Kafka's number of a type in DescribeConfigs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TypeCode(pub i8);
+/// The reason why a value doesn't fit its setting. Kafka's clients show these words after the name.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum ValueError {
+    #[error("Expected value to be either true or false")]
+    NotBoolean,
+    #[error("Not a number of type INT")]
+    NotInt,
+    #[error("Not a number of type LONG")]
+    NotLong,
+    #[error("Not a number of type DOUBLE")]
+    NotDouble,
+    #[error("Value must be at least {min}")]
+    TooSmall { min: String },
+    #[error("Value must be no more than {max}")]
+    TooLarge { max: String },
+    #[error("String must be one of: {}", .allowed.join(", "))]
+    UnknownWord { allowed: &'static [&'static str] },
+    #[error("Value must be between 1 and 9 or equal to -1")]
+    NotGzipLevel,
+    #[error(transparent)]
+    Address(#[from] AddressError),
+}
 
 impl Kind {
     /// 0 and above.
@@ -85,60 +71,60 @@ impl Kind {
     /// Any number of 32 bits.
     pub const INT: Kind = Kind::Int(i32::MIN, i32::MAX);
 
-    /// Checks a value and returns its canonical form: without blanks around it, numbers without a
-    /// plus sign, booleans in lower case.
+    /// Checks a value and returns its canonical spelling: without blanks around it, numbers without
+    /// a plus sign, booleans in lower case. A password is returned unchanged.
     ///
     /// # Errors
-    /// If the value has another type, or lies outside the range.
+    /// If the value has another type or is out of range.
     pub fn check(self, untrimmed: &str) -> Result<String, ValueError> {
         // Java trims control characters too.
         let text = untrimmed.trim_matches(|letter: char| letter <= ' ' || letter.is_whitespace());
         match self {
             Kind::Boolean => match text.to_ascii_lowercase().as_str() {
                 word @ ("true" | "false") => Ok(word.to_owned()),
-                _ => Err(ValueError::NotABoolean),
+                _ => Err(ValueError::NotBoolean),
             },
-            Kind::Int(least, most) => {
-                let number: i32 = text.parse().map_err(|_| ValueError::NotANumber("INT"))?;
-                check_range(number, least, most)?;
+            Kind::Int(min, max) => {
+                let number: i32 = text.parse().map_err(|_| ValueError::NotInt)?;
+                check_range(number, min, max)?;
                 Ok(number.to_string())
             }
-            Kind::Long(least, most) => {
-                let number: i64 = text.parse().map_err(|_| ValueError::NotANumber("LONG"))?;
-                check_range(number, least, most)?;
+            Kind::Long(min, max) => {
+                let number: i64 = text.parse().map_err(|_| ValueError::NotLong)?;
+                check_range(number, min, max)?;
                 Ok(number.to_string())
             }
-            Kind::Double(least, most) => {
+            Kind::Double(min, max) => {
                 // Java reads its own literals, such as 0.5d.
                 let text = text.strip_suffix(['d', 'D', 'f', 'F']).unwrap_or(text);
-                let number: f64 = text.parse().map_err(|_| ValueError::NotANumber("DOUBLE"))?;
+                let number: f64 = text.parse().map_err(|_| ValueError::NotDouble)?;
                 if number.is_nan() {
-                    return Err(ValueError::NotANumber("DOUBLE"));
+                    return Err(ValueError::NotDouble);
                 }
-                check_range(number, least, most)?;
+                check_range(number, min, max)?;
                 Ok(text.to_owned())
             }
-            Kind::OneOf(words) if words.contains(&text) => Ok(text.to_owned()),
-            Kind::OneOf(words) => Err(ValueError::UnknownWord(words)),
-            Kind::AnyOf(words) => any_of(text, words),
+            Kind::OneOf(allowed) if allowed.contains(&text) => Ok(text.to_owned()),
+            Kind::OneOf(allowed) => Err(ValueError::UnknownWord { allowed }),
+            Kind::AnyOf(allowed) => check_words(text, allowed),
             Kind::List => Ok(items(text).collect::<Vec<_>>().join(",")),
             Kind::Address => Ok(HostPort::or_port(text)?.to_string()),
             Kind::Password => Ok(untrimmed.to_owned()),
             Kind::Text => Ok(text.to_owned()),
             Kind::GzipLevel => match text.parse::<i32>() {
                 Ok(level @ (-1 | 1..=9)) => Ok(level.to_string()),
-                Ok(_) => Err(ValueError::NotAGzipLevel),
-                Err(_) => Err(ValueError::NotANumber("INT")),
+                Ok(_) => Err(ValueError::NotGzipLevel),
+                Err(_) => Err(ValueError::NotInt),
             },
         }
     }
 
-    /// The canonical form of a value from the metadata log, or `None` if the value doesn't fit.
+    /// The canonical spelling of a value from the metadata log; `None` if the value doesn't fit.
     pub fn stored(self, text: &str) -> Option<String> {
         self.check(text).ok()
     }
 
-    /// Whether items can be added and taken out.
+    /// Whether the value is a list, whose items can be appended and subtracted.
     pub fn is_list(self) -> bool {
         matches!(self, Kind::AnyOf(_) | Kind::List)
     }
@@ -162,10 +148,10 @@ impl fmt::Display for Kind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
             Kind::Boolean => f.write_str("true or false"),
-            Kind::Int(least, most) => write!(f, "{least} to {most}"),
-            Kind::Long(least, most) => write!(f, "{least} to {most}"),
-            Kind::Double(least, most) if most == f64::MAX => write!(f, "{least} or more"),
-            Kind::Double(least, most) => write!(f, "{least} to {most}"),
+            Kind::Int(min, max) => write!(f, "{min} to {max}"),
+            Kind::Long(min, max) => write!(f, "{min} to {max}"),
+            Kind::Double(min, max) if max == f64::MAX => write!(f, "{min} or more"),
+            Kind::Double(min, max) => write!(f, "{min} to {max}"),
             Kind::OneOf(words) => write!(f, "one of {}", words.join(", ")),
             Kind::AnyOf(words) => write!(f, "any of {}, separated by commas", words.join(", ")),
             Kind::List => f.write_str("words, separated by commas"),
@@ -177,35 +163,31 @@ impl fmt::Display for Kind {
     }
 }
 
-/// The words of a list.
+/// The items of a comma-separated list, trimmed and without the empty ones.
 pub fn items(text: &str) -> impl Iterator<Item = &str> {
     text.split(',').map(str::trim).filter(|item| !item.is_empty())
 }
 
-/// Checks that each item of a list is one of `words`, and removes repeated items.
-fn any_of(text: &str, words: &'static [&'static str]) -> Result<String, ValueError> {
-    let mut distinct: Vec<&str> = Vec::new();
-    for item in items(text) {
-        if !words.contains(&item) {
-            return Err(ValueError::UnknownWord(words));
+/// Checks that a list has only `allowed` words, and returns the list without repetitions.
+fn check_words(list: &str, allowed: &'static [&'static str]) -> Result<String, ValueError> {
+    let mut words: Vec<&str> = Vec::new();
+    for word in items(list) {
+        if !allowed.contains(&word) {
+            return Err(ValueError::UnknownWord { allowed });
         }
-        if !distinct.contains(&item) {
-            distinct.push(item);
+        if !words.contains(&word) {
+            words.push(word);
         }
     }
-    Ok(distinct.join(","))
+    Ok(words.join(","))
 }
 
-fn check_range<T: PartialOrd + fmt::Display + Copy>(
-    number: T,
-    least: T,
-    most: T,
-) -> Result<(), ValueError> {
-    if number < least {
-        return Err(ValueError::TooSmall { least: least.to_string() });
+fn check_range<T: PartialOrd + fmt::Display>(number: T, min: T, max: T) -> Result<(), ValueError> {
+    if number < min {
+        return Err(ValueError::TooSmall { min: min.to_string() });
     }
-    if number > most {
-        return Err(ValueError::TooLarge { most: most.to_string() });
+    if number > max {
+        return Err(ValueError::TooLarge { max: max.to_string() });
     }
     Ok(())
 }

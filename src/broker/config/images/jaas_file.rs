@@ -1,10 +1,10 @@
-//! The JAAS file that a JVM would be given. It counts for each mechanism of a listener that has no
-//! `sasl.jaas.config`.
+//! The JAAS file that Kafka's JVM would be given. The file supplies the login module for each
+//! mechanism of a listener that has no `sasl.jaas.config`.
 
 use std::io;
 use std::path::Path;
 
-use super::{Image, Variable};
+use super::{Image, MissingModule, Variable};
 use crate::config::environment::JVM_VARIABLES;
 use crate::config::source::Origin;
 use crate::config::{Sources, file};
@@ -16,53 +16,52 @@ const PATH_PROPERTY: &str = "java.security.auth.login.config";
 const SECTION: &str = "KafkaServer";
 const KERBEROS: &str = "com.sun.security.auth.module.Krb5LoginModule";
 
-/// The reason why the JAAS file yields no login module.
+/// The reason why a JAAS file yields no login module.
 #[derive(Debug, thiserror::Error)]
 enum JaasFileError {
     #[error(transparent)]
     Unreadable(#[from] io::Error),
-    /// The file is malformed; the field has the parser's message.
     #[error("{0}")]
-    Syntax(String),
-    #[error("{option} names a property that no -D in KAFKA_OPTS sets")]
-    UnsetProperty { option: String },
+    Syntax(&'static str),
     #[error("Java plugins can't be loaded; remove {class}")]
-    UnknownClass { class: String },
+    Plugin { class: String },
     #[error("{listener} needs {class} in its {SECTION} entry")]
-    MissingModule { listener: String, class: &'static str },
+    ModuleMissing { listener: String, class: &'static str },
+    #[error("{option} names a property that no -D in KAFKA_OPTS sets")]
+    PropertyUnset { option: String },
 }
 
 /// The path of the JAAS file, from the last JVM option that names one.
 pub(super) fn named_in(sources: &Sources) -> Option<Variable> {
-    let Variable { origin, value } = property(sources, PATH_PROPERTY)?;
+    let Variable { origin, value } = system_property(sources, PATH_PROPERTY)?;
     let value = value.trim_start_matches('=').trim_start_matches("file:").to_owned();
     Some(Variable { origin, value })
 }
 
-/// A system property, by the last option that sets it.
-fn property(sources: &Sources, name: &str) -> Option<Variable> {
-    let start = format!("-D{name}=");
-    JVM_VARIABLES.iter().rev().find_map(|name| {
-        let options = sources.environment.get(*name)?.to_string_lossy().replace(['"', '\''], "");
+/// The value of a Java system property, from the last `-D` option that sets it.
+fn system_property(sources: &Sources, name: &str) -> Option<Variable> {
+    let prefix = format!("-D{name}=");
+    JVM_VARIABLES.into_iter().rev().find_map(|variable| {
+        let options = sources.environment.get(variable)?.to_string_lossy().replace(['"', '\''], "");
         let value =
-            options.split_whitespace().rev().find_map(|option| option.strip_prefix(&start))?;
-        Some(Variable { origin: Origin::Variable((*name).to_owned()), value: value.to_owned() })
+            options.split_whitespace().rev().find_map(|option| option.strip_prefix(&prefix))?;
+        Some(Variable { origin: Origin::Variable(variable.to_owned()), value: value.to_owned() })
     })
 }
 
-/// As in Java, `${name}` in an option's value stands for a system property.
-fn expand(sources: &Sources, mut module: Jaas) -> Result<Jaas, JaasFileError> {
+/// Replaces each `${name}` in the values of the options by that system property, as Java does.
+fn expand_properties(sources: &Sources, mut module: Jaas) -> Result<Jaas, JaasFileError> {
     for (option, value) in &mut module.options {
         let mut expanded = String::new();
         let mut rest = value.as_str();
-        while let Some((before, from)) = rest.split_once("${")
-            && let Some((name, after)) = from.split_once('}')
+        while let Some((before, from_name)) = rest.split_once("${")
+            && let Some((name, after)) = from_name.split_once('}')
         {
-            let Some(variable) = property(sources, name) else {
-                return Err(JaasFileError::UnsetProperty { option: option.clone() });
+            let Some(property) = system_property(sources, name) else {
+                return Err(JaasFileError::PropertyUnset { option: option.clone() });
             };
             expanded.push_str(before);
-            expanded.push_str(&variable.value);
+            expanded.push_str(&property.value);
             rest = after;
         }
         *value = expanded + rest;
@@ -70,93 +69,101 @@ fn expand(sources: &Sources, mut module: Jaas) -> Result<Jaas, JaasFileError> {
     Ok(module)
 }
 
-/// Sets `sasl.jaas.config` from the file for each listener and mechanism that lacks the setting.
-pub(super) fn apply(image: &mut Image<'_>, Variable { origin, value: path }: &Variable) {
-    match missing_settings(image, Path::new(path)) {
-        Ok(settings) => {
-            for (name, module) in settings {
-                image.set(&name, module.to_setting(), origin);
+/// Sets the listeners' missing login modules from the JAAS file at `path`. A fault in the file
+/// stops the start.
+pub(super) fn apply(image: &mut Image<'_>, path: &Variable) {
+    let missing_modules = image.missing_modules();
+    if missing_modules.is_empty() {
+        return;
+    }
+    let is_only_scram =
+        missing_modules.iter().all(|missing| matches!(missing.mechanism, Mechanism::Scram(_)));
+    match read_listener_modules(image.sources, &path.value, &missing_modules) {
+        Ok(modules) => {
+            for (setting, module) in modules {
+                image.set(setting, module.to_setting(), &path.origin);
             }
         }
-        Err(why) => image.notes.refuse(origin, format!("the JAAS file {path:?}: {why}")),
+        // SCRAM needs no file, because its users are in the metadata log.
+        Err(JaasFileError::Unreadable(_)) if is_only_scram => {}
+        Err(error) => refuse(image, path, &error),
     }
 }
 
-/// The names of the settings that are missing, each with its login module from the file.
-fn missing_settings(image: &Image<'_>, path: &Path) -> Result<Vec<(String, Jaas)>, JaasFileError> {
-    let missing = image.without_module();
-    if missing.is_empty() {
-        return Ok(Vec::new());
-    }
-
-    // SCRAM has its users in the metadata log, so it needs nothing from the file.
-    let is_scram = |mechanism: Mechanism| matches!(mechanism, Mechanism::Scram(_));
-    let text = file::text(path);
-    if text.is_err() && missing.iter().all(|(_, mechanism, _)| is_scram(*mechanism)) {
-        return Ok(Vec::new());
-    }
-
-    let file = parse(&text?)?;
-    let mut settings = Vec::new();
-    for (listener, mechanism, name) in missing {
-        let section = section(&file, &listener)?;
-        if !is_scram(mechanism) {
-            let module = module(section, &listener, mechanism)?;
-            settings.push((name, expand(image.sources, module)?));
+/// Returns the name of each missing setting with its login module. SCRAM gets no module, but its
+/// listener's section is checked for plugins.
+fn read_listener_modules<'a>(
+    sources: &Sources,
+    path: &str,
+    missing_modules: &'a [MissingModule],
+) -> Result<Vec<(&'a str, Jaas)>, JaasFileError> {
+    let file = read_file(path)?;
+    let mut modules = Vec::new();
+    for MissingModule { listener, mechanism, setting } in missing_modules {
+        let section = listener_section(&file, listener)?;
+        if !matches!(mechanism, Mechanism::Scram(_)) {
+            let module = merged_module(section, listener, *mechanism)?;
+            modules.push((setting.as_str(), expand_properties(sources, module)?));
         }
     }
-    Ok(settings)
+    Ok(modules)
 }
 
-fn parse(text: &str) -> Result<JaasFile, JaasFileError> {
-    text.parse::<JaasFile>().map_err(|error| JaasFileError::Syntax(error.to_string()))
-}
-
-/// Sets `name` to the module with which this broker logs in to that listener of other nodes.
+/// Sets `setting` to the module with which this broker logs in to that listener of other nodes.
 pub(super) fn apply_login(
     image: &mut Image<'_>,
-    Variable { origin, value: path }: &Variable,
+    path: &Variable,
     listener: &str,
     mechanism: Mechanism,
-    name: &str,
+    setting: &str,
 ) {
-    match read_login(image.sources, Path::new(path), listener, mechanism) {
-        Ok(module) => image.set(name, module.to_setting(), origin),
-        Err(why) => image.notes.refuse(origin, format!("the JAAS file {path:?}: {why}")),
+    let module = read_file(&path.value).and_then(|file| {
+        let section = listener_section(&file, listener)?;
+        let module = merged_module(section, listener, mechanism)?;
+        expand_properties(image.sources, module)
+    });
+    match module {
+        Ok(module) => image.set(setting, module.to_setting(), &path.origin),
+        Err(error) => refuse(image, path, &error),
     }
 }
 
-fn read_login(
-    sources: &Sources,
-    path: &Path,
-    listener: &str,
-    mechanism: Mechanism,
-) -> Result<Jaas, JaasFileError> {
-    let file = parse(&file::text(path)?)?;
-    let section = section(&file, listener)?;
-    expand(sources, module(section, listener, mechanism)?)
+fn read_file(path: &str) -> Result<JaasFile, JaasFileError> {
+    let text = file::read_text(Path::new(path))?;
+    text.parse().map_err(JaasFileError::Syntax)
 }
 
-/// The modules that count for a listener.
-fn section<'a>(file: &'a JaasFile, listener: &str) -> Result<&'a [Jaas], JaasFileError> {
-    let own = file.0.get(&format!("{}.{SECTION}", listener.to_lowercase()));
-    let section = own.or(file.0.get(SECTION)).map(Vec::as_slice).unwrap_or_default();
-    let built_in = [Mechanism::Plain, Mechanism::Scram(Scram::Sha256), Mechanism::OAuthBearer];
-    let is_known =
-        |class: &str| class == KERBEROS || built_in.map(Mechanism::login_module).contains(&class);
-    if let Some(Jaas { class, .. }) = section.iter().find(|module| !is_known(&module.class)) {
-        return Err(JaasFileError::UnknownClass { class: class.clone() });
+fn refuse(image: &mut Image<'_>, path: &Variable, error: &JaasFileError) {
+    image.notes.refuse(&path.origin, format!("the JAAS file {:?}: {error}", path.value));
+}
+
+/// The modules for a listener: those of its own section, or else those of the common section.
+fn listener_section<'a>(file: &'a JaasFile, listener: &str) -> Result<&'a [Jaas], JaasFileError> {
+    let JaasFile(sections) = file;
+    let own_section = sections.get(&format!("{}.{SECTION}", listener.to_lowercase()));
+    let section = own_section.or(sections.get(SECTION)).map(Vec::as_slice).unwrap_or_default();
+
+    let mechanisms = [Mechanism::Plain, Mechanism::Scram(Scram::Sha256), Mechanism::OAuthBearer];
+    let built_in_classes = mechanisms.map(Mechanism::login_module);
+    for Jaas { class, .. } in section {
+        if class != KERBEROS && !built_in_classes.contains(&class.as_str()) {
+            return Err(JaasFileError::Plugin { class: class.clone() });
+        }
     }
     Ok(section)
 }
 
-/// Merges the modules of a mechanism. As in Kafka, an option comes from the first module that has
-/// it.
-fn module(section: &[Jaas], listener: &str, mechanism: Mechanism) -> Result<Jaas, JaasFileError> {
+/// Merges a section's modules for one mechanism. As in Kafka, the first module that has an option
+/// decides its value.
+fn merged_module(
+    section: &[Jaas],
+    listener: &str,
+    mechanism: Mechanism,
+) -> Result<Jaas, JaasFileError> {
     let class = mechanism.login_module();
-    let modules: Vec<_> = section.iter().filter(|module| module.class == class).collect();
+    let modules: Vec<&Jaas> = section.iter().filter(|module| module.class == class).collect();
     if modules.is_empty() {
-        return Err(JaasFileError::MissingModule { listener: listener.to_owned(), class });
+        return Err(JaasFileError::ModuleMissing { listener: listener.to_owned(), class });
     }
     let options = modules.iter().rev().flat_map(|module| module.options.clone()).collect();
     Ok(Jaas { class: class.to_owned(), options })

@@ -1,19 +1,42 @@
-//! A cluster member's own name and password, where the images keep them outside the settings.
+//! The name and password with which a broker logs in to other nodes of its cluster. The container
+//! images keep them outside the settings, in a JAAS file or in variables.
 
 use super::{Image, Variable, jaas_file};
 use crate::config::cluster_settings::{
     CONTROLLER_MECHANISM, INTER_BROKER_LISTENER, INTER_BROKER_MECHANISM, INTER_BROKER_PROTOCOL,
 };
-use crate::config::listeners;
+use crate::config::{listeners, prefixed};
 use crate::security::jaas::Jaas;
 use crate::security::protocol::Mechanism;
+
+/// The kind of node that a broker logs in to.
+#[derive(Clone, Copy)]
+struct Peer {
+    /// The setting that selects the SASL mechanism.
+    mechanism_setting: &'static str,
+    /// The beginning of Bitnami's variables for the user and the password.
+    variable_prefix: &'static str,
+    /// The user in Bitnami's image if no variable names one.
+    default_user: &'static str,
+}
+
+const BROKERS: Peer = Peer {
+    mechanism_setting: INTER_BROKER_MECHANISM,
+    variable_prefix: "KAFKA_INTER_BROKER",
+    default_user: "user",
+};
+
+const CONTROLLERS: Peer = Peer {
+    mechanism_setting: CONTROLLER_MECHANISM,
+    variable_prefix: "KAFKA_CONTROLLER",
+    default_user: "controller_user",
+};
 
 /// A login to a listener of other nodes.
 struct Login {
     listener: String,
     mechanism: Mechanism,
-    /// The prefix of Bitnami's variables for this login, and Bitnami's default user.
-    bitnami: (&'static str, &'static str),
+    peer: Peer,
 }
 
 /// Whether the variable is one of Bitnami's for the login to controllers.
@@ -25,49 +48,61 @@ pub(super) fn reads(variable: &str) -> bool {
 pub(super) fn apply(image: &mut Image<'_>, file: Option<&Variable>) {
     for login in logins(image) {
         let Login { listener, mechanism, .. } = &login;
-        let name = format!("listener.name.{listener}.{}.sasl.jaas.config", mechanism.name());
-        let name = name.to_lowercase();
+        let name = prefixed::jaas_config_name(listener, *mechanism).to_lowercase();
         match file {
             Some(file) if image.setting(&name).is_none() => {
                 jaas_file::apply_login(image, file, listener, *mechanism, &name);
             }
-            _ => add_bitnamis(image, &login, &name),
+            _ => add_bitnami_credentials(image, &login, &name),
         }
     }
 }
 
+/// The logins that this broker needs: to other brokers and to controllers, where they use SASL.
 fn logins(image: &Image<'_>) -> Vec<Login> {
-    let named = image.value(INTER_BROKER_LISTENER).or(image.value(INTER_BROKER_PROTOCOL));
-    let only = if let [(name, _)] = &image.listeners[..] { Some(name) } else { None };
-    let of_brokers = named.map(str::to_uppercase).or(only.cloned());
-    let of_controllers = Some(listeners::of_controllers(image.given));
-    let login = |listener: Option<String>, setting: &str, bitnami| {
-        let has_sasl = |name: &String| {
-            listeners::protocol(image.given, name).is_ok_and(|protocol| protocol.has_sasl)
-        };
-        let mechanism = Mechanism::named(image.value(setting)?)?;
-        Some(Login { listener: listener.filter(has_sasl)?, mechanism, bitnami })
-    };
-    let both = [
-        login(of_brokers, INTER_BROKER_MECHANISM, ("KAFKA_INTER_BROKER", "user")),
-        login(of_controllers, CONTROLLER_MECHANISM, ("KAFKA_CONTROLLER", "controller_user")),
-    ];
-    both.into_iter().flatten().collect()
+    let mut logins = Vec::new();
+    if let Some(listener) = inter_broker_listener(image) {
+        logins.extend(login(image, listener, BROKERS));
+    }
+    logins.extend(login(image, listeners::controller_listener(image.given), CONTROLLERS));
+    logins
 }
 
-/// PLAIN's module may be there already, with the users that it lets in.
-fn add_bitnamis(image: &mut Image<'_>, login: &Login, name: &str) {
-    let (start, user_default) = login.bitnami;
-    let Some(password) = image.variable(&format!("{start}_PASSWORD")) else { return };
-    let user = image.variable(&format!("{start}_USER"));
-    let new = Jaas { class: login.mechanism.login_module().to_owned(), ..Jaas::default() };
-    let module = image.value(name).map_or(Ok(new), str::parse::<Jaas>);
-    let Some(mut module) = module.ok().filter(|module| !module.options.contains_key("username"))
-    else {
-        return;
+fn inter_broker_listener(image: &Image<'_>) -> Option<String> {
+    if let Some(name) = image.value(INTER_BROKER_LISTENER).or(image.value(INTER_BROKER_PROTOCOL)) {
+        return Some(name.to_uppercase());
+    }
+    match image.listeners.as_slice() {
+        [only_listener] => Some(only_listener.name.clone()),
+        _ => None,
+    }
+}
+
+/// The login to a listener; `None` if the listener has no SASL, or no mechanism is selected.
+fn login(image: &Image<'_>, listener: String, peer: Peer) -> Option<Login> {
+    let mechanism = Mechanism::named(image.value(peer.mechanism_setting)?)?;
+    let protocol = listeners::protocol(image.given, &listener).ok()?;
+    protocol.has_sasl.then_some(Login { listener, mechanism, peer })
+}
+
+/// Adds the user and the password from Bitnami's variables to the login module in `name`, unless
+/// the module names a user. PLAIN's module may exist already, with the users that it lets in.
+fn add_bitnami_credentials(image: &mut Image<'_>, login: &Login, name: &str) {
+    let prefix = login.peer.variable_prefix;
+    let Some(password) = image.variable(&format!("{prefix}_PASSWORD")) else { return };
+    let user = match image.variable(&format!("{prefix}_USER")) {
+        Some(variable) => variable.value,
+        None => login.peer.default_user.to_owned(),
     };
-    let user = user.map_or(user_default.to_owned(), |variable| variable.value);
-    module.options.extend([("username".to_owned(), user), ("password".to_owned(), password.value)]);
+
+    let mut module = match image.value(name).map(str::parse::<Jaas>) {
+        None => Jaas { class: login.mechanism.login_module().to_owned(), ..Jaas::default() },
+        Some(Ok(module)) if !module.options.contains_key("username") => module,
+        Some(_) => return,
+    };
+    module.options.insert("username".to_owned(), user);
+    module.options.insert("password".to_owned(), password.value);
+
     image.given.retain(|setting| !setting.name.eq_ignore_ascii_case(name));
     image.set(name, module.to_setting(), &password.origin);
 }

@@ -18,47 +18,53 @@ const VARIABLES: [(&str, &str); 5] = [
 ];
 
 pub(super) fn reads(variable: &str) -> bool {
-    VARIABLES.iter().any(|entry| entry.0 == variable)
+    VARIABLES.iter().any(|(name, _)| *name == variable)
 }
 
-/// Where the scripts pass over a variable, another trust store counts in Kafka, and so it does
-/// here.
+/// Turns the variables into settings, under the same conditions as the images' scripts. Where those
+/// ignore a variable, Kafka uses another trust store, and this server has to use that one too.
 pub(super) fn apply(image: &mut Image<'_>) {
     let advertised = image.plain_variable("KAFKA_ADVERTISED_LISTENERS");
-    let is_used = advertised.is_some_and(|variable| variable.value.contains("SSL://"))
-        || (image.has_tls() && !image.has_key_store());
+    let advertises_ssl = advertised.is_some_and(|variable| variable.value.contains("SSL://"));
+    let uses_stores = advertises_ssl || (image.has_tls() && !image.has_key_store());
     let client_auth = image.plain_variable("KAFKA_SSL_CLIENT_AUTH");
-    let asks =
-        client_auth.is_some_and(|variable| ["required", "requested"].contains(&&*variable.value));
+    let asks_for_certificates = client_auth
+        .is_some_and(|variable| matches!(variable.value.as_str(), "required" | "requested"));
+
     for (variable, name) in VARIABLES {
-        let Some(Variable { origin, value }) = image.variable(variable) else { continue };
-        if !is_used {
-            pass_over(image, origin, name, "no advertised listener's name ends in SSL");
-        } else if name.contains("truststore") && !asks {
-            pass_over(image, origin, name, "KAFKA_SSL_CLIENT_AUTH asks for no certificates");
-        } else if let Some(value) = value_of(image, name, &path(&value), &origin) {
+        let Some(Variable { origin, value: file_name }) = image.variable(variable) else {
+            continue;
+        };
+        if !uses_stores {
+            image.notes.ignore(&origin, name, "no advertised listener's name ends in SSL");
+        } else if name.contains("truststore") && !asks_for_certificates {
+            image.notes.ignore(&origin, name, "KAFKA_SSL_CLIENT_AUTH asks for no certificates");
+        } else if let Some(value) = setting_value(image, name, &secret_path(&file_name), &origin) {
             image
                 .given
-                .retain(|setting| setting.name != name || !setting.origin.is_kafka_variable());
+                .retain(|setting| !(setting.name == name && setting.origin.is_kafka_variable()));
             image.set(name, value, &origin);
         }
     }
 }
 
-fn pass_over(image: &mut Image<'_>, origin: Origin, name: &str, why: &'static str) {
-    image.notes.ignored.push((origin, name.to_owned(), why));
-}
-
-fn value_of(image: &mut Image<'_>, name: &str, path: &Path, origin: &Origin) -> Option<String> {
+/// The value of the setting `name`: the path for a location, and the file's text for a password.
+fn setting_value(
+    image: &mut Image<'_>,
+    name: &str,
+    path: &Path,
+    origin: &Origin,
+) -> Option<String> {
     if name.ends_with(".location") {
         return Some(path.display().to_string());
     }
-    let text = image.text_of(path, origin)?;
+    let text = image.read_file(path, origin)?;
     escapes::read(name, &text, origin, image.notes)
 }
 
-/// The scripts put the directory before any name. Outside a container a full path is of more use.
-fn path(name: &str) -> PathBuf {
-    let inside = Path::new(DIRECTORY).join(name.trim_start_matches('/'));
-    if name.starts_with('/') && !inside.exists() { name.into() } else { inside }
+/// The scripts put the secrets directory before any name. If no such file exists, an absolute name
+/// is used as it is, which helps outside a container.
+fn secret_path(name: &str) -> PathBuf {
+    let in_directory = Path::new(DIRECTORY).join(name.trim_start_matches('/'));
+    if name.starts_with('/') && !in_directory.exists() { name.into() } else { in_directory }
 }

@@ -71,7 +71,7 @@ struct Replaced {
     arguments: Vec<String>,
 }
 
-/// Does what the command line says.
+/// Runs the subcommand that the command line names.
 pub fn execute(arguments: Arguments) -> Result<(), ExperimentError> {
     match arguments.command {
         Command::List => {

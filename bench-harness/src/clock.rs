@@ -1,13 +1,13 @@
-//! Dates in UTC, for people.
+//! Formats the current time in UTC.
 
 use jiff::Timestamp;
 
-/// Now, as `2026-11-30T08:26:00Z`.
+/// Returns the current time in the form `2026-11-30T08:26:00Z`.
 pub fn now() -> String {
     Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
 }
 
-/// Now, as a part of a folder's name: `20261130-082600`.
+/// Returns the current time in a form for folder names: `20261130-082600`.
 pub fn stamp() -> String {
     Timestamp::now().strftime("%Y%m%d-%H%M%S").to_string()
 }

@@ -1,4 +1,4 @@
-//! What differs between two runs, and whether it is worse.
+//! Compares the figures of two runs, and decides which differences are regressions.
 //!
 //! Figures are matched by experiment, engine, mode, file system, parameters and name. How they are
 //! judged is part of the figure (`better` in `results.json`):
@@ -12,9 +12,10 @@
 //!   loops where that is more.
 //! - `none`: not judged.
 //!
-//! A figure that only one run has is listed and is no regression. An `exact` one that the second
-//! run lost is one: when it went about that cell and the cell did not end well, or has other
-//! figures there with the same parameters. What it was not asked for is not lost.
+//! A figure that only one run has is listed, but is no regression. The exception is an `exact`
+//! figure that the second run has lost: the figure's cell failed or was interrupted in that run, or
+//! it recorded other figures with the same parameters. A figure that the second run was not asked
+//! to measure is not lost.
 
 pub mod pairs;
 mod ranks;
@@ -34,18 +35,18 @@ use crate::report::chart::digits;
 use crate::report::load::Run;
 use crate::stats::{middle_half, spread};
 use ranks::{LEVEL, cutoff};
-use shift::Shift;
+use shift::{PValues, Shift};
 
-/// Less than this is no difference, however quiet the machine is.
+/// A smaller relative change is never a difference, however quiet the machine is.
 const THRESHOLD_MIN: f64 = 0.10;
-/// Factor that a median is worse by with too few rounds to know the noise.
+/// With too few rounds to estimate the noise, a figure must change by this factor.
 const FEW_ROUNDS_FACTOR: f64 = 2.0;
 
-/// How a figure of the second run stands to the first's.
+/// The result of comparing a figure of the second run with that of the first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Finding {
     Regression,
-    /// Worse on its own, but no more than one of so many figures may be by chance.
+    /// The figure is worse when tested alone, but among so many figures that may be chance.
     Suspect,
     Gain,
     OnlyBefore,
@@ -53,36 +54,41 @@ enum Finding {
     Same,
 }
 
-/// One figure in both runs.
+/// The comparison of one figure.
 struct Compared {
     name: String,
     finding: Finding,
-    /// Values and ratio, in words.
+    /// The values and their ratio, formatted for the user.
     text: String,
 }
 
-/// Prints what differs.
+/// Prints the differences between the runs in two folders.
 ///
 /// # Errors
-/// Folders without a run; a regression.
+/// Fails if a folder holds no run, if `only` matches no figure, or if there is a regression.
 pub fn run(before: &Path, after: &Path, only: &[String]) -> Result<(), ExperimentError> {
     let is_paired = pairs::are_paired(before, after);
     let mut before = Run::load(before)?;
     let mut after = Run::load(after)?;
     forget_new_parameters(&mut before.figures, &after.figures);
     forget_new_parameters(&mut after.figures, &before.figures);
-    let names = |text: &String, figure: &Figure| figure.figure.contains(text);
-    if let Some(text) =
-        only.iter().find(|text| !before.figures.iter().any(|figure| names(text, figure)))
-    {
-        return Err(ExperimentError::Usage(format!("--only {text}: A has no such figure")));
+
+    let has_in_name = |figure: &Figure, text: &String| figure.figure.contains(text);
+    for text in only {
+        if !before.figures.iter().any(|figure| has_in_name(figure, text)) {
+            return Err(ExperimentError::Usage(format!("--only {text}: A has no such figure")));
+        }
     }
-    for run in [&mut before, &mut after] {
-        run.figures.retain(|figure| only.is_empty() || only.iter().any(|text| names(text, figure)));
+    if !only.is_empty() {
+        for run in [&mut before, &mut after] {
+            run.figures.retain(|figure| only.iter().any(|text| has_in_name(figure, text)));
+        }
     }
+
     let threshold = threshold(&before.noise, &after.noise);
-    let after_it = After { figures: &after.figures, cells: &after.state.cells, is_paired };
-    let compared = compare(&before.figures, &after_it, threshold);
+    let second_run = After { figures: &after.figures, cells: &after.state.cells, is_paired };
+    let compared = compare(&before.figures, &second_run, threshold);
+
     println!(
         "A: {} ({})\nB: {} ({})",
         before.label, before.state.command, after.label, after.state.command
@@ -90,19 +96,20 @@ pub fn run(before: &Path, after: &Path, only: &[String]) -> Result<(), Experimen
     println!("{}", method(before.machine.rounds.min(after.machine.rounds), is_paired, threshold));
     let count =
         |finding| compared.iter().filter(|comparison| comparison.finding == finding).count();
-    for one in &compared {
-        match one.finding {
-            Finding::Regression => println!("WORSE   {}: {}", one.name, one.text),
-            Finding::Suspect => println!("suspect {}: {}", one.name, one.text),
-            Finding::Gain => println!("better  {}: {}", one.name, one.text),
+    for Compared { name, finding, text } in &compared {
+        match finding {
+            Finding::Regression => println!("WORSE   {name}: {text}"),
+            Finding::Suspect => println!("suspect {name}: {text}"),
+            Finding::Gain => println!("better  {name}: {text}"),
             Finding::OnlyBefore | Finding::OnlyAfter | Finding::Same => {}
         }
     }
     for (finding, which) in [(Finding::OnlyBefore, "A"), (Finding::OnlyAfter, "B")] {
-        for (experiment, figures) in lonely(&compared, finding) {
+        for (experiment, figures) in count_by_experiment(&compared, finding) {
             println!("only in {which}: {figures} figures of {experiment}");
         }
     }
+
     let worse = count(Finding::Regression);
     let gains = count(Finding::Gain);
     let same = count(Finding::Same);
@@ -110,7 +117,8 @@ pub fn run(before: &Path, after: &Path, only: &[String]) -> Result<(), Experimen
         "{} figures: {worse} worse, {gains} better, {same} without difference",
         compared.len()
     );
-    if let suspects @ 1.. = count(Finding::Suspect) {
+    let suspects = count(Finding::Suspect);
+    if 0 < suspects {
         println!("{suspects} suspect: measure again with more rounds, and name them with --only");
     }
     match worse {
@@ -119,6 +127,7 @@ pub fn run(before: &Path, after: &Path, only: &[String]) -> Result<(), Experimen
     }
 }
 
+/// Describes the statistical test that applies to so many rounds.
 fn method(rounds: u32, is_paired: bool, threshold: f64) -> String {
     match (rounds, is_paired) {
         (..3, _) => {
@@ -132,41 +141,48 @@ fn method(rounds: u32, is_paired: bool, threshold: f64) -> String {
     }
 }
 
-/// A parameter that only one version of the harness knows would keep all figures of its experiment
-/// from being matched. It is forgotten where it tells no figures of a name apart.
+/// Removes from `figures` each parameter that `others` lack, unless its value distinguishes figures
+/// of the same name. Otherwise a parameter that only one version of the harness knows would keep
+/// all figures of its experiment from being matched.
 fn forget_new_parameters(figures: &mut [Figure], others: &[Figure]) {
-    let known = others
-        .iter()
-        .flat_map(|figure| figure.parameters.keys().map(|name| (&figure.place.experiment, name)));
-    let known: HashSet<_> = known.collect();
-    let name = |figure: &&mut Figure| (figure.place.experiment.clone(), figure.figure.clone());
-    for ((experiment, _), mut all) in figures.iter_mut().into_group_map_by(name) {
-        for (name, value) in all[0].parameters.clone() {
-            let is_new = !known.contains(&(&experiment, &name));
-            if is_new && all.iter().all(|figure| figure.parameters.get(&name) == Some(&value)) {
-                all.iter_mut().for_each(|figure| drop(figure.parameters.remove(&name)));
+    let mut known_parameters = HashSet::new();
+    for figure in others {
+        for name in figure.parameters.keys() {
+            known_parameters.insert((&figure.place.experiment, name));
+        }
+    }
+
+    let key = |figure: &&mut Figure| (figure.place.experiment.clone(), figure.figure.clone());
+    for ((experiment, _), mut group) in figures.iter_mut().into_group_map_by(key) {
+        for (name, value) in group[0].parameters.clone() {
+            let is_new = !known_parameters.contains(&(&experiment, &name));
+            if is_new && group.iter().all(|figure| figure.parameters.get(&name) == Some(&value)) {
+                for figure in &mut group {
+                    figure.parameters.remove(&name);
+                }
             }
         }
     }
 }
 
-/// How many figures of which experiment one run has alone.
-fn lonely(compared: &[Compared], finding: Finding) -> BTreeMap<&str, usize> {
+/// Counts the figures with this finding in each experiment.
+fn count_by_experiment(compared: &[Compared], finding: Finding) -> BTreeMap<&str, usize> {
     let mut counts = BTreeMap::new();
-    for one in compared.iter().filter(|comparison| comparison.finding == finding) {
-        let experiment = one.name.split(' ').next().unwrap_or_default();
+    for comparison in compared.iter().filter(|comparison| comparison.finding == finding) {
+        let experiment = comparison.name.split(' ').next().unwrap_or_default();
         *counts.entry(experiment).or_default() += 1;
     }
     counts
 }
 
-/// Relative; see the module.
+/// Returns the relative change that the machine's noise may explain. It is used only where there
+/// are too few rounds for a rank test.
 fn threshold(before: &[Noise], after: &[Noise]) -> f64 {
     (2.0 * scatter(before).max(scatter(after))).max(THRESHOLD_MIN)
 }
 
-/// What the middle half of a calibration loop's times spans, relative to their median: the most of
-/// the arithmetic and of each file system's syncs.
+/// Returns the interquartile range of the calibration loop's times, relative to their median. The
+/// arithmetic and each file system's syncs have a range each, and the largest counts.
 fn scatter(noise: &[Noise]) -> f64 {
     let cpu = noise.iter().map(|sample| f64_of(sample.cpu_ns)).collect_vec();
     let syncs =
@@ -182,52 +198,70 @@ fn scatter(noise: &[Noise]) -> f64 {
 struct After<'a> {
     figures: &'a [Figure],
     cells: &'a [CellState],
-    /// Each of its rounds was run next to the same round of the first.
+    /// Whether each round ran next to the same round of the first run.
     is_paired: bool,
 }
 
 impl After<'_> {
-    /// Whether a figure of the first run, which this one hasn't, was to be had here.
+    /// Whether this run should have recorded `old`, a figure of the first run that it lacks.
     fn has_lost(&self, old: &Figure) -> bool {
-        let broke = |cell: &&CellState| ["failed", "interrupted"].contains(&cell.state.as_str());
+        let is_unfinished =
+            |cell: &&CellState| ["failed", "interrupted"].contains(&cell.state.as_str());
         // Any round of the cell counts.
         let in_round = |round: u32| Place { round, ..old.place.clone() };
-        let is_there = |figure: &Figure| {
+        let is_of_same_point = |figure: &Figure| {
             figure.place == in_round(figure.place.round) && figure.parameters == old.parameters
         };
-        self.cells.iter().filter(broke).any(|cell| in_round(cell.place.round).is_of(&cell.place))
-            || self.figures.iter().any(is_there)
+        let mut unfinished_cells = self.cells.iter().filter(is_unfinished);
+        unfinished_cells.any(|cell| in_round(cell.place.round).is_of(&cell.place))
+            || self.figures.iter().any(is_of_same_point)
     }
 }
 
-fn compare(before: &[Figure], after: &After<'_>, threshold: f64) -> Vec<Compared> {
+/// The largest p-values that are significant after the correction for the number of
+/// figures.
+#[derive(Clone, Copy)]
+struct Cutoffs {
+    gain: f64,
+    regression: f64,
+}
+
+fn compare(before: &[Figure], second_run: &After<'_>, threshold: f64) -> Vec<Compared> {
     let before = by_name(before);
-    let second = after;
-    let after = by_name(after.figures);
-    let timed =
-        before.iter().filter(|entry| matches!(entry.1[0].better, Better::Lower | Better::Higher));
-    let shifts: BTreeMap<_, _> = timed
-        .filter_map(|(name, old)| Some((name, Shift::of(old, after.get(name)?, second.is_paired)?)))
-        .collect();
-    let cutoffs = [false, true].map(|is_worse| {
-        let chances = shifts.iter().filter_map(|(name, shift)| {
-            Some(
-                shift.chances?[usize::from((before[*name][0].better == Better::Lower) == is_worse)],
-            )
-        });
-        cutoff(chances.collect())
-    });
+    let after = by_name(second_run.figures);
+
+    let mut shifts = BTreeMap::new();
+    let mut gain_p_values = Vec::new();
+    let mut regression_p_values = Vec::new();
+    for (name, old) in &before {
+        let better = old[0].better;
+        if !matches!(better, Better::Lower | Better::Higher) {
+            continue;
+        }
+        let Some(new) = after.get(name) else { continue };
+        let Some(shift) = Shift::of(old, new, second_run.is_paired) else { continue };
+        if let Some(PValues { fall, rise }) = shift.p_values {
+            let (gain, regression) =
+                if better == Better::Lower { (fall, rise) } else { (rise, fall) };
+            gain_p_values.push(gain);
+            regression_p_values.push(regression);
+        }
+        shifts.insert(name, shift);
+    }
+    let cutoffs = Cutoffs { gain: cutoff(gain_p_values), regression: cutoff(regression_p_values) };
+
     let mut compared: Vec<Compared> = Vec::new();
     for (name, old) in &before {
         let (finding, text) = match after.get(name) {
             Some(new) if old[0].better == Better::Exact => judge_exact(old, new),
             Some(new) => match shifts.get(name) {
                 Some(shift) => {
-                    (judge(shift, old[0].better, cutoffs, threshold), told(shift, old, new))
+                    let finding = judge(shift, old[0].better, cutoffs, threshold);
+                    (finding, describe(shift, old, new))
                 }
                 None => (Finding::Same, String::new()),
             },
-            None if old[0].better == Better::Exact && second.has_lost(old[0]) => {
+            None if old[0].better == Better::Exact && second_run.has_lost(old[0]) => {
                 (Finding::Regression, format!("{} in A, nothing in B", old[0].value))
             }
             None => (Finding::OnlyBefore, old[0].value.to_string()),
@@ -243,7 +277,7 @@ fn compare(before: &[Figure], after: &After<'_>, threshold: f64) -> Vec<Compared
     compared
 }
 
-/// The figures of each name, one for each round.
+/// Groups the figures by their full name. A group holds the values of all rounds.
 fn by_name(figures: &[Figure]) -> HashMap<String, Vec<&Figure>> {
     figures.iter().into_group_map_by(|figure| {
         let Place { experiment, engine, mode, file_system, .. } = &figure.place;
@@ -264,30 +298,48 @@ fn judge_exact(before: &[&Figure], after: &[&Figure]) -> (Finding, String) {
     }
 }
 
-/// `cutoffs` are the p-values that a gain and a regression must reach among all figures.
-fn judge(shift: &Shift, better: Better, cutoffs: [f64; 2], threshold: f64) -> Finding {
-    let is_up = 0.0 < shift.moved.median;
-    let least = THRESHOLD_MIN.ln_1p();
-    let is_worse = is_up == (better == Better::Lower);
-    let found = if is_worse { Finding::Regression } else { Finding::Gain };
-    match shift.chances.map(|chances| chances[usize::from(is_up)]) {
-        None if FEW_ROUNDS_FACTOR.max(1.0 + threshold).ln() < shift.gap() => found,
-        Some(chance) if LEVEL < chance || shift.moved.median.abs() < least => Finding::Same,
-        Some(chance) if chance <= cutoffs[usize::from(is_worse)] => found,
-        Some(_) if shift.scatter.max(least) < shift.gap() => found,
-        Some(_) if is_worse => Finding::Suspect,
-        Some(_) | None => Finding::Same,
+/// Judges a figure for which lower or higher is better, by the rules in the module's comment.
+fn judge(shift: &Shift, better: Better, cutoffs: Cutoffs, threshold: f64) -> Finding {
+    let has_risen = 0.0 < shift.change.median;
+    let is_worse = has_risen == (better == Better::Lower);
+    let difference = if is_worse { Finding::Regression } else { Finding::Gain };
+
+    let Some(p_values) = shift.p_values else {
+        let gap_min = FEW_ROUNDS_FACTOR.max(1.0 + threshold).ln();
+        return if gap_min < shift.gap() { difference } else { Finding::Same };
+    };
+    let p_value = if has_risen { p_values.rise } else { p_values.fall };
+    let change_min = THRESHOLD_MIN.ln_1p();
+    if LEVEL < p_value || shift.change.median.abs() < change_min {
+        return Finding::Same;
+    }
+
+    let p_value_max = if is_worse { cutoffs.regression } else { cutoffs.gain };
+    let have_all_rounds_moved = shift.scatter.max(change_min) < shift.gap();
+    if p_value <= p_value_max || have_all_rounds_moved {
+        difference
+    } else if is_worse {
+        Finding::Suspect
+    } else {
+        Finding::Same
     }
 }
 
-fn told(shift: &Shift, before: &[&Figure], after: &[&Figure]) -> String {
-    let [old, new] = [before, after].map(|all| {
-        let numbers: Vec<f64> = all.iter().filter_map(|figure| figure.number()).collect();
+/// Formats both medians, their ratio with its range, and the p-value.
+fn describe(shift: &Shift, before: &[&Figure], after: &[&Figure]) -> String {
+    let median = |figures: &[&Figure]| {
+        let numbers: Vec<f64> = figures.iter().filter_map(|figure| figure.number()).collect();
         digits(spread(&numbers).expect("a shift is of numbers").median)
-    });
-    let [low, ratio, high] = [shift.moved.min, shift.moved.median, shift.moved.max].map(f64::exp);
-    let chance = shift.chances.map(|chances| format!("p = {}", digits(chances[0].min(chances[1]))));
-    let chance = chance.as_deref().unwrap_or("few rounds");
+    };
+    let old = median(before);
+    let new = median(after);
+    let low = shift.change.min.exp();
+    let ratio = shift.change.median.exp();
+    let high = shift.change.max.exp();
+    let chance = match shift.p_values {
+        Some(PValues { fall, rise }) => format!("p = {}", digits(fall.min(rise))),
+        None => "few rounds".to_owned(),
+    };
     let unit = &before[0].unit;
     format!("{old} {unit}, then {new}: x {ratio:.2} ({low:.2} .. {high:.2}, {chance})")
 }
@@ -330,8 +382,11 @@ mod tests {
         assert_eq!(finding(&seed, &bases(vec![0, 1028, 2033, 3039])), Finding::Regression);
         assert_eq!(finding(&[], &seed), Finding::OnlyAfter);
         let compared = compare(&[], &done(&seed), THRESHOLD_MIN);
-        assert_eq!(lonely(&compared, Finding::OnlyAfter), BTreeMap::from([("test", 1)]));
-        assert!(lonely(&compared, Finding::OnlyBefore).is_empty());
+        assert_eq!(
+            count_by_experiment(&compared, Finding::OnlyAfter),
+            BTreeMap::from([("test", 1)])
+        );
+        assert!(count_by_experiment(&compared, Finding::OnlyBefore).is_empty());
     }
 
     #[test]

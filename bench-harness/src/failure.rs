@@ -1,4 +1,4 @@
-//! The error of the whole harness, and how a failed call says what it was for.
+//! The harness's error type, and traits that add to an I/O error the action that failed.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -6,19 +6,19 @@ use std::path::{Path, PathBuf};
 /// Why an experiment could not be carried out.
 #[derive(Debug, thiserror::Error)]
 pub enum ExperimentError {
-    /// The command line asks for something that there isn't.
+    /// The command line is invalid, or names something that does not exist.
     #[error("{0}")]
     Usage(String),
-    /// It can't be had here, and that is no failure: the reason.
+    /// The experiment cannot run on this machine, for the given reason. This is not a failure.
     #[error("skipped: {0}")]
     Skipped(String),
-    /// Ctrl-C, or SIGTERM.
+    /// The harness received SIGINT (Ctrl-C) or SIGTERM.
     #[error("interrupted")]
     Interrupted,
-    /// A file or folder refused a call.
+    /// An operation on a file or folder failed.
     #[error("cannot {doing} {}: {source}", .path.display())]
     Path { doing: &'static str, path: PathBuf, source: io::Error },
-    /// The engine can't be had, or stopped serving.
+    /// The engine could not be opened, or stopped serving.
     #[error(transparent)]
     Engine(#[from] uringlog::EngineError),
     /// A batch was refused, or lost.
@@ -27,13 +27,13 @@ pub enum ExperimentError {
     /// Records can't be read.
     #[error(transparent)]
     Read(#[from] uringlog::ReadError),
-    /// The machine refused a call.
+    /// A system call failed.
     #[error("{doing}: {source}")]
     Io { doing: &'static str, source: io::Error },
     /// The broker refused, or could not be reached.
     #[error(transparent)]
     Client(#[from] uringlog::client::ClientError),
-    /// What came out contradicts what must hold.
+    /// A check failed, or a process under test misbehaved.
     #[error("wrong: {0}")]
     Wrong(String),
 }

@@ -1,4 +1,4 @@
-//! What the machine is and how busy it is, for the head of a report.
+//! Describes the machine and its load, for the header of a report.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,12 +11,12 @@ use serde::{Deserialize, Serialize};
 use crate::failure::{Doing, ExperimentError};
 use crate::measure;
 
-/// A folder on a file system, and what to call it.
+/// A folder on a file system under test, with a label: the argument `PATH=LABEL`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Where {
     /// The folder.
     pub path: PathBuf,
-    /// As figures name the file system.
+    /// The name of the file system in figures.
     pub label: String,
 }
 
@@ -36,25 +36,26 @@ impl FromStr for Where {
 /// A file system under test.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct FileSystem {
-    /// As `--fs` names it.
+    /// The label that was given with `--fs`.
     pub label: String,
-    /// Its type, with the mount's options.
+    /// The type of the file system, with its mount options.
     pub kind: String,
-    /// Below it.
+    /// A description of the block device that holds the file system.
     pub device: String,
     pub free_bytes: u64,
 }
 
 impl FileSystem {
-    /// Looks where a folder lies.
+    /// Describes the file system that holds `path`.
     pub fn of(path: &Path, label: &str) -> Result<FileSystem, ExperimentError> {
         let path = path.canonicalize().doing("find the folder")?;
         let mounts = fs::read_to_string("/proc/self/mountinfo").doing("read the mounts")?;
-        let mount =
-            mounts.lines().filter_map(Mount::parse).filter(|mount| path.starts_with(&mount.at));
-        let mount = mount.max_by_key(|mount| mount.at.as_os_str().len());
-        let mount =
-            mount.ok_or_else(|| ExperimentError::Wrong("no mount holds the folder".to_owned()))?;
+        let mount = mounts
+            .lines()
+            .filter_map(Mount::parse)
+            .filter(|mount| path.starts_with(&mount.at))
+            .max_by_key(|mount| mount.at.as_os_str().len())
+            .ok_or_else(|| ExperimentError::Wrong("no mount holds the folder".to_owned()))?;
         Ok(FileSystem {
             label: label.to_owned(),
             kind: format!("{}{} ({})", mount.kind, journal(&mount), mount.options),
@@ -64,7 +65,7 @@ impl FileSystem {
         })
     }
 
-    /// A line of the report.
+    /// Formats the description as a list item of the report.
     pub fn line(&self) -> String {
         format!("- **{}**: {}; {}", self.label, self.kind, self.device)
     }
@@ -81,22 +82,25 @@ struct Mount {
 
 impl Mount {
     fn parse(line: &str) -> Option<Mount> {
-        let (own, of_kind) = line.split_once(" - ")?;
-        let own: Vec<&str> = own.split(' ').collect();
-        let of_kind: Vec<&str> = of_kind.split(' ').collect();
-        let more = *of_kind.get(2)?;
-        let per_mount = *own.get(5)?;
+        let (mount_fields, file_system_fields) = line.split_once(" - ")?;
+        let mount_fields: Vec<&str> = mount_fields.split(' ').collect();
+        let file_system_fields: Vec<&str> = file_system_fields.split(' ').collect();
+        let [_id, _parent, device, _root, mount_point, mount_options, ..] = mount_fields[..] else {
+            return None;
+        };
+        let [kind, source, superblock_options, ..] = file_system_fields[..] else { return None };
         Some(Mount {
-            device: (*own.get(2)?).to_owned(),
-            at: own.get(4)?.into(),
-            options: format!("{per_mount}; {more}"),
-            kind: (*of_kind.first()?).to_owned(),
-            source: (*of_kind.get(1)?).to_owned(),
+            device: device.to_owned(),
+            at: mount_point.into(),
+            options: format!("{mount_options}; {superblock_options}"),
+            kind: kind.to_owned(),
+            source: source.to_owned(),
         })
     }
 }
 
-/// A sync costs much less without the file system's journal. Only ext4 leaves the choice.
+/// Says whether the file system has a journal, because a sync costs much less without one. Only
+/// ext4 can be made without.
 fn journal(mount: &Mount) -> &'static str {
     let device = Path::new("/sys/dev/block").join(&mount.device).canonicalize().unwrap_or_default();
     let folder = Path::new("/sys/fs/ext4").join(device.file_name().unwrap_or_default());
@@ -108,39 +112,40 @@ fn journal(mount: &Mount) -> &'static str {
     }
 }
 
-/// What the kernel says of the block device: its name, write cache, scheduler.
+/// Describes the block device from sysfs: its name, write cache and scheduler.
 fn device(mount: &Mount) -> String {
     let folder = Path::new("/sys/dev/block").join(&mount.device);
     let queue = |name: &str| read(&folder.join("queue").join(name));
     let name = mount.source.rsplit('/').next().unwrap_or_default();
-    let loop_image = folder.join("loop").exists().then_some("a loop image on the root disk, ");
+    let loop_image =
+        if folder.join("loop").exists() { "a loop image on the root disk, " } else { "" };
     let rotates = if queue("rotational") == "1" { "rotating" } else { "not rotating" };
     format!(
-        "{}device {name}, {rotates}, write cache {}, FUA {}, scheduler {}",
-        loop_image.unwrap_or_default(),
+        "{loop_image}device {name}, {rotates}, write cache {}, FUA {}, scheduler {}",
         queue("write_cache"),
         queue("fua"),
         queue("scheduler"),
     )
 }
 
+/// Returns the trimmed text of a file, or "?" if it cannot be read.
 fn read(path: &Path) -> String {
     fs::read_to_string(path).map_or_else(|_| "?".to_owned(), |text| text.trim().to_owned())
 }
 
-/// Processor, memory and kernel, in a line.
+/// Describes the processor, memory and kernel in one line.
 pub fn host() -> String {
     let cores = measure::cores();
     let gigabytes = memory_bytes() / 1_000_000_000;
     format!("{cores} cores ({}), {gigabytes} GB, Linux {}", processor(), kernel())
 }
 
-/// Its model; "?" where the kernel doesn't say.
+/// Returns the processor's model, or "?" if the kernel does not report it.
 pub fn processor() -> String {
     measure::proc_field(&read(Path::new("/proc/cpuinfo")), "model name").unwrap_or("?").to_owned()
 }
 
-/// All of the machine's memory.
+/// Returns the machine's total memory.
 pub fn memory_bytes() -> u64 {
     measure::proc_bytes(&read(Path::new("/proc/meminfo")), "MemTotal").unwrap_or(0)
 }
@@ -150,7 +155,7 @@ pub fn kernel() -> String {
     read(Path::new("/proc/sys/kernel/osrelease"))
 }
 
-/// The revision that the program is built from, as far as git in this folder knows.
+/// Returns the git revision of the current folder, which the program is assumed to be built from.
 pub fn revision() -> String {
     let git = |arguments: &[&str]| {
         let output = Command::new("git").args(arguments).output().ok()?;
@@ -159,45 +164,47 @@ pub fn revision() -> String {
     let Some(revision) = git(&["rev-parse", "--short", "HEAD"]) else {
         return "unknown".to_owned();
     };
-    let changed = git(&["status", "--porcelain", "--untracked-files=no"]);
-    match changed.is_none_or(|changed| changed.is_empty()) {
-        true => revision,
-        false => format!("{revision} with changes"),
-    }
+    let changes = git(&["status", "--porcelain", "--untracked-files=no"]).unwrap_or_default();
+    if changes.is_empty() { revision } else { format!("{revision} with changes") }
 }
 
-/// The command line, with folders as DIR: where they lie on this machine says nothing.
+/// Returns the command line without the paths of this machine, which mean nothing to a reader.
 pub fn command() -> String {
-    let arguments = std::env::args().skip(1);
-    let shown = arguments.map(|argument| match argument.split_once('=') {
+    let arguments: Vec<String> = std::env::args().skip(1).map(without_path).collect();
+    format!("bench-harness {}", arguments.join(" "))
+}
+
+/// Replaces the path in `PATH=LABEL` by `DIR`, and shortens an absolute path to its last part.
+fn without_path(argument: String) -> String {
+    match argument.split_once('=') {
         Some((option @ ("--dir" | "--fs"), place)) => {
-            let label = place.split_once('=').map_or(place, |pair| pair.1);
+            let label = place.split_once('=').map_or(place, |(_, label)| label);
             format!("{option} DIR={}", quoted(label))
         }
         Some((path, label)) if path.starts_with(['/', '.']) => format!("DIR={}", quoted(label)),
-        _ => match argument.starts_with('/') {
-            true => argument.rsplit('/').next().unwrap_or_default().to_owned(),
-            false => argument,
-        },
-    });
-    format!("bench-harness {}", shown.collect::<Vec<_>>().join(" "))
+        _ if argument.starts_with('/') => {
+            argument.rsplit('/').next().unwrap_or_default().to_owned()
+        }
+        _ => argument,
+    }
 }
 
 fn quoted(label: &str) -> String {
     if label.contains(' ') { format!("'{label}'") } else { label.to_owned() }
 }
 
-/// Waits until the machine has had next to nothing to do for a moment, or `most` is over.
-pub fn await_quiet(most: Duration) {
-    const MOMENT: Duration = Duration::from_millis(300);
-    /// Share of a core.
+/// Waits until the machine is nearly idle for one sampling interval, or until `timeout` is over.
+pub fn await_quiet(timeout: Duration) {
+    const INTERVAL: Duration = Duration::from_millis(300);
+    /// The machine counts as idle if it uses less than this share of one core.
     const BUSY_MAX: f64 = 0.2;
     let started = Instant::now();
-    while started.elapsed() < most {
-        let before = (Instant::now(), measure::machine_cpu());
-        std::thread::sleep(MOMENT);
-        let busy = measure::machine_cpu().saturating_sub(before.1);
-        if busy.as_secs_f64() < BUSY_MAX * before.0.elapsed().as_secs_f64() {
+    while started.elapsed() < timeout {
+        let interval_start = Instant::now();
+        let cpu_before = measure::machine_cpu();
+        std::thread::sleep(INTERVAL);
+        let busy = measure::machine_cpu().saturating_sub(cpu_before);
+        if busy.as_secs_f64() < BUSY_MAX * interval_start.elapsed().as_secs_f64() {
             return;
         }
     }

@@ -61,15 +61,13 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
-/// The server under test and its backup are this program, too: of the same build, each in a
-/// process of its own.
-const OF_URINGLOG: [&str; 2] = ["serve", "backup"];
+/// These subcommands are passed on to uringlog. The harness starts itself with them, so that the
+/// server under test and its backup are of the same build, each in a process of its own.
+const URINGLOG_COMMANDS: [&str; 2] = ["serve", "backup"];
 
 fn main() -> ExitCode {
-    if std::env::args_os()
-        .nth(1)
-        .is_some_and(|word| OF_URINGLOG.iter().any(|command| word == *command))
-    {
+    let subcommand = std::env::args_os().nth(1).unwrap_or_default();
+    if URINGLOG_COMMANDS.iter().any(|command| subcommand == *command) {
         return as_uringlog();
     }
     match cli::execute(cli::Arguments::parse()) {
@@ -81,7 +79,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Ends with the thread that started it.
+/// Runs uringlog's command line. The process gets SIGTERM when the thread that started it ends.
 fn as_uringlog() -> ExitCode {
     let signal = Some(rustix::process::Signal::TERM);
     if let Err(error) = rustix::process::set_parent_process_death_signal(signal) {

@@ -1,4 +1,4 @@
-//! Clocks, cores, kernel workers, tracepoints.
+//! Reads CPU clocks, kernel counters and tracepoints.
 
 use std::fs;
 use std::path::Path;
@@ -15,15 +15,16 @@ pub use uringlog::units::{u64_of, usize_of};
 /// The value of a line `NAME: VALUE`, as files in `/proc` have them.
 pub fn proc_field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     let mut pairs = text.lines().filter_map(|line| line.split_once(':'));
-    pairs.find(|pair| pair.0.trim() == name).map(|pair| pair.1.trim())
+    pairs.find(|(key, _)| key.trim() == name).map(|(_, value)| value.trim())
 }
 
 /// Reads a line `NAME: VALUE kB` of a file in `/proc`, and returns the value in bytes.
 pub fn proc_bytes(text: &str, name: &str) -> Option<u64> {
-    Some(proc_field(text, name)?.strip_suffix(" kB")?.parse::<u64>().ok()? << 10)
+    let kib: u64 = proc_field(text, name)?.strip_suffix(" kB")?.parse().ok()?;
+    Some(kib << 10)
 }
 
-/// Threads of this process that the kernel runs for its rings.
+/// Counts the io_uring worker threads of this process.
 pub fn kernel_workers() -> usize {
     let Ok(threads) = fs::read_dir("/proc/self/task") else { return 0 };
     let is_worker = |name: String| name.starts_with("iou-wrk");
@@ -33,7 +34,7 @@ pub fn kernel_workers() -> usize {
         .count()
 }
 
-/// CPU time of the whole process so far, kernel workers included, the ended ones too.
+/// Returns the CPU time of the whole process, including kernel workers and ended threads.
 pub fn process_cpu() -> Duration {
     cpu(ClockId::ProcessCPUTime)
 }
@@ -43,9 +44,9 @@ pub fn thread_cpu() -> Duration {
     cpu(ClockId::ThreadCPUTime)
 }
 
-/// CPU time that all cores have spent on something so far, in steps of a hundredth of a second.
+/// Returns the time that all cores together have been busy, with a resolution of 10 ms.
 pub fn machine_cpu() -> Duration {
-    // user, nice, system, (idle, iowait,) irq, softirq.
+    // The columns are user, nice, system, irq and softirq. Idle and iowait are left out.
     machine_time(&[0, 1, 2, 5, 6])
 }
 
@@ -61,6 +62,7 @@ pub fn machine_written() -> u64 {
     kib.unwrap_or(0) << 10
 }
 
+/// Sums these columns of the first line of `/proc/stat`.
 fn machine_time(columns: &[usize]) -> Duration {
     const TICK: Duration = Duration::from_millis(10);
     let text = fs::read_to_string("/proc/stat").unwrap_or_default();
@@ -70,7 +72,7 @@ fn machine_time(columns: &[usize]) -> Duration {
     columns.iter().filter_map(|at| fields.get(*at)).map(|ticks| *ticks * TICK).sum()
 }
 
-/// How many cores the machine has, those that this thread may not use included.
+/// Counts the machine's cores, including those that this thread may not use.
 pub fn cores() -> usize {
     let text = fs::read_to_string("/proc/stat").unwrap_or_default();
     let is_core = |line: &&str| {
@@ -103,14 +105,14 @@ pub fn file_system(folder: &Path) -> Result<String, ExperimentError> {
     })
 }
 
-/// Counters of the tracepoints that tell what a thread asks of the kernel, of the threads that it
-/// starts too.
+/// Tracepoint counters for the system calls and io_uring punts of a thread and of the threads that
+/// it starts. A punt is a ring entry that the kernel hands to a worker thread.
 pub struct Traces {
     system_calls: Option<TraceCount>,
     punts: Option<TraceCount>,
 }
 
-/// What they stand at; `None` where tracepoints are not permitted.
+/// A reading of [`Traces`]. A count is `None` where tracepoints are not permitted.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Traced {
     /// System calls of all kinds.
@@ -120,7 +122,7 @@ pub struct Traced {
 }
 
 impl Traces {
-    /// From now on, of the calling thread.
+    /// Starts counting for the calling thread.
     pub fn of_this_thread() -> Traces {
         let thread = rustix::thread::gettid().as_raw_nonzero().get();
         let count = |event| TraceCount::open_with_children(event, thread);
@@ -133,27 +135,27 @@ impl Traces {
     /// The counts so far, to be given to [`Traces::since`].
     pub fn start(&self) -> Traced {
         let punts = count(self.punts.as_ref());
-        // Last, so that nothing of this is counted.
+        // System calls are read last, so that reading the punts is not counted.
         Traced { punts, system_calls: count(self.system_calls.as_ref()) }
     }
 
-    /// What was counted since the start, without the call that asks for it.
+    /// Returns the counts since `start`, without the system call that reads the counter.
     pub fn since(&self, start: Traced) -> Traced {
-        let system_calls = less(count(self.system_calls.as_ref()), start.system_calls);
-        let punts = less(count(self.punts.as_ref()), start.punts);
+        let system_calls = difference(count(self.system_calls.as_ref()), start.system_calls);
+        let punts = difference(count(self.punts.as_ref()), start.punts);
         Traced { system_calls: system_calls.map(|calls| calls - 1), punts }
     }
 }
 
-fn count(of: Option<&TraceCount>) -> Option<u64> {
-    of.and_then(TraceCount::read)
+fn count(counter: Option<&TraceCount>) -> Option<u64> {
+    counter.and_then(TraceCount::read)
 }
 
-fn less(after: Option<u64>, before: Option<u64>) -> Option<u64> {
+fn difference(after: Option<u64>, before: Option<u64>) -> Option<u64> {
     Some(after? - before?)
 }
 
-/// A count as a number to calculate with.
+/// Converts a count to floating point.
 pub fn f64_of(count: u64) -> f64 {
     #[expect(clippy::cast_precision_loss, reason = "counts of a run are far below 2^53")]
     let number = count as f64;

@@ -1,4 +1,5 @@
-//! What `--set key=value` may change: typed and bounded, with the bound in the error.
+//! The parameters that `--set key=value` may change. Each has a type and bounds, which the error
+//! for an invalid value names.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -12,11 +13,11 @@ use crate::failure::ExperimentError;
 /// A value for each size of run.
 #[derive(Clone, Copy, Debug)]
 pub struct Scaled<T> {
-    /// With `--quick`.
+    /// The value with `--quick`.
     pub quick: T,
-    /// With neither.
+    /// The value with neither `--quick` nor `--full`.
     pub normal: T,
-    /// With `--full`.
+    /// The value with `--full`.
     pub full: T,
 }
 
@@ -26,7 +27,7 @@ impl<T: Copy> Scaled<T> {
         Scaled { quick: value, normal: value, full: value }
     }
 
-    /// The one for a scale.
+    /// Returns the value for this size of run.
     pub fn of(&self, scale: Scale) -> T {
         match scale {
             Scale::Quick => self.quick,
@@ -36,19 +37,19 @@ impl<T: Copy> Scaled<T> {
     }
 }
 
-/// How large a run is.
+/// The size of a run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Scale {
-    /// The phenomena and rough figures, in seconds.
+    /// The run takes seconds, shows the effects and gives rough figures.
     Quick,
-    /// In between.
+    /// The default size, between the other two.
     Normal,
-    /// Figures to be quoted.
+    /// The run gives figures that are good enough to quote.
     Full,
 }
 
 impl Scale {
-    /// As machine records name it.
+    /// Returns the name that `machine.json` uses.
     pub fn name(self) -> &'static str {
         match self {
             Scale::Quick => "quick",
@@ -58,7 +59,7 @@ impl Scale {
     }
 }
 
-/// Type, default and bounds. Bounds include their ends.
+/// A parameter's type, default and inclusive bounds.
 #[derive(Clone, Copy, Debug)]
 pub enum Kind {
     /// A whole number.
@@ -75,16 +76,16 @@ pub enum Kind {
     Numbers { default: Scaled<&'static [u64]>, min: u64, max: u64 },
 }
 
-/// Something about an experiment that can be set.
+/// An input of an experiment that the command line can set.
 #[derive(Clone, Copy, Debug)]
 pub struct Parameter {
-    /// In lower case with underscores.
+    /// The name, in lower case with underscores.
     pub name: &'static str,
     /// Type, default and bounds.
     pub kind: Kind,
-    /// What it counts; empty when that says nothing.
+    /// The unit of the value. It is empty if there is no useful unit.
     pub unit: &'static str,
-    /// What it does, in a few words.
+    /// A few words on the parameter's effect.
     pub help: &'static str,
 }
 
@@ -157,7 +158,7 @@ pub const fn sweep(quick: &'static [u64], normal: &'static [u64]) -> Scaled<&'st
 }
 
 impl Parameter {
-    /// A line of `list`.
+    /// Formats the parameter's line in the output of `list`.
     pub fn describe(&self) -> String {
         let default = shown(&self.default(Scale::Normal));
         format!("{}={default}: {} ({})", self.name, self.help, self.bounds())
@@ -177,7 +178,7 @@ impl Parameter {
         }
     }
 
-    /// Its value when nothing is set.
+    /// Returns the value that applies unless the command line sets one.
     pub fn default(&self, scale: Scale) -> Value {
         match self.kind {
             Kind::Number { default, .. } => default.of(scale).into(),
@@ -188,7 +189,7 @@ impl Parameter {
         }
     }
 
-    /// Whether every default is within its bounds: a fact about the table, for its test.
+    /// Whether every default is within the bounds.
     #[cfg(test)]
     pub fn is_consistent(&self) -> bool {
         let scales = [Scale::Quick, Scale::Normal, Scale::Full];
@@ -222,7 +223,7 @@ fn bounded<T: std::str::FromStr + PartialOrd>(text: &str, min: T, max: T) -> Opt
     (min <= value && value <= max).then_some(value)
 }
 
-/// A value as `--set` takes it.
+/// Formats a value in the syntax of `--set`.
 pub fn shown(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
@@ -231,7 +232,7 @@ pub fn shown(value: &Value) -> String {
     }
 }
 
-/// `key=value`, not yet looked at.
+/// A `key=value` from the command line that has not been validated yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Setting {
     key: String,
@@ -248,11 +249,11 @@ impl std::str::FromStr for Setting {
 }
 
 impl Setting {
-    /// Whether it means this parameter: by its name, or by `EXPERIMENT.NAME` where others have one
-    /// of the same name.
-    fn names(&self, experiment: Declared, parameter: &Parameter) -> bool {
+    /// Whether the key names this parameter. A plain `NAME` applies to every experiment, and
+    /// `EXPERIMENT.NAME` to only one.
+    fn applies_to(&self, experiment: Declared, parameter: &Parameter) -> bool {
         match self.key.split_once('.') {
-            Some((of, name)) => of == experiment.name && name == parameter.name,
+            Some((prefix, name)) => prefix == experiment.name && name == parameter.name,
             None => self.key == parameter.name,
         }
     }
@@ -263,7 +264,7 @@ impl Setting {
 pub struct Declared {
     /// The name of the experiment.
     pub name: &'static str,
-    /// What `--set` may change.
+    /// The parameters that `--set` may change.
     pub parameters: &'static [Parameter],
 }
 
@@ -271,14 +272,15 @@ pub struct Declared {
 #[derive(Clone, Debug, Default)]
 pub struct Parameters {
     values: BTreeMap<String, Value>,
+    /// The names of the parameters that the command line has set.
     set: Vec<String>,
 }
 
 impl Parameters {
-    /// Defaults, changed by the settings that name a parameter of the experiment.
+    /// Takes the defaults and applies the settings that name a parameter of the experiment.
     ///
     /// # Errors
-    /// A value of the wrong type or out of bounds.
+    /// Fails if a value has the wrong type or is out of bounds.
     pub fn new(
         experiment: Declared,
         scale: Scale,
@@ -287,9 +289,9 @@ impl Parameters {
         let mut parameters = Parameters::default();
         for parameter in experiment.parameters {
             let mut value = parameter.default(scale);
-            if let Some(setting) =
-                settings.iter().rfind(|setting| setting.names(experiment, parameter))
-            {
+            let last_setting =
+                settings.iter().rfind(|setting| setting.applies_to(experiment, parameter));
+            if let Some(setting) = last_setting {
                 value = parameter.parse(&setting.value)?;
                 parameters.set.push(parameter.name.to_owned());
             }
@@ -298,7 +300,7 @@ impl Parameters {
         Ok(parameters)
     }
 
-    /// All of them.
+    /// Returns all values by parameter name.
     pub fn values(&self) -> &BTreeMap<String, Value> {
         &self.values
     }
@@ -313,7 +315,7 @@ impl Parameters {
         self.get(name).as_u64().expect("a parameter of kind Number")
     }
 
-    /// A [`Kind::Number`] as a length.
+    /// Returns a [`Kind::Number`] as a `usize`.
     pub fn length(&self, name: &str) -> usize {
         usize::try_from(self.number(name)).expect("usize is 64 bits")
     }
@@ -354,16 +356,16 @@ impl Parameters {
     }
 }
 
-/// Every setting names a parameter of one of the experiments at least.
+/// Checks that every setting names a parameter of at least one of the experiments.
 ///
 /// # Errors
-/// An unknown parameter, with the known ones.
+/// Fails for an unknown parameter. The message lists the known ones.
 pub fn check_keys(experiments: &[Declared], settings: &[Setting]) -> Result<(), ExperimentError> {
     for setting in settings {
-        let has = |experiment: &Declared| {
-            experiment.parameters.iter().any(|of| setting.names(*experiment, of))
+        let has_parameter = |experiment: &Declared| {
+            experiment.parameters.iter().any(|parameter| setting.applies_to(*experiment, parameter))
         };
-        if experiments.iter().any(has) {
+        if experiments.iter().any(has_parameter) {
             continue;
         }
         let names = |experiment: &Declared| {

@@ -45,8 +45,9 @@
 //! back from names and sizes, and `measure` has clocks and cores. A `Latency` is filled by
 //! `record(took)`, or `record_at(at, took)` where the schedule counts.
 //!
-//! A [`ExperimentError`] ends the cell, not the run; what was recorded before it stays, marked as
-//! partial. `ExperimentError::Skipped` says why a cell can't be had here, which is no failure.
+//! An [`ExperimentError`] ends the cell, not the run. Anything recorded before the error stays,
+//! marked as partial. `ExperimentError::Skipped` says why a cell cannot run on this machine, which
+//! is not a failure.
 //!
 //! [`Context`]: crate::cell::Context
 //! [`Recorder`]: crate::record::Recorder
@@ -91,7 +92,7 @@ pub const EXPERIMENTS: &[&Experiment] = &[
 /// The experiments with these names; `all` stands for every one.
 ///
 /// # Errors
-/// An unknown name, with the known ones.
+/// Fails for an unknown name. The message lists the known ones.
 pub fn chosen(names: &[String]) -> Result<Vec<&'static Experiment>, ExperimentError> {
     for name in names.iter().filter(|name| *name != "all") {
         if !EXPERIMENTS.iter().any(|experiment| experiment.name == name) {
@@ -104,7 +105,7 @@ pub fn chosen(names: &[String]) -> Result<Vec<&'static Experiment>, ExperimentEr
     Ok(EXPERIMENTS.iter().copied().filter(|experiment| is_chosen(experiment.name)).collect())
 }
 
-/// What `bench-harness list` prints.
+/// Returns the text that `bench-harness list` prints.
 pub fn listing() -> String {
     let width =
         EXPERIMENTS.iter().map(|experiment| experiment.name.len()).max().unwrap_or_default();

@@ -5,11 +5,11 @@ use crate::measure::{f64_of, u64_of};
 /// Median with the least and the greatest of some values.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct Spread {
-    /// The least.
+    /// The smallest value.
     pub min: f64,
-    /// The one in the middle; the mean of the two in the middle when there is none.
+    /// The middle value, or the mean of the two middle values if their number is even.
     pub median: f64,
-    /// The greatest.
+    /// The largest value.
     pub max: f64,
 }
 
@@ -18,20 +18,24 @@ pub fn spread(values: &[f64]) -> Option<Spread> {
     trimmed(values, 0)
 }
 
-/// Without the lowest and the highest quarter.
+/// Returns the median and the range without the lowest and the highest quarter of the values.
 pub fn middle_half(values: &[f64]) -> Option<Spread> {
     trimmed(values, values.len() / 4)
 }
 
 /// The median with the sign test's interval, which assumes nothing about the distribution.
 pub fn median_interval(values: &[f64]) -> Option<Spread> {
-    trimmed(values, interval_of(values.len()).0)
+    let (cut, _confidence) = interval_of(values.len());
+    trimmed(values, cut)
 }
 
-/// How many of so many values that interval leaves out at each end, and its confidence: the
-/// narrowest one with 90 %, or the whole range where none has that.
+/// Returns the number of values that the sign test's interval leaves out at each end, and the
+/// interval's confidence. The interval is the narrowest with at least 90 % confidence, or the whole
+/// range if there is none.
 pub fn interval_of(count: usize) -> (usize, f64) {
     let real = |number: usize| f64_of(u64_of(number));
+    // `chance` is the binomial probability that exactly `cut` values lie below the true median, and
+    // `outside` is the probability that the interval misses the true median.
     let mut chance = 0.5_f64.powf(real(count));
     let mut cut = 0;
     let mut outside = 2.0 * chance;
@@ -45,6 +49,7 @@ pub fn interval_of(count: usize) -> (usize, f64) {
     }
 }
 
+/// Returns the median and the range without the `cut` lowest and the `cut` highest values.
 fn trimmed(values: &[f64], cut: usize) -> Option<Spread> {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);

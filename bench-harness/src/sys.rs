@@ -24,9 +24,10 @@ use uringlog::disk::Aligned;
 
 use mapping::Mapping;
 
-/// Most operations of one chain: log, index, time index, sync fit.
+/// The most operations in a chain of linked ring entries. The writes to a log, its index and its
+/// time index fit, with a sync.
 pub const CHAIN_OPS_MAX: usize = 8;
-/// Most pieces of one gathered write, the kernel's own bound.
+/// The most buffers in one gathered write, which is the kernel's limit.
 const WRITE_PARTS_MAX: usize = 1024;
 
 /// One operation. It owns what the kernel reads from or writes to, and names files by descriptor:
@@ -55,20 +56,22 @@ pub enum Op {
     PollReadable { socket: RawFd },
 }
 
-/// What became of one chain: its operations with their buffers, and one result each (bytes or
-/// a negative errno).
+/// A completed chain: its operations with their buffers, and a result for each operation (a byte
+/// count or a negative errno).
 pub struct Finished {
     pub tag: u64,
     pub ops: Vec<Op>,
     pub results: Vec<i32>,
 }
 
+/// Owns the memory of one chain while the kernel may access it.
 struct Slot {
     tag: u64,
     ops: Vec<Op>,
     vectors: Vec<Vec<libc::iovec>>,
     results: Vec<i32>,
-    left: usize,
+    /// The number of operations that have not completed yet.
+    pending: usize,
 }
 
 /// A raw ring for one thread. Every chain lives in a slot until its last completion.
@@ -122,10 +125,10 @@ impl Ring {
             .collect();
         self.unsubmitted += entries.len();
         let results = vec![0; ops.len()];
-        let left = ops.len();
+        let pending = ops.len();
         // The slot takes the operations before the kernel can see the entries; the buffers that
         // the entries point at are heap blocks, which a move of their owner leaves in place.
-        self.slots[index] = Some(Slot { tag, ops, vectors, results, left });
+        self.slots[index] = Some(Slot { tag, ops, vectors, results, pending });
         // SAFETY: `slots[index]` owns every buffer and vector these entries point at, until the
         // chain's last completion; `Drop` leaks what is still in flight.
         unsafe { self.ring.submission().push_multiple(&entries) }.map_err(io::Error::other)
@@ -165,8 +168,8 @@ impl Ring {
             if cqueue::more(completion.flags()) {
                 continue;
             }
-            slot.left -= 1;
-            if slot.left == 0 {
+            slot.pending -= 1;
+            if slot.pending == 0 {
                 let slot = self.slots[index].take().expect("the slot was just used");
                 self.free.push(index);
                 drop(slot.vectors);
@@ -179,13 +182,14 @@ impl Ring {
 impl Drop for Ring {
     fn drop(&mut self) {
         // The kernel cancels what is in flight some time after the descriptor is closed, so the
-        // buffers of unfinished chains are given up rather than freed.
+        // buffers of unfinished chains are leaked rather than freed.
         for slot in self.slots.drain(..).flatten() {
             mem::forget(slot);
         }
     }
 }
 
+/// Encodes a slot's index and an operation's place in its chain. [`split`] decodes them.
 fn user_data(index: usize, member: usize) -> u64 {
     u64::try_from(index * CHAIN_OPS_MAX + member).expect("usize is 64 bits")
 }
@@ -262,11 +266,11 @@ pub fn map(file: &File) -> io::Result<Mmap> {
     unsafe { Mmap::map(file) }
 }
 
-/// Gives what the allocator holds free back to the kernel, so that resident memory counts what is
-/// allocated from then on.
+/// Returns the allocator's free memory to the kernel, so that resident memory grows with every
+/// later allocation.
 pub fn give_back_free_memory() {
-    // SAFETY: it takes no memory of ours; only pages that nobody has allocated are given back.
-    // Whether there were any, which it returns, makes no difference here.
+    // SAFETY: the call takes no pointer, and releases only pages that hold no allocation. Its
+    // result, whether there were any such pages, does not matter here.
     unsafe { libc::malloc_trim(0) };
 }
 

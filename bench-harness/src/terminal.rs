@@ -1,4 +1,4 @@
-//! What the user sees while it runs: bars with time left on a terminal, plain lines elsewhere.
+//! Shows the progress of a run: as bars on a terminal, and as plain lines elsewhere.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -8,34 +8,34 @@ use std::time::{Duration, Instant};
 
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-/// What is over sooner shows no bar.
+/// A task that ends sooner shows no bar.
 const SHOWN_AFTER: Duration = Duration::from_secs(2);
-/// Without a terminal: how often a long task says how far it is.
+/// The interval between a task's progress lines when there is no terminal.
 const LINE_EVERY: Duration = Duration::from_secs(10);
 
-/// The way to the user; clones are the same one.
+/// The output to the user. Clones share their state.
 #[derive(Clone, Debug)]
 pub struct Terminal {
     bars: Option<MultiProgress>,
     is_quiet: bool,
-    /// Bodies of the tables so far.
+    /// The bodies of the tables that were printed so far.
     tables: Arc<Mutex<BTreeSet<String>>>,
 }
 
 impl Terminal {
-    /// Standard output and standard error.
+    /// Writes to standard output and standard error.
     pub fn new() -> Terminal {
         let bars = std::io::stderr().is_terminal().then(MultiProgress::new);
         Terminal { bars, is_quiet: false, tables: Arc::default() }
     }
 
-    /// Nobody looks.
+    /// Discards all output.
     #[cfg(test)]
     pub fn quiet() -> Terminal {
         Terminal { bars: None, is_quiet: true, tables: Arc::default() }
     }
 
-    /// Prints text to standard output, for whoever keeps it.
+    /// Prints a result to standard output.
     pub fn print(&self, text: &str) {
         // A closed pipe at the other end is no reason to stop measuring.
         self.above_bars(|| drop(writeln!(std::io::stdout(), "{text}")));
@@ -44,13 +44,14 @@ impl Terminal {
     /// Prints a table, unless one with the same body was printed before.
     pub fn print_table(&self, title: &str, body: &str) {
         let is_new = self.tables.lock().expect("nobody panics with it").insert(body.to_owned());
-        match is_new {
-            true => self.print(&format!("{title}\n{body}")),
-            false => self.print(&format!("{title}: the same as before\n")),
+        if is_new {
+            self.print(&format!("{title}\n{body}"));
+        } else {
+            self.print(&format!("{title}: the same as before\n"));
         }
     }
 
-    /// Tells the user something.
+    /// Prints a message to standard error.
     pub fn tell(&self, text: &str) {
         self.above_bars(|| eprintln!("{text}"));
     }
@@ -63,29 +64,30 @@ impl Terminal {
         }
     }
 
-    /// A bar for something with `total` steps.
+    /// Starts tracking the progress of a task with `total` steps.
     pub fn task(&self, total: u64, what: &str) -> Task {
         let bar = ProgressBar::with_draw_target(Some(total), ProgressDrawTarget::hidden());
         let style = "{msg:36!} [{bar:30}] {pos}/{len}, {elapsed} gone, about {eta} left";
         let style = ProgressStyle::with_template(style).expect("the template is a constant");
         bar.set_style(style.progress_chars("=> "));
         bar.set_message(what.to_owned());
-        let told = Cell::new(Instant::now());
+        let last_line = Cell::new(Instant::now());
         let is_shown = Cell::new(false);
-        Task { terminal: self.clone(), bar, told, is_shown }
+        Task { terminal: self.clone(), bar, last_line, is_shown }
     }
 }
 
-/// Something under way, and how far it is.
+/// The progress of a running task.
 pub struct Task {
     terminal: Terminal,
     bar: ProgressBar,
-    told: Cell<Instant>,
+    /// The time of the last progress line, or of the task's start.
+    last_line: Cell<Instant>,
     is_shown: Cell<bool>,
 }
 
 impl Task {
-    /// So many more steps are done.
+    /// Records that `steps` more steps are done.
     pub fn advance(&self, steps: u64) {
         self.bar.inc(steps);
         match &self.terminal.bars {
@@ -96,15 +98,15 @@ impl Task {
                     self.bar.tick();
                 }
             }
-            None => self.tell(),
+            None => self.print_line_if_due(),
         }
     }
 
-    fn tell(&self) {
-        if self.told.get().elapsed() < LINE_EVERY {
+    fn print_line_if_due(&self) {
+        if self.last_line.get().elapsed() < LINE_EVERY {
             return;
         }
-        self.told.set(Instant::now());
+        self.last_line.set(Instant::now());
         let done = self.bar.position();
         let total = self.bar.length().unwrap_or_default();
         let what = self.bar.message();

@@ -1,4 +1,4 @@
-//! What an experiment gets to know of the cell that it is to carry out.
+//! The information that an experiment gets about the cell that it runs.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,16 +12,16 @@ use crate::parameters::{Parameters, Scale};
 use crate::record::output::file_name;
 use crate::terminal::{Task, Terminal};
 
-/// Set by Ctrl-C and SIGTERM; a second one ends the program at once.
+/// A flag that Ctrl-C and SIGTERM set. A second signal ends the program at once.
 #[derive(Clone, Debug, Default)]
 pub struct Interrupt(Arc<AtomicBool>);
 
 impl Interrupt {
-    /// From now on signals are caught.
+    /// Installs the signal handlers.
     pub fn listen() -> Result<Interrupt, ExperimentError> {
         let interrupt = Interrupt::default();
         for signal in [libc::SIGINT, libc::SIGTERM] {
-            // In this order: the first signal finds the flag unset, and sets it.
+            // The shutdown handler must run first, so that the first signal finds the flag unset.
             signal_hook::flag::register_conditional_shutdown(signal, 130, interrupt.0.clone())
                 .doing("listen to signals")?;
             signal_hook::flag::register(signal, interrupt.0.clone()).doing("listen to signals")?;
@@ -29,30 +29,31 @@ impl Interrupt {
         Ok(interrupt)
     }
 
-    /// Whether to stop.
+    /// Whether a signal has arrived.
     pub fn is_set(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
 }
 
-/// How servers of the cell ended that nobody had told to: what a request says then, that its
-/// connection is lost, is only what follows from it.
+/// Descriptions of the unexpected exits of a cell's servers. Such an exit is the real cause when a
+/// request reports a lost connection.
 #[derive(Clone, Debug, Default)]
 pub struct Endings(Arc<Mutex<Vec<String>>>);
 
 impl Endings {
-    /// A server has ended, in words.
-    pub fn add(&self, how: String) {
-        self.0.lock().expect("nobody panics with it").push(how);
+    /// Records the description of a server's exit.
+    pub fn add(&self, description: String) {
+        self.0.lock().expect("nobody panics with it").push(description);
     }
 
-    /// The failure with its cause, when a server's end is that and the failure doesn't say so.
+    /// Adds the first unexpected exit to `failure` as its cause, unless `failure` mentions it
+    /// already.
     pub fn explain(&self, failure: ExperimentError) -> ExperimentError {
         let endings = self.0.lock().expect("nobody panics with it");
-        let said = failure.to_string();
+        let message = failure.to_string();
         match endings.first() {
-            Some(how) if !said.contains(how.as_str()) => {
-                ExperimentError::Wrong(format!("{how} ({said})"))
+            Some(cause) if !message.contains(cause.as_str()) => {
+                ExperimentError::Wrong(format!("{cause} ({message})"))
             }
             _ => failure,
         }
@@ -62,23 +63,23 @@ impl Endings {
 /// A cell, and the means to carry it out.
 #[derive(Clone)]
 pub struct Context {
-    /// What can be set, with its values.
+    /// The experiment's parameters with their values.
     pub parameters: Parameters,
-    /// How large the run is.
+    /// The size of the run.
     pub scale: Scale,
-    /// All that the run was asked for, for an experiment that compares them within one cell.
+    /// All engines of the run, for an experiment that compares them within one cell.
     pub engines: Vec<EngineName>,
-    /// 0 and up.
+    /// The number of the round, counted from 0.
     pub round: u32,
     /// The seed of all random choices.
     pub seed: u64,
     /// Label of the file system under test.
     pub file_system: String,
-    /// An empty folder on it, removed when the cell is over.
+    /// An empty folder on that file system, which is removed when the cell is over.
     pub folder: PathBuf,
-    /// Where servers' logs go: on a full disk under test they would be lost.
+    /// The folder for the servers' logs, which would be lost on a full disk under test.
     pub logs: PathBuf,
-    /// Servers that ended by themselves are told to it.
+    /// Collects the unexpected exits of servers.
     pub endings: Endings,
     // The runner sets these; experiments use the methods.
     pub(crate) engine: Option<EngineName>,
@@ -103,7 +104,8 @@ impl Context {
         Context { mode: Some(mode), ..self.clone() }
     }
 
-    /// The cell as a part of files' names.
+    /// Returns a file name that consists of `name` and the cell's engine, mode, file system and
+    /// round.
     pub fn file_name(&self, name: &str) -> String {
         let engine = self.engine.map_or("none", EngineName::name);
         let mode = self.mode.map_or("none", Mode::name);
@@ -115,7 +117,7 @@ impl Context {
         self.mode.unwrap_or(Mode::Device).durability()
     }
 
-    /// To be asked in every loop, at least once a second.
+    /// Checks for an interrupt. Every loop must call this at least once a second.
     ///
     /// # Errors
     /// [`ExperimentError::Interrupted`] after Ctrl-C.

@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use uringlog::{EngineKind, RuntimeKind};
 
-/// What keeps the log.
+/// An implementation of the log that can be measured.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum EngineName {
     /// uringlog on io_uring.
@@ -14,16 +14,16 @@ pub enum EngineName {
     PlainFile,
     /// The plain-file engine with syncs on a pool of threads; only as a server.
     PlainPool,
-    /// With the pool, and segments are written with `O_DIRECT` on other threads.
+    /// Like `PlainPool`, but segments are written with `O_DIRECT` on other threads.
     PlainDirect,
-    /// With the pool, and each batch goes straight to the page cache, as in Kafka.
+    /// Like `PlainPool`, but each batch goes straight to the page cache, as in Kafka.
     PlainNoWriteCache,
     /// Apache Kafka, started by `scripts/kafka`.
     Kafka,
 }
 
 impl EngineName {
-    /// Every one that there is.
+    /// All engines, including the variants of the plain-file engine.
     pub const KNOWN: &'static [EngineName] = &[
         EngineName::Uring,
         EngineName::PlainFile,
@@ -32,16 +32,16 @@ impl EngineName {
         EngineName::PlainNoWriteCache,
         EngineName::Kafka,
     ];
-    /// Those that most experiments over the wire compare.
+    /// The engines that most experiments on servers compare.
     pub const SERVERS: &'static [EngineName] =
         &[EngineName::Uring, EngineName::PlainFile, EngineName::PlainPool, EngineName::Kafka];
-    /// Every one that keeps its files in a way of its own.
+    /// The three distinct engines, without the variants of the plain-file engine.
     pub const ALL: &'static [EngineName] =
         &[EngineName::Uring, EngineName::PlainFile, EngineName::Kafka];
-    /// Those that are libraries, too.
+    /// The engines that can also run as a library.
     pub const OURS: &'static [EngineName] = &[EngineName::Uring, EngineName::PlainFile];
 
-    /// As the command line and the figures name it.
+    /// Returns the name that the command line and the figures use.
     pub fn name(self) -> &'static str {
         match self {
             EngineName::Uring => "uring",
@@ -53,7 +53,7 @@ impl EngineName {
         }
     }
 
-    /// What makes this variant of the plain-file engine.
+    /// Returns the server settings that turn the plain-file engine into this variant.
     pub fn settings(self) -> &'static [(&'static str, &'static str)] {
         const POOL: (&str, &str) = ("uringlog.plain.syncs", "pool");
         match self {
@@ -64,7 +64,8 @@ impl EngineName {
         }
     }
 
-    /// The library's engine, and the runtime that its thread needs, if it is one.
+    /// Returns the library's engine and the runtime that it needs, or `None` for a server-only
+    /// engine.
     pub fn of_library(self) -> Option<(EngineKind, RuntimeKind)> {
         match self {
             EngineName::Uring => Some((EngineKind::Ring, RuntimeKind::Uring)),

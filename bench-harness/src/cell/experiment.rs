@@ -1,4 +1,4 @@
-//! What an experiment declares about itself.
+//! The declaration of an experiment.
 
 use super::{Context, EngineName, Mode};
 use crate::failure::ExperimentError;
@@ -7,26 +7,26 @@ use crate::record::Recorder;
 
 /// One question, and the function that answers it with figures.
 pub struct Experiment {
-    /// As the command line and every recorded line name it.
+    /// The name on the command line and in every recorded line.
     pub name: &'static str,
-    /// What it answers, in one line.
+    /// The question that the experiment answers, in one line.
     pub question: &'static str,
-    /// What `--set` may change.
+    /// The parameters that `--set` may change.
     pub parameters: &'static [Parameter],
-    /// Engines that it can run on, one cell for each; empty: one cell, whose engine is "none".
+    /// The engines that get a cell each. If there are none, one cell has the engine "none".
     pub engines: &'static [EngineName],
-    /// Modes that it tells apart, one cell for each; empty: one cell, whose mode is "none".
+    /// The modes that get a cell each. If there are none, one cell has the mode "none".
     pub modes: &'static [Mode],
     /// Whether there is a cell for each file system; otherwise the first one is used.
     pub file_systems: bool,
-    /// How long a cell takes, roughly, in seconds.
+    /// The estimated duration of a cell, in seconds.
     pub seconds: Scaled<u64>,
     /// Carries out one cell.
     pub run: fn(&Context, &mut Recorder) -> Result<(), ExperimentError>,
 }
 
 impl Experiment {
-    /// What settings are checked against.
+    /// Returns the name and the parameters, against which settings are checked.
     pub fn declared(&self) -> Declared {
         Declared { name: self.name, parameters: self.parameters }
     }

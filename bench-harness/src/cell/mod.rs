@@ -1,5 +1,5 @@
-//! What the runner and an experiment share. A cell is one call of an [`Experiment`]: for one
-//! engine, mode, file system and round, which its [`Context`] names.
+//! The types that the runner and the experiments share. A *cell* is one call of an [`Experiment`],
+//! for the engine, mode, file system and round that its [`Context`] names.
 
 mod context;
 mod engine;

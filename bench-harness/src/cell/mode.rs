@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use uringlog::Durability;
 
-/// What an acknowledgement promises.
+/// A durability mode, which says where a batch is when it is acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Mode {
     /// On the device: Kafka's `flush.messages` is 1.
@@ -15,10 +15,10 @@ pub enum Mode {
 }
 
 impl Mode {
-    /// Both.
+    /// All modes.
     pub const ALL: &'static [Mode] = &[Mode::Device, Mode::PageCache];
 
-    /// As the command line and the figures name it.
+    /// Returns the name that the command line and the figures use.
     pub fn name(self) -> &'static str {
         match self {
             Mode::Device => "device",
@@ -26,7 +26,7 @@ impl Mode {
         }
     }
 
-    /// As the library names it.
+    /// Converts the mode to the library's type.
     pub fn durability(self) -> Durability {
         match self {
             Mode::Device => Durability::Device,

@@ -1,4 +1,4 @@
-//! Runs two builds in turns, A B, B A, A B, so that what else the machine does weighs on both.
+//! Runs two builds alternately (A B, B A, A B), so that other load on the machine affects both.
 //!
 //! Each turn is an ordinary run of one round, which any version of the harness can do. `OUT/a` and
 //! `OUT/b` gather the figures of the whole pairs so far, as runs of their own.
@@ -14,7 +14,7 @@ use crate::record::Output;
 use crate::record::output::{MACHINE_FILE, NOISE_FILE, State, json_line};
 use crate::report::load::Run;
 
-/// Two runs are pairs when this file is the same in both.
+/// Two runs are paired if this file has the same content in both.
 const PAIRS_FILE: &str = "pairs.txt";
 const SIDES: [&str; 2] = ["a", "b"];
 
@@ -44,14 +44,15 @@ pub struct Options {
 
 /// Whether the two were measured by one `pairs`.
 pub fn are_paired(before: &Path, after: &Path) -> bool {
-    let [before, after] = [before, after].map(|folder| fs::read(folder.join(PAIRS_FILE)).ok());
+    let before = fs::read(before.join(PAIRS_FILE)).ok();
+    let after = fs::read(after.join(PAIRS_FILE)).ok();
     before.is_some() && before == after
 }
 
 /// Runs the pairs, then compares.
 ///
 /// # Errors
-/// Bad options, a turn that fails, a regression.
+/// Fails for bad options, if a turn fails, or if there is a regression.
 pub fn run(options: &Options) -> Result<(), ExperimentError> {
     let stamp = clock::stamp();
     let out = options.out.clone().unwrap_or_else(|| format!("results/run-{stamp}").into());
@@ -59,19 +60,23 @@ pub fn run(options: &Options) -> Result<(), ExperimentError> {
     let folders = SIDES.map(|side| out.join(side));
     let interrupt = Interrupt::listen()?;
     let mark = format!("pairs begun {stamp} by process {}\n", std::process::id());
-    let mut gathered = [None, None];
+    let programs = [&options.before, &options.after];
+    let mut merged_runs = [None, None];
     for round in 0..options.rounds {
-        let of_round = |side: usize| folders[side].join(format!("round-{round}"));
-        for side in if round % 2 == 0 { [0, 1] } else { [1, 0] } {
+        let round_folder = |side: usize| folders[side].join(format!("round-{round}"));
+        let order = if round % 2 == 0 { [0, 1] } else { [1, 0] };
+        for side in order {
             if interrupt.is_set() {
                 return Err(ExperimentError::Interrupted);
             }
             eprintln!("pair {} of {}: {}", round + 1, options.rounds, SIDES[side]);
-            turn([&options.before, &options.after][side], &options.run, &of_round(side))?;
+            run_turn(programs[side], &options.run, &round_folder(side))?;
         }
-        for (side, so_far) in gathered.iter_mut().enumerate() {
-            let all = joined(so_far.take(), Run::load(&of_round(side))?, round, options.rounds);
-            write(so_far.insert(all), &Output::reopen(&folders[side]), &mark)?;
+        for (side, so_far) in merged_runs.iter_mut().enumerate() {
+            let turn = Run::load(&round_folder(side))?;
+            let merged = merge(so_far.take(), turn, round, options.rounds);
+            write(&merged, &Output::reopen(&folders[side]), &mark)?;
+            *so_far = Some(merged);
         }
     }
     super::run(&folders[0], &folders[1], &options.only)
@@ -88,8 +93,8 @@ fn check(options: &Options, out: &Path) -> Result<(), ExperimentError> {
         return Err(ExperimentError::Usage(text));
     }
     for program in [&options.before, &options.after] {
-        let said = command(program).arg("--version").output().doing_to("start", program)?;
-        if !said.stdout.starts_with(b"bench-harness") {
+        let version = command(program).arg("--version").output().doing_to("start", program)?;
+        if !version.stdout.starts_with(b"bench-harness") {
             return Err(ExperimentError::Usage(format!(
                 "{} is no bench-harness",
                 program.display()
@@ -99,12 +104,12 @@ fn check(options: &Options, out: &Path) -> Result<(), ExperimentError> {
     Ok(())
 }
 
-/// A bare name is a file here, not another build that happens to be in the path.
+/// Looks for a bare program name in the current folder, since `PATH` may hold another build.
 fn command(program: &Path) -> Command {
     Command::new(Path::new(".").join(program))
 }
 
-fn turn(program: &Path, run: &[String], out: &Path) -> Result<(), ExperimentError> {
+fn run_turn(program: &Path, run: &[String], out: &Path) -> Result<(), ExperimentError> {
     let mut command = command(program);
     command.arg("run").args(run).args(["--rounds", "1", "--out"]).arg(out).stdout(Stdio::null());
     match command.status().doing_to("start", program)? {
@@ -116,7 +121,8 @@ fn turn(program: &Path, run: &[String], out: &Path) -> Result<(), ExperimentErro
     }
 }
 
-fn joined(so_far: Option<Run>, mut turn: Run, round: u32, rounds: u32) -> Run {
+/// Adds `turn`, a run of one round, to the earlier turns as round number `round` of `rounds`.
+fn merge(so_far: Option<Run>, mut turn: Run, round: u32, rounds: u32) -> Run {
     let cells = turn.state.cells.iter_mut().map(|cell| &mut cell.place);
     for place in cells.chain(turn.figures.iter_mut().map(|figure| &mut figure.place)) {
         place.round = round;
@@ -127,13 +133,14 @@ fn joined(so_far: Option<Run>, mut turn: Run, round: u32, rounds: u32) -> Run {
     turn.machine.rounds = rounds;
     // A run records the revision of the folder that it starts in, which is the same for both.
     "unknown".clone_into(&mut turn.machine.revision);
-    let Some(mut all) = so_far else { return turn };
-    all.figures.extend(turn.figures);
-    all.noise.extend(turn.noise);
-    all.state.cells.extend(turn.state.cells);
-    all.state.state = turn.state.state;
-    all.state.ended = turn.state.ended;
-    all
+
+    let Some(mut merged) = so_far else { return turn };
+    merged.figures.extend(turn.figures);
+    merged.noise.extend(turn.noise);
+    merged.state.cells.extend(turn.state.cells);
+    merged.state.state = turn.state.state;
+    merged.state.ended = turn.state.ended;
+    merged
 }
 
 fn write(run: &Run, output: &Output, mark: &str) -> Result<(), ExperimentError> {

@@ -1,9 +1,10 @@
-//! Rank tests, one-sided: how often chance alone would put values this far up. A round that a
-//! neighbour has disturbed counts as one rank, however far off it is.
+//! One-sided rank tests. Each returns a p-value: the probability that chance alone puts the values
+//! this high. A round that another process has disturbed counts as one rank, however far off it is.
 
 use crate::measure::{f64_of, u64_of};
 
-/// What chance may explain of a finding. A hair more, as three rounds against three give just 1/20.
+/// The significance level. It is slightly above 5 %, because the best p-value of three rounds
+/// against three is exactly 1/20.
 pub const LEVEL: f64 = 0.05 + 1e-12;
 /// Fewer pairs can't reach [`LEVEL`].
 pub const PAIRS_MIN: usize = 5;
@@ -14,61 +15,76 @@ const EXACT_MAX: usize = 40;
 pub fn signed_rank(differences: &[f64]) -> f64 {
     let differences: Vec<f64> =
         differences.iter().copied().filter(|difference| *difference != 0.0).collect();
-    let ranks =
-        doubled_ranks(&differences.iter().map(|difference| difference.abs()).collect::<Vec<_>>());
-    let seen: usize =
-        ranks.iter().zip(&differences).filter(|pair| 0.0 < *pair.1).map(|pair| pair.0).sum();
-    let all: usize = ranks.iter().sum();
+    let magnitudes: Vec<f64> = differences.iter().map(|difference| difference.abs()).collect();
+    let ranks = doubled_ranks(&magnitudes);
+    let total: usize = ranks.iter().sum();
+    let mut positive_sum = 0;
+    for (rank, difference) in ranks.iter().zip(&differences) {
+        if 0.0 < *difference {
+            positive_sum += rank;
+        }
+    }
+
     if EXACT_MAX < ranks.len() {
         let variance = real(ranks.iter().map(|rank| rank * rank).sum()) / 4.0;
-        return normal_tail((real(seen) - 1.0 - real(all) / 2.0) / variance.sqrt());
+        return normal_tail((real(positive_sum) - 1.0 - real(total) / 2.0) / variance.sqrt());
     }
-    let mut ways = vec![0.0; all + 1];
+
+    // `ways[sum]` counts the subsets of the ranks that add up to `sum`.
+    let mut ways = vec![0.0; total + 1];
     ways[0] = 1.0;
     for rank in ranks {
-        for sum in (rank..=all).rev() {
+        for sum in (rank..=total).rev() {
             ways[sum] += ways[sum - rank];
         }
     }
-    tail(&ways, seen)
+    tail(&ways, positive_sum)
 }
 
 /// The Mann-Whitney test that `high` lies above `low`, for rounds that are no pairs.
 pub fn rank_sum(low: &[f64], high: &[f64]) -> f64 {
     let ranks = doubled_ranks(&[high, low].concat());
-    let seen: usize = ranks[..high.len()].iter().sum();
-    let all: usize = ranks.iter().sum();
+    let high_sum: usize = ranks[..high.len()].iter().sum();
+    let total: usize = ranks.iter().sum();
     if EXACT_MAX < ranks.len() {
         let mean = real(high.len() * (ranks.len() + 1));
-        return normal_tail((real(seen) - 1.0 - mean) / (mean * real(low.len()) / 3.0).sqrt());
+        let variance = mean * real(low.len()) / 3.0;
+        return normal_tail((real(high_sum) - 1.0 - mean) / variance.sqrt());
     }
-    let mut ways = vec![vec![0.0; all + 1]; high.len() + 1];
+
+    // `ways[taken][sum]` counts the subsets of `taken` ranks that add up to `sum`.
+    let mut ways = vec![vec![0.0; total + 1]; high.len() + 1];
     ways[0][0] = 1.0;
     for rank in ranks {
         for taken in (0..high.len()).rev() {
-            for sum in rank..=all {
+            for sum in rank..=total {
                 ways[taken + 1][sum] += ways[taken][sum - rank];
             }
         }
     }
-    tail(&ways[high.len()], seen)
+    tail(&ways[high.len()], high_sum)
 }
 
-/// The greatest of these p-values that is still a finding among so many (Benjamini and Hochberg);
-/// zero when none is.
-pub fn cutoff(mut chances: Vec<f64>) -> f64 {
-    chances.sort_by(f64::total_cmp);
-    let holds =
-        |(at, chance): &(usize, &f64)| **chance <= LEVEL * real(at + 1) / real(chances.len());
-    chances.iter().enumerate().rfind(holds).map_or(0.0, |pair| *pair.1)
+/// Returns the largest p-value that is still significant after the Benjamini-Hochberg correction
+/// for the number of tests, or zero if none is.
+pub fn cutoff(mut p_values: Vec<f64>) -> f64 {
+    p_values.sort_by(f64::total_cmp);
+    for (index, &p_value) in p_values.iter().enumerate().rev() {
+        if p_value <= LEVEL * real(index + 1) / real(p_values.len()) {
+            return p_value;
+        }
+    }
+    0.0
 }
 
-/// Doubled, so that the mean rank of equal values is an integer.
+/// Returns twice the rank of each value, so that the mean rank of equal values is an integer.
 fn doubled_ranks(values: &[f64]) -> Vec<usize> {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
-    let rank = |of: &f64| {
-        sorted.partition_point(|value| value < of) + sorted.partition_point(|value| value <= of) + 1
+    let rank = |value: &f64| {
+        let first_rank = sorted.partition_point(|other| other < value) + 1;
+        let last_rank = sorted.partition_point(|other| other <= value);
+        first_rank + last_rank
     };
     values.iter().map(rank).collect()
 }
@@ -77,7 +93,8 @@ fn tail(ways: &[f64], from: usize) -> f64 {
     ways[from..].iter().sum::<f64>() / ways.iter().sum::<f64>()
 }
 
-/// By the approximation of Börjesson and Sundberg, which keeps its precision far out.
+/// Returns the probability that a standard normal variable exceeds `z`. It uses the approximation
+/// of Börjesson and Sundberg, which stays precise far out in the tail.
 fn normal_tail(z: f64) -> f64 {
     let density = (-z * z / 2.0).exp() / std::f64::consts::TAU.sqrt();
     let beyond = density / (0.661 * z.abs() + 0.339 * (z * z + 5.51).sqrt());

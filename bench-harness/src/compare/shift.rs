@@ -1,4 +1,4 @@
-//! How far the rounds of a figure have moved from one run to the other, and how sure that is.
+//! Measures the change of a figure between two runs, and its statistical significance.
 
 use std::collections::BTreeMap;
 
@@ -9,60 +9,72 @@ use crate::stats::{Spread, spread};
 /// Fewer rounds on either side can't pass a rank test.
 const ROUNDS_MIN: usize = 3;
 
-/// All in natural logarithms of B over A.
+/// The change of a figure from run A to run B. Changes are natural logarithms of B over A.
 pub struct Shift {
     /// The change within the pairs. Without pairs, the change of the medians and of the ends of the
     /// ranges.
-    pub moved: Spread,
-    /// The p-values of a fall and of a rise; `None` with too few rounds.
-    pub chances: Option<[f64; 2]>,
-    /// How far from zero all of `moved` must stay for the rounds' scatter not to explain it.
+    pub change: Spread,
+    /// The results of the rank tests, or `None` with too few rounds.
+    pub p_values: Option<PValues>,
+    /// The rounds' scatter may explain the change unless all of `change` is this far from zero.
     pub scatter: f64,
 }
 
+/// The p-values of the one-sided tests that a figure has fallen and that it has risen.
+#[derive(Clone, Copy)]
+pub struct PValues {
+    pub fall: f64,
+    pub rise: f64,
+}
+
 impl Shift {
-    /// `None` unless all values are positive numbers.
+    /// Compares the rounds of a figure. Returns `None` unless all values are positive numbers.
     pub fn of(before: &[&Figure], after: &[&Figure], is_paired: bool) -> Option<Shift> {
         let old = by_round(before)?;
         let new = by_round(after)?;
         let rises: Vec<f64> =
-            old.iter().filter_map(|(at, before)| Some(new.get(at)? - before)).collect();
+            old.iter().filter_map(|(round, before)| Some(new.get(round)? - before)).collect();
         if is_paired && PAIRS_MIN <= rises.len() {
-            let moved = spread(&rises)?;
+            let change = spread(&rises)?;
             let falls = rises.iter().map(|rise| -rise).collect::<Vec<_>>();
-            let chances = Some([signed_rank(&falls), signed_rank(&rises)]);
-            let scatter = ranges(rises.len() - 1) * (moved.max - moved.min);
-            return Some(Shift { moved, chances, scatter });
+            let p_values = Some(PValues { fall: signed_rank(&falls), rise: signed_rank(&rises) });
+            let scatter = range_factor(rises.len() - 1) * (change.max - change.min);
+            return Some(Shift { change, p_values, scatter });
         }
-        let [old, new] = [old, new].map(|rounds| Vec::from_iter(rounds.into_values()));
+
+        let old: Vec<f64> = old.into_values().collect();
+        let new: Vec<f64> = new.into_values().collect();
         let a = spread(&old)?;
         let b = spread(&new)?;
         let rounds = old.len().min(new.len());
+        let p_values = (ROUNDS_MIN <= rounds)
+            .then(|| PValues { fall: rank_sum(&new, &old), rise: rank_sum(&old, &new) });
         Some(Shift {
-            moved: Spread { min: b.min - a.max, median: b.median - a.median, max: b.max - a.min },
-            chances: (ROUNDS_MIN <= rounds).then(|| [rank_sum(&new, &old), rank_sum(&old, &new)]),
-            scatter: ranges(rounds) * (a.max - a.min).max(b.max - b.min),
+            change: Spread { min: b.min - a.max, median: b.median - a.median, max: b.max - a.min },
+            p_values,
+            scatter: range_factor(rounds) * (a.max - a.min).max(b.max - b.min),
         })
     }
 
-    /// By how much all rounds have moved the same way; negative when they haven't.
+    /// Returns the least change of any round, which is negative unless all moved the same
+    /// way.
     pub fn gap(&self) -> f64 {
-        self.moved.min.max(-self.moved.max)
+        self.change.min.max(-self.change.max)
     }
 }
 
-/// The logarithm of each round. What was recorded several times in a round is one observation.
+/// Returns the logarithm of each round's value. Several values in a round count as their median.
 fn by_round(figures: &[&Figure]) -> Option<BTreeMap<u32, f64>> {
     let mut rounds = BTreeMap::<u32, Vec<f64>>::new();
     for figure in figures {
         let value = figure.number().filter(|number| 0.0 < *number)?;
         rounds.entry(figure.place.round).or_default().push(value.ln());
     }
-    rounds.into_iter().map(|(round, all)| Some((round, spread(&all)?.median))).collect()
+    rounds.into_iter().map(|(round, values)| Some((round, spread(&values)?.median))).collect()
 }
 
 /// The range of few rounds understates their scatter, so it counts several times.
-fn ranges(rounds: usize) -> f64 {
+fn range_factor(rounds: usize) -> f64 {
     match rounds {
         ..=3 => 4.0,
         4 => 2.0,

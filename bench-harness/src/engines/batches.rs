@@ -1,11 +1,11 @@
-//! Batches as producers make them.
+//! Builds record batches as a producer does.
 
 use bytes::BytesMut;
 use uringlog::{BatchBuilder, Codec, NewRecord, RecordBatch, Timestamp};
 
 use crate::failure::ExperimentError;
 
-/// Bytes for values: not zeros, and the same for the same seed.
+/// Returns pseudo-random bytes for record values. The same seed gives the same bytes.
 pub fn bytes(length: usize, seed: u64) -> Vec<u8> {
     let mut state = seed | 1;
     let mut next = || {
@@ -30,7 +30,7 @@ pub fn copy(batch: &RecordBatch) -> RecordBatch {
     RecordBatch::decode(bytes).expect("these are the bytes of a valid batch")
 }
 
-/// How long a batch of `records` values of `value` bytes is, before it is built.
+/// Returns the size of a batch of `records` values of `value` bytes each.
 pub fn length(records: u64, value: u64) -> u64 {
     let value = usize::try_from(value).expect("usize is 64 bits");
     let value = vec![0; value];
@@ -44,7 +44,7 @@ pub fn length(records: u64, value: u64) -> u64 {
 /// The time of the first of `count` records that are `gap_ms` apart, when the last one's is `last`.
 ///
 /// # Errors
-/// When it would lie before 1970, where times don't reach; `gap` is the parameter to be lowered.
+/// Fails if that time is before 1970. The message tells the user to lower the parameter `gap`.
 pub fn first_time(
     last: Timestamp,
     count: u64,

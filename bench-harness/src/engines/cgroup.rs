@@ -1,4 +1,4 @@
-//! Memory cgroups for servers, in either version, below the cgroup that the harness is in.
+//! Memory cgroups (version 1 or 2) for servers, created below the harness's own cgroup.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,37 +14,42 @@ const REMOVAL_MAX: Duration = Duration::from_secs(10);
 pub struct Parent {
     folder: PathBuf,
     is_v2: bool,
-    /// Where the harness waits meanwhile: in version 2, a cgroup with processes caps no children.
-    aside: Option<Cgroup>,
+    /// A child that the harness has moved itself into. In version 2, a cgroup that holds processes
+    /// cannot limit its children.
+    harness_child: Option<Cgroup>,
 }
 
-/// A child; removed when it is dropped.
+/// A child cgroup, which is removed when it is dropped.
 pub struct Cgroup {
     folder: PathBuf,
     is_v2: bool,
 }
 
 impl Parent {
+    /// Finds the harness's cgroup, and enables the memory controller for its children.
+    ///
     /// # Errors
-    /// Without a memory controller or the permission. In version 2 also when the harness shares its
-    /// cgroup with other processes.
+    /// Fails without a memory controller or without permission. In version 2 it also fails if the
+    /// harness shares its cgroup with other processes.
     pub fn find() -> Result<Parent, ExperimentError> {
-        let own = Path::new("/proc/self/cgroup");
-        let membership = fs::read_to_string(own).doing_to("read", own)?;
+        let membership_file = Path::new("/proc/self/cgroup");
+        let membership = fs::read_to_string(membership_file).doing_to("read", membership_file)?;
         let (mount, path, is_v2) = place(&membership);
         // A container may see its own cgroup at the root of the mount, whatever its path says.
-        let folder = Some(mount.join(path)).filter(|folder| folder.is_dir()).unwrap_or(mount);
-        let mut parent = Parent { folder, is_v2, aside: None };
+        let nested = mount.join(path);
+        let folder = if nested.is_dir() { nested } else { mount };
+        let mut parent = Parent { folder, is_v2, harness_child: None };
         let is_enabled = read(&parent.folder, "cgroup.subtree_control").contains("memory");
         if is_v2 && !is_enabled {
-            let aside = parent.aside.insert(parent.child("self")?);
-            write(&aside.folder, "cgroup.procs", std::process::id())?;
+            let child = parent.child("self")?;
+            let child = parent.harness_child.insert(child);
+            write(&child.folder, "cgroup.procs", std::process::id())?;
             write(&parent.folder, "cgroup.subtree_control", "+memory")?;
         }
         Ok(parent)
     }
 
-    /// A child whose processes and their page cache may take so many bytes.
+    /// Creates a child whose processes may use `bytes` of memory, including their page cache.
     pub fn capped(&self, name: &str, bytes: u64) -> Result<Cgroup, ExperimentError> {
         let child = self.child(name)?;
         write(&child.folder, child.file("memory.limit_in_bytes", "memory.max"), bytes)?;
@@ -62,7 +67,7 @@ impl Parent {
 
 impl Drop for Parent {
     fn drop(&mut self) {
-        if self.aside.is_some() {
+        if self.harness_child.is_some() {
             // If this fails the harness stays in a cgroup without limits of its own.
             drop(write(&self.folder, "cgroup.subtree_control", "-memory"));
             drop(write(&self.folder, "cgroup.procs", std::process::id()));
@@ -76,13 +81,13 @@ impl Cgroup {
         self.folder.join("cgroup.procs")
     }
 
-    /// Memory that is charged to it now, page cache included.
+    /// Returns the memory that is charged to the cgroup now, including page cache.
     pub fn used_bytes(&self) -> u64 {
         let text = read(&self.folder, self.file("memory.usage_in_bytes", "memory.current"));
         text.trim().parse().unwrap_or_default()
     }
 
-    /// Processes that the kernel has killed at the cap.
+    /// Counts the processes that the kernel has killed for exceeding the limit.
     pub fn oom_kills(&self) -> u64 {
         let text = read(&self.folder, self.file("memory.oom_control", "memory.events"));
         text.lines()
@@ -108,11 +113,10 @@ impl Drop for Cgroup {
 fn place(membership: &str) -> (PathBuf, &str, bool) {
     let path_of = |controller: &str| {
         membership.lines().find_map(|line| {
-            let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
-            controllers
-                .split(',')
-                .any(|name| name == controller)
-                .then(|| path.trim_start_matches('/'))
+            let (_id, rest) = line.split_once(':')?;
+            let (controllers, path) = rest.split_once(':')?;
+            let has_controller = controllers.split(',').any(|name| name == controller);
+            has_controller.then(|| path.trim_start_matches('/'))
         })
     };
     match path_of("memory") {
@@ -125,7 +129,7 @@ fn read(folder: &Path, name: &str) -> String {
     fs::read_to_string(folder.join(name)).unwrap_or_default()
 }
 
-/// Never creates a file, so that a folder that is no cgroup doesn't pass for one.
+/// Writes to a control file. It never creates the file, so it fails in an ordinary folder.
 fn write(folder: &Path, name: &str, value: impl ToString) -> Result<(), ExperimentError> {
     use std::io::Write;
     let path = folder.join(name);

@@ -1,4 +1,4 @@
-//! A partition's directory, read back from disk: uringlog's and Kafka's look the same.
+//! Lists the files of a partition's directory, which has the same layout in uringlog and Kafka.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,22 +11,22 @@ use uringlog::format::names::{FileKind, SegmentFile, Suffix};
 
 use crate::failure::{DoingTo, ExperimentError};
 
-/// What the kernel counts `st_blocks` in, whatever the file system's blocks are.
+/// The unit of `st_blocks`, whatever the file system's block size is.
 const STAT_BLOCK_BYTES: u64 = 512;
 
-/// How long a file is, and what it takes.
+/// The length of a file and the space that it occupies.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct Size {
-    /// As `ls` shows it.
+    /// The length, as `ls -l` shows it.
     pub bytes: u64,
-    /// Blocks that are really allocated.
+    /// The bytes in the blocks that are allocated to the file.
     pub allocated: u64,
 }
 
 /// The files that share a base offset; `None` where there is no such file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Segment {
-    /// From the files' name.
+    /// The base offset, taken from the files' names.
     pub base: u64,
     /// `.log`.
     pub log: Option<Size>,
@@ -64,8 +64,8 @@ pub async fn settled_segments(directory: &Path) -> Result<Vec<Segment>, Experime
     segments(directory)
 }
 
-/// Whether the snapshots and the new indexes are there, which follow a roll's acknowledgement. A
-/// snapshot is written after the indexes of the segment that it ends.
+/// Whether the snapshots and the new indexes exist, which are written after a roll has been
+/// acknowledged. A snapshot is written after the indexes of the segment that it ends.
 fn are_rolls_complete(directory: &Path) -> Result<bool, ExperimentError> {
     let files = listing(directory)?;
     let segments = segments(directory)?;
@@ -84,7 +84,7 @@ pub fn listing(directory: &Path) -> Result<Vec<(String, Size)>, ExperimentError>
     for entry in fs::read_dir(directory).doing_to("list", directory)? {
         let entry = entry.doing_to("list", directory)?;
         let metadata = match entry.metadata() {
-            // It has been renamed or removed since it was listed.
+            // The file has been renamed or removed since it was listed.
             Err(error) if error.kind() == ErrorKind::NotFound => continue,
             other => other.doing_to("look at", &entry.path())?,
         };

@@ -1,4 +1,4 @@
-//! The log as a library, on the engine of a cell.
+//! Opens a cell's engine as a library in this process.
 
 use std::path::PathBuf;
 
@@ -7,7 +7,7 @@ use uringlog::{Engine, EngineOptions, LogConfig, PartitionId, PartitionSpec, Top
 use crate::cell::Context;
 use crate::failure::{DoingTo, ExperimentError};
 
-/// Options of the cell's engine on the folder `data` of the cell.
+/// Returns the options for the cell's engine, with its data in [`directory`].
 ///
 /// # Errors
 /// [`ExperimentError::Skipped`] for an engine that is no library.
@@ -16,7 +16,7 @@ pub fn options(context: &Context) -> Result<EngineOptions, ExperimentError> {
     Ok(EngineOptions::new(directory(context), kind))
 }
 
-/// Where [`options`] has the data.
+/// Returns the engine's data directory within the cell's folder.
 pub fn directory(context: &Context) -> PathBuf {
     context.folder.join("data")
 }
@@ -29,11 +29,11 @@ fn of_library(
     engine.of_library().ok_or_else(skipped)
 }
 
-/// Opens the engine, has the work done, and closes it; all on this thread, on the runtime that the
-/// engine needs.
+/// Opens the engine, runs `work`, and closes the engine. Everything runs on this thread, on the
+/// runtime that the engine needs.
 ///
 /// # Errors
-/// Those of the engine, of the work, and a partition that could not be closed.
+/// Fails if the engine cannot be opened, if `work` fails, or if a partition cannot be closed.
 pub fn with_engine<T>(
     context: &Context,
     options: EngineOptions,
@@ -41,24 +41,24 @@ pub fn with_engine<T>(
 ) -> Result<T, ExperimentError> {
     let (_, runtime) = of_library(context)?;
     let folder = context.folder.clone();
-    let done = runtime::run(runtime, async {
+    let outcome = runtime::run(runtime, async {
         let engine = Engine::open_directory(options)?;
-        let done = work(&engine).await;
-        let failed = engine.close().await;
-        // What went wrong first says more than what could not be closed because of it.
-        let done = done?;
-        match failed.first() {
-            None => Ok(done),
+        let result = work(&engine).await;
+        let close_failures = engine.close().await;
+        // An error of the work comes first, because it may be why a partition cannot be closed.
+        let value = result?;
+        match close_failures.first() {
+            None => Ok(value),
             Some((path, why)) => Err(ExperimentError::Wrong(format!(
                 "{} could not be closed: {why}",
                 path.display()
             ))),
         }
     });
-    done.doing_to("start an event loop for the engine in", &folder)?
+    outcome.doing_to("start an event loop for the engine in", &folder)?
 }
 
-/// A partition of the cell's mode, with settings changed.
+/// Describes a partition in the cell's durability mode. `change` adjusts its settings.
 ///
 /// # Panics
 /// When `topic` is no valid name.

@@ -16,7 +16,7 @@ use crate::parameters::Scale;
 
 const SCRIPT: &str = "scripts/dev/rdkafka-performance";
 const RUN_MAX: Duration = Duration::from_secs(180);
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The example, built and able to run.
 pub struct Librdkafka(PathBuf);
@@ -24,26 +24,27 @@ pub struct Librdkafka(PathBuf);
 /// A producer or consumer on the cores of the thread that started it; killed when it is dropped.
 pub struct Running {
     child: Child,
-    said: NamedTempFile,
+    output: NamedTempFile,
     records: u64,
     started: Instant,
 }
 
-/// What a producer or consumer took for all its records.
+/// The time that a producer or consumer took for all its records.
 #[derive(Clone, Copy, Debug)]
 pub struct Finished {
-    /// By its own clock: a producer's from its start to the last acknowledgement, a consumer's from
-    /// the first record to the last.
+    /// The time by the client's own clock. A producer counts from its start to the last
+    /// acknowledgement, and a consumer from the first record to the last.
     pub time: Duration,
     /// The CPU time of all the client's threads.
     pub cpu: Duration,
 }
 
 impl Librdkafka {
-    /// Builds it the first time, which takes minutes, and so not in a quick run.
+    /// Checks that the example runs. The first call builds it, except in a quick run, because the
+    /// build takes minutes.
     ///
     /// # Errors
-    /// [`ExperimentError::Skipped`] when it can't be had, with the reason.
+    /// Returns [`ExperimentError::Skipped`] with the reason if the example does not run.
     pub fn find(context: &Context) -> Result<Librdkafka, ExperimentError> {
         let path = script(SCRIPT)?;
         let mut command = Command::new(&path);
@@ -54,9 +55,12 @@ impl Librdkafka {
         if output.status.success() {
             return Ok(Librdkafka(path));
         }
-        let said = String::from_utf8_lossy(&output.stderr);
-        let said = Vec::from_iter(said.split_whitespace()).join(" ");
-        Err(ExperimentError::Skipped(format!("{SCRIPT} does not run ({}): {said}", output.status)))
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        let reason = stderr.split_whitespace().collect::<Vec<_>>().join(" ");
+        Err(ExperimentError::Skipped(format!(
+            "{SCRIPT} does not run ({}): {reason}",
+            output.status
+        )))
     }
 
     /// Starts a producer with `acks=all`. `options` are the example's, separated by spaces, as in
@@ -80,73 +84,79 @@ impl Librdkafka {
         records: u64,
         options: &str,
     ) -> Result<Running, ExperimentError> {
-        // By default it rests for a second whenever its queue is full.
+        // By default the consumer pauses for a second whenever its queue is full.
         let waits = "-X fetch.wait.max.ms=100 -X fetch.queue.backoff.ms=1";
         let place = format!("-b {address} -t {topic} -p 0 -o {offset}");
         self.start(&format!("-C {place} {waits} {options}"), records)
     }
 
     fn start(&self, options: &str, records: u64) -> Result<Running, ExperimentError> {
-        let said = NamedTempFile::new().doing("make a file for librdkafka's output")?;
-        let file = || said.as_file().try_clone().doing("open librdkafka's output");
+        let output = NamedTempFile::new().doing("make a file for librdkafka's output")?;
+        let file = || output.as_file().try_clone().doing("open librdkafka's output");
         let mut command = Command::new(&self.0);
         command.args(["-q", "-c", &records.to_string()]).args(options.split_whitespace());
         command.stdin(Stdio::null()).stdout(file()?).stderr(file()?).process_group(0);
         let child = command.spawn().doing("start librdkafka")?;
-        Ok(Running { child, said, records, started: Instant::now() })
+        Ok(Running { child, output, records, started: Instant::now() })
     }
 }
 
 impl Running {
-    /// From now on it gets only the CPU time that nobody else wants.
+    /// Gives the client the lowest CPU priority.
     pub fn lower_priority(&self) -> Result<(), ExperimentError> {
         setpriority_pgrp(Some(Pid::from_child(&self.child)), 19).doing("lower a client's priority")
     }
 
-    /// Whether it has ended, or has had all the time that it gets.
+    /// Whether the client has exited or has exceeded [`RUN_MAX`].
     pub fn is_over(&self) -> bool {
-        // It is not reaped here, because its CPU clock goes with it.
-        let how = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
-        let runs = matches!(waitid(WaitId::Pid(Pid::from_child(&self.child)), how), Ok(None));
-        !runs || RUN_MAX < self.started.elapsed()
+        // The process is not reaped here, because its CPU clock could not be read afterwards.
+        let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        let status = waitid(WaitId::Pid(Pid::from_child(&self.child)), options);
+        let is_running = matches!(status, Ok(None));
+        !is_running || RUN_MAX < self.started.elapsed()
     }
 
-    /// Waits for its end.
+    /// Waits for the client to exit.
     ///
     /// # Errors
-    /// When it has not delivered, or received, all its records.
+    /// Fails if the client has not delivered or received all its records.
     pub fn finish(self, context: &Context) -> Result<Finished, ExperimentError> {
         while !self.is_over() {
             context.check()?;
-            std::thread::sleep(LOOK_EVERY);
+            std::thread::sleep(POLL_INTERVAL);
         }
         let cpu = crate::sys::cpu::time_of(Pid::from_child(&self.child)).unwrap_or_default();
-        let said = fs::read_to_string(self.said.path()).doing("read librdkafka's output")?;
-        match said.lines().rev().find_map(summary) {
-            Some((records, time)) if self.records <= records => Ok(Finished { time, cpu }),
-            _ => {
-                let last = Vec::from_iter(said.lines().rev().take(3)).join(" / ");
-                let wanted = self.records;
-                Err(ExperimentError::Wrong(format!(
-                    "librdkafka did not move {wanted} records: {last}"
-                )))
-            }
+        let output = fs::read_to_string(self.output.path()).doing("read librdkafka's output")?;
+        if let Some((records, time)) = output.lines().rev().find_map(summary)
+            && self.records <= records
+        {
+            return Ok(Finished { time, cpu });
         }
+
+        let last_lines = output.lines().rev().take(3).collect::<Vec<_>>().join(" / ");
+        let records = self.records;
+        Err(ExperimentError::Wrong(format!(
+            "librdkafka did not move {records} records: {last_lines}"
+        )))
     }
 }
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // It has ended already, or nothing more can be done about it.
+        // An error means that the client has exited already, or that it cannot be killed.
         drop(self.child.kill().and_then(|()| self.child.wait()));
     }
 }
 
-/// Records that were acknowledged or consumed, and the time for them, if the line tells them.
+/// Parses a summary line into the number of acknowledged or consumed records and their time.
 fn summary(line: &str) -> Option<(u64, Duration)> {
-    let before = |word: &str| line.split_once(word)?.0.rsplit(' ').next()?.parse::<u64>().ok();
-    let records = before(" delivered (").or_else(|| before(" messages ("))?;
-    Some((records, Duration::from_millis(before("ms: ")?.max(1))))
+    let number_before = |marker: &str| {
+        let (head, _) = line.split_once(marker)?;
+        head.rsplit(' ').next()?.parse::<u64>().ok()
+    };
+    let records = number_before(" delivered (").or_else(|| number_before(" messages ("))?;
+    let milliseconds = number_before("ms: ")?.max(1);
+    Some((records, Duration::from_millis(milliseconds)))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The ways to get hold of an engine: in this process, as a server, or by its files.
+//! Access to an engine: as a library in this process, as a server, or through its files.
 
 pub mod batches;
 pub mod cgroup;

@@ -1,4 +1,4 @@
-//! One way to a topic for work that is the same by the library and through the wire.
+//! Lets an experiment run the same code against the library and against a server ("the wire").
 
 use uringlog::{ByteCount, Engine, LogConfig};
 
@@ -9,25 +9,25 @@ use crate::cell::Context;
 use crate::failure::ExperimentError;
 use crate::record::Recorder;
 
-/// Any setting without a limit, as Kafka writes it where -1 isn't allowed.
+/// The value for "unlimited" in those of Kafka's settings that do not allow -1.
 pub const NO_LIMIT: u64 = i64::MAX.unsigned_abs();
 
-/// Settings of a topic by Kafka's names, of those that [`Reach::topic`] knows.
+/// Topic settings by Kafka's names. Only those that [`configure`] knows are allowed.
 pub type Settings<'a> = &'a [(&'static str, u64)];
 
-/// How topics are reached.
+/// The way in which an experiment accesses topics.
 pub enum Reach<'a> {
     /// An engine in this process.
     Library(&'a Context, &'a Engine),
-    /// A server of its own.
+    /// A server in another process.
     Wire(&'a Server),
 }
 
 impl Reach<'_> {
-    /// A new topic with settings.
+    /// Creates a topic with these settings.
     ///
     /// # Panics
-    /// For a setting that the table below doesn't have.
+    /// Panics for a setting that [`configure`] does not know.
     pub async fn topic(
         &self,
         topic: &str,
@@ -37,7 +37,9 @@ impl Reach<'_> {
         match self {
             Reach::Library(context, engine) => {
                 let change = |config: &mut LogConfig| {
-                    settings.iter().for_each(|setting| configure(config, *setting));
+                    for setting in settings {
+                        configure(config, *setting);
+                    }
                 };
                 Sink::library(context, engine, topic, partitions, change).await
             }
@@ -73,9 +75,9 @@ pub(super) fn configure(config: &mut LogConfig, (name, value): (&str, u64)) {
     }
 }
 
-/// Has work done by the library and then through the wire, as far as the engine is both and the
-/// parameter `through` (`both`, `library`, `wire`) asks for it; figures carry that parameter with
-/// `library` or `wire`. Kafka is reached by the wire only.
+/// Runs `work` on the library and then on a server, as far as the engine supports each and the
+/// parameter `through` (`both`, `library` or `wire`) asks for it. The figures carry that parameter
+/// with the value `library` or `wire`. Kafka runs only as a server.
 pub fn by_each(
     context: &Context,
     recorder: &mut Recorder,

@@ -1,5 +1,5 @@
-//! A server of the cell's engine in a process of its own: uringlog (this very program, started as
-//! `serve`), the floor, or Apache Kafka by `scripts/kafka`.
+//! Runs a server in a process of its own. The server is uringlog (this program, started as
+//! `serve`), Apache Kafka (started by `scripts/kafka`), or the minimal server [`crate::floor`].
 
 pub mod cluster;
 
@@ -21,19 +21,20 @@ use crate::cell::{Context, Endings, EngineName, Mode};
 use crate::failure::{Doing, DoingTo, ExperimentError};
 use crate::parameters::Scale;
 
-/// The setting for more shards than one; with an empty value, as many as the server chooses.
+/// The setting for the number of shards. Without it a server gets one shard, and with an empty
+/// value the server chooses.
 pub const SHARDS: &str = "uringlog.shards";
-/// The name that the floor has in the place of an engine's.
+/// The name under which the floor is recorded in place of an engine's name.
 pub const FLOOR: &str = "floor";
 /// The name of Kafka with its default of no syncs, where it stands beside durable servers.
 pub const KAFKA_NO_SYNC: &str = "kafka-no-sync";
 
 const ANY_PORT: &str = "127.0.0.1:0";
-/// Where the project has it.
+/// The script's path within the project.
 const KAFKA_SCRIPT: &str = "scripts/kafka";
-/// How long an orderly stop may take before the process is killed.
+/// A server that takes longer for an orderly stop is killed.
 const STOP_MAX: Duration = Duration::from_secs(60);
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A connection may fail that long before the server's process is seen to have ended.
 const END_AFTER_FAILURE: Duration = Duration::from_millis(500);
 
@@ -43,15 +44,15 @@ pub struct Server {
     pub address: String,
     /// Holds a directory for each partition, `TOPIC-NUMBER`.
     pub data: PathBuf,
-    /// What it says.
+    /// The file that receives the server's messages.
     log: PathBuf,
     process: Process,
-    /// Whether it was told to end.
-    is_told: bool,
+    /// Whether the harness has stopped or killed the server, so that its exit is expected.
+    is_exit_expected: bool,
     endings: Endings,
 }
 
-/// What a server is started in.
+/// The resource limits that a server is started with.
 #[derive(Default)]
 pub struct Confinement {
     /// The `cgroup.procs` of a cgroup to join.
@@ -61,7 +62,8 @@ pub struct Confinement {
 }
 
 impl Confinement {
-    /// The program joins the cgroup before it starts, so it sees the cap and all it takes counts.
+    /// Returns a command that joins the cgroup before it executes `program`. The program therefore
+    /// sees the memory limit, and all its memory is charged to the cgroup.
     fn command(&self, program: impl AsRef<OsStr>) -> Command {
         let Some(cgroup) = &self.cgroup else { return Command::new(program) };
         let mut command = Command::new("sh");
@@ -71,9 +73,9 @@ impl Confinement {
 }
 
 enum Process {
-    /// uringlog, a child of ours; its pipe stays open, so that it can say more.
+    /// A child process: uringlog or the floor. Its output pipe stays open for further messages.
     Child(Child),
-    /// Kafka, a child of the script that has ended.
+    /// Kafka, which is not our child: a script started it and has exited.
     Kafka { pid: Pid, folder: PathBuf },
 }
 
@@ -82,7 +84,7 @@ impl Server {
     /// `name` of the cell's folder. Settings are the server's, by Kafka's names (`NAME`, `VALUE`).
     ///
     /// # Errors
-    /// When it doesn't start, with what it said.
+    /// Fails if the server does not start. The error includes the server's messages.
     pub fn start(
         context: &Context,
         name: &str,
@@ -99,8 +101,11 @@ impl Server {
         settings: &[(&str, &str)],
     ) -> Result<Server, ExperimentError> {
         let is_ours = context.engine() != Some(EngineName::Kafka);
-        let own = is_ours.then_some(("uringlog.write.cache.bytes.max", "0"));
-        Server::start(context, name, &[settings, own.as_slice()].concat())
+        let mut settings = settings.to_vec();
+        if is_ours {
+            settings.push(("uringlog.write.cache.bytes.max", "0"));
+        }
+        Server::start(context, name, &settings)
     }
 
     /// Starts the cell's engine. uringlog listens on `address`; Kafka keeps its folder's port.
@@ -144,7 +149,14 @@ impl Server {
         command.arg(format!("--partitions={partitions}"));
         command.arg(format!("--journal-bytes={journal_bytes}"));
         let (address, process) = spawn(command, FLOOR, &log)?;
-        Ok(Server { address, data, log, process, is_told: false, endings: context.endings.clone() })
+        Ok(Server {
+            address,
+            data,
+            log,
+            process,
+            is_exit_expected: false,
+            endings: context.endings.clone(),
+        })
     }
 
     fn launch(
@@ -172,12 +184,12 @@ impl Server {
         }
     }
 
-    /// A client of it.
+    /// Connects a new client to the server.
     pub async fn client(&self) -> Result<Client, ExperimentError> {
         Ok(Client::connect(&self.address, ClientOptions::default()).await?)
     }
 
-    /// Its process.
+    /// Returns the server's process id.
     pub fn pid(&self) -> Pid {
         match &self.process {
             Process::Child(child) => Pid::from_child(child),
@@ -190,11 +202,15 @@ impl Server {
         crate::sys::cpu::time_of(self.pid()).unwrap_or_default()
     }
 
-    /// Puts a paused uringlog that was started on one core as if it had had these: only its shard,
-    /// and the threads that keep to a shard's core, stay. New threads take after the main one.
+    /// Moves the threads of a paused uringlog that was started on one core to `cores`, as if it had
+    /// been started on those. The shard and the io_uring workers keep their core. New threads
+    /// inherit the affinity of the main thread.
     pub fn spread_over(&self, cores: &[usize]) -> Result<(), ExperimentError> {
         let mut set = CpuSet::new();
-        cores.iter().for_each(|core| set.set(*core));
+        for core in cores {
+            set.set(*core);
+        }
+
         let threads = PathBuf::from(format!("/proc/{}/task", self.pid().as_raw_nonzero()));
         for thread in fs::read_dir(&threads).doing_to("list", &threads)?.flatten() {
             // A thread may have been ending when the others stopped.
@@ -210,8 +226,8 @@ impl Server {
         Ok(())
     }
 
-    /// It does nothing until [`Server::resume`]. uringlog's system calls under way, such as a sync,
-    /// are waited for.
+    /// Suspends the server until [`Server::resume`]. For uringlog it also waits until system calls
+    /// in progress, such as a sync, have returned.
     pub fn pause(&self) -> Result<(), ExperimentError> {
         kill_process(self.pid(), Signal::STOP).doing("pause the server")?;
         if matches!(self.process, Process::Kafka { .. }) {
@@ -222,13 +238,13 @@ impl Server {
         rustix::io::retry_on_intr(wait).doing("wait for the server to pause")
     }
 
-    /// It goes on after [`Server::pause`].
+    /// Lets the server continue after [`Server::pause`].
     pub fn resume(&self) -> Result<(), ExperimentError> {
         kill_process(self.pid(), Signal::CONT).doing("resume the server")
     }
 
-    /// How it ended without having been told to, when it has within that time: for people, with
-    /// the last thing that it said.
+    /// Waits up to `patience` for the server to exit unexpectedly. Returns a description of the
+    /// exit with the server's last message, or `None` if the server still runs.
     pub fn ending(&mut self, patience: Duration) -> Option<String> {
         let pid = self.pid();
         if !ends_within(pid, patience) {
@@ -246,12 +262,12 @@ impl Server {
         Some(format!("the server (process {}) has ended{how}{last}", pid.as_raw_nonzero()))
     }
 
-    /// An orderly stop.
+    /// Stops the server with SIGTERM, and waits for its exit.
     ///
     /// # Errors
-    /// When it doesn't end, or says that something was wrong.
+    /// Fails if the server had exited before, does not exit in time, or exits with an error.
     pub fn stop(mut self) -> Result<(), ExperimentError> {
-        self.is_told = true;
+        self.is_exit_expected = true;
         if let Some(how) = self.ending(Duration::ZERO) {
             return Err(ExperimentError::Wrong(how));
         }
@@ -263,21 +279,22 @@ impl Server {
             )));
         }
         let Process::Child(child) = &mut self.process else { return Ok(()) };
-        match child.wait().doing("wait for the server")? {
-            status if status.success() => Ok(()),
-            status => {
-                Err(ExperimentError::Wrong(format!("the server's stop was not clean: {status}")))
-            }
+        let status = child.wait().doing("wait for the server")?;
+        if !status.success() {
+            return Err(ExperimentError::Wrong(format!(
+                "the server's stop was not clean: {status}"
+            )));
         }
+        Ok(())
     }
 
-    /// SIGKILL, and its end is awaited: what it had only in its memory is gone.
+    /// Sends SIGKILL and waits for the exit. Data that was only in the server's memory is lost.
     pub fn kill(mut self) -> Result<(), ExperimentError> {
-        self.is_told = true;
+        self.is_exit_expected = true;
         self.end().doing("kill the server")
     }
 
-    /// Kills it, and removes its folder with all that it has stored.
+    /// Kills the server and removes its folder.
     pub fn discard(self) -> Result<(), ExperimentError> {
         let folder = self.data.parent().expect("the data is in the server's folder").to_owned();
         self.kill()?;
@@ -302,30 +319,30 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // Something has failed: perhaps because there is no server any more.
-        if !self.is_told
+        // A server is dropped without a stop after a failure, whose cause may be the server's exit.
+        if !self.is_exit_expected
             && let Some(how) = self.ending(END_AFTER_FAILURE)
         {
             self.endings.add(how);
         }
-        // It has ended already, or nothing more can be done about it.
+        // An error means that the server has exited already, or that it cannot be killed.
         drop(self.end());
         if let Process::Kafka { folder, .. } = &self.process {
             drop(fs::remove_file(folder.join("pid")));
         }
-        // A server that has said nothing leaves nothing.
+        // An empty log file is not worth keeping.
         if fs::metadata(&self.log).is_ok_and(|metadata| metadata.len() == 0) {
             drop(fs::remove_file(&self.log));
         }
     }
 }
 
-/// What is started where.
+/// Describes a server that is about to be started.
 struct Place<'a> {
     engine: EngineName,
     mode: Mode,
     folder: &'a Path,
-    /// What it says goes here.
+    /// The file that receives the server's messages.
     log: PathBuf,
     endings: &'a Endings,
     confinement: &'a Confinement,
@@ -335,7 +352,14 @@ impl Place<'_> {
     fn server(&self, address: String, process: Process) -> Server {
         let data = self.folder.join("data");
         let log = self.log.clone();
-        Server { address, data, log, process, is_told: false, endings: self.endings.clone() }
+        Server {
+            address,
+            data,
+            log,
+            process,
+            is_exit_expected: false,
+            endings: self.endings.clone(),
+        }
     }
 }
 
@@ -345,16 +369,17 @@ fn ends_within(pid: Pid, patience: Duration) -> bool {
         if patience <= started.elapsed() {
             return false;
         }
-        std::thread::sleep(LOOK_EVERY);
+        std::thread::sleep(POLL_INTERVAL);
     }
     true
 }
 
-/// A zombie is no longer alive: whoever started it hasn't looked yet.
+/// Whether the process exists and is not a zombie, which has exited but has not been reaped.
 fn is_alive(pid: Pid) -> bool {
-    let text = fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero()));
-    let state = |text: String| text.rsplit_once(") ").map(|halves| halves.1.starts_with('Z'));
-    text.ok().and_then(state) == Some(false)
+    let path = format!("/proc/{}/stat", pid.as_raw_nonzero());
+    let Ok(stat) = fs::read_to_string(path) else { return false };
+    // The state follows the program's name, which is in parentheses.
+    stat.rsplit_once(") ").is_some_and(|(_, state)| !state.starts_with('Z'))
 }
 
 fn start_uringlog(
@@ -385,19 +410,17 @@ fn spawn(
     log: &Path,
 ) -> Result<(String, Process), ExperimentError> {
     let errors = File::create(log).doing_to("write", log)?;
-    // A group of its own: Ctrl-C is the harness's, which then stops its servers.
+    // The server gets its own process group, so that Ctrl-C reaches only the harness, which then
+    // stops its servers.
     command.stdout(Stdio::piped()).stderr(errors).stdin(Stdio::null()).process_group(0);
     let mut child = command.spawn().doing("start the server")?;
     for line in BufReader::new(child.stdout.as_mut().expect("it is piped")).lines() {
         let line = line.doing("read what the server says")?;
-        let ready = line.strip_prefix("ready: broker ");
-        if let Some((address, _)) =
-            ready.and_then(|line| line.split_once(" on ")?.1.split_once(','))
-        {
+        if let Some(address) = ready_address(&line) {
             return Ok((address.to_owned(), Process::Child(child)));
         }
     }
-    // It has closed its output, so it has ended or is about to.
+    // The server has closed its output, so it has exited or is about to.
     let status = child.wait().doing("wait for the server")?;
     let said = fs::read_to_string(log).unwrap_or_default();
     let said = match said.trim() {
@@ -407,17 +430,27 @@ fn spawn(
     Err(ExperimentError::Wrong(format!("{engine} did not start: {status}{said}")))
 }
 
+/// Extracts the address from a line of the form `ready: broker ID on ADDRESS, ...`.
+fn ready_address(line: &str) -> Option<&str> {
+    let (_id, rest) = line.strip_prefix("ready: broker ")?.split_once(" on ")?;
+    let (address, _) = rest.split_once(',')?;
+    Some(address)
+}
+
 fn start_kafka(place: &Place<'_>, settings: &[(&str, &str)]) -> Result<Server, ExperimentError> {
     let Place { mode, folder, log, .. } = place;
     let script = script(KAFKA_SCRIPT)?;
-    // A folder that was used before has its port in it.
-    let used = fs::read_to_string(folder.join("server.properties")).ok();
-    let port = match used.as_deref().and_then(port_of) {
+    // A folder that was used before keeps the port in its properties.
+    let properties = fs::read_to_string(folder.join("server.properties")).ok();
+    let port = match properties.as_deref().and_then(port_of) {
         Some(port) => port,
         None => free_port()?,
     };
+
     let mut command = place.confinement.command(script);
-    command.envs(place.confinement.java.iter().map(|heap| ("KAFKA_HEAP", heap)));
+    if let Some(heap) = &place.confinement.java {
+        command.env("KAFKA_HEAP", heap);
+    }
     command.arg("start").arg(folder).arg(port.to_string());
     if *mode == Mode::Device {
         command.arg("log.flush.interval.messages=1");
@@ -428,6 +461,7 @@ fn start_kafka(place: &Place<'_>, settings: &[(&str, &str)]) -> Result<Server, E
     let out = File::create(log).doing_to("write", log)?;
     let errors = out.try_clone().doing_to("write", log)?;
     command.stdout(out).stderr(errors).stdin(Stdio::null()).process_group(0);
+
     let status = command.status().doing("start scripts/kafka")?;
     let failed = |what: &str| {
         let said = fs::read_to_string(log).unwrap_or_default();
@@ -442,8 +476,8 @@ fn start_kafka(place: &Place<'_>, settings: &[(&str, &str)]) -> Result<Server, E
     Ok(place.server(format!("127.0.0.1:{port}"), Process::Kafka { pid, folder: folder.into() }))
 }
 
-/// A script of the project, by its path there: in the folder that the harness is run in or one
-/// above it, or above the program, or where it was built.
+/// Finds a script by its path within the project. The search goes upwards from the current folder,
+/// then from the program, and then from the folder where the program was built.
 ///
 /// # Errors
 /// [`ExperimentError::Skipped`] when it is in none of them.
@@ -451,25 +485,25 @@ pub fn script(path: &str) -> Result<PathBuf, ExperimentError> {
     let here = std::env::current_dir().ok();
     let program = std::env::current_exe().ok();
     let built = Some(PathBuf::from(env!("CARGO_MANIFEST_DIR")));
-    let starts = [here, program, built];
-    starts
-        .into_iter()
-        .flatten()
-        .find_map(|start| {
-            start.ancestors().map(|folder| folder.join(path)).find(|file| file.is_file())
-        })
-        .ok_or_else(|| {
-            ExperimentError::Skipped(format!("{path} is not found; run in the project's folder"))
-        })
+    for start in [here, program, built].into_iter().flatten() {
+        for folder in start.ancestors() {
+            let file = folder.join(path);
+            if file.is_file() {
+                return Ok(file);
+            }
+        }
+    }
+    Err(ExperimentError::Skipped(format!("{path} is not found; run in the project's folder")))
 }
 
-/// Where a broker with these properties listens.
+/// Returns the port that a broker with these properties listens on.
 fn port_of(properties: &str) -> Option<u16> {
     let line = properties.lines().find_map(|line| line.strip_prefix("advertised.listeners="))?;
-    line.rsplit_once(':')?.1.trim().parse().ok()
+    let (_host, port) = line.rsplit_once(':')?;
+    port.trim().parse().ok()
 }
 
-/// A port of the loopback device that nobody has now.
+/// Returns a loopback port that is free at the moment.
 pub fn free_port() -> Result<u16, ExperimentError> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).doing("find a free port")?;
     Ok(listener.local_addr().doing("find a free port")?.port())
@@ -490,9 +524,12 @@ pub fn block_on_last_core<T>(
     work: impl Future<Output = Result<T, ExperimentError>>,
 ) -> Result<T, ExperimentError> {
     let cores = sched_getaffinity(None).doing("ask for this thread's cores")?;
-    allowed_cores().pop().map_or(Ok(()), crate::measure::pin)?;
-    let done = block_on(work);
-    sched_setaffinity(None, &cores).doing("give this thread its cores back").and(done)
+    if let Some(last_core) = allowed_cores().pop() {
+        crate::measure::pin(last_core)?;
+    }
+    let outcome = block_on(work);
+    sched_setaffinity(None, &cores).doing("give this thread its cores back")?;
+    outcome
 }
 
 #[cfg(test)]
@@ -510,7 +547,7 @@ mod tests {
             data: folder.join("server/data"),
             log,
             process: Process::Child(command.spawn().expect("it starts")),
-            is_told: false,
+            is_exit_expected: false,
             endings: endings.clone(),
         }
     }

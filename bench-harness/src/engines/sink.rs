@@ -1,5 +1,5 @@
-//! Where batches go: to partitions of the library, or through the wire to a server. What is
-//! appended, and how it is looked at afterwards, is the same.
+//! One interface for appending to a topic and reading it back, whether its partitions belong to the
+//! library in this process or to a server.
 
 use std::path::PathBuf;
 
@@ -32,7 +32,8 @@ pub struct Remote {
 }
 
 impl Sink {
-    /// New partitions of the engine, in the cell's mode, with settings changed.
+    /// Opens partitions of the engine in the cell's durability mode. `change` adjusts their
+    /// settings.
     pub async fn library(
         context: &Context,
         engine: &Engine,
@@ -48,7 +49,7 @@ impl Sink {
         Ok(Sink::Library(opened))
     }
 
-    /// A new topic of the server, with these settings by Kafka's names.
+    /// Creates a topic on the server. The settings have Kafka's names.
     pub async fn wire(
         server: &Server,
         topic: &str,
@@ -65,13 +66,13 @@ impl Sink {
         };
         super::topic::create(&client, new.clone()).await?;
         for partition in 0..new.partitions {
-            // Asked until it is answered: a new partition has no leader for a moment.
+            // A new partition has no leader for a moment. The client retries until it has one.
             client.list_offsets(topic, partition, timestamp::LATEST).await?;
         }
         Sink::attach(server, topic, partitions).await
     }
 
-    /// A topic that the server has already.
+    /// Connects to a topic that the server already has.
     pub async fn attach(
         server: &Server,
         topic: &str,
@@ -83,7 +84,7 @@ impl Sink {
         Ok(Sink::Wire(Remote { client, topic, partitions, data }))
     }
 
-    /// How many partitions there are.
+    /// Returns the number of partitions.
     pub fn partitions(&self) -> u32 {
         match self {
             Sink::Library(partitions) => u32::try_from(partitions.len()).expect("few"),
@@ -91,7 +92,7 @@ impl Sink {
         }
     }
 
-    /// Its partitions in this process; none if they are a server's.
+    /// Returns the library's partitions. The slice is empty for a server's topic.
     pub fn of_library(&self) -> &[Partition] {
         match self {
             Sink::Library(partitions) => partitions,
@@ -124,30 +125,31 @@ impl Sink {
             Sink::Wire(Remote { client, topic, .. }) => {
                 let partition = i32::try_from(partition).expect("partitions are few");
                 let target = Target { topic, partition, acks: Acks::All };
-                // Once: sent again it may be stored twice, and a full disk is told of late.
+                // There is no retry: it could store the batch twice, and would delay the error for
+                // a full disk.
                 client.try_produce(target, batch.freeze()).await?;
             }
         }
         Ok(())
     }
 
-    /// Where a partition begins: the first offset that can still be read.
+    /// Returns a partition's log start offset, the first offset that can still be read.
     pub async fn start(&self, partition: u32) -> Result<u64, ExperimentError> {
         match self {
             Sink::Library(partitions) => Ok(partitions[index(partition)].cursors().log_start.0),
-            Sink::Wire(remote) => remote.listed(partition, timestamp::EARLIEST).await,
+            Sink::Wire(remote) => remote.list_offset(partition, timestamp::EARLIEST).await,
         }
     }
 
-    /// Where a partition ends.
+    /// Returns a partition's log end offset.
     pub async fn end(&self, partition: u32) -> Result<u64, ExperimentError> {
         match self {
             Sink::Library(partitions) => Ok(partitions[index(partition)].cursors().log_end.0),
-            Sink::Wire(remote) => remote.listed(partition, timestamp::LATEST).await,
+            Sink::Wire(remote) => remote.list_offset(partition, timestamp::LATEST).await,
         }
     }
 
-    /// The records that were ever appended to all its partitions.
+    /// Counts the records that were ever appended to all partitions.
     pub async fn appended(&self) -> Result<u64, ExperimentError> {
         let mut records = 0;
         for partition in 0..self.partitions() {
@@ -156,10 +158,11 @@ impl Sink {
         Ok(records)
     }
 
-    /// Batches from the one that holds `offset` on: at most `bytes_max` bytes, but one at least.
+    /// Reads batches, beginning with the one that holds `offset`. It returns at most `bytes_max`
+    /// bytes, but always a whole first batch.
     ///
     /// # Errors
-    /// An offset that isn't there.
+    /// Fails if the offset is out of range.
     pub async fn read(
         &self,
         partition: u32,
@@ -197,9 +200,9 @@ impl Sink {
             }
             Sink::Wire(Remote { client, topic, .. }) => {
                 let partition = i32::try_from(partition).expect("partitions are few");
-                let found = client.list_offsets(topic, partition, at.0).await?;
-                // -1 stands for none.
-                Ok(u64::try_from(found.offset).ok())
+                let response = client.list_offsets(topic, partition, at.0).await?;
+                // An offset of -1 means that there is no such record.
+                Ok(u64::try_from(response.offset).ok())
             }
         }
     }
@@ -209,7 +212,7 @@ impl Sink {
         files::settled_segments(&self.directory(partition)).await
     }
 
-    /// A partition's directory, to be read only.
+    /// Returns a partition's directory. The caller must not change its files.
     pub fn directory(&self, partition: u32) -> PathBuf {
         match self {
             Sink::Library(partitions) => partitions[index(partition)].directory().to_owned(),
@@ -219,14 +222,13 @@ impl Sink {
 }
 
 impl Remote {
-    /// What ListOffsets says to one of its special times.
-    async fn listed(&self, partition: u32, time: i64) -> Result<u64, ExperimentError> {
+    /// Returns the offset that ListOffsets gives for a special timestamp, such as `LATEST`.
+    async fn list_offset(&self, partition: u32, time: i64) -> Result<u64, ExperimentError> {
         let Remote { client, topic, .. } = self;
         let partition = i32::try_from(partition).expect("partitions are few");
-        let found = client.list_offsets(topic, partition, time).await?;
-        let negative =
-            |_| ExperimentError::Wrong(format!("{topic} has an offset of {}", found.offset));
-        u64::try_from(found.offset).map_err(negative)
+        let offset = client.list_offsets(topic, partition, time).await?.offset;
+        u64::try_from(offset)
+            .map_err(|_| ExperimentError::Wrong(format!("{topic} has an offset of {offset}")))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Batches as they stand in `.log` files, read back and checked.
+//! Reads the batches in `.log` files back and checks them.
 
 use std::fs;
 use std::path::Path;
@@ -14,12 +14,12 @@ use uringlog::{ByteCount, Offset, RecordView, RecordsIter};
 use super::files;
 use crate::failure::{DoingTo, ExperimentError};
 
-/// No batch of an experiment unpacks to more.
+/// No batch of an experiment is larger than this when it is decompressed.
 const UNPACKED_BYTES_MAX: ByteCount = ByteCount(1 << 30);
 
-/// A batch whose length and CRC hold.
+/// A batch with a valid length and CRC.
 pub struct StoredBatch {
-    /// Its first byte in the file.
+    /// The position of the batch in its file.
     pub position: u64,
     /// The 61 bytes before the records.
     pub header: BatchHeader,
@@ -27,29 +27,29 @@ pub struct StoredBatch {
 }
 
 impl StoredBatch {
-    /// Its length in the file.
+    /// Returns the batch's length in the file.
     pub fn bytes(&self) -> u64 {
         self.header.size.0
     }
 
-    /// Offset of its first record position.
+    /// Returns the batch's base offset.
     pub fn base_offset(&self) -> u64 {
         u64::try_from(self.header.base_offset).expect("offsets on disk are not negative")
     }
 
-    /// All of it, as it stands in the file.
+    /// Returns the whole batch as it is stored.
     pub fn as_bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// Name of its codec.
+    /// Returns the name of the compression codec.
     pub fn codec(&self) -> Result<&'static str, ExperimentError> {
         let codec =
             self.header.codec().map_err(|error| ExperimentError::Wrong(error.to_string()))?;
         Ok(codec.name())
     }
 
-    /// Its records, unpacked.
+    /// Returns the decompressed bytes of the records.
     pub fn records(&self) -> Result<Vec<u8>, ExperimentError> {
         let codec =
             self.header.codec().map_err(|error| ExperimentError::Wrong(error.to_string()))?;
@@ -59,13 +59,14 @@ impl StoredBatch {
         Ok(unpacked.map_err(wrong)?.into_owned())
     }
 
-    /// Has each of its records looked at.
+    /// Calls `visit` for each record.
     pub fn each_record(
         &self,
-        mut look: impl FnMut(&RecordView<'_>),
+        mut visit: impl FnMut(&RecordView<'_>),
     ) -> Result<(), ExperimentError> {
         for record in RecordsIter::new(&self.header, &self.records()?) {
-            look(&record.map_err(|error| ExperimentError::Wrong(error.to_string()))?);
+            let record = record.map_err(|error| ExperimentError::Wrong(error.to_string()))?;
+            visit(&record);
         }
         Ok(())
     }
@@ -73,20 +74,21 @@ impl StoredBatch {
 
 /// All batches of a partition, segment after segment.
 pub fn batches(directory: &Path) -> Result<Vec<StoredBatch>, ExperimentError> {
-    let mut found = Vec::new();
+    let mut batches = Vec::new();
     for segment in files::segments(directory)? {
         let name = SegmentFile::new(Offset(segment.base), FileKind::Log).to_string();
         let path = directory.join(name);
         let bytes = Bytes::from(fs::read(&path).doing_to("read", &path)?);
-        in_file(&path, &bytes, &mut found)?;
+        scan_file(&path, &bytes, &mut batches)?;
     }
-    Ok(found)
+    Ok(batches)
 }
 
-fn in_file(
+/// Adds the batches in `bytes`, the content of the file at `path`, to `batches`.
+fn scan_file(
     path: &Path,
     bytes: &Bytes,
-    found: &mut Vec<StoredBatch>,
+    batches: &mut Vec<StoredBatch>,
 ) -> Result<(), ExperimentError> {
     let window = Window { bytes, at: Position(0) };
     let end = Position(0) + byte_count(bytes.len());
@@ -96,7 +98,7 @@ fn in_file(
             Scan::End => return Ok(()),
             Scan::Batch { header, at: position, next } => {
                 let bytes = bytes.slice(usize_of(position.0)..usize_of(next.0));
-                found.push(StoredBatch { position: position.0, header, bytes });
+                batches.push(StoredBatch { position: position.0, header, bytes });
                 at = next;
             }
             Scan::NeedMore { .. } => unreachable!("the window is the whole file"),

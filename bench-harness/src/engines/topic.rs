@@ -1,4 +1,4 @@
-//! Making a topic of any width on any of the servers.
+//! Creates a topic with any number of partitions on any of the servers.
 
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -9,19 +9,20 @@ use uringlog::client::{Client, ClientError, NewTopic, timestamp};
 const PARTITIONS_AT_ONCE: i32 = 9_000;
 const PARTITION_PATIENCE: Duration = Duration::from_secs(60);
 
-/// Creates it, and grows it where one request cannot make all of it.
+/// Creates the topic, and adds partitions in further requests if one request cannot make them all.
 pub async fn create(client: &Client, mut topic: NewTopic) -> Result<(), ClientError> {
-    let wanted = topic.partitions;
-    topic.partitions = wanted.min(PARTITIONS_AT_ONCE);
+    let total = topic.partitions;
+    topic.partitions = total.min(PARTITIONS_AT_ONCE);
     client.create_topic(&topic).await?;
-    while topic.partitions < wanted {
-        topic.partitions = wanted.min(topic.partitions + PARTITIONS_AT_ONCE);
+    while topic.partitions < total {
+        topic.partitions = total.min(topic.partitions + PARTITIONS_AT_ONCE);
         client.add_partitions(&topic.name, topic.partitions).await?;
     }
     Ok(())
 }
 
-/// Waits until the partitions serve, because a server answers before it has made the last ones.
+/// Waits until the partitions serve requests. A server responds to the request that creates them
+/// before it has made the last ones.
 pub async fn await_partitions(
     client: &Client,
     topic: &str,

@@ -1,5 +1,5 @@
-//! What a server's process takes, read from `/proc`; and a thread that looks at such things, so
-//! that nobody who measures latencies has to.
+//! Reads a server's resource usage from `/proc`. A [`Watcher`] takes samples on its own thread, so
+//! that the threads that measure latencies are not delayed.
 
 use std::fs;
 use std::sync::mpsc;
@@ -11,10 +11,10 @@ use rustix::process::Pid;
 use crate::failure::{Doing, ExperimentError};
 use crate::measure::{proc_bytes, proc_field, u64_of};
 
-/// What a process takes at a time.
+/// The resource usage of a process at one moment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Usage {
-    /// When it was read.
+    /// The time of the reading.
     pub at: Instant,
     /// CPU time of all its threads so far, kernel workers included.
     pub cpu: Duration,
@@ -40,13 +40,13 @@ impl Usage {
     }
 }
 
-/// Its resident memory alone, which is cheaper to read.
+/// Reads only the resident memory of a process, which is cheaper than [`Usage::of`].
 pub fn memory_of(pid: Pid) -> Option<u64> {
     let status = fs::read_to_string(format!("/proc/{}/status", pid.as_raw_nonzero())).ok()?;
     proc_bytes(&status, "VmRSS")
 }
 
-/// Looks at something again and again, on a thread of its own, until it is dropped.
+/// Takes samples periodically on its own thread, until it is dropped.
 pub struct Watcher<T> {
     stop: Option<mpsc::Sender<()>>,
     samples: mpsc::Receiver<T>,
@@ -54,18 +54,20 @@ pub struct Watcher<T> {
 }
 
 impl<T: Send + 'static> Watcher<T> {
-    /// Begins at once; ends by itself when there is nothing to see any more.
+    /// Calls `take_sample` at once and then after each interval, until it returns `None`.
     pub fn start(
         every: Duration,
-        look: impl Fn() -> Option<T> + Send + 'static,
+        take_sample: impl Fn() -> Option<T> + Send + 'static,
     ) -> Result<Watcher<T>, ExperimentError> {
         let (stop, stopped) = mpsc::channel::<()>();
         let (sender, samples) = mpsc::channel();
         let work = move || {
-            while let Some(seen) = look() {
-                let is_over = sender.send(seen).is_err()
-                    || stopped.recv_timeout(every) != Err(mpsc::RecvTimeoutError::Timeout);
-                if is_over {
+            while let Some(sample) = take_sample() {
+                if sender.send(sample).is_err() {
+                    return;
+                }
+                // Dropping the watcher disconnects the channel, which ends this wait.
+                if stopped.recv_timeout(every) != Err(mpsc::RecvTimeoutError::Timeout) {
                     return;
                 }
             }
@@ -75,12 +77,12 @@ impl<T: Send + 'static> Watcher<T> {
         Ok(Watcher { stop: Some(stop), samples, thread: Some(thread) })
     }
 
-    /// What was seen since it was asked last; `None` when that is nothing, and no more will come.
+    /// Returns the samples since the last call, or `None` if there are none and no more will come.
     pub fn read(&self) -> Option<Vec<T>> {
-        // In this order: what it saw last is not to be missed.
+        // The thread is checked before the channel is drained, so that no last sample is missed.
         let is_over = self.thread.as_ref().is_none_or(JoinHandle::is_finished);
-        let read: Vec<T> = self.samples.try_iter().collect();
-        (!is_over || !read.is_empty()).then_some(read)
+        let samples: Vec<T> = self.samples.try_iter().collect();
+        if is_over && samples.is_empty() { None } else { Some(samples) }
     }
 }
 
@@ -88,7 +90,7 @@ impl<T> Drop for Watcher<T> {
     fn drop(&mut self) {
         drop(self.stop.take());
         if let Some(thread) = self.thread.take() {
-            // It doesn't panic, and if it did, there would be nothing to do about it.
+            // An error means that the thread panicked, and nothing can be done about that here.
             drop(thread.join());
         }
     }

@@ -1,4 +1,4 @@
-//! A figure: the one thing that is compared and quoted.
+//! A figure is a named measurement. Only figures are compared between runs and quoted.
 
 use std::collections::BTreeMap;
 
@@ -7,26 +7,26 @@ use serde_json::Value;
 
 use super::line::Place;
 
-/// Which way a figure is to go.
+/// The direction in which a figure improves, which decides how `compare` judges it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Better {
-    /// It follows from the parameters: any difference is a fault.
+    /// The figure follows from the parameters, so any difference is a fault.
     Exact,
-    /// Times and costs.
+    /// Lower is better, as for times and costs.
     Lower,
-    /// Rates.
+    /// Higher is better, as for rates.
     Higher,
-    /// It is told, not judged.
+    /// The figure is reported, but not judged.
     None,
 }
 
-/// What a figure counts, and which way it is to go.
+/// The unit of a figure, and the direction in which the figure improves.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Unit {
-    /// As recorded.
+    /// The name that is recorded.
     pub name: &'static str,
-    /// Which way it is to go.
+    /// The direction in which the figure improves.
     pub better: Better,
 }
 
@@ -59,7 +59,7 @@ pub mod unit {
     pub const BYTES_PER_SECOND: Unit = Unit { name: "bytes/s", better: Better::Higher };
     /// Costs.
     pub const CPU_SECONDS_PER_GB: Unit = Unit { name: "CPU s/GB", better: Better::Lower };
-    /// Shares and ratios, which are told.
+    /// Shares and ratios, which are reported but not judged.
     pub const RATIO: Unit = Unit { name: "ratio", better: Better::None };
 }
 
@@ -69,26 +69,26 @@ pub struct Figure {
     /// The cell that recorded the figure.
     #[serde(flatten)]
     pub place: Place,
-    /// All parameters with the values that it belongs to.
+    /// The values of all parameters when the figure was recorded.
     pub parameters: BTreeMap<String, Value>,
-    /// Its name.
+    /// The name of the figure.
     pub figure: String,
     /// A number or a list of numbers.
     pub value: Value,
-    /// What it counts.
+    /// The name of the unit.
     pub unit: String,
-    /// Which way it is to go.
+    /// The direction in which the figure improves.
     pub better: Better,
 }
 
 impl Figure {
-    /// Its value, when that is one number.
+    /// Returns the value if it is a single number.
     pub fn number(&self) -> Option<f64> {
         self.value.as_f64()
     }
 }
 
-/// Whether a value is what figures may be: a number or a list of numbers.
+/// Whether a figure may have this value: a number or a list of numbers.
 pub fn is_measure(value: &Value) -> bool {
     let is_list = |list: &Vec<Value>| list.iter().all(Value::is_number);
     value.is_number() || value.as_array().is_some_and(is_list)

@@ -17,9 +17,10 @@ use crate::measure::f64_of;
 const DIGITS: u8 = 3;
 /// An hour: nothing that is timed takes longer.
 const NS_MAX: u64 = 3_600_000_000_000;
-/// Length of the first slices.
+/// The initial length of a slice, the interval of time that one histogram covers.
 const SLICE: Duration = Duration::from_millis(10);
-/// When there would be more, two become one: a picture has no more columns, and memory stays small.
+/// Beyond this number, neighbouring slices are merged in pairs. A picture has no more columns than
+/// this, and the limit keeps memory small.
 const SLICES_MAX: usize = 128;
 /// Ticks of the percentile text for each halving of the distance to 100 %.
 const TICKS: u32 = 5;
@@ -38,22 +39,23 @@ impl Default for Latency {
 }
 
 impl Latency {
-    /// Empty; time counts from now.
+    /// Creates an empty recording whose time counts from now.
     pub fn new() -> Latency {
         Latency { started: Instant::now(), slice: SLICE, slices: Vec::new() }
     }
 
-    /// Empty, and without slices: making and merging those holds a load generator up.
+    /// Creates an empty recording with a single slice, because making and merging slices would
+    /// delay a load generator.
     pub fn unsliced() -> Latency {
         Latency { slice: Duration::from_nanos(NS_MAX), ..Latency::new() }
     }
 
-    /// An operation that took so long is over now.
+    /// Records the latency of an operation that has just ended.
     pub fn record(&mut self, took: Duration) {
         self.record_at(self.started.elapsed(), took);
     }
 
-    /// An operation that took so long was over that long after the beginning.
+    /// Records the latency of an operation that ended `at` after the start of the recording.
     pub fn record_at(&mut self, at: Duration, took: Duration) {
         let took = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX).clamp(1, NS_MAX);
         let mut slice = self.slice_of(at);
@@ -68,7 +70,7 @@ impl Latency {
         self.slices[slice].record(took).expect("it grows by itself");
     }
 
-    /// Adds those of a later measurement, as one slice.
+    /// Adds the latencies of a later measurement as one slice.
     pub fn append(&mut self, later: &Latency) {
         self.slices.push(later.total());
     }
@@ -77,6 +79,7 @@ impl Latency {
         usize::try_from(at.as_nanos() / self.slice.as_nanos()).unwrap_or(usize::MAX)
     }
 
+    /// Halves the number of slices by merging them in pairs.
     fn halve(&mut self) {
         self.slice *= 2;
         let mut halved = Vec::with_capacity(SLICES_MAX);
@@ -90,12 +93,12 @@ impl Latency {
         self.slices = halved;
     }
 
-    /// All of them in one histogram.
+    /// Merges all slices into one histogram.
     pub fn total(&self) -> Histogram<u64> {
         total(self.slices.iter())
     }
 
-    /// As an interval log that HdrHistogram's tools read: V2, compressed.
+    /// Formats the slices as a compressed V2 interval log, which HdrHistogram's tools read.
     pub fn log(&self, tag: &str) -> String {
         let mut text = Vec::new();
         let mut serializer = V2DeflateSerializer::new();
@@ -117,7 +120,7 @@ fn empty() -> Histogram<u64> {
     Histogram::new(DIGITS).expect("3 digits are fine")
 }
 
-/// All histograms in one.
+/// Merges the histograms into one.
 pub fn total<'a>(histograms: impl Iterator<Item = &'a Histogram<u64>>) -> Histogram<u64> {
     let mut total = empty();
     for histogram in histograms {
@@ -126,13 +129,13 @@ pub fn total<'a>(histograms: impl Iterator<Item = &'a Histogram<u64>>) -> Histog
     total
 }
 
-/// A slice of a log: when it began, how long it is, and what it holds.
+/// One interval of a histogram log.
 pub struct Slice {
-    /// Seconds since the beginning.
+    /// The start, in seconds since the beginning of the recording.
     pub start: f64,
-    /// Seconds.
+    /// The length in seconds.
     pub length: f64,
-    /// Nanoseconds.
+    /// The latencies in nanoseconds.
     pub histogram: Histogram<u64>,
 }
 

@@ -19,19 +19,20 @@ pub struct Place {
     pub mode: String,
     /// Label of the file system.
     pub file_system: String,
-    /// 0 and up.
+    /// The number of the round, counted from 0.
     pub round: u32,
 }
 
 impl Place {
-    /// Whether it was recorded in this cell. Experiments that compare variants record each as an
-    /// engine of its own, whose name begins with that of the cell's engine, if it has one.
+    /// Whether a record with this place belongs to `cell`. An experiment that compares variants
+    /// records each under its own engine name, which begins with the name of the cell's engine, if
+    /// the cell has one.
     pub fn is_of(&self, cell: &Place) -> bool {
         let is_here = Place { engine: cell.engine.clone(), ..self.clone() } == *cell;
         is_here && (cell.engine == "none" || self.engine.starts_with(&cell.engine))
     }
 
-    /// In words.
+    /// Formats the place for messages.
     pub fn shown(&self) -> String {
         let Place { experiment, engine, mode, file_system, round } = self;
         format!("{experiment}, {engine}, {mode}, {file_system}, round {round}")
@@ -72,13 +73,13 @@ pub enum Line {
         columns: Vec<String>,
         rows: Vec<Vec<String>>,
     },
-    /// What differs, and why.
+    /// An explanation of an unexpected result.
     Note {
         #[serde(flatten)]
         place: Place,
         text: String,
     },
-    /// What is to be drawn.
+    /// A picture for the report to draw.
     Picture { experiment: String, picture: Picture },
     /// Histograms in a file of the same folder.
     Latency {
@@ -99,7 +100,7 @@ pub enum Line {
         seconds: f64,
         value: f64,
     },
-    /// Something happened.
+    /// An event, at a time since the cell began.
     Event {
         #[serde(flatten)]
         place: Place,
@@ -108,7 +109,7 @@ pub enum Line {
         seconds: f64,
         label: String,
     },
-    /// What a counter stood at.
+    /// A reading of a counter.
     Counter {
         #[serde(flatten)]
         place: Place,

@@ -1,4 +1,4 @@
-//! `machine.json`: on what it was measured, and with what.
+//! The content of `machine.json`: the machine, the build and the options of a run.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,19 +13,19 @@ pub struct MachineRecord {
     pub kernel: String,
     /// Model of the processor.
     pub processor: String,
-    /// All of the machine's.
+    /// The number of cores that the machine has.
     pub cores: usize,
-    /// Those that this process may use.
+    /// The number of cores that this process may use.
     pub cores_usable: usize,
-    /// All of it.
+    /// The machine's total memory.
     pub memory_bytes: u64,
-    /// Those that were measured on.
+    /// The file systems under test.
     pub file_systems: Vec<FileSystem>,
-    /// Whether io_uring can be had, and why not.
+    /// "yes" if io_uring is available, or else the reason why it is not.
     pub io_uring: String,
     /// The version of the harness and of uringlog.
     pub version: String,
-    /// As git knows it, or "unknown".
+    /// The git revision, or "unknown".
     pub revision: String,
     /// The compiler in the path, or "unknown".
     pub rustc: String,
@@ -33,13 +33,13 @@ pub struct MachineRecord {
     pub build: String,
     /// Java's version line, "none", or "not asked" without Kafka's column.
     pub java: String,
-    /// UTC.
+    /// The start time in UTC.
     pub date: String,
-    /// How it is run again.
+    /// The command line that repeats the run.
     pub command: String,
-    /// quick, normal or full.
+    /// The size of the run: quick, normal or full.
     pub scale: String,
-    /// How many there are.
+    /// The number of rounds.
     pub rounds: u32,
     /// The seed of all random choices.
     pub seed: u64,

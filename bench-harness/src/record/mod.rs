@@ -1,4 +1,4 @@
-//! What is recorded: one folder holds all raw data of a run, and the report is made from it alone.
+//! The recorded data. One folder holds all raw data of a run, and is the report's only input.
 //!
 //! ```text
 //! OUT/

@@ -1,4 +1,4 @@
-//! The folder of a run: made before anything runs, written as things happen.
+//! The output folder of a run. It is created before any cell runs, and written during the run.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -9,11 +9,11 @@ use serde::{Deserialize, Serialize};
 use super::figure::{self, Figure};
 use crate::failure::{DoingTo, ExperimentError};
 
-/// Says what became of the run and its cells; its presence marks a folder that holds a run.
+/// Holds the state of the run and its cells. Its presence marks a folder that holds a run.
 pub const RUN_FILE: &str = "run.json";
 /// The figures.
 pub const RESULTS_FILE: &str = "results.json";
-/// What it was measured on.
+/// Describes the machine and the options of the run.
 pub const MACHINE_FILE: &str = "machine.json";
 /// The calibration loop.
 pub const NOISE_FILE: &str = "noise.jsonl";
@@ -22,52 +22,52 @@ pub const RECORD_FILE: &str = "record.jsonl";
 /// Series, events and counters of one experiment.
 pub const SERIES_FILE: &str = "series.jsonl";
 
-/// What became of a run as a whole.
+/// The state of a run as a whole.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum State {
-    /// It has not ended, or was killed.
+    /// The run has not ended yet, or was killed.
     Running,
     /// Every cell ran to its end.
     Complete,
-    /// It was interrupted, or cells failed.
+    /// The run was interrupted, or cells failed.
     Partial,
 }
 
-/// What became of one cell.
+/// The outcome of one cell.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct CellState {
-    /// Which one.
+    /// Identifies the cell.
     #[serde(flatten)]
     pub place: super::Place,
     /// `done`, `failed`, `skipped` or `interrupted`.
     pub state: String,
-    /// Why it isn't done.
+    /// The reason for any state other than `done`.
     pub reason: Option<String>,
-    /// How long it took.
+    /// The duration of the cell.
     pub seconds: f64,
 }
 
-/// `run.json`.
+/// The content of `run.json`.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct RunState {
-    /// What became of it.
+    /// The state of the run as a whole.
     pub state: State,
-    /// How it is run again.
+    /// The command line that repeats the run.
     pub command: String,
-    /// UTC.
+    /// The start time in UTC.
     pub started: String,
-    /// UTC, when it has ended.
+    /// The end time in UTC, once the run has ended.
     pub ended: Option<String>,
-    /// How many cells there were to be.
+    /// The number of cells that the run is to have.
     pub planned: usize,
-    /// Those that have been gone about.
+    /// The outcomes of the cells that have run so far.
     pub cells: Vec<CellState>,
-    /// Columns that are left out, each with its reason.
+    /// A message with the reason for each engine or experiment that is left out.
     pub skipped: Vec<String>,
 }
 
-/// The folder of a run that is being made.
+/// The output folder of a run in progress.
 #[derive(Clone, Debug)]
 pub struct Output {
     folder: PathBuf,
@@ -77,7 +77,7 @@ impl Output {
     /// Makes the folder, or takes an empty one; checks that it can be written to.
     ///
     /// # Errors
-    /// One that holds a run already, or can't be made or written to.
+    /// Fails if the folder is not empty, or cannot be made or written to.
     pub fn create(folder: &Path) -> Result<Output, ExperimentError> {
         if folder.join(RUN_FILE).exists() {
             return Err(ExperimentError::Usage(format!(
@@ -98,12 +98,12 @@ impl Output {
         Ok(output)
     }
 
-    /// A folder that holds a run.
+    /// Opens a folder that already holds a run.
     pub fn reopen(folder: &Path) -> Output {
         Output { folder: folder.into() }
     }
 
-    /// Where it is.
+    /// Returns the folder's path.
     pub fn folder(&self) -> &Path {
         &self.folder
     }
@@ -113,7 +113,7 @@ impl Output {
         self.write(RESULTS_FILE, &figure::to_text(figures))
     }
 
-    /// Writes what became of the run so far.
+    /// Writes the current state of the run.
     pub fn write_state(&self, state: &RunState) -> Result<(), ExperimentError> {
         self.write_json(RUN_FILE, state)
     }
@@ -124,7 +124,7 @@ impl Output {
         self.write(name, &(text + "\n"))
     }
 
-    /// Writes a file as a whole: a kill leaves the old one or the new one.
+    /// Replaces a file atomically, so that a kill leaves either the old or the new content.
     pub fn write(&self, name: &str, text: &str) -> Result<(), ExperimentError> {
         let path = self.folder.join(name);
         let new = self.folder.join(format!("{name}.new"));
@@ -145,7 +145,7 @@ pub fn json_line(value: &impl Serialize) -> String {
     serde_json::to_string(value).expect("strings and numbers only") + "\n"
 }
 
-/// The text with hyphens for whatever is awkward in a file's name.
+/// Replaces each character that is awkward in a file name by a hyphen.
 pub fn file_name(text: &str) -> String {
     text.replace(|letter: char| !letter.is_ascii_alphanumeric() && !"-_.".contains(letter), "-")
 }

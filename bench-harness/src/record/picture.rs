@@ -1,4 +1,4 @@
-//! What the report draws, declared by the experiments that record the data.
+//! The pictures that experiments declare and the report draws.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -9,16 +9,16 @@ use serde_json::Value;
 pub struct Picture {
     /// The name of the picture's file, unique in the experiment: lower case, with hyphens.
     pub name: String,
-    /// Above it.
+    /// The title above the picture.
     pub title: String,
-    /// What one should see in it, a sentence or two.
+    /// A sentence or two on what the picture should show.
     pub see: String,
-    /// Which data, drawn how.
+    /// The data and the kind of chart.
     pub draw: Kind,
-    /// Only data whose parameter has this value.
+    /// Pairs of a parameter and a value. Data with another value is left out.
     #[serde(default)]
     pub only: Vec<(String, Value)>,
-    /// Places on the x axis of a [`Kind::Scaling`] that are marked, and what stands there.
+    /// The marked values on the x axis of a [`Kind::Scaling`], each with its label.
     #[serde(default)]
     pub marks: Vec<(f64, String)>,
 }
@@ -47,7 +47,7 @@ impl Picture {
     }
 }
 
-/// Which data, by the names it was recorded under, and how it is drawn.
+/// A kind of chart, with the names under which its data was recorded.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum Kind {

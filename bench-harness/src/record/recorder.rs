@@ -1,4 +1,4 @@
-//! What an experiment hands its findings to.
+//! The [`Recorder`], which collects an experiment's results and writes them to files.
 
 use std::collections::BTreeMap;
 use std::mem::take;
@@ -15,28 +15,28 @@ use crate::failure::{DoingTo, ExperimentError};
 use crate::measure::f64_of;
 use crate::terminal::Terminal;
 
-/// Lines are held back a little: a measurement isn't to wait for each.
+/// Lines are buffered up to this size, so that a measurement does not wait for a write per line.
 const HELD_BYTES_MAX: usize = 64 << 10;
-/// And no longer than this, as long as there are new ones.
+/// A new line also causes a write if the last write is this long ago.
 const HELD_MAX: Duration = Duration::from_secs(5);
-/// Quantiles of a latency that become figures, as they are named.
+/// The quantiles of a latency that become figures, with their names.
 const QUANTILES: [(&str, f64); 6] =
     [("p50", 0.5), ("p90", 0.9), ("p99", 0.99), ("p99.9", 0.999), ("p99.99", 0.9999), ("max", 1.0)];
-/// So many values must lie above a quantile before it is judged and not only told.
+/// `compare` judges a quantile only if at least this many values lie above it.
 const ABOVE_MIN: f64 = 10.0;
 
 /// A table as the terminal and the report show it.
 pub struct Table {
-    /// Above it.
+    /// The title above the table.
     pub title: String,
-    /// Heads.
+    /// The column headings.
     pub columns: Vec<String>,
-    /// As many cells as there are heads in each.
+    /// The rows, each with one entry for each column.
     pub rows: Vec<Vec<String>>,
 }
 
 impl Table {
-    /// Without rows.
+    /// Creates a table without rows.
     pub fn new(title: &str, columns: &[&str]) -> Table {
         let columns = columns.iter().map(|column| (*column).to_owned()).collect();
         Table { title: title.to_owned(), columns, rows: Vec::new() }
@@ -49,25 +49,28 @@ impl Table {
     }
 }
 
-/// Takes everything that comes out of one cell. Nothing here fails: what could not be written fails
-/// the cell at its end.
+/// Collects all results of one cell. Recording never returns an error: [`Recorder::finish`] reports
+/// the first write that failed.
 pub struct Recorder {
     output: Output,
     terminal: Terminal,
     place: Place,
     parameters: BTreeMap<String, Value>,
     started: Instant,
+    /// The buffered lines for [`RECORD_FILE`].
     record: String,
+    /// The buffered lines for [`SERIES_FILE`].
     series: String,
     figures: Vec<Figure>,
     mismatches: Vec<String>,
+    /// The number of histograms so far, which makes their file names unique.
     histograms: usize,
-    flushed: Instant,
-    broken: Option<ExperimentError>,
+    last_flush: Instant,
+    first_error: Option<ExperimentError>,
 }
 
 impl Recorder {
-    /// For a cell whose parameters have these values.
+    /// Creates the recorder for a cell whose parameters have these values.
     pub fn new(
         output: Output,
         terminal: Terminal,
@@ -75,7 +78,8 @@ impl Recorder {
         parameters: BTreeMap<String, Value>,
     ) -> Recorder {
         let folder = output.folder().join(&place.experiment);
-        let broken = std::fs::create_dir_all(&folder).doing_to("make the folder", &folder).err();
+        let first_error =
+            std::fs::create_dir_all(&folder).doing_to("make the folder", &folder).err();
         Recorder {
             output,
             terminal,
@@ -87,33 +91,33 @@ impl Recorder {
             figures: Vec::new(),
             mismatches: Vec::new(),
             histograms: 0,
-            flushed: Instant::now(),
-            broken,
+            last_flush: Instant::now(),
+            first_error,
         }
     }
 
-    /// From now on the parameter has this value: a point of a sweep.
+    /// Sets a parameter for everything that is recorded from now on, such as a point of a sweep.
     pub fn vary(&mut self, parameter: &str, value: impl Into<Value>) {
         self.parameters.insert(parameter.to_owned(), value.into());
     }
 
-    /// From now on it has no such parameter: one that [`Recorder::vary`] brought in.
+    /// Removes a parameter that [`Recorder::vary`] has added.
     pub fn forget(&mut self, parameter: &str) {
         self.parameters.remove(parameter);
     }
 
-    /// From now on what is recorded is of this engine: for experiments that compare variants
-    /// themselves.
+    /// Records everything from now on under this engine name. It is for experiments that compare
+    /// variants within one cell.
     pub fn as_engine(&mut self, name: &str) {
         name.clone_into(&mut self.place.engine);
     }
 
-    /// Time since the cell began: what series and events count from.
+    /// Returns the time since the cell began, which is the time axis of series and events.
     pub fn elapsed(&self) -> Duration {
         self.started.elapsed()
     }
 
-    /// A figure: a number or a list of numbers.
+    /// Records a figure, whose value is a number or a list of numbers.
     ///
     /// # Panics
     /// For any other value.
@@ -130,8 +134,8 @@ impl Recorder {
         });
     }
 
-    /// A figure that must have the expected value; `source` says who expects it. A difference fails
-    /// the cell at its end.
+    /// Records a check that `measured` equals `expected`. `source` says where the expectation comes
+    /// from. A difference fails the cell at its end.
     pub fn expect(
         &mut self,
         name: &str,
@@ -154,8 +158,8 @@ impl Recorder {
         });
     }
 
-    /// Latencies: their histograms go to files, their quantiles become figures `NAME_p50` and so
-    /// on.
+    /// Writes the histograms of `latency` to files, and records its quantiles as the figures
+    /// `NAME_p50` and so on.
     pub fn latency(&mut self, name: &str, latency: &Latency) {
         let total = latency.total();
         let file = self.file_name(name);
@@ -164,7 +168,7 @@ impl Recorder {
             .output
             .write(&path("hlog"), &latency.log(&name.replace([' ', ','], "-")))
             .and_then(|()| self.output.write(&path("hgrm"), &latency::hgrm(&total)));
-        self.keep(written);
+        self.keep_first_error(written);
         self.line(Line::Latency {
             place: self.place.clone(),
             parameters: self.parameters.clone(),
@@ -191,12 +195,12 @@ impl Recorder {
         file_name(&format!("{name}.{engine}.{mode}.{file_system}.r{round}.{number}"))
     }
 
-    /// A value of a series, now.
+    /// Records a value of a series at the current time.
     pub fn sample(&mut self, series: &str, value: f64, unit: Unit) {
         self.sample_at(series, self.started.elapsed(), value, unit);
     }
 
-    /// A value of a series at a time since the cell began.
+    /// Records a value of a series at a time since the cell began.
     pub fn sample_at(&mut self, series: &str, at: Duration, value: f64, unit: Unit) {
         self.line(Line::Sample {
             place: self.place.clone(),
@@ -208,7 +212,7 @@ impl Recorder {
         });
     }
 
-    /// Something happened at a time since the cell began: a roll, a retention pass.
+    /// Records an event, such as a roll or a retention pass, at a time since the cell began.
     pub fn event_at(&mut self, event: &str, at: Duration, label: &str) {
         self.line(Line::Event {
             place: self.place.clone(),
@@ -219,7 +223,7 @@ impl Recorder {
         });
     }
 
-    /// What a counter stands at now.
+    /// Records the current value of a counter.
     pub fn counter(&mut self, counter: &str, value: u64) {
         self.line(Line::Counter {
             place: self.place.clone(),
@@ -230,12 +234,12 @@ impl Recorder {
         });
     }
 
-    /// A table; the terminal shows that of the first round.
+    /// Records a table. In the first round it is also printed.
     pub fn table(&mut self, table: Table) {
         if self.place.round == 0 {
             let Place { engine, mode, file_system, .. } = &self.place;
-            let of = format!("{} ({engine}, {mode}, {file_system})", table.title);
-            self.terminal.print_table(&of, &aligned(&table));
+            let title = format!("{} ({engine}, {mode}, {file_system})", table.title);
+            self.terminal.print_table(&title, &aligned(&table));
         }
         self.line(Line::Table {
             place: self.place.clone(),
@@ -245,12 +249,12 @@ impl Recorder {
         });
     }
 
-    /// What differs from what one might expect, and why; the report shows each text once.
+    /// Records a note that explains an unexpected result. The report shows each text once.
     pub fn note(&mut self, text: &str) {
         self.line(Line::Note { place: self.place.clone(), text: text.to_owned() });
     }
 
-    /// What the report is to draw; to be declared in every cell, it counts once.
+    /// Declares a picture for the report. Every cell declares it, and it is drawn once.
     pub fn picture(&mut self, picture: Picture) {
         self.line(Line::Picture { experiment: self.place.experiment.clone(), picture });
     }
@@ -263,43 +267,43 @@ impl Recorder {
             _ => self.record += &json_line(&line),
         }
         let held = self.record.len() + self.series.len();
-        if HELD_BYTES_MAX <= held || HELD_MAX <= self.flushed.elapsed() {
+        if HELD_BYTES_MAX <= held || HELD_MAX <= self.last_flush.elapsed() {
             self.flush();
         }
     }
 
-    /// Writes what is held back. Long cells call it now and then, so that a kill costs little.
+    /// Writes the buffered lines. Long cells call this now and then, so that a kill loses little.
     pub fn flush(&mut self) {
-        self.flushed = Instant::now();
+        self.last_flush = Instant::now();
         let held = [(RECORD_FILE, take(&mut self.record)), (SERIES_FILE, take(&mut self.series))];
         for (name, text) in held {
             if !text.is_empty() {
                 let written =
                     self.output.append(&format!("{}/{name}", self.place.experiment), &text);
-                self.keep(written);
+                self.keep_first_error(written);
             }
         }
     }
 
-    fn keep(&mut self, outcome: Result<(), ExperimentError>) {
+    fn keep_first_error(&mut self, outcome: Result<(), ExperimentError>) {
         if let Err(failure) = outcome {
-            self.broken.get_or_insert(failure);
+            self.first_error.get_or_insert(failure);
         }
     }
 
-    /// The cell is over: its figures, and whether all was written and as expected.
+    /// Ends the cell. Returns its figures, and an error if a write or a check has failed.
     pub fn finish(mut self) -> (Vec<Figure>, Result<(), ExperimentError>) {
         self.flush();
-        let outcome = match (self.broken, self.mismatches.is_empty()) {
-            (Some(failure), _) => Err(failure),
-            (None, true) => Ok(()),
-            (None, false) => Err(ExperimentError::Wrong(self.mismatches.join("; "))),
+        let outcome = match self.first_error {
+            Some(failure) => Err(failure),
+            None if self.mismatches.is_empty() => Ok(()),
+            None => Err(ExperimentError::Wrong(self.mismatches.join("; "))),
         };
         (self.figures, outcome)
     }
 }
 
-/// The table as text, its columns aligned; numbers to the right.
+/// Formats the table with aligned columns. Numbers are aligned to the right.
 fn aligned(table: &Table) -> String {
     let width = |at: usize| {
         let cells = table.rows.iter().chain([&table.columns]).map(|row| row[at].chars().count());

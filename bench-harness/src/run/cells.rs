@@ -1,4 +1,4 @@
-//! Which cells a run has, and in which order.
+//! Plans the cells of a run and their order.
 
 use itertools::{Itertools, iproduct};
 
@@ -6,42 +6,42 @@ use crate::cell::rounds::order;
 use crate::cell::{EngineName, Experiment, Mode};
 use crate::record::Place;
 
-/// What the command line chose.
+/// The selection that the command line has made.
 pub struct Choice {
-    /// In the registry's order.
+    /// The experiments, in the registry's order.
     pub experiments: Vec<&'static Experiment>,
-    /// In the order given.
+    /// The engines, in the order given.
     pub engines: Vec<EngineName>,
-    /// In the order given.
+    /// The durability modes, in the order given.
     pub modes: Vec<Mode>,
-    /// How many there are.
+    /// The number of file systems under test.
     pub file_systems: usize,
-    /// At least 1.
+    /// The number of rounds, which is at least 1.
     pub rounds: u32,
-    /// How long a cell takes, where that is not what its experiment says.
+    /// An estimate of a cell's duration that overrides the experiment's own.
     pub seconds: Option<u64>,
 }
 
-/// One cell.
+/// One planned call of an experiment.
 pub struct Cell {
     /// The experiment that the cell belongs to.
     pub experiment: &'static Experiment,
-    /// On which engine, if the experiment has one per cell.
+    /// The engine, if the experiment has a cell for each.
     pub engine: Option<EngineName>,
-    /// For an experiment that has several in one cell.
+    /// All chosen engines, for an experiment that compares several in one cell.
     pub engines: Vec<EngineName>,
-    /// In which mode, if the experiment has one per cell.
+    /// The durability mode, if the experiment has a cell for each.
     pub mode: Option<Mode>,
-    /// Number of the file system.
+    /// The index of the file system.
     pub file_system: usize,
-    /// 0 and up.
+    /// The number of the round, counted from 0.
     pub round: u32,
-    /// As in the [`Choice`].
+    /// A copy of [`Choice::seconds`].
     pub seconds: Option<u64>,
 }
 
 impl Cell {
-    /// As recorded.
+    /// Identifies the cell in recorded data. `labels` are those of the file systems.
     pub fn place(&self, labels: &[String]) -> Place {
         Place {
             experiment: self.experiment.name.to_owned(),
@@ -53,16 +53,17 @@ impl Cell {
     }
 }
 
-/// All cells, engines by turns within each round, rounds within each mode and file system;
-/// and what was asked for and isn't there.
+/// Returns all cells, and a message for each chosen engine or mode that an experiment does not
+/// support. The engines take turns within a round, and the rounds follow each other within each
+/// mode and file system.
 pub fn plan(choice: &Choice) -> (Vec<Cell>, Vec<String>) {
     let mut cells = Vec::new();
     let mut left_out = Vec::new();
     for experiment in &choice.experiments {
         let engines = axis(&choice.engines, experiment.engines);
         let modes = axis(&choice.modes, experiment.modes);
-        for engine in choice.engines.iter().filter(|engine| !experiment.engines.contains(engine)) {
-            if !experiment.engines.is_empty() {
+        for engine in &choice.engines {
+            if !experiment.engines.is_empty() && !experiment.engines.contains(engine) {
                 left_out.push(format!("{}: there is no such thing on {engine}", experiment.name));
             }
         }
@@ -82,12 +83,13 @@ pub fn plan(choice: &Choice) -> (Vec<Cell>, Vec<String>) {
     (cells, left_out)
 }
 
-/// Those asked for that there are; one `None` where the experiment doesn't tell them apart.
-fn axis<T: Copy + PartialEq>(asked: &[T], there: &[T]) -> Vec<Option<T>> {
-    if there.is_empty() {
+/// Returns the chosen values that an experiment supports. If the experiment declares no values, the
+/// result is a single `None`.
+fn axis<T: Copy + PartialEq>(chosen: &[T], supported: &[T]) -> Vec<Option<T>> {
+    if supported.is_empty() {
         return vec![None];
     }
-    asked.iter().filter(|choice| there.contains(choice)).map(|choice| Some(*choice)).collect()
+    chosen.iter().filter(|value| supported.contains(value)).map(|value| Some(*value)).collect()
 }
 
 #[cfg(test)]

@@ -37,10 +37,12 @@ pub fn replaced(command: &str, part: &str, arguments: &[String]) -> Result<(), E
     let mut label = None;
     let mut out = None;
     let mut in_flight = Vec::new();
+    // An option may have the form `--name=value`, which is split into two words.
     let pieces = |word: &str| if word.starts_with("--") { 2 } else { 1 };
     let mut rest = arguments.iter().flat_map(|word| word.splitn(pieces(word), '=')).peekable();
     while let Some(option) = rest.next() {
-        match (option, rest.next_if(|word| !word.starts_with('-'))) {
+        let value = rest.next_if(|word| !word.starts_with('-'));
+        match (option, value) {
             ("--help" | "-h", _) => return Ok(()),
             ("--quick", None) => words.push(option.to_owned()),
             ("--rounds", Some(value)) => words.push(format!("--rounds={value}")),
@@ -57,7 +59,11 @@ pub fn replaced(command: &str, part: &str, arguments: &[String]) -> Result<(), E
             _ => eprintln!("{option} has no equivalent there, and is ignored"),
         }
     }
-    let label = label.map_or_else(|| file_system(Path::new(dir)), Ok)?;
+
+    let label = match label {
+        Some(label) => label,
+        None => file_system(Path::new(dir))?,
+    };
     temporary(words.into_iter(), vec![Where { path: dir.into(), label }], |_, figures| {
         let Some(path) = out else { return Ok(()) };
         let file = File::options().create(true).append(true).open(path);
@@ -80,8 +86,10 @@ fn temporary(
     let kept = Run::load(&folder).and_then(|run| {
         keep(&folder, &run.figures.iter().map(json_line).collect::<String>())?;
         let skipped = run.state.cells.into_iter().find(|cell| cell.state == "skipped");
-        skipped
-            .map_or(Ok(()), |cell| Err(ExperimentError::Skipped(cell.reason.unwrap_or_default())))
+        match skipped {
+            Some(cell) => Err(ExperimentError::Skipped(cell.reason.unwrap_or_default())),
+            None => Ok(()),
+        }
     });
     outcome.and(kept)
 }

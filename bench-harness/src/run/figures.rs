@@ -29,7 +29,7 @@ const EXPERIMENTS: [&str; 8] = [
     "costs",
     "restart",
 ];
-/// These experiments have one cell, and the parameter counts their rounds.
+/// Pairs of an experiment that has only one cell and a parameter that counts its rounds.
 const TURNS: [(&str, &str); 5] = [
     ("one-host", "turns"),
     ("one-host", "paced_turns"),
@@ -87,7 +87,7 @@ pub struct Options {
 /// Measures, and replaces the published set if all went well.
 ///
 /// # Errors
-/// What would spoil the set, before anything runs; afterwards, any measurement that is missing.
+/// Fails before the run if the options would spoil the set, and after it if a result is missing.
 pub fn run(options: &Options) -> Result<(), ExperimentError> {
     let default = if options.quick { "results/run-quick" } else { "results" };
     let out = options.out.clone().unwrap_or_else(|| default.into());
@@ -101,13 +101,16 @@ pub fn run(options: &Options) -> Result<(), ExperimentError> {
         });
     if !is_measured {
         let narrowed = |choice: &mut Choice| narrow(choice, options);
-        let measured = super::run_narrowed(of_run(options, &work)?, &narrowed);
-        let measured = measured.and_then(|()| if options.quick { Ok(()) } else { whole(&work) });
+        let mut measured = super::run_narrowed(run_options(options, &work)?, &narrowed);
+        if measured.is_ok() && !options.quick {
+            measured = check_none_skipped(&work);
+        }
         if measured.is_err() && work.join(RUN_FILE).exists() {
             eprintln!("nothing is published; add --resume to go on with {}", work.display());
         }
         measured?;
     }
+
     publish::replace(&work, &out, options.cluster)?;
     let raw = (0..)
         .map(|number| out.join(format!("run-{}-{number}", clock::stamp())))
@@ -131,37 +134,57 @@ fn check(options: &Options, work: &Path) -> Result<(), ExperimentError> {
     Err(ExperimentError::Usage(why))
 }
 
-fn of_run(options: &Options, work: &Path) -> Result<super::Options, ExperimentError> {
-    let engines = EngineName::KNOWN.iter().copied();
-    let more = if options.quick { &[][..] } else { &SETTINGS_UNLESS_QUICK[..] };
+/// Whether a setting names a parameter that only the experiment `loads` has. Scripts set such
+/// parameters, and `loads` then runs too and gets a table in the appendix.
+fn needs_loads(settings: &[Setting]) -> Result<bool, ExperimentError> {
+    let published = registry::chosen(&EXPERIMENTS.map(str::to_owned))?;
+    let published: Vec<_> = published.iter().map(|experiment| experiment.declared()).collect();
+    let loads = [registry::chosen(&["loads".to_owned()])?[0].declared()];
+    Ok(settings.iter().any(|setting| {
+        let setting = std::slice::from_ref(setting);
+        check_keys(&loads, setting).is_ok() && check_keys(&published, setting).is_err()
+    }))
+}
+
+/// Translates the options of `figures` into those of `run`.
+fn run_options(options: &Options, work: &Path) -> Result<super::Options, ExperimentError> {
     let mut names = if options.cluster { Vec::new() } else { EXPERIMENTS.to_vec() };
-    names.extend((!options.without_kafka).then_some("cluster"));
-    // Scripts set parameters of `loads`, which then runs too and gets a table in the appendix.
-    let declared = Vec::from_iter(EXPERIMENTS.iter().map(|name| (*name).to_owned()));
-    let declared =
-        Vec::from_iter(registry::chosen(&declared)?.iter().map(|experiment| experiment.declared()));
-    let of_loads = [registry::chosen(&["loads".to_owned()])?[0].declared()];
-    let is_of_loads = |given: &[Setting]| {
-        check_keys(&of_loads, given).is_ok() && check_keys(&declared, given).is_err()
-    };
-    names.extend((!options.cluster && options.set.chunks(1).any(is_of_loads)).then_some("loads"));
-    let settings = if options.cluster { Vec::new() } else { [&SETTINGS[..], more].concat() };
-    let settings = settings.iter();
-    let turns = TURNS.iter().filter(|turn| names.contains(&turn.0));
-    let turns = turns.filter_map(|turn| Some(format!("{}.{}={}", turn.0, turn.1, options.rounds?)));
-    let settings = settings.map(|text| (*text).to_owned()).chain(turns);
-    let settings = settings.map(|text| text.parse().expect("key=value"));
+    let mut engines = EngineName::KNOWN.to_vec();
+    if options.without_kafka {
+        engines.retain(|engine| *engine != EngineName::Kafka);
+    } else {
+        names.push("cluster");
+    }
+    if !options.cluster && needs_loads(&options.set)? {
+        names.push("loads");
+    }
+
+    let mut settings = Vec::new();
+    if !options.cluster {
+        settings.extend(SETTINGS.map(str::to_owned));
+        if !options.quick {
+            settings.extend(SETTINGS_UNLESS_QUICK.map(str::to_owned));
+        }
+    }
+    if let Some(rounds) = options.rounds {
+        for (experiment, parameter) in TURNS {
+            if names.contains(&experiment) {
+                settings.push(format!("{experiment}.{parameter}={rounds}"));
+            }
+        }
+    }
+    let settings = settings.iter().map(|text| text.parse().expect("key=value"));
+
+    let default_rounds = if options.quick { None } else { Some(21) };
     let place = |path: &PathBuf| Ok(Where { path: path.clone(), label: file_system(path)? });
     Ok(super::Options {
         names: names.iter().copied().map(str::to_owned).collect(),
-        engines: engines
-            .filter(|engine| !options.without_kafka || *engine != EngineName::Kafka)
-            .collect(),
+        engines,
         durability: Mode::ALL.to_vec(),
         fs: options.dir.iter().map(place).collect::<Result<_, ExperimentError>>()?,
         quick: options.quick,
         full: false,
-        rounds: options.rounds.or((!options.quick).then_some(21)),
+        rounds: options.rounds.or(default_rounds),
         out: Some(work.to_owned()),
         resume: options.resume,
         seed: 1,
@@ -170,7 +193,8 @@ fn of_run(options: &Options, work: &Path) -> Result<super::Options, ExperimentEr
     })
 }
 
-/// Only the engines and modes that the pages show, and the time of the parts that are run.
+/// Restricts an experiment to the engines and modes that the published pages show. It also limits
+/// the rounds, and estimates the time of the parts that run.
 fn narrow(choice: &mut Choice, options: &Options) {
     use EngineName::{Kafka, PlainDirect, PlainFile, PlainPool, Uring};
     let name = choice.experiments[0].name;
@@ -193,8 +217,9 @@ fn narrow(choice: &mut Choice, options: &Options) {
     choice.seconds = if options.quick { None } else { seconds };
 }
 
-/// A set with a gap is not published. What was skipped counts as failed, so `--resume` repeats it.
-fn whole(work: &Path) -> Result<(), ExperimentError> {
+/// Fails if a cell was skipped, because a set with a gap is not published. Skipped cells are marked
+/// as failed, so that `--resume` repeats them.
+fn check_none_skipped(work: &Path) -> Result<(), ExperimentError> {
     let mut state = Run::load(work)?.state;
     let mut why = None;
     for cell in state.cells.iter_mut().filter(|cell| cell.state == "skipped") {

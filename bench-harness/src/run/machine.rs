@@ -37,7 +37,8 @@ impl MachineRecord {
     }
 }
 
-/// What a program says first, on either channel.
+/// Returns the first line of a program's standard output, or of its standard error if the output is
+/// empty. Returns `None` if the program fails.
 fn first_line(program: &str, argument: &str) -> Option<String> {
     let output = Command::new(program).arg(argument).output().ok()?;
     let text = if output.stdout.is_empty() { &output.stderr } else { &output.stdout };

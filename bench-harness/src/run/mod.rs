@@ -1,4 +1,4 @@
-//! Carries out a run: cells in their order, each on its own, all findings on disk as they come.
+//! Carries out a run: it runs the cells one after another, and writes their results as they come.
 
 pub mod cells;
 pub mod commands;
@@ -16,7 +16,7 @@ use cells::{Cell, Choice};
 use crate::cell::{Context, Endings, EngineName, Interrupt};
 use crate::failure::{Doing, DoingTo, ExperimentError};
 use crate::machine::Where;
-use crate::noise::{self, Noise};
+use crate::noise::{self, Noise, PassTimes};
 use crate::parameters::{Parameters, Scale, check_keys};
 use crate::record::machine::MachineRecord;
 use crate::record::output::{CellState, MACHINE_FILE, NOISE_FILE, RunState, State, json_line};
@@ -24,7 +24,7 @@ use crate::record::{Figure, Output, Place, Recorder};
 use crate::terminal::Terminal;
 use crate::{clock, registry, report};
 
-/// Folders of cells begin like this; a kill leaves one.
+/// The name of a cell's working folder begins with this. A kill leaves such a folder behind.
 const CELL_PREFIX: &str = "bench-harness-";
 /// A file system with less space than this is full.
 const SPACE_MIN: u64 = 2 << 20;
@@ -41,15 +41,15 @@ struct Run {
     figures: Vec<Figure>,
 }
 
-/// Runs what the options name, writes the report, and says what became of it.
+/// Runs the experiments that the options name, and writes the report.
 ///
 /// # Errors
-/// Bad options, before anything runs; at the end when a cell failed.
+/// Fails before the run for bad options, and at its end if a cell failed or it was interrupted.
 pub fn run(options: Options) -> Result<(), ExperimentError> {
     run_narrowed(options, &|_| {})
 }
 
-/// `narrow` may change what was chosen, for one experiment at a time.
+/// Like [`run`], but `narrow` may change the choice for each experiment.
 fn run_narrowed(options: Options, narrow: &dyn Fn(&mut Choice)) -> Result<(), ExperimentError> {
     let experiments = registry::chosen(&options.names)?;
     let declared: Vec<_> = experiments.iter().map(|experiment| experiment.declared()).collect();
@@ -58,6 +58,7 @@ fn run_narrowed(options: Options, narrow: &dyn Fn(&mut Choice)) -> Result<(), Ex
         Parameters::new(experiment, options.scale(), &options.set)?;
     }
     options.check_places()?;
+
     let (engines, mut skipped) = usable_engines(&options);
     let mut cells = Vec::new();
     for experiment in experiments {
@@ -80,10 +81,13 @@ fn run_narrowed(options: Options, narrow: &dyn Fn(&mut Choice)) -> Result<(), Ex
             skipped.join("; ")
         )));
     }
+
     let folder = options.folder();
-    let output = match options.resume {
-        true => resume::check(&folder).map(|()| Output::reopen(&folder))?,
-        false => Output::create(&folder)?,
+    let output = if options.resume {
+        resume::check(&folder)?;
+        Output::reopen(&folder)
+    } else {
+        Output::create(&folder)?
     };
     let places = options.places(&folder)?;
     let machine = MachineRecord::here(&options, &places)?;
@@ -91,9 +95,10 @@ fn run_narrowed(options: Options, narrow: &dyn Fn(&mut Choice)) -> Result<(), Ex
         resume::reopen(&output, &machine)?
     } else {
         output.write_json(MACHINE_FILE, &machine)?;
-        (begun(machine, cells.len(), skipped), Vec::new())
+        (initial_state(machine, cells.len(), skipped), Vec::new())
     };
     output.write_state(&state)?;
+
     uringlog::ring::limits::raise_nofile();
     let run = Run {
         options,
@@ -105,11 +110,10 @@ fn run_narrowed(options: Options, narrow: &dyn Fn(&mut Choice)) -> Result<(), Ex
         state,
         figures,
     };
-    run.all(&cells)
+    run.run_cells(&cells)
 }
 
-/// What is known before anything runs.
-fn begun(machine: MachineRecord, planned: usize, skipped: Vec<String>) -> RunState {
+fn initial_state(machine: MachineRecord, planned: usize, skipped: Vec<String>) -> RunState {
     RunState {
         state: State::Running,
         command: machine.command,
@@ -121,7 +125,7 @@ fn begun(machine: MachineRecord, planned: usize, skipped: Vec<String>) -> RunSta
     }
 }
 
-/// Those that can be had here, and a sentence for each that can't.
+/// Returns the chosen engines that can run on this machine, and a message for each that cannot.
 fn usable_engines(options: &Options) -> (Vec<EngineName>, Vec<String>) {
     let mut skipped = Vec::new();
     let mut engines = options.engines.clone();
@@ -137,10 +141,12 @@ fn usable_engines(options: &Options) -> (Vec<EngineName>, Vec<String>) {
 }
 
 impl Run {
-    fn all(mut self, cells: &[Cell]) -> Result<(), ExperimentError> {
+    /// Runs the cells that have no outcome yet, and ends the run.
+    fn run_cells(mut self, cells: &[Cell]) -> Result<(), ExperimentError> {
         let labels: Vec<String> = self.places.iter().map(|place| place.label.clone()).collect();
-        let is_over =
-            |cell: &&Cell| self.state.cells.iter().any(|of| of.place == cell.place(&labels));
+        let is_over = |cell: &&Cell| {
+            self.state.cells.iter().any(|outcome| outcome.place == cell.place(&labels))
+        };
         let cells: Vec<&Cell> = cells.iter().filter(|cell| !is_over(cell)).collect();
         self.announce(&cells);
         let bar = self.terminal.task(u64::try_from(cells.len()).unwrap_or(u64::MAX), "all cells");
@@ -149,7 +155,7 @@ impl Run {
             if self.interrupt.is_set() {
                 break;
             }
-            self.cell(cell, cell.place(&labels), &cells[number + 1..])?;
+            self.run_cell(cell, cell.place(&labels), &cells[number + 1..])?;
             self.calibrate("between", cell.file_system);
             bar.advance(1);
         }
@@ -167,24 +173,25 @@ impl Run {
         }
         let time = about(estimate(cells, self.options.scale()));
         let folder = self.output.folder().display();
-        self.terminal.tell(&match self.options.is_temporary {
-            true => format!("cells to run: {}", cells.len()),
-            false => {
-                format!("cells to run: {}, {time}; raw data and report in {folder}", cells.len())
-            }
-        });
+        let message = if self.options.is_temporary {
+            format!("cells to run: {}", cells.len())
+        } else {
+            format!("cells to run: {}, {time}; raw data and report in {folder}", cells.len())
+        };
+        self.terminal.tell(&message);
         if cfg!(debug_assertions) {
             self.terminal.tell("this is a debug build: its times say little");
         }
     }
 
-    /// A disk that is full when this is written has been told of already, or will be.
+    /// Records one pass of the calibration loop. A failure is only printed, because a cell has
+    /// reported a full disk already or will report it.
     fn calibrate(&self, when: &str, file_system: usize) {
         let place = &self.places[file_system];
         let measured = tempfile::tempdir_in(&place.path)
             .doing_to("make a folder in", &place.path)
             .and_then(|folder| noise::measure(folder.path()));
-        let written = measured.and_then(|(cpu_ns, sync_ns)| {
+        let written = measured.and_then(|PassTimes { cpu_ns, sync_ns }| {
             let noise = Noise {
                 when: when.to_owned(),
                 file_system: place.label.clone(),
@@ -199,8 +206,14 @@ impl Run {
         }
     }
 
-    /// One cell; only what makes it senseless to go on is an error.
-    fn cell(&mut self, cell: &Cell, place: Place, left: &[&Cell]) -> Result<(), ExperimentError> {
+    /// Runs one cell and records its outcome. A failure of the cell is not an error here: only a
+    /// failure that makes the rest of the run pointless is.
+    fn run_cell(
+        &mut self,
+        cell: &Cell,
+        place: Place,
+        remaining: &[&Cell],
+    ) -> Result<(), ExperimentError> {
         let parameters =
             Parameters::new(cell.experiment.declared(), self.options.scale(), &self.options.set)?;
         let mut recorder = Recorder::new(
@@ -213,6 +226,7 @@ impl Run {
         let outcome = self.carry_out(cell, parameters, &mut recorder);
         let (figures, recorded) = recorder.finish();
         self.figures.extend(figures);
+
         let outcome = outcome.and(recorded);
         let (state, reason) = match &outcome {
             Ok(()) => ("done", None),
@@ -223,7 +237,7 @@ impl Run {
         let seconds = started.elapsed().as_secs_f64();
         let why = reason.as_ref().map_or(String::new(), |why| format!(": {why}"));
         let shown = place.shown();
-        let left = about(estimate(left, self.options.scale()));
+        let left = about(estimate(remaining, self.options.scale()));
         self.terminal.tell(&format!("{shown}: {state} in {seconds:.1} s{why} ({left} left)"));
         self.state.cells.push(CellState { place, state: state.to_owned(), reason, seconds });
         self.output.write_figures(&self.figures)?;
@@ -256,15 +270,14 @@ impl Run {
             terminal: self.terminal.clone(),
             interrupt: self.interrupt.clone(),
         };
-        // On a thread of its own: engines pin theirs, and a panic ends this cell only.
+        // The cell gets its own thread, because engines pin their thread to a core, and so that a
+        // panic ends only this cell.
         let carried_out = std::thread::scope(|scope| {
             let thread = std::thread::Builder::new().name(cell.experiment.name.to_owned());
             let spawned = thread.spawn_scoped(scope, || (cell.experiment.run)(&context, recorder));
             let panicked =
                 |_| Err(ExperimentError::Wrong("it panicked; see the message above".to_owned()));
-            spawned
-                .doing("start a thread")
-                .and_then(|thread| thread.join().unwrap_or_else(panicked))
+            spawned.doing("start a thread")?.join().unwrap_or_else(panicked)
         });
         let carried_out = carried_out.map_err(|failure| match failure {
             ExperimentError::Interrupted | ExperimentError::Skipped(_) => failure,
@@ -285,17 +298,18 @@ impl Run {
         if !self.options.is_temporary {
             self.terminal.print(&format!("report: {}", report.display()));
         }
+
         let failed = self.state.cells.iter().filter(|cell| cell.state == "failed").count();
-        match (self.interrupt.is_set(), failed) {
-            (true, _) => Err(ExperimentError::Interrupted),
-            (false, 0) => Ok(()),
-            (false, _) => {
-                let planned = self.state.planned;
-                Err(ExperimentError::Wrong(format!(
-                    "{failed} of {planned} cells failed; see the report"
-                )))
-            }
+        if self.interrupt.is_set() {
+            return Err(ExperimentError::Interrupted);
         }
+        if 0 < failed {
+            let planned = self.state.planned;
+            return Err(ExperimentError::Wrong(format!(
+                "{failed} of {planned} cells failed; see the report"
+            )));
+        }
+        Ok(())
     }
 }
 
@@ -305,7 +319,7 @@ fn estimate(cells: &[&Cell], scale: Scale) -> Duration {
     Duration::from_secs(seconds.sum())
 }
 
-/// A time that nobody takes for exact.
+/// Formats an estimated duration in a coarse unit.
 fn about(time: Duration) -> String {
     match time.as_secs() {
         seconds @ ..100 => format!("about {seconds} s"),
@@ -314,7 +328,7 @@ fn about(time: Duration) -> String {
     }
 }
 
-/// A server may not say that its disk is full, but the disk does.
+/// Adds to `failure` that the file system is full, if it is. A server may not report that itself.
 fn with_space_left(failure: ExperimentError, place: &Where) -> ExperimentError {
     let Ok(space) = rustix::fs::statvfs(&place.path) else { return failure };
     let left = space.f_bavail * space.f_frsize;
@@ -327,12 +341,12 @@ fn with_space_left(failure: ExperimentError, place: &Where) -> ExperimentError {
     ))
 }
 
-/// As the system and as uringlog say it.
+/// Whether an error message of the system or of uringlog reports a full disk.
 fn is_full(text: &str) -> bool {
     text.to_lowercase().contains("no space left")
 }
 
-/// The failure with its remedy, where there is one.
+/// Formats the failure, with a remedy if one is known.
 pub fn explained(failure: &ExperimentError) -> String {
     let text = failure.to_string();
     let remedy = "; free some space, or name a folder on another file system with --fs";

@@ -1,4 +1,4 @@
-//! What `run` takes, checked before anything runs.
+//! The options of `run`, which are checked before anything runs.
 
 use std::path::{Path, PathBuf};
 
@@ -8,7 +8,7 @@ use crate::failure::{DoingTo, ExperimentError};
 use crate::machine::Where;
 use crate::parameters::{Scale, Setting};
 
-/// Rounds without `--rounds`, but for quick runs, which have one.
+/// The default for `--rounds`. A quick run has one round instead.
 const ROUNDS: u32 = 3;
 
 /// What to run, on what, how large.
@@ -56,7 +56,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// How large the run is.
+    /// Returns the size of the run.
     pub fn scale(&self) -> Scale {
         match (self.quick, self.full) {
             (true, _) => Scale::Quick,
@@ -65,23 +65,23 @@ impl Options {
         }
     }
 
-    /// How often each cell is run.
+    /// Returns the number of times that each cell runs.
     pub fn rounds(&self) -> u32 {
         self.rounds.unwrap_or(if self.quick { 1 } else { ROUNDS })
     }
 
-    /// Whether Kafka's column is asked for.
+    /// Whether Kafka is among the chosen engines.
     pub fn wants_kafka(&self) -> bool {
         self.engines.contains(&EngineName::Kafka)
     }
 
-    /// Where raw data and report go.
+    /// Returns the folder for the raw data and the report.
     pub fn folder(&self) -> PathBuf {
         let default = || PathBuf::from(format!("results/run-{}", clock::stamp()));
         self.out.clone().unwrap_or_else(default)
     }
 
-    /// Every `--fs` is a folder that can be written to, and no label stands for two.
+    /// Checks that every `--fs` names a writable folder and has a label of its own.
     pub fn check_places(&self) -> Result<(), ExperimentError> {
         for (number, place) in self.fs.iter().enumerate() {
             if !place.path.is_dir() {

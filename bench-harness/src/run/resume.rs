@@ -1,4 +1,4 @@
-//! Going on with a run that was interrupted or killed: what is done stays, the rest is run again.
+//! Resumes a run that was interrupted or killed. Finished cells are kept, and the others run again.
 
 use std::fs;
 use std::path::Path;
@@ -12,15 +12,14 @@ use crate::record::output::{
 use crate::record::{Figure, Line, Output, Place};
 use crate::report::load::whole;
 
-/// The option, which is no part of the command that is gone on with.
+/// The option that resumes a run. It is ignored when command lines are compared.
 pub const OPTION: &str = "--resume";
 
 /// Leaves in the folder of an incomplete run only what belongs to finished cells, and returns those
 /// cells and their figures.
 ///
 /// # Errors
-/// A folder with a complete run; one that was made by another command, or on
-/// another machine or revision.
+/// Fails if the run is complete, or was begun by another command, machine, revision or build.
 pub fn reopen(
     output: &Output,
     now: &MachineRecord,
@@ -35,19 +34,20 @@ pub fn reopen(
     if without_option(&state.command) != without_option(&now.command) {
         return refuse(format!("{OPTION} wants the command of before: {}", state.command));
     }
-    let same = [
+    let must_match = [
         (&before.host, &now.host),
         (&before.kernel, &now.kernel),
         (&before.processor, &now.processor),
         (&before.revision, &now.revision),
         (&before.build, &now.build),
     ];
-    if let Some((then, now)) = same.iter().find(|(then, now)| then != now) {
+    if let Some((then, now)) = must_match.iter().find(|(then, now)| then != now) {
         return refuse(format!(
             "it was begun on {then}, and this is {now}: figures of both can't stand in one run; \
              begin a new one"
         ));
     }
+
     state.cells.retain(|cell| cell.state == "done" || cell.state == "skipped");
     state.state = State::Running;
     let kept: Vec<&Place> = state.cells.iter().map(|cell| &cell.place).collect();
@@ -59,7 +59,7 @@ pub fn reopen(
     Ok((state, figures))
 }
 
-/// There is a run to go on with.
+/// Checks that the folder holds a run to resume.
 pub fn check(folder: &Path) -> Result<(), ExperimentError> {
     if folder.join(RUN_FILE).is_file() {
         return Ok(());
@@ -70,7 +70,7 @@ pub fn check(folder: &Path) -> Result<(), ExperimentError> {
     )))
 }
 
-/// How the run is begun, without the option that goes on with it.
+/// Returns the command line without `--resume`.
 pub fn without_option(command: &str) -> String {
     command.split(' ').filter(|word| *word != OPTION).collect::<Vec<_>>().join(" ")
 }
@@ -79,7 +79,8 @@ fn is_of(place: &Place, cells: &[&Place]) -> bool {
     cells.iter().any(|cell| place.is_of(cell))
 }
 
-/// Lines of cells that are run again would stand there twice.
+/// Removes the lines and histograms of the cells that will run again, which would otherwise appear
+/// twice.
 fn prune(output: &Output, kept: &[&Place]) -> Result<(), ExperimentError> {
     for entry in fs::read_dir(output.folder()).doing_to("list", output.folder())? {
         let path = entry.doing_to("list", output.folder())?.path();
@@ -87,13 +88,13 @@ fn prune(output: &Output, kept: &[&Place]) -> Result<(), ExperimentError> {
             let Ok(text) = fs::read_to_string(path.join(name)) else { continue };
             let mut lines = String::new();
             for text in text.split_inclusive('\n') {
-                // The last one may be torn.
+                // A kill may have left the last line incomplete.
                 let Ok(line) = serde_json::from_str::<Line>(text) else { continue };
                 if line.place().is_none_or(|place| is_of(place, kept)) {
                     lines += text;
                 } else if let Line::Latency { file, .. } = line {
                     for end in ["hlog", "hgrm"] {
-                        // One that is gone is what is wanted.
+                        // The file may be gone already.
                         drop(fs::remove_file(path.join(format!("{file}.{end}"))));
                     }
                 }
@@ -105,7 +106,7 @@ fn prune(output: &Output, kept: &[&Place]) -> Result<(), ExperimentError> {
     Ok(())
 }
 
-/// What a kill has left of the cell under way, if it was on the file system of the output.
+/// Removes the working folders that killed cells have left in the output folder.
 fn remove_cells(folder: &Path) -> Result<(), ExperimentError> {
     for entry in fs::read_dir(folder).doing_to("list", folder)?.flatten() {
         if entry.file_name().to_string_lossy().starts_with(CELL_PREFIX) {

@@ -30,7 +30,7 @@ pub const EXPERIMENT: Experiment = Experiment {
     run,
 };
 
-/// Setting one of these asks for that workload only.
+/// The parameters that describe a workload. If one of them is set, only that workload runs.
 pub const OF_THE_WORKLOAD: &[&str] = &[
     "record_size",
     "records",

@@ -29,25 +29,25 @@ const NEIGHBOURS: u64 = 2;
 /// Points of the series.
 const SAMPLES_MAX: u64 = 600;
 
-/// A sweep's point: how many partitions take how many batches.
+/// One point of the sweep: a number of partitions, and the batches that each of them takes.
 pub struct Point {
     pub partitions: u64,
     pub batch: RecordBatch,
     /// Batches that fit a segment.
-    fit: u64,
+    segment_batches: u64,
     pub rolls: u64,
 }
 
 impl Point {
     pub fn new(context: &Context, partitions: u64) -> Point {
         let parameters = &context.parameters;
-        let around = batches::length(1, 0) + 8;
-        let length = SEGMENT_BYTES / parameters.number("cost_batches") - around;
+        let overhead = batches::length(1, 0) + 8;
+        let length = SEGMENT_BYTES / parameters.number("cost_batches") - overhead;
         let value = batches::bytes(measure::usize_of(length), context.seed);
         let batch = batches::uniform(&[&value], now());
-        let fit = SEGMENT_BYTES / u64_of(batch.as_bytes().len());
+        let segment_batches = SEGMENT_BYTES / u64_of(batch.as_bytes().len());
         let rolls = (parameters.number("cost_rolls") / partitions).max(ROLLS_MIN);
-        Point { partitions, batch, fit, rolls }
+        Point { partitions, batch, segment_batches, rolls }
     }
 
     pub fn batch_bytes(&self) -> u64 {
@@ -55,17 +55,17 @@ impl Point {
     }
 
     fn turns(&self) -> u64 {
-        self.fit * (self.rolls + 1)
+        self.segment_batches * (self.rolls + 1)
     }
 
     /// Whether the batch of this turn begins a segment that is not the first.
     fn rolls_in(&self, turn: u64) -> bool {
-        turn.is_multiple_of(self.fit) && 0 < turn
+        turn.is_multiple_of(self.segment_batches) && 0 < turn
     }
 
     fn is_neighbour(&self, turn: u64) -> bool {
-        let past = turn % self.fit;
-        !self.rolls_in(turn) && (past <= NEIGHBOURS || self.fit - past <= NEIGHBOURS)
+        let past = turn % self.segment_batches;
+        !self.rolls_in(turn) && (past <= NEIGHBOURS || self.segment_batches - past <= NEIGHBOURS)
     }
 }
 
@@ -78,7 +78,7 @@ struct Latencies {
     other: Latency,
 }
 
-/// Every point of the sweep.
+/// Measures every point of the sweep through the library.
 pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let sweep = context.parameters.numbers("cost_partitions");
     for partitions in &sweep {
@@ -89,7 +89,7 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentE
         library::with_engine(context, options.clone(), async |engine| {
             measure_point(context, engine, &point, recorder).await
         })?;
-        // The next point is to find the disk as this one did.
+        // Remove the logs, so that the next point finds the disk as this one did.
         std::fs::remove_dir_all(&options.directory).map_err(|source| ExperimentError::Io {
             doing: "remove what was measured on",
             source,
@@ -119,10 +119,11 @@ async fn measure_point(
         change,
     )
     .await?;
-    let started = (Instant::now(), measure::process_cpu());
+    let started = Instant::now();
+    let cpu_before = measure::process_cpu();
     let latencies = turns(context, sink.of_library(), point, recorder).await?;
-    let wall = started.0.elapsed();
-    let cpu = measure::process_cpu() - started.1;
+    let wall = started.elapsed();
+    let cpu = measure::process_cpu() - cpu_before;
     for partition in sink.of_library() {
         verify(partition.directory(), point)?;
     }
@@ -158,14 +159,16 @@ async fn turns(
     for turn in 0..point.turns() {
         context.check()?;
         let took = one_turn(partitions, &point.batch).await?;
-        let kind = match (point.rolls_in(turn), point.is_neighbour(turn)) {
-            (true, _) => &mut latencies.roll,
-            (false, true) => &mut latencies.neighbour,
-            (false, false) => &mut latencies.other,
+        let kind = if point.rolls_in(turn) {
+            &mut latencies.roll
+        } else if point.is_neighbour(turn) {
+            &mut latencies.neighbour
+        } else {
+            &mut latencies.other
         };
-        for one in &took {
-            latencies.all.record(*one);
-            kind.record(*one);
+        for duration in &took {
+            latencies.all.record(*duration);
+            kind.record(*duration);
         }
         slowest = took.into_iter().fold(slowest, Duration::max);
         let at = begun + started.elapsed();
@@ -207,7 +210,7 @@ pub fn through_the_wire(context: &Context, recorder: &mut Recorder) -> Result<()
         }
         Ok(sink.directory(0))
     })?;
-    // Only then is the write cache empty.
+    // The write cache is empty only once the server has stopped.
     server.stop()?;
     verify(&directory, &point)?;
     recorder.latency("wire_append_that_rolls", &roll);
@@ -226,37 +229,44 @@ pub fn through_the_wire(context: &Context, recorder: &mut Recorder) -> Result<()
     Ok(())
 }
 
-/// A copy of the batch for each partition; how long each took to be acknowledged.
+/// Appends a copy of the batch to each partition, and returns how long each acknowledgement took.
 pub async fn one_turn(
     partitions: &[Partition],
     batch: &RecordBatch,
 ) -> Result<Vec<Duration>, ExperimentError> {
-    let copies = Vec::from_iter(partitions.iter().map(|_| batches::copy(batch)));
+    let copies: Vec<_> = partitions.iter().map(|_| batches::copy(batch)).collect();
     let mut waiting = Vec::new();
     for (partition, copy) in partitions.iter().zip(copies) {
         let started = Instant::now();
         let reached = partition.wait_for_high_watermark(partition.append(copy)?.due);
-        // Each is timed when it is over, not when those before it are.
+        // Each append is timed when it completes, without waiting for the earlier ones.
         waiting.push(async move { reached.await.map(|()| started.elapsed()) });
     }
     Ok(try_join_all(waiting).await?)
 }
 
-/// The turns that were counted as rolls are those in which the files say that there was one.
+/// Checks against the files that the log rolled in exactly the turns that were counted as rolls.
 fn verify(partition: &Path, point: &Point) -> Result<(), ExperimentError> {
     let segments = files::segments(partition)?;
     let bases: Vec<u64> = segments.iter().map(|segment| segment.base).collect();
-    let expected: Vec<u64> = (0..=point.rolls).map(|number| number * point.fit).collect();
+    let expected: Vec<u64> =
+        (0..=point.rolls).map(|number| number * point.segment_batches).collect();
     if bases == expected {
         return Ok(());
     }
     Err(ExperimentError::Wrong(format!("rolls were to be at {expected:?}, and are at {bases:?}")))
 }
 
+/// Returns the first value of the sweep and, if it is a different one, the last.
+pub(super) fn sweep_ends(sweep: &[u64]) -> Vec<&u64> {
+    let mut ends: Vec<&u64> = [sweep.first(), sweep.last()].into_iter().flatten().collect();
+    ends.dedup();
+    ends
+}
+
 fn pictures(recorder: &mut Recorder, sweep: &[u64]) {
     let kinds = names(&["append_that_rolls", "append_beside_a_roll", "other_append"]);
-    let ends = [sweep.first(), sweep.last().filter(|last| Some(*last) != sweep.first())];
-    for partitions in ends.into_iter().flatten() {
+    for partitions in sweep_ends(sweep) {
         recorder.picture(
             Picture::new(
                 &format!("roll-latency-{partitions}"),
@@ -318,9 +328,9 @@ fn notes(recorder: &mut Recorder) {
 mod tests {
     use super::*;
 
-    fn point(fit: u64) -> Point {
+    fn point(segment_batches: u64) -> Point {
         let batch = batches::uniform(&[b"x"], uringlog::Timestamp(0));
-        Point { partitions: 1, batch, fit, rolls: 3 }
+        Point { partitions: 1, batch, segment_batches, rolls: 3 }
     }
 
     #[test]

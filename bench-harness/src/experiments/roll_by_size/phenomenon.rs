@@ -1,4 +1,4 @@
-//! What lies on disk afterwards, read back from names and sizes, beside what Kafka leaves.
+//! Reads the names and sizes of a log's files, and compares them with those that Kafka leaves.
 
 use serde_json::Value;
 
@@ -20,7 +20,7 @@ const RULE: &str = "a batch that doesn't fit segment.bytes begins the next segme
 const INDEX_BYTES: u64 = 10 << 20;
 const TIME_INDEX_BYTES: u64 = INDEX_BYTES / 12 * 12;
 
-/// What Kafka, or the rule, says of a partition; empty lists say nothing.
+/// The files that a partition should have, according to `source`. An empty list is not checked.
 struct Expected {
     source: &'static str,
     base_offsets: &'static [u64],
@@ -59,7 +59,8 @@ fn expected(workload: &Workload, partition: u32) -> Option<Expected> {
             end: 2500,
         });
     }
-    // 129 batches for the one, 128 for the other: 64 fill a segment, 32 records are in the last.
+    // Partition 0 gets 129 batches and partition 1 gets 128. A segment holds 64 batches, and
+    // the last batch has 32 records.
     let (base_offsets, end): (&[u64], u64) = match partition {
         0 => (&[0, 4992, 9984], 10_016),
         _ => (&[0, 4992], 9984),
@@ -83,12 +84,13 @@ pub async fn growth(
     let every = workload.records.div_ceil(workload.batch_records * SAMPLES_MAX);
     let mut batches = 0_u64;
     let mut base = 0;
-    let look = || -> Result<(), ExperimentError> {
+    let sample_active_segment = || -> Result<(), ExperimentError> {
         batches += 1;
         if batches.is_multiple_of(every)
             && let Some(active) = files::segments(&sink.directory(0))?.last()
         {
-            if std::mem::replace(&mut base, active.base) != active.base {
+            if base != active.base {
+                base = active.base;
                 recorder.event_at("new segment", recorder.elapsed(), &format!("offset {base}"));
             }
             recorder.sample("active segment", f64_of(bytes(active.log)), unit::BYTES);
@@ -96,7 +98,7 @@ pub async fn growth(
         }
         Ok(())
     };
-    workload.play_watched(context, sink, look).await?;
+    workload.play_watched(context, sink, sample_active_segment).await?;
     recorder.picture(Picture::new(
         "active-segment",
         "Size of the active segment while records are appended",
@@ -108,7 +110,7 @@ pub async fn growth(
     Ok(())
 }
 
-/// Figures, checks and the listing of every partition.
+/// Records and checks the figures of every partition, and lists the files of the first.
 pub async fn record(
     sink: &Sink,
     workload: &Workload,
@@ -198,7 +200,7 @@ fn check(segments: &[Segment], end: u64, expected: &Expected, recorder: &mut Rec
     recorder.expect("active_time_index_bytes", time_index, TIME_INDEX_BYTES, KAFKA);
 }
 
-/// A directory as a table.
+/// Records a directory listing as a table.
 pub fn listing(files: &[(String, Size)], title: &str, recorder: &mut Recorder) {
     let mut table = Table::new(title, &["bytes", "allocated", "file"]);
     for (name, size) in files {
@@ -207,7 +209,7 @@ pub fn listing(files: &[(String, Size)], title: &str, recorder: &mut Recorder) {
     recorder.table(table);
 }
 
-/// What the listings leave unexplained.
+/// Adds a note that explains the listings.
 pub fn notes(recorder: &mut Recorder) {
     recorder.note(
         "All records of a workload have one timestamp, so a closed time index needs one entry of \

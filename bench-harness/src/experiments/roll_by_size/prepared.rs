@@ -1,9 +1,10 @@
 //! What a roll would take if the files of the next segment were there already, under another name.
 //!
-//! Two sets of logs get the same batches on the engine's own disk. One set's plans run as the log
-//! makes them: the plan that rolls makes the files. Of the other set's, what makes them is taken
-//! out and run before, under temporary names, and the plan that rolls renames them. The log knows
-//! nothing of it, so both sets must leave the same bytes under the same names, which is checked.
+//! Two sets of logs get the same batches on the engine's own disk. A plan is the list of file
+//! operations that a log asks for. The first set's plans run unchanged, so the plan that rolls
+//! creates the files. In the second set, the steps that create the files are taken out and run
+//! beforehand under temporary names, and the plan that rolls only renames the files. The log is
+//! unaware of this, so both sets must leave the same bytes under the same names, which is checked.
 
 use std::hash::{DefaultHasher, Hasher};
 use std::path::Path;
@@ -26,11 +27,11 @@ use crate::measure::f64_of;
 use crate::record::{Kind, Latency, Picture, Recorder, unit};
 
 /// Batches that fit a segment: the first rolls, the others are its neighbours.
-const FIT: u64 = 4;
+const SEGMENT_BATCHES: u64 = 4;
 /// Files that a log may have open: three of its active segment, three of the one before it until
 /// that is flushed, a snapshot, and one that housekeeping opens.
 const FILES_OF_A_LOG: u64 = 8;
-/// What Kafka neither loads nor cleans: it asks for the end of a name.
+/// Kafka neither loads nor cleans files with this suffix, since it goes by the end of a name.
 const TEMPORARY_SUFFIX: &str = ".prepared";
 /// Names of a segment's files end so.
 const SEGMENT_SUFFIXES: [&str; 3] = [".log", ".index", ".timeindex"];
@@ -50,10 +51,10 @@ struct Set {
     is_prepared: bool,
 }
 
-/// Every point of the sweep.
+/// Measures every point of the sweep.
 ///
 /// # Errors
-/// Whatever the disk refuses, and sets that differ in the end.
+/// Fails if the disk refuses an operation, or if the two sets leave different files.
 pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let sweep = context.parameters.numbers("cost_partitions");
     for partitions in &sweep {
@@ -87,12 +88,12 @@ fn measure(context: &Context, root: &Path, point: &Point) -> Result<Latencies, E
         sets.push(Set::create(disk.as_mut(), context, root, point, is_prepared)?);
     }
     let what = format!("{} partitions roll, prepared or not", point.partitions);
-    let progress = context.progress(point.rolls * FIT, &what);
+    let progress = context.progress(point.rolls * SEGMENT_BATCHES, &what);
     let mut latencies = Latencies::default();
     let batch = &point.batch;
-    for turn in 0..=point.rolls * FIT {
+    for turn in 0..=point.rolls * SEGMENT_BATCHES {
         context.check()?;
-        // The one that goes first finds another disk than the one that goes second.
+        // The set that goes first finds the disk in another state, so the order alternates.
         sets.reverse();
         for set in &mut sets {
             set.turn(disk.as_mut(), batch, turn, &mut latencies)?;
@@ -136,7 +137,7 @@ impl Set {
         std::fs::create_dir_all(root).doing_to("make", root)?;
         let partitions = u32::try_from(point.partitions).expect("at most 1,000");
         let mut config = LogConfig::defaults(context.durability());
-        config.segment_bytes.0 = point.batch_bytes() * FIT;
+        config.segment_bytes.0 = point.batch_bytes() * SEGMENT_BATCHES;
         config.preallocate = context.parameters.flag("preallocate");
         let mut logs = Vec::new();
         for number in 0..partitions {
@@ -149,13 +150,14 @@ impl Set {
                 jitter_seed: 0,
             };
             let (mut log, plan) = PartitionLog::create(spec, now());
-            log.complete(done(disk.run(plan))?, now());
+            log.complete(check_success(disk.run(plan))?, now());
             logs.push(log);
         }
         Ok(Set { logs, is_prepared })
     }
 
-    /// A batch for each log: their plans go together, and each is over when it is over.
+    /// Appends a batch to each log, submits the plans together, and times each to its
+    /// completion.
     fn turn(
         &mut self,
         disk: &mut dyn Disk,
@@ -171,11 +173,11 @@ impl Set {
                 plan.ok_or_else(|| ExperimentError::Wrong("no write for a batch".to_owned()))?,
             );
         }
-        let rolls = 0 < turn && turn.is_multiple_of(FIT);
+        let rolls = 0 < turn && turn.is_multiple_of(SEGMENT_BATCHES);
         if self.is_prepared && rolls {
             let is_synced = self.logs[0].config().durability() == Durability::Device;
-            let before = plans.iter_mut().map(|plan| take_out(plan, is_synced)).collect();
-            for (took, _) in together(disk, before)? {
+            let before = plans.iter_mut().map(|plan| split_off_creation(plan, is_synced)).collect();
+            for (took, _) in run_together(disk, before)? {
                 latencies.preparation.record(took);
             }
         }
@@ -184,8 +186,8 @@ impl Set {
             (true, false) => &mut latencies.unprepared,
             (false, _) => &mut latencies.neighbour,
         };
-        for (took, finished) in together(disk, plans)? {
-            // The first ones make the logs' first files.
+        for (took, finished) in run_together(disk, plans)? {
+            // Turn 0 creates the logs' first files, and is not counted.
             if 0 < turn {
                 kind.record(took);
             }
@@ -193,32 +195,35 @@ impl Set {
             let number = usize::try_from(finished.plan.tag.owner).expect("usize is 64 bits");
             self.logs[number % partitions].complete(finished, now());
         }
-        self.logs.iter_mut().try_for_each(|log| chores(log, disk))
+        for log in &mut self.logs {
+            run_housekeeping(log, disk)?;
+        }
+        Ok(())
     }
 }
 
 /// Flushes and closes what was sealed, so that the next turn finds a quiet disk.
-fn chores(log: &mut PartitionLog, disk: &mut dyn Disk) -> Result<(), ExperimentError> {
+fn run_housekeeping(log: &mut PartitionLog, disk: &mut dyn Disk) -> Result<(), ExperimentError> {
     while let Some(plan) = log.housekeeping(now()) {
-        let completed = log.complete(done(disk.run(plan))?, now());
+        let completed = log.complete(check_success(disk.run(plan))?, now());
         for base in completed.sealed {
             if let Some(plan) = log.unload(base) {
-                log.complete(done(disk.run(plan))?, now());
+                log.complete(check_success(disk.run(plan))?, now());
             }
         }
     }
     Ok(())
 }
 
-fn done(finished: Finished) -> Result<Finished, ExperimentError> {
+fn check_success(finished: Finished) -> Result<Finished, ExperimentError> {
     match &finished.result {
         Ok(()) => Ok(finished),
         Err(failure) => Err(ExperimentError::Wrong(format!("a write failed: {failure:?}"))),
     }
 }
 
-/// All of them at once; how long each took from then on.
-fn together(
+/// Submits all plans at once, and returns each with the time from then to its completion.
+fn run_together(
     disk: &mut dyn Disk,
     plans: Vec<Plan>,
 ) -> Result<Vec<(Duration, Finished)>, ExperimentError> {
@@ -228,20 +233,20 @@ fn together(
         disk.submit(plan);
     }
     disk.enter();
-    let mut over = Vec::with_capacity(count);
-    while over.len() < count {
+    let mut completions = Vec::with_capacity(count);
+    while completions.len() < count {
         let finished = disk.reap(true).expect("one of the plans is under way");
-        over.push((started.elapsed(), done(finished)?));
+        completions.push((started.elapsed(), check_success(finished)?));
     }
-    Ok(over)
+    Ok(completions)
 }
 
-/// Takes what makes a segment's files out of the plan, for a plan that makes them under temporary
-/// names; the first one then renames them.
-fn take_out(plan: &mut Plan, is_synced: bool) -> Plan {
+/// Moves the steps that create a segment's files into a new plan, which uses temporary names, and
+/// returns that plan. The original `plan` renames the files instead.
+fn split_off_creation(plan: &mut Plan, is_synced: bool) -> Plan {
     let mut before = Steps::new();
     let mut rest = Steps::new();
-    let mut made = Vec::<FileId>::new();
+    let mut created = Vec::<FileId>::new();
     let mut directory = None;
     for step in std::mem::take(&mut plan.steps) {
         match step {
@@ -249,17 +254,19 @@ fn take_out(plan: &mut Plan, is_synced: bool) -> Plan {
                 let name = format!("{}{TEMPORARY_SUFFIX}", place.name).into_boxed_str();
                 let from = Place { directory: place.directory.clone(), name };
                 directory = Some(place.directory.clone());
-                made.push(file);
+                created.push(file);
                 before.push(Step::Create { file, place: from.clone() });
                 rest.push(Step::Rename { from, to: place });
             }
-            Step::Allocate { file, .. } if made.contains(&file) => before.push(step),
+            Step::Allocate { file, .. } if created.contains(&file) => before.push(step),
             _ => rest.push(step),
         }
     }
     if is_synced {
-        before.extend(made.into_iter().map(|file| Step::Sync { file }));
-        before.extend(directory.map(|directory| Step::SyncDirectory { directory }));
+        before.extend(created.into_iter().map(|file| Step::Sync { file }));
+        if let Some(directory) = directory {
+            before.push(Step::SyncDirectory { directory });
+        }
     }
     plan.steps = rest;
     let tag = PlanTag { lane: Lane::Housekeeping, ..plan.tag };
@@ -270,10 +277,11 @@ fn is_segment_file(place: &Place) -> bool {
     SEGMENT_SUFFIXES.iter().any(|suffix| place.name.ends_with(suffix))
 }
 
-/// Names and bytes of every pair of logs that got the same batches.
+/// Checks that each pair of logs that got the same batches has the same file names and bytes.
 fn check_the_same(root: &Path, partitions: u64) -> Result<(), ExperimentError> {
     for number in 0..u32::try_from(partitions).expect("at most 1,000") {
-        let [one, other] = [false, true].map(|form| directory(root, form, number));
+        let one = directory(root, false, number);
+        let other = directory(root, true, number);
         if contents(&one)? != contents(&other)? {
             let one = one.display();
             let other = other.display();
@@ -283,24 +291,31 @@ fn check_the_same(root: &Path, partitions: u64) -> Result<(), ExperimentError> {
     Ok(())
 }
 
-/// Names in order, with lengths and a hash of what is in the files.
-fn contents(directory: &Path) -> Result<Vec<(String, u64, u64)>, ExperimentError> {
-    let mut found = Vec::new();
+/// The properties by which files are compared.
+#[derive(PartialEq)]
+struct FileDigest {
+    name: String,
+    bytes: u64,
+    hash: u64,
+}
+
+/// Returns a digest of each file in the directory, ordered by name.
+fn contents(directory: &Path) -> Result<Vec<FileDigest>, ExperimentError> {
+    let mut digests = Vec::new();
     for (name, size) in files::listing(directory)? {
         let path = directory.join(&name);
-        // Active indexes, long holes behind their entries, included: there are two.
+        // The two active indexes are read whole too, with the long holes after their entries.
         let mut hasher = DefaultHasher::new();
         hasher.write(&std::fs::read(&path).doing_to("read", &path)?);
-        found.push((name, size.bytes, hasher.finish()));
+        digests.push(FileDigest { name, bytes: size.bytes, hash: hasher.finish() });
     }
-    Ok(found)
+    Ok(digests)
 }
 
 fn pictures(recorder: &mut Recorder, sweep: &[u64]) {
     let forms = ["write_that_rolls_unprepared", "write_that_rolls_prepared"];
     let all = [&forms[..], &["write_without_a_roll"]].concat();
-    let ends = [sweep.first(), sweep.last().filter(|last| Some(*last) != sweep.first())];
-    for partitions in ends.into_iter().flatten() {
+    for partitions in super::cost::sweep_ends(sweep) {
         recorder.picture(
             Picture::new(
                 &format!("prepared-{partitions}"),
@@ -344,13 +359,13 @@ mod tests {
                 Step::Sync { file: file(5) },
             ]),
         };
-        let before = take_out(&mut plan, false);
-        let made = [
+        let before = split_off_creation(&mut plan, false);
+        let created = [
             Step::Create { file: file(5), place: place("7.log.prepared") },
             Step::Create { file: file(6), place: place("7.index.prepared") },
             Step::Allocate { file: file(6), length },
         ];
-        assert_eq!(before.steps, Steps::from_iter(made));
+        assert_eq!(before.steps, Steps::from_iter(created));
         assert_eq!(before.tag.lane, Lane::Housekeeping);
         let rest = [
             Step::Truncate { file: file(1), length },

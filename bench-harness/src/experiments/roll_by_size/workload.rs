@@ -1,4 +1,4 @@
-//! What is appended: a few fixed workloads, and whatever is set.
+//! The workloads that are appended: a few fixed ones, and the one that the parameters describe.
 
 use std::ops::Range;
 
@@ -13,8 +13,8 @@ use crate::measure::usize_of;
 use crate::parameters::Parameters;
 use crate::record::Recorder;
 
-/// Values of the small records: 22 of the one, one of the other. In a batch of their own they take
-/// 106 and 116 bytes.
+/// The count and the value length of each kind of small record. In a batch of their own, these
+/// records take 106 and 116 bytes.
 const SMALL: [(usize, usize); 2] = [(22, 38), (1, 48)];
 /// The largest batch that Kafka's formats allow to be named.
 const BATCH_BYTES_MAX: u64 = (1 << 31) - 1;
@@ -25,7 +25,7 @@ pub const KAFKA: &str = "Kafka 4.3.1 with the same records";
 /// A sequence of batches, and the log that takes them.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Workload {
-    /// What it is called in tables.
+    /// The workload's name in tables.
     pub title: &'static str,
     pub record_size: u64,
     pub records: u64,
@@ -77,10 +77,11 @@ pub const TWO_PARTITIONS: Workload = Workload {
 };
 
 impl Workload {
-    /// The one that is set. It is like `usual` in what the experiment has no parameter for.
+    /// Returns the workload that the parameters describe. Fields for which the experiment has
+    /// no parameter are taken from `usual`.
     ///
     /// # Errors
-    /// A batch that doesn't fit a segment.
+    /// Fails if a batch doesn't fit a segment.
     pub fn asked(parameters: &Parameters, usual: &Workload) -> Result<Workload, ExperimentError> {
         let number = |name: &str| parameters.values().get(name).and_then(Value::as_u64);
         let flag = |name: &str| parameters.values().get(name).and_then(Value::as_bool);
@@ -101,14 +102,11 @@ impl Workload {
         Ok(Workload { title, ..asked })
     }
 
-    /// Whether its batches fit its segments.
+    /// Checks that the workload's batches fit its segments.
     fn check(&self) -> Result<(), ExperimentError> {
         let records = self.batch_records.min(self.records);
         let values = self.record_size.saturating_mul(records);
-        let bytes = match values {
-            ..BATCH_BYTES_MAX => self.largest_batch(),
-            _ => values,
-        };
+        let bytes = if values < BATCH_BYTES_MAX { self.largest_batch() } else { values };
         if self.segment_bytes < bytes {
             return Err(ExperimentError::Usage(format!(
                 "batch_records={records} of record_size={} make batches of {bytes} bytes, and \
@@ -119,15 +117,16 @@ impl Workload {
         Ok(())
     }
 
-    /// Its bytes: the last records have the longest numbers.
+    /// Returns the size of a batch of the last records, which have the longest numbers.
     fn largest_batch(&self) -> u64 {
         let records = self.batch_records.min(self.records);
         self.batch(self.records - records..self.records, &[], Timestamp(0)).size().0
     }
 
     fn batch(&self, numbers: Range<u64>, filling: &[u8], at: Timestamp) -> RecordBatch {
-        let values = Vec::from_iter(numbers.map(|number| self.value(number, filling)));
-        batches::uniform(&Vec::from_iter(values.iter().map(Vec::as_slice)), at)
+        let values: Vec<_> = numbers.map(|number| self.value(number, filling)).collect();
+        let slices: Vec<_> = values.iter().map(Vec::as_slice).collect();
+        batches::uniform(&slices, at)
     }
 
     /// Makes a record's value from `filling`, cut or padded with zeros to the record's size.
@@ -156,7 +155,7 @@ impl Workload {
         config.batch_bytes_max.0 = self.segment_bytes;
     }
 
-    /// How many partitions it wants.
+    /// The number of partitions that the workload's topic needs.
     pub fn partition_count(&self) -> u32 {
         u32::try_from(self.partitions).expect("at most 1,000")
     }
@@ -171,7 +170,7 @@ impl Workload {
         &self,
         context: &Context,
         sink: &Sink,
-        mut look: impl FnMut() -> Result<(), ExperimentError>,
+        mut after_batch: impl FnMut() -> Result<(), ExperimentError>,
     ) -> Result<(), ExperimentError> {
         let now = now();
         let mut turns = (0..self.partition_count()).cycle();
@@ -191,14 +190,14 @@ impl Workload {
             context.check()?;
             let count = self.batch_records.min(self.records - at);
             sink.append(next(), self.batch(at..at + count, &filling, now)).await?;
-            look()?;
+            after_batch()?;
             at += count;
             progress.advance(count);
         }
         Ok(())
     }
 
-    /// From now on figures belong to this workload.
+    /// Labels the figures that are recorded from now on with this workload's parameters.
     pub fn declare(&self, recorder: &mut Recorder) {
         recorder.vary("record_size", self.record_size);
         recorder.vary("records", self.records);

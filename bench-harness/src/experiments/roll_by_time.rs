@@ -1,8 +1,9 @@
 //! When does a segment roll by its age, whose clock counts, and what do many rolls at once cost?
 //!
-//! [`workload`]: records some time apart, by their timestamps; nothing waits. [`full_index`]: the
-//! roll that a full index asks for. [`idle`]: two logs under a real clock, of which one gets
-//! nothing. [`jitter`]: many partitions whose segments began together, timed.
+//! [`workload`] appends records whose timestamps lie some time apart, without waiting.
+//! [`full_index`] shows the roll that a full index causes. [`idle`] runs two logs under a real
+//! clock, one of which gets no records. [`jitter`] times many partitions whose segments began
+//! together.
 //!
 //! # Figures
 //!
@@ -63,7 +64,7 @@ pub const EXPERIMENT: Experiment = Experiment {
 
 /// A week.
 const MS_MAX: u64 = 7 * 86_400_000;
-/// Setting one of these asks for that workload only.
+/// The parameters that describe a workload. If one of them is set, only that workload runs.
 const OF_THE_WORKLOAD: &[&str] =
     &["segment_ms", "records", "record_gap_ms", "record_size", "first_record_size", "timestamps"];
 

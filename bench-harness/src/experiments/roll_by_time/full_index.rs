@@ -12,7 +12,7 @@ use crate::record::{Recorder, Table, unit};
 const RULE: &str = "the rule: 8 and 12 bytes an entry, one time entry kept free, none for the \
                     first batch";
 
-/// A log for each kind of times.
+/// Fills one log with rising timestamps and one with equal timestamps, and checks their rolls.
 pub async fn run(
     context: &Context,
     reach: &Reach<'_>,
@@ -47,7 +47,7 @@ pub async fn run(
             table.row([times.to_owned()].into_iter().chain(cells).collect());
         }
         let bases: Vec<u64> = segments.iter().map(|segment| segment.base).collect();
-        let closed = segments.split_last().map_or(&[][..], |split| split.1);
+        let closed = &segments[..segments.len().saturating_sub(1)];
         let indexes: Vec<u64> = closed.iter().map(|segment| size(segment.index)).collect();
         let time_indexes: Vec<u64> =
             closed.iter().map(|segment| size(segment.time_index)).collect();

@@ -16,19 +16,19 @@ use crate::record::{Kind, Picture, Recorder, Table, Unit, unit};
 const RULE: &str = "the rule: only an append rolls";
 const MS: Unit = Unit { name: "ms", better: Better::None };
 const SEGMENTS: Unit = Unit { name: "segments", better: Better::None };
-/// Records of the busy log in each segment.ms.
+/// The number of records that the busy log gets within one `segment.ms`.
 const RECORDS_A_SPAN: u32 = 10;
 const BUSY: u32 = 0;
 const IDLE: u32 = 1;
 
-/// Both logs, side by side.
+/// Runs the busy and the idle log side by side, and counts their segments.
 pub async fn run(
     context: &Context,
     reach: &Reach<'_>,
     recorder: &mut Recorder,
 ) -> Result<(), ExperimentError> {
     let segment = Duration::from_millis(context.parameters.number("idle_segment_ms"));
-    let whole = segment * u32::try_from(context.parameters.number("idle_spans")).expect("few");
+    let run_time = segment * u32::try_from(context.parameters.number("idle_spans")).expect("few");
     let settings =
         [("segment.ms", context.parameters.number("idle_segment_ms")), ("retention.ms", NO_LIMIT)];
     let sink = reach.topic("busy-and-idle", 2, &settings).await?;
@@ -44,7 +44,7 @@ pub async fn run(
     let mut before = 1;
     let mut records = 0;
     // However slow the machine is, the busy log gets records over more than one segment.ms.
-    while began.elapsed() < whole || records < 2 * RECORDS_A_SPAN {
+    while began.elapsed() < run_time || records < 2 * RECORDS_A_SPAN {
         context.check()?;
         sink.append(BUSY, batches::uniform(&[b"one of many"], now())).await?;
         let busy = count(BUSY)?;

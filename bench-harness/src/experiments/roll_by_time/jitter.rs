@@ -24,22 +24,23 @@ const PARTITIONS: Unit = Unit { name: "partitions", better: Better::None };
 
 /// A turn, and what was measured in it.
 struct Turn {
-    /// When it began.
+    /// The time from the start of the first turn to the start of this one.
     at: Duration,
     /// The time until each partition acknowledged its batch.
     took: Vec<Duration>,
 }
 
-/// Every value of the sweep.
+/// Measures every value of `jitter_ms`.
 pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let columns = ["segment.jitter.ms", "first roll after, ms", "rolls", "most in one turn"];
     let mut table = Table::new("Segments that began together", &columns);
     each(context, recorder, "jitter_ms", |jitter, recorder| {
         let mut options = library::options(context)?;
         options.directory = context.folder.join(format!("jitter-{jitter}"));
-        table.row(library::with_engine(context, options.clone(), async |engine| {
+        let row = library::with_engine(context, options.clone(), async |engine| {
             point(context, engine, jitter, recorder).await
-        })?);
+        })?;
+        table.row(row);
         std::fs::remove_dir_all(&options.directory).doing_to("remove", &options.directory)
     })?;
     recorder.table(table);
@@ -60,7 +61,7 @@ async fn point(
     let sink = Reach::Library(context, engine).topic("jitter", count, &settings).await?;
     let begun = recorder.elapsed();
     let turns = turns(context, sink.of_library()).await?;
-    // Of each partition, the turns in which it rolled.
+    // For each partition, collect the turns in which it rolled.
     let mut rolled = Vec::new();
     for partition in sink.of_library() {
         let segments = files::segments(partition.directory())?;
@@ -96,7 +97,7 @@ async fn turns(context: &Context, partitions: &[Partition]) -> Result<Vec<Turn>,
     Ok(turns)
 }
 
-/// How many partitions rolled in each turn.
+/// Counts the partitions that rolled in each turn.
 fn together(rolled: &[Vec<u64>], turns: usize) -> Vec<u64> {
     let mut together = vec![0; turns];
     for turn in rolled.iter().flatten() {
@@ -122,8 +123,8 @@ fn figures(
     let range = first.iter().min().zip(first.iter().max());
     let earliest = segment - jitter.min(segment);
     let limit = segment + gap;
-    let is_kept = range.is_none_or(|(least, greatest)| earliest < *least && *greatest <= limit);
-    recorder.expect("every_first_roll_is_due", is_kept, true, RULE);
+    let is_on_time = range.is_none_or(|(least, greatest)| earliest < *least && *greatest <= limit);
+    recorder.expect("every_first_roll_is_due", is_on_time, true, RULE);
     if jitter == 0 && range.is_some() {
         let all = parameters.number("jitter_partitions");
         recorder.expect("most_that_roll_together", most, all, RULE);
@@ -143,15 +144,15 @@ fn latencies(turns: &[Turn], rolled: &[Vec<u64>], recorder: &mut Recorder) {
     let mut turn_other = Latency::new();
     for (number, turn) in turns.iter().enumerate() {
         let is_rolling = |partition: usize| rolled[partition].contains(&u64_of(number));
-        let mut any = false;
+        let mut any_rolled = false;
         for (partition, took) in turn.took.iter().enumerate() {
             let rolls = is_rolling(partition);
-            any |= rolls;
+            any_rolled |= rolls;
             let kind = if rolls { &mut rolling } else { &mut other };
             kind.record_at(turn.at, *took);
         }
         let slowest = turn.took.iter().max().copied().unwrap_or_default();
-        let kind = if any { &mut turn_rolling } else { &mut turn_other };
+        let kind = if any_rolled { &mut turn_rolling } else { &mut turn_other };
         kind.record_at(turn.at, slowest);
     }
     recorder.latency("append_that_rolls", &rolling);

@@ -15,7 +15,7 @@ use crate::record::Recorder;
 
 const RULE: &str = "the rule: older than segment.ms, by the times of the records";
 
-/// What is appended, and the log's setting.
+/// The records to append, and the `segment.ms` of their log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Workload {
     segment_ms: u64,
@@ -27,7 +27,7 @@ pub struct Workload {
     timestamps: String,
 }
 
-/// The parameters' defaults with other times.
+/// Returns the default workload with falling timestamps, and without timestamps.
 pub fn others() -> Vec<Workload> {
     ["falling", "none"].map(three_records).to_vec()
 }
@@ -44,7 +44,7 @@ fn three_records(timestamps: &str) -> Workload {
 }
 
 impl Workload {
-    /// The one that is set.
+    /// Returns the workload that the parameters describe.
     pub fn asked(parameters: &Parameters) -> Workload {
         Workload {
             segment_ms: parameters.number("segment_ms"),
@@ -56,7 +56,7 @@ impl Workload {
         }
     }
 
-    /// Appends it to a new topic, and reads the files back.
+    /// Appends the workload to a new topic, and reads the files back.
     pub async fn run(
         &self,
         reach: &Reach<'_>,
@@ -87,14 +87,11 @@ impl Workload {
             ),
         }
         if *self == three_records("rising") {
-            let sizes: Vec<_> = segments
-                .iter()
-                .map(|segment| {
-                    [segment.log, segment.index, segment.time_index]
-                        .map(|file| file.map(|size| size.bytes))
-                })
-                .map(|sizes| sizes.map(Option::unwrap_or_default).to_vec())
-                .collect();
+            let mut sizes = Vec::new();
+            for segment in &segments {
+                let segment_files = [segment.log, segment.index, segment.time_index];
+                sizes.push(segment_files.map(|file| file.unwrap_or_default().bytes).to_vec());
+            }
             let expected = vec![vec![147, 0, 12], vec![74, 10_485_760, 10_485_756]];
             recorder.expect("bytes_of_log_index_time_index", sizes, expected, KAFKA);
         }
@@ -117,7 +114,7 @@ impl Workload {
         batches::first_time(last, self.records, gap_ms, "record_gap_ms")
     }
 
-    /// The newest one's is `last`: none lies in the future.
+    /// Returns a record's timestamp. The newest is `last`, so that none lies in the future.
     fn timestamp(&self, record: u64, first: Timestamp, last: Timestamp) -> Timestamp {
         let since = (record * self.record_gap_ms).cast_signed();
         match self.timestamps.as_str() {
@@ -127,11 +124,11 @@ impl Workload {
         }
     }
 
-    /// Where segments begin; `None` when it isn't the records that decide.
+    /// Returns the expected base offsets, or `None` if the wall clock decides them.
     fn base_offsets(&self, took_ms: u64) -> Option<Vec<u64>> {
         match self.timestamps.as_str() {
             "rising" => {
-                // The newest record that isn't older than segment.ms, and all before it.
+                // A segment holds its first record and those at most segment.ms later.
                 let fit = self.segment_ms.checked_div(self.record_gap_ms);
                 let fit = fit.map_or(self.records, |count| count + 1);
                 Some((0..self.records.div_ceil(fit)).map(|number| number * fit).collect())
@@ -142,7 +139,7 @@ impl Workload {
     }
 }
 
-/// What might surprise.
+/// Adds notes on results that might surprise.
 pub fn notes(recorder: &mut Recorder) {
     recorder.note(
         "Nothing waits for segment.ms: a segment's age is the time of the batch that comes minus \

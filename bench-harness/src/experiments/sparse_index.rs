@@ -1,9 +1,9 @@
 //! What a sparse index holds, how a lookup goes on from it, and what its density costs.
 //!
-//! [`phenomenon`]: the entries as the file has them, and one lookup step by step. [`times`]: the
-//! same from a timestamp, and lookups timed. [`sweep`]: `index.interval.bytes` against batch size.
-//! [`search`]: one index on the heap and mapped, with the warm section and without. [`memory`]: the
-//! indexes of thousands of partitions.
+//! [`phenomenon`] shows the entries of an index file, and one lookup step by step. [`times`] does
+//! the same for a timestamp, and times lookups. [`sweep`] varies `index.interval.bytes` and the
+//! batch size. [`search`] searches one index on the heap and mapped, with and without the warm
+//! section (the end of the index). [`memory`] measures the indexes of thousands of partitions.
 //!
 //! # Figures
 //!
@@ -193,7 +193,7 @@ fn by_library(
     recorder: &mut Recorder,
 ) -> Result<(), ExperimentError> {
     let mut options = library::options(context)?;
-    // Nothing here is synced, so nothing would be written to it.
+    // Nothing here is synced, so a commit journal would stay empty.
     options.journals.mode = JournalMode::Never;
     library::with_engine(context, options, async |engine| {
         let configure = |config: &mut LogConfig| {
@@ -206,7 +206,7 @@ fn by_library(
             config.flush_messages = u64::MAX;
         });
         let times = times.await?;
-        let first = both(context, &sink, &times, workload, &mut *recorder).await?;
+        let first = fill_and_look_up(context, &sink, &times, workload, &mut *recorder).await?;
         times::latencies(context, &times, first, rustix::process::getpid(), recorder).await
     })
 }
@@ -221,7 +221,7 @@ fn through_the_wire(
         let sink = Sink::wire(&server, TOPIC, 1, &workload.settings()).await?;
         let settings = [("segment.bytes", times::segment_bytes(context))];
         let times = Sink::wire(&server, times::TOPIC, 1, &settings).await?;
-        both(context, &sink, &times, workload, &mut *recorder).await
+        fill_and_look_up(context, &sink, &times, workload, &mut *recorder).await
     })?;
     server.stop()?;
     // Default settings, and nothing in the write cache, which would answer without the index.
@@ -233,8 +233,8 @@ fn through_the_wire(
     server.stop()
 }
 
-/// Fills both topics and looks one record up in each; returns the first time of the second.
-async fn both(
+/// Fills both topics and looks up one record in each. Returns the first timestamp in `times`.
+async fn fill_and_look_up(
     context: &Context,
     sink: &Sink,
     times: &Sink,

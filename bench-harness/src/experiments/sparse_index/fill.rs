@@ -1,4 +1,4 @@
-//! Logs of one-record batches of a length, filled by the engine: what lookups are timed on.
+//! Fills the logs on which lookups are timed, with one-record batches of a given length.
 
 use uringlog::{Engine, Partition, RecordBatch, now};
 
@@ -8,13 +8,13 @@ use crate::engines::{batches, files, library};
 use crate::failure::ExperimentError;
 use crate::measure::{u64_of, usize_of};
 
-/// Batches of one turn: its plan is one write.
+/// The most batches that are appended in one turn, which the log writes together.
 const TURN_BATCHES: u64 = 512;
 const TURN_BYTES: u64 = 4 << 20;
 /// The shortest batch with a record in it.
 pub const BATCH_BYTES_MIN: u64 = 68;
 
-/// What a log is to be like.
+/// The layout of a log that is to be filled.
 #[derive(Clone, Copy, Debug)]
 pub struct Shape {
     /// Length of every batch, one record in each; some lengths are missed by a byte.
@@ -37,7 +37,7 @@ pub struct Filled {
 /// Fills a new partition of the engine.
 ///
 /// # Errors
-/// A batch that fits no segment, and whatever the log refuses.
+/// Fails if a batch fits no segment, or if the log refuses an operation.
 pub async fn fill(
     context: &Context,
     engine: &Engine,
@@ -89,8 +89,8 @@ pub async fn fill(
     Ok(Filled { partition, batch_bytes, sealed })
 }
 
-/// A batch of one record, as long as this or, where its length fields don't allow it, a byte or two
-/// shorter.
+/// Builds a batch of one record that is `bytes` long. Where the variable-length fields don't allow
+/// that length, the batch is a byte or two shorter.
 fn single(bytes: u64, seed: u64) -> RecordBatch {
     let mut value = bytes.saturating_sub(BATCH_BYTES_MIN);
     while 0 < value && bytes < batches::length(1, value) {

@@ -1,5 +1,5 @@
-//! Lookups as the log does them, step by step: a sparse index is searched, then batch headers are
-//! walked. With and without the warm section, every entry that is looked at told.
+//! Repeats the log's lookups step by step: a sparse index is searched, then batch headers are
+//! walked. The search works with or without the warm section, and reports each entry that it reads.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -14,11 +14,12 @@ use uringlog::units::Position;
 use crate::failure::{DoingTo, ExperimentError};
 use crate::measure::{u64_of, usize_of};
 
-/// What Kafka keeps warm at an index's end: 8,192 bytes, whatever an entry has (`AbstractIndex`).
+/// The size of the warm section: the end of an index, which Kafka searches first so that it stays
+/// in the page cache. It is the same for every size of entry (`AbstractIndex`).
 pub const WARM_BYTES: usize = 8192;
 /// The size of a page in the page cache.
 pub const PAGE_BYTES: usize = 4096;
-/// How much of a `.log` is read at a time while only headers matter; the log's own number.
+/// The bytes of a `.log` that are read at a time during a walk. The log uses the same number.
 const WINDOW_BYTES: u64 = 8 << 10;
 
 /// Where a binary search begins.
@@ -31,10 +32,10 @@ pub enum Search {
 }
 
 impl Search {
-    /// Both.
+    /// Both kinds of search.
     pub const ALL: [Search; 2] = [Search::Plain, Search::Warm];
 
-    /// As figures name it.
+    /// The name of the search in figures.
     pub fn name(self) -> &'static str {
         match self {
             Search::Plain => "plain",
@@ -117,7 +118,7 @@ pub struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    /// From one position to another.
+    /// Starts a walk from position `from` to position `end`.
     pub fn new(file: &File, from: u64, end: u64) -> Walk<'_> {
         let at = Position(from);
         let end = Position(end);
@@ -179,8 +180,8 @@ pub fn batches(log: &Path, bytes: u64) -> Result<Vec<Batch>, ExperimentError> {
     Ok(batches)
 }
 
-/// The entries that the rule of an append gives: one for a batch before which more than the
-/// interval was appended since the last entry, with its last offset and its own position.
+/// Returns the last offset and the position of each batch that should have an index entry. A batch
+/// gets one if more than `interval` bytes were appended since the previous entry.
 pub fn by_the_rule(batches: &[Batch], interval: u64) -> Vec<(u64, u64)> {
     let mut since = 0;
     let mut entries = Vec::new();
@@ -206,7 +207,7 @@ pub fn time_entries(bytes: &[u8], base: u64) -> Vec<(i64, u64)> {
     entries.map(|entry| (entry.timestamp, entry.offset(Offset(base)).0)).collect()
 }
 
-/// Offsets to look up: the same for the same seed, anywhere in the range.
+/// Returns pseudo-random offsets in the range. The same seed gives the same offsets.
 pub fn targets(count: u64, range: std::ops::Range<u64>, seed: u64) -> Vec<u64> {
     let mut state = seed | 1;
     let mut next = || {

@@ -23,7 +23,7 @@ const RESIDENT: Unit = Unit { name: "bytes", better: Better::Lower };
 /// Lookups in each mapped index, over all of it: every page is met.
 const LOOKUPS: u32 = 64;
 
-/// Every interval, every number of partitions.
+/// Measures every combination of interval and number of partitions.
 pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let parameters = &context.parameters;
     let intervals = parameters.numbers("memory_intervals");
@@ -39,7 +39,8 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentE
             "% of memory",
         ],
     );
-    // The most first: what the allocator keeps of a smaller number would not count for a larger.
+    // The largest count goes first: memory that the allocator kept from a smaller count would
+    // be missing from the figure of a larger one.
     let mut falling = counts.clone();
     falling.sort_unstable_by(|one, other| other.cmp(one));
     for interval in &intervals {
@@ -49,7 +50,7 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentE
         for count in &falling {
             context.check()?;
             recorder.vary("memory_partitions", *count);
-            let (heap, mapped) = measure(context, &index, *count)?;
+            let MemoryUse { heap, mapped } = measure(context, &index, *count)?;
             let share = f64_of(heap) / f64_of(memory_bytes().max(1));
             recorder.figure("heap_index_memory", heap, RESIDENT);
             recorder.figure("mapped_index_memory", mapped, RESIDENT);
@@ -88,8 +89,14 @@ fn index(context: &Context, interval: u64) -> Result<Vec<u8>, ExperimentError> {
     })
 }
 
-/// Bytes of memory for so many copies of an index, on the heap and mapped.
-fn measure(context: &Context, index: &[u8], count: u64) -> Result<(u64, u64), ExperimentError> {
+/// The resident bytes of a set of indexes, for each way to hold them.
+struct MemoryUse {
+    heap: u64,
+    mapped: u64,
+}
+
+/// Measures the memory that `count` copies of an index take, on the heap and mapped.
+fn measure(context: &Context, index: &[u8], count: u64) -> Result<MemoryUse, ExperimentError> {
     let folder = context.folder.join("indexes");
     fs::create_dir_all(&folder).doing_to("make the folder", &folder)?;
     let progress = context.progress(3 * count, "indexes of many partitions");
@@ -119,7 +126,7 @@ fn measure(context: &Context, index: &[u8], count: u64) -> Result<(u64, u64), Ex
     let in_maps = Resident::now().files.saturating_sub(before.files);
     drop(std::hint::black_box(mapped));
     fs::remove_dir_all(&folder).doing_to("remove", &folder)?;
-    Ok((on_heap, in_maps))
+    Ok(MemoryUse { heap: on_heap, mapped: in_maps })
 }
 
 /// Maps an index and looks at all of it, as fetches of old and new offsets do in time.

@@ -48,7 +48,8 @@ impl Contents {
         Ok(Contents { base: segment.base, log: path(FileKind::Log), log_bytes, index, times })
     }
 
-    /// The index entry that a lookup of the offset begins with; what was looked at goes to `seen`.
+    /// Returns the offset and position at which a lookup of `offset` begins its walk. `seen`
+    /// gets the number of each entry that the search reads.
     pub fn floor(&self, offset: u64, seen: impl FnMut(usize)) -> (u64, u64) {
         let target = u32::try_from(offset - self.base).unwrap_or(u32::MAX);
         match index::floor(&self.index, target, Search::Plain, seen) {
@@ -61,7 +62,7 @@ impl Contents {
 /// Figures and tables of what lies on disk, and of one lookup in it.
 ///
 /// # Errors
-/// An offset that isn't there, and what can't be read.
+/// Fails if the log lacks the offset, or if a file can't be read.
 pub async fn record(
     sink: &Sink,
     workload: &Workload,
@@ -155,18 +156,26 @@ fn entries(
     Ok(())
 }
 
-/// What a lookup goes through.
+/// The steps of one lookup by offset.
 struct Lookup {
     offset: u64,
     segment: u64,
     /// Offsets of the entries that the binary search compares, in that order.
     probed: Vec<u64>,
-    floor: (u64, u64),
-    /// Batches whose headers are read, the last one has the offset.
+    /// The offset of the index entry at which the walk begins.
+    floor_offset: u64,
+    floor_position: u64,
+    /// The batches whose headers are read. The last one has the offset.
     walked: Vec<Batch>,
     batch: Batch,
-    /// Which record of the batch it is, from 0 on, and how many there are.
-    record: (u64, u64),
+    record: RecordInBatch,
+}
+
+/// The place of a record in its batch.
+struct RecordInBatch {
+    /// The first record has number 0.
+    number: u64,
+    batch_records: u64,
 }
 
 impl Lookup {
@@ -174,8 +183,9 @@ impl Lookup {
         let entries = index::entries(&contents.index, contents.base);
         let mut probed = Vec::new();
         let floor = contents.floor(offset, |entry| probed.push(entries[entry].0));
+        let (floor_offset, floor_position) = floor;
         let file = File::open(&contents.log).doing_to("open", &contents.log)?;
-        let mut walk = Walk::new(&file, floor.1, contents.log_bytes);
+        let mut walk = Walk::new(&file, floor_position, contents.log_bytes);
         let mut walked = Vec::new();
         let batch = loop {
             let Some(batch) = walk.next()? else {
@@ -189,30 +199,39 @@ impl Lookup {
             }
         };
         let record = record_of(&file, batch, offset)?;
-        Ok(Lookup { offset, segment: contents.base, probed, floor, walked, batch, record })
+        Ok(Lookup {
+            offset,
+            segment: contents.base,
+            probed,
+            floor_offset,
+            floor_position,
+            walked,
+            batch,
+            record,
+        })
     }
 
     fn scanned(&self) -> u64 {
-        self.batch.at - self.floor.1
+        self.batch.at - self.floor_position
     }
 
     fn record(&self, recorder: &mut Recorder) {
         self.table(recorder);
         recorder.figure("lookup_segment", self.segment, unit::OFFSET);
         recorder.figure("lookup_probed_offsets", self.probed.clone(), unit::OFFSET);
-        recorder.figure("lookup_floor_offset", self.floor.0, unit::OFFSET);
-        recorder.figure("lookup_floor_position", self.floor.1, unit::POSITION);
+        recorder.figure("lookup_floor_offset", self.floor_offset, unit::OFFSET);
+        recorder.figure("lookup_floor_position", self.floor_position, unit::POSITION);
         recorder.figure("lookup_headers", u64_of(self.walked.len()), unit::COUNT);
         recorder.figure("lookup_scanned_bytes", self.scanned(), unit::BYTES);
         recorder.figure("lookup_batch_offset", self.batch.base, unit::OFFSET);
         recorder.figure("lookup_batch_last_offset", self.batch.last, unit::OFFSET);
         recorder.figure("lookup_batch_position", self.batch.at, unit::POSITION);
         recorder.figure("lookup_batch_bytes", self.batch.bytes, unit::BYTES);
-        recorder.figure("lookup_record_in_batch", self.record.0, unit::COUNT);
+        recorder.figure("lookup_record_in_batch", self.record.number, unit::COUNT);
     }
 
     fn table(&self, recorder: &mut Recorder) {
-        let Lookup { offset, segment, floor, batch, record, .. } = self;
+        let Lookup { offset, segment, floor_offset, floor_position, batch, record, .. } = self;
         let title = format!("Lookup of offset {offset}, step by step");
         let mut table = Table::new(&title, &["step", "what", "found"]);
         let mut row = |what: String, found: String| {
@@ -224,10 +243,11 @@ impl Lookup {
             format!("binary search in its index for the last entry up to {offset}"),
             format!("compares {}", probed.join(", ")),
         );
-        let is_entry = self.probed.contains(&floor.0) && 0 < floor.1;
-        let found = match is_entry {
-            true => format!("offset {}, position {}", floor.0, floor.1),
-            false => "none: the segment's beginning, position 0".to_owned(),
+        let is_entry = self.probed.contains(floor_offset) && 0 < *floor_position;
+        let found = if is_entry {
+            format!("offset {floor_offset}, position {floor_position}")
+        } else {
+            "none: the segment's beginning, position 0".to_owned()
         };
         row("the entry".to_owned(), found);
         for batch in &self.walked {
@@ -235,19 +255,19 @@ impl Lookup {
             row(what, format!("offsets {} to {}", batch.base, batch.last));
         }
         let what = format!("record {offset} in the batch at {}", batch.at);
-        row(what, format!("number {} of {}", record.0 + 1, record.1));
+        row(what, format!("number {} of {}", record.number + 1, record.batch_records));
         recorder.table(table);
     }
 
     fn check(&self, recorder: &mut Recorder) {
-        recorder.expect("lookup_floor_offset", self.floor.0, 52, KAFKA);
-        recorder.expect("lookup_floor_position", self.floor.1, 18_004, KAFKA);
+        recorder.expect("lookup_floor_offset", self.floor_offset, 52, KAFKA);
+        recorder.expect("lookup_floor_position", self.floor_position, 18_004, KAFKA);
         recorder.expect("lookup_batch_position", self.batch.at, 33_560, KAFKA);
     }
 }
 
-/// Which record of a batch has the offset, read from its bytes, and how many there are.
-fn record_of(file: &File, batch: Batch, offset: u64) -> Result<(u64, u64), ExperimentError> {
+/// Reads a batch, and finds the record with the offset in it.
+fn record_of(file: &File, batch: Batch, offset: u64) -> Result<RecordInBatch, ExperimentError> {
     use std::os::unix::fs::FileExt;
     let mut bytes = vec![0; usize_of(batch.bytes)];
     let read = file.read_exact_at(&mut bytes, batch.at);
@@ -265,5 +285,5 @@ fn record_of(file: &File, batch: Batch, offset: u64) -> Result<(u64, u64), Exper
         count += 1;
     }
     let missing = || ExperimentError::Wrong(format!("no record of the batch has offset {offset}"));
-    Ok((number.ok_or_else(missing)?, count))
+    Ok(RecordInBatch { number: number.ok_or_else(missing)?, batch_records: count })
 }

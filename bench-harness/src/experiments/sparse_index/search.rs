@@ -68,7 +68,7 @@ impl Held {
 /// Makes the index, and searches it.
 pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let entries = context.parameters.number("search_entries");
-    // No entry for the first batch; the next one after that segment is in the active one.
+    // The first batch gets no entry, so the segment needs one batch more than entries.
     let segment_bytes = (entries + 1) * BATCH_BYTES;
     let shape = Shape { batch_bytes: BATCH_BYTES, interval: 0, segment_bytes, sealed: 1 };
     let mut options = library::options(context)?;
@@ -113,23 +113,24 @@ fn every_way(
                 let hot = hot(context, path, search, held, range, recorder)?;
                 let cold = cold(context, path, search, held, range, recorder)?;
                 let cold = f64_of(cold.total().value_at_quantile(0.5)) / 1e3;
-                let cells = [format!("{hot:.0}"), format!("{cold:.1}")];
-                let named = [(*name).to_owned(), search.name().to_owned()];
-                let row = named.into_iter().chain(pages.clone()).chain([held.name().to_owned()]);
-                table.row(row.chain(cells).collect());
+                let mut row = vec![(*name).to_owned(), search.name().to_owned()];
+                row.extend(pages.clone());
+                row.extend([held.name().to_owned(), format!("{hot:.0}"), format!("{cold:.1}")]);
+                table.row(row);
             }
             recorder.forget("held");
         }
     }
     recorder.table(table);
-    ["targets", "search"].into_iter().for_each(|name| recorder.forget(name));
+    recorder.forget("targets");
+    recorder.forget("search");
     let clock = clock_cost();
     recorder.figure("clock_cost", clock.as_secs_f64() * 1e9, unit::NS.told());
     notes(recorder);
     Ok(())
 }
 
-/// Pages of the index that a search looks at, and all of them together.
+/// Counts the index pages that one search reads on average, and that all searches read together.
 fn pages(
     context: &Context,
     index: &[u8],
@@ -138,19 +139,19 @@ fn pages(
     recorder: &mut Recorder,
 ) -> [String; 2] {
     let count = context.parameters.number("searches").min(10_000);
-    let mut all = BTreeSet::new();
+    let mut all_pages = BTreeSet::new();
     let mut counts = Vec::new();
     for target in relative(count, range, context.seed) {
-        let mut own = BTreeSet::new();
+        let mut search_pages = BTreeSet::new();
         floor(index, target, search, |entry| {
-            own.insert(page(entry));
+            search_pages.insert(page(entry));
         });
-        counts.push(u64_of(own.len()));
-        all.extend(own);
+        counts.push(u64_of(search_pages.len()));
+        all_pages.extend(search_pages);
     }
     recorder.figure("search_pages_mean", mean(&counts), MEAN_COUNT);
-    recorder.figure("search_pages_in_all", u64_of(all.len()), unit::COUNT);
-    [format!("{:.1}", mean(&counts)), all.len().to_string()]
+    recorder.figure("search_pages_in_all", u64_of(all_pages.len()), unit::COUNT);
+    [format!("{:.1}", mean(&counts)), all_pages.len().to_string()]
 }
 
 fn relative(count: u64, range: &Range<u64>, seed: u64) -> Vec<u32> {
@@ -160,7 +161,8 @@ fn relative(count: u64, range: &Range<u64>, seed: u64) -> Vec<u32> {
         .collect()
 }
 
-/// Nanoseconds of a search in a loop; and latencies one by one, which include the clock's.
+/// Returns the mean nanoseconds of a search in a loop. Also records the latencies of single
+/// searches, which include the cost of reading the clock.
 fn hot(
     context: &Context,
     path: &Path,
@@ -173,18 +175,22 @@ fn hot(
     let file = File::open(path).doing_to("open", path)?;
     let (latency, took) = held.with(&file, |bytes| {
         let mut found = 0_u64;
-        let mut one = |target: u32| {
+        let mut search_one = |target: u32| {
             let entry = floor(bytes, std::hint::black_box(target), search, |_| {});
             found = found.wrapping_add(entry.map_or(0, |entry| u64::from(entry.position)));
         };
-        targets.iter().take(1000).for_each(|target| one(*target));
+        for target in targets.iter().take(1000) {
+            search_one(*target);
+        }
         let started = Instant::now();
-        targets.iter().for_each(|target| one(*target));
+        for target in &targets {
+            search_one(*target);
+        }
         let took = started.elapsed();
         let mut latency = Latency::new();
         for target in &targets {
             let started = Instant::now();
-            one(*target);
+            search_one(*target);
             latency.record(started.elapsed());
         }
         std::hint::black_box(found);
@@ -225,7 +231,7 @@ fn cold(
     Ok(latency)
 }
 
-/// What asking the clock twice takes: part of every single latency here.
+/// Measures the cost of reading the clock, which is part of every single latency here.
 fn clock_cost() -> Duration {
     const TIMES: u32 = 10_000;
     let started = Instant::now();

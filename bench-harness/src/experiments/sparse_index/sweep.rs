@@ -21,7 +21,7 @@ use crate::measure::{f64_of, u64_of};
 use crate::record::{Better, Kind, Latency, Picture, Recorder, Table, Unit, unit};
 
 const RULE: &str = "one batch more than fit the interval for each entry, the first one has none";
-/// Two: a lookup in the one makes the engine forget the other.
+/// There are two sealed segments, so that a lookup in one makes the engine forget the other.
 const SEALED: u64 = 2;
 /// A usual small batch.
 const SHOWN_BATCH_BYTES: u64 = 1000;
@@ -31,13 +31,13 @@ const DEFAULT_INTERVAL: f64 = 4096.0;
 const MEAN_BYTES: Unit = Unit { name: "bytes", better: Better::Exact };
 const MEAN_COUNT: Unit = Unit { name: "count", better: Better::Exact };
 
-/// Every point of both sweeps.
+/// Measures every combination of batch size and interval.
 pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let parameters = &context.parameters;
     let mut batches = parameters.numbers("sweep_batches");
     let intervals = parameters.numbers("sweep_intervals");
     if !parameters.flag("details") {
-        batches = Vec::from_iter(nearest(&batches, SHOWN_BATCH_BYTES));
+        batches = nearest(&batches, SHOWN_BATCH_BYTES).into_iter().collect();
     }
     let mut table = Table::new(
         "Index and scan against interval and batch size",
@@ -149,7 +149,7 @@ fn scans(
     Ok(vec![format!("{:.0}", mean(&bytes)), most.to_string()])
 }
 
-/// By the engine, the index on its heap and the `.log` in the page cache.
+/// Times the engine's lookups with the index on the heap and the `.log` in the page cache.
 async fn hot(context: &Context, filled: &Filled) -> Result<Latency, ExperimentError> {
     let contents = &filled.sealed[0];
     let count = context.parameters.number("hot_lookups");
@@ -163,8 +163,8 @@ async fn hot(context: &Context, filled: &Filled) -> Result<Latency, ExperimentEr
 /// Without `details` the page shows no times of the sweep, and cold lookups are its slowest part.
 const UNSHOWN_LOOKUPS_MAX: u64 = 20;
 
-/// By the engine, nothing of the segment in memory: its files are closed, its index is not loaded,
-/// and the page cache has none of it. With the bytes that the device gave for a lookup.
+/// Times the engine's lookups in a cold segment: its files are closed, its index is not loaded, and
+/// the page cache has none of it. Also returns the mean bytes that a lookup read from the device.
 async fn cold(context: &Context, filled: &Filled) -> Result<(Latency, f64), ExperimentError> {
     let index = |contents: &Contents| contents.log.with_extension("index");
     for contents in &filled.sealed {
@@ -178,13 +178,13 @@ async fn cold(context: &Context, filled: &Filled) -> Result<(Latency, f64), Expe
     let of_first = targets(count, range(&filled.sealed[0], filled), context.seed);
     for (number, offset) in of_first.into_iter().enumerate() {
         context.check()?;
-        // Turn and turn about: reading the one makes the engine close the other.
-        let this = &filled.sealed[number % filled.sealed.len()];
+        // The segments alternate, since reading one makes the engine close the other.
+        let segment = &filled.sealed[number % filled.sealed.len()];
         let first = &filled.sealed[0];
-        page_cache::drop_file(&this.log)?;
-        page_cache::drop_file(&index(this))?;
+        page_cache::drop_file(&segment.log)?;
+        page_cache::drop_file(&index(segment))?;
         let started = Instant::now();
-        look_up(&filled.partition, offset - first.base + this.base).await?;
+        look_up(&filled.partition, offset - first.base + segment.base).await?;
         latency.record(started.elapsed());
     }
     let bytes = page_cache::device_bytes() - before;

@@ -1,6 +1,6 @@
-//! From a timestamp to an offset: the time index names an offset, the offset index its position,
-//! and headers and records behind it are looked at. And reads and lookups in a warmed-up server or
-//! library, timed.
+//! Lookups by timestamp: the time index names an offset, the offset index gives its position, and
+//! headers and records are read from there. This module also times reads and lookups in a warmed-up
+//! server or library.
 
 use std::fs::File;
 use std::path::Path;
@@ -56,7 +56,7 @@ fn batch(at: u64, records: u64, first: i64, value: &[u8]) -> RecordBatch {
 /// Fills the topic, and goes through one lookup step by step; returns the first record's time.
 ///
 /// # Errors
-/// A time that no record has, and whatever is refused.
+/// Fails if no record has the time, or if the log refuses an operation.
 pub async fn run(
     context: &Context,
     sink: &Sink,
@@ -96,7 +96,7 @@ fn at(first: Timestamp, ms: u64) -> Timestamp {
 /// Reads at random offsets and lookups of random times; `reader` is the process that has the log.
 ///
 /// # Errors
-/// A wrong response, and whatever is refused.
+/// Fails on a wrong response, or if the log refuses an operation.
 pub async fn latencies(
     context: &Context,
     sink: &Sink,
@@ -107,10 +107,10 @@ pub async fn latencies(
     let number = |name: &str| context.parameters.number(name);
     let offsets = |count: u64| targets(count, 0..number("time_records"), context.seed);
     let read = async |offset: u64| -> Result<(), ExperimentError> {
-        match sink.read(0, offset, 1).await?.is_empty() {
-            true => Err(ExperimentError::Wrong(format!("nothing was read at offset {offset}"))),
-            false => Ok(()),
+        if sink.read(0, offset, 1).await?.is_empty() {
+            return Err(ExperimentError::Wrong(format!("nothing was read at offset {offset}")));
         }
+        Ok(())
     };
     let find = async |offset: u64| -> Result<(), ExperimentError> {
         match sink.offset_for_timestamp(0, at(first, offset)).await? {
@@ -136,7 +136,7 @@ pub async fn latencies(
     Ok(())
 }
 
-/// One lookup after the other; before each, the page cache drops the `cold` file.
+/// Times one lookup after the other. Before each, the page cache drops the `cold` file, if any.
 pub async fn timed(
     context: &Context,
     offsets: &[u64],
@@ -147,7 +147,9 @@ pub async fn timed(
     let mut latency = Latency::new();
     for offset in offsets {
         context.check()?;
-        cold.map_or(Ok(()), page_cache::drop_file)?;
+        if let Some(path) = cold {
+            page_cache::drop_file(path)?;
+        }
         let started = Instant::now();
         look_up(*offset).await?;
         latency.record(started.elapsed());
@@ -156,13 +158,14 @@ pub async fn timed(
     Ok(latency)
 }
 
-/// What a lookup by time goes through; times are milliseconds since the first record.
+/// The steps of one lookup by time. Times are milliseconds since the first record.
 struct Lookup {
     wanted: u64,
-    /// The last time entry at or below it: its time and offset.
+    /// The time and offset of the last time index entry at or before the target.
     entry: Option<(u64, u64)>,
-    /// The last offset entry at or below that one: where the walk begins.
-    floor: (u64, u64),
+    /// The offset of the last offset index entry at or before `entry`. The walk begins there.
+    floor_offset: u64,
+    floor_position: u64,
     headers: u64,
     batch: index::Batch,
 }
@@ -171,11 +174,13 @@ impl Lookup {
     fn run(contents: &Contents, first: Timestamp, wanted: u64) -> Result<Lookup, ExperimentError> {
         let target = at(first, wanted);
         let entries = index::time_entries(&contents.times, contents.base);
-        let above = entries.partition_point(|entry| entry.0 <= target.0);
+        let above = entries.partition_point(|(timestamp, _)| *timestamp <= target.0);
         let entry = above.checked_sub(1).map(|index| entries[index]);
-        let floor = contents.floor(entry.map_or(contents.base, |entry| entry.1), |_| {});
+        let entry_offset = entry.map_or(contents.base, |(_, offset)| offset);
+        let (floor_offset, floor_position) = contents.floor(entry_offset, |_| {});
+
         let file = File::open(&contents.log).doing_to("open", &contents.log)?;
-        let mut walk = Walk::new(&file, floor.1, contents.log_bytes);
+        let mut walk = Walk::new(&file, floor_position, contents.log_bytes);
         let batch = loop {
             match walk.next()? {
                 Some(batch) if batch.max_timestamp < target.0 => {}
@@ -189,20 +194,20 @@ impl Lookup {
         };
         let since = |ms: i64| u64::try_from(ms - first.0).unwrap_or_default();
         let entry = entry.map(|(ms, offset)| (since(ms), offset));
-        Ok(Lookup { wanted, entry, floor, headers: walk.headers, batch })
+        Ok(Lookup { wanted, entry, floor_offset, floor_position, headers: walk.headers, batch })
     }
 
     fn record(&self, recorder: &mut Recorder) {
-        let Lookup { wanted, entry, floor, headers, batch } = self;
+        let Lookup { wanted, entry, floor_offset, floor_position, headers, batch } = self;
         let title = format!("Lookup of the record at {wanted} ms, step by step");
         let mut table = Table::new(&title, &["step", "what", "found"]);
         let mut row = |what: &str, found: String| {
             table.row(vec![(table.rows.len() + 1).to_string(), what.to_owned(), found]);
         };
         let named =
-            entry.map_or("none".to_owned(), |entry| format!("{} ms, offset {}", entry.0, entry.1));
+            entry.map_or("none".to_owned(), |(ms, offset)| format!("{ms} ms, offset {offset}"));
         row("last entry of the time index up to that", named);
-        let named = format!("offset {}, position {}", floor.0, floor.1);
+        let named = format!("offset {floor_offset}, position {floor_position}");
         row("last entry of the offset index up to that offset", named);
         row("headers read from there", headers.to_string());
         let named = format!("offsets {} to {}, position {}", batch.base, batch.last, batch.at);
@@ -211,14 +216,14 @@ impl Lookup {
         let (ms, offset) = entry.unwrap_or_default();
         recorder.figure("time_floor_ms", ms, MS);
         recorder.figure("time_floor_offset", offset, unit::OFFSET);
-        recorder.figure("time_walk_from_position", floor.1, unit::POSITION);
+        recorder.figure("time_walk_from_position", *floor_position, unit::POSITION);
         recorder.figure("time_walk_headers", *headers, unit::COUNT);
         recorder.figure("time_batch_offset", batch.base, unit::OFFSET);
         recorder.figure("time_batch_position", batch.at, unit::POSITION);
     }
 }
 
-/// A segment that takes all of it.
+/// Returns a segment size that holds all records of the topic.
 pub fn segment_bytes(context: &Context) -> u64 {
     let parameters = &context.parameters;
     let batches = parameters.number("time_records").div_ceil(BATCH_RECORDS);
@@ -226,7 +231,7 @@ pub fn segment_bytes(context: &Context) -> u64 {
     (batches * batch).clamp(1 << 20, (1 << 31) - 1)
 }
 
-/// What the latencies look like.
+/// Adds the pictures of the latencies.
 pub fn pictures(recorder: &mut Recorder) {
     recorder.picture(
         Picture::new(

@@ -71,7 +71,7 @@ pub const EXPERIMENT: Experiment = Experiment {
 
 /// Times by the wall clock.
 const MS: Unit = Unit { name: "ms", better: Better::None };
-/// How often retention looks; a shard looks every 200 ms at most.
+/// The interval of retention checks. A shard checks at most every 200 ms, whatever is set.
 const CHECK_MS: u64 = 100;
 
 const PARAMETERS: &[Parameter] = &[
@@ -91,7 +91,7 @@ const PARAMETERS: &[Parameter] = &[
     number(
         "file_delete_delay_ms",
         Scaled { quick: 400, normal: 5_000, full: 60_000 },
-        // What is gone sooner may not be seen in between.
+        // With a shorter delay, the renamed files might never be seen.
         100..=HOUR_MS,
         "ms",
         "file.delete.delay.ms: from the first stage to the second, long enough to be seen",
@@ -179,13 +179,14 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
         recorder.vary("through", "wire");
         if reads_files(context) {
             let server = Server::start_writing_through(context, "server", &CHECKS)?;
-            let seen = server::block_on(all_stages(context, &Reach::Wire(&server), &runs))?;
+            let histories = server::block_on(all_stages(context, &Reach::Wire(&server), &runs))?;
             server.stop()?;
-            record(context, &seen, &runs, recorder);
+            record(context, &histories, &runs, recorder);
         } else {
             // Figures of different rounds belong together only if their parameters are the same.
-            runs[0].1.declare(recorder);
-            recorder.vary("rule", runs[0].0.name());
+            let (rule, workload) = &runs[0];
+            workload.declare(recorder);
+            recorder.vary("rule", rule.name());
         }
     }
     // The same way for all engines: the library's figures lack the network.
@@ -201,7 +202,8 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
     Ok(())
 }
 
-/// The workload that is set, by size and by time; unless one is set, a second one by size.
+/// Lists the runs: the configured workload by size and, with `details`, by time. With `details` and
+/// no workload set, a second workload runs by size.
 fn planned(context: &Context) -> Result<Vec<(Rule, Workload)>, ExperimentError> {
     let parameters = &context.parameters;
     let asked = Workload::asked(parameters, &KIB_RECORDS_ONLY)?;
@@ -215,7 +217,7 @@ fn planned(context: &Context) -> Result<Vec<(Rule, Workload)>, ExperimentError> 
     Ok(runs)
 }
 
-/// All at once on one engine: each of them mostly waits.
+/// Runs the stages, the lifetimes and the future record at once on one engine: each mostly waits.
 fn by_library(
     context: &Context,
     runs: &[(Rule, Workload)],
@@ -224,13 +226,13 @@ fn by_library(
     let mut options = library::options(context)?;
     options.retention_check_ms = CHECK_MS;
     options.first_retention_ms = CHECK_MS;
-    let (seen, lifetimes, held) = library::with_engine(context, options, async |engine| {
+    let (histories, lifetimes, held) = library::with_engine(context, options, async |engine| {
         let reach = Reach::Library(context, engine);
         let lifetimes = lifetime::run(context, engine);
         let held = held::run(context, engine);
         tokio::try_join!(all_stages(context, &reach, runs), lifetimes, held)
     })?;
-    record(context, &seen, runs, recorder);
+    record(context, &histories, runs, recorder);
     lifetime::record(context, &lifetimes, recorder);
     held.record(context, recorder);
     Ok(())
@@ -248,11 +250,12 @@ async fn all_stages(
     try_join_all(all).await
 }
 
-fn record(context: &Context, seen: &[Stages], runs: &[(Rule, Workload)], to: &mut Recorder) {
-    for (stages, (rule, workload)) in seen.iter().zip(runs) {
+fn record(context: &Context, histories: &[Stages], runs: &[(Rule, Workload)], to: &mut Recorder) {
+    for (stages, (rule, workload)) in histories.iter().zip(runs) {
         stages.record(context, *rule, workload, to);
     }
-    runs[0].1.declare(to);
+    let (_, first_workload) = &runs[0];
+    first_workload.declare(to);
 }
 
 fn notes(recorder: &mut Recorder) {
@@ -264,7 +267,7 @@ fn notes(recorder: &mut Recorder) {
     );
 }
 
-/// Between two looks at a directory.
+/// Waits between two polls of a directory or a log.
 async fn pause() {
     sleep(Duration::from_millis(5)).await;
 }

@@ -1,5 +1,5 @@
-//! What appends and fetches of one log feel of a pass that deletes segments of others, on the same
-//! shard.
+//! Measures how a retention pass that deletes segments of other logs on the same shard slows the
+//! appends and fetches of one log.
 //!
 //! An append and a fetch come at even distances. One that begins late, because the shard was busy,
 //! counts from when it was to begin: a stall is felt by all that would have come meanwhile.
@@ -28,18 +28,18 @@ use crate::record::picture::names;
 use crate::record::{Kind, Latency, Picture, Recorder, Table, unit};
 
 const RULE: &str = "all segments older than retention.ms go";
-/// Records that are to go are so old, and may be this old.
+/// The age of the records that are to be deleted. It exceeds [`RETENTION_MS`].
 const OLD_MS: i64 = 2 * 3_600_000;
 const RETENTION_MS: u64 = 3_600_000;
 /// From one record to the next, by their times; more than `segment.ms`, so that each rolls.
 const STEP_MS: i64 = 2;
 const VALUE_BYTES: usize = 1000;
-/// Timers are exact to this: one that is later than that was kept waiting.
+/// The precision of timers. A request that starts later than this was kept waiting.
 const TIMER: Duration = Duration::from_millis(2);
-/// Nothing waits longer than what is asked for and this.
+/// The time that a wait may last beyond its expected length.
 const GRACE: Duration = Duration::from_secs(120);
-/// Looks of the shard's chores come this often; each renames or unlinks a segment of a partition.
-const LOOK: Duration = Duration::from_millis(200);
+/// The interval of the shard's housekeeping. Each run renames or unlinks a segment of a partition.
+const HOUSEKEEPING_INTERVAL: Duration = Duration::from_millis(200);
 /// Open files of sealed segments, so that those of many partitions fit the ring's table.
 const SEALED_FILES_MAX: usize = 64;
 /// Sealed segments that may wait for their sync while old ones are made; each has three files open.
@@ -75,7 +75,7 @@ impl Point {
     }
 }
 
-/// Every point of the sweep, on this server or else through the library.
+/// Measures every point of the sweep: on the server if there is one, or through the library.
 pub fn run(
     context: &Context,
     server: Option<&Server>,
@@ -83,7 +83,7 @@ pub fn run(
 ) -> Result<(), ExperimentError> {
     let mut sweep = context.parameters.numbers("cost_segments");
     if !context.parameters.flag("details") {
-        sweep = Vec::from_iter(sweep.into_iter().max());
+        sweep = sweep.into_iter().max().into_iter().collect();
     }
     let columns =
         ["segments", "partitions", "pass, s", "append p99, us", "fetch p99, us", "slowest, us"];
@@ -125,13 +125,20 @@ fn by_library(context: &Context, point: &Point) -> Result<Measured, ExperimentEr
     Ok(measured)
 }
 
-/// What came out at a point.
+/// The start and the end of a retention pass.
+struct Pass {
+    /// The moment at which the first file was renamed.
+    began: Instant,
+    /// The moment at which no file of a deleted segment was left.
+    ended: Instant,
+}
+
+/// The measurements at one point of the sweep.
 struct Measured {
     before: Latencies,
     during: Latencies,
     turns: Vec<Turn>,
-    /// From the first file that was renamed until no file is left.
-    pass: (Instant, Instant),
+    pass: Pass,
     segments_deleted: u64,
     files_removed: u64,
     interval: Duration,
@@ -165,19 +172,22 @@ async fn measure(
     if let Reach::Wire(server) = reach {
         settle(server).await;
     }
-    let there = count(&old)?;
-    let mut busy = Busy::new(context, reach.topic(&busy, 1, &settings[..1]).await?).await?;
+    let initial = count(&old)?;
+    let busy_log = reach.topic(&busy, 1, &[("retention.ms", NO_LIMIT)]).await?;
+    let mut busy = Busy::new(context, busy_log).await?;
     let until = Instant::now() + Duration::from_millis(context.parameters.number("cost_before_ms"));
     let mut turns = busy.turns(context, || until <= Instant::now()).await?;
     let watch = Watch::start(&old, point);
     let progress = context.progress(point.segments, "deletion while others append and fetch");
     let expiry = old.set("retention.ms", RETENTION_MS);
-    turns.extend(tokio::try_join!(expiry, busy.turns(context, || watch.is_over()))?.1);
+    let ((), later_turns) = tokio::try_join!(expiry, busy.turns(context, || watch.is_over()))?;
+    turns.extend(later_turns);
     let pass = watch.end()?;
     let mut before = Latencies::default();
     let mut during = Latencies::default();
     for turn in &turns {
-        if turn.ended < pass.0 { &mut before } else { &mut during }.record(turn);
+        let latencies = if turn.ended < pass.began { &mut before } else { &mut during };
+        latencies.record(turn);
     }
     progress.advance(point.segments);
     let left = count(&old)?;
@@ -186,8 +196,8 @@ async fn measure(
         during,
         turns,
         pass,
-        segments_deleted: there.segments - left.segments,
-        files_removed: there.files - left.files,
+        segments_deleted: initial.segments - left.segments,
+        files_removed: initial.files - left.files,
         interval: busy.interval,
     })
 }
@@ -196,8 +206,8 @@ async fn measure(
 async fn settle(server: &Server) {
     for _ in 0..25 {
         let before = server.cpu();
-        sleep(LOOK).await;
-        if server.cpu().saturating_sub(before) < LOOK / 5 {
+        sleep(HOUSEKEEPING_INTERVAL).await;
+        if server.cpu().saturating_sub(before) < HOUSEKEEPING_INTERVAL / 5 {
             return;
         }
     }
@@ -207,7 +217,7 @@ fn directories(sink: &Sink) -> Vec<PathBuf> {
     (0..sink.partitions()).map(|partition| sink.directory(partition)).collect()
 }
 
-/// What lies in directories.
+/// The numbers of segments and files in a topic's directories.
 #[derive(Clone, Copy, Default)]
 struct Count {
     segments: u64,
@@ -223,7 +233,7 @@ fn count(sink: &Sink) -> Result<Count, ExperimentError> {
     Ok(sum)
 }
 
-/// Logs of old segments with one record each, and an active one with a record of now.
+/// Fills each log with old segments of one record, and an active segment with a current record.
 async fn fill(context: &Context, old: &Sink, point: &Point) -> Result<(), ExperimentError> {
     let first = now().0 - OLD_MS;
     let progress = context.progress(point.most() + 1, "making old segments");
@@ -250,7 +260,7 @@ async fn fill(context: &Context, old: &Sink, point: &Point) -> Result<(), Experi
     sync_file_system(&context.folder)
 }
 
-/// What has been sealed so far is on the device: its files no longer have to stay open.
+/// Waits until the segments sealed so far are on the device, so that their files can be closed.
 async fn flushed(context: &Context, partition: &Partition) -> Result<(), ExperimentError> {
     let until = Instant::now() + GRACE;
     // Each record has a segment, so the last one is where the active one begins.
@@ -286,7 +296,8 @@ struct Busy {
 }
 
 impl Busy {
-    /// The distances are those asked for, or longer ones that leave the log idle for half the time.
+    /// Warms the log up and chooses the interval: the configured one or, with `details`, a
+    /// longer one if that is needed to leave the log idle for half the time.
     async fn new(context: &Context, log: Sink) -> Result<Busy, ExperimentError> {
         const WARM_UP: u32 = 20;
         let value = batches::bytes(VALUE_BYTES, context.seed);
@@ -311,7 +322,8 @@ impl Busy {
         Ok(busy)
     }
 
-    /// The last one begins when it is over, so even the quickest pass has one.
+    /// Takes turns until `is_over`, and then one more, so that even the quickest pass has a
+    /// turn.
     async fn turns(
         &mut self,
         context: &Context,
@@ -346,7 +358,8 @@ impl Busy {
     }
 }
 
-/// Something that is later than a timer makes it was kept waiting, which is to be counted.
+/// Returns the start of a request's latency: `due` if the request is later than a timer explains,
+/// so that its wait counts, and the present otherwise.
 fn began(due: Instant) -> Instant {
     let now = Instant::now();
     if due + TIMER < now { due } else { now }
@@ -354,18 +367,19 @@ fn began(due: Instant) -> Instant {
 
 /// Looks at directories from a thread of its own, so that looking takes no time of the shard's.
 struct Watch {
-    thread: Option<JoinHandle<Result<(Instant, Instant), ExperimentError>>>,
+    thread: Option<JoinHandle<Result<Pass, ExperimentError>>>,
     is_given_up: Arc<AtomicBool>,
 }
 
 impl Watch {
     fn start(old: &Sink, point: &Point) -> Watch {
         let most = u32::try_from(point.most()).unwrap_or(u32::MAX);
-        let until = Instant::now() + LOOK.saturating_mul(most.saturating_mul(8)) + GRACE;
+        let until =
+            Instant::now() + HOUSEKEEPING_INTERVAL.saturating_mul(most.saturating_mul(8)) + GRACE;
         let is_given_up = Arc::new(AtomicBool::new(false));
-        // Each with the base of its last segment that is to go.
+        // Pair each directory with the base offset of its last segment that is to be deleted.
         let lasts = (0..).map(|number| point.of_partition(number) - 1);
-        let mut left = Vec::from_iter(directories(old).into_iter().zip(lasts));
+        let mut left: Vec<_> = directories(old).into_iter().zip(lasts).collect();
         let flag = is_given_up.clone();
         let watched = move || {
             let mut began = None;
@@ -385,7 +399,7 @@ impl Watch {
                 left = waiting;
                 if left.is_empty() {
                     let ended = Instant::now();
-                    return Ok((began.unwrap_or(ended), ended));
+                    return Ok(Pass { began: began.unwrap_or(ended), ended });
                 }
                 if until < Instant::now() || flag.load(Ordering::Relaxed) {
                     let text = format!("{} logs still have files of deleted segments", left.len());
@@ -401,8 +415,8 @@ impl Watch {
         self.thread.as_ref().is_none_or(JoinHandle::is_finished)
     }
 
-    /// When the first file was renamed, and when the last one was gone.
-    fn end(mut self) -> Result<(Instant, Instant), ExperimentError> {
+    /// Waits for the thread, and returns the times that it observed.
+    fn end(mut self) -> Result<Pass, ExperimentError> {
         let failed =
             || ExperimentError::Wrong("the thread that looks at directories failed".to_owned());
         let thread = self.thread.take().ok_or_else(failed)?;
@@ -423,8 +437,8 @@ fn log_of(directory: &Path, base: u64) -> PathBuf {
 /// Whether only the active segment is left, and no file of another.
 fn is_clean(directory: &Path) -> Result<bool, ExperimentError> {
     let listing = files::listing(directory)?;
-    let logs = listing.iter().filter(|file| file.0.contains(".log")).count();
-    Ok(logs == 1 && !listing.iter().any(|file| file.0.ends_with(".deleted")))
+    let logs = listing.iter().filter(|(name, _)| name.contains(".log")).count();
+    Ok(logs == 1 && !listing.iter().any(|(name, _)| name.ends_with(".deleted")))
 }
 
 fn record(point: &Point, measured: &Measured, recorder: &mut Recorder, table: &mut Table) {
@@ -437,7 +451,7 @@ fn record(point: &Point, measured: &Measured, recorder: &mut Recorder, table: &m
     recorder.figure("segments_deleted", measured.segments_deleted, unit::COUNT);
     // It varies by a few files from round to round, so `compare` must not take it as exact.
     recorder.figure("files_removed", measured.files_removed, unit::COUNT.told());
-    let seconds = (pass.1 - pass.0).as_secs_f64();
+    let seconds = (pass.ended - pass.began).as_secs_f64();
     recorder.figure("pass_time", seconds, unit::SECONDS);
     let interval = measured.interval.as_secs_f64() * 1e9;
     recorder.figure("cost_interval_used", interval, unit::NS.told());
@@ -463,10 +477,11 @@ fn series(measured: &Measured, recorder: &mut Recorder) {
             let most = turns.iter().map(of).max().unwrap_or_default();
             most.as_secs_f64() * 1e9
         };
-        recorder.sample_at("slowest append", at, slowest(|latencies| latencies.append), unit::NS);
-        recorder.sample_at("slowest fetch", at, slowest(|latencies| latencies.fetch), unit::NS);
+        recorder.sample_at("slowest append", at, slowest(|turn| turn.append), unit::NS);
+        recorder.sample_at("slowest fetch", at, slowest(|turn| turn.fetch), unit::NS);
     }
-    for (event, at) in [("pass begins", measured.pass.0), ("files are gone", measured.pass.1)] {
+    let Pass { began, ended } = measured.pass;
+    for (event, at) in [("pass begins", began), ("files are gone", ended)] {
         let at = past(recorder, at);
         recorder.event_at(event, at, "");
     }
@@ -475,11 +490,12 @@ fn series(measured: &Measured, recorder: &mut Recorder) {
 fn pictures(context: &Context, recorder: &mut Recorder, sweep: &[u64], how: &str) {
     let Some(most) = sweep.iter().max() else { return };
     let interval = Duration::from_micros(context.parameters.number("cost_interval_us"));
-    let longer = match context.parameters.flag("details") {
-        true => ", or at twice the time of both requests if that is longer",
-        false => "",
+    let longer = if context.parameters.flag("details") {
+        ", or at twice the time of both requests if that is longer"
+    } else {
+        ""
     };
-    let see = format!(
+    let caption = format!(
         "{how}. One partition gets an append of 1 KB and a fetch of it every {} ms{longer}. \
          Meanwhile retention deletes {most} one-record segments of other partitions on the same \
          shard. An append that is over 2 ms late counts from when it was due.",
@@ -489,7 +505,7 @@ fn pictures(context: &Context, recorder: &mut Recorder, sweep: &[u64], how: &str
         Picture::new(
             "pass-times",
             &format!("Appends and fetches while {most} segments are deleted"),
-            &see,
+            &caption,
             Kind::timeline(
                 &["slowest append", "slowest fetch"],
                 &["pass begins", "files are gone"],
@@ -505,7 +521,7 @@ fn pictures(context: &Context, recorder: &mut Recorder, sweep: &[u64], how: &str
             Picture::new(
                 &format!("pass-{what}-latency"),
                 &format!("The {what} before and during a pass that deletes {most} segments"),
-                &see,
+                &caption,
                 Kind::Percentiles { latencies },
             )
             .only("cost_segments", *most),
@@ -514,7 +530,7 @@ fn pictures(context: &Context, recorder: &mut Recorder, sweep: &[u64], how: &str
     recorder.picture(Picture::new(
         "pass-scaling",
         "Slowest append and fetch against the segments that a pass deletes",
-        &see,
+        &caption,
         Kind::scaling(&["append_during_pass_max", "fetch_during_pass_max"], "cost_segments"),
     ));
 }

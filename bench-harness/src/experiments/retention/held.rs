@@ -13,30 +13,30 @@ use crate::record::{Recorder, Table, unit};
 const TOPIC: &str = "held";
 const RULE: &str = "the rule";
 const RECORDS: u64 = 8;
-/// Each segment has room for so many of them, one in a batch.
+/// The number of one-record batches that fit a segment.
 const RECORDS_OF_A_SEGMENT: u64 = 2;
-/// All records but the one from the future are so old.
+/// The age of all records except the one from the future.
 const OLD_MS: i64 = 3_600_000;
-/// The record is to be held for longer than that.
+/// The future record must hold its segment at least this long for the effect to be seen.
 const WAIT_MS_MIN: u64 = 1_100;
-/// Nothing waits longer than what is asked for and this.
+/// The time that a wait may last beyond its expected length.
 const GRACE: Duration = Duration::from_secs(60);
 
-/// What became of the log.
+/// The offsets at which the log started while it was held, and afterwards.
 pub struct Held {
-    /// Where it started before the last of it went: while the record held it.
+    /// The log start offset while the future record held its segment.
     held_from: u64,
     end: u64,
-    /// Where it starts since then.
+    /// The log start offset after the release.
     released_to: u64,
     /// From the record's time until it could no longer be read.
     released_after_ms: i64,
 }
 
-/// A log of four segments, of two records each.
+/// Fills a log with four segments of two records each, and watches retention delete them.
 ///
 /// # Errors
-/// Whatever the log refuses, and a segment that doesn't go in the end.
+/// Fails if the wait is set too short, or if the log refuses an operation.
 pub async fn run(context: &Context, engine: &Engine) -> Result<Held, ExperimentError> {
     let parameters = &context.parameters;
     let wait_ms = parameters.number("future_ms") + parameters.number("lifetime_retention_ms");
@@ -58,8 +58,8 @@ pub async fn run(context: &Context, engine: &Engine) -> Result<Held, ExperimentE
     let started = now();
     let future = Timestamp(started.0 + future_ms);
     for number in 0..RECORDS {
-        let is_it = number == parameters.number("future_record");
-        let at = if is_it { future } else { Timestamp(started.0 - OLD_MS) };
+        let is_future_record = number == parameters.number("future_record");
+        let at = if is_future_record { future } else { Timestamp(started.0 - OLD_MS) };
         let due = partition.append(batches::uniform(&[value], at))?.due;
         partition.wait_for_high_watermark(due).await?;
     }

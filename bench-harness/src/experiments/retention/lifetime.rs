@@ -18,9 +18,9 @@ use crate::record::{Kind, Picture, Recorder, Table, unit};
 
 const TOPIC: &str = "lifetimes";
 const RULE: &str = "the rule";
-/// A log is watched until so many segments are gone.
+/// A log is watched until this many segments are deleted.
 const SEGMENTS: usize = 2;
-/// Nothing waits longer than what is asked for and this.
+/// The time that a wait may last beyond its expected length.
 const GRACE: Duration = Duration::from_secs(60);
 /// Points of a series for each span.
 const SAMPLES: u64 = 200;
@@ -29,7 +29,7 @@ const SAMPLES: u64 = 200;
 pub struct Stream {
     span_ms: u64,
     partition: Partition,
-    /// Their times, by offset.
+    /// The timestamps of the appended records, by offset.
     appended: Vec<i64>,
     /// Base offsets of all segments so far.
     bases: BTreeSet<u64>,
@@ -39,7 +39,7 @@ pub struct Stream {
     ages: Vec<Age>,
 }
 
-/// How old the oldest record was at a time.
+/// The age of the oldest record at one moment.
 struct Age {
     at: Instant,
     ms: u64,
@@ -47,7 +47,7 @@ struct Age {
     is_end: bool,
 }
 
-/// A segment that went: times in ms.
+/// The ages, in ms, of a segment's records at its deletion.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Gone {
     /// Age of its oldest record then.
@@ -62,18 +62,18 @@ impl Gone {
     }
 }
 
-/// Ages of the records that went, segment by segment: bounds are base offsets, the last one is
-/// where the log starts now.
+/// Returns the ages of each deleted segment. `bounds` holds the base offsets of these segments,
+/// followed by the new log start offset.
 fn gone(appended: &[i64], bounds: &[u64], now: i64) -> Vec<Gone> {
     let age = |offset: u64| (now - appended[usize_of(offset)]).max(0).unsigned_abs();
     let segments = bounds.windows(2).filter(|pair| pair[0] < pair[1]);
     segments.map(|pair| Gone { oldest: age(pair[0]), newest: age(pair[1] - 1) }).collect()
 }
 
-/// All spans at once, until of each log some segments are gone.
+/// Runs a log for each span at once, until each has lost [`SEGMENTS`] segments.
 ///
 /// # Errors
-/// Whatever a log refuses, and segments that don't go.
+/// Fails if a log refuses an operation, or if segments are not deleted in time.
 pub async fn run(context: &Context, engine: &Engine) -> Result<Vec<Stream>, ExperimentError> {
     let parameters = &context.parameters;
     let retention_ms = parameters.number("lifetime_retention_ms");
@@ -138,8 +138,9 @@ impl Stream {
         let has_moved = self.log_start < log_start;
         self.sample(at.0, has_moved);
         if has_moved {
-            let bounds: Vec<u64> = self.bases.range(self.log_start..log_start).copied().collect();
-            let bounds = [bounds, vec![log_start]].concat();
+            let mut bounds: Vec<u64> =
+                self.bases.range(self.log_start..log_start).copied().collect();
+            bounds.push(log_start);
             self.gone.extend(gone(&self.appended, &bounds, at.0));
             self.log_start = log_start;
             self.sample(at.0, true);

@@ -23,17 +23,17 @@ use crate::measure::{f64_of, u64_of};
 use crate::record::{Kind, Picture, Recorder, Table, Unit, unit};
 
 const RULE: &str = "the rule";
-/// What a directory goes through. Between the log start's move and the first new name there is
-/// hardly time for a look, but when the active segment goes, too, the next one is there by then.
+/// The stages of a directory. There is hardly time to list it between the move of the log start and
+/// the first rename. If the active segment is deleted too, its successor exists by then.
 const STAGES: [&str; 4] = ["before", "log start moved", "renamed", "gone"];
-/// Nothing waits longer than what is asked for and this.
+/// The time that a wait may last beyond its expected length.
 const GRACE: Duration = Duration::from_secs(60);
-/// Several passes: when the log start hasn't moved for so long, it won't.
+/// This spans several passes: a log start that has not moved for so long will not move again.
 const QUIET: Duration = Duration::from_millis(800);
-/// How much later than it happened something may be seen, or counted in whole milliseconds.
+/// The tolerance for an event that is seen late, or counted in whole milliseconds.
 const LATE: Duration = Duration::from_millis(50);
 
-/// By what segments go.
+/// The setting by which segments are deleted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Rule {
     /// `retention.ms`.
@@ -43,7 +43,7 @@ pub enum Rule {
 }
 
 impl Rule {
-    /// As figures name it.
+    /// The name of the rule in figures.
     pub fn name(self) -> &'static str {
         match self {
             Rule::Time => "time",
@@ -56,7 +56,7 @@ type Listing = Vec<(String, files::Size)>;
 
 /// One look at a directory.
 #[derive(Clone, Default, Debug)]
-struct Look {
+struct DirectoryState {
     /// `.log` files by base offset.
     logs: BTreeMap<u64, u64>,
     /// `.log.deleted` files.
@@ -65,9 +65,9 @@ struct Look {
     deleted_files: usize,
 }
 
-impl Look {
-    fn of(listing: &Listing) -> Look {
-        let mut look = Look::default();
+impl DirectoryState {
+    fn of(listing: &Listing) -> DirectoryState {
+        let mut look = DirectoryState::default();
         for (name, size) in listing {
             let Some(file) = SegmentFile::parse(name) else { continue };
             let logs = match file.suffix {
@@ -95,13 +95,13 @@ impl Look {
         self.deleted_files == 0 && self.logs.keys().all(|base| log_start <= *base)
     }
 
-    /// Whether it shows more of the first stage than the look before it.
-    fn is_first_stage(&self, former: &Look) -> bool {
+    /// Whether more files bear `.deleted` than in the `former` listing.
+    fn is_first_stage(&self, former: &DirectoryState) -> bool {
         former.deleted_files < self.deleted_files
     }
 }
 
-/// What a log's directory went through.
+/// The history of a log's directory during a deletion.
 #[derive(Default)]
 pub struct Stages {
     /// Every segment that there was, by base offset: bytes of its `.log`.
@@ -126,10 +126,10 @@ pub struct Stages {
     bytes: Vec<(Instant, (u64, u64))>,
 }
 
-/// A new topic; retention is set when it is full.
+/// Fills a new topic, then sets its retention and watches the deletion.
 ///
 /// # Errors
-/// Whatever is refused, and a deletion that doesn't come.
+/// Fails if the log refuses an operation, or if the deletion does not happen in time.
 pub async fn run(
     context: &Context,
     reach: &Reach<'_>,
@@ -151,7 +151,7 @@ pub async fn run(
         // So that the picture shows the full log for a while.
         tokio::time::sleep(Duration::from_millis(delay_ms / 3).min(2 * QUIET)).await;
         let limit = parameters.number("retention_bytes");
-        watch.seen.limit = Some((Instant::now(), limit));
+        watch.history.limit = Some((Instant::now(), limit));
         sink.set("retention.bytes", limit).await?;
     }
     watch.moved = Instant::now();
@@ -166,19 +166,20 @@ struct Watch<'a> {
     /// When the log start was last seen to move.
     moved: Instant,
     renamed: Option<Instant>,
-    now: Look,
-    seen: Stages,
+    now: DirectoryState,
+    history: Stages,
 }
 
 impl<'a> Watch<'a> {
     fn new(sink: &'a Sink) -> Watch<'a> {
         let begun = Instant::now();
-        let now = Look::default();
-        let seen = Stages::default();
-        Watch { sink, begun, moved: begun, renamed: None, now, seen }
+        let now = DirectoryState::default();
+        let history = Stages::default();
+        Watch { sink, begun, moved: begun, renamed: None, now, history }
     }
 
-    /// Appends everything, looking meanwhile: what is deleted early is not to be missed.
+    /// Appends the workload and polls the directory meanwhile, so that no early deletion is
+    /// missed.
     async fn play(
         &mut self,
         context: &Context,
@@ -200,43 +201,44 @@ impl<'a> Watch<'a> {
     async fn look(&mut self) -> Result<(), ExperimentError> {
         let earliest = self.sink.start(0).await?;
         let listing = files::listing(&self.sink.directory(0))?;
-        let look = Look::of(&listing);
+        let look = DirectoryState::of(&listing);
         let at = Instant::now();
-        let seen = &mut self.seen;
-        if earliest != seen.earliest {
-            seen.earliest = earliest;
+        let history = &mut self.history;
+        if earliest != history.earliest {
+            history.earliest = earliest;
             self.moved = at;
         }
         if look.bytes() != self.now.bytes() {
-            seen.bytes.push((at, self.now.bytes()));
-            seen.bytes.push((at, look.bytes()));
+            history.bytes.push((at, self.now.bytes()));
+            history.bytes.push((at, look.bytes()));
         }
-        seen.all.extend(look.deleted_logs.iter().chain(&look.logs));
-        seen.deleted.extend(&look.deleted_logs);
-        seen.looks_without_active += u64::from(look.logs.is_empty());
+        history.all.extend(look.deleted_logs.iter().chain(&look.logs));
+        history.deleted.extend(&look.deleted_logs);
+        history.looks_without_active += u64::from(look.logs.is_empty());
         if 0 < look.deleted_files && self.renamed.is_none() {
             self.renamed = Some(at);
-            seen.renamed_after = Some(at - self.begun);
+            history.renamed_after = Some(at - self.begun);
         }
         if 0 < look.deleted_files {
-            seen.gone_after = None;
+            history.gone_after = None;
         } else if let Some(renamed) = self.renamed {
-            seen.gone_after = seen.gone_after.or(Some(at - renamed));
+            history.gone_after = history.gone_after.or(Some(at - renamed));
         }
         if look.is_first_stage(&self.now) {
-            seen.listings[2].clone_from(&listing);
+            history.listings[2].clone_from(&listing);
         }
-        let number = match (self.renamed, seen.earliest) {
+        // This is an index into `STAGES`. Stage 2, "renamed", was stored above.
+        let number = match (self.renamed, history.earliest) {
             (None, 0) => 0,
             (None, _) => 1,
             (Some(_), _) => 3,
         };
-        seen.listings[number] = listing;
+        history.listings[number] = listing;
         self.now = look;
         Ok(())
     }
 
-    /// Until what goes is gone and several passes more have changed nothing.
+    /// Polls until the expired segments are gone and several more passes have changed nothing.
     async fn follow(
         mut self,
         context: &Context,
@@ -245,58 +247,60 @@ impl<'a> Watch<'a> {
     ) -> Result<Stages, ExperimentError> {
         let delay_ms = context.parameters.number("file_delete_delay_ms");
         let until = Instant::now() + Duration::from_millis(retention_ms + delay_ms) + GRACE;
-        self.seen.retention = Duration::from_millis(retention_ms);
+        self.history.retention = Duration::from_millis(retention_ms);
         let latest = self.sink.end(0).await?;
         let what = format!("deletion by {}", rule.name());
-        let progress = context.progress(u64_of(self.seen.all.len()), &what);
-        let mut told = 0;
+        let progress = context.progress(u64_of(self.history.all.len()), &what);
+        let mut reported = 0;
         loop {
             context.check()?;
             self.look().await?;
             let is_due = self.is_due(context, rule, latest);
             let is_quiet = QUIET < self.moved.elapsed();
-            if is_due && is_quiet && self.now.is_over(self.seen.earliest) {
+            if is_due && is_quiet && self.now.is_over(self.history.earliest) {
                 break;
             }
             if until < Instant::now() {
-                let start = self.seen.earliest;
+                let start = self.history.earliest;
                 let left = self.now.deleted_files;
                 let text = format!("{what} stands still: {left} files, log start {start}");
                 return Err(ExperimentError::Wrong(text));
             }
             pause().await;
-            let deleted = u64_of(self.seen.deleted.len());
-            progress.advance(deleted - told);
-            told = deleted;
+            let deleted = u64_of(self.history.deleted.len());
+            progress.advance(deleted - reported);
+            reported = deleted;
         }
         self.finish(latest).await
     }
 
-    /// Whether everything has gone that is to go; if more does, it is seen afterwards.
+    /// Whether the log start has passed every segment that the rule deletes. If more segments
+    /// are deleted, the checks find that afterwards.
     fn is_due(&self, context: &Context, rule: Rule, latest: u64) -> bool {
-        let all: Vec<_> = self.seen.all.iter().filter(|segment| *segment.0 < latest).collect();
-        let sizes: Vec<u64> = all.iter().map(|segment| *segment.1).collect();
+        let segments: Vec<_> =
+            self.history.all.iter().filter(|(base, _)| **base < latest).collect();
+        let sizes: Vec<u64> = segments.iter().map(|(_, bytes)| **bytes).collect();
         let left = match rule {
             Rule::Time => 0,
             Rule::Size => left_by_size(&sizes, context.parameters.number("retention_bytes")),
         };
-        let first = all.get(all.len() - left).map_or(latest, |segment| *segment.0);
-        first <= self.seen.earliest
+        let first_kept = segments.get(segments.len() - left).map_or(latest, |(base, _)| **base);
+        first_kept <= self.history.earliest
     }
 
     async fn finish(self, latest: u64) -> Result<Stages, ExperimentError> {
-        let mut seen = self.seen;
-        seen.latest = latest;
+        let mut history = self.history;
+        history.latest = latest;
         // So that the picture shows what is left for a while.
-        tokio::time::sleep(seen.gone_after.unwrap_or_default().min(4 * QUIET) / 3).await;
-        seen.bytes.push((Instant::now(), self.now.bytes()));
-        // The log's end is where the empty segment begins that was made when all others went.
-        seen.all.retain(|base, _| *base < latest);
-        seen.kept = self.now.logs;
+        tokio::time::sleep(history.gone_after.unwrap_or_default().min(4 * QUIET) / 3).await;
+        history.bytes.push((Instant::now(), self.now.bytes()));
+        // Leave out the empty segment that was created at the log end when all others expired.
+        history.all.retain(|base, _| *base < latest);
+        history.kept = self.now.logs;
         let value = batches::bytes(1, 0);
         self.sink.append(0, batches::uniform(&[&value], now())).await?;
-        seen.latest_after_one_more = self.sink.end(0).await?;
-        Ok(seen)
+        history.latest_after_one_more = self.sink.end(0).await?;
+        Ok(history)
     }
 }
 
@@ -358,14 +362,14 @@ impl Stages {
         }
     }
 
-    /// Bytes of all files of a kind in the end.
+    /// Returns the sizes of the files of one kind in the last listing.
     fn left_of(&self, kind: FileKind) -> Vec<u64> {
         let of_kind = |name: &str| SegmentFile::parse(name).is_some_and(|file| file.kind == kind);
         let last = self.listings.iter().rfind(|listing| !listing.is_empty()).into_iter().flatten();
-        last.filter(|file| of_kind(&file.0)).map(|file| file.1.bytes).collect()
+        last.filter(|(name, _)| of_kind(name)).map(|(_, size)| size.bytes).collect()
     }
 
-    /// What holds whatever is set.
+    /// Checks the rules that hold for all parameters.
     fn check_rule(&self, context: &Context, rule: Rule, recorder: &mut Recorder) {
         let parameters = &context.parameters;
         let mut expect = |name: &str, holds: bool| recorder.expect(name, holds, true, RULE);
@@ -413,7 +417,7 @@ impl Stages {
 
     /// The directory at each stage.
     fn tables(&self, rule: Rule, workload: &Workload, recorder: &mut Recorder) {
-        let stages = self.listings.iter().zip(STAGES).filter(|stage| !stage.0.is_empty());
+        let stages = self.listings.iter().zip(STAGES).filter(|(listing, _)| !listing.is_empty());
         for (listing, stage) in stages {
             let title = format!("{}, by {}: {stage}", workload.title, rule.name());
             phenomenon::listing(listing, &title, recorder);
@@ -428,8 +432,9 @@ impl Stages {
     fn series(&self, recorder: &mut Recorder) {
         let past = |at: Instant| recorder.elapsed().saturating_sub(at.elapsed());
         let points: Vec<_> = self.bytes.iter().map(|(at, bytes)| (past(*at), *bytes)).collect();
-        let renamed = points.iter().find(|point| 0 < point.1.1).map(|point| point.0);
-        let gone = points.iter().rfind(|point| 0 < point.1.1).map(|point| point.0);
+        let with_deleted_files = || points.iter().filter(|(_, (_, deleted))| 0 < *deleted);
+        let renamed = with_deleted_files().next().map(|(at, _)| *at);
+        let gone = with_deleted_files().next_back().map(|(at, _)| *at);
         for (at, (readable, deleted)) in points {
             recorder.sample_at("readable", at, f64_of(readable), unit::BYTES);
             recorder.sample_at("renamed to .deleted", at, f64_of(deleted), unit::BYTES);
@@ -448,7 +453,7 @@ impl Stages {
     }
 }
 
-/// How many of these segments, the newest ones, `retention.bytes` leaves.
+/// Returns how many of the newest segments a `retention.bytes` of `limit` keeps.
 fn left_by_size(sizes: &[u64], limit: u64) -> usize {
     let stays = |from: &usize| {
         let kept: u64 = sizes[*from..].iter().sum();
@@ -458,7 +463,7 @@ fn left_by_size(sizes: &[u64], limit: u64) -> usize {
     sizes.len() - (0..sizes.len()).find(stays).unwrap_or(sizes.len())
 }
 
-/// What Kafka leaves of a workload.
+/// The files and offsets that Kafka leaves of a workload.
 struct Expected {
     bases: &'static [u64],
     deleted: &'static [u64],
@@ -480,8 +485,8 @@ impl Expected {
                 time_indexes: Some(&[10_485_756]),
             });
         }
-        let is_it = rule == Rule::Size && is_two_mib && *workload == NUMBERED_RECORDS;
-        is_it.then_some(Expected {
+        let is_known = rule == Rule::Size && is_two_mib && *workload == NUMBERED_RECORDS;
+        is_known.then_some(Expected {
             bases: &[0, 512, 1024, 1536, 2048],
             deleted: &[1_031_522, 1_031_656],
             kept: &[1_032_144, 1_032_144, 911_243],
@@ -491,13 +496,13 @@ impl Expected {
     }
 }
 
-/// What the stages look like, for the workload that is set.
+/// Adds the pictures of the stages for the configured workload.
 pub fn pictures(context: &Context, recorder: &mut Recorder, through: &str) {
     let is_numbered = context.parameters.flag("numbered");
-    let [segment, delay] =
-        ["segment_bytes", "file_delete_delay_ms"].map(|name| context.parameters.number(name));
+    let segment = context.parameters.number("segment_bytes");
+    let delay = context.parameters.number("file_delete_delay_ms");
     for (rule, setting) in [(Rule::Time, "retention.ms"), (Rule::Size, "retention.bytes")] {
-        let see = format!(
+        let caption = format!(
             "Bytes in a partition's .log and .log.deleted files, read from its directory. The log \
              is filled with segments of {} KiB, and then {setting} is set. The marks are the first \
              renaming and the last unlinking, with file.delete.delay.ms={delay}. The write cache \
@@ -511,7 +516,7 @@ pub fn pictures(context: &Context, recorder: &mut Recorder, through: &str) {
         let rule = rule.name();
         let title = format!("The two stages of a deletion by {setting}");
         recorder.picture(
-            Picture::new(&format!("stages-by-{rule}"), &title, &see, kind)
+            Picture::new(&format!("stages-by-{rule}"), &title, &caption, kind)
                 .only("rule", rule)
                 .only("through", through)
                 .only("numbered", is_numbered),
@@ -533,12 +538,12 @@ mod tests {
             file("00000000000000000005.index", 10),
             file("partition.metadata", 5),
         ];
-        let look = Look::of(&listing);
+        let look = DirectoryState::of(&listing);
         assert_eq!((look.bytes(), look.deleted_files), ((9, 7), 2));
-        assert!(look.is_first_stage(&Look::default()));
+        assert!(look.is_first_stage(&DirectoryState::default()));
         assert!(!look.is_first_stage(&look));
         assert!(!look.is_over(5), "there are files still");
-        let look = Look::of(&listing[2..].to_vec());
+        let look = DirectoryState::of(&listing[2..].to_vec());
         assert!(look.is_over(5) && !look.is_over(6), "segment 5 is to go first");
     }
 

@@ -25,10 +25,17 @@ const RULE: &str = "every byte from the recovery point's segment on is checked, 
 /// Figures that follow from the parameters, but for what a journal restores.
 const TOLD: Unit = unit::COUNT.told();
 
-/// What the log was when its server was killed.
+/// A segment as the killed server left it.
+struct SegmentSummary {
+    base: u64,
+    bytes: u64,
+    batches: u64,
+}
+
+/// The state of the log when its server was killed.
 struct Before {
-    /// Base, bytes and batches of partition 0's segments.
-    segments: Vec<(u64, u64, u64)>,
+    /// The segments of partition 0.
+    segments: Vec<SegmentSummary>,
     indexes: BTreeMap<u64, Vec<u8>>,
     /// Records of all partitions, all of them acknowledged.
     records: u64,
@@ -41,7 +48,11 @@ impl Before {
         for segment in files::segments(&directory)? {
             let bytes = segment.log.map_or(0, |size| size.bytes);
             let batches = index::batches(&scene::log_path(&directory, segment.base), bytes)?;
-            segments.push((segment.base, bytes, u64_of(batches.len())));
+            segments.push(SegmentSummary {
+                base: segment.base,
+                bytes,
+                batches: u64_of(batches.len()),
+            });
         }
         Ok(Before { segments, indexes: indexes(data)?, records })
     }
@@ -53,7 +64,7 @@ fn indexes(data: &Path) -> Result<BTreeMap<u64, Vec<u8>>, ExperimentError> {
     let mut indexes = BTreeMap::new();
     for segment in files::segments(&directory)? {
         let path = scene::log_path(&directory, segment.base).with_extension("index");
-        // One that was removed is an empty one.
+        // A removed index counts as empty.
         let mut bytes = fs::read(path).unwrap_or_default();
         bytes.truncate(offset_index_used(&bytes));
         indexes.insert(segment.base, bytes);
@@ -61,7 +72,7 @@ fn indexes(data: &Path) -> Result<BTreeMap<u64, Vec<u8>>, ExperimentError> {
     Ok(indexes)
 }
 
-/// The cases on the workload's log.
+/// Fills a log with the workload, and runs every case on it.
 pub fn run(
     context: &Context,
     workload: &Workload,
@@ -73,7 +84,7 @@ pub fn run(
     })?;
     let before = Before::read(&scene.prepare(Case::Killed)?, workload.records)?;
     recorder.figure("records_acknowledged", before.records, unit::COUNT);
-    let bases: Vec<u64> = before.segments.iter().map(|segment| segment.0).collect();
+    let bases: Vec<u64> = before.segments.iter().map(|segment| segment.base).collect();
     recorder.figure("base_offsets", bases, unit::OFFSET);
     let mut table = Table::new(
         "What a start scans and rebuilds",
@@ -99,7 +110,7 @@ pub fn run(
         let mut cells = vec![case.name().to_owned()];
         cells.extend(opened(context, &scene, *case, workload, &before, recorder)?);
         cells.extend(started(context, &scene, *case, partitions, &before, recorder)?);
-        // What opening took comes behind what is readable.
+        // Move the "open ms" cell to its column, after "readable" and "lost".
         let open = cells.remove(9);
         cells.insert(11, open);
         table.row(cells);
@@ -111,7 +122,7 @@ pub fn run(
     Ok(())
 }
 
-/// In this process; empty cells for Kafka.
+/// Opens a copy in this process, and returns its table cells. For Kafka most are dashes.
 fn opened(
     context: &Context,
     scene: &Scene<'_>,
@@ -173,11 +184,11 @@ fn figures(opened: &Opened, recorder: &mut Recorder) -> Vec<String> {
         recorder.figure(name, value, unit);
     }
     // All but the journal's records have a column.
-    let shown = counts.iter().filter(|count| count.0 != "journal_records_replayed");
-    shown.map(|count| count.1.to_string()).collect()
+    let shown = counts.iter().filter(|(name, ..)| *name != "journal_records_replayed");
+    shown.map(|(_, value, _)| value.to_string()).collect()
 }
 
-/// What must be so wherever no journal changes what lies in the files: in the page cache's mode.
+/// Checks the recovery report, but only in page-cache mode, where no journal changes the files.
 fn check(
     context: &Context,
     case: Case,
@@ -189,16 +200,21 @@ fn check(
     if context.mode() != Some(Mode::PageCache) || opened.reports.len() != 1 {
         return;
     }
-    let (all, batches) =
-        before.segments.iter().fold((0, 0), |sum, segment| (sum.0 + segment.1, sum.1 + segment.2));
+    let total_bytes: u64 = before.segments.iter().map(|segment| segment.bytes).sum();
+    let batches: u64 = before.segments.iter().map(|segment| segment.batches).sum();
     match case {
         Case::KilledBeforeCheckpoint => {
-            recorder.expect("checked_bytes", opened.sum(|report| report.checked.0), all, RULE);
+            recorder.expect(
+                "checked_bytes",
+                opened.sum(|report| report.checked.0),
+                total_bytes,
+                RULE,
+            );
             recorder.expect("headers_read", opened.sum(|report| report.batches), batches, RULE);
         }
-        Case::Killed if before.segments.iter().any(|segment| Some(segment.0) == point) => {
-            let behind = before.segments.iter().filter(|segment| point <= Some(segment.0));
-            let behind: u64 = behind.map(|segment| segment.1).sum();
+        Case::Killed if before.segments.iter().any(|segment| Some(segment.base) == point) => {
+            let behind = before.segments.iter().filter(|segment| point <= Some(segment.base));
+            let behind: u64 = behind.map(|segment| segment.bytes).sum();
             recorder.expect("checked_bytes", opened.sum(|report| report.checked.0), behind, RULE);
         }
         Case::IndexRemoved => {
@@ -210,7 +226,7 @@ fn check(
     }
 }
 
-/// The server on a copy: until it is ready, and what it gives then.
+/// Starts the server on a copy, times it until it is ready, and counts the readable records.
 fn started(
     context: &Context,
     scene: &Scene<'_>,
@@ -252,11 +268,11 @@ fn started(
     Ok(vec![records.to_string(), lost.to_string(), format!("{ready:.1}")])
 }
 
-/// The indexes of partition 0 against those before the kill.
+/// Compares the indexes of partition 0 with those from before the kill.
 fn rebuilt(data: &Path, before: &Before, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let after = indexes(data)?;
     let lengths = |of: &BTreeMap<u64, Vec<u8>>| -> Vec<u64> {
-        of.values().map(|batches| u64_of(batches.len())).collect()
+        of.values().map(|index| u64_of(index.len())).collect()
     };
     recorder.figure("index_bytes_before", lengths(&before.indexes), unit::BYTES);
     recorder.figure("index_bytes_after", lengths(&after), unit::BYTES.told());
@@ -269,10 +285,11 @@ fn rebuilt(data: &Path, before: &Before, recorder: &mut Recorder) -> Result<(), 
     Ok(())
 }
 
-/// How many segments Kafka says it has recovered; 0 for those that don't say it this way.
-fn recovered(said: &str) -> u64 {
-    let is_it = |line: &&str| line.contains(TOPIC) && line.contains("Recovering unflushed segment");
-    u64_of(said.lines().filter(is_it).count())
+/// Counts the segments that Kafka's log reports as recovered. Other servers give 0.
+fn recovered(server_log: &str) -> u64 {
+    let is_recovery =
+        |line: &&str| line.contains(TOPIC) && line.contains("Recovering unflushed segment");
+    u64_of(server_log.lines().filter(is_recovery).count())
 }
 
 fn pictures(recorder: &mut Recorder) {

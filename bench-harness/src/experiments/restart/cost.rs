@@ -16,11 +16,11 @@ use crate::parameters::Scale;
 use crate::record::{Kind, Latency, Picture, Recorder, unit};
 
 const CASES: &[Case] = &[Case::Clean, Case::KilledBeforeCheckpoint, Case::Killed];
-/// The least and the most: of a quick run, and of Kafka, where every start after a kill takes nine
-/// seconds more (the session of the broker that was killed has to expire).
+/// The cheapest and the costliest case. Quick runs use only these, and so does Kafka, where every
+/// start after a kill takes nine seconds more (the session of the killed broker has to expire).
 const FEW_CASES: &[Case] = &[Case::Clean, Case::KilledBeforeCheckpoint];
 
-/// Both sweeps.
+/// Sweeps the number of partitions, and then the amount of data.
 pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let bytes = context.parameters.number("cost_partition_bytes");
     recorder.vary("sweep", "partitions");
@@ -32,7 +32,7 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentE
     Ok(())
 }
 
-/// So many partitions, with about so many bytes in each.
+/// Times the restarts of `partitions` partitions with about `bytes` bytes in each.
 fn measure(
     context: &Context,
     partitions: u64,
@@ -79,15 +79,15 @@ fn measure(
     Ok(())
 }
 
-/// Batches of a length to all partitions by turns.
+/// Appends batches of `cost_batch_bytes` to the partitions in turn, until each has `bytes`.
 async fn fill(context: &Context, sink: &Sink, bytes: u64) -> Result<(), ExperimentError> {
     let length = context.parameters.number("cost_batch_bytes");
-    let around = batches::length(1, 0) + 8;
-    let value = batches::bytes(usize_of(length.saturating_sub(around)), context.seed);
+    let overhead = batches::length(1, 0) + 8;
+    let value = batches::bytes(usize_of(length.saturating_sub(overhead)), context.seed);
     let batch = batches::uniform(&[&value], now());
     let turns = bytes.div_ceil(batch.size().0);
-    let all = turns * u64::from(sink.partitions());
-    let progress = context.progress(all, "what is recovered later");
+    let total_batches = turns * u64::from(sink.partitions());
+    let progress = context.progress(total_batches, "what is recovered later");
     for _ in 0..turns {
         for partition in 0..sink.partitions() {
             context.check()?;

@@ -16,12 +16,12 @@ use crate::engines::library;
 use crate::failure::{DoingTo, ExperimentError};
 use crate::measure::u64_of;
 
-/// What opening found and did.
+/// The result of opening a data directory.
 pub struct Opened {
     pub journals: JournalReplay,
     /// The recovery report of each partition.
     pub reports: Vec<RecoveryReport>,
-    /// Journals and partitions.
+    /// The time to replay the journals and to open the partitions.
     pub took: Duration,
 }
 
@@ -75,7 +75,8 @@ pub fn open(
                 log_start: None,
                 leader_epoch_bump: true,
             };
-            reports.push(engine.open(spec, opening)?.1);
+            let (_, report) = engine.open(spec, opening)?;
+            reports.push(report);
         }
         Ok((reports, started.elapsed()))
     })?;

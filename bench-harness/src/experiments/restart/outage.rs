@@ -19,10 +19,10 @@ const VALUE_BYTES: usize = 1000;
 /// Points of the series on either side.
 const SAMPLES: u64 = 200;
 
-/// Appends, SIGKILL, start, appends again.
+/// Appends, kills the server, starts it again, and appends again.
 ///
 /// # Errors
-/// Those of the server; an acknowledged record that is gone.
+/// Fails if the server does. A lost record is reported as a failed check.
 pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let count = context.parameters.number("outage_appends");
     let server = start(context, SERVER, &[])?;
@@ -38,7 +38,8 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentE
     let (first, end) = block_on(async {
         let sink = Sink::attach(&server, TOPIC, 1).await?;
         let end = sink.end(0).await?;
-        Ok((appends(context, &sink, count, recorder).await?, end))
+        let first = appends(context, &sink, count, recorder).await?;
+        Ok((first, end))
     })?;
     recorder.expect("offset_after_the_kill", end, count, "every acknowledged append is there");
     let outage = (first - killed).as_secs_f64();
@@ -52,7 +53,7 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentE
     server.stop()
 }
 
-/// One after the other; when the first one was acknowledged.
+/// Appends `count` batches one after the other. Returns when the first was acknowledged.
 async fn appends(
     context: &Context,
     sink: &Sink,

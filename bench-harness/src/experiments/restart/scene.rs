@@ -22,22 +22,22 @@ pub const TOPIC: &str = "restarts";
 const CHECKPOINT: &str = "recovery-point-offset-checkpoint";
 /// Folder of the server in the cell's; it holds `data`.
 const SERVER: &str = "server";
-/// So that the checkpoint is there soon; by default it is written once a minute.
+/// These make the server write its checkpoint soon. By default it does so once a minute.
 const SETTINGS: &[(&str, &str)] =
     &[("log.flush.offset.checkpoint.interval.ms", "100"), ("log.initial.task.delay.ms", "50")];
 /// The size of the commit journal: enough for the newest appends, and little to copy for every
 /// case.
 const JOURNAL_BYTES: &str = "4194304";
-/// How long a checkpoint that knows all full segments is waited for.
+/// The longest wait for a checkpoint that covers all full segments.
 const CHECKPOINT_MAX: Duration = Duration::from_secs(10);
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// Beyond `producer.id.expiration.ms`, which is a day.
 const LONG_AGO: Duration = Duration::from_secs(2 * 86_400);
 
-/// What is wrong when the log is opened.
+/// The state in which a log is found when it is opened.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Case {
-    /// Nothing: an orderly stop.
+    /// The server was stopped in order.
     Clean,
     /// SIGKILL; the checkpoint knows how far the files were synced.
     Killed,
@@ -62,7 +62,7 @@ impl Case {
         Case::TornTail,
     ];
 
-    /// As figures name it.
+    /// The name of the case in figures.
     pub fn name(self) -> &'static str {
         match self {
             Case::Clean => "clean",
@@ -75,7 +75,7 @@ impl Case {
     }
 }
 
-/// What a server left when it was killed, and when it was stopped in order after that.
+/// Two data directories: one that a killed server left, and the same after an orderly stop.
 pub struct Scene<'a> {
     context: &'a Context,
     partitions: u32,
@@ -125,8 +125,8 @@ impl<'a> Scene<'a> {
         self.server().join("data")
     }
 
-    /// Until the checkpoint has every partition's full segments: these were synced when they were
-    /// left.
+    /// Waits until the checkpoint covers every partition's full segments, which were synced
+    /// when they rolled. Gives up silently after [`CHECKPOINT_MAX`].
     async fn await_checkpoint(&self, sink: &Sink) -> Result<(), ExperimentError> {
         let until = Instant::now() + CHECKPOINT_MAX;
         while Instant::now() < until {
@@ -146,10 +146,11 @@ impl<'a> Scene<'a> {
         Ok(())
     }
 
-    /// A fresh copy for a case, in place of what was there before; where the server looks for it.
+    /// Replaces the server's data directory with a fresh copy for the case, and returns its
+    /// path.
     ///
     /// # Errors
-    /// Files that can't be copied, and more torn bytes than there are.
+    /// Fails if files can't be copied, or if `torn_bytes` leaves nothing of the last segment.
     pub fn prepare(&self, case: Case) -> Result<PathBuf, ExperimentError> {
         let data = self.data();
         remove(&data)?;
@@ -176,9 +177,9 @@ impl<'a> Scene<'a> {
     /// Starts the server on what was prepared.
     pub fn start(&self) -> Result<Server, ExperimentError> {
         // A background sync would make what a start scans depend on when the kill comes.
-        let is_ours = self.context.engine().is_some_and(|engine| engine.of_library().is_some());
-        let own = is_ours.then_some(("uringlog.sync.interval.ms", "0"));
-        start(self.context, SERVER, &[SETTINGS, own.as_slice()].concat())
+        let is_uringlog = self.context.engine().is_some_and(|engine| engine.of_library().is_some());
+        let uringlog_settings = is_uringlog.then_some(("uringlog.sync.interval.ms", "0"));
+        start(self.context, SERVER, &[SETTINGS, uringlog_settings.as_slice()].concat())
     }
 
     /// The log that Kafka keeps of its start; empty for others.
@@ -238,11 +239,11 @@ pub fn start(
         "never" => "false",
         other => other,
     };
-    let is_ours = context.engine().is_some_and(|engine| engine.of_library().is_some());
-    let own = [("journal.enable", journal), ("journal.bytes", JOURNAL_BYTES)];
+    let is_uringlog = context.engine().is_some_and(|engine| engine.of_library().is_some());
+    let uringlog_settings = [("journal.enable", journal), ("journal.bytes", JOURNAL_BYTES)];
     let mut settings: Vec<(&str, &str)> = settings.to_vec();
-    if is_ours {
-        settings.extend(own);
+    if is_uringlog {
+        settings.extend(uringlog_settings);
     }
     Server::start_writing_through(context, folder, &settings)
 }
@@ -252,7 +253,7 @@ pub fn log_path(directory: &Path, base: u64) -> PathBuf {
     directory.join(SegmentFile::new(Offset(base), FileKind::Log).to_string())
 }
 
-/// What the checkpoint of a data directory says of each partition.
+/// Returns each partition's recovery point from the checkpoint of a data directory.
 pub fn recovery_points(data: &Path, partitions: u32) -> Vec<Option<u64>> {
     let bytes = fs::read(data.join(CHECKPOINT)).unwrap_or_default();
     let known = parse_offsets(&bytes).unwrap_or_default();
@@ -263,7 +264,7 @@ pub fn recovery_points(data: &Path, partitions: u32) -> Vec<Option<u64>> {
     (0..partitions).map(of).collect()
 }
 
-/// A file or a folder, if it is there.
+/// Removes a file or a folder, if it exists.
 fn remove(path: &Path) -> Result<(), ExperimentError> {
     let removed = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
     match removed {
@@ -287,7 +288,7 @@ fn copy(from: &Path, to: &Path) -> Result<(), ExperimentError> {
     Err(ExperimentError::Wrong(format!("{} is not copied: {}", from.display(), said.trim())))
 }
 
-/// How many bytes two files differ in, the tail that only one has included.
+/// Counts the bytes in which two files differ, including the tail that only the longer one has.
 pub fn differing_bytes(one: &[u8], other: &[u8]) -> u64 {
     let common = one.iter().zip(other).filter(|(one, other)| one != other).count();
     u64_of(common + one.len().abs_diff(other.len()))

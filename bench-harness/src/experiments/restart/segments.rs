@@ -19,13 +19,25 @@ use crate::failure::{DoingTo, ExperimentError};
 use crate::measure::f64_of;
 use crate::record::{Recorder, Table, unit};
 
-/// Name, whether the cache is dropped, and whether the producer snapshots are removed.
-const STARTS: [(&str, bool, bool); 3] =
-    [("warm", false, false), ("cold", true, false), ("no-snapshots", false, true)];
+/// One kind of timed start.
+#[derive(Clone, Copy)]
+struct Start {
+    name: &'static str,
+    /// Whether the page cache is dropped first.
+    is_cold: bool,
+    /// Whether the producer snapshots are removed first.
+    lacks_snapshots: bool,
+}
+
+const STARTS: [Start; 3] = [
+    Start { name: "warm", is_cold: false, lacks_snapshots: false },
+    Start { name: "cold", is_cold: true, lacks_snapshots: false },
+    Start { name: "no-snapshots", is_cold: false, lacks_snapshots: true },
+];
 
 const FIGURES: [&str; 5] = ["all_ready", "first_ack", "stop", "memory_per_segment", "descriptors"];
 
-/// Each start, `startup_repeats` times.
+/// Times each kind of start `startup_repeats` times.
 pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let sealed = context.parameters.number("startup_segments");
     let server = fresh(context, 1, &[])?;
@@ -42,7 +54,8 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentE
     let repeats = context.parameters.number("startup_repeats");
     let starts =
         STARTS.into_iter().flat_map(|start| (0..repeats).map(move |repeat| (repeat, start)));
-    for (end, (repeat, (case, is_cold, lacks_snapshots))) in (sealed + 2..).zip(starts) {
+    for (end, (repeat, kind)) in (sealed + 2..).zip(starts) {
+        let Start { name: case, is_cold, lacks_snapshots } = kind;
         if is_cold {
             drop_cache(context, &folder)?;
         }
@@ -72,7 +85,8 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentE
     recorder.forget("case");
     recorder.forget("repeat");
     recorder.table(table);
-    start()?.0.discard()
+    let (server, _) = start()?;
+    server.discard()
 }
 
 fn usage(server: &Server) -> Result<Usage, ExperimentError> {
@@ -88,7 +102,9 @@ fn multiply(folder: &Path, copies: u64) -> Result<(), ExperimentError> {
         files.push((kind, fs::read(&original).doing_to("read", &original)?));
     }
     for base in 1..=copies {
-        files[0].1[..size_of::<u64>()].copy_from_slice(&base.to_be_bytes());
+        // The first file is the `.log`, which begins with its batch's base offset.
+        let (_, log_bytes) = &mut files[0];
+        log_bytes[..size_of::<u64>()].copy_from_slice(&base.to_be_bytes());
         for (kind, bytes) in &files {
             let copy = path(base, *kind);
             fs::write(&copy, bytes).doing_to("write", &copy)?;

@@ -29,28 +29,38 @@ use crate::record::{Latency, Recorder, Table, unit};
 const SERVER: &str = "startup";
 const IN_FLIGHT: usize = 16;
 const AGAIN_AFTER: Duration = Duration::from_millis(2);
-/// After the server has said that it is ready.
+/// The longest wait for an acknowledgement after the server has said that it is ready.
 const ACK_WAIT_MAX: Duration = Duration::from_secs(120);
-/// One part in so many is appended before each further kill.
+/// Before each further kill, the first load's bytes divided by this are appended.
 const FURTHER_SHARE: u64 = 20;
 
-/// Name, whether it is killed, and whether the cache is dropped; warm ones while it still is.
-const STARTS: [(&str, bool, bool); 4] = [
-    ("killed-warm", true, false),
-    ("stopped-warm", false, false),
-    ("killed-cold", true, true),
-    ("stopped-cold", false, true),
+/// One kind of timed start.
+#[derive(Clone, Copy)]
+struct Start {
+    name: &'static str,
+    /// Whether the previous server is killed rather than stopped.
+    is_killed: bool,
+    /// Whether the page cache is dropped first.
+    is_cold: bool,
+}
+
+/// The warm starts come first, while the page cache still holds the data.
+const STARTS: [Start; 4] = [
+    Start { name: "killed-warm", is_killed: true, is_cold: false },
+    Start { name: "stopped-warm", is_killed: false, is_cold: false },
+    Start { name: "killed-cold", is_killed: true, is_cold: true },
+    Start { name: "stopped-cold", is_killed: false, is_cold: true },
 ];
 
 /// The figures of a start, in seconds.
 const TIMES: [&str; 4] = ["first_ack", "all_ready", "longest_connect", "longest_answer"];
 
-/// Every pair of partitions and bytes.
+/// Measures every combination of `startup_partitions` and `startup_bytes`.
 pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
-    let all = ["startup_partitions", "startup_bytes"]
-        .map(|name| (name, context.parameters.numbers(name)));
-    for partitions in &all[0].1 {
-        for bytes in &all[1].1 {
+    let partition_counts = context.parameters.numbers("startup_partitions");
+    let byte_counts = context.parameters.numbers("startup_bytes");
+    for partitions in &partition_counts {
+        for bytes in &byte_counts {
             recorder.vary("startup_partitions", *partitions);
             recorder.vary("startup_bytes", *bytes);
             let partitions = u32::try_from(*partitions).expect("at most 10,000");
@@ -61,7 +71,8 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentE
             }
         }
     }
-    all.into_iter().for_each(|(name, values)| recorder.vary(name, values));
+    recorder.vary("startup_partitions", partition_counts);
+    recorder.vary("startup_bytes", byte_counts);
     Ok(())
 }
 
@@ -79,14 +90,15 @@ fn starts(
     let repeats = context.parameters.number("startup_repeats");
     let starts =
         STARTS.into_iter().flat_map(|start| (0..repeats).map(move |repeat| (repeat, start)));
-    for (repeat, (case, is_killed, is_cold)) in starts {
+    for (repeat, Start { name: case, is_killed, is_cold }) in starts {
         if 1 < repeats {
             recorder.vary("repeat", repeat);
         }
         let address = server.address.clone();
         let data = server.data.clone();
         if is_killed {
-            acknowledged += load(context, &server, partitions, more, 0, &|_| {})?.total().len();
+            let latency = load(context, &server, partitions, more, 0, &|_| {})?;
+            acknowledged += latency.total().len();
             more = bytes / FURTHER_SHARE;
             server.kill()?;
         } else {
@@ -96,8 +108,8 @@ fn starts(
             drop_cache(context, &data)?;
         }
         recorder.vary("case", case);
-        let times;
-        (server, times) = timed_start(context, &address, partitions - 1)?;
+        let (restarted, times) = timed_start(context, &address, partitions - 1)?;
+        server = restarted;
         let seconds = times.map(|time| time.as_secs_f64());
         for (name, took) in TIMES.into_iter().zip(seconds) {
             recorder.figure(name, took, unit::SECONDS);
@@ -129,8 +141,8 @@ fn batch(value_bytes: u64) -> RecordBatch {
     batches::uniform(&[&batches::bytes(usize_of(value_bytes), 1)], now())
 }
 
-/// Batches of one record to all partitions by turns, at so many bytes a second; with 0, as fast as
-/// they are acknowledged. `sent` hears of the bytes so far, ten times a second.
+/// Produces one-record batches to all partitions in turn, at `rate` bytes a second or, if that is
+/// 0, as fast as they are acknowledged. Calls `sent` with the bytes so far, ten times a second.
 pub(super) fn load(
     context: &Context,
     server: &Server,
@@ -185,7 +197,8 @@ pub(super) fn load(
     })
 }
 
-/// From when a request's latency counts: a wait for earlier responses does, the timer's delay not.
+/// Waits until a request is due, and returns the start of its latency. A wait for earlier responses
+/// counts towards the latency, but the timer's delay does not.
 async fn start_at(due: Option<Instant>) -> Instant {
     match due {
         Some(due) if due <= Instant::now() => return due,
@@ -208,7 +221,8 @@ pub(super) fn drop_cache(context: &Context, path: &Path) -> Result<(), Experimen
     page_cache::drop_folder(path)
 }
 
-/// A producer and a bystander knock from before the process is there.
+/// Starts the server, and returns it with the durations that [`TIMES`] names. A producer and a
+/// bystander, which only asks for ApiVersions, try to connect from before the process exists.
 pub(super) fn timed_start(
     context: &Context,
     address: &str,
@@ -253,7 +267,7 @@ async fn first_ack(
     Err(ExperimentError::Wrong("the server acknowledges nothing after its start".to_owned()))
 }
 
-/// For a connection or its refusal, and for a response to ApiVersions.
+/// Returns the longest wait for a connection or its refusal, and for a response to ApiVersions.
 fn longest_waits(address: &str, is_over: &AtomicBool) -> (Duration, Duration) {
     let mut connect = Duration::ZERO;
     let mut response = Duration::ZERO;

@@ -31,13 +31,13 @@ const DIRECT_BYTES: usize = 1 << 20;
 struct Measured {
     bytes_per_second: f64,
     p99_ns: f64,
-    /// What the machine wrote meanwhile, as a share of the load.
+    /// The bytes that the machine wrote meanwhile, as a share of the load.
     written: f64,
     /// Cores that the host took meanwhile.
     stolen: f64,
 }
 
-/// For so many partitions and bytes.
+/// Measures each case with a load of `bytes` bytes over `partitions` partitions.
 pub fn run(
     context: &Context,
     partitions: u32,
@@ -49,20 +49,21 @@ pub fn run(
     }
     let is_short = context.parameters.number("syncs_warm_up_bytes") == 0;
     let has_direct = is_short && context.mode() == Some(Mode::PageCache);
-    let mut all = vec![Vec::new(); CASES.len() - usize::from(!has_direct)];
+    let case_count = if has_direct { CASES.len() } else { CASES.len() - 1 };
+    let mut runs_by_case = vec![Vec::new(); case_count];
     let repeats = context.parameters.length("startup_repeats");
     for (repeat, number) in (0..u64_of(repeats)).zip(context.round..) {
         if 1 < repeats {
             recorder.vary("repeat", repeat);
         }
-        for at in order(all.len(), number) {
+        for at in order(runs_by_case.len(), number) {
             recorder.vary("case", CASES[at]);
-            all[at].push(measure(context, partitions, bytes, CASES[at], recorder)?);
+            runs_by_case[at].push(measure(context, partitions, bytes, CASES[at], recorder)?);
         }
     }
     recorder.forget("case");
     recorder.forget("repeat");
-    recorder.table(table(partitions, bytes, &all));
+    recorder.table(table(partitions, bytes, &runs_by_case));
     Ok(())
 }
 
@@ -78,16 +79,16 @@ fn measure(
     warm::rest(context);
     // Before the warm-up: a pause behind it would let the device catch up.
     let warm = Warm::touch(bytes);
-    let [warm_up, rate] =
-        ["syncs_warm_up_bytes", "syncs_rate"].map(|name| context.parameters.number(name));
+    let warm_up = context.parameters.number("syncs_warm_up_bytes");
+    let rate = context.parameters.number("syncs_rate");
     let path = server.data.with_extension("direct");
-    let (tell, told) = mpsc::channel();
+    let (sender, receiver) = mpsc::channel();
     let (latency, measured) = std::thread::scope(|scope| {
-        let direct = (case == "direct").then(|| scope.spawn(|| write_directly(&path, told)));
+        let direct = (case == "direct").then(|| scope.spawn(|| write_directly(&path, receiver)));
         let sent = move |bytes| {
             warm.used(bytes);
             // Nobody listens in the other cases.
-            let _ = tell.send(bytes);
+            let _ = sender.send(bytes);
         };
         load(context, &server, partitions, warm_up, 0, &|_| {})?;
         let began = Instant::now();
@@ -102,17 +103,20 @@ fn measure(
             stolen: machine_stolen().saturating_sub(stolen).div_duration_f64(took),
         };
         drop(sent);
-        direct.map_or(Ok(()), |thread| thread.join().expect("it doesn't panic"))?;
+        if let Some(thread) = direct {
+            thread.join().expect("it doesn't panic")?;
+        }
         Ok::<_, ExperimentError>((latency, measured))
     })?;
     recorder.latency("load", &latency);
     recorder.figure("load_rate", measured.bytes_per_second, unit::BYTES_PER_SECOND);
     recorder.figure("written_share", measured.written, unit::RATIO);
     recorder.figure("stolen_cores", measured.stolen, unit::RATIO);
-    server.discard().map(|()| measured)
+    server.discard()?;
+    Ok(measured)
 }
 
-/// Follows the lengths that it is told.
+/// Grows a file with direct writes to each length that it receives, and removes it at the end.
 fn write_directly(path: &Path, lengths: Receiver<u64>) -> Result<(), ExperimentError> {
     let mut piece = MmapMut::map_anon(DIRECT_BYTES).doing_to("find memory for", path)?;
     piece.fill(1);
@@ -120,8 +124,8 @@ fn write_directly(path: &Path, lengths: Receiver<u64>) -> Result<(), ExperimentE
         File::options().write(true).create_new(true).custom_flags(libc::O_DIRECT).open(path);
     let mut file = opened.doing_to("open for direct writes", path)?;
     let mut length = 0;
-    for wanted in lengths {
-        while length < wanted {
+    for target_length in lengths {
+        while length < target_length {
             file.write_all(&piece).doing_to("write", path)?;
             length += u64_of(DIRECT_BYTES);
         }
@@ -129,30 +133,32 @@ fn write_directly(path: &Path, lengths: Receiver<u64>) -> Result<(), ExperimentE
     fs::remove_file(path).doing_to("remove", path)
 }
 
-fn table(partitions: u32, bytes: u64, all: &[Vec<Measured>]) -> Table {
+fn table(partitions: u32, bytes: u64, runs_by_case: &[Vec<Measured>]) -> Table {
     let title = format!("background syncs: {bytes} bytes, partitions: {partitions}");
     let columns = ["case", "MB/s", "to without", "p99 µs", "to without", "written", "stolen cores"];
     let mut table = Table::new(&title, &columns);
-    for (case, own) in CASES.into_iter().zip(all) {
-        let middle = |of: fn(&Measured) -> f64| median_of_sorted(&sorted(own.iter().map(of)));
+    let without_syncs = &runs_by_case[1];
+    for (case, runs) in CASES.into_iter().zip(runs_by_case) {
+        let median = |of: fn(&Measured) -> f64| median_of_sorted(&sorted(runs.iter().map(of)));
         let ratio = |of: fn(&Measured) -> f64| {
-            with_interval(&sorted(own.iter().zip(&all[1]).map(|(own, other)| of(own) / of(other))))
+            let pairs = runs.iter().zip(without_syncs);
+            with_interval(&sorted(pairs.map(|(run, baseline)| of(run) / of(baseline))))
         };
         table.row(vec![
             case.to_owned(),
-            format!("{:.0}", middle(|turn| turn.bytes_per_second) / 1e6),
+            format!("{:.0}", median(|turn| turn.bytes_per_second) / 1e6),
             ratio(|turn| turn.bytes_per_second),
-            format!("{:.0}", middle(|turn| turn.p99_ns) / 1e3),
+            format!("{:.0}", median(|turn| turn.p99_ns) / 1e3),
             ratio(|turn| turn.p99_ns),
-            format!("{:.2}", middle(|turn| turn.written)),
-            format!("{:.2}", middle(|turn| turn.stolen)),
+            format!("{:.2}", median(|turn| turn.written)),
+            format!("{:.2}", median(|turn| turn.stolen)),
         ]);
     }
     table
 }
 
 fn sorted(values: impl Iterator<Item = f64>) -> Vec<f64> {
-    let mut values = Vec::from_iter(values);
+    let mut values: Vec<f64> = values.collect();
     values.sort_by(f64::total_cmp);
     values
 }

@@ -47,11 +47,11 @@ fn the_endpoint_follows_variables_and_the_profile() {
         ("logs", "AWS_PROFILE=b AWS_ENDPOINT_URL='http://c.example'\r", "http://c.example,"),
         ("logs", "AWS_ENDPOINT_URL=x AWS_ENDPOINT_URL_S3=http://d.example", "http://d.example,"),
     ] {
-        let mut all = [&KEYS[..], &[("AWS_CONFIG_FILE", path(&config))]].concat();
-        all.extend(variables.split(' ').filter_map(|it| it.split_once('=')));
-        let found = open(&format!("s3://{bucket}"), &all).expect(expected);
-        assert!(found.endpoint().contains(expected), "{}", found.endpoint());
-        assert!(!format!("{found:?}").contains("HIDDEN"));
+        let mut all_variables = [&KEYS[..], &[("AWS_CONFIG_FILE", path(&config))]].concat();
+        all_variables.extend(variables.split(' ').filter_map(|pair| pair.split_once('=')));
+        let client = open(&format!("s3://{bucket}"), &all_variables).expect(expected);
+        assert!(client.endpoint().contains(expected), "{}", client.endpoint());
+        assert!(!format!("{client:?}").contains("HIDDEN"));
     }
 }
 

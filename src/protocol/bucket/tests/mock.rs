@@ -1,4 +1,4 @@
-//! An HTTP server that gives prepared answers in order, and records the requests.
+//! An HTTP server that gives prepared responses in order, and records the requests.
 
 use std::collections::VecDeque;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -9,7 +9,7 @@ use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
 use super::{Bucket, KEYS, open};
 
-/// With this header, the mock answers and closes without reading the request's body.
+/// With this header, the mock responds and closes without reading the request's body.
 pub const CLOSE: &str = "connection: close\r\n";
 
 pub struct Mock {
@@ -90,12 +90,17 @@ fn serve(stream: impl Read + Write, state: &Mutex<State>) -> Option<()> {
     loop {
         let mut request = String::new();
         while !request.ends_with("\r\n\r\n") {
-            stream.read_line(&mut request).ok().filter(|bytes| *bytes != 0)?;
+            let bytes_read = stream.read_line(&mut request).ok()?;
+            if bytes_read == 0 {
+                return None;
+            }
         }
         let response = state.lock().ok()?.responses.pop_front().unwrap_or_else(|| CLOSE.to_owned());
-        let length = request.lines().find_map(|it| it.strip_prefix("content-length: "));
-        let length = length.filter(|_| !response.contains(CLOSE)).and_then(|it| it.parse().ok());
-        stream.by_ref().take(length.unwrap_or(0)).read_to_string(&mut request).ok()?;
+        if !response.contains(CLOSE) {
+            let header = request.lines().find_map(|line| line.strip_prefix("content-length: "));
+            let body_bytes = header.and_then(|value| value.parse().ok()).unwrap_or(0);
+            stream.by_ref().take(body_bytes).read_to_string(&mut request).ok()?;
+        }
         state.lock().ok()?.requests.push(request);
         stream.get_mut().write_all(response.as_bytes()).ok()?;
         if response.contains(CLOSE) {

@@ -18,7 +18,8 @@ const KEYS: [(&str, &str); 3] = [
 ];
 
 fn environment(variables: &[(&str, &str)]) -> Environment {
-    let variables = variables.iter().map(|it| (it.0.to_owned(), it.1.to_owned())).collect();
+    let variables =
+        variables.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
     Environment { variables, configured: Configured::default() }
 }
 
@@ -31,5 +32,5 @@ fn open(url: &str, variables: &[(&str, &str)]) -> Result<Bucket, BucketError> {
 fn check_error<T: Debug>(outcome: Result<T, BucketError>, expected: &str) {
     let why = outcome.expect_err(expected).to_string();
     assert!(why.starts_with("s3://logs") && why.contains(expected), "{expected}: {why}");
-    assert!(!["HIDDEN", "X-Amz", "\n"].iter().any(|it| why.contains(it)), "{why}");
+    assert!(!["HIDDEN", "X-Amz", "\n"].iter().any(|forbidden| why.contains(forbidden)), "{why}");
 }

@@ -114,7 +114,8 @@ fn a_redirect_stays_in_its_store() {
         ("https://a.example", "https://b.example", false),
         ("https://a.example", "http://a.example", false),
     ] {
-        let [from, to] = [from, to].map(|it| it.parse().expect("a URL"));
+        let from = from.parse().expect("a URL");
+        let to = to.parse().expect("a URL");
         assert_eq!(may_follow(&from, &to), expected, "{to}");
     }
 }
@@ -126,7 +127,8 @@ fn connections_are_reused_and_early_refusals_are_read_also_over_tls() {
                      -addext subjectAltName=IP:127.0.0.1 -keyout key -out certificate";
     let made = Command::new("openssl").args(arguments.split(' ')).current_dir(&directory).output();
     assert!(made.expect("openssl is installed").status.success());
-    let [key, bundle] = ["key", "certificate"].map(|it| directory.path().join(it));
+    let key = directory.path().join("key");
+    let bundle = directory.path().join("certificate");
     let chain = vec![CertificateDer::from_pem_file(&bundle).expect("a certificate")];
     #[expect(deprecated, reason = "ring is the only provider in this build")]
     let config = rustls::ServerConfig::builder().with_no_client_auth();

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::configured::{KEYS, KEYS_FILE};
 use super::environment::INSTANCE_ROLE_VARIABLE;
+use crate::security::FileError;
 
 /// One line with the location, the cause and the remedy. It holds no key, token or signed URL.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -51,7 +52,7 @@ pub enum FailureKind {
 #[derive(Debug, thiserror::Error)]
 pub enum SettingError {
     #[error("{0}")]
-    UnreadableFile(String),
+    UnreadableFile(FileError),
     #[error("line {line} of {} is not NAME = VALUE in a [section]; correct it", path.display())]
     Syntax { path: PathBuf, line: usize },
     #[error(

@@ -65,7 +65,7 @@ impl Tokens {
             Ok::<_, SettingError>(Duration::from_millis(ms.max(1).into()))
         };
         let endpoint = Endpoint::new(need(&[URL])?, &provider_tls(properties, options));
-        let endpoint = endpoint.map_err(|why| SettingError::new(URL, why))?;
+        let endpoint = endpoint.map_err(|error| SettingError::new(URL, error.to_string()))?;
         let (id, secret) = match endpoint {
             Endpoint::File(_) => ("", ""),
             Endpoint::Http(..) => (need(&CLIENT_ID)?, need(&CLIENT_SECRET)?),

@@ -1,5 +1,7 @@
-//! Asking an OAuth provider: one blocking request at a time, rarely. ureq speaks HTTP; here are the
-//! limits, and the rules for redirects. The client for buckets shares the connector.
+//! Fetches keys and tokens from an OAuth provider.
+//!
+//! Such requests are rare, so they block and are sent one at a time. ureq speaks HTTP; this module
+//! adds the limits and the rules for redirects. The client for buckets uses the same connector.
 
 mod connector;
 mod early_response;
@@ -18,135 +20,188 @@ use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{Connector, TcpConnector};
 use ureq::{Agent, Body};
 
-use super::tls::{TlsSettings, explain};
+use super::tls::{SettingError, TlsSettings, explain};
 use super::{quoted, read_file};
 use connector::TlsConnector;
 
-/// For a request with all its redirects.
+/// The time limit for a request, including all its redirects.
 const WAIT_MAX: Duration = Duration::from_secs(10);
-/// After decompression.
+/// The limit on the body of a response, after decompression.
 const RESPONSE_BYTES_MAX: u64 = 1 << 20;
 const REDIRECTS_MAX: usize = 5;
 
-const TLS_OPTIONS: &str = "for a provider, ssl.* counts only as an option in sasl.jaas.config";
+const TLS_ADVICE: &str = "for a provider, ssl.* counts only as an option in sasl.jaas.config";
 
-/// Where keys or tokens come from.
+/// The place from which keys or tokens are fetched.
 pub enum Endpoint {
-    /// `file:`.
+    /// A `file:` URL.
     File(PathBuf),
-    /// `http:`, or with TLS `https:`.
+    /// An `http:` URL, or an `https:` URL with its TLS configuration.
     Http(Uri, Option<Arc<ClientConfig>>),
 }
 
-/// What makes a request a POST.
+/// The credentials and the body of a POST request.
 pub struct Post {
-    /// `USER:PASSWORD`.
+    /// `USER:PASSWORD`, for basic authentication.
     pub login: String,
     /// The body, URL-encoded.
     pub form: String,
 }
 
-/// Why nothing was fetched.
+/// The reason why a URL cannot be used as an endpoint.
+#[derive(Debug, thiserror::Error)]
+pub enum EndpointError {
+    /// The URL contains credentials.
+    #[error("a user and password in the URL are not sent")]
+    LoginInUrl,
+    /// The URL is malformed, or has an unsupported scheme.
+    #[error("write an https://, http:// or file: URL")]
+    UnsupportedUrl,
+    /// The TLS settings for an `https:` URL cannot be applied.
+    #[error("{0}; {TLS_ADVICE}")]
+    Tls(SettingError),
+}
+
+/// The reason why a fetch has failed.
 #[derive(Debug)]
 pub struct HttpFailure {
-    /// The place, and what went wrong.
+    /// The URL or path, and the cause.
     pub why: String,
-    /// Whether asking again may help.
+    /// Whether another attempt may succeed.
     pub is_transient: bool,
-    /// What came with an HTTP error status; a stranger's text.
+    /// The body of a response with an error status. It is untrusted text.
     pub body: String,
 }
 
+/// The reason why a redirect is not followed. A `target` has no query, which may hold a signature.
+#[derive(Debug, thiserror::Error)]
+enum RedirectError {
+    #[error("it redirects to a malformed URL, or to one with a password")]
+    InvalidTarget,
+    #[error("it redirects to another scheme; if {} is right, set that URL", quoted(.target))]
+    OtherScheme { target: String },
+    #[error(
+        "it redirects to another server, which gets no credentials; if {} is right, set that URL",
+        quoted(.target)
+    )]
+    OtherServer { target: String },
+}
+
 impl Endpoint {
-    /// Nothing is asked yet.
+    /// Parses the URL and, for `https:`, reads the stores. No request is sent yet.
     ///
     /// # Errors
-    /// It is no such URL, or the trust store can't be read.
-    pub fn new(url: &str, tls: &TlsSettings) -> Result<Endpoint, String> {
+    /// [`EndpointError`].
+    pub fn new(url: &str, tls: &TlsSettings) -> Result<Endpoint, EndpointError> {
         if let Some(path) = url.strip_prefix("file:") {
-            return Ok(Endpoint::File(path.strip_prefix("//").unwrap_or(path).into()));
+            let path = path.strip_prefix("//").unwrap_or(path);
+            return Ok(Endpoint::File(path.into()));
         }
-        let uri: Uri = url.parse().unwrap_or_default();
+
+        let uri: Uri = url.parse().map_err(|_| EndpointError::UnsupportedUrl)?;
+        if has_login(&uri) {
+            return Err(EndpointError::LoginInUrl);
+        }
         match uri.scheme_str() {
-            _ if has_login(&uri) => Err("a user and password in the URL are not sent".to_owned()),
             Some("http") => Ok(Endpoint::Http(uri, None)),
             Some("https") => {
-                let tls = tls.client().map_err(|error| format!("{error}; {TLS_OPTIONS}"))?;
-                Ok(Endpoint::Http(uri, Some(tls)))
+                let config = tls.client().map_err(EndpointError::Tls)?;
+                Ok(Endpoint::Http(uri, Some(config)))
             }
-            _ => Err("write an https://, http:// or file: URL".to_owned()),
+            _ => Err(EndpointError::UnsupportedUrl),
         }
     }
 
-    /// What stands there, without a byte order mark.
+    /// Returns the text of the file or of the response, without a byte order mark. The request is a
+    /// GET unless `post` is given.
     ///
     /// # Errors
     /// [`HttpFailure`].
     pub fn fetch(&self, post: Option<&Post>) -> Result<String, HttpFailure> {
         match self {
-            Endpoint::File(path) => Ok(text(&read_file(path).map_err(HttpFailure::lasting)?)),
-            Endpoint::Http(uri, tls) => ask(uri.clone(), tls.as_ref(), post).map_err(|failure| {
-                HttpFailure { why: format!("{uri}: {}", failure.why), ..failure }
-            }),
+            Endpoint::File(path) => match read_file(path) {
+                Ok(bytes) => Ok(decode_text(&bytes)),
+                Err(error) => Err(HttpFailure::permanent(error.to_string())),
+            },
+            Endpoint::Http(uri, tls) => {
+                let result = fetch_following_redirects(uri.clone(), tls.as_ref(), post);
+                result.map_err(|failure| {
+                    let why = format!("{uri}: {}", failure.why);
+                    HttpFailure { why, ..failure }
+                })
+            }
         }
     }
 }
 
 impl HttpFailure {
-    fn lasting(why: String) -> HttpFailure {
+    fn permanent(why: String) -> HttpFailure {
         HttpFailure { why, is_transient: false, body: String::new() }
+    }
+
+    fn transient(why: String) -> HttpFailure {
+        HttpFailure { why, is_transient: true, body: String::new() }
+    }
+
+    /// An error of TLS is permanent, and any other I/O error is transient.
+    fn of_io_error(error: &io::Error) -> HttpFailure {
+        let tls_error = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
+        match tls_error {
+            Some(rustls::Error::InvalidCertificate(_) | rustls::Error::AlertReceived(_)) => {
+                HttpFailure::permanent(format!("{}; {TLS_ADVICE}", explain(error)))
+            }
+            Some(_) => HttpFailure::permanent(explain(error)),
+            None if error.kind() == io::ErrorKind::UnexpectedEof => {
+                HttpFailure::transient("the answer is cut off".to_owned())
+            }
+            None => HttpFailure::transient(error.to_string()),
+        }
     }
 }
 
 impl From<ureq::Error> for HttpFailure {
     fn from(error: ureq::Error) -> HttpFailure {
-        let transient = |why| HttpFailure { is_transient: true, ..HttpFailure::lasting(why) };
         match error {
-            ureq::Error::Timeout(_) => transient(format!("no answer within {WAIT_MAX:?}")),
+            ureq::Error::Timeout(_) => {
+                HttpFailure::transient(format!("no answer within {WAIT_MAX:?}"))
+            }
             ureq::Error::BodyExceedsLimit(_) => {
-                HttpFailure::lasting(format!("the answer has more than {RESPONSE_BYTES_MAX} bytes"))
+                let why = format!("the answer has more than {RESPONSE_BYTES_MAX} bytes");
+                HttpFailure::permanent(why)
             }
-            ureq::Error::Io(error) => match error.get_ref().and_then(|it| it.downcast_ref()) {
-                Some(rustls::Error::InvalidCertificate(_) | rustls::Error::AlertReceived(_)) => {
-                    HttpFailure::lasting(format!("{}; {TLS_OPTIONS}", explain(&error)))
-                }
-                Some(_) => HttpFailure::lasting(explain(&error)),
-                None if error.kind() == io::ErrorKind::UnexpectedEof => {
-                    transient("the answer is cut off".to_owned())
-                }
-                None => transient(error.to_string()),
-            },
+            ureq::Error::Io(error) => HttpFailure::of_io_error(&error),
             ureq::Error::HostNotFound | ureq::Error::ConnectionFailed => {
-                transient(error.to_string())
+                HttpFailure::transient(error.to_string())
             }
-            other => HttpFailure::lasting(other.to_string()),
+            other => HttpFailure::permanent(other.to_string()),
         }
     }
 }
 
-fn ask(
+fn fetch_following_redirects(
     mut uri: Uri,
     tls: Option<&Arc<ClientConfig>>,
     post: Option<&Post>,
 ) -> Result<String, HttpFailure> {
     let started = Instant::now();
-    let has_certificate = tls.is_some_and(|it| it.client_auth_cert_resolver.has_certs());
+    let has_certificate = tls.is_some_and(|config| config.client_auth_cert_resolver.has_certs());
+    let has_credentials = has_certificate || post.is_some();
+
     for _ in 0..=REDIRECTS_MAX {
-        let wait = WAIT_MAX.saturating_sub(started.elapsed());
-        let agent = agent_with(Agent::config_builder().timeout_global(Some(wait)), tls.cloned());
+        let time_left = WAIT_MAX.saturating_sub(started.elapsed());
+        let config = Agent::config_builder().timeout_global(Some(time_left));
+        let agent = agent_with(config, tls.cloned());
         let response = send(&agent, &uri, post)?;
-        let location = response.headers().get(header::LOCATION).and_then(|it| it.to_str().ok());
-        let (Some(location), 301..=303 | 307 | 308) = (location, response.status().as_u16()) else {
-            return read(response);
-        };
-        let has_credentials = has_certificate || post.is_some();
-        uri = redirected(&uri, location, has_credentials).map_err(HttpFailure::lasting)?;
+
+        let Some(location) = redirect_location(&response) else { return read_body(response) };
+        uri = redirect_target(&uri, location, has_credentials)
+            .map_err(|error| HttpFailure::permanent(error.to_string()))?;
     }
-    Err(HttpFailure::lasting(format!("it redirects more than {REDIRECTS_MAX} times")))
+    Err(HttpFailure::permanent(format!("it redirects more than {REDIRECTS_MAX} times")))
 }
 
-/// An agent over our TLS that leaves redirects and error statuses to its caller. Like Java, it
-/// takes no proxy from the environment.
+/// Makes an agent that uses our TLS, and leaves redirects and error statuses to its caller. Like
+/// Java, it ignores the proxy variables of the environment.
 pub(crate) fn agent_with(
     config: ConfigBuilder<AgentScope>,
     tls: Option<Arc<ClientConfig>>,
@@ -157,7 +212,8 @@ pub(crate) fn agent_with(
         .http_status_as_error(false)
         .user_agent("uringlog")
         .build();
-    let connector = ().chain(TcpConnector::default()).chain(TlsConnector(tls));
+    // In ureq, `()` is the empty chain of connectors.
+    let connector = ().chain(TcpConnector::default()).chain(TlsConnector { config: tls });
     Agent::with_parts(config, connector, DefaultResolver::default())
 }
 
@@ -171,52 +227,85 @@ fn send(agent: &Agent, uri: &Uri, post: Option<&Post>) -> Result<Response<Body>,
         .send(form.as_str())
 }
 
-fn read(mut response: Response<Body>) -> Result<String, HttpFailure> {
+/// Returns the body of a successful response. Any other status is a failure.
+fn read_body(mut response: Response<Body>) -> Result<String, HttpFailure> {
     let body = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_to_vec();
     match response.status().as_u16() {
-        200 | 201 => Ok(text(&body?)),
+        200 | 201 => Ok(decode_text(&body?)),
         status => Err(HttpFailure {
             why: format!("HTTP status {status}"),
             is_transient: matches!(status, 408 | 425 | 429 | 500 | 502..=504 | 506..),
-            body: text(&body.unwrap_or_default()),
+            body: decode_text(&body.unwrap_or_default()),
         }),
     }
 }
 
-/// Where a redirect leads, if it may be followed: within its scheme, as in Java, and with a secret
-/// or a client certificate only within its host and port.
-fn redirected(from: &Uri, location: &str, has_credentials: bool) -> Result<Uri, String> {
-    // The query may hold a signature.
-    let place = location.split(['?', '#']).next().unwrap_or_default();
-    let scheme = from.scheme_str().unwrap_or_default();
-    let origin = format!("{scheme}://{}", from.authority().map_or("", |it| it.as_str()));
-    let base = match place {
-        _ if place.contains("://") => String::new(),
-        _ if place.starts_with("//") => format!("{scheme}:"),
-        _ if place.starts_with('/') => origin,
-        "" => origin + from.path(),
-        _ => format!("{origin}{}/", from.path().rsplit_once('/').map_or("", |it| it.0)),
-    };
-    let to = (base + location).parse::<Uri>().ok().filter(|it| !has_login(it));
-    let to = to.ok_or("it redirects to a malformed URL, or to one with a password")?;
-    let server = |it: &Uri| {
-        let port = it.port_u16().unwrap_or(if scheme == "https" { 443 } else { 80 });
-        (it.host().map(str::to_ascii_lowercase), port)
-    };
-    let why = if to.scheme() != from.scheme() {
-        "another scheme"
-    } else if has_credentials && server(&to) != server(from) {
-        "another server, which gets no credentials"
+/// Returns the `Location` header if the response is a redirect.
+fn redirect_location(response: &Response<Body>) -> Option<&str> {
+    let is_redirect = matches!(response.status().as_u16(), 301..=303 | 307 | 308);
+    if !is_redirect {
+        return None;
+    }
+    response.headers().get(header::LOCATION)?.to_str().ok()
+}
+
+/// Returns the URL to which a redirect leads, if it may be followed.
+///
+/// As in Java, a redirect must keep the scheme. If the request has credentials, which are a secret
+/// or a client certificate, the redirect must also keep the host and the port.
+fn redirect_target(
+    from: &Uri,
+    location: &str,
+    has_credentials: bool,
+) -> Result<Uri, RedirectError> {
+    let without_query = location.split(['?', '#']).next().unwrap_or_default();
+    let absolute = missing_prefix(from, without_query) + location;
+    let to: Uri = absolute.parse().map_err(|_| RedirectError::InvalidTarget)?;
+    if has_login(&to) {
+        return Err(RedirectError::InvalidTarget);
+    }
+
+    if to.scheme() != from.scheme() {
+        return Err(RedirectError::OtherScheme { target: without_query.to_owned() });
+    }
+    if has_credentials && host_and_port(&to) != host_and_port(from) {
+        return Err(RedirectError::OtherServer { target: without_query.to_owned() });
+    }
+    Ok(to)
+}
+
+/// Returns the start of `base` that must precede a relative `location` to make it an absolute URL.
+/// `location` must have no query or fragment.
+fn missing_prefix(base: &Uri, location: &str) -> String {
+    let scheme = base.scheme_str().unwrap_or_default();
+    let authority = base.authority().map_or("", |authority| authority.as_str());
+    let path = base.path();
+
+    if location.contains("://") {
+        String::new()
+    } else if location.starts_with("//") {
+        format!("{scheme}:")
+    } else if location.starts_with('/') {
+        format!("{scheme}://{authority}")
+    } else if location.is_empty() {
+        format!("{scheme}://{authority}{path}")
     } else {
-        return Ok(to);
-    };
-    Err(format!("it redirects to {why}; if {} is right, set that URL", quoted(place)))
+        let directory = path.rsplit_once('/').map_or("", |(directory, _)| directory);
+        format!("{scheme}://{authority}{directory}/")
+    }
+}
+
+fn host_and_port(uri: &Uri) -> (Option<String>, u16) {
+    let host = uri.host().map(str::to_ascii_lowercase);
+    let default_port = if uri.scheme_str() == Some("https") { 443 } else { 80 };
+    (host, uri.port_u16().unwrap_or(default_port))
 }
 
 fn has_login(uri: &Uri) -> bool {
-    uri.authority().is_some_and(|it| it.as_str().contains('@'))
+    uri.authority().is_some_and(|authority| authority.as_str().contains('@'))
 }
 
-fn text(bytes: &[u8]) -> String {
+/// Decodes UTF-8, replacing invalid bytes and dropping a byte order mark.
+fn decode_text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).trim_start_matches('\u{feff}').to_owned()
 }

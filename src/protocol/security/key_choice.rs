@@ -1,6 +1,8 @@
-//! Which of a store's keys a handshake uses. As in Java, that is the first whose algorithm the peer
-//! prefers and, for a client, whose issuer the server names. Unlike Java, a key whose certificate
-//! is not valid now is passed over.
+//! Chooses which of a key store's keys a handshake uses.
+//!
+//! As in Java, the choice is the first key with the algorithm that the peer prefers. A client
+//! prefers the keys whose issuer the server has named. Unlike in Java, a key is skipped if its
+//! certificate is not valid at the moment.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -11,63 +13,92 @@ use rustls::sign::CertifiedKey;
 use rustls::{SignatureAlgorithm, SignatureScheme};
 
 use super::der::{Der, EXPLICIT, INTEGER, SEQUENCE};
+use super::keystore::ContentError;
+use super::unix_seconds;
 use super::x509::Certificate;
-use super::{quoted, unix_seconds};
 
-/// At least one key, in the order of preference.
+/// The keys of a key store, with their certificates.
 #[derive(Debug)]
-pub struct Keys(Vec<Candidate>);
+pub struct Keys {
+    /// At least one key, in the order of preference.
+    candidates: Vec<Candidate>,
+}
 
 #[derive(Debug)]
 struct Candidate {
-    certified: Arc<CertifiedKey>,
+    certified_key: Arc<CertifiedKey>,
     subject: String,
-    /// Seconds since the epoch.
+    /// The validity of the key's certificate, in seconds since the epoch.
     validity: RangeInclusive<i64>,
 }
 
 impl Keys {
-    /// Takes what `Store::identities` gives, and fails if no certificate is valid now.
-    pub fn new(identities: Vec<CertifiedKey>) -> Result<Keys, String> {
-        let keys = Keys(identities.into_iter().map(Candidate::new).collect());
-        if keys.valid().next().is_some() {
+    /// Takes the result of `Store::identities`. Fails if no certificate is valid at the moment.
+    pub fn new(identities: Vec<CertifiedKey>) -> Result<Keys, ContentError> {
+        let keys = Keys { candidates: identities.into_iter().map(Candidate::new).collect() };
+        if keys.valid_candidates().next().is_some() {
             return Ok(keys);
         }
-        let last = keys.0.iter().max_by_key(|it| *it.validity.end()).expect("a store has a key");
-        let state = match *last.validity.end() < unix_seconds() {
-            true => "has expired; renew it",
-            false => "is not valid yet; is this host's clock right?",
-        };
-        Err(format!("the certificate of {} {state}", quoted(&last.subject)))
+
+        let last_to_expire = keys.candidates.iter().max_by_key(|candidate| candidate.expires());
+        let last_to_expire = last_to_expire.expect("a store has a key");
+        let subject = last_to_expire.subject.clone();
+        if last_to_expire.expires() < unix_seconds() {
+            Err(ContentError::Expired { subject })
+        } else {
+            Err(ContentError::NotValidYet { subject })
+        }
     }
 
-    /// Those of the keys whose certificates are valid now.
+    /// The algorithms of the keys whose certificates are valid at the moment.
     pub fn algorithms(&self) -> Vec<SignatureAlgorithm> {
-        self.valid().map(Candidate::algorithm).collect()
+        self.valid_candidates().map(Candidate::algorithm).collect()
     }
 
-    /// When the first of the certificates that a server shows expires, in seconds since the epoch.
+    /// The earliest expiry among the certificates that a server presents, in seconds since the
+    /// epoch. For each algorithm, a server presents the first valid certificate.
     pub fn expires(&self) -> i64 {
-        let shown = |algorithm| self.valid().find(|it| it.algorithm() == algorithm);
-        let ends = self.algorithms().into_iter().filter_map(shown).map(|it| *it.validity.end());
-        ends.min().unwrap_or(*self.0[0].validity.end())
-    }
-
-    fn valid(&self) -> impl Iterator<Item = &Candidate> {
-        let now = unix_seconds();
-        self.0.iter().filter(move |it| it.validity.contains(&now))
-    }
-
-    /// If none fits, one is shown all the same, so that the handshake's error names the cause.
-    fn choose(&self, schemes: &[SignatureScheme], issuers: &[&[u8]]) -> Arc<CertifiedKey> {
-        let first = |keys: Vec<&Candidate>| {
-            let signer = |scheme: &SignatureScheme| keys.iter().find(|it| it.signs(*scheme));
-            schemes.iter().find_map(signer).map(|it| it.certified.clone())
+        let presented_for = |algorithm| {
+            self.valid_candidates().find(|candidate| candidate.algorithm() == algorithm)
         };
-        first(self.valid().filter(|it| it.has_issuer_among(issuers)).collect())
-            .or_else(|| first(self.valid().collect()))
-            .unwrap_or_else(|| self.0[0].certified.clone())
+        let presented = self.algorithms().into_iter().filter_map(presented_for);
+        let earliest = presented.map(Candidate::expires).min();
+        earliest.unwrap_or(self.candidates[0].expires())
     }
+
+    fn valid_candidates(&self) -> impl Iterator<Item = &Candidate> {
+        let now = unix_seconds();
+        self.candidates.iter().filter(move |candidate| candidate.validity.contains(&now))
+    }
+
+    /// Chooses a key for a peer that accepts these schemes and has named these issuers.
+    fn choose(&self, schemes: &[SignatureScheme], issuers: &[&[u8]]) -> Arc<CertifiedKey> {
+        let from_named_issuers: Vec<_> = self
+            .valid_candidates()
+            .filter(|candidate| candidate.has_issuer_among(issuers))
+            .collect();
+        if let Some(candidate) = first_signer(&from_named_issuers, schemes) {
+            return candidate.certified_key.clone();
+        }
+
+        let from_any_issuer: Vec<_> = self.valid_candidates().collect();
+        if let Some(candidate) = first_signer(&from_any_issuer, schemes) {
+            return candidate.certified_key.clone();
+        }
+
+        // No key fits. One is presented anyway, so that the handshake's error names the cause.
+        self.candidates[0].certified_key.clone()
+    }
+}
+
+/// Goes through the schemes in order, and returns the first candidate that can sign with one.
+fn first_signer<'a>(
+    candidates: &[&'a Candidate],
+    schemes: &[SignatureScheme],
+) -> Option<&'a Candidate> {
+    schemes.iter().find_map(|&scheme| {
+        candidates.iter().copied().find(|candidate| candidate.can_sign_with(scheme))
+    })
 }
 
 impl ResolvesServerCert for Keys {
@@ -87,31 +118,37 @@ impl ResolvesClientCert for Keys {
 }
 
 impl Candidate {
-    fn new(certified: CertifiedKey) -> Candidate {
-        let own = Certificate::parse(&certified.cert[0]).expect("it was parsed before");
-        let subject = own.subject.clone();
-        let validity = own.not_before..=own.not_after;
-        Candidate { certified: Arc::new(certified), subject, validity }
+    fn new(certified_key: CertifiedKey) -> Candidate {
+        let certificate = Certificate::parse(&certified_key.cert[0]).expect("it was parsed before");
+        let subject = certificate.subject.clone();
+        let validity = certificate.not_before..=certificate.not_after;
+        Candidate { certified_key: Arc::new(certified_key), subject, validity }
+    }
+
+    fn expires(&self) -> i64 {
+        *self.validity.end()
     }
 
     fn algorithm(&self) -> SignatureAlgorithm {
-        self.certified.key.algorithm()
+        self.certified_key.key.algorithm()
     }
 
-    fn signs(&self, scheme: SignatureScheme) -> bool {
-        self.certified.key.choose_scheme(&[scheme]).is_some()
+    fn can_sign_with(&self, scheme: SignatureScheme) -> bool {
+        self.certified_key.key.choose_scheme(&[scheme]).is_some()
     }
 
-    fn has_issuer_among(&self, names: &[&[u8]]) -> bool {
-        self.certified.cert.iter().filter_map(|der| issuer(der)).any(|it| names.contains(&it))
+    /// Whether some certificate in the key's chain has one of these issuers.
+    fn has_issuer_among(&self, issuers: &[&[u8]]) -> bool {
+        let chain = &self.certified_key.cert;
+        chain.iter().filter_map(|der| issuer_der(der)).any(|issuer| issuers.contains(&issuer))
     }
 }
 
-/// A certificate's issuer in DER, as a server names it.
-fn issuer(certificate: &[u8]) -> Option<&[u8]> {
+/// Returns a certificate's issuer in DER, which is the form in which a server names issuers.
+fn issuer_der(certificate: &[u8]) -> Option<&[u8]> {
     let mut fields = Der(certificate).inside(SEQUENCE)?.inside(SEQUENCE)?;
     let _version = fields.take(EXPLICIT);
-    fields.take(INTEGER)?;
-    fields.take(SEQUENCE)?;
+    let _serial_number = fields.take(INTEGER)?;
+    let _signature_algorithm = fields.take(SEQUENCE)?;
     Some(fields.any()?.whole)
 }

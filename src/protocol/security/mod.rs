@@ -1,6 +1,6 @@
-//! Certificates, passwords and tokens, as broker and client both need them. The cryptography is
-//! that of rustls, ring and RustCrypto; here are the formats around it. An error is a sentence for
-//! an operator and never holds a secret.
+//! Certificates, passwords and tokens, for both the broker and the client. The cryptography comes
+//! from rustls, ring and RustCrypto; this module implements the formats around it. An error message
+//! is a sentence for an operator, and never contains a secret.
 //!
 //! This module is not a stable interface.
 
@@ -48,15 +48,16 @@ pub mod http;
 
 pub mod jwt;
 
-pub use keystore::{PEM_AS_PATH, read_file};
+pub use keystore::{FileError, PEM_AS_PATH, read_file};
 
-/// The start of a stranger's text, quoted and escaped, for a log line.
+/// Shortens, quotes and escapes untrusted text, so that it can be part of a log line.
 pub fn quoted(text: &str) -> String {
     const CHARACTERS_MAX: usize = 200;
-    format!("{:?}", text.chars().take(CHARACTERS_MAX).collect::<String>())
+    let start: String = text.chars().take(CHARACTERS_MAX).collect();
+    format!("{start:?}")
 }
 
-/// Seconds since the epoch.
+/// The current time in seconds since the epoch.
 pub fn unix_seconds() -> i64 {
     i64::try_from(rustls::pki_types::UnixTime::now().as_secs()).unwrap_or(i64::MAX)
 }

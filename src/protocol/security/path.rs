@@ -1,12 +1,14 @@
-//! The path from a peer's certificate to a trusted authority. webpki finds it and checks dates,
-//! lengths, purposes and name constraints.
+//! Verifies the certification path from a peer's certificate to a trusted authority. webpki finds
+//! the path and checks its dates, lengths, purposes and name constraints.
 //!
-//! webpki has no options for what it refuses and Java takes: version 1, `CA:TRUE` on the peer,
-//! critical policies, anyExtendedKeyUsage, RSA-PSS with any salt length. So it gets a copy of each
-//! certificate that has only what it is to check. In place of a signature the copy holds the whole
-//! original, and [`OriginalSignature`] verifies the signature of that.
+//! webpki refuses some certificates that Java accepts, and has no options to allow them: version 1,
+//! `CA:TRUE` on the peer, critical policies, anyExtendedKeyUsage, RSA-PSS with any salt length. So
+//! webpki gets a *copy* of each certificate, which has only the parts that webpki should check. In
+//! place of a signature, the copy holds the whole original certificate, and [`OriginalSignature`]
+//! verifies the original's signature.
 
 use std::collections::HashSet;
+use std::fmt::Display;
 use std::net::IpAddr;
 use std::sync::OnceLock;
 
@@ -22,77 +24,144 @@ use super::quoted;
 use super::signature::{Key, Method};
 use super::trust::Unfit;
 use super::x509::{
-    ALTERNATIVE_NAMES, BASIC_CONSTRAINTS, Certificate, DNS_NAME, IP_ADDRESS, KEY_USAGE,
+    ALTERNATIVE_NAMES, BASIC_CONSTRAINTS, Certificate, DNS_NAME, Extension, IP_ADDRESS, KEY_USAGE,
     NAME_CONSTRAINTS,
 };
 
+// Object identifiers.
 const EXTENDED_KEY_USAGE: &str = "2.5.29.37";
 const ANY_USAGE: &str = "2.5.29.37.0";
 const POLICIES: &str = "2.5.29.32";
 const ANY_POLICY: &str = "2.5.29.32.0";
 const POLICY_CONSTRAINTS: &str = "2.5.29.36";
-/// It has an effect only together with requireExplicitPolicy.
+/// This extension has an effect only together with requireExplicitPolicy.
 const INHIBIT_ANY_POLICY: &str = "2.5.29.54";
 
-/// Tags of a GeneralName.
+// The encoded object identifiers of the extensions that a copy can have.
+const ALTERNATIVE_NAMES_DER: [u8; 3] = [0x55, 0x1d, 17];
+const BASIC_CONSTRAINTS_DER: [u8; 3] = [0x55, 0x1d, 19];
+const NAME_CONSTRAINTS_DER: [u8; 3] = [0x55, 0x1d, 30];
+const EXTENDED_KEY_USAGE_DER: [u8; 3] = [0x55, 0x1d, 37];
+
+// The tags of two kinds of GeneralName.
 const EMAIL: u8 = 0x81;
 const DIRECTORY_NAME: u8 = 0xa4;
 
-/// In a copy, the algorithm of a signature or key whose bits hold the whole original.
+/// A made-up algorithm. In a copy, it marks a signature that holds the whole original certificate,
+/// or a key that holds the whole original SubjectPublicKeyInfo.
 const ORIGINAL: AlgorithmIdentifier = AlgorithmIdentifier::from_slice(b"original");
 
-/// Keys of these types are copied as they are, so that webpki knows those that it distrusts.
+/// The types of key in a copy. RSA, P-256 and P-384 keys are copied unchanged, so that webpki
+/// recognizes the keys that it distrusts. Any other key gets the type `ORIGINAL`.
 const KEY_TYPES: [AlgorithmIdentifier; 4] =
     [alg_id::RSA_ENCRYPTION, alg_id::ECDSA_P256, alg_id::ECDSA_P384, ORIGINAL];
 
-/// What a peer has sent.
+/// The certificates that a peer has sent.
 pub struct Path<'a> {
     pub peer: &'a Certificate<'a>,
     pub intermediates: Vec<Certificate<'a>>,
-    /// Whether the peer's CN will be taken for a host, so that name constraints must cover it.
+    /// Whether the peer's CN will be used as a host name, so that name constraints must cover it.
     pub uses_common_name: bool,
 }
 
+/// The place of a certificate in a path.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Role {
+    Peer,
+    Intermediate,
+}
+
+/// The names that a copy has in its subjectAltName.
+#[derive(Clone, Copy)]
+pub enum Names {
+    /// Only the names in the original's subjectAltName.
+    Original,
+    /// Also the names that Java derives from the subject.
+    WithSubject,
+}
+
+/// A reason to refuse a certificate that webpki cannot see in the copy. The message completes a
+/// sentence that begins with "the certificate".
+#[derive(Debug, thiserror::Error)]
+enum ExtensionError {
+    #[error("is no authority: it lacks CA:TRUE, or keyCertSign in its keyUsage")]
+    NoAuthority,
+    #[error("has an extension that is damaged or repeated")]
+    DamagedOrRepeated,
+    #[error("has requireExplicitPolicy, which is not evaluated; issue it anew")]
+    ExplicitPolicy,
+    #[error(
+        "has critical certificatePolicies with qualifiers, which Java refuses too; issue it anew"
+    )]
+    PolicyQualifiers,
+    #[error("has the critical extension {oid:.40}, which is not evaluated; issue it anew")]
+    UnknownCritical { oid: String },
+}
+
 impl Path<'_> {
+    /// Succeeds if there is a valid path from the peer to one of the `anchors`.
     pub fn verify(
         &self,
         anchors: &[TrustAnchor<'_>],
         usage: KeyUsage,
         now: UnixTime,
     ) -> Result<(), Error> {
-        check_extensions(self.peer).map_err(|why| Unfit::of(self.peer, &why))?;
+        check_extensions(self.peer).map_err(|error| Unfit::of(self.peer, error))?;
+
         // Java applies the name constraints of an intermediate to the subjects below it.
-        let with_subject =
-            self.intermediates.iter().any(|it| it.extension(NAME_CONSTRAINTS).is_some());
-        let mut left_out = None;
+        let has_name_constraints = self
+            .intermediates
+            .iter()
+            .any(|intermediate| intermediate.extension(NAME_CONSTRAINTS).is_some());
+        let intermediate_names =
+            if has_name_constraints { Names::WithSubject } else { Names::Original };
+        let peer_names = if has_name_constraints || self.uses_common_name {
+            Names::WithSubject
+        } else {
+            Names::Original
+        };
+
+        // An unfit intermediate is only left out, since the path may not need it.
+        let mut first_left_out = None;
         let mut intermediates = Vec::new();
-        for it in &self.intermediates {
-            match check_intermediate(it) {
-                Ok(()) => intermediates.push(copy(it, true, with_subject)),
-                Err(why) => left_out = left_out.or(Some(Unfit::of(it, &why))),
+        for intermediate in &self.intermediates {
+            if let Err(error) = check_intermediate(intermediate) {
+                first_left_out.get_or_insert_with(|| Unfit::of(intermediate, error));
+            } else {
+                intermediates.push(copy(intermediate, Role::Intermediate, intermediate_names));
             }
         }
-        let peer = copy(self.peer, false, with_subject || self.uses_common_name);
-        let peer = EndEntityCert::try_from(&peer).map_err(|it| self.explain(it))?;
+        let peer_copy = copy(self.peer, Role::Peer, peer_names);
+        let peer = EndEntityCert::try_from(&peer_copy).map_err(|error| self.explain(error))?;
+
         let refusal = OnceLock::new();
+        let verifiers = KEY_TYPES.map(|key_type| OriginalSignature { key_type, refusal: &refusal });
         let algorithms =
-            KEY_TYPES.map(|key_type| OriginalSignature { key_type, refusal: &refusal });
-        let algorithms = algorithms.each_ref().map(|it| it as &dyn SignatureVerificationAlgorithm);
-        let found =
+            verifiers.each_ref().map(|verifier| verifier as &dyn SignatureVerificationAlgorithm);
+        let result =
             peer.verify_for_usage(&algorithms, anchors, &intermediates, now, usage, None, None);
-        found.map(drop).map_err(|error| match (error, refusal.get(), left_out) {
-            (webpki::Error::InvalidSignatureForPublicKey, Some(why), _) => why.clone().into(),
-            (webpki::Error::UnknownIssuer, _, Some(why)) => why.into(),
-            (error, ..) => self.explain(error),
-        })
+        let Err(error) = result else { return Ok(()) };
+
+        // In two cases, a more precise reason than webpki's may be known.
+        let precise_reason = match error {
+            webpki::Error::InvalidSignatureForPublicKey => refusal.get().cloned(),
+            webpki::Error::UnknownIssuer => first_left_out,
+            _ => None,
+        };
+        match precise_reason {
+            Some(unfit) => Err(unfit.into()),
+            None => Err(self.explain(error)),
+        }
     }
 
+    /// Converts an error of webpki to an error of rustls that an operator can understand.
     fn explain(&self, error: webpki::Error) -> Error {
         let why = match error {
             webpki::Error::UnknownIssuer => return CertificateError::UnknownIssuer.into(),
             webpki::Error::InvalidSignatureForPublicKey => {
                 return CertificateError::BadSignature.into();
             }
+            // The peer's own dates have been checked before, so these are an intermediate's.
             webpki::Error::CertExpired { .. } | webpki::Error::InvalidCertValidity => {
                 "has an intermediate authority that has expired"
             }
@@ -116,82 +185,135 @@ impl Path<'_> {
     }
 }
 
-/// A trusted authority as webpki wants it; `None` if its name constraints are damaged.
+/// Converts a trusted authority for webpki. Returns `None` if its name constraints are damaged.
 pub fn anchor(authority: &Certificate<'_>) -> Option<TrustAnchor<'static>> {
     let name_constraints = match authority.extension(NAME_CONSTRAINTS) {
         Some(mut value) => Some(value.take(SEQUENCE)?.to_vec().into()),
         None => None,
     };
     Some(TrustAnchor {
-        subject: name(&authority.subject).into(),
-        subject_public_key_info: key_info(authority).into(),
+        subject: comparable_name(&authority.subject).into(),
+        subject_public_key_info: copy_key_info(authority).into(),
         name_constraints,
     })
 }
 
-/// Whether it constrains the subjects below it, for which webpki refuses them all.
+/// Whether the authority has a name constraint on directory names, that is, on subjects. webpki
+/// refuses every certificate below such an authority.
 pub fn constrains_subjects(authority: &Certificate<'_>) -> bool {
-    let constraints = authority.extension(NAME_CONSTRAINTS).and_then(|mut it| it.inside(SEQUENCE));
-    let mut constraints = constraints.unwrap_or(Der(&[]));
-    let lists = std::iter::from_fn(|| constraints.any());
-    let mut subtrees = lists.flat_map(|it| Der(it.content).all(SEQUENCE).unwrap_or_default());
-    subtrees.any(|it| it.0.first() == Some(&DIRECTORY_NAME))
+    let value = authority.extension(NAME_CONSTRAINTS);
+    let Some(lists) = value.and_then(|mut value| value.inside(SEQUENCE)) else { return false };
+
+    // One list has the permitted subtrees, and another one has the excluded subtrees.
+    lists.elements().any(|list| {
+        let subtrees = Der(list.content).inside_each(SEQUENCE).unwrap_or_default();
+        subtrees.iter().any(|subtree| subtree.remaining().starts_with(&[DIRECTORY_NAME]))
+    })
 }
 
-/// What webpki gets for a certificate. `with_subject` adds names from the subject as Java does.
-pub fn copy(it: &Certificate<'_>, is_issuer: bool, with_subject: bool) -> CertificateDer<'static> {
-    let value = |oid| it.extension(oid).map(|it| it.0.to_vec());
-    let is_for_any_usage = || {
-        let mut usages = it.extension(EXTENDED_KEY_USAGE)?.inside(SEQUENCE)?;
-        std::iter::from_fn(|| usages.oid()).find(|it| it == ANY_USAGE)
-    };
-    // By the last number of their identifiers, which all begin with 2.5.29.
-    let extensions = [
-        (17, if with_subject { names_with_subject(it) } else { value(ALTERNATIVE_NAMES) }),
-        (19, value(BASIC_CONSTRAINTS).filter(|_| is_issuer)),
-        (30, value(NAME_CONSTRAINTS)),
-        (37, value(EXTENDED_KEY_USAGE).filter(|_| is_for_any_usage().is_none())),
-    ];
-    let extensions = extensions.into_iter().filter_map(|(number, value)| {
-        let oid = element(OID, &[0x55, 0x1d, number]);
-        Some(element(SEQUENCE, &[oid, element(OCTETS, &value?)].concat()))
-    });
+/// Makes the copy that webpki gets in place of the certificate.
+pub fn copy(certificate: &Certificate<'_>, role: Role, names: Names) -> CertificateDer<'static> {
+    // Version 3 is encoded as the number 2.
+    let version = element(EXPLICIT, &[INTEGER, 1, 2]);
+    let serial_number = element(INTEGER, &[1]);
+    let signature_algorithm = element(SEQUENCE, &ORIGINAL);
+    let extensions = element(SEQUENCE, &copy_extensions(certificate, role, names));
     let fields = [
-        element(EXPLICIT, &[INTEGER, 1, 2]),
-        element(INTEGER, &[1]),
-        element(SEQUENCE, &ORIGINAL),
-        element(SEQUENCE, &name(&it.issuer)),
-        element(SEQUENCE, it.validity),
-        element(SEQUENCE, &name(&it.subject)),
-        element(SEQUENCE, &key_info(it)),
-        element(EXPLICIT + 3, &element(SEQUENCE, &Vec::from_iter(extensions.flatten()))),
+        version,
+        serial_number,
+        signature_algorithm,
+        element(SEQUENCE, &comparable_name(&certificate.issuer)),
+        element(SEQUENCE, certificate.validity),
+        element(SEQUENCE, &comparable_name(&certificate.subject)),
+        element(SEQUENCE, &copy_key_info(certificate)),
+        element(EXPLICIT + 3, &extensions),
     ];
-    element(SEQUENCE, &[element(SEQUENCE, &fields.concat()), original(it.der)].concat()).into()
+
+    let signed = element(SEQUENCE, &fields.concat());
+    let signature = wrap_original(certificate.der);
+    element(SEQUENCE, &[signed, signature].concat()).into()
 }
 
-/// Verifies the original inside a copy's signature, from which all of the copy was made.
+/// Encodes the extensions that webpki should check.
+fn copy_extensions(certificate: &Certificate<'_>, role: Role, names: Names) -> Vec<u8> {
+    let original_value = |oid| certificate.extension(oid).map(|value| value.remaining().to_vec());
+    let mut extensions = Vec::new();
+    let mut add_if_present = |oid: [u8; 3], value: Option<Vec<u8>>| {
+        if let Some(value) = value {
+            let fields = [element(OID, &oid), element(OCTETS, &value)];
+            extensions.extend(element(SEQUENCE, &fields.concat()));
+        }
+    };
+
+    let alternative_names = match names {
+        Names::Original => original_value(ALTERNATIVE_NAMES),
+        Names::WithSubject => names_with_subject(certificate),
+    };
+    add_if_present(ALTERNATIVE_NAMES_DER, alternative_names);
+    if role == Role::Intermediate {
+        add_if_present(BASIC_CONSTRAINTS_DER, original_value(BASIC_CONSTRAINTS));
+    }
+    add_if_present(NAME_CONSTRAINTS_DER, original_value(NAME_CONSTRAINTS));
+    if !lists_any_usage(certificate) {
+        add_if_present(EXTENDED_KEY_USAGE_DER, original_value(EXTENDED_KEY_USAGE));
+    }
+    extensions
+}
+
+/// Whether the certificate's extendedKeyUsage lists anyExtendedKeyUsage.
+fn lists_any_usage(certificate: &Certificate<'_>) -> bool {
+    let value = certificate.extension(EXTENDED_KEY_USAGE);
+    let Some(mut usages) = value.and_then(|mut value| value.inside(SEQUENCE)) else { return false };
+    while let Some(usage) = usages.oid() {
+        if usage == ANY_USAGE {
+            return true;
+        }
+    }
+    false
+}
+
+/// The signature algorithm of copies. It verifies the original certificate that a copy holds in
+/// place of a signature. That covers the copy too, because all of it was made from the original.
 #[derive(Debug)]
 struct OriginalSignature<'a> {
+    /// The type of the issuer's key.
     key_type: AlgorithmIdentifier,
-    /// The first algorithm or key that was refused; webpki has no way to pass that on.
+    /// Receives the reason for the first refusal of an algorithm or a key, which webpki has no way
+    /// to pass on.
     refusal: &'a OnceLock<Unfit>,
 }
 
+impl OriginalSignature<'_> {
+    fn refuse(&self, certificate: &Certificate<'_>, why: impl Display) -> InvalidSignature {
+        self.refusal.get_or_init(|| Unfit::of(certificate, why));
+        InvalidSignature
+    }
+}
+
 impl SignatureVerificationAlgorithm for OriginalSignature<'_> {
-    fn verify_signature(&self, key: &[u8], _: &[u8], der: &[u8]) -> Result<(), InvalidSignature> {
-        let it = Certificate::parse(der).ok_or(InvalidSignature)?;
-        let refuse = |why: String| {
-            self.refusal.get_or_init(|| Unfit::of(&it, &why));
-            InvalidSignature
+    fn verify_signature(
+        &self,
+        issuer_key: &[u8],
+        _copy: &[u8],
+        original_der: &[u8],
+    ) -> Result<(), InvalidSignature> {
+        let original = Certificate::parse(original_der).ok_or(InvalidSignature)?;
+        let key = if self.key_type == ORIGINAL {
+            Key::parse(issuer_key)
+        } else {
+            Key::new(&self.key_type, issuer_key)
         };
-        let key = match self.key_type == ORIGINAL {
-            true => Key::parse(key),
-            false => Key::new(&self.key_type, key),
-        };
-        let key =
-            key.map_err(|why| refuse(format!("is issued by {}, who {why}", quoted(&it.issuer))))?;
-        let method = Method::parse(it.signature_algorithm).map_err(refuse)?;
-        key.has_signed(method, it.signed, it.signature).then_some(()).ok_or(InvalidSignature)
+        let key = key.map_err(|error| {
+            let issuer = quoted(&original.issuer);
+            self.refuse(&original, format!("is issued by {issuer}, who {error}"))
+        })?;
+        let method = Method::parse(original.signature_algorithm)
+            .map_err(|error| self.refuse(&original, error))?;
+
+        if !key.has_signed(method, original.signed, original.signature) {
+            return Err(InvalidSignature);
+        }
+        Ok(())
     }
 
     fn public_key_alg_id(&self) -> AlgorithmIdentifier {
@@ -203,93 +325,125 @@ impl SignatureVerificationAlgorithm for OriginalSignature<'_> {
     }
 }
 
-fn check_intermediate(it: &Certificate<'_>) -> Result<(), String> {
-    if it.is_version_1 || !it.is_authority() {
-        return Err("is no authority: it lacks CA:TRUE, or keyCertSign in its keyUsage".to_owned());
+fn check_intermediate(certificate: &Certificate<'_>) -> Result<(), ExtensionError> {
+    if certificate.is_version_1 || !certificate.is_authority() {
+        return Err(ExtensionError::NoAuthority);
     }
-    check_extensions(it)
+    check_extensions(certificate)
 }
 
-/// Java's rules for the extensions that a copy leaves out.
-fn check_extensions(it: &Certificate<'_>) -> Result<(), String> {
-    let mut seen = HashSet::new();
-    for extension in it.extensions() {
-        let extension = extension.filter(|it| seen.insert(it.oid.clone()));
-        let extension = extension.ok_or("has an extension that is damaged or repeated")?;
-        let why = match extension.oid.as_str() {
-            POLICY_CONSTRAINTS if requires_no_policy(extension.value) => continue,
-            POLICY_CONSTRAINTS => "has requireExplicitPolicy, which is not evaluated",
-            _ if !extension.is_critical => continue,
-            POLICIES if lacks_qualifiers(extension.value) => continue,
-            POLICIES => "has critical certificatePolicies with qualifiers, which Java refuses too",
-            ALTERNATIVE_NAMES | BASIC_CONSTRAINTS | EXTENDED_KEY_USAGE | INHIBIT_ANY_POLICY
-            | KEY_USAGE | NAME_CONSTRAINTS => continue,
-            other => &format!("has the critical extension {other:.40}, which is not evaluated"),
-        };
-        return Err(format!("{why}; issue it anew"));
+/// Applies Java's rules to the extensions, most of which webpki does not get in the copy.
+fn check_extensions(certificate: &Certificate<'_>) -> Result<(), ExtensionError> {
+    let mut oids = HashSet::new();
+    for extension in certificate.extensions() {
+        let extension = extension.ok_or(ExtensionError::DamagedOrRepeated)?;
+        let is_new = oids.insert(extension.oid.clone());
+        if !is_new {
+            return Err(ExtensionError::DamagedOrRepeated);
+        }
+        check_extension(extension)?;
     }
     Ok(())
 }
 
-/// Without requireExplicitPolicy a path is valid whatever its policies are.
-fn requires_no_policy(mut constraints: Der<'_>) -> bool {
+fn check_extension(extension: Extension<'_>) -> Result<(), ExtensionError> {
+    match extension.oid.as_str() {
+        POLICY_CONSTRAINTS if requires_no_policy(extension.value) => Ok(()),
+        POLICY_CONSTRAINTS => Err(ExtensionError::ExplicitPolicy),
+        // Every other extension is a reason for a refusal only if it is critical.
+        _ if !extension.is_critical => Ok(()),
+        POLICIES if lacks_qualifiers(extension.value) => Ok(()),
+        POLICIES => Err(ExtensionError::PolicyQualifiers),
+        ALTERNATIVE_NAMES | BASIC_CONSTRAINTS | EXTENDED_KEY_USAGE | INHIBIT_ANY_POLICY
+        | KEY_USAGE | NAME_CONSTRAINTS => Ok(()),
+        _ => Err(ExtensionError::UnknownCritical { oid: extension.oid }),
+    }
+}
+
+/// Whether policyConstraints has inhibitPolicyMapping as its only field. Without the other field,
+/// requireExplicitPolicy, a path is valid whatever its policies are.
+fn requires_no_policy(mut value: Der<'_>) -> bool {
     const INHIBIT_POLICY_MAPPING: u8 = 0x81;
-    let only_other = |mut it: Der<'_>| it.take(INHIBIT_POLICY_MAPPING).is_some() && it.0.is_empty();
-    constraints.inside(SEQUENCE).is_some_and(only_other)
+    let Some(mut fields) = value.inside(SEQUENCE) else { return false };
+    let inhibit_policy_mapping = fields.take(INHIBIT_POLICY_MAPPING);
+    inhibit_policy_mapping.is_some() && fields.is_empty()
 }
 
-fn lacks_qualifiers(mut policies: Der<'_>) -> bool {
-    let is_bare = |mut it: Der<'_>| it.oid().is_some_and(|id| id == ANY_POLICY || it.0.is_empty());
-    let policies = policies.inside(SEQUENCE).and_then(|it| it.all(SEQUENCE));
-    policies.is_some_and(|all| all.into_iter().all(is_bare))
+/// Whether no policy in certificatePolicies has qualifiers, except for anyPolicy.
+fn lacks_qualifiers(mut value: Der<'_>) -> bool {
+    let Some(policies) = value.inside(SEQUENCE).and_then(|list| list.inside_each(SEQUENCE)) else {
+        return false;
+    };
+    policies.into_iter().all(|mut fields| {
+        let Some(policy) = fields.oid() else { return false };
+        policy == ANY_POLICY || fields.is_empty()
+    })
 }
 
-/// The value of subjectAltName, with the CN if no name of its kind is there.
-fn names_with_subject(it: &Certificate<'_>) -> Option<Vec<u8>> {
+/// Returns the value of subjectAltName with the names that Java derives from the subject, or `None`
+/// if there is no name. The CN is added if subjectAltName has no name of the CN's kind.
+fn names_with_subject(certificate: &Certificate<'_>) -> Option<Vec<u8>> {
     const EMAIL_ATTRIBUTE: &str = "1.2.840.113549.1.9.1=";
-    let mut names = match it.extension(ALTERNATIVE_NAMES) {
-        Some(value) => match Der(value.0).take(SEQUENCE) {
-            Some(names) => names.to_vec(),
-            None => return Some(value.0.to_vec()),
-        },
-        // Its text doesn't matter: webpki refuses every address under a constraint on addresses.
-        None if it.subject.contains(EMAIL_ATTRIBUTE) => element(EMAIL, b"@"),
+    let mut names = match certificate.extension(ALTERNATIVE_NAMES) {
+        Some(mut value) => {
+            let original_value = value.remaining();
+            // A damaged value is passed on to webpki unchanged.
+            let Some(names) = value.take(SEQUENCE) else { return Some(original_value.to_vec()) };
+            names.to_vec()
+        }
+        // Any text will do: webpki refuses every email address under a constraint on addresses.
+        None if certificate.subject.contains(EMAIL_ATTRIBUTE) => element(EMAIL, b"@"),
         None => Vec::new(),
     };
-    let common_name = it.common_name.as_deref().unwrap_or_default();
-    let is_host = common_name.bytes().all(|it| it.is_ascii_alphanumeric() || b"-._*".contains(&it));
-    let (tag, name) = match common_name.parse::<IpAddr>() {
-        Ok(IpAddr::V4(address)) => (IP_ADDRESS, address.octets().to_vec()),
-        Ok(IpAddr::V6(address)) => (IP_ADDRESS, address.octets().to_vec()),
-        Err(_) if is_host => (DNS_NAME, common_name.as_bytes().to_vec()),
-        Err(_) => (DNS_NAME, Vec::new()),
-    };
-    if !name.is_empty() && it.alternative_names(tag).is_empty() {
+
+    let common_name = certificate.common_name.as_deref().unwrap_or_default();
+    if let Some((tag, name)) = as_alternative_name(common_name)
+        && certificate.alternative_names(tag).is_empty()
+    {
         names.extend(element(tag, &name));
     }
-    (!names.is_empty()).then(|| element(SEQUENCE, &names))
+    if names.is_empty() { None } else { Some(element(SEQUENCE, &names)) }
 }
 
-/// webpki compares the bytes of names. Java ignores their case and their types of string.
-fn name(text: &str) -> Vec<u8> {
-    text.to_ascii_lowercase().into_bytes()
-}
-
-/// The content of a copy's SubjectPublicKeyInfo.
-fn key_info(it: &Certificate<'_>) -> Vec<u8> {
-    match KEY_TYPES.iter().any(|known| *known != ORIGINAL && **known == *it.key_algorithm) {
-        true => [element(SEQUENCE, it.key_algorithm), bits(it.key)].concat(),
-        false => original(it.key_info),
+/// Returns the tag and the content of a CN in subjectAltName, if it is an address or a host name.
+fn as_alternative_name(common_name: &str) -> Option<(u8, Vec<u8>)> {
+    let is_host_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"-._*".contains(&byte);
+    let is_host_name = !common_name.is_empty() && common_name.bytes().all(is_host_byte);
+    match common_name.parse::<IpAddr>() {
+        Ok(IpAddr::V4(address)) => Some((IP_ADDRESS, address.octets().to_vec())),
+        Ok(IpAddr::V6(address)) => Some((IP_ADDRESS, address.octets().to_vec())),
+        Err(_) if is_host_name => Some((DNS_NAME, common_name.as_bytes().to_vec())),
+        Err(_) => None,
     }
 }
 
-/// An algorithm and bits, as both a key and a signature have them.
-fn original(whole: &[u8]) -> Vec<u8> {
-    [element(SEQUENCE, &ORIGINAL), bits(whole)].concat()
+/// Returns a subject or an issuer as a copy holds it. webpki compares the bytes of names, whereas
+/// Java ignores their case and their ASN.1 string types.
+fn comparable_name(name: &str) -> Vec<u8> {
+    name.to_ascii_lowercase().into_bytes()
 }
 
-fn bits(bytes: &[u8]) -> Vec<u8> {
-    element(BITS, &[&[0][..], bytes].concat())
+/// Returns the content of a copy's SubjectPublicKeyInfo.
+fn copy_key_info(certificate: &Certificate<'_>) -> Vec<u8> {
+    let algorithm = certificate.key_algorithm;
+    let is_copied_unchanged =
+        KEY_TYPES.iter().any(|key_type| *key_type != ORIGINAL && **key_type == *algorithm);
+    if is_copied_unchanged {
+        [element(SEQUENCE, algorithm), bit_string(certificate.key)].concat()
+    } else {
+        wrap_original(certificate.key_info)
+    }
+}
+
+/// Encodes the algorithm `ORIGINAL`, followed by a bit string that holds `original`. Both a key and
+/// a signature have this form.
+fn wrap_original(original: &[u8]) -> Vec<u8> {
+    [element(SEQUENCE, &ORIGINAL), bit_string(original)].concat()
+}
+
+fn bit_string(bytes: &[u8]) -> Vec<u8> {
+    const NO_UNUSED_BITS: &[u8] = &[0];
+    element(BITS, &[NO_UNUSED_BITS, bytes].concat())
 }
 
 fn element(tag: u8, content: &[u8]) -> Vec<u8> {

@@ -1,184 +1,287 @@
-//! The certificates and keys in a PKCS12 file (RFC 7292), in DER or BER.
+//! Reads the certificates and keys in a PKCS12 file (RFC 7292), which may be in DER or BER.
+//!
+//! A file is a list of *safes*, each of which may be encrypted. A safe is a list of *bags*, and a
+//! bag holds one key or certificate together with attributes. Java groups the bags into the named
+//! *entries* of a key store, and those entries decide which certificates are trusted.
 
 use std::collections::BTreeMap;
 
 use super::der::{Der, EXPLICIT, OCTETS, SEQUENCE, SET};
-use super::item::Item;
+use super::item::{FormatError, Item};
 use super::{ber, pbe};
 
+const VERSION: u32 = 3;
+
+// The types of content.
 const DATA: &str = "1.2.840.113549.1.7.1";
 const ENCRYPTED_DATA: &str = "1.2.840.113549.1.7.6";
-/// `[0] IMPLICIT OCTET STRING`.
+
+/// The tag of encrypted content in one piece: `[0] IMPLICIT OCTET STRING`.
 const ENCRYPTED_CONTENT: u8 = 0x80;
-/// The tag of encrypted content in chunks. Only its place tells it from `[0] EXPLICIT`.
+/// The tag of encrypted content in chunks. Only its place distinguishes it from `[0] EXPLICIT`.
 const ENCRYPTED_CHUNKS: u8 = 0xa0;
 
+// The types of bag.
+const KEY_BAG: &str = "1.2.840.113549.1.12.10.1.1";
+const ENCRYPTED_KEY_BAG: &str = "1.2.840.113549.1.12.10.1.2";
+const CERTIFICATE_BAG: &str = "1.2.840.113549.1.12.10.1.3";
+const SECRET_BAG: &str = "1.2.840.113549.1.12.10.1.5";
+
+// The attributes of a bag.
 const FRIENDLY_NAME: &str = "1.2.840.113549.1.9.20";
 const LOCAL_KEY_ID: &str = "1.2.840.113549.1.9.21";
 /// Java's mark of a trusted entry, which `keytool -importcert` sets.
 const TRUSTED_KEY_USAGE: &str = "2.16.840.1.113894.746875.1.1";
-/// What Java takes for the id of the first key, and of its certificate, if they have none.
+
+/// The key id that Java assumes for the first key and for its certificate, if they have none.
 const KEY_ID_DEFAULT: &[u8] = b"01";
 
-/// A SafeBag with the attributes by which Java groups bags into entries.
+/// A SafeBag, with the attributes by which Java groups bags into entries.
 #[derive(Default)]
 struct Bag {
-    /// `None` for a secret key, which matters only by its alias.
+    /// The content. It is `None` for a secret key, of which only the alias matters.
     item: Option<Item>,
-    /// In lower case.
+    /// The friendly name, in lower case.
     alias: Option<String>,
+    /// The id that links a key to its certificate.
     key_id: Option<Vec<u8>>,
     is_marked_trusted: bool,
     is_first_of_safe: bool,
 }
 
-/// Without a password nothing is checked, and what is not encrypted can be read, as in Java.
-pub fn read(file: &[u8], password: Option<&str>) -> Result<Vec<Item>, &'static str> {
-    const UNKNOWN: &str = "it is damaged, or a kind of PKCS12 that is not read here; convert it \
-                           with: openssl pkcs12 -in FILE -out FILE.pem";
-    let (file, _) = ber::to_der(file).ok_or("it is cut off or damaged")?;
-    let (content, mac) = envelope(&file).ok_or(UNKNOWN)?;
-    if let Some((mac, password)) = mac.zip(password)
-        && !pbe::is_authentic(mac, content, password).ok_or(UNKNOWN)?
+/// Decodes a file. As in Java, the file's MAC is checked only if there is a password, and a file
+/// whose safes are not encrypted can be read without one.
+pub fn read(file: &[u8], password: Option<&str>) -> Result<Vec<Item>, FormatError> {
+    let (file, _) = ber::to_der(file).ok_or(FormatError::Damaged)?;
+    let Envelope { content, mac } = Envelope::parse(&file).ok_or(FormatError::UnknownPkcs12)?;
+    if let Some(mac) = mac
+        && let Some(password) = password
     {
-        return Err("its password is wrong, or it is damaged");
+        let is_authentic =
+            pbe::is_authentic(mac, content, password).ok_or(FormatError::UnknownPkcs12)?;
+        if !is_authentic {
+            return Err(FormatError::WrongPassword);
+        }
     }
-    let failure = password.map_or("it is encrypted, and its password is not set", |_| UNKNOWN);
-    let mut bags = bags(content, password.unwrap_or_default()).ok_or(failure)?;
-    for at in trusted(&bags) {
-        if let Some(Item::Certificate { is_trusted, .. }) = &mut bags[at].item {
+
+    let Some(mut bags) = read_bags(content, password.unwrap_or_default()) else {
+        return match password {
+            Some(_) => Err(FormatError::UnknownPkcs12),
+            None => Err(FormatError::MissingPassword),
+        };
+    };
+    for index in trusted_indexes(&bags) {
+        if let Some(Item::Certificate { is_trusted, .. }) = &mut bags[index].item {
             *is_trusted = true;
         }
     }
-    let mut unnamed = 0;
+
+    let mut aliases = Aliases::default();
     for bag in &mut bags {
         if let Some(Item::EncryptedKey(key)) = &mut bag.item {
-            unnamed += usize::from(bag.alias.is_none());
-            key.alias = bag.alias.take().unwrap_or_else(|| unnamed.to_string());
+            key.alias = aliases.or_next_number(bag.alias.take());
         }
     }
-    Ok(bags.into_iter().filter_map(|it| it.item).collect())
+    Ok(bags.into_iter().filter_map(|bag| bag.item).collect())
 }
 
-fn envelope(file: &[u8]) -> Option<(&[u8], Option<Der<'_>>)> {
-    let mut outer = Der(file).inside(SEQUENCE)?;
-    outer.number().filter(|version| *version == 3)?;
-    let mut info = outer.inside(SEQUENCE)?;
-    info.oid().filter(|oid| oid == DATA)?;
-    Some((info.inside(EXPLICIT)?.take(OCTETS)?, outer.inside(SEQUENCE)))
+/// The outermost structure of a file.
+struct Envelope<'a> {
+    /// The list of safes, which the MAC covers.
+    content: &'a [u8],
+    mac: Option<Der<'a>>,
 }
 
-fn bags(content: &[u8], password: &str) -> Option<Vec<Bag>> {
-    let mut bags = Vec::new();
+impl<'a> Envelope<'a> {
+    fn parse(file: &'a [u8]) -> Option<Envelope<'a>> {
+        let mut fields = Der(file).inside(SEQUENCE)?;
+        if fields.number()? != VERSION {
+            return None;
+        }
+        let mut content_info = fields.inside(SEQUENCE)?;
+        if content_info.oid()? != DATA {
+            return None;
+        }
+        let content = content_info.inside(EXPLICIT)?.take(OCTETS)?;
+        let mac = fields.inside(SEQUENCE);
+        Some(Envelope { content, mac })
+    }
+}
+
+/// Numbers the entries that have no alias, from 1, as Java does.
+#[derive(Default)]
+struct Aliases {
+    unnamed_count: usize,
+}
+
+impl Aliases {
+    fn or_next_number(&mut self, alias: Option<String>) -> String {
+        if let Some(alias) = alias {
+            return alias;
+        }
+        self.unnamed_count += 1;
+        self.unnamed_count.to_string()
+    }
+}
+
+/// Reads the bags of all safes. Bags of unknown types are skipped.
+fn read_bags(content: &[u8], password: &str) -> Option<Vec<Bag>> {
     let (content, _) = ber::to_der(content)?;
-    for safe in Der(&content).inside(SEQUENCE)?.all(SEQUENCE)? {
-        let safe = open(safe, password)?;
-        for (at, mut bag) in Der(&safe).inside(SEQUENCE)?.all(SEQUENCE)?.into_iter().enumerate() {
-            let oid = bag.oid()?;
-            let mut value = bag.inside(EXPLICIT)?;
-            let item = match oid.strip_prefix("1.2.840.113549.1.12.10.1.") {
-                Some("1") => Some(Item::Key(value.0.to_vec())),
-                Some("2") => Some(Item::encrypted_key(value.0.to_vec())),
-                Some("3") => {
-                    let mut typed = value.inside(SEQUENCE)?;
-                    typed.oid()?;
-                    let der = typed.inside(EXPLICIT)?.take(OCTETS)?.to_vec();
-                    Some(Item::Certificate { der, is_trusted: false })
-                }
-                Some("5") => None,
+    let safes = Der(&content).inside(SEQUENCE)?.inside_each(SEQUENCE)?;
+
+    let mut bags = Vec::new();
+    for safe in safes {
+        let safe_contents = open_safe(safe, password)?;
+        let encoded_bags = Der(&safe_contents).inside(SEQUENCE)?.inside_each(SEQUENCE)?;
+        for (index, mut fields) in encoded_bags.into_iter().enumerate() {
+            let bag_type = fields.oid()?;
+            let value = fields.inside(EXPLICIT)?;
+            let item = match bag_type.as_str() {
+                KEY_BAG => Some(Item::Key(value.remaining().to_vec())),
+                ENCRYPTED_KEY_BAG => Some(Item::encrypted_key(value.remaining().to_vec())),
+                CERTIFICATE_BAG => Some(read_certificate(value)?),
+                SECRET_BAG => None,
                 _ => continue,
             };
-            let attributes = attributes(bag.inside(SET).unwrap_or(Der(&[])))?;
-            bags.push(Bag { item, is_first_of_safe: at == 0, ..attributes });
+            let mut bag = Bag { item, is_first_of_safe: index == 0, ..Bag::default() };
+            if let Some(attributes) = fields.inside(SET) {
+                bag.read_attributes(attributes)?;
+            }
+            bags.push(bag);
         }
     }
     Some(bags)
 }
 
-fn attributes(set: Der<'_>) -> Option<Bag> {
-    let mut bag = Bag::default();
-    for mut attribute in set.all(SEQUENCE)? {
-        let oid = attribute.oid()?;
-        let mut values = attribute.inside(SET)?;
-        match oid.as_str() {
-            FRIENDLY_NAME => {
-                let pairs = values.any()?.content.as_chunks().0.iter().copied();
-                let units = Vec::from_iter(pairs.map(u16::from_be_bytes));
-                bag.alias = Some(String::from_utf16_lossy(&units).to_lowercase());
-            }
-            LOCAL_KEY_ID => bag.key_id = Some(values.take(OCTETS)?.to_vec()),
-            TRUSTED_KEY_USAGE => bag.is_marked_trusted = true,
-            _ => {}
-        }
-    }
-    Some(bag)
-}
-
-/// The positions of the certificates that Java trusts: its trusted entries, and the own certificate
-/// of each key entry. The rest of a key's chain is there to be sent, and vouches for nobody. An
-/// entry replaces an earlier one with the same alias, and Java skips keys that are not encrypted.
-fn trusted(bags: &[Bag]) -> Vec<usize> {
-    enum Entry<'a> {
-        Trusted(usize),
-        Key { id: &'a [u8] },
-        Secret,
-    }
-    let mut entries = BTreeMap::new();
-    let mut unmarked = Vec::new();
-    let mut keys = 0;
-    let mut unnamed = 0;
-    for (at, bag) in bags.iter().enumerate() {
-        let id =
-            |has_default: bool| bag.key_id.as_deref().or(has_default.then_some(KEY_ID_DEFAULT));
-        let entry = match bag.item {
-            Some(Item::Certificate { .. }) if bag.is_marked_trusted => Entry::Trusted(at),
-            Some(Item::Certificate { .. }) => {
-                unmarked.push((at, id(keys == 1 && bag.is_first_of_safe)));
-                continue;
-            }
-            Some(Item::EncryptedKey(_)) => {
-                keys += 1;
-                let Some(id) = id(keys == 1) else { continue };
-                Entry::Key { id }
-            }
-            Some(Item::Key(_)) => continue,
-            None => Entry::Secret,
-        };
-        unnamed += usize::from(bag.alias.is_none());
-        entries.insert(bag.alias.clone().unwrap_or_else(|| unnamed.to_string()), entry);
-    }
-    let own = |alias: &str, id: &[u8]| {
-        let has_alias = |at: &usize| bags[*at].alias.as_deref() == Some(alias);
-        let with_id = || unmarked.iter().filter(|it| it.1 == Some(id)).map(|it| it.0);
-        let by_alias = || unmarked.iter().map(|it| it.0).rfind(has_alias);
-        with_id().find(has_alias).or_else(|| with_id().next_back()).or_else(by_alias)
-    };
-    let certificates = entries.iter().filter_map(|(alias, entry)| match entry {
-        Entry::Trusted(at) => Some(*at),
-        Entry::Key { id } => own(alias, id),
-        Entry::Secret => None,
-    });
-    certificates.collect()
-}
-
-fn open(mut safe: Der<'_>, password: &str) -> Option<Vec<u8>> {
-    let oid = safe.oid()?;
+/// Returns the contents of a safe in DER, decrypting them if necessary.
+fn open_safe(mut safe: Der<'_>, password: &str) -> Option<Vec<u8>> {
+    let content_type = safe.oid()?;
     let mut content = safe.inside(EXPLICIT)?;
-    match oid.as_str() {
-        DATA => Some(ber::to_der(content.take(OCTETS)?)?.0),
+    match content_type.as_str() {
+        DATA => {
+            let (der, _) = ber::to_der(content.take(OCTETS)?)?;
+            Some(der)
+        }
         ENCRYPTED_DATA => {
-            let mut data = content.inside(SEQUENCE)?;
-            data.number()?;
-            let mut info = data.inside(SEQUENCE)?;
-            info.oid()?;
-            let scheme = info.inside(SEQUENCE)?;
-            match info.inside(ENCRYPTED_CHUNKS) {
-                Some(chunks) => pbe::decrypt(scheme, &ber::joined(chunks)?, password),
-                None => pbe::decrypt(scheme, info.take(ENCRYPTED_CONTENT)?, password),
+            let mut encrypted_data = content.inside(SEQUENCE)?;
+            let _version = encrypted_data.number()?;
+            let mut content_info = encrypted_data.inside(SEQUENCE)?;
+            let _inner_type = content_info.oid()?;
+            let scheme = content_info.inside(SEQUENCE)?;
+            match content_info.inside(ENCRYPTED_CHUNKS) {
+                Some(chunks) => pbe::decrypt(scheme, &ber::join_chunks(chunks)?, password),
+                None => pbe::decrypt(scheme, content_info.take(ENCRYPTED_CONTENT)?, password),
             }
         }
         _ => None,
     }
+}
+
+/// Reads the value of a certificate bag. Whether the certificate is trusted is decided later.
+fn read_certificate(mut value: Der<'_>) -> Option<Item> {
+    let mut fields = value.inside(SEQUENCE)?;
+    let _certificate_type = fields.oid()?;
+    let der = fields.inside(EXPLICIT)?.take(OCTETS)?.to_vec();
+    Some(Item::Certificate { der, is_trusted: false })
+}
+
+impl Bag {
+    /// Sets the fields that come from attributes. Returns `None` if an attribute is malformed.
+    fn read_attributes(&mut self, attributes: Der<'_>) -> Option<()> {
+        for mut attribute in attributes.inside_each(SEQUENCE)? {
+            let oid = attribute.oid()?;
+            let mut values = attribute.inside(SET)?;
+            match oid.as_str() {
+                FRIENDLY_NAME => {
+                    let (pairs, _) = values.any()?.content.as_chunks();
+                    let utf16: Vec<_> = pairs.iter().copied().map(u16::from_be_bytes).collect();
+                    self.alias = Some(String::from_utf16_lossy(&utf16).to_lowercase());
+                }
+                LOCAL_KEY_ID => self.key_id = Some(values.take(OCTETS)?.to_vec()),
+                TRUSTED_KEY_USAGE => self.is_marked_trusted = true,
+                _ => {}
+            }
+        }
+        Some(())
+    }
+}
+
+/// An entry of Java's key store.
+enum Entry<'a> {
+    TrustedCertificate { bag_index: usize },
+    PrivateKey { key_id: &'a [u8] },
+    SecretKey,
+}
+
+/// A certificate that is not marked as trusted. It may still be the certificate of a key.
+struct UnmarkedCertificate<'a> {
+    bag_index: usize,
+    alias: Option<&'a str>,
+    key_id: Option<&'a [u8]>,
+}
+
+/// Returns the indexes of the bags whose certificates Java trusts.
+///
+/// Java trusts its trusted entries, and the own certificate of each key entry. The rest of a key's
+/// chain is only there to be sent to peers. An entry replaces an earlier one with the same alias,
+/// and keys that are not encrypted are skipped.
+fn trusted_indexes(bags: &[Bag]) -> Vec<usize> {
+    let mut entries = BTreeMap::new();
+    let mut unmarked = Vec::new();
+    let mut key_count = 0;
+    let mut aliases = Aliases::default();
+    for (bag_index, bag) in bags.iter().enumerate() {
+        let mut key_id = bag.key_id.as_deref();
+        let entry = match bag.item {
+            Some(Item::Certificate { .. }) if bag.is_marked_trusted => {
+                Entry::TrustedCertificate { bag_index }
+            }
+            Some(Item::Certificate { .. }) => {
+                if key_id.is_none() && key_count == 1 && bag.is_first_of_safe {
+                    key_id = Some(KEY_ID_DEFAULT);
+                }
+                let alias = bag.alias.as_deref();
+                unmarked.push(UnmarkedCertificate { bag_index, alias, key_id });
+                continue;
+            }
+            Some(Item::EncryptedKey(_)) => {
+                key_count += 1;
+                if key_id.is_none() && key_count == 1 {
+                    key_id = Some(KEY_ID_DEFAULT);
+                }
+                let Some(key_id) = key_id else { continue };
+                Entry::PrivateKey { key_id }
+            }
+            Some(Item::Key(_)) => continue,
+            None => Entry::SecretKey,
+        };
+        let alias = aliases.or_next_number(bag.alias.clone());
+        entries.insert(alias, entry);
+    }
+
+    let indexes = entries.iter().filter_map(|(alias, entry)| match entry {
+        Entry::TrustedCertificate { bag_index } => Some(*bag_index),
+        Entry::PrivateKey { key_id } => certificate_of_key(&unmarked, alias, key_id),
+        Entry::SecretKey => None,
+    });
+    indexes.collect()
+}
+
+/// Returns the index of the bag that Java takes for a key's certificate. That is the first one with
+/// both the key's id and its alias, or else the last with its id, or else the last with its alias.
+fn certificate_of_key(
+    certificates: &[UnmarkedCertificate<'_>],
+    alias: &str,
+    key_id: &[u8],
+) -> Option<usize> {
+    let has_id = |certificate: &UnmarkedCertificate<'_>| certificate.key_id == Some(key_id);
+    let has_alias = |certificate: &UnmarkedCertificate<'_>| certificate.alias == Some(alias);
+    let certificate = certificates
+        .iter()
+        .find(|certificate| has_id(certificate) && has_alias(certificate))
+        .or_else(|| certificates.iter().rfind(|certificate| has_id(certificate)))
+        .or_else(|| certificates.iter().rfind(|certificate| has_alias(certificate)))?;
+    Some(certificate.bag_index)
 }
 
 #[cfg(test)]
@@ -189,8 +292,8 @@ mod tests {
     /// `marked` as trusted, the `first` of its safe, or any `other`.
     fn check(bags: &str, expected: &[usize]) {
         let bag = |text: &str| {
-            let mut parts = text.split('/').map(|it| Some(it).filter(|it| !it.is_empty()));
-            let mut next = || parts.next().flatten();
+            let mut parts = text.split('/');
+            let mut next = || parts.next().filter(|part| !part.is_empty());
             let kind = next().expect("a kind");
             Bag {
                 item: match kind {
@@ -205,9 +308,10 @@ mod tests {
                 is_first_of_safe: kind == "first",
             }
         };
-        let mut found = trusted(&Vec::from_iter(bags.split(' ').map(bag)));
-        found.sort_unstable();
-        assert_eq!(found, expected, "{bags}");
+        let parsed_bags: Vec<_> = bags.split(' ').map(bag).collect();
+        let mut indexes = trusted_indexes(&parsed_bags);
+        indexes.sort_unstable();
+        assert_eq!(indexes, expected, "{bags}");
     }
 
     #[test]

@@ -1,8 +1,8 @@
-//! Kafka's security protocols and the SASL mechanisms that exist here, by name.
+//! The names of Kafka's security protocols and of the supported SASL mechanisms.
 
 use super::scram::Scram;
 
-/// `security.protocol`.
+/// A value of `security.protocol`.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct SecurityProtocol {
     /// The connection is encrypted.
@@ -12,13 +12,19 @@ pub struct SecurityProtocol {
 }
 
 impl SecurityProtocol {
-    /// By its name, in any case.
+    const ALL: [SecurityProtocol; 4] = [
+        SecurityProtocol { has_tls: false, has_sasl: false },
+        SecurityProtocol { has_tls: false, has_sasl: true },
+        SecurityProtocol { has_tls: true, has_sasl: false },
+        SecurityProtocol { has_tls: true, has_sasl: true },
+    ];
+
+    /// Returns the protocol with this name, ignoring case.
     pub fn named(name: &str) -> Option<SecurityProtocol> {
-        let with = |has_tls| [false, true].map(|has_sasl| SecurityProtocol { has_tls, has_sasl });
-        [false, true].into_iter().flat_map(with).find(|it| it.name().eq_ignore_ascii_case(name))
+        Self::ALL.into_iter().find(|protocol| protocol.name().eq_ignore_ascii_case(name))
     }
 
-    /// As settings have it.
+    /// The protocol's name in settings.
     pub fn name(self) -> &'static str {
         match (self.has_sasl, self.has_tls) {
             (false, false) => "PLAINTEXT",
@@ -29,7 +35,7 @@ impl SecurityProtocol {
     }
 }
 
-/// `sasl.mechanism`.
+/// A value of `sasl.mechanism`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Mechanism {
     /// RFC 4616.
@@ -41,17 +47,19 @@ pub enum Mechanism {
 }
 
 impl Mechanism {
-    /// For a message.
+    /// The names of all mechanisms, for use in an error message.
     pub const NAMES: &str = "SCRAM-SHA-512, SCRAM-SHA-256, PLAIN, OAUTHBEARER";
 
-    /// By its name, in any case.
+    /// Returns the mechanism with this name, ignoring case.
     pub fn named(name: &str) -> Option<Mechanism> {
-        let scram = Scram::ALL.map(Mechanism::Scram);
-        let mut all = scram.into_iter().chain([Mechanism::Plain, Mechanism::OAuthBearer]);
-        all.find(|it| it.name().eq_ignore_ascii_case(name))
+        let scram_mechanisms = Scram::ALL.map(Mechanism::Scram);
+        scram_mechanisms
+            .into_iter()
+            .chain([Mechanism::Plain, Mechanism::OAuthBearer])
+            .find(|mechanism| mechanism.name().eq_ignore_ascii_case(name))
     }
 
-    /// As settings and SaslHandshake have it.
+    /// The mechanism's name in settings and in a SaslHandshake request.
     pub fn name(self) -> &'static str {
         match self {
             Mechanism::Plain => "PLAIN",
@@ -61,7 +69,7 @@ impl Mechanism {
         }
     }
 
-    /// Kafka's class for it in `sasl.jaas.config`.
+    /// The Java class that stands for the mechanism in `sasl.jaas.config`.
     pub fn login_module(self) -> &'static str {
         match self {
             Mechanism::Plain => "org.apache.kafka.common.security.plain.PlainLoginModule",

@@ -1,5 +1,16 @@
-//! SCRAM (RFC 5802 and 7677), both sides. As in Kafka there is no SASLprep and no channel binding.
-//! Only a client hashes the password; a login costs the server two HMACs.
+//! Both sides of a SCRAM login (RFC 5802 and 7677).
+//!
+//! A login has four messages:
+//!
+//! ```text
+//! client first:  n,[a=USER],n=USER,r=CLIENT_NONCE
+//! server first:  r=NONCE,s=SALT,i=ITERATIONS         NONCE is CLIENT_NONCE plus the server's part
+//! client final:  c=BINDING,r=NONCE,p=PROOF
+//! server final:  v=SERVER_SIGNATURE
+//! ```
+//!
+//! As in Kafka, there is no SASLprep and no channel binding. Only the client hashes the password,
+//! so a login costs the server two HMACs.
 
 use std::num::NonZeroU32;
 use std::ops::RangeInclusive;
@@ -10,21 +21,23 @@ use subtle::ConstantTimeEq;
 
 use crate::format::kraft_users::ScramRecord;
 
-/// Fewest and most iterations of a credential (`ScramMechanism`, `ScramControlManager`).
+/// The iterations that a credential may have, as in Kafka's `ScramMechanism` and
+/// `ScramControlManager`.
 pub const ITERATIONS: RangeInclusive<i32> = 4_096..=16_384;
 
-/// Longest name of a user.
+/// The limit on the length of a user's name.
 pub const USER_BYTES_MAX: usize = 1024;
 
-/// What a client puts up with; other brokers than Kafka allow more than it does.
+/// The most iterations that a client accepts. Some other brokers allow more than Kafka does.
 const CLIENT_ITERATIONS_MAX: i32 = 1_000_000;
 
-/// The first message is kept until the second comes, and is a stranger's.
+/// The limit on a client's message. The server keeps the first message until the second arrives,
+/// and the client has not authenticated by then.
 const MESSAGE_BYTES_MAX: usize = 8 << 10;
 
 const MALFORMED: &str = "the SCRAM message is malformed";
 
-/// The hash of a mechanism.
+/// A SCRAM mechanism, named after its hash function.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Scram {
     /// SCRAM-SHA-256.
@@ -34,10 +47,10 @@ pub enum Scram {
 }
 
 impl Scram {
-    /// Both.
+    /// All mechanisms.
     pub const ALL: [Scram; 2] = [Scram::Sha256, Scram::Sha512];
 
-    /// Its number in requests and in the metadata log.
+    /// The mechanism's number in requests and in the metadata log.
     pub fn code(self) -> i8 {
         match self {
             Scram::Sha256 => 1,
@@ -45,48 +58,61 @@ impl Scram {
         }
     }
 
-    /// The one with this number.
+    /// Returns the mechanism with this number.
     pub fn of_code(code: i8) -> Option<Scram> {
-        Scram::ALL.into_iter().find(|it| it.code() == code)
+        Scram::ALL.into_iter().find(|scram| scram.code() == code)
     }
 
-    /// The salted password. Takes milliseconds.
+    /// Computes the salted password, which takes milliseconds.
     pub fn salted(self, password: &str, salt: &[u8], iterations: i32) -> Vec<u8> {
         let algorithm = match self {
             Scram::Sha256 => pbkdf2::PBKDF2_HMAC_SHA256,
             Scram::Sha512 => pbkdf2::PBKDF2_HMAC_SHA512,
         };
         let iterations = NonZeroU32::new(iterations.unsigned_abs()).unwrap_or(NonZeroU32::MIN);
-        let mut salted = vec![0; self.hmac().digest_algorithm().output_len()];
-        pbkdf2::derive(algorithm, iterations, salt, password.as_bytes(), &mut salted);
-        salted
+        let mut salted_password = vec![0; self.hmac().digest_algorithm().output_len()];
+        pbkdf2::derive(algorithm, iterations, salt, password.as_bytes(), &mut salted_password);
+        salted_password
     }
 
-    /// The stored key and the server key of a salted password.
-    pub fn keys(self, salted: &[u8]) -> (Vec<u8>, Vec<u8>) {
-        (self.hash(&self.sign(salted, "Client Key")), self.sign(salted, "Server Key"))
+    /// Returns the stored key and the server key of a salted password, in that order.
+    pub fn keys(self, salted_password: &[u8]) -> (Vec<u8>, Vec<u8>) {
+        let stored_key = self.hash(&self.client_key(salted_password));
+        let server_key = self.sign(salted_password, "Server Key");
+        (stored_key, server_key)
     }
 
-    /// What a server keeps of a password.
+    /// Makes the credential that a server keeps in place of a password.
     pub fn credential(self, user: &str, password: &str, salt: Vec<u8>) -> ScramRecord {
         let user = user.to_owned();
         let iterations = *ITERATIONS.start();
-        let (stored_key, server_key) = self.keys(&self.salted(password, &salt, iterations));
+        let salted_password = self.salted(password, &salt, iterations);
+        let (stored_key, server_key) = self.keys(&salted_password);
         ScramRecord { user, mechanism: self.code(), salt, stored_key, server_key, iterations }
     }
 
-    /// A credential that no proof fits, for a user who doesn't exist. It follows from a real one,
-    /// so it looks alike, nobody can foresee it, and it is the same at each try.
+    /// Makes a credential for a user who does not exist. No proof matches it.
+    ///
+    /// It is derived from `model`, which is a real credential. So the challenge looks like a real
+    /// user's, nobody can predict it, and it is the same at each attempt.
     pub fn decoy(self, user: &str, model: Option<&ScramRecord>) -> ScramRecord {
-        let secret = model.map_or(&[][..], |it| &it.server_key);
+        let secret: &[u8] = match model {
+            Some(model) => &model.server_key,
+            None => &[],
+        };
+        let salt = to_word(&self.sign(secret, &format!("decoy {user}")));
         ScramRecord {
             user: user.to_owned(),
             mechanism: self.code(),
-            salt: word(&self.sign(secret, &format!("decoy {user}"))).into_bytes(),
+            salt: salt.into_bytes(),
             stored_key: Vec::new(),
             server_key: Vec::new(),
-            iterations: model.map_or(*ITERATIONS.start(), |it| it.iterations),
+            iterations: model.map_or(*ITERATIONS.start(), |model| model.iterations),
         }
+    }
+
+    fn client_key(self, salted_password: &[u8]) -> Vec<u8> {
+        self.sign(salted_password, "Client Key")
     }
 
     fn hmac(self) -> hmac::Algorithm {
@@ -97,7 +123,8 @@ impl Scram {
     }
 
     fn sign(self, key: &[u8], text: &str) -> Vec<u8> {
-        hmac::sign(&hmac::Key::new(self.hmac(), key), text.as_bytes()).as_ref().to_vec()
+        let key = hmac::Key::new(self.hmac(), key);
+        hmac::sign(&key, text.as_bytes()).as_ref().to_vec()
     }
 
     fn hash(self, bytes: &[u8]) -> Vec<u8> {
@@ -105,139 +132,183 @@ impl Scram {
     }
 }
 
-/// A nonce or a salt.
+/// Returns random letters and digits, for use as a nonce or a salt.
 pub fn random_word() -> String {
     let random = ring::rand::generate::<[u8; 32]>(&ring::rand::SystemRandom::new());
-    word(&random.expect("Linux has getrandom").expose())
+    to_word(&random.expect("Linux has getrandom").expose())
 }
 
-/// 25 letters and digits, as the salts of Kafka's tools are.
-fn word(bytes: &[u8]) -> String {
-    bytes.iter().take(25).filter_map(|it| char::from_digit(u32::from(it % 36), 36)).collect()
+/// Maps bytes to 25 letters and digits, which is the form of the salts that Kafka's tools make.
+fn to_word(bytes: &[u8]) -> String {
+    const LENGTH: usize = 25;
+    const RADIX: u32 = 36;
+    let digits = bytes.iter().take(LENGTH).map(|&byte| u32::from(byte) % RADIX);
+    digits.filter_map(|digit| char::from_digit(digit, RADIX)).collect()
 }
 
-fn xor(one: &[u8], other: &[u8]) -> Vec<u8> {
-    one.iter().zip(other).map(|(a, b)| a ^ b).collect()
+fn xor(left: &[u8], right: &[u8]) -> Vec<u8> {
+    left.iter().zip(right).map(|(left_byte, right_byte)| left_byte ^ right_byte).collect()
 }
 
-/// The values of a message's first attributes, which must be these.
-fn attributes<'a, const N: usize>(text: &'a str, names: [&str; N]) -> Option<[&'a str; N]> {
-    let values = text.split(',').zip(names).map(|(part, name)| part.strip_prefix(name));
-    values.collect::<Option<Vec<_>>>()?.try_into().ok()
+/// Returns the values of a message's first attributes, which must begin with these prefixes, in
+/// this order. Further attributes are ignored.
+fn attributes<'a, const N: usize>(message: &'a str, prefixes: [&str; N]) -> Option<[&'a str; N]> {
+    let mut attributes = message.split(',');
+    let mut values = [""; N];
+    for (value, prefix) in values.iter_mut().zip(prefixes) {
+        *value = attributes.next()?.strip_prefix(prefix)?;
+    }
+    Some(values)
 }
 
 fn escaped(user: &str) -> String {
     user.replace('=', "=3D").replace(',', "=2C")
 }
 
-/// A name as SASL's headers spell it.
+/// Decodes a user's name from a SASL message, which escapes `,` and `=`. Returns `None` if the name
+/// is empty or wrongly escaped, so that each user has exactly one spelling.
 pub fn unescaped(name: &str) -> Option<String> {
     let user = name.replace("=2C", ",").replace("=3D", "=");
-    (escaped(&user) == name && !name.is_empty()).then_some(user)
+    let is_valid = escaped(&user) == name && !name.is_empty();
+    is_valid.then_some(user)
 }
 
-/// The server between its two steps.
+/// The server's state between the client's first message and its final one.
 pub struct Challenge {
     scram: Scram,
     /// The credential of the user that the client claims to be.
     pub credential: ScramRecord,
     /// The server's first message.
     pub message: String,
+    /// The header of the client's first message, in Base64. The final message must repeat it.
     binding: String,
-    client_first: String,
+    /// The client's first message without its header.
+    client_first_bare: String,
     client_nonce: String,
+    /// The client's nonce, followed by the server's.
     nonce: String,
 }
 
 impl Challenge {
-    /// Answers the client's first message.
+    /// Responds to the client's first message. `find_credential` is called with the user's name.
     ///
     /// # Errors
-    /// Why it is refused.
+    /// The reason why the message is refused.
     pub fn new(
         scram: Scram,
-        first: &str,
-        own_nonce: &str,
-        credential: impl FnOnce(&str) -> ScramRecord,
+        client_first: &str,
+        server_nonce: &str,
+        find_credential: impl FnOnce(&str) -> ScramRecord,
     ) -> Result<Challenge, &'static str> {
-        let rest = first.strip_prefix("n,").filter(|_| first.len() <= MESSAGE_BYTES_MAX);
-        let (acts_as, bare) = rest.and_then(|it| it.split_once(',')).ok_or(MALFORMED)?;
-        let [name, client_nonce] = attributes(bare, ["n=", "r="]).ok_or(MALFORMED)?;
-        let user = unescaped(name).filter(|_| !client_nonce.is_empty()).ok_or(MALFORMED)?;
-        if !acts_as.is_empty() && acts_as.strip_prefix("a=") != Some(name) {
+        if MESSAGE_BYTES_MAX < client_first.len() {
+            return Err(MALFORMED);
+        }
+        // The header is `n` for "no channel binding", and an optional authorization id.
+        let rest = client_first.strip_prefix("n,").ok_or(MALFORMED)?;
+        let (authorization, bare) = rest.split_once(',').ok_or(MALFORMED)?;
+        let [escaped_user, client_nonce] = attributes(bare, ["n=", "r="]).ok_or(MALFORMED)?;
+        let user = unescaped(escaped_user).ok_or(MALFORMED)?;
+        if client_nonce.is_empty() {
+            return Err(MALFORMED);
+        }
+        if !authorization.is_empty() && authorization.strip_prefix("a=") != Some(escaped_user) {
             return Err("the authorization id is not the user");
         }
-        if bare.split(',').any(|it| it.eq_ignore_ascii_case("tokenauth=true")) {
+        if bare.split(',').any(|attribute| attribute.eq_ignore_ascii_case("tokenauth=true")) {
             return Err("there are no delegation tokens");
         }
-        let credential = credential(&user);
-        let nonce = format!("{client_nonce}{own_nonce}");
+
+        let credential = find_credential(&user);
+        let nonce = format!("{client_nonce}{server_nonce}");
         let salt = BASE64.encode(&credential.salt);
         Ok(Challenge {
             scram,
             message: format!("r={nonce},s={salt},i={}", credential.iterations),
             credential,
-            binding: BASE64.encode(format!("n,{acts_as},")),
-            client_first: bare.to_owned(),
+            binding: BASE64.encode(format!("n,{authorization},")),
+            client_first_bare: bare.to_owned(),
             client_nonce: client_nonce.to_owned(),
             nonce,
         })
     }
 
-    /// Checks the client's last message, and gives the server's.
+    /// Checks the client's final message, and returns the server's final message.
     ///
     /// # Errors
-    /// Why it is refused; not for the client.
-    pub fn verify(&self, last: &str) -> Result<String, &'static str> {
-        let parts = last.rsplit_once(",p=").filter(|_| last.len() <= MESSAGE_BYTES_MAX);
-        let (signed, proof) = parts.ok_or(MALFORMED)?;
-        let [binding, nonce] = attributes(signed, ["c=", "r="]).ok_or(MALFORMED)?;
-        // librdkafka before 2.6.1 puts its own part in front once more. Ours is still signed whole.
-        let fits =
+    /// The reason why the login is refused. It must not be sent to the client.
+    pub fn verify(&self, client_final: &str) -> Result<String, &'static str> {
+        if MESSAGE_BYTES_MAX < client_final.len() {
+            return Err(MALFORMED);
+        }
+        let (without_proof, proof) = client_final.rsplit_once(",p=").ok_or(MALFORMED)?;
+        let [binding, nonce] = attributes(without_proof, ["c=", "r="]).ok_or(MALFORMED)?;
+        // librdkafka before 2.6.1 puts the client's nonce in front once more. That is safe, because
+        // the proof still covers the server's whole nonce.
+        let is_nonce_right =
             nonce == self.nonce || nonce.strip_prefix(&self.client_nonce) == Some(&self.nonce);
-        if !fits || binding != self.binding {
+        if !is_nonce_right || binding != self.binding {
             return Err("nonce or channel binding differ from the first message");
         }
         let proof = BASE64.decode(proof).map_err(|_| MALFORMED)?;
-        let ScramRecord { stored_key, server_key, .. } = &self.credential;
-        let all = format!("{},{},{signed}", self.client_first, self.message);
-        let found = self.scram.hash(&xor(&proof, &self.scram.sign(stored_key, &all)));
-        if bool::from(found.ct_eq(stored_key)) && proof.len() == found.len() {
-            return Ok(format!("v={}", BASE64.encode(self.scram.sign(server_key, &all))));
+
+        // The proof is the client key XORed with the client's signature, and the stored key is the
+        // hash of the client key.
+        let stored_key = &self.credential.stored_key;
+        let auth_message = format!("{},{},{without_proof}", self.client_first_bare, self.message);
+        let client_signature = self.scram.sign(stored_key, &auth_message);
+        let client_key = xor(&proof, &client_signature);
+        let client_key_hash = self.scram.hash(&client_key);
+        let is_proof_right =
+            bool::from(client_key_hash.ct_eq(stored_key)) && proof.len() == client_key_hash.len();
+        if is_proof_right {
+            let server_signature = self.scram.sign(&self.credential.server_key, &auth_message);
+            return Ok(format!("v={}", BASE64.encode(server_signature)));
         }
-        Err(if stored_key.is_empty() {
-            "no such user for this mechanism"
-        } else {
-            "wrong password"
-        })
+
+        let is_decoy = stored_key.is_empty();
+        if is_decoy { Err("no such user for this mechanism") } else { Err("wrong password") }
     }
 }
 
-/// A client's first message.
+/// Makes a client's first message.
 pub fn client_first(user: &str, nonce: &str) -> String {
     format!("n,,n={},r={nonce}", escaped(user))
 }
 
-/// A client's last message, and what a server that knows the password says to it; `None` when the
-/// challenge is malformed, too weak, or not for this client.
+/// Returns a client's final message, and the response to expect from a server that knows the
+/// password. Returns `None` if the server's first message is malformed, has too few or too many
+/// iterations, or does not continue the client's nonce.
 pub fn client_final(
     scram: Scram,
     password: &str,
-    first: &str,
-    challenge: &str,
+    client_first: &str,
+    server_first: &str,
 ) -> Option<(String, String)> {
-    let bare = first.strip_prefix("n,,")?;
-    let [_, own_nonce] = attributes(bare, ["n=", "r="])?;
-    let [nonce, salt, iterations] = attributes(challenge, ["r=", "s=", "i="])?;
-    nonce.strip_prefix(own_nonce)?;
-    let allowed = *ITERATIONS.start()..=CLIENT_ITERATIONS_MAX;
-    let iterations = iterations.parse().ok().filter(|it| allowed.contains(it))?;
-    let salted = scram.salted(password, &BASE64.decode(salt).ok()?, iterations);
-    let (stored_key, server_key) = scram.keys(&salted);
-    let all = format!("{bare},{challenge},c=biws,r={nonce}");
-    let proof = xor(&scram.sign(&salted, "Client Key"), &scram.sign(&stored_key, &all));
-    let expected = format!("v={}", BASE64.encode(scram.sign(&server_key, &all)));
-    Some((format!("c=biws,r={nonce},p={}", BASE64.encode(proof)), expected))
+    let bare = client_first.strip_prefix("n,,")?;
+    let [_user, client_nonce] = attributes(bare, ["n=", "r="])?;
+    let [nonce, salt, iterations] = attributes(server_first, ["r=", "s=", "i="])?;
+    if !nonce.starts_with(client_nonce) {
+        return None;
+    }
+    let iterations: i32 = iterations.parse().ok()?;
+    if !(*ITERATIONS.start()..=CLIENT_ITERATIONS_MAX).contains(&iterations) {
+        return None;
+    }
+    let salt = BASE64.decode(salt).ok()?;
+
+    let salted_password = scram.salted(password, &salt, iterations);
+    let (stored_key, server_key) = scram.keys(&salted_password);
+    // `biws` is the header `n,,` in Base64.
+    let without_proof = format!("c=biws,r={nonce}");
+    let auth_message = format!("{bare},{server_first},{without_proof}");
+    let client_key = scram.client_key(&salted_password);
+    let client_signature = scram.sign(&stored_key, &auth_message);
+    let proof = xor(&client_key, &client_signature);
+    let server_signature = scram.sign(&server_key, &auth_message);
+
+    let message = format!("{without_proof},p={}", BASE64.encode(proof));
+    let expected_response = format!("v={}", BASE64.encode(server_signature));
+    Some((message, expected_response))
 }
 
 #[cfg(test)]
@@ -251,7 +322,7 @@ mod tests {
         let salt = BASE64.decode("W22ZaJ0SNY7soEsUEjb6gQ==").expect("base64");
         let nonce = "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
         let server =
-            Challenge::new(scram, &first, nonce, |it| scram.credential(it, "pencil", salt));
+            Challenge::new(scram, &first, nonce, |user| scram.credential(user, "pencil", salt));
         let server = server.expect("valid");
         let response = |challenge: &str| client_final(scram, "pencil", &first, challenge);
         let (last, expected) = response(&server.message).expect("valid");

@@ -1,5 +1,5 @@
-//! TLS for ureq by a rustls configuration of ours. Its own connector takes a list of authorities
-//! only, and so would know neither our checks of certificates nor `ssl.cipher.suites`.
+//! Lets ureq use TLS with our own rustls configuration. ureq's connector takes only a list of
+//! authorities, so it would apply neither our checks of certificates nor `ssl.cipher.suites`.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -16,9 +16,12 @@ use super::early_response::EarlyResponse;
 /// A TLS record's largest payload.
 const BUFFER_BYTES: usize = 16 << 10;
 
-/// Without a configuration it leaves the connection unencrypted.
+/// Wraps ureq's TCP connections in TLS.
 #[derive(Debug)]
-pub struct TlsConnector(pub Option<Arc<ClientConfig>>);
+pub struct TlsConnector {
+    /// Without a configuration, connections stay unencrypted.
+    pub config: Option<Arc<ClientConfig>>,
+}
 
 impl<Tcp: Transport> Connector<Tcp> for TlsConnector {
     type Out = Box<dyn Transport>;
@@ -28,19 +31,22 @@ impl<Tcp: Transport> Connector<Tcp> for TlsConnector {
         details: &ConnectionDetails<'_>,
         tcp: Option<Tcp>,
     ) -> Result<Option<Self::Out>, Error> {
-        let tcp: Box<dyn Transport> =
-            Box::new(EarlyResponse::new(tcp.ok_or(Error::ConnectionFailed)?));
-        let Some(config) = self.0.clone() else { return Ok(Some(tcp)) };
+        let tcp = tcp.ok_or(Error::ConnectionFailed)?;
+        let tcp: Box<dyn Transport> = Box::new(EarlyResponse::new(tcp));
+        let Some(config) = self.config.clone() else { return Ok(Some(tcp)) };
+
         let host = details.uri.host().unwrap_or_default().trim_matches(['[', ']']);
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
         let session = ClientConnection::new(config, name).map_err(io::Error::other)?;
-        // The first write does the handshake, within that write's time.
+        // The handshake happens during the first write, and under that write's timeout.
         let socket = TransportAdapter::new(tcp, details.current_time.clone());
         let buffers = LazyBuffers::new(details.config.input_buffer_size(), BUFFER_BYTES);
-        Ok(Some(Box::new(Encrypted { stream: StreamOwned::new(session, socket), buffers })))
+        let stream = StreamOwned::new(session, socket);
+        Ok(Some(Box::new(Encrypted { stream, buffers })))
     }
 }
 
+/// A TLS connection, in the form of a transport of ureq.
 struct Encrypted {
     stream: StreamOwned<ClientConnection, TransportAdapter>,
     buffers: LazyBuffers,
@@ -71,7 +77,8 @@ impl Transport for Encrypted {
     }
 
     fn is_open(&mut self) -> bool {
-        // The peer's `close_notify` may have been read already, together with the last response.
+        // An open socket is not enough: the peer's `close_notify` may already have been read from
+        // it, together with the last response.
         let socket = self.stream.sock.get_mut();
         self.stream.conn.wants_read() && socket.buffers().input().is_empty() && socket.is_open()
     }

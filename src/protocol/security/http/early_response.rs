@@ -1,14 +1,15 @@
 //! Lets ureq read a response that came before the request was complete.
 //!
-//! A server that refuses an upload may answer and close the connection at once. The next write then
-//! fails, and ureq would report a broken pipe although the reason waits in the socket.
+//! A server that refuses an upload may respond and close the connection at once. The next write
+//! then fails, and ureq would report a broken pipe although the response can still be read.
 
 use std::io::ErrorKind::{BrokenPipe, ConnectionReset};
 
 use ureq::Error;
 use ureq::unversioned::transport::{Buffers, NextTimeout, Transport};
 
-/// Discards the output once the peer has closed. If the peer sent no response, the next read fails.
+/// A transport that discards its output once the peer has closed the connection. If the peer has
+/// sent no response, the next read fails.
 #[derive(Debug)]
 pub struct EarlyResponse<Tcp> {
     tcp: Tcp,

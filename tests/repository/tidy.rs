@@ -141,6 +141,7 @@ const ROOT: &[&str] = &[
     "README.md",
     "bench-harness",
     "build.rs",
+    "clippy.toml",
     "docs",
     "examples",
     "packaging",
@@ -215,6 +216,8 @@ fn every_rule_finds_its_violation() {
         ("src/engine/disk/plan.rs", "async fn f() {}\n", "pure"),
         ("src/protocol/wire/a.rs", "let a = b as usize;\n", "as"),
         ("src/protocol/wire/a.rs", "let a = b.unwrap();\n", "unwrap"),
+        ("tests/a.rs", "let a = b.map(|it| 1);\n", "name the thing"),
+        ("tests/a.rs", "let a = b.filter(|_| c);\n", "use `if`"),
         ("src/protocol/wire/a.rs", "    /// Of a batch.\n", "subject"),
         (
             "src/broker/broker/mod.rs",
@@ -324,6 +327,13 @@ fn words(place: &str, line: &str) -> Vec<String> {
     let logs_directly = levels.iter().any(|level| code.contains(&format!("tracing::{level}!")));
     if place.starts_with("src/") && logs_directly {
         found.push("the target would name the crate: use `logger`".to_owned());
+    }
+    // Clippy's `disallowed-names` does not look at tests.
+    if ["|it|", "|it:", "|it,", "|&it|"].iter().any(|form| code.contains(form)) {
+        found.push("`it`: name the thing".to_owned());
+    }
+    if code.contains(".filter(|_|") {
+        found.push("a filter that ignores its item: use `if`".to_owned());
     }
     if code.contains(".unwrap()") {
         found.push("`unwrap`: say with `expect` what makes it safe".to_owned());

@@ -38,7 +38,7 @@
 //!
 //! [`startup`], for each `startup_partitions`, `startup_bytes` and `case` (killed or stopped, warm
 //! or cold), in seconds: `first_ack` and `all_ready` from the start of the process; a bystander's
-//! `longest_connect` and `longest_response`; with `startup_repeats`, for each `repeat`. With
+//! `longest_connect` and `longest_answer`; with `startup_repeats`, for each `repeat`. With
 //! `part=syncs` instead, for each `case` of [`syncs`]: `load_rate`, the latency `load`, and the
 //! machine's `written_share` of the load and `stolen_cores`. With `part=segments`, for each `case`
 //! of [`segments`]: `all_ready`, `first_ack` and `stop` in seconds, `descriptors`, and

@@ -62,7 +62,8 @@ impl PartitionLog {
     }
 
     /// The first journal record that may have batches which the segment files lack, according to
-    /// the last block sync. Returns `None` if no block sync tells.
+    /// the last block sync. Returns `None` if there was no block sync, or if the files are not
+    /// known to be synced up to its boundary.
     pub(super) fn first_needed_record(&self) -> Option<u64> {
         let boundary = self.block_syncs.synced?;
         let is_on_file = boundary.end.next <= self.files_synced_end();

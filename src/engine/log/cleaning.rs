@@ -1,7 +1,8 @@
 //! Plans the I/O that compacts a log's sealed segments. [`super::clean`] decides what is kept.
 //!
-//! A *round* of compaction runs as a series of plans in the housekeeping lane, one at a time, and
-//! only when that lane has nothing else to do. Appends and reads continue meanwhile.
+//! A *round* of compaction runs as a series of plans in the housekeeping lane (the log's background
+//! I/O), one at a time, and only when that lane has nothing else to do. Appends and reads continue
+//! meanwhile.
 //!
 //! The files of a new segment have the suffix `.cleaned` until they are complete and durable. Then
 //! one plan, the *swap*, replaces the old segments with the new one (`LocalLog#replaceSegments`). A
@@ -114,13 +115,14 @@ impl Cleaning {
 
 impl PartitionLog {
     /// The part of the log that a round could clean now. Returns `None` if the log is not
-    /// compacted, is out of service, is busy, has corrupt ranges or has segments in the bucket.
+    /// compacted, is out of service, is busy, has corrupt ranges or has segments in the bucket of
+    /// tiered storage.
     pub fn cleanable(&self, now: Timestamp) -> Option<Cleanable> {
         if self.state != LogState::Serving || !self.config.cleanup_policy.compact {
             return None;
         }
         let is_busy = self.cleaning.is_in_flight() || self.is_paused();
-        // Records in the bucket would outlast their tombstones and markers.
+        // Compaction would remove tombstones and markers whose records are still in the bucket.
         let has_remote_segments = self.catalog().is_some();
         if is_busy || self.has_corrupt_ranges() || has_remote_segments {
             return None;
@@ -141,7 +143,7 @@ impl PartitionLog {
         Some(cleanable(&segments, &first_timestamps, checkpoint, log_start, limit, config, now))
     }
 
-    /// Whether the last round ended inside a segment, as it does when its map is full.
+    /// Whether the last round ended inside a segment, as it does when its offset map is full.
     pub fn is_partly_cleaned(&self) -> bool {
         let Some(first_dirty) = self.cleaning.first_dirty else { return false };
         let is_segment_base =
@@ -221,7 +223,8 @@ impl PartitionLog {
         self.cleaning.swap_rest.is_some()
     }
 
-    /// Whether a swap or a truncation may be giving this segment's names to other files.
+    /// Whether a swap or a truncation may be replacing this segment's files, so that they must not
+    /// be opened by name.
     pub(super) fn is_swapping(&self, segment: Offset) -> bool {
         self.is_paused()
             || self.cleaning.round.as_ref().is_some_and(|round| round.is_swapping(segment))
@@ -335,8 +338,8 @@ impl PartitionLog {
         self.place_of(SegmentFile::new(base, kind).with(suffix))
     }
 
-    /// Groups all segments that begin before the end of the map, and restarts the tracking of
-    /// transactions at the first of them.
+    /// Groups all segments that begin before the offset up to which the first pass has filled the
+    /// offset map. Restarts the tracking of transactions at the first of these segments.
     fn prepare_second_pass(&self, round: &mut Round) {
         let mapped_end = round.mapped_end();
         if mapped_end <= round.from {
@@ -564,7 +567,8 @@ impl PartitionLog {
             }
             (Slice::Swap, Err(failure)) => {
                 round.end_with(RoundEnd::Failed(CleanError::Disk(failure.error)));
-                // Nothing may be undone, because recovery decides by the names that it finds.
+                // The new segment's files must not be removed, because recovery finishes or undoes
+                // the swap according to the file names that it finds.
                 round.output = None;
                 self.cleaning.round = Some(round);
                 let state = state_after_failed_swap(&plan.steps[failure.step], failure);

@@ -96,7 +96,8 @@ impl PartitionLog {
         Completed { stopped: Some(new_state), ..Completed::default() }
     }
 
-    /// Notes the files that these steps of a failed plan would have opened.
+    /// Notes the files that these steps of a failed plan would have created, so that no later plan
+    /// tries to close them.
     pub(super) fn note_not_created(&mut self, steps: &[Step]) {
         for step in steps {
             if let Step::Create { file, .. } = step {
@@ -162,7 +163,7 @@ impl PartitionLog {
         self.advance_ends();
     }
 
-    /// Marks the segments whose `.log` the completed plan has ended.
+    /// Marks the sealed segments whose `.log` has got its last bytes from the completed plan.
     fn complete_seals(&mut self, plan: &InFlight) {
         let sealed = self.sealed.iter_mut().rev().take_while(|segment| !segment.is_seal_complete);
         // A retention pass may have deleted a segment while it was being sealed.

@@ -77,7 +77,8 @@ impl PartitionLog {
         self.corrupt_ranges.iter().filter(move |range| range.segment == segment)
     }
 
-    /// Returns the end of the last corrupt range before `at`, or else the start of the segment.
+    /// Returns the start of the undamaged part that leads up to `at`: the end of the last corrupt
+    /// range before `at`, or else the start of the segment.
     pub fn sound_from(&self, segment: Offset, at: Position) -> Boundary {
         let segment_start = Boundary { at: Position(0), offset: segment };
         let range_ends = self.corrupt_ranges_of(segment).map(|range| range.to);

@@ -1,7 +1,7 @@
 //! The part of a roll (the change to a new segment) that no acknowledgement waits for.
 //!
 //! The plan of a roll ends the old `.log` and begins the new one. Three jobs of the housekeeping
-//! lane follow it:
+//! lane (the log's background I/O) follow it:
 //!
 //! 1. The old segment is *finished*: its indexes get their last entries and are trimmed, and the
 //!    `.snapshot` at its end is written.

@@ -115,8 +115,8 @@ impl PartitionLog {
         self.follow_epoch_of_batch(batch.header().leader_epoch, offsets);
 
         // A new segment begins at the log's end even if the batch follows a gap, because recovery
-        // takes offsets that are missing between two segments for lost. Only if the segment's index
-        // could not span the gap does the segment begin at the batch.
+        // treats offsets that are missing between two segments as lost. The segment begins at the
+        // batch only if the gap is too wide for the 31-bit relative offsets of an index.
         let can_index_span_gap = relative(self.cursors.next, offsets.last_offset).is_some();
         if can_index_span_gap {
             self.make_room(&batch, now);

@@ -11,8 +11,8 @@ impl PartitionLog {
     /// Stops the renaming of segments until [`PartitionLog::release_names`]. Retention and
     /// compaction otherwise continue.
     ///
-    /// Returns whether the names are stable already. They are not while compaction completes a swap
-    /// of segments that it has begun.
+    /// Returns whether the names are stable already. They are not yet stable while compaction is in
+    /// the middle of replacing segments with their cleaned copy.
     pub fn hold_names(&mut self) -> bool {
         self.housekeeping.holds_names = true;
         !self.cleaning.is_swapping() || matches!(self.state, LogState::Offline(_))

@@ -102,7 +102,7 @@ enum Job {
     ReadFirstHeader(Offset),
     /// Runs a part of the check or the rebuilding of a segment's indexes.
     IndexCheck,
-    /// Runs a slice of a round of compaction.
+    /// Runs one plan of a round of compaction.
     Clean(Slice),
 }
 
@@ -207,7 +207,8 @@ impl Housekeeping {
     }
 
     /// Queues the files of segments that are unlinked already, so that they get closed. Unlike the
-    /// files of [`Housekeeping::close_later`], they stay open for responses that are being sent.
+    /// files given to [`Housekeeping::close_later`], these stay open for responses that are being
+    /// sent.
     pub fn close_deleted(&mut self, base: Offset, open_files: Vec<FileId>) {
         self.to_unlink.push_back(PendingDelete {
             base,
@@ -295,7 +296,8 @@ impl PartitionLog {
             return Retained::default();
         }
         self.expire_producers(now);
-        // The segments belong to the round of compaction (`LogCleanerManager#deletableLogs`).
+        // No segment is deleted while a round of compaction runs
+        // (`LogCleanerManager#deletableLogs`).
         if self.is_cleaning() {
             return Retained::default();
         }
@@ -557,7 +559,7 @@ impl PartitionLog {
         Some(oldest)
     }
 
-    /// Chooses the next job. The checks stand in the order of the jobs' priority.
+    /// Chooses the next job. The jobs are tried in the order of their priority.
     fn next_job(&mut self, now: Timestamp) -> Option<(Job, Steps)> {
         if let Some(job) = self.job_after_roll(now) {
             return Some(job);
@@ -565,7 +567,8 @@ impl PartitionLog {
         if let Some(job) = self.segment_job(now) {
             return Some(job);
         }
-        // Beyond the jobs above, a truncation allows only the rest of a swap that has begun.
+        // During a truncation, the only further job that may run is the rest of an interrupted
+        // swap.
         if self.is_paused() {
             let steps = self.cleaning.take_swap_rest()?;
             return Some((Job::Clean(Slice::Swap), steps));
@@ -740,7 +743,8 @@ impl PartitionLog {
 
     /// The time at which to unlink the files of a segment that is deleted now.
     fn unlink_at(&self, now: Timestamp) -> Timestamp {
-        // A tiered log has no delay, because during one it may take in more than its disk holds.
+        // A tiered log unlinks at once, because during the delay it could receive more bytes than
+        // its disk holds.
         if self.catalog().is_some() {
             return now;
         }

@@ -314,8 +314,8 @@ impl PartitionLog {
         self.advance_ends();
     }
 
-    /// Takes over the journal state of `old_log`, which this log replaces after a resume. The
-    /// journal may still have data of the old log.
+    /// Takes over the journal state of `old_log`, which this log replaces, for example after a
+    /// resume. The journal may still have data of the old log.
     pub(super) fn inherit_record(&mut self, old_log: &PartitionLog) {
         let old = &old_log.journaled;
         self.journaled = Journaled::new(self.end, old.name);

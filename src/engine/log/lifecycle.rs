@@ -116,9 +116,9 @@ impl PartitionLog {
         steps
     }
 
-    /// Returns the plan that opens the log's files on another disk than the one that has just
-    /// created or recovered the log. The caller handles the plan's result, and does not pass it to
-    /// [`PartitionLog::complete`].
+    /// Returns the plan that opens the log's files through another `Disk` (the executor of plans)
+    /// than the one that has just created or recovered the log. The files do not move. The caller
+    /// handles the plan's result, and does not pass it to [`PartitionLog::complete`].
     pub fn move_in(&self) -> Plan {
         let files = self.active.files;
         assert!(self.open_files().eq(files.all()), "it has not been used yet");
@@ -129,8 +129,8 @@ impl PartitionLog {
         steps.push(Step::Open { file: files.index, place: place(FileKind::Index) });
         steps.push(Step::Open { file: files.time_index, place: place(FileKind::TimeIndex) });
 
-        // An empty write marks the `.log` as dirty. A disk that closes files to make room for
-        // others then syncs this file first.
+        // An empty write marks the `.log` as dirty. A `Disk` that closes files to free descriptors
+        // then syncs this file first.
         let is_unsynced = self.cursors.durable_end < self.cursors.log_end;
         if is_unsynced {
             steps.push(Step::Write { file: files.log, at: self.end.at, parts: Parts::new() });

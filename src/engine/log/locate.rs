@@ -90,8 +90,8 @@ struct ReadStart {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct BatchStart {
     offset: Offset,
-    /// The segment's base offset would not do here, because compaction gives a segment a new file
-    /// in which the batches have other positions.
+    /// The `.log` that holds the batch. The segment's base offset would not identify it, because
+    /// compaction gives a segment a new file in which the batches have other positions.
     file: FileId,
     at: Position,
 }
@@ -100,7 +100,8 @@ struct BatchStart {
 /// entry. It holds the positions at which the last append plans and the last fetches ended.
 #[derive(Debug, Default)]
 pub(super) struct Notes {
-    /// A reader that keeps up with the log asks for this batch next.
+    /// The position that was noted last. A reader that keeps up with the log asks for this batch
+    /// next.
     newest: Option<BatchStart>,
     /// A ring buffer of the earlier positions. It stays empty until the log is first read.
     earlier: Vec<BatchStart>,
@@ -340,8 +341,9 @@ impl PartitionLog {
             return entry.map_or(self.cursors.next, |entry| entry.offset(segment));
         }
 
-        // The index of a sealed segment may be damaged, so use the second entry and not the first.
-        // The entries are in order, so the bound holds if either one of the two is wrong.
+        // The index of a sealed segment may be damaged, so the bound comes from the second entry at
+        // or after `to`. The entries are in order, so the bound holds even if one of the two is
+        // wrong.
         let Some(sealed) = self.sealed_floor_segment(segment) else { return self.cursors.next };
         let offset_index = sealed.loaded_offset_index();
         let first = index::upper_position(offset_index, position);
@@ -503,7 +505,8 @@ impl PartitionLog {
 }
 
 impl Target {
-    /// The position at which this end of the log cuts off a segment of the given size.
+    /// The end of the part of a segment that lies before this boundary. `size` is the length of the
+    /// whole segment.
     fn end_in(self, segment: Offset, size: Position) -> Position {
         match segment.cmp(&self.segment) {
             Ordering::Less => size,

@@ -60,8 +60,8 @@ pub struct Logs {
     dirty: Vec<u32>,
     /// Logs that are planned when the journal record in flight has completed.
     after_record: Vec<u32>,
-    /// Logs whose failed append is still in the journal, and needs an abort entry in the next
-    /// record.
+    /// Logs whose failed append is still in the journal. The next record must cancel that append
+    /// with an abort entry.
     aborts: Vec<u32>,
     /// Plans that no append waits for. They are submitted at the end of this turn.
     housekeeping_plans: Vec<Plan>,
@@ -76,7 +76,7 @@ pub struct Logs {
     usage: Usage,
     /// The write cache, if the shard has one.
     write_behind: Option<write_behind::WriteBehind>,
-    /// Logs that have work at a later time, ordered by that time.
+    /// The logs that have work at a later time, as pairs of that time and the log's number.
     alarms: BTreeSet<(Timestamp, u32)>,
     /// The logs whose cleanup policy was to compact when a timer last visited them.
     compacted: BTreeSet<u32>,

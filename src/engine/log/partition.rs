@@ -151,8 +151,8 @@ pub(super) struct InFlight {
     /// Whether the plan has file operations. It has none if its batches go only to the commit
     /// journal and stay in the write cache.
     pub has_steps: bool,
-    /// Set if a journal record makes the batches durable. The append then completes when both the
-    /// plan and the record have completed.
+    /// The state of the commit journal's record, if such a record makes the batches durable. The
+    /// append then completes when both the plan and the record have completed.
     pub record: Option<RecordState>,
     /// The number of times that the plan has failed with a transient error.
     pub tries: u32,
@@ -187,7 +187,7 @@ pub struct PartitionLog {
     pub(super) sealing: VecDeque<ActiveSegment>,
     /// The location of `cursors.log_end`.
     pub(super) end: Target,
-    /// The location of `cursors.high_watermark`, where reads stop.
+    /// The location of `cursors.high_watermark`, where consumers' reads stop.
     pub(super) readable: Target,
     /// The boundary up to which a plan has last synced the log.
     pub(super) synced: Target,
@@ -349,8 +349,8 @@ impl PartitionLog {
         }
     }
 
-    /// Whether the log start needs a checkpoint, because the name of the first segment file does
-    /// not tell it. That is so in three cases:
+    /// Whether the log start needs a checkpoint, because it cannot be derived from the name of the
+    /// first segment file. That is so in three cases:
     ///
     /// - The catalog of tiered storage may list earlier segments.
     /// - The log start lies inside a segment.
@@ -397,7 +397,7 @@ impl PartitionLog {
     ///
     /// - A plan failed without any effect and is to be retried.
     /// - Something is staged.
-    /// - Batches still need a sync, because the journal record that had them was lost.
+    /// - Batches still need a sync, because their journal record could not be written.
     pub fn has_staged(&self) -> bool {
         if self.retry.is_some() {
             return true;

@@ -122,7 +122,8 @@ struct Producer {
     /// Whether the producer is left out of snapshots, because Kafka would have forgotten it when
     /// loading the last snapshot.
     is_unlisted: bool,
-    /// The producer's place in the order in which Kafka would have got to know all producers.
+    /// The producer's rank in the order in which Kafka would have inserted the producers into its
+    /// table. The order of a snapshot's entries depends on it.
     arrival: u64,
 }
 
@@ -380,8 +381,9 @@ impl Producers {
     /// Its offsets must be assigned. Batches without a producer change nothing. Returns the
     /// transaction that a marker ends.
     ///
-    /// A replayed batch counts as seen at the start. The server may have been down for longer than
-    /// producers are remembered, while the client was still waiting for the response to that batch.
+    /// A replayed batch counts as seen at the time of the server's start. The server may have been
+    /// down for longer than producers are remembered, while the client was still waiting for the
+    /// response to that batch.
     pub fn update(&mut self, header: &BatchHeader, now: Timestamp) -> Option<Ended> {
         self.update_with(header, None, now)
     }
@@ -673,8 +675,8 @@ impl Producers {
         producer_snapshot::encode(&self.entries(), self.listed_max)
     }
 
-    /// Lists and orders the producers as a start would that reads the snapshot just written. The
-    /// producers' remembered batches are kept.
+    /// Gives the producers the order and the `is_unlisted` flags that they would have after a
+    /// restart from the snapshot just written. The producers' remembered batches are kept.
     pub fn reload(&mut self, now: Timestamp, expiration_ms: u64) {
         let entries = producer_snapshot::in_order(&self.entries(), self.listed_max);
         let loaded = Producers::of_entries(&entries, now, expiration_ms);

@@ -1,4 +1,4 @@
-//! The part of a log that is in a bucket.
+//! Tiered storage: the part of a log that is in a bucket of an object store.
 //!
 //! ```text
 //! log_start <= local_start <= uploaded_end <= high_watermark
@@ -58,7 +58,7 @@ const FAILED_WRITES_MAX: u32 = 3;
 pub(super) struct Remote {
     /// The catalog. It is `None` rather than empty.
     pub catalog: Option<Arc<Catalog>>,
-    /// The file is known to list the offsets before this one.
+    /// The offset up to which the catalog's file is known to list the uploaded segments.
     pub listed_end: Offset,
     /// The value of `listed_end` once the write in flight has succeeded.
     pub writing_end: Option<Offset>,
@@ -92,8 +92,8 @@ impl PartitionLog {
     /// Whether deletions must wait until the new log start is written, a write that may lack space.
     ///
     /// The leader epochs and the catalog record how far retention has come. Without that record, a
-    /// start would take the deleted records for those of a lost catalog, and would keep the
-    /// partition offline.
+    /// restart would conclude that the deleted records are in the bucket and that the catalog is
+    /// lost, and would keep the partition offline.
     pub(super) fn awaits_log_start(&self) -> bool {
         let is_unwritten = self.housekeeping.has_new_epochs || self.remote.is_dirty;
         let is_tiered = self.remote.usage != RemoteUse::Off;
@@ -262,8 +262,9 @@ impl PartitionLog {
             return;
         }
 
-        // Without the follower, the leader may be unable to commit a record for a new segment. So
-        // if all committed records are uploaded, the local ones are uploaded a second time.
+        // A follower that restarts needs a newly uploaded segment. But until that follower has
+        // joined, the leader may be unable to commit any record for such a segment. So if all
+        // committed records are uploaded, the local ones are uploaded a second time.
         let followers_need_upload = self.lacks_restart_point();
         let high_watermark = self.cursors.high_watermark;
         let is_all_uploaded = high_watermark <= self.uploaded_end();
@@ -295,7 +296,7 @@ impl PartitionLog {
     }
 
     /// Evicts the segments before `limit` that the durable catalog covers, and returns their count.
-    /// The caller must have just checked their objects.
+    /// The caller must have just checked their objects in the bucket.
     pub fn evict(&mut self, limit: Offset) -> usize {
         let Some(end) = self.evictable_end(limit) else { return 0 };
         assert!(end <= self.uploaded_end(), "only uploaded records leave the disk");

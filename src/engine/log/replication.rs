@@ -32,7 +32,8 @@ const IDLE_ENDS_MAX: usize = 64;
 pub(super) struct Replication {
     /// The end of the batches that are as durable as the mode promises.
     stored: Target,
-    /// The end of the batches that are known to be committed. Here they may still be only staged.
+    /// The end of the batches that are known to be committed. This replica may not have stored them
+    /// yet.
     committed: Target,
     /// The ends of the batches after `committed`, oldest first. The end of the newest batch is
     /// always among them.
@@ -179,8 +180,8 @@ impl PartitionLog {
     /// Takes the leader's high watermark: the batches before `offset` are committed, as far as the
     /// log has them now. A log that leads ignores the call.
     ///
-    /// Returns the log's high watermark if it has moved. It passes committed batches that are not
-    /// stored yet once they are.
+    /// Returns the log's high watermark if it has moved. If committed batches are not stored yet,
+    /// the high watermark passes them later, when they are stored.
     ///
     /// # Panics
     /// If the log is not a replica.

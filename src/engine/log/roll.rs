@@ -111,7 +111,7 @@ fn segment_ms(config: &LogConfig) -> u64 {
     }
 }
 
-/// The time by which the segment with this base rolls earlier than `segment.ms`. The result is
+/// The jitter that is subtracted from `segment.ms` for the segment with this base. The result is
 /// below `segment.jitter.ms`, and is always the same for the same seed and base.
 pub(super) fn jitter_ms(config: &LogConfig, seed: u64, base: Offset) -> u64 {
     match config.segment_jitter_ms.min(config.segment_ms) {

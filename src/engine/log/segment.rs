@@ -125,7 +125,7 @@ enum Presence {
 /// The state of a new segment's index files, which the plan of a roll may leave to a later plan.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum NewIndexes {
-    /// The roll has not left the files out, or they have been created since.
+    /// No creation is postponed: the roll did not postpone it, or a later plan has done it.
     Settled,
     /// The next plan that writes to the segment creates the files. No append waits for them.
     Postponed,
@@ -133,7 +133,7 @@ enum NewIndexes {
     Planned,
 }
 
-/// The time at which new index entries are written to their files. Reads do not depend on it,
+/// Decides when new index entries are written to their files. Reads do not depend on those writes,
 /// because they use the entries in memory.
 ///
 /// A *durable point* is a place inside a segment at which recovery may begin. It needs all earlier
@@ -168,7 +168,7 @@ pub(super) struct ActiveSegment {
     /// has no timestamp.
     pub created: Timestamp,
     pub modified_ms: i64,
-    /// The time by which the segment rolls earlier than `segment.ms`.
+    /// The jitter that is subtracted from `segment.ms` for this segment.
     pub jitter_ms: u64,
     /// The value of `segment.index.bytes` when the segment was created.
     index_bytes_max: ByteCount,
@@ -186,7 +186,7 @@ pub(super) struct ActiveSegment {
     pub end_snapshot: Option<EndSnapshot>,
     /// The entries of `.txnindex` that no plan has taken yet.
     aborted: Vec<u8>,
-    /// The length of the entries of `.txnindex` that plans have taken.
+    /// The bytes of `.txnindex` that plans have taken. The next entry is written at this position.
     aborted_written: u64,
     /// The handle under which the next plan opens `.txnindex`.
     pub aborted_file: Option<FileId>,
@@ -215,9 +215,9 @@ pub(super) struct Beginning {
 }
 
 impl ActiveSegment {
-    /// An empty segment, whose `.log` the next plan creates. The index files are created only once
-    /// they are touched. That follows Kafka, which creates a segment's indexes later than its
-    /// `.log`, except in a new or reloaded log.
+    /// An empty segment, whose `.log` the next plan creates. The index files are created only after
+    /// `touch_indexes` or `touch_time_index`. That follows Kafka, which creates a segment's indexes
+    /// later than its `.log`, except in a new or reloaded log.
     pub fn new(beginning: Beginning, config: &LogConfig) -> ActiveSegment {
         let Beginning { base, files, now, jitter_ms } = beginning;
         ActiveSegment {
@@ -417,7 +417,8 @@ impl ActiveSegment {
         self.new_indexes != NewIndexes::Settled
     }
 
-    /// Notes that an append plan with steps, or a write-out, has completed.
+    /// Notes that an append plan with steps, or a write-out (a plan that writes from the write
+    /// cache), has completed.
     pub fn steps_completed(&mut self) {
         if self.new_indexes == NewIndexes::Planned {
             self.new_indexes = NewIndexes::Settled;
@@ -431,8 +432,8 @@ impl ActiveSegment {
         }
     }
 
-    /// Ends the holding back: each write of batches is again followed by all index entries up to
-    /// those batches.
+    /// Stops holding index entries back. Each plan that writes batches again also writes all index
+    /// entries up to those batches.
     pub fn stop_holding_entries(&mut self) {
         self.entry_writes = EntryWrites::AtOnce;
     }
@@ -633,8 +634,8 @@ impl ActiveSegment {
         ]);
     }
 
-    /// Writes the index entries of the batches before `next`, unless entries are held back. An
-    /// index file never names a batch that its `.log` lacks.
+    /// Writes the index entries of the batches before `next`, unless entries are held back. Later
+    /// entries wait, so that an index file never refers to a batch that its `.log` lacks.
     pub fn written_entry_steps(&mut self, next: Offset, planner: &mut Planner<'_>) {
         if self.entry_writes != EntryWrites::AtOnce {
             return;

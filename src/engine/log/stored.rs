@@ -1,5 +1,5 @@
 //! Tells which part of a log is in its files, for checks that read the files on other threads. A
-//! file's length does not tell: the newest batches may be only in the write cache, and a
+//! file's length is no guide to that: the newest batches may be only in the write cache, and a
 //! preallocated file is longer than its batches.
 
 use std::ops::Range;

@@ -155,7 +155,8 @@ impl PartitionLog {
         is_in_cleaned_part || is_only_in_bucket
     }
 
-    /// Without a kept part, the job leaves an empty log that begins at `log_start`.
+    /// Builds the job for a cut. If `kept` is `None`, the job leaves an empty log that begins at
+    /// `log_start`.
     fn job_for_cut(&self, log_start: Offset, kept: Option<KeptPart>) -> TruncationJob {
         TruncationJob { spec: self.spec(), files: self.files, log_start, kept, remote: None }
     }

@@ -68,7 +68,7 @@ impl PartitionLog {
     /// Copies the staged batches to the write cache, if the log uses the cache. If they do not fit
     /// into the log's chunks, returns the location and the desired size of the next chunk.
     pub(super) fn cache_staged(&mut self) -> Option<(Location, usize)> {
-        // A direct write could not keep a preallocated file's length.
+        // A preallocated file is not cached, because a direct write could not keep its length.
         let is_cached = self.is_device_mode() && !self.active.is_preallocated();
         if !is_cached || self.cache.is_write_through {
             return None;

@@ -197,8 +197,8 @@ impl LogCache {
         self.file_length = target.at;
     }
 
-    /// Notes that the plan of the last [`LogCache::advance_written`] has written on up to `length`,
-    /// which is inside a batch.
+    /// Notes that the plan of the last [`LogCache::advance_written`] has also written the bytes up
+    /// to `length`, which is inside a batch.
     pub fn note_file_length(&mut self, length: Position) {
         assert!(self.written.at <= length);
         self.file_length = length;

@@ -20,9 +20,9 @@ const SLACK_BYTES: u64 = 256 << 10;
 /// At most this many bytes of the file are read.
 const BYTES_MAX: u64 = 1 << 28;
 
-/// The points that are kept for a partition. The first is the newest point, which is valid after a
-/// kill. If its indexes were not synced, it is followed by the newest point that is valid after a
-/// power cut.
+/// The points that are kept for a partition. The first is the newest point, which is valid after
+/// the process is killed. If its indexes were not synced, it is followed by the newest point that
+/// is valid after a power cut.
 pub type KeptCheckpoints = Vec<Arc<RecoveryCheckpoint>>;
 
 /// The file `durable-points`, and its points in memory.
@@ -94,7 +94,8 @@ impl CheckpointFile {
         }
     }
 
-    /// Adds frames to the file, and syncs it if any of them has to survive a power cut.
+    /// Adds frames (each a partition's name and its newest point) to the file, and syncs the file
+    /// if any of them has to survive a power cut.
     ///
     /// # Errors
     /// A disk operation failed. The next call rewrites the file, including these frames.

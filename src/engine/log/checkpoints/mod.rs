@@ -4,8 +4,8 @@
 //! That state exists in memory only for the end of the staged batches, ahead of the files. So a
 //! point is *noted* at that end, and *reached* when the device has caught up with it.
 //!
-//! A point describes bytes that never change. An old point is therefore as true as the newest, and
-//! no point has to be kept.
+//! A point describes bytes that never change. An old point therefore stays as valid as the newest,
+//! and any point may be discarded.
 
 mod file;
 
@@ -77,7 +77,8 @@ struct NotedPoint {
 /// The files that are synced for a point.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum SyncScope {
-    /// Only the `.log` is synced. The point is valid after a kill, but a power cut may void it.
+    /// Only the `.log` is synced. The point is valid after the process is killed, but a power cut
+    /// may void it.
     Records,
     /// The indexes are synced too, so that the point is valid after a power cut.
     RecordsAndIndexes,
@@ -101,7 +102,8 @@ pub(super) enum CheckpointProgress {
     Writing,
     /// The point waits for a housekeeping plan that syncs.
     Syncing,
-    /// The point is reached, with the frame that records it, or it was given up.
+    /// The point is reached or was given up. The frame is the entry to write to the file
+    /// `durable-points`, and is `None` if there is nothing to record.
     Over(Option<Frame>),
 }
 
@@ -155,7 +157,8 @@ impl PartitionLog {
         self.has_unsynced_name = true;
     }
 
-    /// Returns `None` if the log needs no new point, or cannot note one now.
+    /// Returns how far the log has moved since a point was last noted. Returns `None` if the log
+    /// needs no new point, or cannot note one now.
     pub(super) fn lag(&self) -> Option<Lag> {
         let can_note = self.state == LogState::Serving
             && self.checkpoints.noted.is_none()

@@ -16,7 +16,8 @@ use crate::log::{LogState, PartitionLog};
 use crate::units::ByteCount;
 
 /// Syncs speed up when the large tails have this many unsynced bytes, or three eighths of
-/// [`SyncPolicy::unsynced_max`] if that is less. Both come before producers are slowed.
+/// [`SyncPolicy::unsynced_max`] if that is less. Either threshold is reached before producers are
+/// slowed.
 const LARGE_BYTES_MAX: u64 = 384 << 20;
 /// A `flush.messages` or `flush.ms` of at least this value means "never".
 const FLUSH_NEVER: u64 = (1 << 31) - 1;
@@ -40,12 +41,13 @@ pub(super) struct Backlog {
 pub(super) struct Contribution {
     /// The bytes after the log's newest durable point.
     pub tail_bytes: u64,
-    /// The log's unsynced bytes if it serves and they reach [`LARGE_BYTES`], and otherwise 0.
+    /// The log's unsynced bytes, if the log is in service and they reach [`LARGE_BYTES`]. Otherwise
+    /// it is 0.
     large_bytes: u64,
     /// Equal to `large_bytes` if the throttle applies to the log, and otherwise 0.
     throttled_bytes: u64,
-    /// Whether the log has large bytes and its topic asks for syncs. Such a sync would have to wait
-    /// for the background sync of those bytes.
+    /// Whether `large_bytes` is not 0, and the topic asks for syncs with `flush.messages` or
+    /// `flush.ms`. Such a sync would have to wait for the background sync of those bytes.
     is_awaited: bool,
     /// The time of the oldest acknowledged record that the device lacks. That record may be older
     /// by at most the interval between two passes of the sync scheduler.
@@ -138,7 +140,7 @@ impl Backlog {
 }
 
 impl Contribution {
-    /// If the log has unsynced records, they count as unsynced since `since_ms`.
+    /// Computes a log's contribution. Any unsynced records count as unsynced since `since_ms`.
     fn of(log: &PartitionLog, since_ms: u64) -> Contribution {
         let unsynced_bytes = log.unsynced_bytes().0;
         let is_large = unsynced_bytes >= LARGE_BYTES && log.state() == LogState::Serving;

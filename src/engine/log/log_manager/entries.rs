@@ -38,7 +38,7 @@ pub(super) struct Entry {
     pub contribution: Contribution,
     /// The log's part of the shard's usage, as of the last visit.
     pub usage: Usage,
-    /// The time of the log's alarm, which is its key in the shard's alarms.
+    /// The time at which the log next has work, if it is in `Logs::alarms` under that time.
     pub alarm: Option<Timestamp>,
 }
 
@@ -64,7 +64,8 @@ pub(super) enum Timer {
 #[derive(Clone, Copy)]
 pub(super) enum Scope {
     All,
-    /// A few of the oldest, if there are many. The newest are likely to change again at once.
+    /// The timer visits a few of the logs that have been active longest, and only if many are
+    /// active. The newest are skipped, because they are likely to change again at once.
     Surplus,
 }
 
@@ -116,7 +117,8 @@ struct Row {
 #[derive(Debug, Default)]
 pub(super) struct Entries {
     by_number: FxHashMap<u32, Row>,
-    /// The shard takes these after each change, to notify the readers of the changed logs.
+    /// The summaries of logs that have changed. The shard takes them after each change, to notify
+    /// the readers of those logs.
     pub dropped_summaries: Vec<DroppedSummary>,
     /// The active logs of each timer, oldest first. Some may have been removed since.
     active: [VecDeque<u32>; Timer::COUNT],

@@ -14,8 +14,8 @@ use super::sync_scheduler::SyncPolicy;
 pub(super) enum Queue {
     /// The point is noted, and needs no further wait.
     Ready,
-    /// The point needs no sync, or a large one, so the rate limit does not apply. The log is due
-    /// early when the shard's tails are long.
+    /// The point needs either no sync or a large sync, so the rate limit on small syncs does not
+    /// apply. The log is due early when the tails of the shard's logs are long.
     Unlimited,
     /// The point is noted after a large tail, and waits for a sync that comes anyway.
     Piggybacking,
@@ -137,7 +137,8 @@ impl SyncQueues {
         }
     }
 
-    /// Returns the due log that is next. Without `has_budget`, the rate-limited queues are skipped.
+    /// Returns the number of the due log to sync next. If `has_budget` is false, the rate-limited
+    /// queues are skipped.
     pub fn first_due(&self, pass: &Pass, has_budget: bool) -> Option<u32> {
         let eligible_queues =
             Queue::ALL.into_iter().filter(|queue| has_budget || !queue.is_rate_limited());

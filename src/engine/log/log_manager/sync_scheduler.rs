@@ -9,17 +9,17 @@
 //! again until it changes or is due.
 //!
 //! A large sync costs what the kernel's own writeback would. A small sync costs a round trip to the
-//! device for next to nothing, so small syncs have a rate limit, and the log that has waited
-//! longest goes first.
+//! device and makes few bytes durable, so small syncs have a rate limit, and the log that has
+//! waited longest goes first.
 //!
 //! A busy log of the device mode is synced anyway, by its own plans or to free the journal's space.
 //! Its point *piggybacks* on that sync: the point is noted, and asks for no sync until the interval
 //! is over. The point of a log with little in the journal is *deferred*: it is noted when the
 //! journal syncs the log, and gets a sync of its own only after a longer interval.
 //!
-//! Where a load is spread over many logs, a plan has one batch, and two of its three writes would
-//! be index entries. In such a *crowded* shard the entries are held back until the log's next
-//! point, and the index files may stay closed.
+//! When the load is spread over many logs, each append plan has a single batch, and two of its
+//! three writes would go to the index files. In such a *crowded* shard the index entries are held
+//! back until the log's next point, and the index files may stay closed.
 
 use std::mem::{replace, take};
 
@@ -357,7 +357,8 @@ impl Entry {
         }
     }
 
-    /// Whether the log is due early, and so busy that a sync will come before its interval is over.
+    /// Whether the log's point can wait for a sync that comes anyway. That is so if a log of the
+    /// device mode is due early, and is busy enough to be synced before its interval is over.
     fn may_piggyback(&self, pass: &Pass) -> bool {
         let Some(QueuePlace { queue: Queue::Unlimited, since_ms }) = self.sync.place else {
             return false;

@@ -31,7 +31,7 @@ pub(super) struct Throttle {
     /// The unsynced bytes at the last pass.
     unsynced: u64,
     device_rate: DeviceRate,
-    /// The dirty logs that wait for the next grant, in the order of their arrival.
+    /// The logs whose staged batches wait for the next grant, in the order of their arrival.
     held_logs: VecDeque<u32>,
     /// See [`Logs::plans_held`].
     plans_held: u64,
@@ -98,8 +98,8 @@ impl Throttle {
             device.bytes /= 2;
             device.passes /= 2;
         }
-        // The rate includes one guessed pass. Until the first sync completes there is only that
-        // guess, and the rate falls with every pass.
+        // The average includes one imaginary pass that synced `guessed_bytes`. Until the first sync
+        // completes, those are the only bytes counted, so the rate falls with every pass.
         let guessed_bytes = half_limit / 4;
         let bytes_per_pass = ((device.bytes + guessed_bytes) / (device.passes + 1)).min(half_limit);
 

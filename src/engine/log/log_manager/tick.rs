@@ -86,8 +86,9 @@ impl Logs {
                 self.alarms.insert((new_alarm, number));
             }
 
-            // Such a log waits for the journal's tail or for disk space. Neither event borrows the
-            // log, so nothing would make it active again.
+            // A log in these states waits for the journal's tail to advance or for disk space.
+            // Neither event borrows the log, so it stays active: nothing would make it active
+            // again.
             let is_waiting = log.awaits_abort() || log.is_cleaning() || log.is_swap_interrupted();
             let is_out_of_service = log.state() != LogState::Serving;
             let has_work_due = next_due.is_some_and(|due_at| due_at <= now);

@@ -134,7 +134,7 @@ impl Logs {
         }
     }
 
-    /// Returns `None` if the shard has no write cache.
+    /// Returns the state and the counters of the write cache, or `None` if the shard has none.
     pub fn cache_stats(&self) -> Option<CacheStats> {
         let cache = self.write_behind.as_ref()?;
         Some(CacheStats {
@@ -163,7 +163,8 @@ impl Logs {
         self.write_behind.as_ref().is_some_and(|cache| !cache.in_flight.is_empty())
     }
 
-    /// Keeps the shard from counting as idle. Producers that wait for space send no more appends.
+    /// Keeps the shard from counting as idle while producers wait for space, and so send no
+    /// appends.
     pub(super) fn note_busy(&mut self, now: Timestamp) {
         if let Some(cache) = &mut self.write_behind {
             cache.last_append = now;

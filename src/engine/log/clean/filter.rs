@@ -54,7 +54,7 @@ pub enum Kept {
 /// Finds each producer's last batch. The header of that batch is kept while the log knows the
 /// producer, because the producer could otherwise send an old sequence number again.
 pub trait LastOfProducers {
-    /// Returns `None` if the log does not know the producer.
+    /// Returns the producer's latest state, or `None` if the log does not know the producer.
     fn last_write(&self, producer_id: ProducerId) -> Option<LastWrite>;
 }
 

@@ -13,8 +13,8 @@ use crate::units::{ByteCount, Offset, u64_of, usize_of};
 /// The memory for one key: 16 bytes of hash and 8 of offset, as in Kafka's `SkimpyOffsetMap`.
 pub const SLOT_BYTES: usize = SLOT_WORDS * size_of::<u64>();
 
-/// A slot has two words for the hash, and one for the offset plus one. If that word is 0, the slot
-/// is empty.
+/// A slot has two words for the hash. Its third word is the offset plus one, or 0 if the slot is
+/// empty.
 const SLOT_WORDS: usize = 3;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -134,7 +134,7 @@ impl OffsetMap {
         u64_of(self.words.len() / SLOT_WORDS)
     }
 
-    /// Returns `None` if the slot is empty.
+    /// Returns the content of a slot, or `None` if the slot is empty.
     fn entry(&self, slot: usize) -> Option<Entry> {
         let words = &self.words[slot * SLOT_WORDS..][..SLOT_WORDS];
         let hash = KeyHash { low: words[0], high: words[1] };

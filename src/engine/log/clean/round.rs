@@ -31,7 +31,7 @@ const AHEAD_MS: i64 = 200;
 /// The memory and the I/O limits of a round.
 #[derive(Debug)]
 pub struct RoundOptions {
-    /// An empty map.
+    /// An empty map, which the first pass fills with the offset of each key's newest record.
     pub map: OffsetMap,
     /// The size of one read. A longer batch is still read whole.
     pub slice_bytes: ByteCount,
@@ -201,7 +201,8 @@ pub(in crate::log) struct Round {
     pub end: Option<RoundEnd>,
     /// Whether the files of `group` are being renamed. Nobody may open them meanwhile.
     pub is_swapping: bool,
-    /// The time at which the rate limit allows the next slice, apart from [`AHEAD_MS`].
+    /// The time at which the rate limit allows the next slice. The slice may run [`AHEAD_MS`]
+    /// earlier.
     pub not_before: Option<Timestamp>,
     /// The I/O that was too little for a whole millisecond of pause, in thousandths of a byte.
     unpaid_millibytes: u64,

@@ -68,7 +68,7 @@ pub(super) struct HeaderScan {
     at: Position,
     /// The length of the next read.
     slice_bytes: u64,
-    /// The offset after the last batch.
+    /// The offset after the last batch that the scan has read.
     next_offset: Offset,
     /// Whether the scan has met the batch that the last time entry names.
     has_met_newest: bool,

@@ -130,8 +130,8 @@ impl IndexComparison {
         self.bytes_since_entry = point.at.0.saturating_sub(last_entry_position);
     }
 
-    /// Takes a batch whose checksum is right. If the batch doesn't continue the segment, the `.log`
-    /// is damaged and the comparison ends there.
+    /// Checks the index entries against the next batch, whose checksum must be right. If the batch
+    /// doesn't continue the segment, the `.log` is damaged and the comparison ends there.
     pub fn take(&mut self, at: Position, header: &BatchHeader) {
         let Some(base_offset) = header.base() else { return };
         let Some(last_offset) = header.last_offset() else { return };
@@ -267,8 +267,8 @@ impl PendingEntries {
         PendingEntries { index: IndexBytes { offsets, times }, offsets_at: 0, times_at: 0 }
     }
 
-    /// Hands out the next offset entry with its place in the file, unless the entry points beyond
-    /// `position`.
+    /// Hands out the next offset entry with its byte position in the `.index`, unless the entry
+    /// points beyond `position` in the `.log`.
     pub fn next_offset(&mut self, position: u64) -> Option<(u64, OffsetEntry)> {
         let at = self.offsets_at;
         let entry = index::offset_entries(&self.index.offsets[at..]).next()?;
@@ -279,8 +279,8 @@ impl PendingEntries {
         Some((u64_of(at), entry))
     }
 
-    /// Hands out the next time entry with its place in the file, unless the entry is for an offset
-    /// after `relative_offset`.
+    /// Hands out the next time entry with its byte position in the `.timeindex`, unless the entry
+    /// is for an offset after `relative_offset`.
     pub fn next_time(&mut self, relative_offset: i64) -> Option<(u64, TimeEntry)> {
         let at = self.times_at;
         let entry = index::time_entries(&self.index.times[at..]).next()?;

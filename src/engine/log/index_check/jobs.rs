@@ -25,7 +25,8 @@ use crate::units::{Offset, Position, Timestamp, usize_of};
 
 const INDEX_KINDS: [FileKind; 2] = [FileKind::Index, FileKind::TimeIndex];
 
-/// Each attempt at a rebuild reads the whole segment, so attempts are spaced to keep to this rate.
+/// The average read rate of the retries of a failed rebuild. Each attempt reads the whole segment,
+/// so the pause before a retry is the segment's size divided by this rate.
 const RETRY_BYTES_PER_MS: u64 = 4 << 10;
 
 /// The check that is in progress.
@@ -247,7 +248,8 @@ impl PartitionLog {
         }
     }
 
-    /// Ends a check without a result. Whoever needs the segment queues another check later.
+    /// Ends a check without a result. The next operation that needs the segment's check queues
+    /// another one.
     fn give_up_check(&mut self, number: usize, error: DiskError) {
         let partition = self.directory.display();
         let segment = &mut self.sealed[number];

@@ -41,7 +41,7 @@ pub(super) struct IndexTrust {
     is_unread: bool,
     /// Whether a comparison has left the files unchanged, so that another one would be useless.
     is_compared: bool,
-    /// Whether the files have changed since the load in flight was planned.
+    /// Whether the index files have changed since the read that is loading them was planned.
     pub is_load_stale: bool,
     rebuild_retry: Option<RebuildRetry>,
     /// The error with which the last check was given up.
@@ -114,8 +114,9 @@ impl PartitionLog {
         }
     }
 
-    /// Queues the confirmation of the segments from `from` on that a search for `target` would
-    /// skip, or of all of them if `target` is `None`. Returns the last segment to wait for.
+    /// Queues the confirmation of the segments at and after the offset `from` that a search for the
+    /// time `target` would skip, or of all of them if `target` is `None`. Returns the base offset
+    /// of the last segment whose check the caller must wait for, if there is one.
     pub(crate) fn confirm_before(
         &mut self,
         target: Option<Timestamp>,

@@ -305,7 +305,8 @@ pub fn retire(disk: &mut dyn Disk, owner: u32, root: &Arc<Path>) -> Result<(), J
     remove_count_and_guard(&mut files).map_err(|error| JournalError::disk(root, error))
 }
 
-/// Durably removes `commit-journals`, and the guard folder that keeps Kafka from starting.
+/// Durably removes `commit-journals`, which counts the journals, and the guard folder that keeps
+/// Kafka from starting.
 pub(super) fn remove_count_and_guard(files: &mut Files<'_>) -> Result<(), OpenError> {
     // The folder remains if somebody has put a file into it. That affects only Kafka.
     let _ = files.step(Step::RemoveDirectory { place: files.place(KAFKA_GUARD_NAME) });

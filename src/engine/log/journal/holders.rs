@@ -49,7 +49,8 @@ impl Holder {
 #[derive(Debug, Default)]
 pub(super) struct Holders {
     by_owner: FxHashMap<u32, Holder>,
-    /// One `(sequence, owner)` for each log, with the oldest record that the log holds.
+    /// This has one `(sequence, owner)` for each log, where `sequence` is the number of the oldest
+    /// record that the log holds.
     by_oldest_record: BTreeSet<(u64, u32)>,
     /// The logs in the order in which they became heavy. A log that has since been synced or
     /// forgotten is removed only when it reaches the front.
@@ -201,8 +202,8 @@ impl Holders {
         holder.marks_in_sync = holder.marks.len() - 1;
     }
 
-    /// Notes that a log has no sync in flight any more, whatever the outcome was. Unless the log
-    /// `can_sync` again, its records are pinned.
+    /// Notes that a log has no sync in flight any more, whatever the outcome was. If `can_sync` is
+    /// false, the log's records are *pinned*: they are kept until the next start.
     pub fn end_sync(&mut self, owner: u32, can_sync: bool) {
         let Some(holder) = self.by_owner.get_mut(&owner) else { return };
         if holder.is_syncing {

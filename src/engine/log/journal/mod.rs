@@ -151,7 +151,7 @@ pub struct Journal {
     file: FileId,
     place: Place,
     superblock: Superblock,
-    /// Larger appends bypass the journal.
+    /// The largest entry that the journal accepts. Larger appends bypass the journal.
     plan_bytes_max: ByteCount,
     record_bytes_max: usize,
     reserve_bytes: u64,
@@ -163,7 +163,7 @@ pub struct Journal {
     tail: u64,
     /// The record that the tail should move past even if there is room; see [`Journal::pass`].
     record_to_pass: Option<u64>,
-    /// The newest record that has batches, or 0 if there is none.
+    /// The sequence number of the newest record that has batches, or 0 if there is none.
     last_with_data: u64,
     /// The syncs that are owed for the records so far; see the module `reclaim`.
     debt: u64,
@@ -387,7 +387,7 @@ impl Journal {
     }
 
     /// Copies a log's staged batches into the record. Returns the plan that also writes them to the
-    /// log's file, or `None` if the log `writes_behind`.
+    /// log's file. If `writes_behind` is set, they stay in the write cache and there is no plan.
     fn add_data_entry(
         &mut self,
         log: &mut PartitionLog,

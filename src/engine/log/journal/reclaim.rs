@@ -19,7 +19,7 @@ use crate::units::{u64_of, usize_of};
 
 /// The debt is a fixed-point number, in which this value stands for one sync.
 const ONE_SYNC: u64 = 1 << 20;
-/// Each log is synced once while this many eighths of the journal are written.
+/// Each log is synced once in the time that it takes to write this many eighths of the journal.
 const ROUND_EIGHTHS: u64 = 5;
 /// Producers wait when the debt exceeds this many syncs plus an eighth of the number of logs.
 const DEBT_SYNCS_MIN: u64 = 16;
@@ -66,7 +66,8 @@ impl Journal {
         if self.holders.is_syncing(owner) {
             return false;
         }
-        // Only the sync of the oldest log pays debt, because the sync of another frees no space.
+        // Only the sync of the log with the oldest record pays debt, because the sync of another
+        // log frees no space.
         if self.holders.oldest_syncable() == Some(owner) {
             self.debt = self.debt().saturating_sub(ONE_SYNC);
         }

@@ -22,7 +22,7 @@ const RETRY_MS_MAX: u64 = 600_000;
 impl Producers {
     /// Makes room for a client's new producer, if the table is full and has outdated producers. A
     /// replica that has copied an old log has seen all of that log's producers just now, and would
-    /// otherwise refuse new ones for a day.
+    /// otherwise refuse new ones until those expire, which takes a day by default.
     pub fn make_room_for(&mut self, id: ProducerId, now: Timestamp, expiration_ms: u64) {
         let needs_room = PRODUCERS_MAX <= self.len() && ProducerId::NONE < id && !self.is_known(id);
         if !needs_room {

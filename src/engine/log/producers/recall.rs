@@ -1,4 +1,5 @@
-//! Completes producers that came from a `.snapshot`, which has only the last batch of each.
+//! Adds the earlier batches to producers that came from a `.snapshot`, which has only the last
+//! batch of each producer.
 //!
 //! A client has up to five batches in flight. If it never got their responses it sends all of them
 //! again, and each has to be recognised as a duplicate.
@@ -43,8 +44,9 @@ impl Producers {
         }
     }
 
-    /// Adds the newest of the producers that only `complete` has, which is the full state at the
-    /// same offset. A snapshot leaves out producers whose records are old, as in an import.
+    /// Adds the most recent of the producers that are in `complete` but not in this table.
+    /// `complete` is the full state at the same offset. A snapshot leaves out producers whose
+    /// records are old, as in an import.
     pub(in crate::log) fn recall_unlisted(&mut self, complete: &Producers) {
         let mut missing: Vec<_> = complete
             .producers

@@ -96,7 +96,8 @@ impl Listing {
         while let Some(log) = self.last_log()
             && last_kept.is_none_or(|base| base < log.name.base)
         {
-            // The segment leaves the listing first, so that the one before it gets the sign.
+            // The segment leaves the listing first, so that the truncation sign is set on the
+            // segment before it.
             let mut last_segment = self.split_off(log.name.base);
             self.announce_truncation(files)?;
             last_segment.remove_files_from(files, log.name.base)?;
@@ -123,8 +124,8 @@ impl Listing {
         Listing { entries: self.entries.split_off(first) }
     }
 
-    /// Sets the truncation sign ([`TRUNCATION_MTIME_MS`]) on the last segment, so that the next
-    /// start syncs the log before serving it.
+    /// Gives the last segment's `.index` the modification time [`TRUNCATION_MTIME_MS`]. That
+    /// *truncation sign* makes the next start sync the log before serving it.
     fn announce_truncation(&self, files: &mut Files<'_>) -> Result<(), OpenError> {
         let Some(log) = self.last_log() else { return Ok(()) };
         let index = SegmentFile::new(log.name.base, FileKind::Index);

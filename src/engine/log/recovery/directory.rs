@@ -205,7 +205,8 @@ fn remove_leftovers(
         let is_leftover = match file.suffix {
             Suffix::None => false,
             Suffix::Deleted | Suffix::Cleaned => true,
-            // A `.cleaned` file at or before a swap shows that the renaming was not complete.
+            // A `.cleaned` file at or before this file's base offset shows that the renaming was
+            // not complete.
             Suffix::Swap => first_cleaned.is_some_and(|base| base <= file.base),
         };
         if is_leftover {
@@ -267,8 +268,8 @@ fn remove_and_report(
 }
 
 /// Finishes a compaction that was interrupted after its output was complete: removes the replaced
-/// segments and renames the output. Returns the base offsets of the output's offset indexes, which
-/// are rebuilt.
+/// segments and renames the output. Returns the base offsets of the new segments that had an
+/// `.index.swap`. Those indexes are removed here, and rebuilt later.
 fn finish_swaps(
     files: &mut Files<'_>,
     report: &mut RecoveryReport,

@@ -79,7 +79,8 @@ impl PartitionLog {
     fn replace_epochs(&mut self, rebuilt: LeaderEpochs) {
         // The file of epochs records a new log start before the checkpoint of log starts does.
         // After a crash between the two writes, the file lacks only the epochs of the records that
-        // have come back. A file that begins exactly with an epoch may have lost a line instead.
+        // the older log start makes readable again. A file that begins exactly with an epoch may
+        // have lost a line instead.
         let mut expected = rebuilt.clone();
         if let Some(first_recorded) = self.epochs.entries().first()
             && !rebuilt.entries().contains(first_recorded)
@@ -99,7 +100,8 @@ impl PartitionLog {
     /// epoch, and at the log's end. In a replica, the first batch is checked too.
     fn epochs_match_batches(&self, files: &mut Files<'_>) -> Result<bool, OpenError> {
         let local_offsets = self.local_start()..self.cursors.log_end;
-        // A replica's file that lacked the epochs of the tail may lack earlier ones too.
+        // If a replica's `leader-epoch-checkpoint` lacked the epochs of the log's tail, it may lack
+        // earlier ones too.
         let is_file_stale = self.is_replica() && self.housekeeping.has_new_epochs;
         let epoch_count = if is_file_stale { usize::MAX } else { EPOCHS_CHECKED_MAX };
         let newest_epochs = self.epochs.entries().iter().rev().take(epoch_count);

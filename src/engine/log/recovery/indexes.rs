@@ -156,9 +156,10 @@ impl Examination<'_, '_> {
 
     /// Chooses a walked segment's indexes, and returns the segment with them.
     ///
-    /// `existing` has the indexes from the files, if Kafka would not recover the segment. They are
-    /// kept if each entry matches a batch. Otherwise the rebuilt indexes are used. The closing time
-    /// entry is added as in Kafka's recovery, unless a clean stop has written it.
+    /// `existing` has the indexes from the files, and is `None` if Kafka would recover the segment.
+    /// Those indexes are kept if each entry matches a batch. Otherwise the rebuilt indexes are
+    /// used. The closing time entry is added as in Kafka's recovery, unless a clean stop has
+    /// written it.
     pub(super) fn choose_indexes(
         &mut self,
         base: Offset,

@@ -71,8 +71,8 @@ impl Examination<'_, '_> {
     ) -> Result<RepairOutcome, OpenError> {
         self.quarantine(broken, window, window.length, Some(log_end))?;
 
-        // The new segment comes before the truncation, so that its name keeps the log end in a
-        // crash.
+        // The new segment is created before the truncation, so that its name records the log end
+        // even after a crash.
         let file = self.files.create(&SegmentFile::new(log_end, FileKind::Log).to_string())?;
         self.files.close(file)?;
         self.files.sync_directory()?;

@@ -52,8 +52,8 @@ impl RecoveryReport {
         losses
     }
 
-    /// Returns the loss at the log's end, if any. Bytes that were truncated from an earlier segment
-    /// held no offsets of the log, and do not count.
+    /// Returns the loss at the log's end, if any. Bytes that were truncated from a segment before
+    /// the active one held no offsets of the log, and do not count.
     fn loss_at_log_end(&self, evidence: Evidence) -> Option<Loss> {
         let furthest_known = evidence.point.max(evidence.checkpoint);
         let former_end = furthest_known.filter(|offset| self.log_end < *offset);

@@ -287,7 +287,8 @@ impl PartitionLog {
         let cursors = self.cursors;
         let opening = Opening {
             clean: false,
-            // Later syncs do not count: the indexes of segments sealed since then are not flushed.
+            // Syncs after the recovery point do not count, because the indexes of the segments that
+            // were sealed since that point are not flushed.
             recovery_point: Some(cursors.recovery_point),
             log_start: Some(cursors.log_start),
             leader_epoch_bump: false,
@@ -511,8 +512,8 @@ impl Recovery<'_> {
             producer_state.aborted_files.get(&last.base).copied().unwrap_or_default();
 
         let active = self.open_active(files, last.base, last.contents, validated)?;
-        // After a clean stop the directory is already durable, and a deferred sync covers it too.
-        // Neither holds for the changes of a repair.
+        // The directory needs no sync after a clean stop, or if a deferred sync will cover it. But
+        // the changes of a repair are always synced here.
         let may_skip_sync = (self.opening.clean || is_sync_deferred) && report.is_uneventful();
         if !may_skip_sync {
             files.sync_directory()?;

@@ -71,7 +71,7 @@ pub(super) struct ProducerRebuild<'a, 'b> {
 }
 
 /// The segments that Kafka would recover (`LogLoader#recoverSegment`). For each, oldest first,
-/// Kafka deletes the snapshots after its base offset and writes a snapshot at its end.
+/// Kafka deletes the snapshots after the segment's base offset and writes one at its end.
 #[derive(Clone, Debug, Default)]
 pub(super) struct KafkaRecovery {
     /// The recovery point after an unclean stop, and `None` after a clean one. The segment with
@@ -299,7 +299,8 @@ impl ProducerRebuild<'_, '_> {
         self.spans.last().map_or(self.log_start, |last| last.end)
     }
 
-    /// Gives each producer its last five batches. The snapshot at `loaded_at` had only one.
+    /// Gives each producer its last five batches, so that retries are recognized as duplicates. The
+    /// snapshot at `loaded_at` had only the last batch of each producer.
     fn recall_recent_batches(
         &mut self,
         producers: &mut Producers,
@@ -456,8 +457,8 @@ impl ProducerRebuild<'_, '_> {
     }
 
     /// Removes stale snapshots and returns the rest. A snapshot is stale if it lies outside the
-    /// log, after `first_recovered`, or at no segment's base offset. The newest snapshot within the
-    /// last segment is exempt from the last rule.
+    /// log, after `first_recovered`, or at no segment's base offset. However, the newest snapshot
+    /// within the last segment need not lie at a base offset.
     fn remove_stale_snapshots(
         &mut self,
         snapshots: FileLengths,

@@ -199,9 +199,9 @@ impl Examination<'_, '_> {
         Ok(true)
     }
 
-    /// Sets the truncation sign ([`TRUNCATION_MTIME_MS`]) before a truncation in or after a
-    /// segment, so that no start defers its sync. The sign needs no disk space, and the next write
-    /// to the index clears it.
+    /// Gives a segment's `.index` the modification time [`TRUNCATION_MTIME_MS`] before a truncation
+    /// in or after that segment. This *truncation sign* keeps a later start from deferring the
+    /// log's sync. The sign needs no disk space, and the next write to the index clears it.
     pub(super) fn announce_truncation(
         &mut self,
         base: Offset,
@@ -270,7 +270,8 @@ impl Examination<'_, '_> {
     }
 
     /// Returns the batch at which the walk stopped, if that batch is valid. No checksum covers its
-    /// offsets, so a batch with higher offsets or the end of a sealed segment must follow it.
+    /// offsets, so it counts only if a batch with higher offsets or the end of a sealed segment
+    /// follows it.
     fn valid_batch_after_walk(
         &mut self,
         broken: &Broken<'_>,
@@ -289,9 +290,9 @@ impl Examination<'_, '_> {
         Ok(is_confirmed.then_some(batch))
     }
 
-    /// Truncates bytes that no batch of the segment follows, and quarantines them unless they are
-    /// provably a torn tail. A torn tail holds no valid batch, and was unsynced at a crash, is an
-    /// incomplete batch, or is all zeros.
+    /// Truncates the bytes after the segment's last batch, and quarantines them unless they are
+    /// provably a torn tail. A torn tail holds no valid batch. In addition, it either was unsynced
+    /// at a crash, or is an incomplete batch, or is all zeros.
     pub(super) fn truncate_tail(
         &mut self,
         broken: &Broken<'_>,

@@ -156,8 +156,9 @@ impl Examination<'_, '_> {
         Ok(at == window.length && reaches_next_base)
     }
 
-    /// Replaces [`Examination::repair`] for a replica. Truncates only a torn tail, or bytes that
-    /// hold no offset of the log. Any other damage fails the examination.
+    /// Repairs a replica's segment, as [`Examination::repair`] does for a standalone log. Truncates
+    /// only a torn tail, or bytes that hold no offset of the log. Any other damage fails the
+    /// examination.
     pub(super) fn repair_replica(
         &mut self,
         broken: &Broken<'_>,
@@ -209,7 +210,8 @@ impl Examination<'_, '_> {
             return false;
         }
 
-        // An append leaves a gap only where the leader's log has one that no index can span.
+        // Any other gap is a loss, unless it is too wide for an index's relative offsets. An append
+        // leaves a gap only where the leader's log has such a wide one.
         relative(gap.start, gap.end).is_some()
     }
 

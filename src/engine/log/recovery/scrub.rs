@@ -177,7 +177,8 @@ impl<'a> Scrub<'a> {
             None => return Ok(None),
         };
 
-        // The header's base offset may be the damaged field, so its count of offsets suffices.
+        // The header's base offset may be the damaged field. So the length is also confirmed if the
+        // batch's count of offsets leads from `start` to the next offset.
         let offset_count = damaged.end.offset - damaged.first;
         let is_confirmed =
             next_offset == damaged.end.offset || next_offset.0 == start.offset.0 + offset_count;

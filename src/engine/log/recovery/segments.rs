@@ -319,7 +319,8 @@ impl Examination<'_, '_> {
         next_base: Offset,
         segment: ListedSegment,
     ) -> bool {
-        // A recovery with a limit replaces a log in service, where a search may be under way.
+        // A recovery with a limit replaces a log in service, in which a search by time may be under
+        // way.
         let is_in_service = self.limit != Offset::MAX;
         let has_uncommitted =
             self.replica.is_some_and(|replica| replica.high_watermark < next_base);
@@ -429,7 +430,8 @@ impl Examination<'_, '_> {
         let start_point = self.validated.filter(|validated| validated.point.segment == base);
         let is_sync_deferred = is_last && self.is_sync_deferred;
         if is_last {
-            // A repair may lead to another walk of a last segment, whose sync is not deferred.
+            // A repair may lead to another walk of a last segment, and that walk must not defer its
+            // sync.
             self.is_sync_deferred = false;
         }
 
@@ -451,7 +453,8 @@ impl Examination<'_, '_> {
 
         let file = self.files.open(&name)?;
         if is_sync_deferred {
-            // As in `Files::sync_and_evict`: a failed sync may have lost the length.
+            // The length is set again as in `Files::sync_and_evict`, because a failed sync may have
+            // lost a truncation.
             self.files.step(Step::Truncate { file, length: segment.log_bytes })?;
         }
         let mut window = Window::new(file, segment.log_bytes);
@@ -565,8 +568,9 @@ impl Examination<'_, '_> {
     }
 
     /// Removes a segment that has no valid batch left. If that segment begins at or before the log
-    /// start, the `earlier` segments are removed first. They would take over its offsets, although
-    /// their records are deleted and may never have been flushed.
+    /// start, the `earlier` segments are removed first. Otherwise their offset range would extend
+    /// over the removed segment's, although their records are deleted and may never have been
+    /// flushed.
     fn remove_emptied(
         &mut self,
         base: Offset,

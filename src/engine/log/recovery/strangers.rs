@@ -132,7 +132,8 @@ pub(super) fn copy_aliases(
         let source = files.open(&entry.name)?;
         files.copy(source, Position(0), Position(entry.length.0), &copy_name)?;
         files.close(source)?;
-        // The copy keeps the modification time, which may be the sign `TRUNCATION_MTIME_MS`.
+        // The copy keeps the modification time, because the time `TRUNCATION_MTIME_MS` announces a
+        // truncation to the next start.
         files.set_modified(&copy_name, entry.modified_ms)?;
         files.rename(&copy_name, &entry.name)?;
         report.removed.push(format!("the link {}", entry.name));

@@ -172,7 +172,8 @@ impl KeptPart {
         let mut window = Window::new(file, file_length.min(self.size));
         let mut place = self.find_cut(files, &mut window, self.search_from)?;
         if place.end.at == self.search_from {
-            // The indexed batch is damaged, so nothing says which offset it begins at.
+            // The search has passed no batch, so the offset at the cut is unknown. That happens if
+            // the indexed batch is damaged. The search then starts over at the segment's start.
             place = self.find_cut(files, &mut window, Position(0))?;
         }
         files.close(file)?;

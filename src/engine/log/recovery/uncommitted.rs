@@ -58,7 +58,8 @@ impl PartitionLog {
 
         for marker in scan.uncommitted_markers {
             let start = self.start_of_aborted(marker.offset).or(marker.transaction_start);
-            // If the first offset is unknown, `read_committed` consumers wait for the marker.
+            // If the first offset is unknown, the log start stands in for it. `read_committed`
+            // consumers then wait until the marker is replicated.
             let start = start.unwrap_or(self.cursors.log_start);
             self.producers.ended_unreplicated(start, marker.offset);
         }

@@ -51,7 +51,8 @@ pub(in crate::log) struct Window {
     pub known_end: Option<Offset>,
     /// The segment's base offset, if its `.index` may be read to identify a damaged offset.
     pub segment: Option<Offset>,
-    /// No read goes ahead beyond this position by more than [`HEADER_WINDOW_BYTES`].
+    /// The position at which the caller expects to stop. The read-ahead passes it by at most
+    /// [`HEADER_WINDOW_BYTES`].
     pub expected_end: Position,
     /// The position in the file of the buffer's first byte.
     buffer_at: Position,
@@ -156,8 +157,8 @@ impl Window {
     }
 
     /// Whether the batch at `at` has a damaged base offset, which no checksum covers. Such a batch
-    /// begins above the `expected` offset, but the following batch or the known log end is exactly
-    /// where it would be without that jump.
+    /// begins above the `expected` offset, but the following batch or the known log end has exactly
+    /// the offset that it would have if this batch began at `expected`.
     pub fn is_displaced(
         &mut self,
         files: &mut Files<'_>,
@@ -532,8 +533,8 @@ impl Replay<'_> {
     }
 }
 
-/// Returns the type of the marker that a control batch holds, and the coordinator's epoch in that
-/// marker. Returns `None` if the batch holds no readable marker.
+/// Returns the type (commit or abort) of the marker that a control batch holds, and the
+/// coordinator's epoch in that marker. Returns `None` if the batch holds no readable marker.
 pub(super) fn marker_of(
     files: &mut Files<'_>,
     window: &mut Window,

@@ -31,7 +31,8 @@ pub(super) struct JournalFile {
     pub superblock: Superblock,
     /// The length of the file.
     pub length: ByteCount,
-    /// Whether the journal is not counted and has no records. Its other blocks need not be read.
+    /// Whether the journal has no records and `commit-journals` does not exist. Only the first
+    /// blocks of such a journal need to be read.
     pub is_retired: bool,
 }
 
@@ -106,9 +107,9 @@ impl JournalFile {
     /// other write outlives a process, because buffered writes run on the process's own threads.
     ///
     /// A ring that writes segments directly holds a lock on its journal until its last write has
-    /// landed, so this function waits for that lock. Other rings hold no lock. For their sake the
-    /// file is also extended by a byte and truncated again: a file system waits for the direct
-    /// writes to a file before it shortens the file.
+    /// landed, so this function waits for that lock. Other rings hold no lock. To wait for their
+    /// writes too, the file is extended by a byte and truncated again: a file system waits for the
+    /// direct writes to a file before it shortens the file.
     pub fn await_late_writes(&mut self, files: &mut Files<'_>) -> Result<(), JournalError> {
         let Superblock { directory: directory_id, shard, .. } = self.superblock;
         let file = files.new_file();

@@ -1,9 +1,10 @@
 //! Undoes the appends that a mistaken start of Kafka has made to the metadata log.
 //!
-//! Kafka's controller elects itself and registers the node before Kafka's broker finds the guard
-//! folder and refuses the directory. After a power cut, the controller's records take the place of
-//! changes that only the journal has. No client was told of Kafka's records, so the replay moves
-//! them to `.foreign` files and writes the journal's records instead.
+//! Kafka's controller elects itself and registers the node before Kafka's broker finds the *guard
+//! folder* and refuses the directory. That folder exists to keep Kafka from serving segments that
+//! lack records. After a power cut, the controller's records take the place of changes that only
+//! the journal has. No client was told of Kafka's records, so the replay moves them to `.foreign`
+//! files and writes the journal's records instead.
 
 use std::path::Path;
 
@@ -42,8 +43,8 @@ impl ForeignTail {
     }
 }
 
-/// Durably removes the batches from `foreign` on from the metadata log in `folder`. `files` must
-/// point at the root of the data directory.
+/// Durably removes the batch `foreign` and all later batches from the metadata log in `folder`.
+/// `files` must point at the root of the data directory.
 ///
 /// Returns `false`, and changes nothing, if a client may have been told of one of these batches.
 pub(super) fn undo(
@@ -60,7 +61,8 @@ pub(super) fn undo(
     result
 }
 
-/// If the data directory `has_guard`, Kafka has refused it and cannot have served any client.
+/// Does the work of `undo`, while `files` points at the metadata log's folder. `has_guard` says
+/// that the data directory has the guard folder, so Kafka cannot have served any client.
 fn undo_in_folder(
     files: &mut Files<'_>,
     foreign: ForeignBatch,

@@ -400,7 +400,8 @@ impl Replay {
                 self.begin_new_generation(files, journal.superblock)?;
             }
         }
-        // Only after this may a journal be missing, so no journal is renamed or removed earlier.
+        // A start refuses a missing journal while `commit-journals` exists, so that file is removed
+        // before any journal is renamed or removed.
         remove_count_and_guard(files)?;
 
         for name in &journal_files.invalid {
@@ -464,7 +465,7 @@ fn unused_damaged_name(listing: &[Listed], name: &str) -> String {
 
 /// Whether `name` is the temporary name of a journal, a conflict file or `commit-journals`.
 fn is_temporary(name: &str) -> bool {
-    // The marker's name imitates that of a temporary journal, but the marker must stay.
+    // The settings marker is named like a temporary journal, but it must stay.
     if name == journal_count::SETTINGS_MARKER_NAME {
         return false;
     }

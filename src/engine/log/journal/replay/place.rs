@@ -102,7 +102,7 @@ impl PendingSyncs {
         PendingSyncs { journal, waiting: Vec::new(), in_flight: Vec::new(), failures: Vec::new() }
     }
 
-    /// Syncs and closes all files. Afterwards they are durable, except those that are returned.
+    /// Syncs and closes all files. Returns the files whose sync has failed; the others are durable.
     pub fn sync_all(&mut self, files: &mut Files<'_>) -> Result<Vec<SyncFailure>, JournalError> {
         self.start_syncs(files)?;
         self.finish_syncs(files)?;

@@ -32,8 +32,8 @@ pub(super) struct LiveEntries<'a> {
 }
 
 impl<'a> UsableRecords<'a> {
-    /// Finds the usable records. If the file `is_truncated`, the record after the newest may have
-    /// been lost with the file's end, and counts as damaged.
+    /// Finds the usable records. `is_truncated` says that the file lacks its end. The record after
+    /// the newest may then have been lost, and counts as damaged.
     pub fn find(scanned: &'a ScannedRecords, is_truncated: bool) -> UsableRecords<'a> {
         let mut usable = UsableRecords::default();
         let Some(newest) = scanned.newest else {

@@ -22,7 +22,8 @@ use crate::units::{ByteCount, Offset, Position, byte_count, u64_of, usize_of};
 
 /// The size of one read, unless a record is longer.
 pub(super) const WINDOW_BYTES: u64 = 1 << 20;
-/// Batches up to this size stay in memory, since reading each again would cost more than that.
+/// Batches up to this size stay in memory, since reading each again would cost more than keeping
+/// it.
 const KEPT_BYTES_MAX: usize = 2048;
 /// At most this many damaged records of one journal are searched for a flipped bit.
 const CORRECTIONS_MAX: usize = 4;
@@ -235,7 +236,8 @@ impl OwnedEntry {
 }
 
 impl DataEntry {
-    /// `batches_at` is the position in the journal at which the batches can be read again, if any.
+    /// Copies an entry out of the scan's window. `batches_at` is the position in the journal at
+    /// which the batches can be read again, if any. Long batches are then not copied.
     fn new(data: Data<'_>, batches_at: Option<Position>) -> DataEntry {
         let Data { name, first, segment, at, bytes, .. } = data;
         let batches = match batches_at {

@@ -34,7 +34,7 @@ pub struct TxnIndexCheck {
     pub is_compacted: bool,
 }
 
-/// The transactions of a segment according to its `.log`.
+/// The result of a check: the transactions of a segment according to its `.log`.
 #[derive(Debug)]
 pub struct Confirmation {
     /// The aborted transactions that end in the segment.
@@ -217,7 +217,8 @@ fn confirm(
     Ok(Confirmation { aborted: tracker.aborted, open: tracker.open, lost, is_index_right })
 }
 
-/// Whether batches were lost at the end of a segment. `tracker` must have taken all that remain.
+/// Whether batches were lost at the end of a segment. `tracker` must have seen all batches that the
+/// segment still has.
 fn is_cut_short(
     files: &mut Files<'_>,
     span: Span,

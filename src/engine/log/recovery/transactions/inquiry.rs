@@ -121,7 +121,8 @@ impl<'a> Inquiry<'a> {
     /// Returns the transaction's outcome according to the records taken so far.
     pub fn decision(&self) -> Decision {
         match self.proven_decision() {
-            // An abort would fence nobody: the producer would be told that its commit succeeded.
+            // The coordinator has yet to write this transaction's marker. An abort by recovery
+            // would fence nobody, so the producer would be told that its commit succeeded.
             Decision::Unknown if self.is_marker_pending && self.question.is_at_log_end => {
                 Decision::Continues
             }
@@ -163,7 +164,8 @@ impl<'a> Inquiry<'a> {
         let is_ongoing = !has_next_marker && self.last_state == Some(State::Ongoing);
         let is_unwritten = self.is_last_marker_unwritten();
 
-        // One decision has lost no marker if its marker is the next one, or is yet to be written.
+        // One of the decisions does not count as lost if its marker is the producer's next intact
+        // marker, or is yet to be written.
         let is_last_record_only_decision = self.decision_count == 1
             && self.first_decision.is_some_and(|first| first.time == self.last_record_time);
         let is_one_explained = has_next_marker || (is_unwritten && is_last_record_only_decision);
@@ -210,7 +212,7 @@ impl<'a> Inquiry<'a> {
         if !is_between_markers {
             return;
         }
-        // This decision may be the previous marker's, if all happened within a millisecond.
+        // This decision may be the previous marker's, if both have the same time in milliseconds.
         self.is_ambiguous |= previous_marker == Some(record.updated);
 
         let commits = record.state == State::PrepareCommit;

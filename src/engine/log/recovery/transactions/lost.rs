@@ -37,7 +37,7 @@ pub type CoordinatorLog = dyn Fn(&[Question]) -> Vec<Decision>;
 /// Adds transactions in doubt to the loss report of the partition in a directory.
 pub type ReportDoubts = fn(&Path, Vec<Loss>);
 
-/// A transaction that was open where a partition's log has a hole.
+/// Asks the coordinator's log about a transaction that was open at a hole in a partition's log.
 #[derive(Clone, Copy, Debug)]
 pub struct Question {
     /// The transaction's producer.
@@ -240,7 +240,7 @@ pub(super) fn markers_in(
     let corrected_batch = remains::correct(files, &mut window, from.at)?;
     files.close(file)?;
 
-    // The damaged bytes may settle the matter by themselves.
+    // The damaged bytes alone may show that the hole held no marker, or which one it held.
     let corrected_marker =
         corrected_batch.and_then(|batch| LostMarker::corrected(&batch, from.offset));
     match (remains, corrected_marker) {
@@ -372,8 +372,9 @@ impl Case {
             (Some(epoch), _) if 0 < rise_to(epoch) => Some(true),
             // The next marker belongs to a later transaction.
             (None, Some(marker)) if 1 < rise_to(marker.epoch) => Some(true),
-            // A commit raises the epoch only under the protocol that gives each transaction its own
-            // epoch. Later records of the same epoch are then part of this transaction.
+            // A commit raises the epoch only under transaction version 2, which gives each
+            // transaction its own epoch. Later records of the same epoch are then part of this
+            // transaction.
             (Some(epoch), Some(marker)) if rise_to(epoch) == 0 && !has_more_damage => {
                 let is_raising_commit = marker.commits && rise_to(marker.epoch) == 1;
                 if is_raising_commit { Some(false) } else { None }
@@ -483,7 +484,8 @@ impl Case {
             (Some(true), _) if index_has_no_abort && follows_directly => {
                 Some(Outcome { commits: true, basis: Basis::Index })
             }
-            // The coordinator has yet to write its marker, and an abort would get in before it.
+            // The coordinator has yet to write its marker, and an abort by recovery would precede
+            // that marker.
             (Some(true), Decision::Continues) if !has_later_batch => None,
             // The transaction was committed, whether by a lost marker or by the next one.
             (None, _) if index_has_no_abort && next_marker_commits => None,

@@ -177,7 +177,7 @@ impl Examination<'_, '_> {
         gap_end: Offset,
     ) -> Result<bool, OpenError> {
         let is_sealed = broken.next_base.is_some();
-        // Gaps elsewhere show a topic that was compacted once.
+        // Gaps elsewhere in the segment show that the topic was compacted once.
         let is_compacted = tracker.has_gaps || (self.config.cleanup_policy.compact && is_sealed);
         if !is_compacted || tracker.lacks_marker(gap_end) {
             return Ok(false);
@@ -203,7 +203,8 @@ impl Examination<'_, '_> {
                 next_offset < next_base && (!self.config.cleanup_policy.compact || has_markers)
             }
             None => {
-                // A salvage counts all offsets as synced, although the stop was not clean.
+                // A salvage (`OpenOptions::SALVAGE`) counts all offsets as synced, although the
+                // stop was not clean.
                 let is_salvage = !self.clean && self.synced == Offset::MAX;
                 next_offset < self.recovery_point || (is_salvage && has_transactions)
             }

@@ -140,7 +140,8 @@ impl Tracker {
             let transaction = self.open.by_producer.get(&producer_id);
             let has_records_in_segment =
                 transaction.is_some_and(|transaction| transaction.first_in_segment.is_some());
-            // The cleaner drops the index entry when it gives the marker a delete horizon.
+            // The cleaner drops the index entry when it gives the marker a delete horizon, the time
+            // after which the marker may be removed.
             let is_entry_dropped = header.has_delete_horizon() && !has_records_in_segment;
             let expects_entry = kind == BatchKind::Abort && !is_entry_dropped;
             self.end_transaction(producer_id, last_offset, expects_entry);
@@ -170,7 +171,8 @@ impl Tracker {
         if !is_right_before {
             return false;
         }
-        // An entry for a transaction that began before the lost offsets needs an open transaction.
+        // If an entry's transaction began before the lost offsets, its producer must have an open
+        // transaction. Otherwise the index is wrong.
         let has_unexplained_entry = self.unmatched.range(from..to).any(|(_, entry)| {
             entry.first_offset < from && !self.open.by_producer.contains_key(&entry.producer_id)
         });

@@ -29,7 +29,7 @@ const TICK_INTERVAL: Duration = Duration::from_millis(200);
 /// The interval between attempts to resume the partitions that ran out of space.
 const RESUME_INTERVAL: Duration = Duration::from_secs(1);
 
-/// After an attempt to resume a log, the next one waits at least this many times its duration.
+/// The pause after an attempt to resume a log is at least this many times as long as the attempt.
 const RESUME_BACKOFF_FACTOR: u32 = 20;
 
 /// A producer's clock may be this far ahead without a warning. Kafka accepts as much by default.
@@ -42,8 +42,8 @@ const YIELD_MAX: Duration = Duration::from_millis(20);
 /// millisecond.
 const PLANS_AT_ONCE: usize = 8;
 
-/// The limit on the passes of [`start_in_groups`]. More logs become due during a pass, and under
-/// load that may never end.
+/// The limit on the passes of [`start_in_groups`]. More logs become due during a pass, so under
+/// load the passes might otherwise never end.
 const GROUPED_PASSES_MAX: usize = 4;
 
 /// Does the periodic work until the engine stops. Intervals don't follow the wall clock, which may
@@ -138,9 +138,9 @@ pub struct BackgroundTasks {
     queue: RefCell<VecDeque<Rc<PartitionCell>>>,
     /// Wakes [`run_queued`].
     queue_wakeup: Notify,
-    /// Whether there has been a retention pass.
+    /// Whether a retention pass has run since the engine started.
     pub has_retained: Cell<bool>,
-    /// The deletions by retention that are not yet in the process's log.
+    /// The deletions by retention that have not been logged yet.
     pub(super) retention_log: RefCell<RetentionLog>,
     /// The number of consecutive checks that have found the disk full.
     pub(super) full_disk_checks: Cell<u32>,
@@ -163,7 +163,7 @@ impl BackgroundTasks {
 }
 
 /// Starts the housekeeping plans of the queued logs until the engine stops. The other tasks of the
-/// shard get a turn before each plan.
+/// shard run before each plan.
 pub async fn run_queued(core: Rc<Core>) {
     loop {
         core.background.queue_wakeup.notified().await;
@@ -284,8 +284,8 @@ impl Core {
         }
         self.storage.borrow_mut().unregister_dropped();
 
-        // The slices of a cleaning round go through the queue, so that appends wait for at most
-        // one slice.
+        // A compaction runs as a series of short plans, its slices. They go through the queue, so
+        // that appends wait for at most one slice.
         for cell in &self.active_cells() {
             if cell.log().is_cleaning() {
                 self.queue_housekeeping(cell);
@@ -450,7 +450,8 @@ impl Core {
         let Some(cell) = self.cell(log_number) else { return };
         let is_pinned = cell.pins.borrow().values().any(|pinned| pinned.segment == segment);
         if is_pinned {
-            // The segment returns to the list of loaded segments, or it would never be closed.
+            // Put the segment back in the list of loaded segments. Otherwise it would never be
+            // closed.
             self.note_segment(&cell, segment);
             return;
         }

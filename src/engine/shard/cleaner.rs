@@ -22,11 +22,11 @@ use crate::shard::reader::ReadError;
 use crate::shard::runtime;
 use crate::units::{ByteCount, Offset, Timestamp, u64_of};
 
-/// The upper limit on a slice, whatever `log.cleaner.io.buffer.size` says. Appends have to wait
-/// while a slice is processed.
+/// The upper limit on the size of a slice, whatever `log.cleaner.io.buffer.size` says. Appends have
+/// to wait while a slice is processed.
 const SLICE_BYTES_MAX: u64 = 512 << 10;
 
-/// The lower limit on a slice.
+/// The lower limit on the size of a slice.
 const SLICE_BYTES_MIN: u64 = 16 << 10;
 
 /// The lower limit on the memory for keys.
@@ -168,7 +168,7 @@ impl Core {
         self.stats.clean.record(round.started.elapsed());
         match report {
             Some(report) => self.report_round(&round.cell, report),
-            // The log was recovered during the round.
+            // There is no report if the log was recovered during the round.
             None => self.stats.cleaner_aborted.add(1),
         }
 
@@ -243,7 +243,8 @@ impl Core {
     }
 
     /// A round may not replace segments while a replay of the commit journal would write to them.
-    /// If the current round waits for that reason, asks the journal to move its tail on.
+    /// If the current round waits for that reason, this asks the journal to advance its tail, the
+    /// record at which a replay begins.
     fn unblock_round(&self) {
         let round = self.cleaner.round.borrow();
         let Some(round) = round.as_ref() else { return };
@@ -358,7 +359,7 @@ impl Core {
     }
 
     /// Logs and counts a failure to clean a log. After a transient error the cleaner backs off.
-    /// After any other error it gives the log up.
+    /// After any other error it skips the log until the next start.
     fn handle_clean_error(&self, cell: &PartitionCell, error: &CleanError) {
         let partition = cell.directory.display();
         if error.is_transient() {

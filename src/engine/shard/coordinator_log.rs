@@ -22,7 +22,7 @@ use crate::units::{ByteCount, Offset, usize_of};
 
 const TOPIC: &str = "__transaction_state";
 
-/// A longer batch counts as damage.
+/// The size limit of a batch. A longer batch counts as damage.
 const BATCH_BYTES_MAX: ByteCount = ByteCount(128 << 20);
 
 /// Returns a function that looks up transactions of the partition in `folder`, and gives one
@@ -42,8 +42,8 @@ pub fn beside(folder: &Path) -> impl Fn(&[Question]) -> Vec<Decision> + use<> {
     of(folder.parent().unwrap_or(folder), folder)
 }
 
-/// Reads every partition of `__transaction_state`. The one that has a producer's transactions
-/// depends on the transactional id, which is not known here.
+/// Reads every partition of `__transaction_state`. The transactional id decides which of them has a
+/// producer's transactions, and that id is not known here.
 fn find_decisions(
     root: &Path,
     partition: &TopicPartition,

@@ -27,7 +27,8 @@ pub struct Finding {
 }
 
 impl Finding {
-    /// `segment_bytes` is the length of the segment's file, or `None` if the file still grows.
+    /// Builds the finding for a corrupt range. `segment_bytes` is the length of the segment's file,
+    /// or `None` if the file still grows.
     pub fn new(
         kind: LossKind,
         corrupt_range: CorruptRange,
@@ -53,8 +54,8 @@ impl Partition {
         let Finding { corrupt_range, loss } = finding;
         let (sender, receiver) = oneshot::channel();
 
-        // Only damage is hidden. A read error may be transient, so consumers wait at it and skip
-        // no records that may come back.
+        // Only damaged bytes are hidden, not unreadable ones. A read error may be transient, so
+        // consumers wait there and do not skip records that may become readable again.
         let mut is_new = true;
         if loss.kind == LossKind::Damaged {
             is_new = self.cell.log_mut().hide(corrupt_range);
@@ -69,7 +70,8 @@ impl Partition {
             return receiver;
         }
 
-        // The task also runs for a known loss, whose line may still be on its way to the report.
+        // The task also runs for a known loss, because an earlier task may not have written that
+        // loss to the report yet.
         let new_loss = is_new.then_some(loss);
         let partition = self.clone();
         let directory = self.cell.directory.clone();

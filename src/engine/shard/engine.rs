@@ -82,7 +82,8 @@ pub struct EngineOptions {
     pub cleaner: CleanerOptions,
     /// The settings with which [`Engine::open_directory`] prepares the commit journal.
     pub journals: JournalOptions,
-    /// The prepared commit journal. Without one, every plan of the device mode syncs its own files.
+    /// The prepared commit journal. Without one, every append plan in the device mode syncs its own
+    /// files.
     pub journal: Option<JournalFile>,
     /// The settings for writing segments after the acknowledgement. With `None`, an append is in
     /// its segment's file when it is acknowledged.
@@ -158,15 +159,17 @@ pub struct Core {
     pub(super) partitions: RefCell<FxHashMap<u32, Rc<PartitionCell>>>,
     /// The numbers of the logs, by their directories.
     by_directory: RefCell<FxHashMap<Arc<Path>, u32>>,
-    /// The numbers of the replicas that wait to be healed, so that no timer has to search for them.
+    /// The numbers of the damaged replicas, which wait to be truncated and fetched again. With this
+    /// set, no timer has to search all logs for them.
     pub(super) damaged: RefCell<FxHashSet<u32>>,
     /// The number that the next log or journal gets.
     next_owner: Cell<u32>,
     /// The logs. They are changed through [`Core::in_turn`], and each cell reads its own log here.
     pub(crate) logs: Rc<SharedLogs>,
-    /// Notified when a turn gets its first work.
+    /// Wakes the `flusher` task when a turn gets its first work.
     pub(crate) turn_begun: Notify,
-    /// The journal record in flight, if it has logs without a plan of their own.
+    /// The submission of the journal record in flight. It is set only if some logs in the record
+    /// have no plan of their own.
     pub(super) record_submitted: Cell<Option<RecordSubmission>>,
     /// The clock for background syncs. It is `None` until the engine's owner schedules them.
     pub(super) uptime: Cell<Option<super::syncs::Uptime>>,
@@ -190,7 +193,7 @@ pub struct Core {
     pub(super) spared: RefCell<Spared>,
     /// Whether [`Engine::close`] has been called.
     stopped: Cell<bool>,
-    /// Whether the last line about the journal in the process's log said that it is out of use.
+    /// Whether the journal was out of use when its state was last logged.
     pub(crate) is_journal_frozen: Cell<bool>,
     /// The state of retention and the other periodic tasks.
     pub background: BackgroundTasks,
@@ -198,7 +201,7 @@ pub struct Core {
     pub cleaner: Cleaner,
     /// The state that all truncations share.
     pub truncations: Truncations,
-    /// The threads that confirm transaction indexes.
+    /// The threads that confirm transaction indexes, that is, compare them with their segments.
     pub(super) confirmers: Workers,
     /// The threads that open partitions and do the broker's other blocking work.
     pub workers: Workers,
@@ -211,6 +214,7 @@ pub struct Core {
     pub(super) checkers: Workers,
     /// The remaining budget for checking batches a second time.
     pub(super) recheck_allowance: RefCell<Allowance>,
+    /// The state of read-ahead for consumers that lag.
     pub(super) read_ahead: ReadAhead,
     /// The hook that raises the leader epoch after a loss. Without it, only the log's own epoch is
     /// raised.
@@ -693,8 +697,9 @@ impl Core {
         async move { receiver.await.expect("the engine answers every plan") }
     }
 
-    /// Tries to fill `bytes` without a plan, which costs as much as copying kilobytes. Returns
-    /// whether that succeeded. If not, the caller reads with a plan, which also reports any error.
+    /// Tries to fill `bytes` without a plan, because a plan costs as much as copying kilobytes.
+    /// Returns whether the read succeeded. If not, the caller reads with a plan, which also reports
+    /// any error.
     pub(crate) fn read_at_once(&self, file: FileId, at: Position, bytes: &mut [u8]) -> bool {
         let mut storage = self.storage.borrow_mut();
         if !storage.hold(file) {
@@ -737,7 +742,8 @@ impl Core {
     /// Completes every plan and splice that has finished.
     ///
     /// While the ring looks for a finished splice it may collect finished plans, and the other way
-    /// round. Its descriptor signals each completion only once, so none may be left behind.
+    /// round. The ring's descriptor signals each completion only once, so the loop runs until no
+    /// outcome of either kind is left.
     fn reap(&self) {
         loop {
             let has_reaped = self.reap_plan() || self.reap_splice();

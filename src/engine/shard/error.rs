@@ -15,7 +15,7 @@ pub enum EngineError {
     /// [`Engine::close`](crate::Engine::close) was called.
     #[error("the engine is stopped")]
     Stopped,
-    /// io_uring is refused.
+    /// The io_uring instance for files can't be set up.
     #[error(transparent)]
     Ring(#[from] RingError),
     /// The shard's runtime, or a descriptor that it watches, can't be set up.
@@ -57,7 +57,7 @@ pub enum EngineError {
     /// A partition's directory has no valid `partition.metadata`.
     #[error("{}: {error}", .path.display())]
     Metadata {
-        /// The partition's directory.
+        /// The path of `partition.metadata`.
         path: PathBuf,
         /// The fault in the file.
         error: PartitionMetadataError,

@@ -14,7 +14,8 @@ const READ_BYTES: ByteCount = ByteCount(1 << 20);
 /// The error for a batch that can't be decoded. The batch's position is not known here.
 const UNREADABLE: ReadError = ReadError::Corrupt { at: Position(0) };
 
-/// A reader that never ends. [`Partition::follow`] creates it.
+/// A reader that returns a partition's batches in order, and waits for more at the end of the log.
+/// [`Partition::follow`] creates it.
 pub struct Follow {
     partition: Partition,
     /// The first offset that has not been returned.
@@ -54,7 +55,8 @@ impl Follow {
         let mut awaited_offset = self.next;
         while self.buffer.is_empty() {
             self.partition.changed(awaited_offset).await;
-            // If the read finds no batch below the high watermark, the next wait is for more.
+            // The read may find no batch below the high watermark. The next wait must then last
+            // until the high watermark advances.
             awaited_offset = awaited_offset.max(self.partition.cursors().high_watermark);
             self.buffer = self.partition.read(self.next, READ_BYTES).await?.into();
         }

@@ -1,9 +1,9 @@
 //! Handles a full disk. The shard deletes what it may without the usual delays, and spends the
 //! reserve on the few writes that are needed to free space and to keep consumers reading.
 //!
-//! The *reserve* is a file that only occupies space. Through a [`Loan`] it is given up piece by
-//! piece until a write succeeds, and it is taken back once there is space again. *Headroom* is
-//! space that is allocated beyond the end of a log's files, where no other program can take it.
+//! The *reserve* is a file that only occupies space. A [`Loan`] shrinks that file piece by piece
+//! until a write succeeds. The reserve takes the pieces back once there is space again. *Headroom*
+//! is space that is allocated beyond the end of a log's files, where no other program can take it.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -91,8 +91,8 @@ impl Core {
         }
     }
 
-    /// Deletes as many segments of a log as it may. Before the first retention pass, readable
-    /// records stay.
+    /// Deletes a log's expired segments. Before the first retention pass, it deletes only the
+    /// segments before the log start offset.
     fn free_segments(&self, cell: &Rc<PartitionCell>, now: Timestamp) {
         self.change(cell, |log| log.roll_if_unreadable(now));
         let has_retained = self.background.has_retained.get();
@@ -111,8 +111,8 @@ impl Core {
         let old_log_start = cell.log().cursors().log_start;
         if cell.log().remote_use() != RemoteUse::Off {
             let log_end = cell.log().cursors().log_end;
-            // This fails if there are records beyond the high watermark. The log start offset
-            // then moves with the deletion.
+            // This fails if there are records beyond the high watermark. The error is ignored,
+            // because the deletion below then moves the log start offset.
             let _ = cell.log_mut().advance_log_start(log_end);
             self.store_log_start(cell);
         }
@@ -165,8 +165,8 @@ impl Core {
         }
     }
 
-    /// Writes the leader epochs of a tiered log. Such a log deletes no segment until that file
-    /// records the log start offset.
+    /// Writes the `leader-epoch-checkpoint` of a tiered log, with space from the reserve. Such a
+    /// log deletes no segment until that file records the log start offset.
     fn store_log_start(&self, cell: &PartitionCell) {
         if !cell.log().has_unwritten_log_start() {
             return;
@@ -178,8 +178,8 @@ impl Core {
         }
     }
 
-    /// Writes a tiered log's catalog if the last attempt found no space. Uploaded segments stay on
-    /// the disk until the catalog lists them.
+    /// Writes a tiered log's catalog, the list of its segments in the bucket, if the last attempt
+    /// found no space. Uploaded segments stay on the disk until the catalog lists them.
     fn store_catalog(&self, cell: &PartitionCell) {
         if !cell.log().catalog_lacks_room() {
             return;

@@ -18,7 +18,8 @@ use crate::shard::reader::ReadError;
 use crate::shard::truncation::TruncateError;
 use crate::units::{ByteCount, Offset};
 
-/// The wait for the journal's tail takes at most this many pauses of [`TAIL_PAUSE`].
+/// The journal's *tail* is the record at which a replay begins. The wait for it to advance takes at
+/// most this many pauses of [`TAIL_PAUSE`].
 const TAIL_PAUSES_MAX: u32 = 100;
 const TAIL_PAUSE: Duration = Duration::from_millis(10);
 

@@ -97,9 +97,9 @@ pub struct JournalProbe {
 impl JournalProbe {
     /// Whether writing in place is too slow for a journal.
     ///
-    /// One write in place replaces the syncs of many files, so the journal wins a near tie. A
-    /// directory that has journals keeps them unless they lose by far, so that other load on the
-    /// disk doesn't change the choice from one start to the next.
+    /// One write in place replaces the syncs of many files, so it is allowed to take a quarter
+    /// longer than an append. If the directory already has journals, it is allowed five times as
+    /// long, so that other load on the disk doesn't change the choice from one start to the next.
     fn is_in_place_slower(&self, has_journals: bool) -> bool {
         let limit = if has_journals { self.appended * 5 } else { self.appended * 5 / 4 };
         self.in_place > limit

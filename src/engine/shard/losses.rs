@@ -87,7 +87,8 @@ impl LossReport {
     }
 
     /// Loads the report of a log that was just opened. Hides the reported ranges that are still
-    /// damaged, and adds the losses of the recovery, which end `epoch`.
+    /// damaged, and adds the losses of the recovery. The new entries require a leader epoch higher
+    /// than `epoch`.
     pub fn after_recovery(
         log: &mut PartitionLog,
         recovery: &RecoveryReport,
@@ -146,7 +147,8 @@ impl LossReport {
     }
 
     /// In a log that was just opened, ends the transactions that are open only because their
-    /// markers are lost. Those in doubt are reported first, so that a kill can't hide them.
+    /// markers are lost. The transactions in doubt are reported before the markers are appended, so
+    /// that a kill in between can't leave them unreported.
     pub fn end_transactions(
         &mut self,
         log: &mut PartitionLog,
@@ -165,8 +167,9 @@ impl LossReport {
         Ok(())
     }
 
-    /// Reports losses. If they end an `epoch`, their entries demand a higher one. Returns whether
-    /// the entries are on the device. The process's log gets them even if the disk is full.
+    /// Appends losses to the report. With an `epoch`, the entries require the partition to continue
+    /// in a higher leader epoch. Returns whether the entries are on the device. The losses are
+    /// logged even if the disk is full.
     pub fn add(&mut self, losses: Vec<Loss>, epoch: Option<LeaderEpoch>) -> bool {
         let next_epoch = epoch.map(|ended_epoch| self.epoch_after(ended_epoch));
         let path = self.path.display();
@@ -198,8 +201,8 @@ impl LossReport {
         LeaderEpoch(highest.0.saturating_add(1))
     }
 
-    /// Adds records that a replica lacks until it has fetched them again. They are not lost, so no
-    /// epoch ends.
+    /// Adds records that a replica lacks until it has fetched them again. They are not lost, so the
+    /// entry requires no new leader epoch.
     pub fn keep_until_healed(&mut self, loss: Loss) {
         if self.contains(&loss) {
             return;
@@ -321,7 +324,7 @@ impl Core {
         let unsynced = Arc::new(unsynced);
         let is_first_call = cell.unsynced.set(unsynced.clone()).is_ok();
         if is_first_call {
-            // No offset is known to be lost.
+            // The records may still be on the device, so no offset counts as lost.
             let tally = Tally { losses: 1, offsets: 0, newest_seconds: seconds(now()) };
             tally.count(&self.stats);
             self.reporter.run(move || unsynced.report());
@@ -363,9 +366,9 @@ fn was_acknowledged(loss: &Loss) -> bool {
     loss.kind != LossKind::Torn
 }
 
-/// Whether `loss` is the lost end of a log that a repair or a killed start has already reported in
-/// `entry`. That holds only while the epoch that the entry demands has not begun, because until
-/// then the lost offsets were assigned again only to markers.
+/// Whether `loss` is a truncated end of the log that `entry` already reports. A repair, or a start
+/// that was killed, may have written that entry. The two are the same loss only until the entry's
+/// leader epoch begins: before that, only transaction markers can have reused the lost offsets.
 fn is_same_lost_end(entry: &Entry, loss: &Loss, epoch: Option<LeaderEpoch>) -> bool {
     let are_both_ends = entry.loss.kind == LossKind::Truncated && loss.kind == LossKind::Truncated;
     let is_within_entry = entry.loss.from <= loss.from && loss.to <= entry.loss.to;

@@ -73,8 +73,8 @@ impl Engine {
 }
 
 impl Partition {
-    /// Makes up for the passes of retention and of the cleaner that ran before the partition was
-    /// open.
+    /// Applies retention to a newly opened partition if it has missed a retention pass. If the
+    /// cleaner manages the partition, ends the cleaner's backoff instead.
     pub(crate) fn catch_up(&self) {
         if self.core.is_managed_by_cleaner(&self.cell) {
             self.core.cleaner.look_soon();

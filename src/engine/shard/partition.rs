@@ -42,10 +42,11 @@ pub(super) struct Stop {
     pub error: AppendError,
 }
 
-/// A period in which a log serves without interruption. The cell is empty until the term ends.
+/// A period in which a log serves without interruption. The `OnceCell` is empty until the term
+/// ends. A term is not the same as a leader epoch.
 ///
-/// The offsets that the log had not reached by then may be assigned again in the next term. So each
-/// acknowledgement belongs to the term of its append.
+/// The offsets that the log has not reached at the end of a term may be assigned again in the next
+/// term. So each acknowledgement belongs to the term of its append.
 pub(super) type Term = Rc<OnceCell<Stop>>;
 
 /// The facts about an append plan in flight that the latency histograms need.
@@ -222,7 +223,7 @@ impl PartitionCell {
     }
 
     /// Wakes the tasks that waited for a plan or a journal record of the log. `high_watermark` is
-    /// set if it has moved.
+    /// the new high watermark, or `None` if that has not moved.
     pub(crate) fn release(
         &self,
         log: &PartitionLog,
@@ -310,8 +311,8 @@ impl Partition {
         self.core.logs.borrow().prefetch(self.number);
     }
 
-    /// Follows [`Partition::prefetch`]: loads the memory that the cell and the log point to, as far
-    /// as the append of a batch of `bytes` needs it.
+    /// Call this after [`Partition::prefetch`]. It prefetches the memory that the cell and the log
+    /// point to, as far as the append of a batch of `bytes` needs it.
     #[doc(hidden)]
     pub fn prefetch_tail(&self, bytes: usize) {
         prefetch(Rc::as_ptr(&self.cell.term.borrow()), 1);
@@ -523,7 +524,8 @@ impl Partition {
         self.cell.log().state()
     }
 
-    /// Whether a sync that gives the journal its space back is wanted or in flight.
+    /// Whether a sync of the segments is wanted or in flight. Such a sync lets the commit journal
+    /// reuse the space that the log's batches take there.
     #[doc(hidden)]
     pub fn is_syncing_segments(&self) -> bool {
         self.cell.log().is_syncing_segments()

@@ -10,6 +10,7 @@ use crate::disk::{Lane, Plan, PlanTag, Step};
 /// The plans in flight that change files.
 #[derive(Default)]
 pub struct PendingWrites {
+    /// The age of each plan, in beats.
     ages: FxHashMap<PlanTag, u32>,
     beats_without_completion: u32,
     syncs: u64,
@@ -37,7 +38,8 @@ impl PendingWrites {
         }
     }
 
-    /// Notes that a plan has completed. `is_journal` says that it has written the commit journal.
+    /// Notes that a plan has completed. `is_journal` says whether the plan belongs to the commit
+    /// journal.
     pub(crate) fn end(&mut self, plan: &Plan, is_journal: bool) {
         let was_pending = self.ages.remove(&plan.tag).is_some();
         if !was_pending {

@@ -188,6 +188,7 @@ impl Partition {
     /// # Errors
     /// [`ReadError::Log`] below the log start and beyond the log end; [`ReadError::Disk`].
     pub async fn read(&self, offset: Offset, bytes_max: ByteCount) -> Result<Bytes, ReadError> {
+        // `true` asks for at least one batch, even if it is larger than `bytes_max`.
         match self.locate(offset, bytes_max, true).await? {
             Some(slice) => slice.bytes().await,
             None => Ok(Bytes::new()),
@@ -218,7 +219,8 @@ impl Partition {
                 self.walk_to_offset(&slice, offset, &mut trace).await
             };
 
-            // Damage may have misled the walk, so the batches that it has passed are checked too.
+            // Damage may have misled the walk, so the check covers the batches that the walk has
+            // passed, as well as the bytes to serve.
             let check_end = match search_result {
                 Ok(Some(at)) => {
                     let served_end = Position(at.0.saturating_add(bytes_to_serve.0.max(1)));
@@ -336,13 +338,15 @@ impl Partition {
         at_least_one: bool,
     ) -> Result<ByteCount, ReadError> {
         let limit = start + bytes_max;
-        // A few more whole batches may fit after the last index entry before the limit. None do if
-        // the index has an entry for each batch. So the walk costs one small read.
+        // The walk begins at the last index entry before the limit, so it costs one small read. A
+        // few more whole batches may fit after that entry, unless the index has an entry for each
+        // batch.
         let last_indexed = self.cell.log().align_end(slice, start, limit);
         let range = last_indexed.max(start)..slice.end;
         let mut walk = self.begin_walk(slice.segment, slice.file, range, start).await?;
         if walk.at == start {
-            // A new window would reach into a further page, and wait for the device once more.
+            // Reuse the bytes that were read. A new window would reach into a further page, and
+            // wait for the device once more.
             walk.window = window;
         }
 
@@ -442,9 +446,10 @@ struct HeaderWindow {
     at: Position,
 }
 
-/// The by-products of a walk to an offset.
+/// The start of a walk to an offset, and the bytes that the walk has read last.
 struct WalkTrace {
-    /// The position at which the walk began. A wrong index entry moves it back.
+    /// The position at which the walk began. It is before the requested start if the index entry
+    /// there was wrong.
     start: Position,
     /// The window in which the walk found its batch.
     window: HeaderWindow,

@@ -57,7 +57,8 @@ impl RecoveryCheckpoints {
     }
 
     /// Notes that a partition is open. `is_short` says that its log ends before one of its points.
-    /// The points are then voided, or they would vouch for the new records that get those offsets.
+    /// The points are then invalidated. Otherwise a recovery would take the new records at those
+    /// offsets for durable.
     ///
     /// # Errors
     /// The points could not be voided.

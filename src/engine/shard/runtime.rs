@@ -68,7 +68,8 @@ struct Submissions {
     started: u64,
     /// The newest operation that has completed. All earlier ones have entered the kernel.
     submitted: u64,
-    /// The number of epoll waits since `submitted` last advanced, while it is behind `started`.
+    /// The number of epoll waits since `submitted` last advanced. It is reset when `submitted` has
+    /// reached `started`.
     epoll_waits: u32,
 }
 

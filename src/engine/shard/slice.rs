@@ -54,7 +54,7 @@ enum Origin {
 /// The resources with which a shard reads a slice of another shard's segment.
 struct Loan {
     file: Arc<OwnedFd>,
-    /// The end of the slice that was in the write cache when the slice was lent.
+    /// The suffix of the slice that was in the write cache when the slice was lent.
     cached: WeakSuffix,
     /// The partition's counter of the bytes sent to readers.
     sent: Arc<AtomicU64>,
@@ -79,7 +79,7 @@ pub struct HeldFile<'a> {
 /// The files that a shard has lent. All lent slices of one file share a descriptor.
 pub(crate) type Loans = HashMap<FileId, Weak<OwnedFd>>;
 
-/// The closes that were taken out of the plans in flight, by plan.
+/// For each plan in flight, the files whose `Close` steps were removed because they are pinned.
 pub(crate) type Spared = HashMap<PlanTag, SparedFiles>;
 
 /// The pinned files of one partition that a plan was to close. The plan holds a pin on each.
@@ -181,8 +181,8 @@ impl ReadSlice {
         }
     }
 
-    /// Returns the end of the slice that is in the write cache right now. The file has the bytes
-    /// before that.
+    /// Returns the suffix of the slice that is in the write cache right now. The file has the bytes
+    /// before that suffix.
     pub fn cached(&self) -> CachedSuffix {
         match &self.origin {
             Origin::Own(pin) => self.core.cached(pin.file, self.at, self.length),
@@ -331,7 +331,8 @@ impl Core {
     /// Removes the `Close` steps of pinned files from a plan that deletes or retires those files.
     pub(crate) fn spare_pinned(&self, plan: &mut Plan) {
         let closes = plan.steps.iter().filter(|step| matches!(step, Step::Close { .. })).count();
-        // A plan that only closes files is for files that nobody reads. It must not become empty.
+        // A plan of only `Close` steps is left alone. Nobody reads its files, and a plan must not
+        // become empty.
         if closes == 0 || closes == plan.steps.len() {
             return;
         }

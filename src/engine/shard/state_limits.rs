@@ -21,10 +21,12 @@ use crate::units::{ByteCount, ProducerId};
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
-/// Rolling a segment with smaller indexes would free little more than a sealed segment takes.
+/// A segment is rolled early only if its indexes take this much memory. Rolling one with smaller
+/// indexes would free little more than a sealed segment takes.
 const ROLLED_INDEX_BYTES_MIN: ByteCount = ByteCount(4 << 10);
 
-/// A partition that is opened with larger indexes does not wait for the next check.
+/// Opening a partition whose active segment has larger indexes starts a check of the limits at
+/// once.
 const URGENT_INDEX_BYTES: ByteCount = ByteCount(64 << 10);
 
 /// The limits of one shard.

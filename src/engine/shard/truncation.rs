@@ -73,6 +73,7 @@ pub(super) struct Cuts {
     lock: Mutex<()>,
     /// The number of truncations that have begun.
     begun: Cell<u64>,
+    /// Whether reads have to wait, because a truncation is replacing the log.
     blocks_reads: Cell<bool>,
     /// The flag that the next truncation sets, if a reader has asked for it.
     next_flag: Cell<Option<CutFlag>>,
@@ -269,8 +270,8 @@ impl Partition {
         Err(OfflineReason::from_disk_error("opening its last segment", error))
     }
 
-    /// Updates the checkpoints. One from before the cut would vouch for the new batches that get
-    /// the removed offsets.
+    /// Updates the checkpoints. A checkpoint from before the cut would mark the removed offsets as
+    /// durable, although new batches will get those offsets.
     async fn record_cut(&self) -> Result<(), TruncateError> {
         let Some(name) = self.cell.log().name() else { return Ok(()) };
         let Some(record) = self.core.truncations.record.get() else { return Ok(()) };
@@ -281,7 +282,8 @@ impl Partition {
                 let cause = Cause::Write { file: FileName::Other, error: errors::input_output() };
                 Err(self.take_offline(OfflineReason { cause, message }))
             }
-            // The log refuses appends until it is closed, and the stop writes the checkpoints.
+            // The server is stopping. The log refuses appends until it is closed, and the shutdown
+            // writes the checkpoints.
             Some(Err(_)) | None => {
                 let reason = "the server is being stopped".to_owned();
                 Err(TruncateError::NotServing(AppendError::Offline { reason }))

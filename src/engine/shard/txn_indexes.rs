@@ -186,7 +186,8 @@ impl Partition {
         current_check.is_none_or(|current| current.end != check.end)
     }
 
-    /// Runs a check on a worker thread, and reports the transaction markers that damage has taken.
+    /// Runs a check on a worker thread, and reports the transaction markers that were lost to
+    /// damage.
     async fn run_index_check(
         &self,
         check: &TxnIndexCheck,
@@ -213,7 +214,7 @@ impl Partition {
     /// Stops the partition's compaction, and adds the transactions in doubt to its loss report.
     async fn report_lost_markers(&self, markers: &[LostMarker]) {
         // The cleaner would remove records that a restored segment may yet show as committed. It
-        // would also take a transaction without a marker for a part of the producer's next one.
+        // would also mistake a transaction without a marker for a part of the producer's next one.
         self.cell.is_uncleanable.set(true);
 
         let directory = self.cell.directory.clone();

@@ -146,7 +146,8 @@ impl Waiting {
         self.consumers.wake_before(high_watermark);
     }
 
-    /// Wakes all tasks, because the partition has gone offline. Each finds out its own outcome.
+    /// Wakes all tasks, for example because the partition has stopped serving. Each task then
+    /// checks its own outcome.
     pub fn release_all(&mut self) {
         self.acks.wake_all();
         self.stores.wake_all();

@@ -43,7 +43,8 @@ struct WatchedPartition {
 }
 
 impl ReaderEnd {
-    /// Returns this end from a log's summary, which serves only consumers: a follower gets `None`.
+    /// Returns this kind of reader's end offset from a log's summary. Only consumers use the
+    /// summary for that, so a follower gets `None`.
     pub fn of_summary(self, summary: &Summary) -> Option<Offset> {
         match self {
             ReaderEnd::HighWatermark => Some(summary.high_watermark),
@@ -52,7 +53,7 @@ impl ReaderEnd {
         }
     }
 
-    /// Returns this end of a log.
+    /// Returns the offset at which `log` ends for this kind of reader.
     pub fn of(self, log: &PartitionLog) -> Offset {
         match self {
             ReaderEnd::HighWatermark => log.cursors().high_watermark,

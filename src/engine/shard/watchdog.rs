@@ -13,6 +13,7 @@ use crate::shard::pending_writes::WriteAges;
 /// can read it.
 #[derive(Clone, Debug)]
 pub struct Watchdog {
+    /// The time at which the watchdog was created.
     origin: Instant,
     /// The time of the last beat, in milliseconds since `origin`.
     beat_ms: Arc<AtomicU64>,

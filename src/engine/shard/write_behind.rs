@@ -24,8 +24,8 @@ const CHECK_EVERY: Duration = Duration::from_millis(10);
 const DIRECT_FILE_SYSTEMS: [u32; 2] = [0xef53, 0x5846_5342];
 
 /// Lets the device mode acknowledge an append when the commit journal has it, and write its segment
-/// later, in large direct writes. The files are up to two seconds behind, and after a crash they
-/// are complete only when the directory has been opened again.
+/// later, in large direct writes. The segment files lag by up to two seconds. After a crash they
+/// are complete only once the directory has been opened again.
 ///
 /// It takes effect on ext4 and XFS, with a commit journal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -135,7 +135,7 @@ impl Partition {
 }
 
 impl Core {
-    /// Returns the end of a range of a file, as far as the write cache has it.
+    /// Returns the suffix of a file's range that is in the write cache.
     pub(crate) fn cached(&self, file: FileId, at: Position, length: ByteCount) -> CachedSuffix {
         let logs = self.logs.borrow();
         let end = at + length;

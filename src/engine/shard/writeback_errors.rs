@@ -41,8 +41,8 @@ pub fn collect(folder: &Path, recovery_point: Option<Offset>) -> bool {
     let mut has_log_failed = false;
     for name in files.iter().filter(|file| first_unsynced <= file.base) {
         let path = folder.join(name.to_string());
-        // A file that cannot be opened is left for recovery to report. So is a pipe, whose opening
-        // would hang without `NONBLOCK`.
+        // Recovery reports a file that cannot be opened, and a named pipe in place of a file.
+        // Opening such a pipe would hang without `NONBLOCK`.
         if let Ok(file) = fs::open_flags(&path, OFlags::RDONLY | OFlags::NONBLOCK)
             && let Err(error) = take_writeback_error(&file)
         {

@@ -1,7 +1,7 @@
 //! The logs of a store by name, and the changes to them. Only the control thread runs this code.
 //!
-//! A change is written to the log's config file before its shard applies it, so a crash never takes
-//! back what a reader has seen.
+//! A change is written to the log's config file before its shard applies it, so a crash never
+//! undoes a change that a reader has seen.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -118,8 +118,8 @@ impl Directory {
         self.path.join(PartitionDirectory::live(name.clone(), PartitionId(0)).to_string())
     }
 
-    /// Returns `None` if the log has no config file, because its creation was interrupted or
-    /// because a bare `Engine` has created it.
+    /// Reads a log's config. Returns `None` if the log has no config file, because its creation was
+    /// interrupted or because a bare `Engine` has created it.
     pub fn read_config(&self, name: &TopicName) -> Result<Option<StoredConfig>, Error> {
         let Some(bytes) = read_small(&self.folder_path(name).join(CONFIG_NAME))? else {
             return Ok(None);
@@ -148,7 +148,8 @@ impl Directory {
         self.replace(&self.folder_path(name).join(CONFIG_NAME), &config.print())
     }
 
-    /// Returns `None` if the file is missing or damaged. The log's recovery deals with that.
+    /// Reads a log's id from `partition.metadata`. Returns `None` if that file is missing or
+    /// damaged, which the log's recovery deals with.
     pub fn read_topic_id(&self, name: &TopicName) -> Result<Option<TopicId>, Error> {
         let bytes = read_small(&self.folder_path(name).join(partition_metadata::FILE_NAME))?;
         Ok(bytes.and_then(|bytes| partition_metadata::parse(&bytes).ok()))

@@ -160,7 +160,8 @@ impl LogOptions {
         configs.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
     }
 
-    /// Returns `None` unless [`LogOptions::to_topic_configs`] could have written these configs.
+    /// Parses stored configs. Returns `None` unless [`LogOptions::to_topic_configs`] could have
+    /// written them.
     pub(super) fn from_topic_configs(configs: &BTreeMap<String, String>) -> Option<LogOptions> {
         let number = |name: &str| configs.get(name)?.parse::<u64>().ok();
         let options = LogOptions {

@@ -96,8 +96,8 @@ impl Recovery {
             logger::error!(partition = %log.directory().display(), "{report}");
         }
 
-        // The log resumes in the highest epoch that its own state, its last batch or its report of
-        // losses names.
+        // The log resumes in the highest of three leader epochs: its current one, that of its last
+        // batch, and the one that its loss report requires.
         let last_epoch = log.epoch_of(report.log_end).unwrap_or(LeaderEpoch::NONE);
         let epoch = log.leader_epoch().max(last_epoch);
         // `checkpoint` stands for Kafka's checkpoint of recovery points, which is not used here.

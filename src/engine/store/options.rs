@@ -17,7 +17,7 @@ const THREADS_MAX: usize = 256;
 const JOURNALS_MIB: u64 = 16;
 const WRITE_CACHE_BYTES: u64 = 64 << 20;
 const RETENTION_CHECK_MS: u64 = 1_000;
-/// A store divides the available file descriptors by this number, and leaves the rest to the
+/// A store uses one in this many of the available file descriptors, and leaves the rest to the
 /// program.
 const DESCRIPTOR_SHARE: usize = 4;
 const FILES_PER_THREAD_MIN: usize = 32;
@@ -85,7 +85,7 @@ impl StoreOptions {
     }
 
     /// The disk space that a replay of the commit journals may need. Logs are synced one after
-    /// another as a journal fills, so their files lack at most about half of what it holds.
+    /// another as a journal fills, so the segments lack at most about half of a journal's capacity.
     pub(super) fn unwritten_bytes_max(&self) -> ByteCount {
         let bytes_per_thread = self.journal_options().bytes.0 / 2;
         ByteCount(bytes_per_thread * u64_of(self.threads))

@@ -22,12 +22,14 @@ const ADMITTED_BYTES_MAX: usize = 8 << 20;
 
 pub(super) enum Command {
     Append(Append),
+    /// Any work other than an append. The closure spawns it as a task on the shard.
     Call(Box<dyn FnOnce(Rc<Shard>) + Send>),
 }
 
 #[derive(Default)]
 pub(super) struct Queue {
     state: Mutex<State>,
+    /// Wakes the shard for a new command, for room that a waiting append may use, or for the close.
     changed: Notify,
 }
 

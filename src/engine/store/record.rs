@@ -121,7 +121,8 @@ impl StoredRecord {
     }
 }
 
-/// Returns `None` for a time that the format cannot hold.
+/// Converts a time to milliseconds since 1970. Returns `None` for a time that the format cannot
+/// hold.
 pub(super) fn to_timestamp(time: SystemTime) -> Option<Timestamp> {
     let since_1970 = time.duration_since(UNIX_EPOCH).ok()?;
     let millis = i64::try_from(since_1970.as_millis()).ok()?;

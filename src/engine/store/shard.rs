@@ -220,7 +220,8 @@ impl Shard {
         }
     }
 
-    /// This is a task of its own, because the sync of the checkpoints' file may take seconds.
+    /// Writes new recovery checkpoints to their file periodically. This is a task of its own,
+    /// because the sync of the checkpoints' file may take seconds.
     async fn record_checkpoints(self: Rc<Self>) {
         while !self.engine.core.is_stopped() {
             let checkpoints = self.engine.core.in_turn(Logs::take_checkpoints);

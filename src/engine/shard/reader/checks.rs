@@ -32,7 +32,8 @@ use crate::units::{ByteCount, Offset, Position};
 /// The number of checks that one shard runs at a time. They mostly wait for the device.
 pub(crate) const CHECKS_MAX: usize = 4;
 
-/// A shorter check would spend more on waking a thread and opening the file than on its bytes.
+/// The least number of bytes that a check tries to cover. A shorter check would spend more on
+/// waking a thread and opening the file than on its bytes.
 pub(super) const CHECK_BYTES_MIN: ByteCount = ByteCount(192 << 10);
 
 /// The outcome of a check, which tells the reader how to go on.
@@ -172,8 +173,8 @@ impl Partition {
         let start = range.start;
         let trust = self.cell.trust.borrow();
         let is_freshly_written = trust.is_freshly_written((segment, start));
-        // A strict log fails at damage, so it needs no check that finds damage to skip. Fresh bytes
-        // at the tail, where consumers keep up with producers, are never checked.
+        // After `refuse_damage`, reads fail at damage, so they need no check that finds damage to
+        // skip. Fresh bytes at the tail, where consumers keep up with producers, are never checked.
         if trust.is_strict || (is_freshly_written && trust.is_tail((segment, start))) {
             return None;
         }
@@ -328,7 +329,7 @@ impl Check {
     }
 }
 
-/// The pacing of a check's reads: they go on at once, because a reader waits for them.
+/// The throttle for a check's reads. It never delays or stops them, because a reader is waiting.
 fn unpaced(_bytes: ByteCount) -> bool {
     true
 }

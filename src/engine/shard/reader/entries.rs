@@ -105,7 +105,7 @@ impl Partition {
 
     /// Returns the position at which a search by time begins.
     ///
-    /// In a sealed segment, the start of `scan` rests on an entry of the time index. The entry is
+    /// In a sealed segment, the start of `scan` comes from an entry of the time index. The entry is
     /// right if its batch is the first one with its timestamp, and the search then begins at that
     /// batch. Otherwise it begins at the start of the segment.
     pub(super) async fn search_start(&self, scan: &TimestampScan) -> Result<Position, ReadError> {
@@ -123,7 +123,8 @@ impl Partition {
             let (header, at) = match walk.next().await {
                 Ok(Some(batch)) => batch,
                 Ok(None) => return Ok(scan.to),
-                // Damage says nothing against the entry, and the search may not need those bytes.
+                // A damaged batch does not show that the entry is wrong, and the search may not
+                // need that batch.
                 Err(ReadError::Corrupt { .. }) => return Ok(scan.from),
                 Err(error) => return Err(error),
             };

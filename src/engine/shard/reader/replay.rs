@@ -25,6 +25,7 @@ impl Partition {
         bytes_max: ByteCount,
         mut visit: impl FnMut(RecordBatch),
     ) -> Result<Offset, ReadError> {
+        // The offset at which damage was last met. A second failure there ends the replay.
         let mut last_damage = None;
         while let Some(slice) = self.locate_stored(offset, bytes_max, true).await? {
             if let Err(error) = self.replay_slice(&slice, &mut offset, &mut visit).await {

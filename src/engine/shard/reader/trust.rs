@@ -17,8 +17,8 @@ use crate::units::{ByteCount, Offset, Position};
 /// The number of checked ranges that a partition remembers. It keeps those that grew most recently.
 const CHECKED_RANGES_MAX: usize = 64;
 
-/// The trusted bytes that a shard checks anyway in each [`PERIOD`]. That covers every read of a
-/// quiet server, and costs a busy one less than a hundredth of a core.
+/// The number of trusted bytes that a shard may check anyway in each [`PERIOD`]. That covers every
+/// read of a quiet server, and costs a busy one less than a hundredth of a core.
 const RECHECK_BYTES_MAX: u64 = 16 << 20;
 
 /// A check is charged at least this many bytes, so that the number of checks is bounded as well.
@@ -35,7 +35,7 @@ pub(super) type LogPosition = (Offset, Position);
 pub(crate) struct Trust {
     /// This process has written the bytes from here on.
     written_from: LogPosition,
-    /// The range that grew most recently is the last one.
+    /// The ranges that checks have found valid. The range that grew most recently is the last one.
     checked: Vec<CheckedRange>,
     tail: Option<Tail>,
     /// If set, readers check nothing, and fail at any damage that they notice.
@@ -51,8 +51,9 @@ struct CheckedRange {
     has_transactions: bool,
 }
 
-/// The newest part of a log. It starts where the log ended when a reader reached that end, at least
-/// a [`PERIOD`] before the tail last advanced.
+/// The newest part of a log, where consumers keep up with producers. Its start is a position at
+/// which a reader once found the end of the log. The start advances at most once in a [`PERIOD`],
+/// to the end that was noted at the previous advance.
 struct Tail {
     start: LogPosition,
     /// The end that a reader reached at `advanced_at`. The next advance makes it the start.

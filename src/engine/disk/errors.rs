@@ -74,7 +74,8 @@ pub fn input_output() -> DiskError {
     DiskError::Io(Errno::IO.raw_os_error())
 }
 
-/// Whether the step counts as done despite `errno`, because the state that it aims at exists.
+/// Whether the step counts as done despite `errno`, because its goal is already met: the directory
+/// to create exists, or the entry to delete is gone.
 pub fn is_harmless(step: &Step, errno: i32) -> bool {
     let errno = Errno::from_raw_os_error(errno);
     match step {
@@ -84,8 +85,8 @@ pub fn is_harmless(step: &Step, errno: i32) -> bool {
     }
 }
 
-/// Whether the step renames an index or a snapshot to `.deleted`. Somebody may have removed such a
-/// file already, which costs no record.
+/// Whether the step renames a *side file*, which is an index or a snapshot, to `.deleted`. Somebody
+/// may have removed such a file already, and no record is lost by that.
 pub fn deletes_side_file(step: &Step) -> bool {
     let Step::Rename { to, .. } = step else { return false };
     SegmentFile::parse(&to.name)
@@ -127,7 +128,7 @@ fn includes_sync(step: &Step) -> bool {
 pub fn failure(index: usize, step: &Step, done: u64, error: DiskError) -> StepFailure {
     let partial = match step {
         Step::Write { .. } => done != 0,
-        // The device gets the sectors in any order, so `done` says nothing.
+        // The device gets the sectors in any order, so some may be written even if `done` is 0.
         Step::WriteDirect { .. } => true,
         // A sync may have brought some pages to the device before it failed.
         _ => includes_sync(step),

@@ -41,7 +41,7 @@ struct State {
     /// Whether [`FaultHook::end_delays`] has cut the most recently set delays short.
     delays_ended: Mutex<bool>,
     delays_ended_changed: Condvar,
-    /// Counts the logs that are opened or created until syncs are held.
+    /// Counts the logs that are opened or created. When it fires, the hook begins to hold syncs.
     opening_countdown: Countdown,
 }
 

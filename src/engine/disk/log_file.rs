@@ -125,7 +125,8 @@ const WINDOW_BYTES: u64 = 4 << 20;
 /// The number of bytes that are read at once when batches are lent to other threads. They are few
 /// enough to be still in a CPU cache when those threads check them.
 const LENT_WINDOW_BYTES: u64 = 512 << 10;
-/// The size of the largest batch that is lent. After a larger batch, the next header is read alone.
+/// The size of the largest batch that is lent to other threads. After a larger batch, a reader of
+/// headers reads only the next header, and nothing ahead.
 const LENT_BYTES_MAX: u64 = 64 << 10;
 /// The length of the fields that every format begins with: offset, size, CRC (the leader epoch in
 /// format 2) and magic.
@@ -172,7 +173,8 @@ pub struct BatchFrame {
     pub size: u64,
     /// The format: 0 or 1 before Kafka 0.11, and 2 since.
     pub magic: i8,
-    /// The batch's first field. It is the base offset in format 2, and the last offset before that.
+    /// The batch's first field. It is the base offset in format 2, and the last offset in formats 0
+    /// and 1.
     pub offset: i64,
 }
 

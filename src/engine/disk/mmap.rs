@@ -36,7 +36,8 @@ pub struct ChunkSlice {
     range: Range<usize>,
 }
 
-/// Bytes of a chunk that may be evicted, so that a slow reader holds no memory.
+/// Refers to bytes of a chunk without keeping the chunk from being evicted, so that a slow reader
+/// holds no memory.
 #[derive(Clone, Debug)]
 pub struct WeakSlice {
     lease: Weak<Lease>,
@@ -85,7 +86,8 @@ impl Chunk {
         self.filled
     }
 
-    /// Leaves `count` bytes as they are, so that the next append starts inside a block.
+    /// Moves past `count` bytes without writing them, so that the next append starts inside a
+    /// block.
     pub fn skip(&mut self, count: usize) {
         assert!(count <= self.capacity() - self.filled);
         self.filled += count;

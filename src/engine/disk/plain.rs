@@ -1,8 +1,8 @@
 //! The plain-file disk, which runs each step of a plan with ordinary system calls.
 //!
-//! It serves where io_uring is refused, and the reports compare the ring with it. A plan runs to
-//! its end inside [`Disk::submit`], so [`Disk::reap`] only hands out finished plans. There are two
-//! exceptions, in which a plan continues at a later [`Disk::reap`]:
+//! It is the fallback where io_uring is refused, and the baseline with which the reports compare
+//! the ring. A plan runs to its end inside [`Disk::submit`], so [`Disk::reap`] only hands out
+//! finished plans. There are two exceptions, in which a plan continues at a later [`Disk::reap`]:
 //!
 //! - A [`FaultHook`] holds the plan's sync (see [`PlainDisk::is_holding`]).
 //! - The plan waits for another thread (see [`PlainDisk::work_in_background`]).
@@ -66,7 +66,8 @@ pub struct PlainDisk {
     /// The number of bytes written with `O_DIRECT`. It is `None` while [`Step::WriteDirect`] is
     /// carried out as a buffered write.
     direct_bytes: Option<Arc<AtomicU64>>,
-    /// Only a disk for recovery has this: see [`PlainDisk::for_recovery`].
+    /// The functions that query a file's extents. Only a disk for recovery has them: see
+    /// [`PlainDisk::for_recovery`].
     extents: Option<Extents>,
 }
 
@@ -389,7 +390,8 @@ impl PlainDisk {
         let descriptor = self.descriptor(file)?;
         write_at(descriptor, at, parts, bytes_max)?;
 
-        // During a recovery, the write may have gone into pages that a failed write has left.
+        // During a recovery, the write may have gone into stale pages, which an earlier failed
+        // write has left in the page cache.
         let Some(extents) = self.extents else { return Ok(()) };
         let bytes_done = parts_bytes(parts).min(bytes_max);
         let written = at.0..at.0 + bytes_done;
@@ -552,7 +554,7 @@ impl Disk for PlainDisk {
 }
 
 /// Opens a file for reading and writing. Without `extra_flags` this carries out a [`Step::Open`],
-/// which falls back to reading only if writing is not permitted.
+/// which opens the file read-only if writing is not permitted.
 pub(crate) fn open_place(place: &Place, extra_flags: OFlags) -> Result<OwnedFd, DiskError> {
     let open = |access| {
         let file = fs::open_flags(path_of(place), access | extra_flags);

@@ -17,13 +17,14 @@ use crate::disk::FileId;
 use crate::disk::workers::Workers;
 use crate::disk::writeback::{SyncRange, Writeback};
 
-/// The limit for any one queue. It is high because concurrent syncs share the device's cache
-/// flushes.
+/// The most threads that any one queue may occupy. It is high because concurrent syncs share the
+/// device's cache flushes.
 const THREADS_MAX: usize = 32;
-/// Write-outs of the write cache never cease under durable load, so their threads never exit. The
-/// ring runs the same number of write-outs at once.
+/// The most threads for write-outs of the write cache. Write-outs never cease under durable load,
+/// so their threads never exit. The ring runs the same number of write-outs at once.
 const WRITE_OUT_THREADS_MAX: usize = 4;
-/// Further threads would be scheduled on the shards' cores, and delay appends.
+/// The most threads for deletions. Further threads would be scheduled on the shards' cores, and
+/// delay appends.
 const DELETION_THREADS_MAX: usize = 1;
 /// Awaited syncs get enough threads to share flushes, even where descriptors are scarce.
 const AWAITED_THREADS_MIN: usize = 8;

@@ -9,7 +9,8 @@
 //!
 //! The first part of the file *covers* the records that are in the journals but not yet in their
 //! segments. A running server keeps that part, because a replay has to find room for those records.
-//! The shards leave no more bytes unwritten than it covers. The fractions refer to the rest.
+//! The shards leave no more bytes unwritten than that part covers. The fractions in the diagram
+//! refer to the rest of the file.
 //!
 //! A running server gives the file up from its end, one piece at a time, because another program
 //! may take whatever space comes free.
@@ -82,7 +83,8 @@ struct State {
     covered: u64,
     /// The number of bytes that were cut off the end of the file.
     given_up: u64,
-    /// The number of live loans that have had a piece. Nothing is taken back while there is one.
+    /// The number of live loans that have freed a piece of the file. The reserve takes no space
+    /// back while there is such a loan.
     loans: usize,
 }
 
@@ -115,8 +117,9 @@ impl Reserve {
         0 < self.base_size.0
     }
 
-    /// Grows the file to its base size plus `extra`, as far as there is room. Returns the part of
-    /// `extra` that the file covers.
+    /// Grows the file to its base size plus `extra`, as far as there is room. `extra` is the most
+    /// bytes of records that may be only in the journals. Returns the part of `extra` that the file
+    /// covers.
     ///
     /// # Errors
     /// The file system cannot hold a reserve. The file is removed in that case.

@@ -124,7 +124,8 @@ impl Pool {
         }
     }
 
-    /// Waits for a job. After `None` the calling thread no longer counts, and must exit.
+    /// Waits for a job. After `None` the calling thread no longer counts as one of the pool's
+    /// threads, and must exit.
     fn next_job(&self) -> Option<Job> {
         let mut state = self.lock();
         state.idle_threads += 1;

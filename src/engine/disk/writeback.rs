@@ -28,11 +28,13 @@ const LARGE_PIECE_BYTES: u64 = 2 << 20;
 /// The lengths of the tails that are written back in pieces. A shorter tail is synced quickly
 /// anyway, and with a longer one the writeback lags far behind already.
 const PACED_TAIL_BYTES: Range<u64> = (1 << 20)..(512 << 20);
-/// Appends come in bursts, so they may be this many bytes ahead of small pieces.
+/// Appends come in bursts, so this many appended bytes are ignored when deciding whether the append
+/// rate is low, and whether small pieces keep up with it.
 const BURST_BYTES_MAX: u64 = 1 << 20;
 /// The highest append rate that counts as low, in bytes per microsecond.
 const LOW_RATE_BYTES_PER_US: u128 = 256;
-/// The time for which pieces go on while somebody may be waiting for their sync.
+/// The longest time for which a sync uses pieces while somebody may be waiting for it. Any sync
+/// also stops using pieces when the shard has appended nothing for this long.
 const AWAITED_DELAY_MAX: Duration = Duration::from_millis(50);
 
 /// The urgency of a shard's background syncs.
@@ -197,7 +199,7 @@ struct Pieces {
 impl Pieces {
     fn of(tail: Range<u64>) -> Pieces {
         let start = tail.start - tail.start % SMALL_PIECE_BYTES;
-        // The pieces follow a growing file for another length of the tail.
+        // If the file grows, the pieces may go past the tail's end by at most the tail's length.
         let end_max = 2 * tail.end - tail.start;
         Pieces { covered: start..start, end_max, appended: 0, last_append: Duration::ZERO }
     }

@@ -35,7 +35,7 @@ pub struct OffsetCopy {
     pub topic: TopicId,
     /// First offset still readable.
     pub log_start: Offset,
-    /// The folder had no segment with a lower base offset.
+    /// When the copy was made, the folder had no segment with a lower base offset than this.
     pub first_segment: Offset,
     /// The first offset that the cleaner has not compacted.
     pub first_dirty: Offset,

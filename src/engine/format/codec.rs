@@ -50,8 +50,8 @@ const LZ4_PLAIN_BLOCK: u32 = 1 << 31;
 const GZIP_HEAD: [u8; 3] = [0x1f, 0x8b, 8];
 /// The highest level whose own window and tables are small: together they take under 4 MiB.
 const ZSTD_SMALL_LEVEL_MAX: i32 = 3;
-/// The window and the tables of the higher levels. The tables take 4 MiB, where level 22 would take
-/// 640 MiB.
+/// The limits on the window and the tables of zstd's higher levels. The tables take 4 MiB, where
+/// level 22 would take 640 MiB.
 const ZSTD_BOUNDS: [CParameter; 3] =
     [CParameter::WindowLog(21), CParameter::HashLog(19), CParameter::ChainLog(19)];
 /// The initial size of the output buffer, which then doubles as needed.

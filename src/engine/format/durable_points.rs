@@ -61,8 +61,8 @@ pub struct RecoveryCheckpoint {
     /// The parts of the `.index`, `.timeindex` and `.txnindex` that describe the batches before the
     /// point.
     pub indexes: [Prefix; 3],
-    /// Whether those parts of the indexes are on the device too. If they are not, a power cut may
-    /// invalidate the point.
+    /// Whether the parts that `indexes` describes are on the device too. If they are not, a power
+    /// cut may invalidate the point.
     pub is_indexed: bool,
     /// The checksum of the base offsets and file lengths of the earlier segments, which are all
     /// synced.

@@ -116,8 +116,9 @@ pub fn shard_of(name: &str) -> Option<u32> {
     (file_name(shard) == name).then_some(shard)
 }
 
-/// Returns the name of a conflict file. Such a file has a journal's format. It keeps the entries
-/// that one generation has for one partition, whose folder has other batches in their place.
+/// Returns the name of a conflict file. Such a file has a journal's format. It preserves one
+/// generation's entries for one partition, when the partition's folder has other batches in the
+/// place of those entries.
 pub fn conflict_name(name: PartitionName, generation: Generation) -> String {
     let topic = id::encode(name.topic.0);
     let nonce = generation.nonce >> 32;

@@ -22,7 +22,7 @@ use crate::units::{ByteCount, LeaderEpoch, Offset, Position, ProducerId, Timesta
 /// of a journal.
 pub const FILE_NAME: &str = "lost.jsonl";
 /// The report of the tiered records that the operator has given up. A replica lists them only here,
-/// because it tries to fetch the records in [`FILE_NAME`] from its leader.
+/// because it would try to fetch them from its leader if they were listed in [`FILE_NAME`].
 pub const REMOTE_FILE_NAME: &str = "lost-remote.jsonl";
 
 const VERSION: u64 = 1;

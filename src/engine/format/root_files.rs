@@ -24,17 +24,18 @@ pub const LOG_STARTS_MARKER: &str = "log-start-offset-checkpoint.tmp";
 pub const BOOT_ID: &str = "boot-id";
 /// The marker of a directory that a member of a cluster has used.
 pub const CLUSTER_MEMBER: &str = "cluster-member";
-/// The findings of a cluster member that must survive a restart.
+/// The findings that a cluster member must remember across a restart, such as that its data
+/// directory was restored to an earlier state.
 pub const CLUSTER_MARKS: &str = "cluster-marks.json";
 /// The suffix of each file that preserves committed batches which a follower has truncated.
 pub const TRUNCATED_SUFFIX: &str = ".truncated";
-/// The name of such a file until it is complete.
+/// The name of a `.truncated` file until it is complete.
 pub const TRUNCATED_DRAFT: &str = "unfinished.truncated.tmp";
 /// A standalone server's metadata, for the controllers of a new cluster.
 pub const CLUSTER_FOUNDING: &str = "cluster-founding.checkpoint";
 /// The retention and access settings of the last server.
 pub const SETTINGS: &str = "uringlog-settings.json";
-/// The retention of the other brokers of a cluster.
+/// The retention settings of the other brokers of a cluster.
 pub const CLUSTER_RETENTION: &str = "cluster-retention.json";
 /// The position at which the scrubber, which verifies stored batches, resumes an unfinished pass.
 pub const SCRUB_POSITION: &str = "scrub-position";

@@ -126,7 +126,7 @@ pub struct Transaction {
     pub epoch: ProducerEpoch,
     /// The previous epoch, by which a retried request is recognized. Records do not store it.
     pub last_epoch: ProducerEpoch,
-    /// The coordinator aborts a transaction that is open for longer.
+    /// The coordinator aborts a transaction that is open for longer than this many milliseconds.
     pub timeout_ms: i32,
     /// The stage that the transaction has reached.
     pub state: State,

@@ -1,10 +1,10 @@
 //! Admission control for the kernel's workers (io-wq), so that one is always free for the journal.
 //!
 //! A chain occupies a worker while it waits for the device, and the kernel serves waiting work in
-//! order of arrival. A journal write mostly needs no worker, but it does when the file's time is
-//! due for an update. The write would then wait for every chain before it, and so would all
-//! producers. So a ring that has a journal gives the kernel one chain fewer than there are workers,
-//! and queues the other chains here.
+//! order of arrival. A journal write mostly needs no worker, but it does when the file's
+//! modification time is due for an update. The write would then wait for every chain before it, and
+//! so would all producers. So a ring that has a journal gives the kernel one chain fewer than there
+//! are workers, and queues the other chains here.
 
 use std::collections::VecDeque;
 
@@ -57,7 +57,8 @@ impl Class {
 }
 
 impl Admission {
-    /// `workers` is the ring's number of bounded workers, where 0 stands for the kernel's default.
+    /// `workers` is the ring's number of bounded workers, which are those that the kernel uses for
+    /// work on files. With 0 the kernel's default applies.
     pub(super) fn new(workers: usize) -> Admission {
         let chains_max = if workers == 0 { None } else { Some((workers - 1).max(1)) };
         Admission {

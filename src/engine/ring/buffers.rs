@@ -122,7 +122,8 @@ impl Buffers {
         buffer.set_registration(Some(number));
     }
 
-    /// Registers the mappings that the plan's direct writes can name, if the kernel allows it.
+    /// Registers the mappings that hold the data of the plan's direct writes, if the kernel allows
+    /// it. A write of several parts is skipped, because `WRITE_FIXED` takes only one.
     pub(super) fn register_mappings(&mut self, ring: &IoUring, plan: &Plan) {
         for step in &plan.steps {
             let Step::WriteDirect { parts, .. } = step else { continue };
@@ -200,8 +201,8 @@ impl Buffers {
     }
 }
 
-/// Logs the first refused registration of the process. The line is a warning if the limit is too
-/// low for any mapping.
+/// Logs the first refused registration of the process. The message is a warning if no mapping is
+/// registered, as when the memlock limit is too low for any.
 fn log_refusal_once(bytes: usize, error: &io::Error) {
     static LOGGED: Once = Once::new();
     LOGGED.call_once(|| {

@@ -65,7 +65,7 @@ pub struct RingCounters {
     /// Writes and reads that moved fewer bytes than requested.
     pub short_writes: u64,
     /// Entries that were not complete when their `io_uring_enter` returned, because they went to a
-    /// kernel worker or were linked after an entry that did. An entry is missed if its worker
+    /// kernel worker or were linked after an entry that did. The count misses an entry whose worker
     /// finishes before the call returns.
     pub punts: u64,
     /// Plans that waited for a free slot.
@@ -80,7 +80,7 @@ pub struct RingDisk {
     pub(super) files: FileTable,
     pub(super) counters: RingCounters,
     pub(super) transfers: Transfers,
-    /// The ring is being dropped, so no new work is pushed.
+    /// Whether the ring is being dropped, so that no new work is pushed.
     pub(super) is_shutting_down: bool,
     /// The number of entries that are pushed but not yet submitted.
     pub(super) unsubmitted: usize,
@@ -112,7 +112,8 @@ pub struct RingDisk {
     pub(super) finished: VecDeque<Finished>,
     /// The number of chain entries in the kernel. It never exceeds `cq_entries`.
     pub(super) entries_in_kernel: usize,
-    /// The completion queue had no room for some of `ready_slots`, so [`Disk::reap`] pushes them.
+    /// Whether the completion queue had no room for the chains of some of `ready_slots`. If so,
+    /// [`Disk::reap`] pushes them.
     pub(super) is_short_of_room: bool,
     pub(super) options: RingOptions,
     /// An empty vector whose memory is reused for building each chain.

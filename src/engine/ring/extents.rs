@@ -60,7 +60,8 @@ pub(crate) fn is_unwritten(file: &OwnedFd, range: Range<u64>) -> bool {
     covers_range && has_no_data
 }
 
-/// Whether a block of a range that was just written counts as unwritten even after its writeback.
+/// Whether a range that was just written has a block that the file system still reports as
+/// unwritten after the range's writeback.
 ///
 /// This function starts a writeback only if the range has an unwritten extent. The file's next sync
 /// still reports any error of that writeback.

@@ -2,10 +2,10 @@
 //!
 //! ext4 cannot promise that a buffered write won't wait, so the ring hands each one to a kernel
 //! worker. That costs two thread switches, for a copy of a few microseconds. On XFS the same
-//! happens whenever a file's time changes, which with many partitions is nearly always. On such
-//! file systems, a plan that only appends is written by system call. The price is that the whole
-//! shard waits while the kernel throttles writers. A plan with a sync or a direct write always goes
-//! through the ring, since it needs a worker anyway.
+//! happens whenever a file's modification time changes, which with many partitions is nearly
+//! always. On such file systems, a plan that only appends is written by system call. The price is
+//! that the whole shard waits while the kernel throttles writers. A plan with a sync or a direct
+//! write always goes through the ring, since it needs a worker anyway.
 //!
 //! Reads that the page cache can serve use system calls too. Only the other reads enter the ring.
 
@@ -66,7 +66,8 @@ impl Writes {
         }
         match probe::punting(directory) {
             Ok(probe::Punting::Never) => Writes::Chains,
-            // The probe fails on a full disk, which is no reason to be slow until the next start.
+            // The probe fails on a full disk. That is no reason to use chains, which are usually
+            // slower, until the next start.
             Ok(_) | Err(_) => Writes::Inline,
         }
     }

@@ -22,8 +22,8 @@ impl RingDisk {
             return descriptor.try_clone().map_err(|error| errors::classify(errno_of(&error)));
         }
 
-        // A file in the table lacks a descriptor only on Linux 6.9 and newer, and
-        // `FIXED_FD_INSTALL` exists since 6.8.
+        // The kernel has `FIXED_FD_INSTALL` here: the operation exists since Linux 6.8, and a file
+        // in the table lacks a descriptor only on 6.9 and newer.
         let file_slot = self.files.slot_of(file).ok_or_else(errors::not_open)?;
         let install = opcode::FixedFdInstall::new(types::Fixed(file_slot), 0).build();
         self.push(&[install.user_data(Ticket::Lend.encode())]);

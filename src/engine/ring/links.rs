@@ -71,14 +71,15 @@ impl Links {
             Step::Create { .. } | Step::Open { .. } | Step::OpenDirect { .. } => !self.open,
             Step::Allocate { .. } | Step::Truncate { .. } => !self.truncate,
             Step::Sync { .. } => !self.sync,
-            // The rename of a side file may fail harmlessly, and must then cancel nothing.
+            // The rename of an index or a snapshot to `.deleted` may fail harmlessly, and must then
+            // cancel nothing.
             Step::Rename { .. } => !self.rename || errors::deletes_side_file(step),
             Step::Close { .. } => !self.close,
             Step::Write { .. } | Step::Read { .. } => !self.short,
             Step::WriteDirect { .. } => !(self.open && self.short),
             // A short count may end inside a block, and must be evaluated before anything follows.
             Step::WriteDurable { .. } => true,
-            // This step is so rare that its operation is not tested.
+            // This step is so rare that `Links::find` does not test its operation.
             Step::Forget { .. } => true,
             // These steps are never part of a chain.
             Step::SetModified { .. } | Step::Lock { .. } => true,

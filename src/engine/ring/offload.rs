@@ -36,7 +36,7 @@ pub(super) struct JobOutcome {
 }
 
 impl RingDisk {
-    /// Returns the pacer of the background syncs, if a thread pool carries them out.
+    /// Returns the state that paces the background syncs, if a thread pool carries them out.
     pub fn writeback(&self) -> Option<&Writeback> {
         let pool = self.inline.pool.as_ref()?;
         Some(pool.writeback().as_ref())
@@ -57,7 +57,8 @@ impl RingDisk {
 
     /// Continues the plans whose jobs have finished.
     pub(super) fn reap_offloaded(&mut self) {
-        // Read the eventfd before draining, so that a later result signals it again.
+        // Reset the eventfd before taking the pool's results, so that a later result signals it
+        // again.
         let _ = rustix::io::read(self.pool().eventfd(), &mut [0; size_of::<u64>()]);
 
         let wait = false;

@@ -44,7 +44,7 @@ pub(crate) struct Slot {
     /// The latest step that was offered to the thread pool. If the pool declines, this field keeps
     /// the step from being offered again, so the ring runs it.
     pub(crate) offered_step: Option<usize>,
-    /// The step before which the latest chain had to end.
+    /// The step that follows the latest chain, if that step has to run outside any chain.
     pub(crate) deferred: Option<DeferredStep>,
     pub(crate) injected_fault: Option<InjectedShortWrite>,
 }
@@ -58,7 +58,8 @@ pub(crate) struct Progress {
     pub(crate) bytes_done: u64,
 }
 
-/// Keeps alive what an entry names a file by: a directory's descriptor, and a path within it.
+/// Owns the directory's descriptor and the path by which an entry names a file, so that both stay
+/// valid while the kernel uses them.
 #[derive(Debug)]
 pub(crate) struct KeptPath {
     pub(crate) _directory: At,

@@ -41,8 +41,8 @@ impl PlainDisk {
     }
 }
 
-/// Repeats a write with new pages if it has gone into pages that a failed write has left. Fails if
-/// the kernel keeps those pages, as it does while a socket refers to them.
+/// If a write has gone into stale pages, evicts those pages and repeats the write. Fails if the
+/// kernel keeps the pages, as it does while a socket refers to them.
 pub(super) fn replace_stale_pages(
     file: &OwnedFd,
     written: Range<u64>,
@@ -74,7 +74,7 @@ pub(super) fn replace_stale_pages(
     if !(extents.stays_unwritten)(file, written) {
         return Ok(());
     }
-    // The sync names the cause if the disk still fails or is full.
+    // If the disk still fails or is full, the sync's error reports that cause.
     fdatasync(file).map_err(errors::of_errno)?;
     logger::error!(
         "the kernel keeps the pages of a failed write, so records can't be written again. Start \

@@ -62,14 +62,15 @@ struct File {
     place: Option<Place>,
     state: State,
     clock_key: u64,
-    /// The number of pieces and holds that need the file open.
+    /// The number of users that need the file open. A user is a group of admitted steps, or a call
+    /// of `Reopening::hold`.
     users: u32,
     /// Whether users have overlapped. If so, one user's sync may have missed another's write.
     is_shared: bool,
     /// Whether the file was used since it was last a candidate for parking.
     was_used: bool,
-    /// Whether the file was in use as a candidate. It stays out of the clock until its last user
-    /// is gone.
+    /// Whether the file had users when it became the candidate for parking. It then stays out of
+    /// the clock until its last user is gone.
     is_out_of_clock: bool,
     is_dirty: bool,
     /// The error of an attempt to park the file. The owner's syncs report it.
@@ -205,7 +206,8 @@ impl Table {
         }
     }
 
-    /// Marks a file as closed. The release of its last user removes it, which may be this one.
+    /// Marks a file as closed. The file is removed when its last user releases it. This function
+    /// briefly holds the file itself, so a file without other users is removed at once.
     fn record_close(&mut self, id: FileId) {
         let is_held = self.hold(id);
         if is_held {
@@ -329,7 +331,8 @@ impl Table {
             Err(failure) => {
                 file.state = State::Open;
                 file.parking_error = Some(failure.error);
-                // For a clean file the close has failed, so that file is no candidate any more.
+                // A dirty file becomes a candidate again. A clean file does not: it had no sync, so
+                // the step that failed was its close.
                 if was_dirty {
                     self.push_to_clock(id);
                 }

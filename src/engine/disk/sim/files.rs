@@ -230,8 +230,8 @@ impl SimFiles {
         Ok(())
     }
 
-    /// Sets a file's modification time. No guarantee depends on that time, so it is kept only once
-    /// and always survives a power cut.
+    /// Sets a file's modification time. No guarantee depends on that time, so it has no separate
+    /// durable state and always survives a power cut.
     pub(crate) fn set_modified(
         &mut self,
         place: &Place,

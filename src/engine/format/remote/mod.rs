@@ -39,7 +39,8 @@ pub struct RemotePartition {
 }
 
 /// A segment's id consists of its checksums. A repeated upload therefore writes the same keys,
-/// other records at the same offsets get other keys, and each replica can check each object.
+/// while a segment with different records at the same offsets gets different keys. Each replica can
+/// also check each object against the id.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct SegmentId {
     /// The start of the MD5 of the `.log`.

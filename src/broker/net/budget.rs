@@ -42,7 +42,8 @@ struct Inner {
     overdraft: Semaphore,
     /// The one permit for a large frame to read on while over the limit.
     large: Semaphore,
-    /// The permit of small frames, where frames reserve their length.
+    /// The one permit for a small frame to read on. Only a budget whose frames reserve their length
+    /// uses it.
     small: Semaphore,
     /// Notified when bytes are freed and `used` is below the limit.
     freed: Notify,
@@ -237,7 +238,8 @@ impl Held {
         self.budget.inner.backlog.update(|backlog| backlog + self.bytes);
     }
 
-    /// Counts the memory that its request takes beside the frame, if frames reserve theirs.
+    /// Counts the memory that the request takes beside its frame. Only a budget whose frames
+    /// reserve their length does so.
     pub fn add_overhead(&mut self, bytes: usize) {
         let inner = &self.budget.inner;
         if !inner.reserves {

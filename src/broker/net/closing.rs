@@ -1,10 +1,11 @@
 //! How the server closes a connection without destroying its last responses.
 //!
-//! The kernel resets a socket that is closed with unread input, or that gets input afterwards. That
-//! drops what was not delivered, and a client whose write fails does not read what was. A producer
-//! would then send stored batches again. So whatever the reason for closing is, the server takes no
-//! further request, discards all input, sends the responses that are due, closes its own half, and
-//! waits for the client to close the other: the "lingering close" of HTTP servers.
+//! The kernel resets a socket that is closed with unread input, or that gets input afterwards. The
+//! reset drops the undelivered responses, and a client whose write fails does not read the
+//! delivered ones. A producer would then send stored batches again. So whatever the reason for
+//! closing is, the server takes no further request, discards all input, sends the responses that
+//! are due, closes its own half, and waits for the client to close the other: the "lingering close"
+//! of HTTP servers.
 //!
 //! Many idle clients never look at their sockets. A connection that shows no sign of an unread
 //! response is therefore closed after a short silence.
@@ -44,7 +45,8 @@ pub(super) struct Closing {
     has_produced: Cell<bool>,
     /// Whether a request has ever come while another was unanswered.
     has_pipelined: Cell<bool>,
-    /// Whether the client was sending when the closing began, or later. Silence ends no wait then.
+    /// Whether the client was sending when the closing began, or later. If so, the client never
+    /// counts as idle.
     is_sending: Cell<bool>,
     has_peer_ended: Cell<bool>,
     peer_ended: Signal,

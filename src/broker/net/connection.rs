@@ -1,8 +1,9 @@
 //! One connection: a task that receives requests, and a task that sends their responses in order.
 //!
-//! *Pipelined* requests (Produce) go to the service as fast as they are parsed, because group commit
-//! needs many of them at once. Every other request is a barrier, as in Kafka's muted channels: it
-//! starts when all earlier responses have left, and the next request starts when its own has.
+//! *Pipelined* requests (Produce) go to the service as fast as they are parsed, because group
+//! commit needs many of them at once. Every other request is a barrier, as in Kafka's muted
+//! channels: it starts when all earlier responses have left, and the next request starts when the
+//! barrier's response has left.
 //!
 //! Between two frames, when nothing is in flight, the connection may move to another shard.
 //! [`super::closing`] describes how the server ends it.
@@ -127,8 +128,8 @@ impl Connection {
         }
     }
 
-    /// Takes no further request, and ends the connection after the responses that are due. A request
-    /// that has only partly arrived is discarded.
+    /// Takes no further request, and ends the connection after the responses that are due. A
+    /// request that has only partly arrived is discarded.
     pub fn stop_reading(self: &Rc<Self>) {
         if !self.closing.begin() {
             return;

@@ -72,7 +72,8 @@ pub struct FrameReader<'a> {
     transport: &'a Transport,
     /// The bytes of the next frames that came with an earlier read.
     head: ReadAhead<'a>,
-    /// Whether the last frame was small and pipelined, so that more such may wait in the socket.
+    /// Whether the last frame was small and pipelined, so that more such frames may wait in the
+    /// socket.
     expects_many: bool,
     limit: ByteCount,
 }

@@ -49,7 +49,8 @@ async fn secure_and_dispatch(dispatcher: Dispatcher, arrival: Arrival, shard: Op
     }
 }
 
-/// Returns the connection with its TLS session, or `None` if the client has left without a word.
+/// Returns the connection with its TLS session, or `None` if the client has closed it without
+/// sending anything.
 async fn handshake(arrival: Arrival) -> io::Result<Option<Arrival>> {
     let policy = arrival.peer_state.policy.clone();
     let tls = policy.tls.as_ref().expect("others need no handshake");
@@ -60,7 +61,7 @@ async fn handshake(arrival: Arrival) -> io::Result<Option<Arrival>> {
     let Some(stream) = accepted.map_err(io::Error::other)? else { return Ok(None) };
     let (stream, session) = stream.into_inner();
     let mut peer_state = PeerState::new(policy.clone());
-    // With SASL the user counts, never the certificate.
+    // On a SASL listener the principal comes from the login, never from the certificate.
     if policy.login_bytes_max.is_none() {
         peer_state.principal = tls.principal(&session).map_err(io::Error::other)?.into();
         let principal = &peer_state.principal;

@@ -12,7 +12,7 @@ const BURST: Duration = Duration::from_secs(1);
 /// The interval at which listeners check whether [`ConnectionLimits::hold`] has ended.
 const HELD_PAUSE: Duration = Duration::from_millis(5);
 
-/// The inter-broker listener has one in so many of the descriptors for connections.
+/// The descriptors for connections are divided by this to get the inter-broker listener's share.
 const INTER_BROKER_FRACTION: u32 = 4;
 
 /// A set of connections that are counted together.

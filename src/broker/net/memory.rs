@@ -32,12 +32,12 @@ const FOLIO_BYTES_MAX: u64 = 2 << 20;
 /// A pipe and a socket together hold about this much of a longer response.
 const SPLICED_BYTES_MAX: u64 = 8 << 20;
 
-/// With less, a segment of the loopback device does not fit twice, and connections stall.
+/// With a smaller buffer, a TCP segment of the loopback device does not fit twice, and connections
+/// stall.
 const SOCKET_BUFFER_BYTES_MIN: u64 = 128 << 10;
 /// The kernel lets a socket buffer grow to about this size by itself.
 const SOCKET_BUFFER_BYTES_MAX: u64 = 4 << 20;
-/// A shard with so much memory for sockets leaves all sizes to the kernel. A size that is set ends
-/// the
+/// A shard with so much memory for sockets leaves all sizes to the kernel. Setting a size ends the
 /// kernel's tuning and is capped at `net.core.rmem_max`, which slows clients that are far away.
 const SOCKET_SHARE_BYTES_AMPLE: u64 = 32 << 20;
 
@@ -202,7 +202,8 @@ impl Drop for Unread<'_> {
         let Some(shard) = &self.0.shard else { return };
         shard.unread.update(|unread| unread - self.0.unread.take());
         if shard.has_room() {
-            // The newest goes first, so that a crowd that never reads delays a request only once.
+            // The newest goes first, so that many clients that never read delay a new request only
+            // once.
             for waker in shard.waiting.take().into_values().rev() {
                 waker.wake();
             }

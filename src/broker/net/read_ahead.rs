@@ -45,7 +45,8 @@ impl ReadAhead<'_> {
         self.large.as_ref().map_or(&self.own, |(buffer, taken)| &buffer[*taken..])
     }
 
-    /// The connection's own buffer, while there are fewer bytes than [`FIRST_READ_BYTES`].
+    /// Returns the connection's own buffer. Call this only while there are fewer bytes than
+    /// [`FIRST_READ_BYTES`].
     pub fn own(&mut self) -> &mut Vec<u8> {
         assert!(self.large.is_none(), "so few bytes fit the own buffer");
         &mut self.own

@@ -65,8 +65,7 @@ pub type Rest = Pin<Box<dyn Future<Output = ()>>>;
 /// The outcome of a request.
 pub enum Response {
     /// This frame is sent. It includes the size prefix. Its length is fixed: a failure while it is
-    /// being sent
-    /// ends the connection.
+    /// being sent ends the connection.
     Parts(ResponseParts),
     /// This frame is sent before the request's work is done. The request's bytes count against the
     /// budget until the [`Rest`] is over.

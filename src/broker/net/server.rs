@@ -120,7 +120,7 @@ pub(crate) struct Server<S> {
     pub read_buffers: LargeBuffers,
     response_memory: Option<Rc<ResponseMemory>>,
     tls_memory: Option<Rc<TlsMemory>>,
-    /// The size that all connections' sockets have; `None` while the kernel chooses it.
+    /// The buffer sizes of all connections' sockets; `None` while the kernel chooses it.
     socket_buffers: Cell<Option<SocketBuffers>>,
     connections: RefCell<HashMap<u64, Rc<Connection>>>,
     socket_guards: RefCell<HashMap<u64, SocketGuard>>,

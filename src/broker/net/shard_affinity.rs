@@ -5,7 +5,8 @@
 /// about as much as a few cross-shard calls.
 const SCORE_MAX: u32 = 64;
 
-/// Any other request loses so much. If more than one in nine do, the connection stays where it is.
+/// Any other request lowers the score by this much. If more than one request in nine does, the
+/// connection stays where it is.
 const OTHER_WEIGHT: u32 = 8;
 
 /// The shard that most of a connection's recent requests were for, and its score.

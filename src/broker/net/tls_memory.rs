@@ -13,7 +13,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::net::budget::Waiting;
 use crate::units::{ByteCount, u64_of, usize_of};
 
-/// A record of 16 KiB as it was received, in rustls' buffer, and decrypted.
+/// The memory for three copies of a 16 KiB record: as received, in rustls' buffer, and decrypted.
 const RECORD_BYTES: u64 = 48 << 10;
 
 /// A connection that streams receives so much at a time.

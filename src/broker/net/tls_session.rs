@@ -12,13 +12,13 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use crate::net::tls_memory::{STREAMING_BYTES, TlsMemory};
 
-/// Type, version and length.
+/// The size of a TLS record's header: type, version and length.
 const HEADER_BYTES: usize = 5;
 
 /// A record up to this size needs no permit.
 pub(super) const SMALL_RECORD_BYTES_MAX: usize = 2 << 10;
 
-/// What is received at a time for a connection that may be idle.
+/// The size of the receive buffer of a connection that may be idle.
 const RECEIVE_BYTES_MIN: usize = 1 << 10;
 
 pub struct TlsSession {
@@ -39,7 +39,7 @@ pub struct TlsSession {
 
 /// The outcome of [`TlsSession::decrypt`].
 pub(super) enum Decrypted {
-    /// So many bytes of text; none at the end of the stream.
+    /// The number of plaintext bytes that were added. It is 0 at the end of the stream.
     Text(usize),
     NeedsBytes,
     NeedsPermit,
@@ -72,8 +72,8 @@ impl TlsSession {
         session
     }
 
-    /// Fills the spare capacity as far as records have come. Large records need a permit if
-    /// `is_limited`.
+    /// Decrypts the received records into the spare capacity of `buffer`. Large records need a
+    /// permit if `is_limited`.
     pub(super) fn decrypt(
         &mut self,
         buffer: &mut Vec<u8>,
@@ -173,7 +173,7 @@ impl TlsSession {
         self.release_records();
     }
 
-    /// The records of this text.
+    /// Encrypts plaintext, and returns the TLS records to send.
     pub(super) fn encrypt(&mut self, text: &[u8]) -> io::Result<Vec<u8>> {
         self.is_sending = true;
         self.connection.writer().write_all(text)?;
@@ -219,7 +219,8 @@ impl TlsSession {
         Ok(Feed::Progress)
     }
 
-    /// rustls shrinks its empty buffer only when it is about to read.
+    /// Makes rustls shrink its buffer, by a read that yields nothing. rustls shrinks its empty
+    /// buffer only when it is about to read.
     fn shrink(&mut self) {
         let _ = self.connection.read_tls(&mut Pending);
     }

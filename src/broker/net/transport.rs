@@ -84,15 +84,16 @@ impl Transport {
         self.receive_raw(buffer).await
     }
 
-    /// Waits for TLS's memory for a frame of this length. It must come before the frame's share of
-    /// the budget, or frames that have one of the two would wait for each other.
+    /// Waits for the TLS record permit, if a frame of this length needs it. A frame must get the
+    /// permit before its share of the budget, or frames that have one of the two would wait for
+    /// each other.
     pub async fn begin_frame(&self, length: usize) {
         if self.is_encrypted && SMALL_RECORD_BYTES_MAX < length {
             self.permit_records().await;
         }
     }
 
-    /// Lets another connection have TLS's memory.
+    /// Returns the TLS record permit, unless part of a record is still held.
     pub fn end_frame(&self) {
         if self.is_encrypted {
             self.tls().release_records();
@@ -113,9 +114,8 @@ impl Transport {
             && self.tls.borrow().as_ref().is_some_and(|tls| tls.has_record_permit())
     }
 
-    /// The time for which the client has sent nothing, if it
-    /// [holds](Transport::holds_scarce_record) a
-    /// permit and owes bytes.
+    /// How long the current receive has waited for the client. Returns `None` unless the connection
+    /// [holds](Transport::holds_scarce_record) a permit that others wait for.
     pub fn silence_in_scarce_record(&self) -> Option<Duration> {
         let since = self.receiving_since.get()?;
         self.holds_scarce_record().then(|| since.elapsed())

@@ -13,23 +13,24 @@ use tokio::sync::Notify;
 
 use crate::shard::runtime::Socket;
 
-/// More than the five that an idempotent producer may have in flight.
+/// Coalescing needs this many unanswered requests, which is more than the five that an idempotent
+/// producer may have in flight.
 const UNANSWERED_MIN: usize = 8;
 /// Larger requests are worth a wake-up each.
 const REQUEST_BYTES_MAX: usize = 4 << 10;
 /// So many bytes end the wait: the shard keeps receiving while the device works. With a mark near
 /// the size of the socket's buffer, some kernels would narrow its window.
 const WAKING_BYTES: u16 = 16 << 10;
-/// The response may be long in coming, and the next request be for another partition. Timers
-/// round up, so the wait may take twice that.
+/// The longest wait. It is limited because the response may be slow, and the next request may be
+/// for another partition. Timers round up, so the wait may take twice as long.
 const LENGTH_MAX: Duration = Duration::from_millis(1);
 
 #[derive(Default)]
 pub struct WakeupCoalescing {
     /// The number of the newest requests that are small and have no response yet.
     unanswered: Cell<usize>,
-    /// Whether bytes ended the last wait before the responses were out. Where those come within the
-    /// turn, coalescing would only cost its system calls.
+    /// Whether bytes ended the last wait before the responses were out. If the responses leave
+    /// within the same turn, coalescing would only cost its system calls.
     is_woken_early: Cell<bool>,
     answered: Notify,
 }

@@ -54,7 +54,7 @@ impl Activity {
         }
     }
 
-    /// Tells the deleting task that a partition may have given up objects.
+    /// Tells the deleting task that a partition may no longer need some of its objects.
     pub fn request_survey(&self) {
         self.is_survey_requested.store(true, Ordering::Release);
     }

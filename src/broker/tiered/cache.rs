@@ -16,7 +16,7 @@ use crate::format::remote::SegmentId;
 use crate::sorting::DynSort;
 use crate::units::Position;
 
-/// The protection of an entry that its reader has yet to come for.
+/// How long an entry stays protected while its reader has not used it yet.
 const UNREAD_FOR: Duration = Duration::from_secs(2);
 /// An entry or a request is dropped so long after its protection has ended.
 const IDLE_MAX: Duration = Duration::from_secs(15);
@@ -30,7 +30,7 @@ const ENTRY_BYTES_MIN: u64 = 8 << 10;
 /// The most downloads that wait for memory. Further readers ask again later.
 const QUEUED_MAX: usize = 1024;
 
-/// A segment's table, or with a position one of its blocks.
+/// Names the segment's block at this position or, with `None`, the segment's block table.
 pub type Key = (SegmentId, Option<Position>);
 
 /// A cache of values `V`, whose downloads `D` fail with `E`.
@@ -51,7 +51,7 @@ struct Queued<D> {
     download: D,
 }
 
-/// The state of an entry that is not needed yet.
+/// The state of an entry, as `peek` finds it when a reader reads ahead.
 pub enum Peeked<V> {
     /// Nobody has asked for it.
     Absent,
@@ -100,7 +100,8 @@ impl<D, V: Clone, E: Clone> Cache<D, V, E> {
         }
     }
 
-    /// Returns the value, and protects it. Otherwise its download is queued, unless it is already.
+    /// Returns the value, and protects it. If the value is absent, this queues its download, unless
+    /// that is queued or running already.
     pub fn get(
         &mut self,
         reader: Reader,
@@ -233,8 +234,9 @@ impl<D, V: Clone, E: Clone> Cache<D, V, E> {
         had_entries && self.entries.is_empty()
     }
 
-    /// Decides on a download for which no unprotected entry is left. It exceeds the limit only if
-    /// waiting cannot help, because one reader needs more than half of the cache.
+    /// Returns whether a download may start although no unprotected entry is left to replace. The
+    /// cache exceeds its limit only if waiting cannot help, because one reader needs more than half
+    /// of the cache.
     fn admit_anyway(&mut self, reader: Reader, (key, bytes): (Key, u64), now: Instant) -> bool {
         let is_table = |key: Key, entry: &Entry<V, E>| !is_block(key) && entry.is_ready();
         let tables = self.entries.iter().filter(|(key, entry)| is_table(**key, entry));

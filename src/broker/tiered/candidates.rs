@@ -8,8 +8,9 @@ use crate::bucket::Object;
 use crate::format::remote::{ObjectKind, ObjectName};
 use crate::units::Offset;
 
-/// A key does not tell where its segment ends. Of the segments that begin before an offset, so many
-/// of the nearest and so many of the newest are tried for it.
+/// A key does not tell where its segment ends. So an offset is looked for in the segments that
+/// begin before it: in this many with the nearest base offsets, and in this many of the others that
+/// were uploaded last.
 const EARLIER_MAX: usize = 4;
 /// The entries of the listing are kept for so many segments within the offsets.
 const DETAILED_MAX: usize = 256;
@@ -82,7 +83,7 @@ impl Candidates {
         self.earlier().chain(self.within()).collect()
     }
 
-    /// The objects of the earlier segments and of the first ones within the offsets, by their keys.
+    /// The objects of the earlier segments and of the first ones within the offsets, sorted by key.
     pub fn listing(&self) -> Vec<Object> {
         let kept = self.newest.values().chain(self.nearest.values()).chain(self.detailed.values());
         let by_key = BTreeMap::from_iter(kept.flatten().map(|object| (&object.key, object)));

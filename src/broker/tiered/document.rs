@@ -14,7 +14,7 @@ use crate::internals::text;
 
 const VERSION: u64 = 1;
 
-/// Why a document says nothing. The text follows the document's name.
+/// Why a document cannot be decoded. In a message, the error's text follows the document's name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Unreadable {
     /// Its checksum or its structure is wrong.

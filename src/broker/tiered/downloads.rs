@@ -29,7 +29,8 @@ const MEMORY_BYTES_PER_DOWNLOAD: u64 = 2 << 20;
 const RUN_BLOCKS_MAX: usize = 4;
 /// The blocks that are read ahead of a sequential reader.
 const AHEAD_BLOCKS_MAX: usize = 20;
-/// Protections end without a notice, so a reader that waits for memory asks again at this interval.
+/// Nothing signals that a cache entry has become replaceable, so a reader that waits for memory
+/// asks again at this interval.
 const POLL_EVERY: Duration = Duration::from_millis(50);
 
 const LOG_REMEDY: &str = "check --remote and the endpoint, or put the object back. To give up its \
@@ -71,11 +72,11 @@ pub struct SegmentInBucket {
     pub partition: RemotePartition,
     /// The segment.
     pub segment: RemoteSegment,
-    /// The segment in which the read has begun.
+    /// Identifies the reader to the cache: the id of the segment in which the read began.
     pub(super) reader: Reader,
 }
 
-/// One request: for consecutive blocks or, without any, for the table.
+/// One request to the store: for consecutive blocks or, if `blocks` is empty, for the block table.
 struct Download {
     partition: RemotePartition,
     segment: RemoteSegment,
@@ -175,7 +176,7 @@ impl SegmentInBucket {
         }
     }
 
-    /// The blocks of one request: one for each 8 MiB of the budget.
+    /// The most blocks in one read-ahead request: one for each 8 MiB of the budget.
     fn run_blocks(&self) -> usize {
         usize_of(self.tier.options.memory_bytes >> 23).clamp(1, RUN_BLOCKS_MAX)
     }
@@ -219,7 +220,8 @@ impl SegmentInBucket {
 }
 
 impl Tier {
-    /// To be noted before a read whose miss is waited for.
+    /// Returns the count of finished downloads. Take it before a read, and pass it to
+    /// `progress_after` if the read misses.
     pub fn progress(&self) -> Progress {
         *self.downloads.finished.borrow()
     }

@@ -78,7 +78,7 @@ impl Objects<'_> {
     }
 
     /// Checks that the store serves a segment's `.log` and `.indexes`. A listing also has objects
-    /// that are archived, or that these keys may not read.
+    /// that are archived, or that the credentials may not read.
     ///
     /// # Errors
     /// The first fault.
@@ -179,7 +179,8 @@ impl Objects<'_> {
     }
 }
 
-/// A response may be corrupted on its way, so only a second reading shows damage to an object.
+/// Repeats `read` once if it finds a short or changed object, because the response may have been
+/// corrupted in transit.
 pub(super) fn twice_if_damaged<T>(
     read: impl Fn() -> Result<T, ObjectError>,
 ) -> Result<T, ObjectError> {

@@ -59,7 +59,8 @@ impl Owner {
     }
 }
 
-/// The keys among the first ones of a prefix that belong to a segment, whoever has uploaded it.
+/// Lists the first keys of the prefix, and returns those that belong to a segment, whichever server
+/// has uploaded it.
 ///
 /// # Errors
 /// The store did not answer.

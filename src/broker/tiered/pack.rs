@@ -21,7 +21,8 @@ use crate::log::{IndexComparison, LogConfig, SegmentInfo};
 use crate::units::{BrokerId, Position, Timestamp, u64_of, usize_of};
 
 const BUFFER_BYTES: usize = 256 << 10;
-/// So much of each batch is kept in memory, which is enough for a marker. The rest passes through.
+/// So many bytes of each batch are kept in memory, which is enough for a transaction marker. The
+/// rest is only hashed.
 const KEPT_BYTES_MAX: u64 = 512;
 /// A message of an old format is checked in memory.
 const OLD_MESSAGE_BYTES_MAX: u64 = 64 << 20;
@@ -71,7 +72,8 @@ pub enum Unfit {
     /// The `.txnindex` disagrees with the markers.
     #[error("has a wrong transaction index, which is being rebuilt")]
     Transactions,
-    /// The snapshot at its end is missing or damaged. This one follows from the batches.
+    /// The snapshot at its end is missing or damaged. The value is the snapshot as rebuilt from the
+    /// batches.
     #[error("has no producer snapshot, which is being rebuilt")]
     Snapshot(Vec<u8>),
 }
@@ -125,8 +127,8 @@ impl LocalSegment {
         Ok(Packed { manifest, log, log_md5, indexes })
     }
 
-    /// The snapshot at the segment's end, if its file is missing or damaged and the batches are
-    /// not.
+    /// Rebuilds the producer snapshot at the segment's end. Returns `None` unless the snapshot's
+    /// file is missing or damaged and the batches are intact.
     pub fn rebuild_lost_snapshot(&self, now: Timestamp) -> Option<Vec<u8>> {
         let stored = self.read(SegmentFile::new(self.info.next_base, FileKind::Snapshot)).ok()?;
         producer_snapshot::decode(&stored).err()?;

@@ -59,9 +59,9 @@ pub struct PinnedRange {
 /// Why a server reads the pins.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Purpose {
-    /// It only wants to know whether they have changed.
+    /// The server only wants to know whether they have changed.
     Watching,
-    /// It deletes the segments that they do not keep.
+    /// The server is about to delete the segments that no pin keeps.
     Deleting,
 }
 
@@ -160,7 +160,8 @@ impl Pins {
         ))
     }
 
-    /// Tells the operator that running backups delay all deletions. Each key has a sentence.
+    /// Tells the operator that running backups delay all deletions. Returns one sentence per pin,
+    /// by the pin's key.
     pub fn explain_running(&self, prefix: &Location) -> BTreeMap<String, String> {
         let explain = |key: &String| {
             let sentence = format!(
@@ -240,7 +241,8 @@ impl Holder {
 }
 
 impl Pin {
-    /// A backup that the server cannot reach counts as kept.
+    /// Whether the backup's file list is known to be gone. A backup that the server cannot reach
+    /// counts as still existing.
     fn has_lapsed(&self, bucket: &Bucket) -> bool {
         let location = match &self.destination {
             Some(url) => Location::of(Path::new(url)).ok().flatten(),

@@ -20,7 +20,8 @@ use crate::shard::{FoundRecord, Partition};
 use crate::sorting::DynSort;
 use crate::units::{ByteCount, Offset, Timestamp, byte_count, usize_of};
 
-/// A partition's records before its local start, as of one moment.
+/// Reads a partition's records before its local start offset. It uses the catalog as it was when
+/// the reader was made.
 pub struct RemoteReader<'a> {
     tier: &'a Arc<Tier>,
     partition: &'a Partition,
@@ -36,7 +37,7 @@ pub struct RemoteRead {
     pub offset: Offset,
     /// No batch from here on is read.
     pub end: Offset,
-    /// The limit for the batches.
+    /// The most bytes of batches to return.
     pub bytes_max: ByteCount,
     /// Whether the first batch comes even if it is larger.
     pub at_least_one: bool,

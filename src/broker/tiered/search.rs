@@ -113,8 +113,9 @@ impl Objects<'_> {
     }
 }
 
-/// The leading digits of the offsets in `bases`: one or two prefixes, which stand for at most
-/// twenty times as many offsets. Unlike `start-after`, a prefix works with every store.
+/// Returns one or two key prefixes, the leading digits of the offsets in `bases`. They match at
+/// most twenty times as many offsets as `bases` has. Unlike `start-after`, a prefix works with
+/// every store.
 fn prefixes(bases: Range<Offset>) -> impl Iterator<Item = String> {
     let first = bases.start.0;
     let last = bases.end.0.saturating_sub(1);

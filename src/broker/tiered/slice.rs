@@ -41,7 +41,7 @@ impl RemoteSlice {
         Ok(look(&bytes[self.range.clone()]))
     }
 
-    /// Takes a copy of the next bytes off.
+    /// Removes up to `bytes_max` bytes from the front of the slice, and returns a copy of them.
     ///
     /// # Errors
     /// The block has left the cache, and cannot be downloaded now.

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 use crate::format::remote::RemotePartition;
 use crate::logger;
 
-/// The problems that are remembered. An outage gives each tiered partition one.
+/// The most problems that are remembered for each kind of work. An outage gives each tiered
+/// partition one.
 const PROBLEMS_MAX: usize = 1000;
 /// A problem that lasts is logged again after this time.
 const REPEAT_AFTER: Duration = Duration::from_secs(600);

@@ -54,7 +54,8 @@ impl Warnings {
         self.lock().renewal = None;
     }
 
-    /// Replaces the pins that delay deletions, and logs the new ones. Each key has a sentence.
+    /// Replaces the pins that delay deletions, and logs the new ones. `pins` maps each pin's key to
+    /// its warning.
     pub fn set_delaying_pins(&self, pins: &BTreeMap<String, String>) {
         let earlier = std::mem::replace(&mut self.lock().pins, pins.clone());
         let added = pins.iter().filter(|(key, _)| !earlier.contains_key(*key));

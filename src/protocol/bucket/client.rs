@@ -158,7 +158,7 @@ impl Client {
         })
     }
 
-    /// Adopts the region that the store names, and says whether the attempt had another.
+    /// Adopts the region that the store names. Returns whether the attempt used a different region.
     fn correct_region(&self, attempt: &Attempt<'_>, refusal: &Refusal) -> bool {
         let Some(region) = &refusal.region else { return false };
         let Some(moved) = attempt.endpoint.in_region(region) else { return false };
@@ -166,8 +166,9 @@ impl Client {
         true
     }
 
-    /// Adopts the store's clock, and says whether the attempt had another. A signed URL from a
-    /// wrong clock gets a plain `AccessDenied`, so the code does not reveal a skew.
+    /// Adopts the store's clock, and returns `true`, if the attempt was signed with a clock that is
+    /// too far from it. A signed URL from a wrong clock gets a plain `AccessDenied`, so the error
+    /// code does not reveal a skew.
     fn correct_clock(&self, attempt: &Attempt<'_>, response: &HttpResponse) -> bool {
         let Some(seconds) = response.skew_seconds() else { return false };
         if seconds.abs_diff(attempt.skew_seconds) < SKEW_SECONDS_MIN {

@@ -1,5 +1,5 @@
-//! A server's settings for its bucket. They beat the variables and the files of the AWS tools. The
-//! `rsm.config.*` names are those of Aiven's plugin for Kafka.
+//! A server's settings for its bucket. They override the variables and the files of the AWS tools.
+//! The `rsm.config.*` names are those of Aiven's plugin for Kafka.
 
 use std::collections::HashMap;
 
@@ -15,7 +15,7 @@ pub const KEYS: [&str; 3] = [
     "rsm.config.storage.aws.secret.access.key",
     "rsm.config.storage.aws.session.token",
 ];
-/// A file that holds those three.
+/// A file that holds the key id, the secret and the session token.
 pub const KEYS_FILE: &str = "rsm.config.storage.aws.credentials.file";
 /// Whether the instance metadata service may be asked for keys.
 pub const INSTANCE_ROLE: &str = "uringlog.remote.instance.role";

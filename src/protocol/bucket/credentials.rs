@@ -166,7 +166,8 @@ fn session_keys(
     Ok(keys)
 }
 
-/// A file that is being rewritten has no keys for a moment, and the last ones then stay in use.
+/// Returns the keys that were just read, or else the previous ones. A file that is being rewritten
+/// has no keys for a moment.
 fn newest(last_read: &Mutex<Credentials>, read: Option<Credentials>) -> Credentials {
     let mut keys = last_read.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some(current) = read {

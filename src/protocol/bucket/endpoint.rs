@@ -75,7 +75,8 @@ impl fmt::Display for Endpoint {
     }
 }
 
-/// The name that sets the store's endpoint alone, for remedies.
+/// The setting or variable that sets the endpoint of S3 alone. Error messages name it in their
+/// remedies.
 pub fn url_setting(settings: &Settings<'_>) -> &'static str {
     if settings.first(&[ENDPOINT]).is_some() { ENDPOINT } else { "AWS_ENDPOINT_URL_S3" }
 }

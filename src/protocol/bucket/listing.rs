@@ -27,7 +27,8 @@ pub struct Object {
     pub bytes: u64,
     /// The time of the upload on the store's clock, in milliseconds since the epoch.
     pub modified_ms: i64,
-    /// The ETag, if it has the form of an MD5. With some kinds of encryption it is none.
+    /// The ETag, if it has the form of an MD5. With some kinds of encryption the ETag is not the
+    /// object's MD5.
     pub md5: Option<[u8; 16]>,
     /// Whether its storage class is an archive, from which the store does not serve it.
     pub is_archived: bool,

@@ -1,4 +1,4 @@
-//! The operations of S3's API: how each is signed, and which answers are its success.
+//! The operations of S3's API: how each is signed, and which responses count as its success.
 
 use jiff::Timestamp;
 use md5::{Digest, Md5};
@@ -27,7 +27,8 @@ pub enum Action<'a> {
     Delete,
 }
 
-/// The values that one attempt is signed with. Other threads may correct the client's meanwhile.
+/// The values that one attempt is signed with. Other threads may correct the client's own values
+/// meanwhile.
 pub struct Attempt<'a> {
     pub action: Action<'a>,
     pub url: Url,
@@ -181,7 +182,8 @@ impl Action<'_> {
     }
 }
 
-/// If only the end of the connection ends an object, only its MD5 in the ETag proves it complete.
+/// Whether the body is known to be complete. If the response has no framing and ends with its
+/// connection, only an ETag that equals the body's MD5 proves that.
 fn is_complete(response: &HttpResponse) -> bool {
     if response.header("content-length").is_some() || response.header("transfer-encoding").is_some()
     {

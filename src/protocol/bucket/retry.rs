@@ -11,9 +11,9 @@ use crate::backoff::Backoff;
 const ATTEMPTS_DEFAULT: u32 = 10;
 /// An endpoint that was never reached is probably mistyped, and the user should hear that soon.
 const ATTEMPTS_UNREACHED_DEFAULT: u32 = 4;
-/// Attempts of one request that may run into a deadline.
+/// A request fails for good when this many of its attempts have timed out.
 const TIMEOUTS_MAX: u32 = 2;
-/// Changes of the region, the clock, the URL or the keys for one request.
+/// The most corrections of the region, the clock, the URL or the keys for one request.
 const CORRECTIONS_MAX: u32 = 5;
 const BACKOFF: Backoff = Backoff { first: Duration::from_millis(100), limit: PAUSE_MAX };
 const PAUSE_MAX: Duration = Duration::from_secs(10);

@@ -24,7 +24,8 @@ pub const ERROR_BYTES_MAX: u64 = 64 << 10;
 
 const CONNECT_WAIT_MAX: Duration = Duration::from_secs(10);
 const SILENCE_MAX: Duration = Duration::from_secs(30);
-/// Four requests that share 1 Mbit/s get 31 kB/s each.
+/// The slowest transfer rate that the deadlines allow for. Four requests that share 1 Mbit/s get 31
+/// kB/s each.
 const BYTES_PER_SECOND_MIN: u64 = 20_000;
 /// A larger download gets no more time, and no more memory in advance.
 const EXPECTED_BYTES_MAX: u64 = 128 << 20;
@@ -49,7 +50,7 @@ pub struct Outgoing<'a> {
     pub url: &'a Url,
     pub headers: &'a [(&'a str, &'a str)],
     pub body: Option<Payload<'a>>,
-    /// One byte more than this is read, so that the caller can recognize a longer answer.
+    /// One byte more than this is read, so that the caller can recognize a longer response.
     pub response_bytes_max: u64,
     pub is_timeout_final: bool,
 }
@@ -182,8 +183,8 @@ impl Transport {
         response.map_err(|error| self.failure(&error, &origin(request.url)))
     }
 
-    /// An upload that drains from buffers into a slow link looks like a hang. It is first taken for
-    /// one and repeated; the repetition gets the time that the slowest supported link needs.
+    /// An upload that drains from buffers into a slow link looks like a hang. It is first treated
+    /// as a hang and retried; the retry gets the time that the slowest supported link needs.
     fn send(
         &self,
         request: &Outgoing<'_>,

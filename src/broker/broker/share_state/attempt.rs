@@ -26,7 +26,7 @@ const GRACE: Duration = Duration::from_secs(5);
 /// The responses that a caller waits for, which decides what may share a request to another broker.
 #[derive(Clone, Copy)]
 pub(super) enum Awaits {
-    /// A leader waits for one key, and a stalled coordinator of another must not hold it up.
+    /// A leader waits for one key, and a stalled coordinator of another key must not hold it up.
     OneKey,
     /// The caller waits for all its keys anyway.
     AllKeys,

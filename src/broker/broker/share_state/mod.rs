@@ -49,8 +49,8 @@ pub enum CallError {
 }
 
 impl From<ErrorCode> for CallError {
-    /// Only a share coordinator answers INVALID_REQUEST here. A name that none would take fails
-    /// earlier, with INVALID_GROUP_ID.
+    /// Only a share coordinator answers INVALID_REQUEST here. A group name that no coordinator
+    /// would accept fails earlier, with INVALID_GROUP_ID.
     fn from(code: ErrorCode) -> CallError {
         if code == ErrorCode::InvalidRequest {
             CallError::Uninitialized
@@ -163,7 +163,8 @@ pub async fn summarize(
     outcomes.into_iter().map(|outcome| outcome.map(|state| state.summary())).collect()
 }
 
-/// Deletes each state. That of a deleted topic counts as deleted, since its coordinator sees to it.
+/// Deletes each state. The state of a deleted topic counts as deleted, since its coordinator
+/// removes it anyway.
 pub async fn delete(broker: &Rc<BrokerShard>, keys: Vec<ShareKey>) -> Vec<Result<(), ErrorCode>> {
     let outcomes = ask_if_stored(broker, keys, StateOperation::Delete).await;
     let deleted = outcomes.into_iter().map(|outcome| match outcome {
@@ -229,8 +230,8 @@ async fn ask(
     let mut pause = BACKOFF.first;
     loop {
         match attempt::ask(broker, key, operation.clone(), awaits).await {
-            // The first copy may still arrive, and would empty the state after the second. Only a
-            // higher state epoch fences it, so the caller has to try again.
+            // The unanswered request may still arrive, and would empty the state after a retry has
+            // succeeded. Only a higher state epoch fences it, so the caller has to try again.
             Err(UNANSWERED) if matches!(operation, StateOperation::Initialize(_)) => {
                 return Err(ErrorCode::CoordinatorNotAvailable);
             }

@@ -1,4 +1,5 @@
-//! Keeps the partitions of `__share_group_state` short, which neither retention nor compaction may.
+//! Keeps the partitions of `__share_group_state` short. Neither retention nor compaction may delete
+//! their records.
 //!
 //! A pass notes the log's end, has the coordinator write a snapshot of every key, and moves the
 //! log start to that end. It can be given up at any point, because the snapshots change no state.
@@ -102,7 +103,7 @@ async fn prune(broker: &BrokerShard, id: PartitionId, pass: Pass) {
     roll_if_large(broker, &log);
     let Ok(Ok(_)) = store.ask_partition(id, StateRequest::SnapshotAll).await else { return };
     // In the page-cache mode a power cut could keep the new log start and lose the snapshots. That
-    // would take all state, and not only the last acknowledgements.
+    // would lose all state, and not only the last acknowledgements.
     let is_synced = log.sync_stored().await;
     if is_synced && may_go_on() {
         let _ = log.advance_log_start(end);

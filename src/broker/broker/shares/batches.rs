@@ -1,4 +1,4 @@
-//! Tells from their headers which offsets batches have, and whether consumers should get them.
+//! Reads batch headers to find each batch's offsets, and whether consumers should get the batch.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -17,7 +17,7 @@ const WINDOW_BYTES: usize = 64 << 10;
 pub struct Batch {
     /// Its place in the bytes of the read.
     pub range: Range<usize>,
-    /// Its offsets. A message of an old format names only its last, so it claims all before.
+    /// Its offsets. A message of an old format names only its last, so its range starts at 0.
     pub offsets: Range<Offset>,
     /// Whether it has records for the group's consumers.
     pub is_deliverable: bool,

@@ -1,7 +1,8 @@
 //! Reads a stored state, and first lowers it if it reaches beyond a cut of its log.
 //!
-//! A log that has lost its end gives the same offsets to new records, which the group would take
-//! for done. Two facts show the cut even after the log has grown again:
+//! A *cut* is a truncation. A log that has lost its end gives the same offsets to new records,
+//! which the group would treat as already processed. Two facts show the cut even after the log has
+//! grown again:
 //!
 //! - A state has the epoch of the last leader that read it, and has no offsets of later epochs.
 //! - A state from before a standalone server's start has no offsets beyond the end that the log
@@ -113,7 +114,8 @@ async fn check_coordinator(broker: &BrokerShard, id: PartitionId) {
     }
 }
 
-/// After a failure, the share-partition's first fetch tries again.
+/// Lowers one stored state if it reaches beyond a cut. After a failure, the share-partition's first
+/// fetch tries again.
 async fn check_one(broker: Rc<BrokerShard>, key: ShareKey) {
     broker.open_all([broker.location_of(key.topic, key.partition)]).await;
     let Ok((partition, None)) = find(&broker, &key) else { return };
@@ -190,7 +192,8 @@ enum Lowering {
 }
 
 /// Only an initialization can lower a start offset. Its state epoch fences the writes from before
-/// the cut. A crash before the second call repeats the finished records below the cut.
+/// the cut. A write then restores the batches below the cut. After a crash between those two calls,
+/// the finished records among them are delivered again.
 async fn lower(
     broker: &Rc<BrokerShard>,
     loaded: &Loaded,

@@ -1,8 +1,8 @@
 //! The task of one share-partition: it loads the state, writes its changes and times its locks out.
 //!
-//! One write is in flight, and all that changes meanwhile becomes the next. After a failed write
-//! nobody knows what is stored, so the share-partition is unloaded and the next fetch loads it
-//! anew.
+//! One write is in flight, and all changes made meanwhile go into the next write. After a failed
+//! write nobody knows what is stored, so the share-partition is unloaded and the next fetch loads
+//! it anew.
 
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
@@ -69,7 +69,8 @@ async fn run(broker: Rc<BrokerShard>, loaded: Rc<Loaded>, latest: Offset) {
     }
 }
 
-/// With the same window, the next write would have as many ranges, and be refused as well.
+/// Narrows the window of in-flight records for a while. With the same window, the next write would
+/// have as many ranges, and be refused as well.
 fn narrow_window(broker: &Rc<BrokerShard>, key: &ShareKey) {
     let Ok((partition, loaded)) = find(broker, key) else { return };
     if let Some(loaded) = loaded.or_else(|| start(broker, key.clone(), &partition)) {
@@ -126,7 +127,7 @@ async fn load(
     let mut state = SharePartition::load(&stored, loaded.leader_epoch, start);
     let reached = state.in_flight().end;
     let log_end = find(broker, &loaded.key)?.0.cursors().next;
-    // No cut explains this, so a reset has chosen the offset.
+    // No truncation of the log explains this, so an offset reset must have chosen the offset.
     if log_end < reached {
         broker.log_client_fault(|| {
             format!(

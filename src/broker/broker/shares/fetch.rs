@@ -25,7 +25,8 @@ use crate::wire::error::ErrorCode;
 
 /// The size of one read, unless its first batch is larger.
 const READ_BYTES_MAX: u64 = 1 << 20;
-/// The reads that a fetch makes in a partition at a time. Those of aborted records use no limit up.
+/// The most reads in one visit to a partition. This bound is needed because reads of aborted
+/// records count against none of the fetch's limits.
 const READS_MAX: usize = 256;
 /// The pause of a share-partition whose read has to wait for memory or a download, or has failed.
 const PENDING_PAUSE: Duration = Duration::from_millis(10);
@@ -43,9 +44,11 @@ const COMPARE_EVERY: Duration = Duration::from_secs(2);
 pub struct Fetcher {
     pub session: SessionKey,
     pub demand: Demand,
-    /// A first batch comes even if it is larger.
+    /// The bytes that the fetch may still return. Its first batch is returned even if that is
+    /// larger.
     pub bytes_left: u64,
-    /// While this is above zero, the fetch acquires nothing and takes the bytes that it finds off.
+    /// The bytes that the fetch still waits for. While this is above zero, the fetch acquires
+    /// nothing, and only subtracts the bytes that it finds.
     pub bytes_lacking: u64,
     /// Whether it has met a share-partition that is being loaded.
     pub has_met_loading: bool,
@@ -111,7 +114,7 @@ impl Fetcher {
             if self.wanted(broker, &loaded, Offset(0)..end).is_some() {
                 deadline = deadline.min(loaded.paused_until.get());
             }
-            // Appends are no news while the window is full.
+            // An append need not wake the fetch while the window of in-flight records is full.
             let is_open = self.wanted(broker, &loaded, end..Offset::MAX).is_some();
             watch.add(partition, if is_open { end } else { Offset::MAX });
             all.push(loaded);
@@ -186,7 +189,8 @@ impl Fetcher {
         }
     }
 
-    /// Reads and acquires in turns. The state decides after each read, as it may have changed.
+    /// Alternates between reading and acquiring. The share-partition's state is checked again after
+    /// each read, as it may have changed meanwhile.
     async fn acquire(
         &mut self,
         broker: &BrokerShard,

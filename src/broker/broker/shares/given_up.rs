@@ -1,4 +1,5 @@
-//! Names the records that share groups give up, and finds those that idle groups lose to retention.
+//! Logs the offsets of the records that share groups give up, and finds the records that idle
+//! groups lose to retention.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -16,7 +17,7 @@ use crate::internals::EngineInternals;
 use crate::logger;
 use crate::units::{Offset, u64_of};
 
-/// The pause after each line. Offsets that are given up meanwhile share the next lines.
+/// The pause after each log line. Offsets that are given up meanwhile share the next lines.
 const LINE_PAUSE: Duration = Duration::from_millis(100);
 /// The pause between two searches for deleted records. Each stored state adds a millisecond.
 const SEARCH_PAUSE: Duration = Duration::from_secs(5);

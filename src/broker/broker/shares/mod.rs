@@ -29,7 +29,8 @@ use crate::shard::Partition;
 use crate::units::Timestamp;
 use crate::wire::error::ErrorCode;
 
-/// A partition that this shard leads, and the group's share-partition if it is of that leadership.
+/// A partition that this shard leads, and the group's share-partition if it was loaded in the
+/// current leader epoch. One from another epoch is unloaded.
 fn find(
     broker: &BrokerShard,
     key: &ShareKey,
@@ -47,12 +48,13 @@ fn key_of(group: &Arc<str>, Location { topic, partition, .. }: Location) -> Shar
     ShareKey { group: group.clone(), topic, partition }
 }
 
-/// The clock of the locks. They are never stored, so it is one that nobody can set.
+/// The clock for acquisition locks. Locks are never stored, so they can use the uptime, which
+/// nobody can set.
 fn uptime(broker: &BrokerShard) -> Timestamp {
     Timestamp(broker.uptime_ms().cast_signed())
 }
 
-/// A share-partition as the log names it.
+/// The name of a share-partition in log messages.
 fn name(broker: &BrokerShard, key: &ShareKey) -> String {
     format!("share group {:?} in {}", key.group, broker.partition_name((key.topic, key.partition)))
 }

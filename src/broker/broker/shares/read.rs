@@ -62,7 +62,8 @@ impl Read<'_> {
         Ok(ReadOutcome::Batches(walk.batches, transfer))
     }
 
-    /// As for a Fetch, a small slice is copied if there is memory, and any other is lent.
+    /// As for a Fetch, a small slice is copied if there is memory, and any other is lent, which
+    /// means that it is sent from its file.
     async fn transfer(&self, slice: ReadSlice, walk: &mut Walk) -> Result<Transfer, Miss> {
         let shared = &self.broker.shared;
         let allowance = self.broker.shared.copies.allowance();

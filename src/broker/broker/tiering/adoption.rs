@@ -21,11 +21,12 @@ use crate::units::{ByteCount, LeaderEpoch, Offset};
 
 /// The most segments that one search adopts.
 const SEARCH_SEGMENTS_MAX: usize = 64;
-/// A follower's pause after a search in vain doubles up to so many intervals.
+/// A follower's pause after an unsuccessful search doubles up to so many intervals.
 const PAUSE_INTERVALS_MAX: u32 = 64;
 /// A follower reports a problem after it has been overdue for so many intervals.
 const OVERDUE_INTERVALS_MAX: u32 = 300;
-/// After so many searches in vain, and at each doubling, an overdue follower lists all segments.
+/// After so many unsuccessful searches, and whenever their number has doubled, an overdue follower
+/// lists all segments.
 const MISSES_BEFORE_FULL_LISTING: u32 = 8;
 
 /// The progress of one partition's adoption.
@@ -50,7 +51,7 @@ struct Wait {
 /// The keys that a search lists.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Listing {
-    /// Those near the end of the catalog.
+    /// Only the keys near the end of the catalog are listed.
     Near,
     All,
 }
@@ -70,7 +71,8 @@ struct Search {
     /// The base offsets to list.
     bases: Range<Offset>,
     epochs: LeaderEpochs,
-    /// The segments that the catalog has up to their ends, and those of another history.
+    /// The segments not to adopt: those that the catalog already covers to their ends, and those
+    /// whose batches disagree with the local log.
     excluded: Vec<SegmentId>,
 }
 
@@ -198,7 +200,7 @@ impl Wait {
         if is_due && self.overdue_since.is_some() { Listing::All } else { Listing::Near }
     }
 
-    /// Fails if the last search has, or if the follower has been overdue for long.
+    /// Fails if the last search has failed, or if the follower has been overdue for long.
     fn check(&self, job: &Job) -> Result<(), TieringError> {
         if let Some(failure) = &self.failure {
             return Err(TieringError::Repeated(failure.clone()));

@@ -14,11 +14,13 @@ use crate::units::{ByteCount, Offset};
 
 /// A partition gives up a quarter of its local bytes at a time, but no more than this.
 const STEP_BYTES_MAX: u64 = 256 << 20;
-/// Only a full disk is worth rolling a smaller segment, since the catalog has a limit.
+/// A smaller segment is rolled only if the disk is full, because a catalog holds a limited number
+/// of segments.
 const ROLLED_BYTES_MIN: u64 = 16 << 20;
 /// The roll of a smaller segment may take more space than it frees.
 const ROLLED_BYTES_MIN_IF_FULL: u64 = 256 << 10;
-/// The time for which the reserve leaves its space to a roll.
+/// How long the loan from the disk's reserve is kept after a roll, so that the roll can use the
+/// space.
 const ROLL_TIME: Duration = Duration::from_millis(200);
 
 /// The offset before which the partition's segments should leave the disk for lack of space.

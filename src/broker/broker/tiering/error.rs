@@ -1,5 +1,5 @@
 //! The reasons for which a partition's uploads or evictions stand still. Each message names the
-//! remedy, and follows the effect on the status page.
+//! remedy. The status page prints it after the problem's effect.
 
 use crate::broker::files::directory::DirectoryError;
 use crate::broker::files::remote::ownership::OwnershipError;

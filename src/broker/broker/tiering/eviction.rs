@@ -81,7 +81,8 @@ fn evict_checked(job: &Job, checked_end: Offset) {
     count(&job.tier.status.evicted_segments, u64_of(segments));
 }
 
-/// Has the segments from `base` on uploaded again, if their objects are damaged and they are not.
+/// Has the segments from `base` on uploaded again, if their objects are damaged and the local
+/// copies are intact.
 fn after_failed_check(job: &Job, base: Offset, error: ObjectError) -> TieringError {
     if let ObjectError::Store(error) = error {
         return error.into();

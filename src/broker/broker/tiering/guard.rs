@@ -1,4 +1,5 @@
-//! Keeps Apache Kafka away from the directory before the first record is only in the bucket.
+//! Places the guard that keeps Apache Kafka from using the directory. This happens before the first
+//! eviction, after which some records are only in the bucket.
 
 use std::sync::atomic::Ordering;
 

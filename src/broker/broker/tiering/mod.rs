@@ -92,7 +92,8 @@ pub async fn run(broker: Rc<BrokerShard>) {
     }
 }
 
-/// After a clean stop a partition opens only when somebody needs it, and uploads do.
+/// Queues the tiered partitions for opening. After a clean stop a partition opens only on demand,
+/// but uploads need it open.
 fn open_tiered(broker: &BrokerShard) {
     let image = broker.image();
     for topic in image.topics().filter(|topic| tiering_of(broker, topic) != Tiering::Off) {
@@ -139,7 +140,7 @@ impl Job {
         }
     }
 
-    /// Whether the job's findings still apply to the partition. To be asked after each wait.
+    /// Whether the job's findings still apply to the partition. Check this after each wait.
     fn is_current(&self) -> bool {
         let broker = &self.broker;
         let cell = self.partition.cell();

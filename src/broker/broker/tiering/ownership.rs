@@ -13,13 +13,15 @@ use crate::tiered::status::Work;
 
 /// All partitions share the outcome of a check for one task interval, and at most for this time.
 const SHARED_FOR_MAX: Duration = Duration::from_secs(1);
-/// An idle server repeats a failed check or renewal after so many of those periods.
+/// An idle server repeats a failed check or renewal after so many periods. A period is the time for
+/// which the outcome of a check is shared.
 const RETRY_PERIODS: u32 = 5;
 /// The interval between the checks of an idle owner.
 const IDLE_CHECK_EVERY: Duration = Duration::from_secs(60);
 
-/// Checks from the start on, so that a wrong key or prefix shows before a segment is due. Only this
-/// task renews the token, so no upload or deletion waits for a store that refuses the renewal.
+/// Checks the ownership from the server's start on, so that a wrong access key or prefix shows
+/// before a segment is due. Only this task renews the token, so no upload or deletion waits for a
+/// store that refuses the renewal.
 pub(super) async fn watch(broker: Rc<BrokerShard>, tier: Arc<Tier>) {
     let retry_pause = RETRY_PERIODS * period(&tier);
     let mut renewal_retry = RetryDeadline::new(retry_pause, RENEW_EVERY);

@@ -181,7 +181,7 @@ impl Restart {
         reduce: impl Fn(Manifest) -> Option<T>,
     ) -> Result<Vec<T>, ObjectError> {
         let rows = names.chunks(MANIFESTS_IN_A_ROW).map(<[_]>::to_vec);
-        // A failure would repeat all downloads, so each row gets a second chance.
+        // A failure would repeat all downloads, so each chunk of names is tried twice.
         let requests = rows.map(|row| {
             self.request(move |objects| {
                 let first = objects.sound_manifests(&row);

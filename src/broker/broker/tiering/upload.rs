@@ -1,4 +1,5 @@
-//! A leader uploads a partition's sealed segments, a few at a time, and lists them in order.
+//! A leader uploads a partition's sealed segments, a few at a time, and adds them to its catalog in
+//! order.
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
@@ -68,7 +69,8 @@ fn next_segment(job: &Job, base: Offset) -> Option<SegmentInfo> {
     job.look(|log| log.uploadable().find(|segment| base <= segment.base))
 }
 
-/// Retention may take a segment during its upload, or an eviction may find an object missing.
+/// Whether the segment is still the next one to upload. During its upload, retention may delete it,
+/// or an eviction may find an earlier segment's object missing.
 fn is_still_next(job: &Job, info: SegmentInfo) -> bool {
     next_segment(job, Offset(0)).is_some_and(|next| next.is_still(info))
 }
@@ -80,7 +82,8 @@ async fn round(job: &Job) -> Result<RoundEnd, TieringError> {
         return Err(TieringError::CatalogFull);
     }
     let mut running = FuturesOrdered::new();
-    // The first goes alone, so that a lasting fault does not upload the later ones again and again.
+    // The first segment is uploaded alone, so that a lasting fault does not upload the later ones
+    // again and again.
     let mut running_max = 1;
     let mut next_base = Offset(0);
     let end = loop {

@@ -162,7 +162,7 @@ impl WatchedTopic {
     }
 }
 
-/// Images share the registrations that have not changed.
+/// Compares the brokers' registrations by pointer, since images share those that have not changed.
 fn has_same_brokers(one: &Image, other: &Image) -> bool {
     let addresses = one.brokers().map(std::ptr::from_ref);
     addresses.eq(other.brokers().map(std::ptr::from_ref))

@@ -7,10 +7,10 @@ use crate::bucket::BucketError;
 use crate::tiered::objects::ObjectError;
 use crate::tiered::pins::PinError;
 
-/// The text has the cause and the remedy.
+/// Why a deletion has failed. The message has the cause and the remedy.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DeletionError {
-    /// The message of the check of the ownership.
+    /// The check that this server owns the prefix has failed.
     #[error("{0}")]
     NotOwner(OwnershipError),
     #[error(transparent)]
@@ -21,7 +21,7 @@ pub(super) enum DeletionError {
     File(#[from] FileError),
     #[error(transparent)]
     Directory(#[from] DirectoryError),
-    /// The controller's message.
+    /// The checkpoint has failed, with this message from the controller.
     #[error("the log starts cannot be saved: {0}")]
     Checkpoint(String),
     #[error("{0}, so the segment's end is unknown; delete that object by hand")]

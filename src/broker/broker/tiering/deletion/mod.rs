@@ -5,8 +5,8 @@
 //! survey -> ownership -> pins -> checkpoint -> for each partition: list, delete
 //! ```
 //!
-//! A backup pins before it fixes its instant, and the pins are read after the survey. So a backup
-//! whose pin a round has missed lists none of that round's segments.
+//! A backup writes its pin before it chooses the point in time to copy, and the pins are read after
+//! the survey. So a backup whose pin a round has missed lists none of that round's segments.
 
 mod error;
 
@@ -118,7 +118,8 @@ impl Collector {
         self.follow_changes();
         let looked = self.look_for_released_pins().await;
         let Some(depth) = self.timers.due_survey(Instant::now()) else { return looked };
-        // The survey starts and cancels delays, which it must do also while the store is away.
+        // The survey starts and cancels delays, which it must do also while the store is
+        // unreachable.
         let targets = self.survey(depth).await?;
         looked?;
         let outcome = self.delete(targets).await;

@@ -38,9 +38,9 @@ pub(super) struct Update {
     pub inherited: BTreeMap<RemotePartition, Offset>,
 }
 
-/// Enters a partition before its first upload, so that the deletion of its topic finds the objects.
-/// The topic's partitions share that write. A failure holds up no upload, since uploads free a
-/// full disk; [`update`] repeats and reports it.
+/// Adds a partition to the deletion file before its first upload, so that the deletion of its topic
+/// finds the objects. One write adds all of the topic's partitions on this broker. A failure holds
+/// up no upload, since uploads free a full disk; [`update`] repeats and reports it.
 pub(in crate::broker::tiering) async fn enter(job: &Job) {
     let Job { broker, tier, .. } = job;
     let name = job.name.clone();
@@ -139,7 +139,8 @@ fn inherited_starts(
     starts
 }
 
-/// The metadata may lack a topic because it is damaged or new. The topic's folders then remain.
+/// Notes the topics that the metadata lacks. Such a topic counts as deleted only if its folders are
+/// gone too, because the metadata may be damaged or new.
 fn note_deleted(
     file: &mut DeletionFile,
     image: &Image,

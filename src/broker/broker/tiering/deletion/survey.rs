@@ -1,4 +1,5 @@
-//! Asks the shards which objects their partitions no longer need. The delay plays no part here.
+//! A *survey* asks the shards which objects their partitions no longer need. It does not apply the
+//! deletion delay; `schedule` does.
 
 use std::collections::BTreeMap;
 use std::future::ready;
@@ -81,7 +82,9 @@ pub(super) async fn unneeded(broker: &BrokerShard, name: &RemotePartition) -> Ex
     findings.get(name).map(|found| found.unneeded).unwrap_or_default()
 }
 
-/// Only a standalone server doubts its log start, because a replica gets that from its leader.
+/// Returns the log start. It is ambiguous if the log begins with a segment after offset 0 and has
+/// no catalog. That applies only to a standalone server, because a replica gets its log start from
+/// its leader.
 pub(super) fn start_of(broker: &BrokerShard, log: &PartitionLog) -> LogStart {
     let offset = log.cursors().log_start;
     let is_first_base = log.segments().next().is_some_and(|first| first.base == offset);

@@ -37,7 +37,8 @@ pub(super) struct MemberState {
     pub lifecycle: Lifecycle,
     /// Whether every shard has the first image in its mailbox, ahead of any command to stop.
     pub has_image: bool,
-    /// Whether the node is unfenced in the image by which all shards serve their clients.
+    /// Whether the node is unfenced in the image that all shards *show*, which is the one by which
+    /// they serve their clients.
     pub is_shown_active: bool,
     /// Whether clients are let in.
     pub is_serving: bool,
@@ -126,7 +127,8 @@ impl Agent {
         self.lifecycle_wakeup.notify_one();
     }
 
-    /// Blocks until the state meets `condition`, or for `limit`. Returns whether it meets it.
+    /// Blocks until the state meets `condition`, or for `limit`. Returns whether the condition
+    /// holds.
     pub fn wait(&self, limit: Duration, condition: impl Fn(&MemberState) -> bool) -> bool {
         let outcome =
             self.changed.wait_timeout_while(self.state(), limit, |state| !condition(state));

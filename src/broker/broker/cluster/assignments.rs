@@ -1,7 +1,8 @@
 //! Sends the directory assignments that [`crate::replica::assignment`] asks for.
 //!
 //! This task follows the observer's images, not those of the shards. So a replica that has failed
-//! leaves the ISR at once, however busy the shards are.
+//! leaves the ISR at once, however busy the shards are. A replica is *sound* if it has neither
+//! failed nor has to fetch lost records again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,8 +20,8 @@ use crate::replica::assignment::{
 use crate::units::PartitionId;
 use crate::wire::cluster::{AssignReplicasToDirs, Assignment};
 
-/// Runs from the end of the recovery on. Once the controller knows which replicas are sound, this
-/// task lets the node be unfenced.
+/// Sends assignments, beginning when the shards have finished their recovery. Once the controller
+/// knows which replicas are sound, this task lets the node be unfenced.
 pub(super) async fn run(agent: &Agent, shared: &Shared) {
     let mut images = agent.images.subscribe();
     let mut failures = agent.membership.failed();

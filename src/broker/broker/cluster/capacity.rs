@@ -214,7 +214,7 @@ fn acl_bytes(request: &CreateAclsRequest) -> usize {
     memory::acl_bytes(request.creations.len(), text_bytes.sum())
 }
 
-/// Only entities that have no quota yet count.
+/// Estimates the memory for new quotas. Only entities that have no quota yet count.
 fn quota_bytes(image: &Image, request: &AlterClientQuotasRequest) -> usize {
     let mut bytes = 0;
     for entry in &request.entries {
@@ -233,7 +233,8 @@ fn quota_bytes(image: &Image, request: &AlterClientQuotasRequest) -> usize {
     bytes
 }
 
-/// Only new credentials count, so that passwords can always be changed.
+/// Estimates the memory for new credentials. Existing ones do not count, so that passwords can
+/// always be changed.
 fn credential_bytes(image: &Image, request: &AlterUserScramCredentialsRequest) -> usize {
     let credentials = image.settings().credentials();
     let mut bytes = 0;

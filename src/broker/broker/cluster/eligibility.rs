@@ -28,13 +28,14 @@ struct Blockage {
 }
 
 impl Eligibility {
-    /// Takes a new image, or the same one after a replica has failed or healed.
+    /// Decides again whether to register anew. Call this with a new image, or with the same image
+    /// after a replica has failed or healed.
     pub fn follow(&mut self, agent: &Agent, image: &Image, failed: &BTreeMap<ReplicaId, Health>) {
         let node = agent.registration.broker;
         let registration =
             image.broker(node).filter(|broker| broker.epoch == agent.membership.broker_epoch());
-        // The session has to end before the new registration, so the node is fenced on the way
-        // there. That must not change the decision.
+        // The session has to end before the new registration, so the node is fenced in between.
+        // Being fenced must not change the decision.
         if registration.is_some_and(|broker| broker.is_fenced) {
             return;
         }

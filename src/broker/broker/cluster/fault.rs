@@ -33,7 +33,7 @@ pub enum ClusterFault {
     /// A restriction in the cluster's settings can't be obeyed.
     #[error("{0}")]
     Unprotected(String),
-    /// The controllers can't be worked with, or refuse the node.
+    /// The node cannot work with the controllers, or they refuse it.
     #[error("{0}")]
     Controllers(String),
     /// The node has not joined within the registration timeout.

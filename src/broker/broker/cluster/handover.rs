@@ -1,5 +1,5 @@
 //! Prepares a controlled shutdown: clients pause, and followers catch up.
-//! [`crate::broker::state::stopping`] has the reason.
+//! [`crate::broker::state::stopping`] explains why.
 
 use std::rc::Rc;
 use std::sync::mpsc;

@@ -1,7 +1,9 @@
 //! A replica that is damaged or can't be written leaves the ISR, and comes back when it can follow
 //! again. If it leads, another member of the ISR takes over.
 //!
-//! [`crate::replica::healing`] decides; this file inspects, cuts and reopens the logs.
+//! [`crate::replica::healing`] decides; this file inspects, cuts and reopens the logs. To *cut* a
+//! log is to truncate it at the damage. The replica then *refills*: it fetches the lost records
+//! again.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -134,9 +136,8 @@ impl Healer {
             Some(Transition::EndRefill) => {
                 let (_, number) = id;
                 let key = (topic.name.clone(), number);
-                // A replica refills while it fetches again what it has lost. If no other broker
-                // leads, the refill ends before the replica has caught up, so an old copy stays
-                // old.
+                // If no other broker leads, the refill ends although the replica has not caught up.
+                // So a replica from an old copy of the data directory keeps its mark.
                 if broker.shared.is_old_copy(&key) && replica.leader != Leader::Other {
                     return;
                 }
@@ -159,7 +160,7 @@ impl Healer {
         }
     }
 
-    /// Marks the replica as failed, and cuts or reopens its log if that is due.
+    /// Records the replica as failed, and cuts or reopens its log if that is due.
     async fn fail(
         &mut self,
         topic: &Arc<Topic>,

@@ -74,9 +74,9 @@ impl<'a> DiskWatch<'a> {
         !sample.is_probing
     }
 
-    /// A client whose request waits for the disk would look for the new leader only after its
-    /// timeout. So all connections are closed once, and a blocked shard accepts no connections
-    /// until it runs again.
+    /// Disconnects clients during a hang. A client whose request waits for the disk would look for
+    /// the new leader only after its timeout. So all connections are closed once, and a blocked
+    /// shard accepts no connections until it runs again.
     fn disconnect_clients(&self) {
         let is_due = DISCONNECT_AFTER_MS <= self.hung_for_ms;
         for watchdog in &self.shared.watchdogs {

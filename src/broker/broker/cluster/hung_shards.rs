@@ -13,8 +13,8 @@ use crate::shard::Watchdog;
 // The disk is checked once for each beat of the shards' watchdogs.
 const _: () = assert!(Watchdog::EVERY.abs_diff(Duration::from_millis(CHECK_EVERY_MS)).is_zero());
 
-/// Watches the disk, and returns when a shard has given no sign of life for a whole session in
-/// which the disk has answered.
+/// Watches the disk, and returns when a shard has been silent for a whole session timeout although
+/// the disk was responding.
 ///
 /// A shard's silence is measured by counting checks, not by the clock. After a pause of the whole
 /// process, every shard has been silent for long, although none of them hangs.

@@ -1,6 +1,7 @@
-//! Two checks before the node registers: whether the controllers have another metadata log than the
-//! one that the data directory has followed, and whether the directory is an old copy, such as a
-//! restored backup. Each finding is stored as a [mark](crate::broker::files::marks).
+//! Checks two things before the node registers: whether the controllers have another metadata log
+//! than the one that the data directory has followed, and whether the directory is an old copy,
+//! such as a restored backup. Each finding is stored as a [mark](crate::broker::files::marks). A
+//! *run* is one life of the broker's process, from its start to its end.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -87,7 +88,7 @@ impl Comparison<'_> {
     }
 
     /// Reads the marks. An unreadable file may have had any mark, so all marks are assumed then.
-    /// Marks that are wrong clear by themselves.
+    /// Any that are assumed wrongly are cleared automatically later.
     fn stored_marks(&self, folders: &[PartitionKey]) -> Marks {
         Marks::read(self.root).unwrap_or_else(|error| {
             logger::warn!("{error}; the directory counts as an old copy");

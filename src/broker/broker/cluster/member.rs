@@ -104,7 +104,7 @@ pub struct Departure {
 }
 
 impl Member {
-    /// Returns when the node is registered.
+    /// Joins the cluster, and returns when the node is registered.
     ///
     /// # Errors
     /// The reason why the node has not joined. Unless that is a failed write to the directory,
@@ -155,8 +155,9 @@ impl Member {
         let membership = Arc::new(Membership::new(controllers, to_brokers, marks));
         let clean_epoch = candidate.facts.clean_epoch.unwrap_or(EPOCH_NONE);
         let agent = Agent::new(cluster.clone(), membership, request, clean_epoch);
-        // The clean marker loses its epoch first. The old epoch beside a newer registration is the
-        // sign of a restored directory, so a crash must not leave that.
+        // The broker epoch is removed from the clean marker before the node registers. A marker
+        // with an epoch older than the registration means a restored directory, so a crash must not
+        // leave such a marker.
         candidate.claim(EPOCH_NONE)?;
         let mut member = Member::spawn(Arc::new(agent), runtime, observer)?;
         let is_registered = |state: &MemberState| state.lifecycle.state() == State::Recovering;
@@ -181,7 +182,8 @@ impl Member {
         self.agent.membership.clone()
     }
 
-    /// Returns when the shards have their first image, and can be stopped in order.
+    /// Hands the shards to the thread `cluster`. Returns when they have their first image, from
+    /// which point they can be stopped cleanly.
     ///
     /// # Errors
     /// The start was given up, or has met a fault.

@@ -54,7 +54,7 @@ pub struct Observed {
     pub cluster_id: String,
     /// The metadata that the data directory has.
     pub local: Option<LocalCopy>,
-    /// The leader's response for the last batch of that metadata.
+    /// Whether the controllers' leader has confirmed the last batch of `local`.
     pub last_batch: LastBatch,
     /// The image at the high watermark.
     pub image: Arc<Image>,
@@ -91,10 +91,11 @@ pub struct Observer {
 }
 
 impl Observer {
-    /// `known_cluster_id` is used only if the controllers refuse to say theirs.
+    /// Creates an observer. `known_cluster_id` is used only if the controllers refuse to say
+    /// theirs.
     ///
     /// # Panics
-    /// With the configuration of a standalone broker.
+    /// If `config` is that of a standalone broker.
     pub fn new(
         controllers: Arc<Controllers>,
         config: &ServerConfig,
@@ -139,7 +140,8 @@ impl Observer {
         loop {
             if let Some(Published { image, .. }) = self.step().await? {
                 let mut controller_ids = self.controller_ids.clone().unwrap_or_default();
-                // A registration stays after its controller has left the quorum.
+                // Registrations are only the fallback, because a controller stays registered after
+                // it has left the quorum.
                 if controller_ids.is_empty() {
                     controller_ids.extend(image.controller_ids());
                 }

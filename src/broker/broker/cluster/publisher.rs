@@ -53,8 +53,8 @@ impl<'a> Publisher<'a> {
     /// Publishes images until there is a fault.
     pub async fn run(&self) -> ClusterFault {
         let mut images = self.agent.images.subscribe();
-        // The start has to wait for this task. Otherwise it would seem to be over before the shards
-        // have counted their replicas.
+        // This task counts as one item of the startup progress. Otherwise the startup would seem to
+        // be over before the shards have counted their replicas.
         self.shared.progress.expect();
         loop {
             let newest = images.borrow_and_update().clone();

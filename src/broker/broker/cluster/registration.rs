@@ -40,7 +40,7 @@ pub(super) fn request(
             + i16::from(listener.protocol.has_tls),
     });
     let feature = |(name, min, max): (&str, _, _)| SupportedFeature { name: name.into(), min, max };
-    // A feature of its own tells the other brokers which bucket this node uses.
+    // An extra feature in the registration tells the other brokers which bucket this node uses.
     let bucket = config.remote().map(|remote| feature((&tiering::feature_of(&remote), 0, 1)));
     BrokerRegistration {
         broker: config.node_id,

@@ -24,8 +24,9 @@ use crate::wire::cluster::DescribeBroker;
 use crate::wire::error::ErrorCode;
 use futures_util::future::join_all;
 
-/// A round follows each change of the brokers or their settings. Other brokers may apply that
-/// change later than this one, so further rounds follow at growing intervals.
+/// The first interval between rounds of the survey. A round follows each change of the brokers or
+/// their settings. Other brokers may apply that change later than this one, so further rounds
+/// follow at growing intervals.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 const INTERVAL_MAX: Duration = Duration::from_secs(300);
 const INTERVAL_FACTOR: u32 = 4;
@@ -62,7 +63,7 @@ struct Surveyor<'a> {
     shared: &'a Shared,
     shards: &'a [Mailbox<ShardCommand>],
     survey: RetentionSurvey,
-    /// The content of the file.
+    /// The survey as it is stored in its file.
     stored: RetentionSurvey,
     /// The error of the last attempt to write the file.
     write_failure: Option<String>,
@@ -184,9 +185,9 @@ impl Surveyor<'_> {
         self.survey.awaited(self.shared.node, |id| image.broker(id).is_some())
     }
 
-    /// Tells the shards, and then writes the file. A full disk must not keep retention from freeing
-    /// space, so the shards do not wait for the file. With `is_paused`, default retention deletes
-    /// nothing.
+    /// Passes the survey's result to the shards, and then writes the file. A full disk must not
+    /// keep retention from freeing space, so the shards do not wait for the file. With `is_paused`,
+    /// default retention deletes nothing.
     async fn publish(&mut self, is_paused: bool) {
         let inherited = Inherited { kept: self.survey.kept(), is_paused };
         let membership = &self.agent.membership;

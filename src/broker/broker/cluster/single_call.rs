@@ -7,7 +7,8 @@ use crate::client::{ClientError, ConnectionOptions, Peer, join_address};
 use crate::format::kraft::BrokerRegistration;
 use crate::wire::cluster::Call;
 
-/// With the time for connecting, this stays below the 30 s after which clients give up.
+/// The longest wait for a response. Together with the time for connecting, it stays below the 30 s
+/// after which clients give up.
 const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The reason why a broker has not responded.

@@ -120,7 +120,7 @@ async fn apply_and_serve_queries(
 
 /// Follows a change of the retention that this broker inherits from the others.
 pub(crate) fn follow_inherited(broker: &Rc<BrokerShard>) {
-    // The survey may come before the first image, which then applies it.
+    // The survey's result may come before the first image. It is then applied with that image.
     if !broker.openings.has_image() {
         return;
     }
@@ -155,7 +155,8 @@ impl BrokerShard {
         }
     }
 
-    /// Applies one phase of a cluster's image. There the shard has only this node's replicas.
+    /// Applies one phase of a cluster's image. In a cluster, the shard has only this node's
+    /// replicas.
     async fn apply_as_member(&self, image: Arc<Image>, phase: Phase) -> Applied {
         let before = self.image();
         match phase {
@@ -271,8 +272,8 @@ impl BrokerShard {
     }
 
     /// Whether a new partition is waited for even beyond [`MADE_FIRST_MAX`]. That includes one
-    /// whose folder exists already: the controller has to hear of the records there, so that it
-    /// does not take the topic back.
+    /// whose folder exists already: the controller has to learn of the records there, so that it
+    /// does not roll back the topic's creation.
     fn is_urgent(&self, topic: &Topic, partition: PartitionId) -> bool {
         let log_dir = self.shared.log_dir_of(&topic.name, partition);
         let folder = || log_dir.path().join(format!("{}-{partition}", topic.name));

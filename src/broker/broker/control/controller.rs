@@ -4,7 +4,7 @@
 //!
 //! A change is first made durable in the metadata log. Then the new image goes to all shards, each
 //! of which opens, makes or retires its own partitions. A topic that some shard cannot make is
-//! taken back by a further record.
+//! *taken back*: a further record deletes it again.
 
 use std::collections::{HashSet, VecDeque};
 use std::rc::Rc;
@@ -42,8 +42,8 @@ use crate::wire::error::ErrorCode;
 /// `ProducerIdsBlock.PRODUCER_ID_BLOCK_SIZE`).
 pub const PRODUCER_ID_BLOCK: i64 = 1000;
 
-/// The least number of blocks of producer ids that are skipped. It is more than a cluster reserves
-/// in its life.
+/// The least number of blocks of producer ids that `skip_producer_ids` skips. It is more than a
+/// cluster reserves in its life.
 const SKIPPED_BLOCKS_MIN: i64 = 100_000_000;
 
 /// The number of topics of one request that are admitted before clients get a turn.
@@ -222,8 +222,8 @@ impl Controller {
         if (is_due && 0 < deleted) || DELETED_IDS_MAX <= deleted {
             self.spawn_blocking(|shared, image| {
                 leftovers::delete_empty(shared, image);
-                // A partition's durable point may have been on its way to the file when its topic
-                // was deleted.
+                // A write of a partition's durable point may have been in flight when its topic was
+                // deleted, so the points of deleted topics are removed again.
                 shared.log_dir().startup_state().forget_other_points(image);
             })
             .await;
@@ -261,7 +261,7 @@ impl Controller {
         self.log.write(&[records]).await
     }
 
-    /// Makes topics of a store's logs, unless a start that was cut short has made them.
+    /// Creates a topic for each log of an embedded store, unless an interrupted start has done so.
     async fn take_over_store(&mut self) -> Result<(), ControllerError> {
         let logs = self.spawn_blocking(|shared, _| takeover::logs(shared.log_dir().path())).await?;
         let image = self.log.image();
@@ -322,8 +322,9 @@ impl Controller {
             }
         }
 
-        // The ids are skipped before the topic exists, because a crash may keep its adopted logs
-        // from forgetting their producers.
+        // To *adopt* is to take over the records in an existing folder. Producer ids are skipped
+        // before the topic exists, because a crash may keep its adopted logs from forgetting their
+        // producers.
         if adopts_records && let Err(error) = self.skip_producer_ids().await {
             return vec![Err(storage_refusal(&error)); topics.len()];
         }

@@ -28,7 +28,7 @@ use crate::units::{PartitionId, TopicId};
 /// The configs with which a topic keeps the records that it takes over, whatever the defaults are.
 const KEEPING_CONFIGS: &str = "retention.ms=-1, retention.bytes=-1 and cleanup.policy=delete";
 
-/// The way in which a partition comes onto its shard, given the content of its folder.
+/// Says whether a partition's log is created, opened or adopted, given the content of its folder.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Arrival {
     /// The log is created. The folder is missing, or has only what a kill in the middle of its
@@ -151,8 +151,9 @@ pub(crate) fn make_room(
     outcome
 }
 
-/// Decides by the content of the partition's folder. `is_old` says that the metadata had the
-/// partition at the start. An error is the reason why the partition stays offline.
+/// Decides by the content of the partition's folder whether its log is created, opened or adopted.
+/// `is_old` says that the metadata had the partition at the start. An error is the reason why the
+/// partition stays offline.
 pub(crate) fn arrival(
     shared: &Shared,
     image: &Image,
@@ -192,7 +193,8 @@ pub(crate) fn arrival(
     }
 }
 
-/// A partition whose directory was renamed, or whose disk is not mounted, must not begin anew.
+/// Fails if the partition's directory was renamed, or its disk seems not to be mounted. Such a
+/// partition must not begin again with an empty log.
 fn refuse_mislaid(shared: &Shared, key: &PartitionKey, topic: TopicId) -> Result<(), FolderError> {
     let (name, number) = key;
     let path = folder_path(shared, key);
@@ -262,8 +264,8 @@ fn put_aside(
 ) -> Result<Option<PathBuf>, FolderError> {
     let from = folder_path(shared, key);
     if let Some(owner) = folder.topic_id.and_then(|id| image.topic_by_id(id)) {
-        // The owner may not be open yet, and has to learn where its records were. This call caches
-        // the content of all folders before the rename.
+        // The topic that owns the folder may not be open yet, and has to learn later where its
+        // records were. This call caches the content of all folders before the rename.
         shared.log_dir().startup_state().found(shared.log_dir().path());
         // A file system that ignores case shows a topic's directory under other names, too.
         let (_, number) = key;

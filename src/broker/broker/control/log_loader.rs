@@ -107,7 +107,7 @@ pub(super) async fn load<T: Send + 'static>(
     broker.engine.open_on_worker(spec, workers, |disk, spec| work(loader, disk, spec)).await
 }
 
-/// Makes up for what a partition has missed while it was not open, such as a change of its configs.
+/// Applies what a partition has missed while it was not open, such as a change of its configs.
 pub(super) fn activate(broker: &BrokerShard, topic: &Topic, partition: &Partition) {
     broker.reconfigure(partition, topic);
     partition.set_first_dirty(partition.first_dirty());
@@ -201,7 +201,7 @@ impl LogLoader {
         Ok(Recovered { log, report, opening, has_failed_write })
     }
 
-    /// Runs `work` on a disk that fails once [`LogLoader::is_interrupted`].
+    /// Runs `work` on a disk whose operations fail once [`LogLoader::is_interrupted`] is true.
     pub fn interruptible<T>(
         &self,
         disk: &mut PlainDisk,
@@ -219,8 +219,8 @@ impl LogLoader {
         self.may_stop() && self.shared.is_stopping.load(Ordering::Relaxed)
     }
 
-    /// Whether a stop may interrupt this recovery. It may not after a clean stop, because a clean
-    /// directory must not be left with a partition that is half open.
+    /// Whether a stop may interrupt this recovery. That is not allowed if the last stop was clean,
+    /// because a clean directory must not be left with a partition that is half open.
     fn may_stop(&self) -> bool {
         self.past == Past::OfLastRun && !self.state().was_clean
     }

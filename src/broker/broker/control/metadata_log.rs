@@ -173,7 +173,7 @@ impl MetadataLog {
             replay.snapshot.unwrap_or_default();
         let has_snapshot = Offset(0) < snapshot_end;
         if has_snapshot {
-            // A snapshot shows how far the log was synced, too.
+            // A snapshot also proves that the log was synced up to the snapshot's end.
             synced = synced.max(Some(snapshot_end));
         }
 
@@ -199,7 +199,7 @@ impl MetadataLog {
         // Kafka appends to this log before it finds the folder that makes it refuse the directory.
         partition.write_through();
         partition.prioritize();
-        // A skipped change may be an ACL, so only the operator may skip damage, with `repair`.
+        // A damaged record may be an ACL, so only the operator may skip damage, with `repair`.
         partition.refuse_damage();
 
         // Record what the recovery has lost.
@@ -291,9 +291,9 @@ impl MetadataLog {
         Ok(())
     }
 
-    /// Allocates disk blocks for the next records, before the disk is full or else from the
-    /// reserve. Freeing space depends on this: it takes a record here to delete a topic or to lower
-    /// its retention.
+    /// Preallocates disk blocks for the next records. On a full disk they come from the disk
+    /// reserve. Freeing space depends on this, because deleting a topic or lowering its retention
+    /// needs a record in this log.
     fn allocate(&self, bytes: ByteCount) -> Loan {
         let mut loan = self.reserve.loan(Need::Freeing, "a change of metadata");
         if self.reserve.is_wanted() {
@@ -337,7 +337,7 @@ impl MetadataLog {
         self.snapshots.wait(&self.state.image).await;
     }
 
-    /// Has a snapshot written in the background, or postpones it.
+    /// Starts writing a snapshot in the background, or postpones it.
     pub async fn begin_snapshot(&mut self) {
         if !self.snapshots.roll().await {
             return;
@@ -445,8 +445,8 @@ fn keep_all_until(lost_at: Timestamp, pause_ms: u64) -> Option<Timestamp> {
     Some(until)
 }
 
-/// The log has no retention. Segments are deleted when the log start has passed them, which happens
-/// only after a snapshot.
+/// The config of the metadata log, which has no retention. Segments are deleted when the log start
+/// has passed them, which happens only after a snapshot.
 fn log_config(settings: &MetadataLogConfig) -> LogConfig {
     LogConfig {
         segment_bytes: settings.segment_bytes.max(BATCH_BYTES_MAX),

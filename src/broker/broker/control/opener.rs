@@ -26,12 +26,12 @@ use crate::units::{LeaderEpoch, PartitionId};
 const RAISE_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
 /// When space from the disk reserve has not been enough to open a partition, its retries do without
-/// the reserve for this long. Each piece costs a sync and another recovery, and other programs may
-/// take the space.
+/// the reserve for this long. Each piece that the reserve releases costs a sync and another
+/// recovery, and other programs may take the space.
 const BORROW_AGAIN_AFTER: Duration = Duration::from_secs(30);
 
-/// The interval between checks whether a full disk has made retention begin early, for which the
-/// unopened partitions are needed.
+/// The interval between checks whether a full disk has made retention begin early. In that case the
+/// unopened partitions are opened, so that retention covers them too.
 const RETENTION_CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// The result of one attempt to open or make a partition.
@@ -155,7 +155,7 @@ async fn open(broker: Rc<BrokerShard>, id: Id) {
 
     let is_retry = openings.retries.borrow_mut().remove(&id).is_some();
     let pending = openings.pending.borrow_mut().remove(&id).expect("it is opened once");
-    // The controller waits for an attended partition, and reports its outcome.
+    // A partition is *attended* if the controller waits for it and reports its outcome.
     let is_attended = !is_old && pending.unattended.is_none();
     let name = &topic.name;
     let key = (name.clone(), number);

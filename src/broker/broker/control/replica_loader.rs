@@ -1,7 +1,7 @@
 //! Opens or makes a replica of a cluster's member, with the steps of `log_loader`.
 //!
-//! Nothing is added to a replica's log here, neither an epoch nor a marker. A replica gets what it
-//! lacks from its leader, so a loss only has to be noticed.
+//! Nothing is added to a replica's log here, neither a leader epoch nor a transaction marker. A
+//! replica gets what it lacks from its leader, so a loss only has to be noticed.
 //!
 //! An *old copy* is a data directory that was restored to a state before the node's last run. A
 //! *stray* is a folder that belongs to none of the node's replicas, and is renamed but never
@@ -116,7 +116,7 @@ impl ReplicaLoader {
     }
 
     /// Resolves a conflict between a commit journal and the replica's folder. The leader has every
-    /// acknowledged record, so both sides become strays.
+    /// acknowledged record, so both sides of the conflict are renamed as strays.
     fn discard_conflict(&self, conflict: &Conflict) -> Result<(), LoadFailure> {
         if !self.has_other_leader() {
             return Err(format!(

@@ -1,9 +1,10 @@
 //! Makes a shard of a cluster's member follow the image. The shard has an open log for each of this
 //! node's replicas that is placed on it, and no other log.
 //!
-//! Images may be far apart, so only their difference counts. A topic that is made again has the
-//! same folder names, and may be placed on other shards. So all shards *retire* replicas (close
-//! them and rename their folders) in the first phase, and open replicas in the second.
+//! Many changes may lie between two images, so only their difference counts. A topic that is made
+//! again has the same folder names, and may be placed on other shards. So all shards *retire*
+//! replicas (close them and rename their folders) in the first phase, and open replicas in the
+//! second.
 
 use std::rc::Rc;
 use std::sync::Arc;

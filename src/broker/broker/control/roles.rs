@@ -2,7 +2,7 @@
 //!
 //! The role depends only on the image that is shown and on the state of the log, not on their
 //! history. Code that changes either calls [`update`] in the same turn of the shard's loop, so that
-//! no request and no leader's response meets the old role.
+//! no request and no leader's response is handled in the old role.
 
 use std::sync::atomic::Ordering;
 

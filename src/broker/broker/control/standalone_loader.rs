@@ -1,8 +1,8 @@
 //! Opens or makes a partition of a standalone server, with the steps of `log_loader`.
 //!
-//! Such a server has no leader to heal from. So the loader reports lost records, ends the
-//! transactions whose markers are lost, and raises the leader epoch, by which consumers notice a
-//! loss.
+//! Such a server has no leader from which it could fetch lost records. So the loader reports lost
+//! records, ends the transactions whose markers are lost, and raises the leader epoch, by which
+//! consumers notice a loss.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,5 +1,6 @@
 //! Keeps a standalone server from opening a tiered partition whose folder has forgotten its records
-//! in the bucket. The partition stays offline until `remote repair`. Everything here blocks.
+//! in the bucket. The partition stays offline until the operator runs `remote repair`. Everything
+//! here blocks.
 
 use std::io::ErrorKind;
 
@@ -52,9 +53,9 @@ fn may_have_uploads(log_dir: &LogDir, key: &PartitionKey, topic: &Topic) -> bool
 }
 
 /// Removes the file of leader epochs if it was rebuilt from the local batches of a folder without a
-/// catalog. Such epochs would suggest that the earlier records have expired. But only a kill leaves
-/// the checkpointed log start behind retention, so after a clean stop they have not. Without the
-/// file, the partition is refused after a later kill too.
+/// catalog. Such epochs would suggest that the earlier records have expired. But the checkpointed
+/// log start lags behind retention only after a kill, so after a clean stop those records have not
+/// expired. Without the file, the partition is refused after a later kill too.
 pub(super) fn drop_rebuilt_epochs(
     log_dir: &LogDir,
     key: &PartitionKey,

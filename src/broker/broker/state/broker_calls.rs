@@ -202,7 +202,7 @@ impl<E: CallEntry> Queue<E> {
         }
     }
 
-    /// Finds a task for the next request, if one may be sent.
+    /// Wakes or spawns a task for the next request, if one may be sent.
     fn dispatch(self: &Rc<Self>) {
         if self.next_group().is_none() {
             return;

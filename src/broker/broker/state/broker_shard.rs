@@ -122,7 +122,7 @@ pub struct BrokerShard {
     pub(crate) sequence_gaps: RefCell<SequenceGaps>,
     /// Memory for the next responses to Produce.
     pub(crate) spare: RefCell<BytesMut>,
-    /// Room for the partitions of Fetch requests.
+    /// The memory budget for the partitions of Fetch requests.
     pub(crate) fetch_memory: FetchMemory,
     /// Has one permit, so that large requests are decoded one at a time.
     pub(crate) large_requests: Semaphore,

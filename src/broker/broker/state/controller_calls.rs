@@ -37,8 +37,8 @@ pub struct ControllerCalls {
     pub creating: RefCell<HashSet<TopicName>>,
     /// The internal topics for which a shortage of brokers has already been logged.
     pub lacking_brokers: RefCell<HashSet<TopicName>>,
-    /// Producer ids have their own connection, so that no slow administrative request holds up
-    /// producers.
+    /// The connection for producer ids. It is separate, so that no slow administrative request
+    /// holds up producers.
     producer_ids: Rc<Connections>,
 }
 

@@ -1,8 +1,9 @@
 //! Tracks whether the disk of a cluster's member hangs, and which brokers lead meanwhile.
 //!
 //! The shards change their image together, so one shard that waits for the disk keeps all of them
-//! on an old image. During a hang the others therefore use the image of the observer, which follows
-//! the cluster's metadata log, to resign and to direct clients.
+//! on an old image. During a hang the other shards therefore use the image of the observer, which
+//! follows the cluster's metadata log. By that image they give up leaderships and tell clients the
+//! new leaders.
 
 use std::sync::Arc;
 
@@ -13,12 +14,12 @@ use crate::broker::state::BrokerShard;
 use crate::broker::state::openings::Id;
 use crate::units::LeaderEpoch;
 
-/// The thread `cluster` writes this state. The shards and the monitor read it.
+/// The state of the disk. The thread `cluster` writes it, and the shards and the monitor read it.
 #[derive(Default)]
 pub struct DiskState {
     is_hung: watch::Sender<bool>,
-    /// The last image of a hang. It outlasts the hang, because a leadership that has ended must
-    /// not begin again in the same epoch.
+    /// The last image that arrived during a hang. It is kept after the hang, because a leadership
+    /// that has ended must not begin again in the same epoch.
     image: watch::Sender<Option<Arc<Image>>>,
 }
 

@@ -55,7 +55,8 @@ pub(crate) struct GivenUpRecords {
     unlogged: RefCell<BTreeMap<Subject, RangeMap<()>>>,
     unlogged_ranges: Cell<usize>,
     unnamed_records: Cell<u64>,
-    /// Subjects take turns, so that a group that fails on every record hides no other.
+    /// The subject of the last line. Subjects are logged in round-robin order, so that a group that
+    /// fails on every record hides no other.
     last_logged: RefCell<Option<Subject>>,
 }
 

@@ -21,7 +21,7 @@ use crate::shard::Partition;
 use crate::units::{LeaderEpoch, Offset, Timestamp};
 use crate::wire::error::ErrorCode;
 
-/// The leaders' clock counts at most so much of the time between two readings.
+/// The leaders' clock advances by at most this much between two readings.
 pub(crate) const CLOCK_STEP_MS_MAX: u64 = 500;
 
 /// The leaderships of one shard. There are none in standalone mode.
@@ -273,7 +273,8 @@ impl BrokerShard {
 }
 
 impl LedPartition {
-    /// A read-only log has ends too, because followers may still copy it.
+    /// Returns the log's boundary offsets, even if it is read-only, because followers may still
+    /// copy it.
     fn ends(&self) -> Ends {
         Ends::in_any_state(&self.partition.cell().log())
     }

@@ -34,7 +34,7 @@ pub struct Membership {
     spare_producer_ids: Mutex<Option<ProducerIdBlock>>,
     /// The retention settings of the other brokers. It is `None` until the survey's file is read.
     pub retention_survey: watch::Sender<Option<RetentionSurvey>>,
-    /// The consequence of that survey for this broker's settings.
+    /// The retention that this broker inherits from the others, according to that survey.
     pub inherited: watch::Sender<Inherited>,
     /// The brokers that have not responded to the survey for longer than a change takes to spread.
     pub overdue_responses: watch::Sender<Vec<BrokerId>>,
@@ -79,8 +79,9 @@ impl Shared {
         }
     }
 
-    /// Says for which brokers the default retention is paused. A broker that is likely to respond
-    /// to the survey in a moment is left out. `config` has the settings that apply with `image`.
+    /// Returns the brokers whose missing responses keep the default retention paused. A broker that
+    /// is likely to respond to the survey in a moment is left out. `config` has the settings that
+    /// apply with `image`.
     pub(crate) fn retention_pause(
         &self,
         image: &Image,

@@ -47,7 +47,8 @@ pub(crate) enum Priority {
 pub struct Openings {
     /// The partitions whose opening has not ended, whether it has begun or not.
     pub(crate) pending: RefCell<BTreeMap<Id, Pending>>,
-    /// A partition may be queued more than once. Its entry is skipped if the opening has begun.
+    /// The partitions to open, by priority. A partition may be queued more than once. Its entry is
+    /// skipped if the opening has begun.
     queues: RefCell<BTreeMap<Priority, VecDeque<Id>>>,
     /// The number of openings that have begun and not ended.
     pub(crate) running: Cell<usize>,

@@ -187,8 +187,8 @@ impl Drop for CancelOnDrop<'_> {
 }
 
 impl Peer {
-    /// One silent check is not enough, because every shard seems silent after a pause of the whole
-    /// process.
+    /// Whether the shard has been found silent by two checks in a row, and still is. One check is
+    /// not enough, because every shard seems silent after a pause of the whole process.
     fn is_unresponsive(&self) -> bool {
         2 <= self.silent_checks.get() && SILENCE_MAX < self.watchdog.silence()
     }

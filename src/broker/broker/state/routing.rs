@@ -40,7 +40,7 @@ impl Location {
     }
 }
 
-/// Checks that a topic has the partition that a request names, on whichever brokers.
+/// Checks that a topic has the partition that a request names, whichever brokers hold it.
 ///
 /// # Errors
 /// The error in `topic`, or UNKNOWN_TOPIC_OR_PARTITION if the topic has no such partition.
@@ -60,8 +60,8 @@ impl BrokerShard {
     /// [`BrokerShard::topic`], and `number` comes from the request.
     ///
     /// # Errors
-    /// The errors of [`BrokerShard::replica_location`]. A follower also gets
-    /// NOT_LEADER_OR_FOLLOWER.
+    /// The errors of [`BrokerShard::replica_location`], and NOT_LEADER_OR_FOLLOWER if this broker
+    /// only follows the partition.
     pub fn location(
         &self,
         topic: Result<&Topic, &ErrorCode>,

@@ -98,11 +98,12 @@ pub(crate) struct Loaded {
     pub available: Notify,
     /// Wakes the acknowledgements that wait.
     pub written: Notify,
-    /// One fetch reads at a time, since all would read the same records.
+    /// This lock lets one fetch read at a time, since all would read the same records.
     pub reading: Mutex<()>,
     /// No read is tried before this time.
     pub paused_until: Cell<Instant>,
-    /// Until this time the window is so small that even a full share coordinator stores its state.
+    /// Until this time the window is kept so small that even a share coordinator at its memory
+    /// limit can store the state.
     pub narrow_until: Cell<Instant>,
     pub last_used: Cell<Instant>,
     /// The time of the last comparison with the stored state.
@@ -134,7 +135,7 @@ pub enum Stall {
     Failed(ErrorCode),
 }
 
-/// The numbers of a share-partition's writes. At most one has begun and is not durable.
+/// Counts a share-partition's writes. At most one write has begun and is not durable yet.
 #[derive(Clone, Copy, Default)]
 struct WriteCounts {
     begun: u64,

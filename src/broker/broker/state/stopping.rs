@@ -1,7 +1,7 @@
 //! Tracks a shard's phase in the server's stop, for the requests that wait.
 //!
 //! A leader that loses a partition can't say whether its uncommitted records will survive. Their
-//! producers send them again, which doubles them unless the producer is idempotent, and records
+//! producers send them again, which duplicates them unless the producer is idempotent, and records
 //! that were acknowledged with acks=1 may be lost. So before a controlled shutdown the shards pause
 //! their clients, and the followers catch up. Once the leaderships have moved, the paused requests
 //! are refused with the names of the new leaders, and nothing of them is stored.

@@ -24,7 +24,7 @@ const READ_BYTES: ByteCount = ByteCount(1 << 20);
 /// removed some.
 const COUNT_EVERY: Duration = Duration::from_secs(5);
 
-/// Keeps the local batches from offset `from` on, durably, and returns the file that has them.
+/// Durably copies the local batches from offset `from` on to a file, and returns its path.
 pub(super) async fn keep(
     driver: &Driver,
     (topic_id, number): Key,
@@ -56,7 +56,8 @@ pub(super) async fn keep(
     Ok(path)
 }
 
-/// Counts the files at the start, and again as long as there are any. One shard runs this.
+/// Counts the files of truncated batches at the start, and then periodically while there are any.
+/// One shard runs this.
 pub(super) async fn count(driver: Rc<Driver>) {
     let files = &driver.membership.truncated;
     loop {
@@ -100,7 +101,7 @@ fn end_offset(mut batches: &[u8]) -> io::Result<Option<Offset>> {
     Ok(end)
 }
 
-/// Runs `work` on another thread. Its second argument is the data directory.
+/// Runs `work` on another thread. The path that `work` gets is the data directory.
 async fn run_blocking<T: Send + 'static>(
     driver: &Driver,
     work: impl FnOnce(&TruncatedFiles, &Path) -> T + Send + 'static,

@@ -60,7 +60,7 @@ enum RequestError {
 }
 
 impl Target {
-    /// Returns `None` if the leader lacks the listener.
+    /// Builds the target for a leader, or returns `None` if the leader lacks the listener.
     pub fn of(leader: &BrokerRegistration, listener: &str) -> Option<Target> {
         let endpoint = leader.endpoint(listener)?;
         let address = HostPort { host: endpoint.host.clone(), port: endpoint.port }.to_string();
@@ -219,7 +219,8 @@ impl Requester {
         outcome
     }
 
-    /// Connects if necessary. The connection is kept only if the response arrives.
+    /// Sends a request, and connects first if necessary. The connection is kept only if the
+    /// response arrives.
     async fn exchange<C: Call>(&mut self, request: &C) -> Result<C::Response, ClientError> {
         let limit = Duration::from_millis(self.driver.config.fetch.socket_timeout_ms);
         let peer = match self.peer.take().filter(|peer| !peer.is_closed()) {

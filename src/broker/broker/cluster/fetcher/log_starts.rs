@@ -4,9 +4,10 @@
 //! Such a replica does not fetch, because a fetch could bring it back into the ISR. This task uses
 //! ListOffsets, which confirms nothing to the leader.
 //!
-//! The leader may have evicted a replica's next record, so that only the bucket has it. That
-//! replica is resumed with space from the disk reserve. Its fetch then brings no records, but a
-//! [restart from the bucket](super::remote), which frees its segments after the usual checks.
+//! The leader may have evicted a replica's next record from its disk, so that only the bucket has
+//! it. That replica is *resumed* (made writable again) with space from the disk reserve. Its fetch
+//! then brings no records, but a [restart from the bucket](super::remote), which frees its segments
+//! after the usual checks.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -85,7 +86,8 @@ async fn follow_log_starts(
         None => target.connect(driver).await.ok()?,
     };
 
-    // Each resumed replica takes some of the reserve until its restart, so a round resumes one.
+    // Each resumed replica takes some of the reserve until its restart, so a round resumes at most
+    // one replica of this leader.
     let mut may_resume = shares_bucket(&driver.broker, leader);
     for key in keys {
         let (topic_id, number) = key;

@@ -1,5 +1,5 @@
-//! Restarts a follower after the segments in the bucket, when its leader has answered with
-//! OFFSET_MOVED_TO_TIERED_STORAGE. The other partitions are fetched meanwhile.
+//! Restarts a follower's log at the offset where the segments in the bucket end, when its leader
+//! has answered with OFFSET_MOVED_TO_TIERED_STORAGE. The other partitions are fetched meanwhile.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -82,7 +82,8 @@ pub(super) struct Attempt<'a> {
 }
 
 impl Attempt<'_> {
-    /// Succeeds without a change if the leader or the replica's health changes first.
+    /// Restarts the log from the bucket. If the leader or the replica's health changes first, this
+    /// returns `Ok` and leaves the log as it is.
     pub async fn run(self) -> Result<(), AttemptError> {
         let outdated = async {
             while self.is_current() {
@@ -137,7 +138,8 @@ impl Attempt<'_> {
         start
     }
 
-    /// Repeats the last failure, without a request to the object store, until its pause is over.
+    /// Prepares the restart, unless the last attempt has failed with the same leader state and its
+    /// pause is not over. In that case its error is returned without a request to the object store.
     async fn prepare_if_due(&self, tier: Arc<Tier>) -> Result<RemoteStart, AttemptError> {
         let edges = [LogEdge::Start, LogEdge::LastUploaded, LogEdge::LocalStart];
         let offsets = self.ask_leader(edges).await?;

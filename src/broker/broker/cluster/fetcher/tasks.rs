@@ -52,7 +52,7 @@ fn start(driver: &Rc<Driver>, Task { ticket, action }: Task) {
         return;
     };
     match action {
-        // The leader of share state has advanced its log start.
+        // This is a replica of the share state topic, and its leader has advanced the log start.
         Action::Append(append)
             if append.restart_at.is_none()
                 && partition.cursors().log_start < append.log_start
@@ -97,7 +97,8 @@ fn store(
     async move {
         let stored = appended?;
         stored.await.map_err(TaskError::NotStored)?;
-        // A log start inside these batches had to wait for the high watermark.
+        // The log start is set again. It cannot pass the high watermark, so a log start inside
+        // these batches could not take effect earlier.
         partition.follow_log_start(log_start);
         Ok(())
     }

@@ -14,7 +14,8 @@ use crate::units::Offset;
 /// The metadata at the high watermark.
 #[derive(Clone, Debug)]
 pub struct Published {
-    /// The image. It keeps its `Arc`, with a stale `log_end`, if only NoOp records have come.
+    /// The image. If only NoOp records have come since the last publication, this is the same `Arc`
+    /// as then, and its `log_end` is stale.
     pub image: Arc<Image>,
     /// The offset after the last record that has taken effect. It stands still inside a metadata
     /// transaction.
@@ -58,8 +59,8 @@ impl Applier {
         Ok(self.replay.take(batch)?)
     }
 
-    /// The image, without the records of an open transaction. `None` until the first controller
-    /// has written the cluster's feature levels.
+    /// Returns the image, without the records of an open transaction. Returns `None` until the
+    /// first controller has written the cluster's feature levels.
     pub fn publish(&mut self) -> Option<Published> {
         let current = self.replay.image();
         current.feature(METADATA_VERSION)?;

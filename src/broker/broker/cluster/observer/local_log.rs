@@ -40,7 +40,7 @@ pub(super) struct LocalLog {
     pub last: Option<BatchHeader>,
 }
 
-/// Returns `None` if the log is missing or cannot be applied.
+/// Reads the local metadata log. Returns `None` if it is missing or cannot be applied.
 pub(super) fn read(directory: &Path) -> Option<LocalLog> {
     let mut applier = Applier::default();
     let mut snapshots = snapshot_files::newest(directory, 1, Offset::MAX).ok()?;

@@ -96,7 +96,7 @@ impl Store {
         }
     }
 
-    /// The batch is written with the next [`Store::flush`].
+    /// Buffers a batch, which is written with the next [`Store::flush`].
     pub(super) fn append(&mut self, batch: &RecordBatch) {
         if let Some(bytes) = &mut self.segment_bytes {
             *bytes += batch.size();
@@ -115,8 +115,8 @@ impl Store {
         }
     }
 
-    /// Notes that the files no longer lead to the image. Nothing is appended until the next
-    /// snapshot.
+    /// Notes that replaying the files would no longer produce the current image. Nothing is
+    /// appended until the next snapshot.
     pub(super) fn invalidate_segment(&mut self) {
         self.segment_bytes = None;
         self.unsent = Vec::new();

@@ -52,7 +52,7 @@ pub struct Replay {
     next: Option<Offset>,
     /// Whether a loss was reported. Only then may the log have gaps, so no gap goes unnoticed.
     has_losses: bool,
-    /// Whether records are missing, on which later ones may build.
+    /// Whether the log has a gap. Later records may depend on the missing ones.
     has_gap: bool,
     /// The number of records that were skipped because they build on missing ones.
     skipped: u64,
@@ -199,8 +199,8 @@ impl Replay {
         self.snapshot.map_or(Offset(0), |snapshot| snapshot.end)
     }
 
-    /// The base of the segment that the snapshot ends in. A search for that offset would pass over
-    /// a batch whose own offset is damaged.
+    /// Returns the base offset of the segment that the snapshot ends in. The replay begins there,
+    /// because a search for the snapshot's end would pass over a batch whose own offset is damaged.
     fn first_to_read(&self, partition: &Partition) -> Result<Offset, MetadataError> {
         let snapshot_end = self.end_of_snapshot();
         let log = partition.cell().log();
@@ -236,7 +236,8 @@ impl Replay {
         self.next = header.last_offset().map(|last| last + 1);
         if self.has_losses && expected_base.is_some() && expected_base < header.base() {
             self.has_gap = true;
-            // The gap may have had the transaction's end, for which all later records would wait.
+            // The open transaction's `End` may have been lost in the gap. Without a commit here,
+            // all later records would wait for it.
             self.commit_transaction()?;
         }
 

@@ -35,7 +35,8 @@ use crate::units::{ByteCount, Offset, Timestamp, u64_of};
 /// Changes of fewer bytes than this, which is about 2,500 configs, are not worth a snapshot.
 const SNAPSHOT_AFTER_BYTES_MIN: ByteCount = ByteCount(256 << 10);
 
-/// Free space for the new segment and for a snapshot that has grown.
+/// The free space that is required beyond two snapshots of the last size. It is for the new
+/// segment, and for the growth of the snapshots.
 const ROOM_BYTES: ByteCount = ByteCount(1 << 20);
 
 const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -90,7 +91,7 @@ struct Outcome {
 }
 
 impl Snapshots {
-    /// `bytes` and `items` describe the log's newest snapshot.
+    /// Creates the schedule. `bytes` and `items` describe the log's newest snapshot.
     pub fn new(
         engine: &Engine,
         partition: &Partition,
@@ -137,8 +138,8 @@ impl Snapshots {
         self.running.is_none() && self.due_at(image).is_some_and(|due| due <= Instant::now())
     }
 
-    /// Waits until a snapshot may be due, and has the files checked meanwhile. The future may be
-    /// cancelled.
+    /// Waits until a snapshot may be due. It also starts the periodic check of the files. The
+    /// future may be cancelled.
     pub async fn wait(&mut self, image: &Image) {
         let Some(running) = &mut self.running else {
             let wake_at = match self.due_at(image) {

@@ -80,7 +80,8 @@ async fn selected_partitions(
     Ok(assignments)
 }
 
-/// Predicts the controller's choice; `None` if the partition needs no election.
+/// Predicts the id of the leader that the controller will elect, or why the election will fail.
+/// Returns `None` if the partition needs no election.
 fn predict(
     kind: Election,
     assignment: &Assignment,

@@ -1,4 +1,5 @@
-//! `uringlog cluster image`: features, brokers and partitions as a metadata log on disk has them.
+//! `uringlog cluster image`: features, brokers and partitions as recorded in a metadata log on
+//! disk.
 
 use std::io::Write;
 

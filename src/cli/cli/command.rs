@@ -224,7 +224,8 @@ pub fn run(
 }
 
 /// Catches SIGINT and SIGTERM, so that a signal wakes [`Interrupt::wait`] instead of ending the
-/// process. Once armed, a further signal does end the process, which may be blocked on its output.
+/// process. Once the `Interrupt` is armed, a further signal does end the process, because the
+/// command may be blocked on its output.
 #[derive(Debug)]
 pub struct Interrupt {
     pipe: UnixStream,

@@ -111,7 +111,7 @@ fn alterations_to_set(
     Ok(settings.into_iter().map(|(name, value)| Alteration::Set(name, value)).collect())
 }
 
-/// Converts spans and sizes to the plain numbers that brokers accept.
+/// Converts durations and sizes with units to the plain numbers that brokers accept.
 pub(super) fn without_units(
     settings: &[(String, String)],
 ) -> Result<Vec<(String, String)>, CommandError> {

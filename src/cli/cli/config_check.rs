@@ -1,4 +1,5 @@
-//! `uringlog config check`: what a server would make of a configuration, without starting one.
+//! `uringlog config check`: reports how a server would interpret a configuration, without starting
+//! one.
 
 use std::io::Write;
 
@@ -17,7 +18,7 @@ use crate::config::{
 use crate::server::memory;
 use crate::sorting::DynSort;
 
-/// Prints what is obeyed, ignored and refused.
+/// Prints which settings a server would apply, ignore and refuse.
 ///
 /// # Errors
 /// [`CommandError::Usage`] when a server would refuse the configuration.

@@ -9,7 +9,7 @@ use crate::client::ClientError;
 use crate::coordinator::group::beyond_end::shell_word;
 use crate::wire::error::ErrorCode;
 
-/// The client names a resource by its type and its quoted name.
+/// Matches a resource in a client's error message, which gives its type and its quoted name.
 static NAMED: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r#"(topic|group|transactional id) "([^"\\]+)""#).expect("the pattern is constant")
 });

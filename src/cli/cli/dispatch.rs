@@ -1,4 +1,4 @@
-//! From a parsed command line to the function that runs it, and from its outcome to an exit status.
+//! Calls the function that runs a parsed command line, and turns its outcome into an exit status.
 
 use std::io;
 use std::pin::pin;
@@ -190,7 +190,7 @@ fn run_dump(dump: &args::Dump) -> ExitCode {
     let mut out = io::BufWriter::with_capacity(1 << 20, io::stdout().lock());
     match dump::run(&dump.options(), &mut out, &mut io::stderr().lock()) {
         Err(dump::DumpError::Output(error)) if error.kind() == io::ErrorKind::BrokenPipe => {
-            // What is left in the buffer has no reader.
+            // The pipe is closed, so the buffer is discarded without a flush.
             drop(out.into_parts());
             ExitCode::SUCCESS
         }

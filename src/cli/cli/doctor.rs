@@ -40,9 +40,9 @@ pub const EXIT_FALLBACK: u8 = 3;
 
 /// Capacity of the pipes that responses are spliced through, in bytes.
 const PIPE_BYTES_WANTED: u64 = 1 << 20;
-/// Pipes of one shard.
+/// The number of such pipes that one shard uses.
 const PIPES_OF_SHARD: u64 = 16;
-/// Syncs that are timed, and the longest time spent on them.
+/// The most syncs that are timed. The measurement ends earlier once `SYNC_TIME_MAX` has passed.
 const SYNC_SAMPLES: usize = 50;
 const SYNC_TIME_MAX: Duration = Duration::from_secs(2);
 /// Bytes written before each sync.
@@ -67,7 +67,8 @@ pub struct Host {
     pub open_files: (Option<u64>, Option<u64>),
     /// Largest pipe of an ordinary user, in bytes.
     pub pipe_bytes_max: Option<u64>,
-    /// Pages in all pipes of an ordinary user before new ones are made small; 0 is no limit.
+    /// The total pages in an ordinary user's pipes above which the kernel makes new pipes small
+    /// (`fs.pipe-user-pages-soft`). 0 means no limit.
     pub pipe_pages_max: Option<u64>,
     /// `kernel.io_uring_disabled`; absent in older kernels.
     pub io_uring_disabled: Option<u32>,
@@ -88,9 +89,9 @@ pub struct Storage {
     pub directory: PathBuf,
     /// The mount that holds `directory`.
     pub mount: Option<Mount>,
-    /// Bytes free for this user and bytes in all.
+    /// The bytes that are free for this user, and the size of the file system in bytes.
     pub free: Option<(u64, u64)>,
-    /// Times of appends of 4 KiB with their sync, sorted.
+    /// The sorted durations of 4 KiB appends with their sync, or why they could not be measured.
     pub syncs: Result<Vec<Duration>, String>,
     /// The measured cost of a commit journal, or why `journal.enable=auto` would use none.
     pub journal: Result<JournalProbe, NoJournal>,
@@ -293,7 +294,7 @@ fn report_host(out: &mut Lines, host: &Host) {
     }
 }
 
-/// `serve` raises the soft limit to the hard one.
+/// Describes the limit of open files. `serve` raises the soft limit to the hard one.
 fn open_files(soft: Option<u64>, hard: Option<u64>) -> String {
     let shown = |limit: Option<u64>| limit.map_or("no limit".to_owned(), |limit| limit.to_string());
     if soft == hard {
@@ -416,6 +417,7 @@ fn has_ipc_lock() -> bool {
 fn nearest_directory(asked: &Path) -> PathBuf {
     let absolute = std::path::absolute(asked).unwrap_or_else(|_| asked.to_owned());
     // A server can't create a directory in the place of a broken link or of an unreadable name.
+    // The search therefore stops at such a path too, and not only at a directory.
     let is_taken = |path: &&Path| match path.symlink_metadata() {
         Ok(_) => path.is_dir() || !path.exists(),
         Err(error) => !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory),

@@ -1,4 +1,5 @@
-//! `uringlog completions` and `uringlog man`: both made from the definition of the command line.
+//! `uringlog completions` and `uringlog man`: both are generated from the definition of the command
+//! line.
 
 use std::fs;
 use std::io::Write;

@@ -1,4 +1,4 @@
-//! The command line. Each command is a function of plain options.
+//! The command line. Each command is a function that takes its parsed options.
 //!
 //! This module is not a stable interface.
 

@@ -1,4 +1,4 @@
-//! `uringlog offsets`: where partitions begin and end, and what offset a time has.
+//! `uringlog offsets`: shows where partitions begin and end, and finds the offset for a timestamp.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -55,7 +55,8 @@ pub async fn run(options: &args::Offsets, out: &mut impl Write) -> Result<(), Co
     }
 }
 
-/// The partitions whose leaders can't use their files. Waiting for those would hide the others.
+/// The partitions whose leaders can't use their files. They are left out of later lookups, which
+/// would otherwise wait for them and show nothing for the other partitions.
 async fn offline(
     client: &Client,
     partitions: &[TopicPartition],

@@ -1,5 +1,5 @@
-//! `uringlog recover`: brings a data directory in order without serving anybody, and says what was
-//! found.
+//! `uringlog recover`: runs crash recovery on a data directory without serving clients, and reports
+//! its findings.
 
 use std::io::{self, ErrorKind, Write};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -27,7 +27,7 @@ pub enum RecoverCommandError {
     /// The directory is recovered, but some data was lost.
     #[error("recovered, but not everything could be kept: see the report")]
     Lossy,
-    /// The report can't be written; the directory is in order.
+    /// The directory is recovered, but the report can't be written.
     #[error("recovered, but cannot write the report: {0}")]
     Output(io::Error),
 }

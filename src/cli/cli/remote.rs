@@ -127,7 +127,7 @@ pub(super) fn why_claim_needs_remote(root: &Path, config_file: Option<&Path>) ->
     ))
 }
 
-/// The bucket that `verify` is to check, if it is to check one.
+/// Opens the bucket that `verify --remote` checks. Returns `None` without that option.
 pub(super) fn bucket_to_verify(verify: &Verify) -> Result<Option<Bucket>, String> {
     let Verify { remote: Some(url), directory, config, .. } = verify else { return Ok(None) };
     let is_root = directory.join(properties::FILE_NAME).exists();

@@ -30,7 +30,8 @@ static COMMAND: LazyLock<Regex> = LazyLock::new(|| {
 const OFFLINE: [&str; 6] = ["accept", "check", "found", "image", "leave", "seed"];
 
 struct Connection {
-    /// The typed options, each with a space before it. A pasted command inherits the variables.
+    /// The connection options from the command line, each with a space before it. Those from
+    /// environment variables are left out, because a pasted command inherits the variables.
     options: String,
     /// The broker's address alone, for a command that needs another user's login.
     address: String,

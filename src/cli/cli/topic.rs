@@ -23,7 +23,7 @@ use crate::query::time;
 use crate::sorting::DynSort;
 use crate::wire::error::ErrorCode;
 
-/// Runs one action and prints what it has to say.
+/// Runs one subcommand and prints its result.
 ///
 /// # Errors
 /// [`CommandError`].
@@ -108,7 +108,8 @@ async fn create_one<W: Write>(
     output.line(out, &line, &json!({"topic": name.as_str(), "created": id.is_some(), "id": id}))
 }
 
-/// The form of a name is checked before it is sent, so a broker refuses only one that collides.
+/// Adds advice if the broker refuses a topic's name. The syntax of a name is checked before it is
+/// sent, so the only cause left is a collision with an existing name.
 fn advise_name(error: CommandError) -> CommandError {
     let advice = "choose another name; two names must differ in more than '.' against '_'";
     command::advise(error, ErrorCode::InvalidTopicException, advice.to_owned())
@@ -299,7 +300,8 @@ async fn ends(client: &Client, topic: &Topic) -> Result<Vec<Ends>, CommandError>
     Ok(all_ends)
 }
 
-/// Waits briefly for a leader that is changing, and not at all for a partition that is offline.
+/// Looks up the log start offsets. It waits briefly for a leader that is changing, and not at all
+/// for a partition that is offline.
 async fn log_starts(
     client: &Client,
     led_partitions: &[TopicPartition],
@@ -334,7 +336,8 @@ fn enables_tiering(setting: &Setting) -> bool {
         && setting.value.as_ref().is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
 }
 
-/// An older broker refuses these lookups, which leaves the offsets unknown.
+/// Adds each partition's first local offset and last tiered offset. An older broker refuses these
+/// lookups, which leaves the offsets unknown.
 async fn add_tiered_ends(
     client: &Client,
     topic: &Topic,

@@ -26,7 +26,7 @@ pub enum Kind {
     Controller,
     /// The data directory of a standalone server.
     Standalone,
-    /// A store of the library.
+    /// The directory of a `Store`, through which a program uses the engine as a library.
     Store,
     /// A store that a server has begun to take over.
     UnfinishedTakeover,

@@ -71,7 +71,8 @@ pub enum WrongDirectory {
     },
 }
 
-/// Prepares an offline tool. This has to precede the tool's threads.
+/// Checks an offline tool's directory, and sets the umask and the owner for its new files where
+/// needed. This has to run before the tool starts any thread.
 pub(super) fn enter(command: &Command) -> Result<(), WrongDirectory> {
     match command {
         Command::Recover(recover) => enter_as_owner(Purpose::Recover, &recover.dir),

@@ -20,10 +20,10 @@ pub enum Purpose {
     Seed,
     Leave,
     Accept,
-    /// `backup` and `repair --to` read it.
+    /// `backup` and `repair --to` read the directory as their source.
     CopyFrom,
     BackUpTo,
-    /// `restore` and `repair --to` fill it, and refuse one that is not empty.
+    /// `restore` and `repair --to` fill the directory, and refuse one that is not empty.
     CopyTo,
     ManPages,
 }
@@ -75,7 +75,8 @@ pub fn remedy(purpose: Purpose, kind: Kind, directory: &Path) -> Option<String> 
             "it has the replicas of a cluster's broker. Run `uringlog restore {path} NEW_DIR` and \
              `uringlog cluster leave NEW_DIR`, and serve NEW_DIR"
         ),
-        // Without its clean marker the copy could neither leave its cluster nor join it.
+        // The copy has to keep its clean-shutdown marker. Without that marker it could neither
+        // leave its cluster nor join it.
         (Kind::RestoredMember, Serve | Recover | RepairInPlace | Accept) => format!(
             "run `uringlog cluster leave {path}` first, which makes it a standalone server's"
         ),

@@ -45,7 +45,7 @@ pub(in crate::cli) struct ShareLag {
     /// The unfinished offsets from the start offset on, as the coordinator counts them.
     pub lag: Option<i64>,
     pub config: ShareGroupConfig,
-    /// Whether a slow record holds the partition up.
+    /// Whether an unfinished record blocks the partition's progress (see `slow_record`).
     pub is_held_up: bool,
     /// Whether the coordinator says that the stored state is lost.
     pub is_lost: bool,
@@ -79,7 +79,8 @@ impl Lag {
         (end < committed).then_some((committed, end))
     }
 
-    /// Whether an open transaction keeps `read_committed` consumers from its end.
+    /// Whether an open transaction keeps `read_committed` consumers from reaching the end of the
+    /// partition.
     pub(super) fn has_open_transaction(&self) -> bool {
         self.last_stable.is_some() && self.last_stable < self.high_watermark
     }

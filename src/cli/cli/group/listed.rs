@@ -14,8 +14,8 @@ use crate::sorting::DynSort;
 /// The most groups in one request. Even with names of 32 KiB, the request fits
 /// `socket.request.max.bytes`.
 const BATCH_GROUPS_MAX: usize = 1_000;
-/// A batch's timeout grows by one `wait` for each so many groups, because the fallback of one
-/// request for each group is much slower.
+/// A batch's timeout grows by one `wait` for every `GROUPS_PER_WAIT` groups, because the fallback
+/// of one request for each group is much slower.
 const GROUPS_PER_WAIT: usize = 200;
 
 /// The lags that could be fetched, and the errors for the rest.

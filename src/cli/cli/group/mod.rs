@@ -93,7 +93,7 @@ pub async fn run(action: &args::Group, out: &mut impl Write) -> Result<(), Comma
     }
 }
 
-/// Fails as deleting the group would.
+/// For a dry run, returns the error that the broker gives for deleting a group with members.
 fn check_empty(group: &GroupDescription) -> Result<(), ClientError> {
     let code = if group.has_members() { ErrorCode::NonEmptyGroup } else { ErrorCode::None };
     ClientError::check(code.to_wire(), || format!("delete group {:?}", group.id))

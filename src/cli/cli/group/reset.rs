@@ -57,7 +57,8 @@ enum Effect {
     OffsetOnly,
     /// The partition is left alone, and so keeps its finished records.
     Unchanged,
-    /// At most so many finished records come again. The protocol does not tell which they are.
+    /// At most this many finished records are delivered again. The protocol does not tell which
+    /// they are.
     Repeats(i64),
     /// The group has no start offset, because it has never fetched or has lost its state.
     MayRepeat,
@@ -94,7 +95,7 @@ impl Progress {
 }
 
 impl PlannedReset {
-    /// The greatest number of finished records that come again, if it is known.
+    /// The greatest number of finished records that are delivered again, if it is known.
     fn repeated(&self) -> Option<i64> {
         match self.effect {
             Effect::Unchanged => Some(0),
@@ -158,7 +159,7 @@ fn target(goal: Goal, known: PartitionOffsets) -> Result<(i64, &'static str), &'
     })
 }
 
-/// Whether a group's offsets may be set from outside.
+/// Checks that a group has no members, so that a tool may set its offsets.
 ///
 /// # Errors
 /// [`CommandError::Usage`] if the group has members, whose commits would overwrite the new offsets.

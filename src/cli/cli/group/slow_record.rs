@@ -18,8 +18,9 @@ use crate::monitor::diagnosis::is_slow_record;
 
 /// The time between two samples.
 const PAUSE: Duration = Duration::from_secs(2);
-/// If at most this many records of a window are unfinished, one pause without progress decides.
-/// More records may be a consumer's ordinary batch, which gets as much time as on the status page.
+/// If at most this many records of a window are unfinished, one `PAUSE` without progress marks the
+/// partition as held up. More records may be a consumer's ordinary batch, so the time limit of the
+/// status page applies to them.
 const FEW_RECORDS: i64 = 10;
 
 /// One sample of a share group's progress in a partition.
@@ -92,8 +93,9 @@ async fn watch(client: &Client, group: &str, rows: &mut [Lag]) {
 pub(in crate::cli) struct Windows(BTreeMap<String, BTreeMap<TopicPartition, Window>>);
 
 impl Windows {
-    /// A row's done count includes the records that arrived between two requests. This keeps the
-    /// earlier count unless it has surely risen, so that a history sees no false progress.
+    /// Corrects the rows' counts of finished records. The lag and the log end come from two
+    /// requests, so records that arrive in between look finished. The previous sample's count is
+    /// kept unless it has surely risen, so that the group's lag history shows no false progress.
     pub(in crate::cli) async fn steady(
         &mut self,
         client: &Client,

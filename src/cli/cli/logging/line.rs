@@ -1,5 +1,6 @@
-//! An event as one line, whatever its texts hold. The formats of `tracing-subscriber` pass line
-//! ends through, so a client could write lines of its own by the name of its group.
+//! Formats an event as exactly one line, whatever its texts contain. The formats of
+//! `tracing-subscriber` do not escape newlines, so a client could forge log lines by putting a
+//! newline into the name of its group.
 
 use std::fmt::Debug;
 

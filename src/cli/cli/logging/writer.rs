@@ -9,7 +9,8 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 const LOG_QUEUE_BYTES_MAX: usize = 256 << 10;
-/// A stream that stalls holds up one caller for this long.
+/// The longest time that a caller waits for its text to be written. If the stream stalls, only one
+/// caller waits this long; later ones just queue their texts.
 const WRITE_WAIT_MAX: Duration = Duration::from_millis(20);
 /// A process that ends waits this long for the queue.
 const FLUSH_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -71,7 +72,7 @@ impl Writer {
         }
     }
 
-    /// Gives the queue a last chance to be written.
+    /// Waits until the queue is written, for at most `FLUSH_WAIT_MAX`.
     pub fn flush(&self) {
         self.0.wait_until_idle(self.0.state(), FLUSH_WAIT_MAX);
     }

@@ -39,7 +39,8 @@ pub(super) fn run(store: &Store, options: &CreateProfile) -> Result<String, Stri
     Ok(format!("created profile {name} in {place}\n{next}"))
 }
 
-/// The file may be an application's, so settings that are not about the connection are dropped.
+/// Reads the settings from a `--command-config` file. The file may be an application's, so settings
+/// that are not about the connection are dropped.
 fn of_file(path: &Path) -> Result<Settings, String> {
     let mut settings = read_client_properties(path).map_err(|error| error.to_string())?;
     if settings.is_empty() {

@@ -22,6 +22,8 @@ pub(in crate::cli) fn apply(
         return Ok(None);
     }
     let keeps_address = if is_typed { origins.bootstrap == typed } else { origins.has_address() };
+    // If an address is given and `--profile` is not, the profile is used only if it lists that
+    // address.
     let is_optional = keeps_address && !is_typed;
     let read = |name: String| Store::find()?.read(&name).map(|profile| (name, profile));
     let found = selected(server.profile.clone()).and_then(|name| name.map(read).transpose());

@@ -138,7 +138,8 @@ pub(super) fn make_paths_absolute(settings: &mut Settings, base: &Path) {
     }
 }
 
-/// Without a declared provider, `${` is ordinary text, as it may be in a password.
+/// Whether placeholders are filled in. Without a declared config provider, `${` is ordinary text,
+/// as it may be in a password.
 fn has_placeholders(settings: &Settings) -> bool {
     settings.contains_key("config.providers")
 }

@@ -17,7 +17,7 @@ use crate::config::read_toml;
 
 const DEFAULT_FILE: &str = "cli.toml";
 const DEFAULT_KEY: &str = "profile";
-/// Linux follows no more symbolic links in a row either.
+/// The limit for a chain of symbolic links. Linux has the same limit.
 const LINKS_MAX: usize = 40;
 
 /// The user's configuration directory, which may not exist yet.

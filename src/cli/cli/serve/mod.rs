@@ -1,4 +1,4 @@
-//! `uringlog serve`: starts a broker, says when it is ready, stops it in order.
+//! `uringlog serve`: starts a broker, announces when it is ready, and stops it gracefully.
 
 mod http_port;
 pub(super) mod listeners;
@@ -66,13 +66,13 @@ pub enum ServeError {
     /// The HTTP port's token can't be loaded.
     #[error(transparent)]
     Token(#[from] TokenError),
-    /// Signals can't be waited for, or the cores can't be asked for.
+    /// The process can't be set up, for example its signal handlers or a helper thread.
     #[error("cannot set the process up: {0}")]
     Process(std::io::Error),
     /// The stop was not clean.
     #[error("stopped, but not cleanly: {0}; the next start recovers")]
     Stop(#[from] StopError),
-    /// The node has left its cluster unasked.
+    /// The node has left its cluster because of a fault.
     #[error("stopped: {0}")]
     Left(ClusterFault),
 }
@@ -164,7 +164,7 @@ pub fn run(
     stop(server, http, rest, stop_requests.next())
 }
 
-/// The data directory in full: `--dir`, or the configuration's, or `data`.
+/// The absolute path of the data directory: `--dir`, or the configuration's, or `data`.
 pub(super) fn directory(option: Option<&Path>, config: &ServerConfig) -> PathBuf {
     let path = option.or(config.directory.as_deref()).unwrap_or(Path::new(args::DIRECTORY_DEFAULT));
     std::path::absolute(path).unwrap_or_else(|_| path.to_owned())

@@ -12,7 +12,7 @@ use crate::logger;
 use crate::rest::RestPort;
 use crate::server::Server;
 
-/// A server that was just killed may still hold the port.
+/// The most attempts to bind the port, which a server that was just killed may still hold.
 const BIND_TRIES_MAX: u32 = 10;
 const BIND_PAUSE: Duration = Duration::from_millis(100);
 

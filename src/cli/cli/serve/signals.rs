@@ -16,9 +16,9 @@ const ENDED_BY_SIGNAL: i32 = 128;
 /// Why the server stops.
 #[derive(Clone, Copy)]
 pub enum StopReason {
-    /// This signal has come.
+    /// The process has received this signal.
     Signal(i32),
-    /// The server can't go on, and its stop says why.
+    /// The server has hit a fatal fault. `Server::stop` returns the cause.
     Fault,
 }
 

@@ -11,7 +11,7 @@ use crate::logger;
 /// A service manager that doesn't read must not keep the server from stopping.
 const SEND_WAIT: Duration = Duration::from_secs(5);
 
-/// Tells the service manager, if there is one, lines such as `READY=1`.
+/// Sends lines such as `READY=1` to the service manager, if there is one.
 pub(super) fn notify(state: &str) {
     let Some(name) = std::env::var_os("NOTIFY_SOCKET").filter(|name| !name.is_empty()) else {
         return;

@@ -15,11 +15,12 @@ use crate::cli::topic::is_internal;
 use crate::client::{Asker, Client, Cluster, LogDirectory, TopicPartition, timestamp};
 use crate::sorting::DynSort;
 
+/// The shortest time between the two samples from which rates are computed.
 const WINDOW_MIN: Duration = Duration::from_secs(1);
 
 pub struct ByKafka {
     client: Client,
-    /// Why this source is used.
+    /// The note that tells the user why Kafka's protocol is used instead of the HTTP port.
     note: String,
     last: Ends,
     pub lags: Lags,

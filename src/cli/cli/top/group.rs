@@ -1,4 +1,4 @@
-//! One group of a status as lines of text: why it lags, its trend, members and partitions.
+//! Renders one group of a status as lines of text: why it lags, its trend, members and partitions.
 
 use serde_json::Value;
 

@@ -16,7 +16,8 @@ use crate::monitor::diagnosis::{Diagnosis, History};
 use crate::monitor::groups::{LAGGING_NAMED_MAX, more_lagging};
 use crate::sorting::DynSort;
 
-/// The client would try an offline partition for 30 s.
+/// The time limit for a request about lags. Without it, the client would retry an offline partition
+/// for 30 s.
 const LAG_WAIT: Duration = Duration::from_secs(2);
 const BEYOND_ENDS_MAX: usize = 10;
 

@@ -1,7 +1,7 @@
 //! `uringlog top`: a live view of a broker.
 //!
-//! The figures are the `/status` of the broker's HTTP port. Where there is none, Kafka's protocol
-//! gives a part of them in the same form.
+//! The figures are the `/status` of the broker's HTTP port. If the broker has no such port, some of
+//! the figures are collected through Kafka's protocol, in the same JSON form.
 
 mod by_http;
 mod by_kafka;
@@ -53,7 +53,7 @@ enum Sampler {
     Kafka(Box<ByKafka>),
 }
 
-/// Shows the broker until `q`, or once.
+/// Shows a live view until the user quits, or prints one status if the output is not interactive.
 ///
 /// # Errors
 /// Fails if the first status can't be fetched. Later failures are shown in the view, and retried.
@@ -171,7 +171,7 @@ async fn live(options: &Top, out: &mut impl Write) -> Result<(), CommandError> {
 }
 
 /// Marks the selected group, which is the first unless another has been chosen and is still listed.
-/// Returns the names of all.
+/// Returns the names of all listed groups.
 fn mark_selected(status: &mut Value, selected: &mut Option<String>) -> Vec<String> {
     let Some(rows) = status["groups"].as_array_mut() else { return Vec::new() };
     let names: Vec<_> = rows.iter().map(|row| view::text(&row["group"]).to_owned()).collect();

@@ -1,4 +1,4 @@
-//! A status as lines of text.
+//! Renders a status, the JSON of a broker's `/status`, as lines of text.
 
 use console::Style;
 use serde_json::Value;

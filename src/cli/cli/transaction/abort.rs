@@ -68,7 +68,8 @@ async fn abort(client: &Client, open: &TransactionDescription) -> Result<(), Com
             ONGOING if is_same(&current) => fence(client, &current).await?,
             "PrepareCommit" | "CompleteCommit" if is_same(&current) => return Err(committed(id)),
             "PrepareAbort" | "PrepareEpochFence" if is_same(&current) => is_aborted = true,
-            // The coordinator would let the producer resume with the epoch that the abort raised.
+            // The producer is fenced once more, because the coordinator would let it resume with
+            // the epoch that the abort raised.
             "CompleteAbort" if is_same(&current) => return Ok(fence(client, &current).await?),
             _ if is_aborted => return Ok(()),
             _ => return Err(moved_on(id)),

@@ -14,7 +14,7 @@ use crate::wire::error::ErrorCode;
 pub const STATE_TOPIC: &str = "__transaction_state";
 
 pub const ONGOING: &str = "Ongoing";
-/// The states in which partitions still wait for a marker. Only Kafka has the last.
+/// The states in which partitions still wait for a marker. Only Kafka has `PrepareEpochFence`.
 pub const OPEN_STATES: [&str; 4] = [ONGOING, "PrepareCommit", "PrepareAbort", "PrepareEpochFence"];
 
 pub fn is_open(transaction: &TransactionDescription) -> bool {
@@ -30,7 +30,7 @@ pub fn age_ms(transaction: &TransactionDescription) -> Option<i64> {
     Some(now_ms().saturating_sub(started_ms).max(0))
 }
 
-/// A span as one word, for a table.
+/// Formats a duration without spaces, for a table.
 pub fn short_span(ms: i64) -> String {
     span(ms).replace(' ', "")
 }

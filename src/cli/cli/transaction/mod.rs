@@ -15,7 +15,7 @@ use std::io::Write;
 use super::args::Transaction;
 use super::command::CommandError;
 
-/// Runs one action and prints what it has to say.
+/// Runs one subcommand and prints its result.
 ///
 /// # Errors
 /// [`CommandError`].

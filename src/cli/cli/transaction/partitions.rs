@@ -1,4 +1,5 @@
-//! Transactions as partitions know them: how far readers of committed records get, and why.
+//! Asks partition leaders about transactions: the last stable offset, up to which `read_committed`
+//! consumers can read, and the open transactions that hold it back.
 
 use std::collections::BTreeMap;
 
@@ -25,6 +26,7 @@ pub struct Oldest {
 }
 
 impl Stability {
+    /// Whether an open transaction hides records from `read_committed` consumers.
     pub fn is_held(self) -> bool {
         self.last_stable < self.high_watermark
     }
@@ -46,7 +48,8 @@ pub async fn stability(
     client: &Client,
     partitions: &[TopicPartition],
 ) -> Result<BTreeMap<TopicPartition, Stability>, ClientError> {
-    // In this order, records that arrive in between don't look as if they were held back.
+    // The high watermark is fetched before the last stable offset, so that records that arrive in
+    // between don't look as if they were held back.
     let ends = client.try_lookup_offsets(partitions, timestamp::LATEST, Asker::Consumer).await?;
     let stable = client.try_lookup_offsets(partitions, timestamp::LATEST, Asker::Committed).await?;
     let stable = stable.into_iter().filter_map(|(at, response)| Some((at, response.ok()?.offset)));

@@ -33,6 +33,7 @@ use crate::units::{BrokerId, ByteCount, Offset, TopicId};
 pub(super) struct Stopped {
     pub root: DataDirectory,
     pub image: Image,
+    /// Whether the directory belongs to a broker of a cluster, and not to a standalone server.
     pub is_member: bool,
     pub broker: BrokerId,
     cluster_id: String,
@@ -129,7 +130,8 @@ impl Stopped {
         self.checkpoints.lines(&folder.key)
     }
 
-    /// The checkpointed log start, as far as the folder's copy or its leader epochs confirm it.
+    /// The checkpointed log start, as far as the folder's own copy of that offset or its leader
+    /// epochs confirm it.
     pub fn log_start(&self, folder: &Folder, topic: TopicId) -> Result<Offset, RemoteError> {
         let lines = self.lines(folder);
         // A folder that has lost its segments may also have lost the files that confirm it.
@@ -166,8 +168,8 @@ impl Stopped {
 
     /// Invalidates the durable points of these partitions before their segments change.
     ///
-    /// A durable point has a checksum of the sealed segments. A replica with other segments than
-    /// its point would count as damaged.
+    /// A durable point is a partition's recovery checkpoint, and has a checksum of the sealed
+    /// segments. A replica whose segments do not match that checksum would count as damaged.
     pub fn void_points(&self, partitions: &[&RemotePartition]) -> Result<(), RemoteError> {
         let points = RecoveryCheckpoints::load(self.root.path());
         for remote in partitions {

@@ -68,7 +68,8 @@ pub struct Downloaded {
     pub warnings: Vec<String>,
 }
 
-/// A folder with a catalog, and the spans that it lacks.
+/// A folder with a catalog, and the spans that it lacks on the disk. A *span* is the part of a
+/// remote segment that belongs to the log.
 struct Partition {
     folder: Folder,
     stored: StoredCatalog,
@@ -183,7 +184,7 @@ impl Partition {
         for &span in self.spans.iter().rev() {
             staging::publish(&folder.path, span)?;
         }
-        // The other replicas of a member still use the objects, so its catalog stays true.
+        // In a cluster the other replicas still use the objects, so the catalog stays valid.
         if !stopped.is_member {
             folder.remove_catalog()?;
         }
@@ -264,7 +265,8 @@ impl Partition {
         Ok(warnings)
     }
 
-    /// Makes the leader epochs begin at the log start. A start rebuilds a damaged file.
+    /// Makes the leader epochs begin at the log start. A damaged file is left for the server's next
+    /// start to rebuild.
     fn extend_epochs(&self) -> Result<(), RemoteError> {
         let StoredCatalog { catalog, local_base } = &self.stored;
         let Some(mut local) = self.folder.epochs() else { return Ok(()) };
@@ -282,7 +284,7 @@ impl Partition {
 /// Refuses a directory whose last stop was not orderly.
 ///
 /// Journals name positions in segments, and a standalone server's metadata log must have no torn
-/// end. `recover` claims no clean stop for a member.
+/// end. `recover` does not mark the directory of a cluster's broker as cleanly stopped.
 pub(super) fn check_recovered(stopped: &Stopped) -> Result<(), RemoteError> {
     let root = &stopped.root;
     let are_retired = are_journals_retired(root.path(), root.id()).unwrap_or(false);

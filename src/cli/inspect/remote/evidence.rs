@@ -45,7 +45,8 @@ pub(super) struct Evidence {
     /// The `.log` objects without a manifest, by base offset.
     without_manifest: BTreeMap<Offset, ObjectName>,
     preferred: Vec<SegmentId>,
-    /// In a cluster, equal epochs prove equal records.
+    /// Whether the directory belongs to a cluster's broker. There, equal leader epochs prove equal
+    /// records.
     is_member: bool,
 }
 

@@ -34,7 +34,7 @@ impl FetchedLog {
     ) -> Result<FetchedLog, RemoteError> {
         let attempt = || staging::fetch_log(objects, folder, segment, &ProgressBar::hidden());
         match attempt() {
-            // One wrong answer of the store is no reason to give records up.
+            // A single corrupted response must not count as damage, so the download is repeated.
             Err(RemoteError::Damaged(_)) => attempt()?,
             outcome => outcome?,
         }

@@ -71,7 +71,8 @@ fn is_unused_replacement(stopped: &Stopped, folder: &Path, topic: TopicId) -> bo
     is_empty && are_journals_retired(stopped.root.path(), stopped.root.id()).unwrap_or(false)
 }
 
-/// The `.log` goes last, so that a second run still recognises the folder.
+/// Removes the files of an empty log. The `.log` is removed last, so that a second run still
+/// recognises the folder.
 fn remove_empty_log(folder: &Path) -> Result<(), RemoteError> {
     remove(&folder.join(EPOCHS_NAME))?;
     for kind in [FileKind::Index, FileKind::TimeIndex, FileKind::Log] {
@@ -80,7 +81,8 @@ fn remove_empty_log(folder: &Path) -> Result<(), RemoteError> {
     Ok(sync_directory(folder)?)
 }
 
-/// The partitions that have a folder under any name. A renamed folder has more than the bucket.
+/// The partitions that have a folder under any name. A folder that was only renamed is not lost: it
+/// has more records than the bucket.
 fn present_partitions(stopped: &Stopped) -> Result<HashSet<(TopicId, PartitionId)>, RemoteError> {
     let root = stopped.root.path();
     let mut present = HashSet::new();

@@ -169,7 +169,8 @@ fn drop_lost(stored: &mut StoredCatalog, lost: &[LostLog]) {
 /// is evicted into a gap.
 fn drop_segments(stored: &mut StoredCatalog, bases: &[Offset]) {
     let kept = stored.evicted().filter(|span| bases.binary_search(&span.segment.base).is_err());
-    // The end that a dropped segment has overlapped may have truncated records.
+    // A kept segment is cut to its span, because the part that a dropped segment overlapped may
+    // hold records that were truncated from the log.
     let segments = kept.map(|span| RemoteSegment { end: span.end, ..span.segment }).collect();
     stored.catalog.segments = segments;
     stored.catalog.truncate(stored.local_base);

@@ -75,13 +75,13 @@ pub enum RemoteError {
     /// A segment cannot be read.
     #[error(transparent)]
     Log(#[from] LogFileError),
-    /// The store did not answer.
+    /// A request to the object store has failed.
     #[error(transparent)]
     Store(#[from] BucketError),
     /// A `.log` object is missing or damaged.
     #[error("{0}; {RESTORE_OR_RECHECK}")]
     Damaged(ObjectError),
-    /// Nothing names a bucket.
+    /// Neither the options nor the directory name a bucket.
     #[error("the directory records no bucket; name it with --remote s3://BUCKET/PREFIX")]
     NoBucket,
     /// A check has failed.

@@ -1,4 +1,5 @@
-//! Describes the `.log` objects without an intact manifest, where a rebuilt catalog needs them.
+//! Derives manifests for the `.log` objects that have no intact one, if a rebuilt catalog needs
+//! those objects.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -62,7 +63,7 @@ fn near<'a>(logs: &'a [ObjectName], gap: &Range<Offset>) -> &'a [ObjectName] {
     &logs[first..end.max(first)]
 }
 
-/// Returns `None` if the `.log` is damaged.
+/// Downloads a `.log` and derives its manifest. Returns `None` if the `.log` is damaged or empty.
 fn read(
     objects: Objects<'_>,
     name: ObjectName,

@@ -1,8 +1,8 @@
 //! Rebuilds a catalog from the manifests, backwards from the first local segment.
 //!
-//! A restored server gives offsets a second time, so the bucket may have two histories. Once they
-//! differ they never agree again, so one batch that a segment shares with the log vouches for all
-//! earlier ones.
+//! A restored server assigns offsets a second time, so the bucket may have two *histories*:
+//! different records at the same offsets. Once they differ they never agree again, so if a segment
+//! shares one batch with the log, all its earlier batches belong to the log too.
 
 use std::cmp::Reverse;
 
@@ -20,7 +20,7 @@ use crate::tiered::objects::{ObjectError, Objects};
 use crate::units::Offset;
 
 /// Returns the manifests of the log between `start` and its first local segment, oldest first.
-/// Each segment's end is lowered to that of its span.
+/// Where two segments overlap, the end of the earlier one is lowered to the base of the later one.
 pub(super) fn chain(
     objects: Objects<'_>,
     listing: &[Object],
@@ -77,7 +77,8 @@ pub(super) fn link(
     Ok(chain)
 }
 
-/// Fills an empty catalog. It ends at the first local segment, so the server uploads the rest.
+/// Fills an empty catalog. The catalog ends at the first local segment, so the server uploads the
+/// rest.
 pub(super) fn catalog(
     mut catalog: Catalog,
     chain: &[Manifest],

@@ -38,7 +38,7 @@ pub struct RepairOptions<'a> {
     pub config: &'a ServerConfig,
     /// The topics to repair; all if it is empty.
     pub topics: Vec<TopicName>,
-    /// The segments that count where the bucket has two histories.
+    /// The segments to choose where the bucket has different records for the same offsets.
     pub preferred: Vec<SegmentId>,
     /// Whether records may be given up.
     pub accepts_loss: bool,
@@ -57,7 +57,8 @@ pub struct Repaired {
     pub lost: Vec<Range<Offset>>,
     /// One line for each fault that remains, with its remedy.
     pub faults: Vec<String>,
-    /// One line for each range of intact records that the log does not list, with the way to them.
+    /// One line for each range of intact records that the log does not list, with advice on how to
+    /// read them.
     pub notes: Vec<String>,
 }
 
@@ -189,7 +190,8 @@ impl Repair<'_> {
         Ok(self.objects(&self.name))
     }
 
-    /// Returns a line for each transaction that it aborts.
+    /// Writes the first local segment of a log that has lost all of its segments. Returns a line
+    /// for each transaction that this aborts.
     fn begin_lost_log(&self, catalog: &Catalog) -> Result<Vec<String>, RemoteError> {
         let Some(objects) = self.objects_of_lost_log()? else { return Ok(Vec::new()) };
         if catalog.segments.is_empty() {
@@ -207,7 +209,7 @@ impl Repair<'_> {
         self.options.bucket.map(|bucket| Objects { bucket, partition })
     }
 
-    /// Returns `None` if the partition needs no catalog.
+    /// Reads or rebuilds the catalog. Returns `None` if the partition needs no catalog.
     fn draft(
         &self,
         report: &Report<'_>,
@@ -286,7 +288,8 @@ impl Repair<'_> {
         })
     }
 
-    /// A wrong endpoint, or a wrong or forgotten `--remote`, must not pass for a total loss.
+    /// Lists the partition's objects. A wrong endpoint, or a wrong or forgotten `--remote`, must
+    /// not pass for a total loss.
     fn list(&self, objects: Option<Objects<'_>>) -> Result<Vec<Object>, RemoteError> {
         let root = self.stopped.root.path();
         let Some(Objects { bucket, partition }) = objects else {
@@ -338,7 +341,7 @@ impl Repair<'_> {
         Ok(rebuild::catalog(empty, &chain, &evidence))
     }
 
-    /// Returns a line for each change.
+    /// Writes the catalog, or removes it if it lists no segment. Returns a line for each change.
     fn store(&self, stored: &StoredCatalog) -> Result<Vec<String>, RemoteError> {
         let catalog = &stored.catalog;
         let folder = self.folder;

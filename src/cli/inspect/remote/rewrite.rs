@@ -1,6 +1,6 @@
 //! Stores the objects that a segment lacks under its partition's prefix.
 //!
-//! A segment's id consists of its checksums. Objects that come out as they were uploaded therefore
+//! A segment's id consists of its checksums. Rebuilt objects that equal the uploaded ones therefore
 //! get their old keys. Otherwise the segment gets a new id, and a copy of its `.log` under that id.
 //! The objects of the old id stay until they expire, because backups may list them.
 
@@ -73,7 +73,8 @@ impl Rewriter<'_> {
         let key = |kind| self.target.partition.key(&new, kind);
         self.target.bucket.put(&key(ObjectKind::Indexes), &indexes)?;
         // A rebuild of the catalog takes the newest of two segments with the same records. A
-        // takeover tells histories apart by their times, so the new one stays next to the old.
+        // takeover tells histories apart by their times, so the new upload time is only 1 ms after
+        // the old one.
         manifest.uploaded = Timestamp(manifest.uploaded.0.saturating_add(1));
         self.target.bucket.put(&key(ObjectKind::Manifest), &manifest.encode())?;
         Ok(RemoteSegment { end: old.end, ..new })

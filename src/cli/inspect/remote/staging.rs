@@ -1,5 +1,5 @@
-//! The files of a downloaded segment have the suffix `.cleaned` until they join the log. A start of
-//! this server or of Kafka removes such files, and a second download uses them.
+//! Stages the files of a downloaded segment: they have the suffix `.cleaned` until they join the
+//! log. A start of this server or of Kafka removes such files, and a second download uses them.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -87,7 +87,8 @@ pub(super) fn complete(
     Ok(())
 }
 
-/// Gives the staged files their names. A segment exists once its `.log` does, so that goes last.
+/// Gives the staged files their final names. A segment exists once its `.log` does, so the `.log`
+/// is renamed last.
 pub(super) fn publish(folder: &Path, Span { segment, end }: Span) -> Result<(), RemoteError> {
     let rename = |name: SegmentFile| {
         let to = folder.join(name.to_string());
@@ -97,7 +98,7 @@ pub(super) fn publish(folder: &Path, Span { segment, end }: Span) -> Result<(), 
         if staged(folder, name).exists() {
             rename(name)?;
         } else if name.kind == FileKind::TxnIndex {
-            // An interrupted eviction may have left that of a segment with another end.
+            // An interrupted eviction may have left the `.txnindex` of a segment with another end.
             remove(&folder.join(name.to_string()))?;
         }
     }

@@ -54,7 +54,7 @@ pub(super) fn replace_missing(
     Ok(())
 }
 
-/// The part of a cover that has all of `offsets`, if it has no gap there.
+/// Returns the spans that together have all of `offsets`, or `None` if they leave a gap there.
 fn covering(spans: &[Span], offsets: Range<Offset>) -> Option<&[Span]> {
     let first = spans.partition_point(|span| span.end <= offsets.start);
     let last = spans.partition_point(|span| span.end < offsets.end);

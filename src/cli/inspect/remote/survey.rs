@@ -13,7 +13,7 @@ use crate::tiered::objects::{ObjectError, Objects};
 pub(super) enum Health {
     /// No object is known to be wrong.
     Sound,
-    /// The `.indexes` or the manifest has this fault. Both follow from the `.log`.
+    /// The `.indexes` or the manifest has this fault. Both can be rebuilt from the `.log`.
     Incomplete(ObjectError),
     /// The `.log` has this fault.
     Lost(ObjectError),
@@ -122,7 +122,7 @@ fn fault_of(
             objects.manifest(ObjectName { base: segment.base, id: segment.id, kind }).map(drop)
         }
     };
-    // One wrong answer of the store is no reason to give records up.
+    // A single corrupted response must not count as damage, so a failed read is repeated.
     match attempt().or_else(|_| attempt()) {
         Ok(()) => Ok(None),
         Err(ObjectError::Store(error)) => Err(error),

@@ -20,9 +20,10 @@ pub(super) struct Forgotten {
 }
 
 impl Repair<'_> {
-    /// Looks before a log start that came with a restored folder, and that no server has moved.
-    /// The records there may have been deleted on purpose, so they come back only if the topic is
-    /// named, or if the bucket shows that the folder has lost a catalog.
+    /// Searches the bucket for records before the log start, if that start came with a restored
+    /// folder and no server has moved it. The records there may have been deleted on purpose, so
+    /// they come back only if the topic is named, or if the bucket shows that the folder has lost a
+    /// catalog.
     pub(super) fn find_forgotten(
         &self,
         done: &mut Repaired,
@@ -56,7 +57,7 @@ impl Repair<'_> {
         Ok(None)
     }
 
-    /// Names the way to the records of a lost log, if a new log has taken their offsets.
+    /// Adds a note on how to read the records of a lost log, if a new log has reused their offsets.
     pub(super) fn note_replaced_log(&self, done: &mut Repaired) -> Result<(), RemoteError> {
         let Some(objects) = self.objects(&self.name) else { return Ok(()) };
         let lines = losses::read_lines(self.folder, FILE_NAME)?;
@@ -90,6 +91,7 @@ impl Repair<'_> {
         Ok(())
     }
 
+    /// The log start, if it came with a restored folder and no server has moved it since.
     fn inherited_start(&self) -> Result<Option<Offset>, RemoteError> {
         let path = &self.folder.path;
         let start = match catalog::read(path) {

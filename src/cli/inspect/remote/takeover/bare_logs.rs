@@ -25,7 +25,8 @@ pub(super) struct Segments<'a> {
 }
 
 impl Segments<'_> {
-    /// Adds a manifest for each intact one of `logs` that has none and may continue the local log.
+    /// Adds a manifest for each object in `logs` that is intact, has no manifest, and may continue
+    /// the local log.
     pub fn describe(
         self,
         logs: &[ObjectName],

@@ -1,7 +1,8 @@
-//! Makes the new segments readable whose manifest or `.indexes` is missing or damaged.
+//! Makes a new segment readable if its manifest or `.indexes` is missing or damaged.
 //!
 //! The loss of a disk often interrupts an upload, so the last segment is copied to the disk, which
-//! needs no claim. The server uploads it again. Earlier segments are rebuilt as by a repair.
+//! does not require ownership of the prefix. The server uploads it again. Earlier segments are
+//! rebuilt as by a repair.
 
 use indicatif::ProgressBar;
 

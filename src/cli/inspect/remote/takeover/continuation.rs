@@ -1,9 +1,10 @@
 //! Finds the segments in the bucket that continue a local log.
 //!
-//! A server that was restored without a takeover has given offsets a second time, so the bucket may
-//! have several histories. Two facts tell them apart. Histories that differ never agree again, so
-//! one shared batch vouches for all earlier ones. And a prefix has one owner at a time, so the
-//! uploads of one history all precede those of the next.
+//! A server that was restored without a takeover has assigned offsets a second time, so the bucket
+//! may have several *histories*: different records at the same offsets. Two facts tell them apart.
+//! Histories that differ never agree again, so one shared batch proves that all earlier ones are
+//! shared. And a prefix has one owner at a time, so the uploads of one history all precede those of
+//! the next.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -21,8 +22,8 @@ use crate::sorting::DynSort;
 use crate::tiered::objects::{ObjectError, Objects};
 use crate::units::{LeaderEpoch, Offset, Timestamp};
 
-/// A key does not tell where its segment ends. So many of the segments that begin before the
-/// catalog's last one are read, because another history or replica may have rolled elsewhere.
+/// The number of segments before the catalog's last one whose manifests are read too. A key does
+/// not tell where its segment ends, and another history or replica may have rolled elsewhere.
 const EARLIER_SEGMENTS: usize = 4;
 
 /// The result of comparing a log with the bucket.
@@ -156,7 +157,7 @@ fn read_manifests(
     let listed_end = local.listed_end().min(local.last_base());
     let earlier = names.partition_point(|name| name.base < listed_end);
     let wanted = &names[earlier.saturating_sub(1 + EARLIER_SEGMENTS)..];
-    // One wrong answer of the store is no reason to pass over a segment.
+    // A single corrupted response must not hide a segment, so a failed read is repeated.
     let read = parallel::try_map(wanted.iter(), READS_MAX, |name| {
         match objects.manifest(*name).or_else(|_| objects.manifest(*name)) {
             Ok(manifest) => Ok(Some(manifest)),
@@ -304,7 +305,8 @@ pub(super) fn last_known_start<'a>(
     Ok(None)
 }
 
-/// The leader epochs in a segment's `.indexes` begin at the log start of the time of its upload.
+/// Returns the log start at the time of a segment's upload, which is where the leader epochs in its
+/// `.indexes` begin.
 pub fn first_epoch_start(
     objects: Objects<'_>,
     segment: &RemoteSegment,

@@ -58,7 +58,8 @@ impl LocalLog {
         self.segments.first().map_or(self.listed_end(), |(base, _)| *base)
     }
 
-    /// The log ends here or later.
+    /// The base offset of the last local segment, or else `listed_end`. The log ends there or
+    /// later.
     pub fn last_base(&self) -> Offset {
         self.segments.last().map_or(self.listed_end(), |(base, _)| *base)
     }
@@ -68,7 +69,7 @@ impl LocalLog {
         self.catalog.as_ref().map_or(self.start, |catalog| catalog.end.max(self.start))
     }
 
-    /// Reads the last segment.
+    /// Finds the log end by reading the last segment.
     pub fn end(&self) -> Result<LocalEnd, RemoteError> {
         let mut offset = self.last_base();
         let Some((_, path)) = self.segments.last() else {

@@ -14,7 +14,8 @@ use crate::log::LogConfig;
 use crate::tiered::objects::Objects;
 use crate::units::{LeaderEpoch, Offset};
 
-/// The highest log start that the deletions' file or the last uploaded segment has recorded.
+/// The highest log start that the directory's record of deletions or the last uploaded segment has
+/// recorded.
 pub fn known_start(
     root: &Path,
     objects: Objects<'_>,

@@ -10,7 +10,8 @@ use crate::inspect::remote::directory::Stopped;
 use crate::inspect::words::plural;
 use crate::units::{LeaderEpoch, PartitionId, ProducerId, TopicId};
 
-/// The lost server has given out fewer blocks of producer ids than this.
+/// A takeover skips at least this many blocks of producer ids. The lost server is assumed to have
+/// allocated fewer.
 const SKIPPED_BLOCKS_MIN: i64 = 100_000_000;
 
 /// A compacted topic cannot be tiered, and the server's default may be compaction.
@@ -36,8 +37,9 @@ impl Change {
         change
     }
 
-    /// A new producer with an id from the bucket would have its batches taken for duplicates. The
-    /// distance is random, because an earlier takeover from the same backup has skipped too.
+    /// Advances the next producer id, because a new producer with an id from the bucket would have
+    /// its batches taken for duplicates. The distance is random, because an earlier takeover from
+    /// the same backup has skipped too.
     fn skip_producer_ids(&mut self, stopped: &Stopped, folders: &[NewFolder]) {
         let seen = folders.iter().filter_map(|folder| folder.highest_producer_id);
         let highest = seen.fold(stopped.image.next_producer_id(), |highest, id| highest.max(id.0));

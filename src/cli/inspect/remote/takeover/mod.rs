@@ -159,7 +159,8 @@ impl<'a> Job<'a> {
         let stopped = Stopped::open(&options.directory)?;
         download::check_recovered(&stopped)?;
         let listing = Listing::read(options.bucket)?;
-        // The ids of the directory's own topics prove the prefix, and those of named ones do not.
+        // A topic id that the directory knows proves that the prefix is the right one. A topic that
+        // is only named in the options proves nothing, so the prefix's owner is checked.
         if listing.partitions().next().is_none() || !options.topics.is_empty() {
             stopped.check_prefix(options.bucket)?;
         }
@@ -195,7 +196,7 @@ impl<'a> Job<'a> {
         Ok(revived)
     }
 
-    /// Returns `None` if the bucket has nothing newer.
+    /// Stages the partition's new folder. Returns `None` if the bucket has nothing newer.
     fn stage(&self, name: &RemotePartition) -> Result<Option<NewFolder>, RemoteError> {
         let folder = Folder {
             key: (name.topic.clone(), name.partition),
@@ -235,7 +236,8 @@ impl<'a> Job<'a> {
         Ok(checkpointed.max(self.origin.deleted_before(name)))
     }
 
-    /// A new catalog must not hide that the old one is lost, or the older records would go.
+    /// Refuses a folder whose catalog is damaged or missing. A new catalog would hide that fault,
+    /// and the older records would be lost.
     fn check_catalog(&self, folder: &Folder, local: &LocalLog) -> Result<(), RemoteError> {
         let topic = self.stopped.image.topic(folder.key.0.as_str());
         let Some(topic) = topic else { return Ok(()) };

@@ -117,7 +117,8 @@ impl NewFolder {
         let place = &self.place.path;
         let mut staged = self.staged;
         if let Some(stray) = &self.stray {
-            // The old folder must never have the name of a deleted one.
+            // The exchange gives the old folder the staged one's name. That must not be the name of
+            // a deleted partition, or a server would remove the old folder.
             fs::rename(&staged, stray).map_err(failed(stray))?;
             staged.clone_from(stray);
         }
@@ -197,7 +198,8 @@ fn notes_on_history(local: &LocalLog, continuation: &Continuation, new: &Catalog
     notes
 }
 
-/// Checks the objects that replace local records, as before an eviction. Returns a clause.
+/// Checks the objects that replace local records, as before an eviction. Describes the first fault
+/// in a clause for the caller's message.
 fn first_fault(
     objects: Objects<'_>,
     catalog: &Catalog,

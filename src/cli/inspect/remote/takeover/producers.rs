@@ -60,7 +60,8 @@ impl ProducerState {
         Ok(ProducerState::of_snapshot(&snapshot))
     }
 
-    /// Transactional producers are forgotten, except for their open transactions.
+    /// Decodes a producer snapshot. Transactional producers are forgotten, except for their open
+    /// transactions.
     pub fn of_snapshot(snapshot: &[u8]) -> ProducerState {
         let mut entries = producer_snapshot::decode(snapshot).unwrap_or_default();
         let highest_id = entries.iter().map(|entry| entry.producer_id).max();

@@ -10,7 +10,7 @@ pub enum Scale {
     Time,
     /// Seconds since the beginning.
     Seconds,
-    /// 1/(1-q), written as a percentile.
+    /// 1/(1-q) for a quantile q, written as a percentile.
     Percentile,
     /// Bytes a second.
     Throughput,
@@ -19,7 +19,7 @@ pub enum Scale {
 }
 
 impl Scale {
-    /// For values of a unit.
+    /// Returns the scale for values of this unit.
     pub fn of_unit(unit: &str) -> Scale {
         match unit {
             "ns" => Scale::Time,
@@ -60,7 +60,7 @@ fn throughput(bytes: f64) -> String {
     format!("{} {unit}", digits(bytes / divisor))
 }
 
-/// A ratio, to the percent where it is near 1.
+/// Formats a ratio. Near 1 it has two decimals, so that one percent shows.
 pub fn factor(ratio: f64) -> String {
     match ratio {
         0.01..0.1 => rounded(ratio, 3),
@@ -80,7 +80,7 @@ fn number(value: f64) -> String {
     format!("{}{unit}", digits(value / divisor))
 }
 
-/// Three significant digits, without zeros that say nothing.
+/// Formats a value to about three significant digits, without trailing zeros after the point.
 pub fn digits(value: f64) -> String {
     let decimals = match value.abs() {
         ..0.001 => 7,
@@ -117,13 +117,14 @@ pub struct Axis {
     pub label: String,
     /// How its marks are written.
     pub scale: Scale,
-    /// Logarithmic: everything on it is positive.
+    /// Whether the axis is logarithmic. All values on such an axis are positive.
     pub is_log: bool,
-    /// Marks that replace the computed ones: places and what stands there.
+    /// Fixed ticks, each a value and its label. If there are `TICKS_MIN` or more they replace the
+    /// computed ticks; fewer are added to those.
     pub marks: Vec<(f64, String)>,
 }
 
-/// A point with its range; a plain one has the same value thrice.
+/// A point with its range; without a range, `low` and `high` equal `y`.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct Point {
     pub x: f64,
@@ -135,9 +136,9 @@ pub struct Point {
 /// A line through points.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Curve {
-    /// Beside it.
+    /// The name that is written beside it.
     pub label: String,
-    /// Decides the colour.
+    /// The engine, which decides the colour.
     pub engine: String,
     pub points: Vec<Point>,
 }
@@ -153,11 +154,11 @@ pub struct Patch {
 /// A bar with its range.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Bar {
-    /// Above the group that it stands in.
+    /// The heading of the bar's group.
     pub group: String,
-    /// Beside it.
+    /// The name that is written beside it.
     pub label: String,
-    /// Decides the colour.
+    /// The engine, which decides the colour.
     pub engine: String,
     pub low: f64,
     pub value: f64,
@@ -167,14 +168,14 @@ pub struct Bar {
 /// One coordinate system.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Panel {
-    /// Above it; empty when the chart's title says all.
+    /// The panel's heading. It is empty when the chart's title says all.
     pub title: String,
     pub x: Axis,
     pub y: Axis,
     pub curves: Vec<Curve>,
     pub patches: Vec<Patch>,
     pub bars: Vec<Bar>,
-    /// Places on the x axis that are marked, and with what.
+    /// Values that are marked with a vertical line, each with its label.
     pub events: Vec<(f64, String)>,
 }
 
@@ -182,13 +183,13 @@ pub struct Panel {
 #[derive(Clone, PartialEq, Debug)]
 pub struct Chart {
     pub title: String,
-    /// How it was measured, for a picture that is passed on alone.
+    /// How the data was measured, for readers who get the picture without its page.
     pub subtitle: String,
     pub panels: Vec<Panel>,
 }
 
 impl Panel {
-    /// Without anything in it.
+    /// Creates an empty panel with these axes.
     pub fn new(x: Axis, y: Axis) -> Panel {
         let curves = vec![];
         let patches = vec![];
@@ -234,7 +235,7 @@ impl Panel {
     }
 }
 
-/// Each once, in the order in which they come first.
+/// Removes duplicates, and keeps the order of first occurrence.
 pub fn unique<T: PartialEq>(items: impl Iterator<Item = T>) -> Vec<T> {
     let mut kept = Vec::new();
     for item in items {
@@ -245,7 +246,8 @@ pub fn unique<T: PartialEq>(items: impl Iterator<Item = T>) -> Vec<T> {
     kept
 }
 
-/// From 0 on a linear axis, but for time, which begins when the first thing happens.
+/// Returns the ends of an axis for these values. A linear axis begins at 0, except that an axis of
+/// elapsed seconds begins at the first value.
 fn range(values: impl Iterator<Item = f64>, axis: &Axis) -> (f64, f64) {
     let values: Vec<f64> = values.filter(|value| value.is_finite()).collect();
     let most = values.iter().copied().fold(f64::NEG_INFINITY, f64::max);
@@ -269,7 +271,7 @@ fn range(values: impl Iterator<Item = f64>, axis: &Axis) -> (f64, f64) {
 }
 
 impl Axis {
-    /// What figures of a unit stand on.
+    /// Creates a linear axis for figures of this unit.
     pub fn of_unit(unit: &str) -> Axis {
         match Scale::of_unit(unit) {
             Scale::Time => Axis::linear("time taken", Scale::Time),
@@ -284,17 +286,17 @@ impl Axis {
         Axis { is_log: true, ..self }
     }
 
-    /// A linear one.
+    /// Creates a linear axis.
     pub fn linear(label: &str, scale: Scale) -> Axis {
         Axis { label: label.to_owned(), scale, is_log: false, marks: Vec::new() }
     }
 
-    /// A logarithmic one.
+    /// Creates a logarithmic axis.
     pub fn log(label: &str, scale: Scale) -> Axis {
         Axis { is_log: true, ..Axis::linear(label, scale) }
     }
 
-    /// What is written along it.
+    /// Returns the text that is written along the axis.
     pub fn title(&self) -> String {
         let is_log = self.is_log && self.scale != Scale::Percentile;
         format!("{}{}", self.label, if is_log { " (log scale)" } else { "" })
@@ -309,13 +311,13 @@ impl Axis {
         share.clamp(0.0, 1.0)
     }
 
-    /// Marks within a range, and what stands at each.
+    /// Returns the ticks within a range, each as its value and its label.
     pub fn ticks(&self, (from, to): (f64, f64)) -> Vec<(f64, String)> {
         if TICKS_MIN <= self.marks.len() {
             return self.marks.clone();
         }
         let computed = match self.is_log {
-            // Half of all is the one that everybody looks for.
+            // The median, at 1/(1-q) = 2, gets a tick because everybody looks for it.
             true if self.scale == Scale::Percentile => {
                 let ticks = log_ticks(from, to).into_iter().filter(|tick| 0.1 < (tick - 2.0).abs());
                 ticks.chain([2.0]).filter(|tick| *tick <= to).collect()

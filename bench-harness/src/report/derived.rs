@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use crate::record::{Better, Figure};
 use crate::stats::spread;
 
-/// Adds them to a run's figures.
+/// Adds the derived figures to a run's figures. Also drops the results at each fixed rate that was
+/// beyond the maximum in any round.
 pub fn add(figures: &mut Vec<Figure>) {
     let (mut loads, others): (Vec<_>, Vec<_>) =
         figures.drain(..).partition(|figure| figure.place.experiment == "end-to-end");
@@ -26,7 +27,7 @@ fn named<'a>(figures: &'a [Figure], name: &'a str) -> impl Iterator<Item = &'a F
     figures.iter().filter(move |figure| figure.figure == name)
 }
 
-/// What the rounds of a point have in common.
+/// Returns a key that is equal for all rounds of one measured point.
 fn point(figure: &Figure) -> String {
     format!(
         "{:?}",
@@ -34,8 +35,8 @@ fn point(figure: &Figure) -> String {
     )
 }
 
-/// A share of the maximum is another rate in each round. Drawn at those, rounds would join to a
-/// zigzag; so all stand at their median.
+/// Returns the `_at_rate` figures, which are placed at their point's median offered rate. A share
+/// of the maximum is another rate in each round, so the rounds would otherwise form a zigzag.
 fn at_median_rates(figures: &[Figure]) -> Vec<Figure> {
     let mut rates: BTreeMap<String, Vec<f64>> = BTreeMap::new();
     for figure in named(figures, "offered_rate") {

@@ -8,16 +8,17 @@ const MARGIN: f64 = 12.0;
 const LEFT: f64 = 66.0;
 /// Room for the ticks and the label of an x axis.
 const BELOW: f64 = 52.0;
-/// Between a plot and the names of its lines.
+/// The gap between a plot and the names of its lines. Dotted leader lines cross it.
 const LEADER: f64 = 30.0;
 /// The height of a plot if the chart has one panel. `HEIGHT_AMONG` applies if it has several.
 const HEIGHT_ALONE: f64 = 260.0;
 const HEIGHT_AMONG: f64 = 170.0;
 /// More markers than this hide their line.
 const MARKERS_MAX: usize = 40;
-/// These have the same colour in every picture.
+/// These engines have the same colour in every picture.
 const ENGINES: [&str; 4] = ["uring", "plain-file", "kafka", "plain-direct"];
-/// These take the colour of an engine that shares no picture of the page with them.
+/// The first engine of each pair takes the colour of the second, unless the panel shows both. No
+/// picture of the page does.
 const STAND_INS: [(&str, &str); 2] =
     [("plain-pool", "plain-file"), ("kafka-no-sync", "plain-direct")];
 
@@ -85,7 +86,7 @@ impl Ruler<'_> {
     }
 }
 
-/// Curves or a heat map; returns where the plot ends.
+/// Draws curves or a heat map, and returns the y of the plot's bottom.
 fn plot(svg: &mut Svg, panel: &Panel, top: f64, height: f64) -> f64 {
     svg.text("faint", (MARGIN, top), &panel.y.title());
     let curves: Vec<&Curve> =
@@ -114,7 +115,8 @@ fn plot(svg: &mut Svg, panel: &Panel, top: f64, height: f64) -> f64 {
         let colour = colour(panel, &curves[number].engine);
         let end = ends[number];
         curve(svg, curves[number], &x, &y, &colour, number);
-        // A long leader would read as more of the line; one that ends early is told by its marker.
+        // A long leader line would look like more of the curve. A curve that ends early is
+        // identified by its marker alone.
         if right - end.0 < 2.0 * LEADER {
             svg.path("thin leader faint", &[end, (right, end.1), (right + 14.0, level)]);
         }
@@ -124,7 +126,7 @@ fn plot(svg: &mut Svg, panel: &Panel, top: f64, height: f64) -> f64 {
     bottom
 }
 
-/// The median as a line, in a band that holds all rounds.
+/// Draws the median as a line, in a band from each point's `low` to its `high`.
 fn curve(svg: &mut Svg, of: &Curve, x: &Ruler, y: &Ruler, colour: &str, number: usize) {
     if of.points.iter().any(|point| point.low < point.high) {
         let upper = of.points.iter().map(|point| (x.at(point.x), y.at(point.high)));
@@ -141,8 +143,8 @@ fn curve(svg: &mut Svg, of: &Curve, x: &Ruler, y: &Ruler, colour: &str, number: 
     }
 }
 
-/// Levels for labels, each given with the level that it wants and its height, such that none covers
-/// another.
+/// Returns a y for each label such that no labels overlap. `wanted` has each label's preferred y
+/// and its height.
 fn apart(wanted: &[(f64, f64)], mut top: f64, mut bottom: f64) -> Vec<f64> {
     let mut order: Vec<usize> = (0..wanted.len()).collect();
     order.sort_by(|one, other| wanted[*one].0.total_cmp(&wanted[*other].0));
@@ -159,7 +161,7 @@ fn apart(wanted: &[(f64, f64)], mut top: f64, mut bottom: f64) -> Vec<f64> {
 }
 
 fn events(svg: &mut Svg, panel: &Panel, x: &Ruler, top: f64, bottom: f64) {
-    // Labels above each other become a smear: one for each stretch of the axis.
+    // Overlapping labels are unreadable, so a label is left out if it would cover the last one.
     let mut free_from = 0.0;
     for (value, text) in &panel.events {
         let at = x.at(*value);
@@ -172,7 +174,7 @@ fn events(svg: &mut Svg, panel: &Panel, x: &Ruler, top: f64, bottom: f64) {
     }
 }
 
-/// Bars lie on their side, where names of any length fit; returns where they end.
+/// Draws the bars horizontally, so that names of any length fit. Returns the y of their bottom.
 fn bars(svg: &mut Svg, panel: &Panel, top: f64) -> f64 {
     let top = top - 6.0;
     let mut rows = Vec::new();
@@ -207,7 +209,7 @@ fn bars(svg: &mut Svg, panel: &Panel, top: f64) -> f64 {
 
 fn bar(svg: &mut Svg, bar: &Bar, ruler: &Ruler, colour: &str, level: f64) {
     let [low, value, high] = [bar.low, bar.value, bar.high].map(|number| ruler.at(number));
-    // A length says nothing on an axis without a zero.
+    // A logarithmic axis has no zero, so a bar's length would mean nothing and a marker is drawn.
     match ruler.axis.is_log {
         true => svg.marker(colour, (value, level), 0),
         false => svg.rectangle(colour, [(ruler.from, level - 7.0), (value, level + 7.0)], 0.7),

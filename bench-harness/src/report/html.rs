@@ -16,7 +16,8 @@ const STYLE: &str = ":root{color-scheme:light dark}\
     code{font-size:.85em}pre{white-space:pre-wrap}\
     @media(prefers-color-scheme:dark){body{color:#e6edf3;background:#0d1117}}";
 
-/// With the pictures inside, and without links to files that won't travel with it.
+/// Renders the page with its pictures embedded. Links are dropped, as the files that they point to
+/// won't be passed on with the page.
 pub fn of(page: &Page) -> String {
     let events =
         Parser::new_ext(&page.text, Options::ENABLE_TABLES).filter_map(|event| match event {

@@ -20,21 +20,21 @@ use crate::record::{Figure, Line, Place};
 
 /// Everything of a run but the histograms, which are read when they are drawn.
 pub struct Run {
-    /// Short and different from the other runs' of a report.
+    /// A short name that is unique among the runs of a report.
     pub label: String,
-    /// Where it lies.
+    /// The run's folder.
     pub folder: PathBuf,
-    /// What became of it.
+    /// How far the run and each of its cells got.
     pub state: RunState,
-    /// On what it was measured.
+    /// The machine that the run was measured on.
     pub machine: MachineRecord,
-    /// The calibration loop.
+    /// Timings of the calibration loop, which show how noisy the machine was.
     pub noise: Vec<Noise>,
-    /// All of them.
+    /// The figures of all experiments.
     pub figures: Vec<Figure>,
     /// Experiments that the report was told to leave out.
     pub left_out: Vec<String>,
-    /// Lines by experiment.
+    /// The lines of the record and series files, by experiment.
     pub lines: BTreeMap<String, Vec<Line>>,
 }
 
@@ -42,13 +42,13 @@ pub struct Run {
 pub struct LatencyFile<'a> {
     /// The cell that recorded the latencies.
     pub place: &'a Place,
-    /// With which parameters.
+    /// The parameters that the latencies were measured with.
     pub parameters: &'a BTreeMap<String, Value>,
-    /// Its name.
+    /// The latency's name.
     pub latency: &'a str,
     /// The run that recorded the latencies.
     pub run: &'a Run,
-    /// Its file's name, without the extension.
+    /// The name of the histogram log, without the extension.
     pub file: &'a str,
 }
 
@@ -100,9 +100,10 @@ impl Run {
         })
     }
 
-    /// Forgets what was recorded in cells that failed, be it by a check, or were cut short.
+    /// Drops what was recorded in cells that failed, failed a check or were cut short.
     pub fn drop_unfinished(&mut self) {
-        // A cell that skips a part keeps the others, and does not fail by their checks.
+        // A cell that skipped a part keeps its other parts. Its state does not show whether their
+        // checks failed, so the checks are read here.
         let is_wrong = |cell: &Place| {
             self.lines(&cell.experiment).iter().any(|line| {
                 matches!(line, Line::Check { place, expected, measured, .. }
@@ -163,7 +164,7 @@ pub fn figures_of<'a>(
     all.filter(move |pair| pair.1.place.experiment == experiment)
 }
 
-/// A published set has its large files compressed.
+/// Reads a file, or its `.gz` form if it is absent: a published set compresses its large files.
 fn read(path: &Path) -> io::Result<String> {
     match File::open(path.with_added_extension("gz")) {
         Ok(packed) if !path.exists() => io::read_to_string(GzDecoder::new(packed)),
@@ -171,13 +172,14 @@ fn read(path: &Path) -> io::Result<String> {
     }
 }
 
-/// A JSON file.
+/// Reads a file that holds one JSON value.
 pub fn whole<T: DeserializeOwned>(path: &Path) -> Result<T, ExperimentError> {
     let text = read(path).doing_to("read", path)?;
     serde_json::from_str(&text).map_err(|error| damaged(path, &error))
 }
 
-/// An absent file has no lines. The last line may be torn by a kill, and is left out then.
+/// Reads a file with one JSON value a line. An absent file has no lines. The last line may be torn
+/// by a kill, and is left out then.
 fn each_line<T: DeserializeOwned>(path: &Path) -> Result<Vec<T>, ExperimentError> {
     let text = match read(path) {
         Err(_) if !path.with_added_extension("gz").exists() => return Ok(Vec::new()),

@@ -13,7 +13,7 @@ use crate::record::{Line, Place};
 use crate::registry::EXPERIMENTS;
 use crate::stats::spread;
 
-/// Text that stays text, on one line, in a table too.
+/// Escapes text so that Markdown shows it literally and on one line, also inside a table.
 pub fn plain(text: &str) -> String {
     let letters: Vec<char> = text.chars().collect();
     let is_word = |at: usize| letters.get(at).is_some_and(|letter| letter.is_alphanumeric());
@@ -35,7 +35,7 @@ pub fn fenced(commands: &[&str]) -> String {
     format!("```console\n{}```\n", lines.collect::<String>())
 }
 
-/// Without the columns and rows that are empty but for their heads.
+/// Formats a table, without the columns and rows that are empty but for their heads.
 pub fn table(heads: &[&str], mut rows: Vec<Vec<String>>) -> String {
     rows.retain(|row| row[1..].iter().any(|cell| !cell.is_empty()));
     if rows.is_empty() {
@@ -47,13 +47,13 @@ pub fn table(heads: &[&str], mut rows: Vec<Vec<String>>) -> String {
     whole_table(&used.iter().map(|at| heads[*at]).collect_vec(), rows)
 }
 
-/// With all its columns and rows.
+/// Formats a table with all its columns and rows.
 pub fn whole_table(heads: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
     let rows: String = rows.map(|row| format!("| {} |\n", row.join(" | "))).collect();
     format!("| {} |\n|{}\n{rows}\n", heads.join(" | "), "---|".repeat(heads.len()))
 }
 
-/// What was run on what, what is missing, and how noisy it was.
+/// Describes each run: its command, what is missing from it, its machine and that machine's noise.
 pub fn head(runs: &[Run]) -> String {
     let mut text = "# Runs\n\n".to_owned();
     text += "Medians with their range over the rounds, unless said otherwise. Every figure stands \
@@ -190,7 +190,7 @@ fn caption(runs: &[Run], name: &str, drawn: &Drawn) -> String {
     )
 }
 
-/// Each text once, with the cells that say it when not all do.
+/// Lists an experiment's notes, each once.
 fn notes(runs: &[Run], name: &str) -> String {
     let notes = lines_of(runs, name).filter_map(|(_, line)| match line {
         Line::Note { place, text } => Some(format!("- {}\n", of_cell(text, place))),
@@ -200,7 +200,8 @@ fn notes(runs: &[Run], name: &str) -> String {
     if text.is_empty() { text } else { format!("What differs, and why:\n\n{text}\n") }
 }
 
-/// What is marked or cut short is so in one cell, which is named; the rest holds for all.
+/// Adds the cell's name to a `Mark:` or `Partial:` note, which applies to that cell alone. Other
+/// notes apply to all cells.
 fn of_cell(note: &str, place: &Place) -> String {
     let Place { engine, mode, file_system, round, .. } = place;
     let file_system = plain(file_system);

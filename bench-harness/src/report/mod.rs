@@ -48,7 +48,7 @@ pub struct Options {
 struct Drawn {
     picture: Picture,
     setting: select::Setting,
-    /// From the page's folder.
+    /// The path of the SVG file, relative to the page's folder.
     path: String,
 }
 
@@ -57,7 +57,7 @@ struct Layout {
     folder: PathBuf,
     /// Keeps two reports in one folder apart; empty for `report.md`.
     prefix: String,
-    /// A published set has no file for each experiment.
+    /// Whether the report is of a published set (see `publish`), which has no file per experiment.
     is_published: bool,
 }
 
@@ -84,7 +84,7 @@ impl Layout {
         format!("pictures/{}{}.svg", self.prefix, file_name(name))
     }
 
-    /// The way from the page's folder to another one.
+    /// Returns the relative path from the page's folder to another folder.
     fn link(&self, to: &Path) -> String {
         let whole = |folder: &Path| {
             folder.canonicalize().or_else(|_| path::absolute(folder)).unwrap_or_default()
@@ -129,7 +129,8 @@ pub fn write(options: &Options) -> Result<PathBuf, ExperimentError> {
     }
     let apart = options.folders.iter().map(|folder| folder.join(publish::CLUSTER_DATA));
     for folder in apart.filter(|folder| folder.is_dir()) {
-        // A cluster that was measured apart is the newer one, and the first run counts.
+        // A separate run of `cluster` is the newer one. It goes first, because the page takes an
+        // experiment from the first run that has it.
         runs.insert(0, Run::load(&folder)?);
     }
     runs.iter_mut().for_each(Run::drop_unfinished);
@@ -145,7 +146,7 @@ pub fn write(options: &Options) -> Result<PathBuf, ExperimentError> {
     Ok(path)
 }
 
-/// The folder itself, unless it holds a published set.
+/// Returns the folder that holds the run: `data` in a published set, otherwise `folder` itself.
 fn data_of(folder: &Path) -> PathBuf {
     let data = folder.join(publish::DATA);
     let is_set = data.join(RUN_FILE).is_file() && !folder.join(RUN_FILE).exists();
@@ -176,7 +177,7 @@ fn runs(options: &Options) -> Result<Vec<Run>, ExperimentError> {
     Ok(runs)
 }
 
-/// Folders of different hosts may have the same name.
+/// Numbers the runs whose label is taken, as folders of different hosts may have the same name.
 fn tell_apart(runs: &mut [Run]) {
     for at in 1..runs.len() {
         let same = runs[..at].iter().filter(|other| other.label == runs[at].label).count();
@@ -211,7 +212,7 @@ fn draw_all(
     Ok(drawn)
 }
 
-/// Each declared one once, by its name.
+/// Returns the pictures that an experiment declared, one for each name.
 fn pictures(runs: &[Run], experiment: &str) -> Vec<Picture> {
     let declared = lines_of(runs, experiment).filter_map(|(_, line)| match line {
         Line::Picture { picture, .. } => Some(picture),

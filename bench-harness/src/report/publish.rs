@@ -1,4 +1,4 @@
-//! The published set: the page, `figures.md`, and as much of a run as makes them again.
+//! The published set: the page, `figures.md`, and enough of a run's data to regenerate them.
 //!
 //! The folder may be anybody's, so a file is removed only if the last set lists it as its own.
 
@@ -17,9 +17,9 @@ use crate::record::{Line, figure, latency};
 
 /// The set's folder for its run.
 pub const DATA: &str = "data";
-/// And for a later run of `cluster` alone.
+/// The set's folder for a later run of `cluster` alone.
 pub const CLUSTER_DATA: &str = "data/three-brokers";
-/// The set's files, one a line.
+/// The file that lists the set's files, one a line.
 const LIST: &str = "data/files.txt";
 const TOP: [&str; 5] = ["report.md", "report.html", "figures.md", "pictures", DATA];
 
@@ -50,7 +50,7 @@ pub fn replace(run: &Path, out: &Path, is_cluster: bool) -> Result<(), Experimen
     for name in listed(out).into_iter().filter(is_kept) {
         put(&new.join(&name), &fs::read(out.join(&name)).doing_to("read", &name)?)?;
     }
-    // Without another run it is the set's only one.
+    // A run of `cluster` goes into its own folder only if the set has another run.
     let is_apart = new.join(DATA).join(RUN_FILE).exists();
     condense(&Run::load(run)?, &new.join(if is_apart { CLUSTER_DATA } else { DATA }))?;
     super::write(&super::Options { folders: vec![new.to_owned()], ..Default::default() })?;
@@ -79,7 +79,8 @@ fn in_the_way(path: &Path) -> ExperimentError {
     ))
 }
 
-/// All figures, the first round's series, and the page's histograms, each summed over its round.
+/// Copies what the page needs of a run: all figures, the first round's series, and the page's
+/// histograms, each summed over its round.
 fn condense(run: &Run, to: &Path) -> Result<(), ExperimentError> {
     for name in [RUN_FILE, MACHINE_FILE, NOISE_FILE] {
         let path = run.folder.join(name);
@@ -151,14 +152,14 @@ fn files(top: &Path, folder: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// With the folders that this leaves empty.
+/// Removes a file, and the folders that this leaves empty.
 fn remove(out: &Path, name: &Path) -> Result<(), ExperimentError> {
     let path = out.join(name);
     if path.is_file() {
         fs::remove_file(&path).doing_to("remove", &path)?;
     }
     for folder in name.ancestors().skip(1).filter(|folder| !folder.as_os_str().is_empty()) {
-        // One that holds anything refuses, which is what is wanted.
+        // This fails for a folder that is not empty, which is intended.
         drop(fs::remove_dir(out.join(folder)));
     }
     Ok(())

@@ -19,7 +19,7 @@ use crate::stats::spread;
 
 /// More lines than this can't be told apart.
 const CURVES_MAX: usize = 12;
-/// From here on a parameter says "without limit".
+/// A parameter of this value or more means "no limit".
 const NO_LIMIT: f64 = 1e15;
 /// Points of a percentile curve for each power of ten.
 const POINTS_A_DECADE: i32 = 20;
@@ -28,7 +28,7 @@ const ROWS_A_DECADE: f64 = 8.0;
 
 type Parameters = BTreeMap<String, Value>;
 
-/// Which pictures are drawn apart from each other.
+/// A mode and a file system. A picture is drawn separately for each setting.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Setting {
     /// Name of the mode.
@@ -302,7 +302,8 @@ fn key(run: &Run, place: &Place, name: &str, parameters: &Parameters, without: &
     Key { run: run.label.clone(), engine: place.engine.clone(), name: name.to_owned(), parameters }
 }
 
-/// As short as tells them apart: engine, then whatever of run, name and parameters differs.
+/// Returns the shortest labels that tell the keys apart: the engine, with whatever of run, name and
+/// parameters differs.
 fn labels(keys: &[Key]) -> Vec<String> {
     let mut varied = keys.iter().flat_map(|key| key.parameters.keys()).unique().collect_vec();
     varied.retain(|name| {
@@ -327,7 +328,8 @@ fn labels(keys: &[Key]) -> Vec<String> {
     keys.iter().map(label).collect()
 }
 
-/// Latency at 1/(1-q) from 1 to as many values as there are, and the greatest one there.
+/// Returns the latency at each quantile q, with x = 1/(1-q) running from 1 to the number of values.
+/// The last point is the maximum.
 pub fn percentile_points(histogram: &Histogram<u64>) -> Vec<Point> {
     if histogram.is_empty() {
         return Vec::new();
@@ -390,7 +392,7 @@ impl Stretched {
     }
 }
 
-/// How often which latency occurred when, the most frequent hottest, by logarithm.
+/// Builds a heat map of latency over time. A patch's heat grows with the logarithm of its count.
 fn patches(slices: &[Slice]) -> Vec<Patch> {
     let mut counts: BTreeMap<(usize, i64), u64> = BTreeMap::new();
     for (number, slice) in slices.iter().enumerate() {

@@ -9,7 +9,7 @@ pub const WIDTH: f64 = 700.0;
 pub const LETTER: f64 = 7.0;
 /// From one line of ordinary text to the next.
 pub const LINE: f64 = 15.0;
-/// The classes `c0` and up.
+/// The number of colours. Their classes are `c0` and up.
 pub const COLOURS: usize = 6;
 
 const STYLE: &str = "svg{font:12px system-ui,sans-serif}.chart{color:#1f2328}\
@@ -40,14 +40,14 @@ pub type At = (f64, f64);
 pub struct Svg(String);
 
 impl Svg {
-    /// One line, with its middle at this height.
+    /// Draws one line of text, centred vertically on `y`.
     pub fn text(&mut self, class: &str, (x, y): At, text: &str) {
         let y = y + 4.0;
         let text = escaped(text);
         self.0 += &format!("<text class=\"{class}\" x=\"{x:.0}\" y=\"{y:.0}\">{text}</text>\n");
     }
 
-    /// Several lines, with the middle of all at this height.
+    /// Draws several lines of text, as a block that is centred vertically on `y`.
     pub fn block(&mut self, class: &str, (x, y): At, lines: &[String]) {
         let first = y - LINE * (count(lines.len()) - 1.0) / 2.0;
         for (number, line) in lines.iter().enumerate() {
@@ -95,12 +95,12 @@ pub fn count(count: usize) -> f64 {
     f64_of(u64_of(count))
 }
 
-/// About, in pixels: the reader's font is not known.
+/// Estimates the width of a text in pixels. The reader's font is not known.
 pub fn width(text: &str) -> f64 {
     LETTER * count(text.chars().count())
 }
 
-/// Lines of at most so many letters; a longer word is cut.
+/// Wraps text into lines of at most `letters` characters. A longer word is split.
 pub fn wrapped(text: &str, letters: usize) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for word in text.split(' ') {

@@ -14,7 +14,7 @@ use crate::stats::spread;
 /// Longer lists are cut in the middle.
 const LIST_MAX: usize = 8;
 
-/// Figures that must have certain values, and whether they have.
+/// Formats the table of an experiment's checks, with the expected and measured value of each.
 pub fn checks(runs: &[Run], name: &str) -> String {
     let checks = grouped(lines_of(runs, name).filter_map(|(run, line)| {
         let Line::Check { place, figure, expected, measured, source, .. } = line else {
@@ -32,7 +32,8 @@ pub fn checks(runs: &[Run], name: &str) -> String {
     whole_table(&["figure", "expected", "measured", "equal", "by", "in"], rows)
 }
 
-/// Tables as the experiments show them; what several cells show alike stands there once.
+/// Formats the tables that an experiment recorded in its first round. A table that is equal in
+/// several cells is shown once.
 pub fn recorded(runs: &[Run], name: &str) -> String {
     let tables = lines_of(runs, name).filter_map(|(run, line)| match line {
         Line::Table { place, title, columns, rows } if place.round == 0 => {
@@ -60,7 +61,7 @@ fn cell(runs: &[Run], run: &Run, place: &Place) -> String {
     plain(&if 1 < runs.len() { format!("{}: {cell}", run.label) } else { cell })
 }
 
-/// How many cells there are that a reader tells apart.
+/// Counts an experiment's cells, where all rounds of a cell count as one.
 fn all_cells(runs: &[Run], name: &str) -> usize {
     let cells = lines_of(runs, name).filter_map(|(run, line)| Some(cell(runs, run, line.place()?)));
     cells.unique().count()
@@ -75,7 +76,7 @@ fn where_alike(cells: &[String], all: usize) -> String {
     }
 }
 
-/// A list may be long.
+/// Formats a value, and shortens a long list.
 fn brief(value: &Value) -> String {
     match value.as_array() {
         Some(list) if LIST_MAX < list.len() => {
@@ -116,7 +117,7 @@ pub fn figures(runs: &[Run], name: &str) -> String {
     format!("<details><summary>All figures</summary>\n\n{constant}{table}</details>\n\n")
 }
 
-/// What a figure is, without its engine, run and round.
+/// Returns the columns that identify a figure, apart from its engine, run and round.
 fn row(figure: &Figure, varied: &[String]) -> Vec<String> {
     let with = |name: &String| Some(format!("{name}={}", brief(figure.parameters.get(name)?)));
     let Place { mode, file_system, .. } = &figure.place;
@@ -124,7 +125,7 @@ fn row(figure: &Figure, varied: &[String]) -> Vec<String> {
     vec![figure.figure.clone(), parameters, mode.clone(), plain(file_system)]
 }
 
-/// Parameters that not all figures have alike.
+/// Returns the names of the parameters that differ between the figures.
 fn varied(figures: &[&Figure]) -> Vec<String> {
     let names = figures.iter().flat_map(|figure| figure.parameters.keys()).unique().sorted();
     let differs =
@@ -147,7 +148,7 @@ fn value(figures: &[&Figure]) -> String {
     let Some(of) = numbers.as_deref().and_then(spread) else {
         return format!("{} {unit}", brief(&first.value));
     };
-    // Exact ones are integers, and all of their digits count.
+    // Exact figures are integers, and all of their digits count.
     let shown = |number: f64| match (Scale::of_unit(unit), first.value.is_u64()) {
         (scale @ (Scale::Time | Scale::Throughput), _) => scale.shown(number),
         (_, true) => format!("{number:.0} {unit}"),

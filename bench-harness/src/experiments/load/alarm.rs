@@ -1,4 +1,4 @@
-//! Waiting for a moment, exact to the kernel's timers and asleep meanwhile.
+//! Sleeps until a given instant, with the precision of the kernel's timers (timerfd).
 //!
 //! A thread that spins towards its next request keeps its core from the kernel's own threads, which
 //! complete direct writes there: on two cores a journal write took a tick of the scheduler, 4 ms,
@@ -35,8 +35,8 @@ impl Alarm {
         Ok(Alarm { timer: timer.doing("make a timer")? })
     }
 
-    /// Gives way to others once at least, so that answers are taken in even when the schedule is
-    /// behind.
+    /// Waits until `due`. It yields to other tasks at least once, so that responses are read even
+    /// when the generator is behind its schedule.
     pub async fn until(&self, due: Instant) {
         tokio::task::yield_now().await;
         loop {
@@ -57,7 +57,7 @@ impl Alarm {
             tv_nsec: left.subsec_nanos().max(1).into(),
         };
         let once = Itimerspec { it_interval: never, it_value: at };
-        // Set anew, it is no longer readable for an earlier time.
+        // Setting the timer also clears an earlier expiry that was not read.
         timerfd_settime(&self.timer, TimerfdTimerFlags::empty(), &once)
             .expect("a span from now on is valid");
     }

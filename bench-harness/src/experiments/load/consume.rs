@@ -1,4 +1,5 @@
-//! The consuming end of end-to-end: follows one partition and reads the stamps.
+//! The consumer of an end-to-end load. It follows one partition and reads each batch's stamp: the
+//! run's id and the time at which the batch was due.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -44,7 +45,7 @@ async fn fetch(
     Ok(records)
 }
 
-/// Counts each batch by its first record's stamp; gives the offset to go on with.
+/// Counts each batch by its first record's stamp; returns the next offset to fetch.
 fn take(run: &Run, mut records: &[u8]) -> Option<i64> {
     let mut next = None;
     while let Ok(header) = BatchHeader::decode(records) {

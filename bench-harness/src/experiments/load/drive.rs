@@ -44,22 +44,23 @@ impl Kind {
 /// How fast requests are sent.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub enum Pace {
-    /// So many a second, whatever becomes of them.
+    /// Open loop: this many requests a second, whether or not they are answered.
     Rate(f64),
-    /// The next as soon as one is answered, with as many under way as the connections allow; ends
-    /// after so many requests at the latest.
+    /// Closed loop: a request is sent as soon as one is answered, with as many in flight as the
+    /// connections allow. The load ends after `requests_max` requests at the latest.
     Closed { requests_max: u64 },
 }
 
 /// Which partitions a connection serves.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Reach {
-    /// Its number modulo that of the partitions.
+    /// One partition: the connection's number modulo the partition count.
     OnePartition,
-    /// All whose number modulo that of the connections is its own, by turns; at least one. They
-    /// need to have the same leader.
+    /// Round-robin, every partition whose number modulo the connection count is the connection's
+    /// number, and at least one. These partitions must have the same leader.
     ItsShare,
-    /// All by turns, each connection beginning at another, and records have keys; only to produce.
+    /// All partitions round-robin, from a different start for each connection. Records have keys.
+    /// This is for producers only.
     Keyed,
 }
 
@@ -72,7 +73,7 @@ pub struct Plan {
     /// Whether `bootstrap` is known to lead all partitions, so that it is asked for no metadata.
     /// Only producers can do without metadata.
     pub is_direct: bool,
-    /// Created when it isn't there, with these settings by Kafka's names.
+    /// The topic. If it is missing it is created with `topic_settings`, which have Kafka's names.
     pub topic: String,
     pub topic_settings: Vec<(String, String)>,
     pub partitions: i32,
@@ -92,19 +93,20 @@ pub struct Plan {
     pub is_stamped: bool,
     /// Bytes that one fetch may bring.
     pub fetch_bytes: i32,
-    /// What is scheduled before this is over doesn't count.
+    /// The length of the warm-up. Requests that are due within it don't count.
     pub warm_up: Duration,
-    /// And what is scheduled in the time after it does.
+    /// The length of the time after the warm-up. Requests that are due within it count.
     pub counted: Duration,
     /// Whether latencies are kept by time, for a picture of them.
     pub is_sliced: bool,
 }
 
-/// What is written beforehand takes as long as it takes.
+/// The time limit of `Plan::fill`, long enough that the number of requests ends the load instead.
 const FILL_MAX: Duration = Duration::from_secs(3600);
 
 impl Plan {
-    /// The least load, flat out and for no time: callers set what they mean to vary.
+    /// Returns a minimal plan, at full speed and of zero length. Callers set what they mean to
+    /// vary.
     pub fn new(kind: Kind, bootstrap: &str, topic: &str) -> Plan {
         Plan {
             kind,
@@ -160,15 +162,15 @@ pub struct Run {
     /// The schedule's zero.
     start: Instant,
     tally: RefCell<Tally>,
-    /// Free places under way, when the next request waits for one.
+    /// One permit for each further request that may be in flight. Only a closed loop waits for one.
     places: Semaphore,
     alarm: Alarm,
 }
 
-/// Is told how long the load has gone on, and may look at what came of it; an error ends it.
+/// A callback that gets the elapsed time and the tally while a load runs. An error ends the load.
 pub type Watch<'a> = &'a mut dyn FnMut(Duration, &mut Tally) -> Result<(), ExperimentError>;
 
-/// How often it is.
+/// The interval between calls of the `Watch`.
 const WATCH_EVERY: Duration = Duration::from_millis(50);
 
 /// Longest wait for responses after the last request.
@@ -269,7 +271,7 @@ async fn measured(
     Measured { plan, cpu, wall, after, tally, broken_off }
 }
 
-/// Ends with what the watch says.
+/// Calls the watch periodically until it fails, and returns its error.
 async fn watched(run: &Run, watch: Watch<'_>) -> ExperimentError {
     loop {
         tokio::time::sleep(WATCH_EVERY).await;
@@ -285,7 +287,8 @@ impl Run {
         self.plan.warm_up <= due
     }
 
-    /// A request's response has come, or its batch has.
+    /// Counts a request as answered: its response has come or, end to end, a consumer has its
+    /// batch.
     pub fn answered(&self, due: Duration, bytes: usize) {
         self.places.add_permits(1);
         let now = self.start.elapsed();
@@ -297,7 +300,7 @@ impl Run {
         }
     }
 
-    /// A batch is acknowledged that a consumer has yet to get, or has got.
+    /// Records the acknowledgement of an end-to-end batch, whether or not a consumer has it yet.
     pub fn acknowledged(&self, due: Duration) {
         if self.counts(due) {
             let now = self.start.elapsed();
@@ -330,7 +333,8 @@ async fn schedule(run: &Run, queues: Vec<mpsc::UnboundedSender<Duration>>, rate:
 /// How many requests the schedule has at a rate: those due before its end.
 pub fn scheduled(rate: f64, length: Duration) -> u64 {
     let mut count = 0;
-    // As the schedule does it: counting up would take as long as the schedule has requests.
+    // This is a binary search with the rounding of `schedule`. Counting up would take one step for
+    // each request.
     let mut step = 1_u64 << 62;
     while 0 < step {
         let last = count + step - 1;
@@ -343,7 +347,7 @@ pub fn scheduled(rate: f64, length: Duration) -> u64 {
     count
 }
 
-/// Hands out a request for each place that is free.
+/// Runs a closed loop: hands out a request whenever `places` has a permit.
 async fn closed(run: &Run, queues: Vec<mpsc::UnboundedSender<Duration>>, requests_max: u64) {
     for (_, queue) in (0..requests_max).zip(queues.iter().cycle()) {
         let left = run.plan.length().saturating_sub(run.start.elapsed());
@@ -427,7 +431,7 @@ async fn connect(
 async fn ends(client: Option<&Client>, plan: &Plan) -> Result<Vec<i64>, ExperimentError> {
     let client = if plan.reach == Reach::Keyed { None } else { client };
     let Some(client) = client else {
-        // Nobody reads them, and asking would add to the server's CPU time.
+        // These loads don't use the end offsets, and asking would add to the server's CPU time.
         return Ok((0..plan.partitions).map(|_| 0).collect());
     };
     let mut ends = Vec::new();

@@ -15,13 +15,14 @@ use super::drive::{Kind, Reach, Run};
 use super::multi_batch;
 use crate::failure::ExperimentError;
 
-/// Run and due time in front of a record's value.
+/// The size of the stamp that begins a record's value: the run's id, then the due time.
 pub const STAMP_BYTES: usize = 16;
 
 /// How long the broker may take for a batch.
 pub const PRODUCE_TIMEOUT_MS: i32 = 30_000;
 
-/// Sends each request that comes through `due`, to the partitions by turns; each with its end.
+/// Sends a request for each due time that comes through `due`, to the partitions round-robin.
+/// `partitions` has each partition's number and end offset.
 pub async fn serve(
     run: Rc<Run>,
     connection: Connection,
@@ -86,7 +87,7 @@ async fn take_response(
     }
 }
 
-/// The bytes of records that the request moved.
+/// Awaits and checks the response, and returns the bytes of records that the request moved.
 async fn respond(
     run: &Run,
     answering: Answering,

@@ -1,5 +1,5 @@
-//! A load on a server of the harness's own: with what its process takes, and with a clear word when
-//! it ends in the middle.
+//! Runs a load on a server that the harness started. It samples the CPU time and memory of the
+//! server's process, and gives a clear error if the server exits during the load.
 
 use std::time::Duration;
 
@@ -20,17 +20,17 @@ const END_AFTER_FAILURE: Duration = Duration::from_secs(2);
 
 /// What came of a load, and what the server took for it.
 pub struct Observed {
-    /// By the load generator.
+    /// What the load generator measured.
     pub measured: Measured,
     /// The server's process over time, since the load began.
     pub samples: Vec<(Duration, Usage)>,
-    /// When requests began to count, with the bytes answered before.
+    /// The server's usage when requests began to count, and the bytes answered before that.
     begin: Option<(Usage, u64)>,
-    /// When the last response was there.
+    /// The server's usage after the last response.
     end: Option<Usage>,
 }
 
-/// CPU time of the server, and for what.
+/// The server's CPU time, with the wall time and the bytes that it was spent on.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct Cost {
     /// The CPU time of all the server's threads, kernel workers included.
@@ -54,7 +54,8 @@ impl Cost {
 }
 
 impl Observed {
-    /// `None` when the load broke off before anything counted.
+    /// Returns the server's cost for the counted time, or `None` if the load broke off before
+    /// anything counted.
     pub fn cost(&self) -> Option<Cost> {
         let (begin, before) = self.begin?;
         let end = self.end?;
@@ -95,8 +96,8 @@ impl Observed {
     }
 }
 
-/// Is told how long the load has gone on, what came of it, and how the server's process was since
-/// it was told last.
+/// A callback that gets the elapsed time, the tally, and the samples of the server's process since
+/// the previous call.
 pub type Each<'a> = &'a mut dyn FnMut(Duration, &mut Tally, &[Usage]);
 
 /// Carries the load out, and looks at the server's process as often as `every`. A request that
@@ -143,7 +144,8 @@ pub fn observe(
     Ok(Observed { measured, samples, begin, end })
 }
 
-/// A lost connection says less than that the server has ended.
+/// If the server has exited, returns an error that says so in place of `failure`, as that is more
+/// informative than a lost connection.
 pub fn explained(server: &mut Server, failure: ExperimentError) -> ExperimentError {
     match failure {
         ExperimentError::Interrupted | ExperimentError::Usage(_) | ExperimentError::Skipped(_) => {

@@ -32,9 +32,9 @@ pub struct Tally {
     failed: u64,
     /// Bytes of records in what counts.
     bytes: u64,
-    /// And in everything.
+    /// Bytes of records in all answered requests, warm-up included.
     bytes_ever: u64,
-    /// Answers, and their bytes, that came in the time that counts, whenever they were due.
+    /// Responses, and their bytes, that came in the time that counts, whenever they were due.
     arrived: (u64, u64),
     first_error: Option<String>,
 }
@@ -75,12 +75,12 @@ impl Tally {
     pub fn scheduled(&mut self, late: Duration, counts: bool) {
         self.scheduled += 1;
         if counts {
-            // Saturating would cut the value to what the histogram holds without growing.
+            // `record` grows the histogram, while `saturating_record` would clamp the value.
             self.late.record(ns(late)).expect("it grows by itself");
         }
     }
 
-    /// So long after the beginning, with this latency.
+    /// Counts a request that was answered `at` after the start. `counts` is false in the warm-up.
     pub fn answered(&mut self, at: Duration, latency: Duration, bytes: u64, counts: bool) {
         self.answered += 1;
         self.bytes_ever += bytes;
@@ -96,7 +96,7 @@ impl Tally {
         self.arrived = (self.arrived.0 + 1, self.arrived.1 + bytes);
     }
 
-    /// So long after the beginning, with this latency.
+    /// Records the latency of an acknowledgement that came `at` after the start.
     pub fn acknowledged(&mut self, at: Duration, latency: Duration) {
         self.acknowledged.record_at(at, latency);
     }
@@ -112,7 +112,7 @@ impl Tally {
         std::mem::replace(&mut self.window, empty)
     }
 
-    /// How often requests ended, well or badly.
+    /// The number of requests that were answered or failed.
     pub fn responses(&self) -> u64 {
         self.answered + self.failed
     }
@@ -139,7 +139,7 @@ impl Tally {
         self.bytes_ever
     }
 
-    /// How late one request in a hundred was sent, or later, in nanoseconds.
+    /// The p99 of the delay in sending a request, in nanoseconds.
     pub fn late_p99(&self) -> u64 {
         self.late.value_at_quantile(0.99)
     }
@@ -151,7 +151,7 @@ impl Tally {
 }
 
 impl Measured {
-    /// Itself, if it went on to its end and every request was answered without an error.
+    /// Returns `self` if the load ran to its end and every request was answered without an error.
     pub fn whole(mut self) -> Result<Measured, ExperimentError> {
         self.broken_off.take().map_or(Ok(()), Err)?;
         if let Some(error) = self.tally.first_error() {
@@ -181,8 +181,9 @@ impl Measured {
         (BUSY_MAX < busy).then(|| format!("its thread was busy {:.0} %", 100.0 * busy))
     }
 
-    /// Answered requests a second, of those that count until the last response; in a closed loop,
-    /// of those that came in the time that counts.
+    /// Returns the answered requests a second: the counted requests over the time from the end of
+    /// the warm-up to the last response. A closed loop that ran to its end uses the responses that
+    /// came in the counted time instead.
     pub fn answered_rate(&self) -> f64 {
         match self.arrived() {
             Some((responses, _)) => f64_of(responses) / self.plan.counted.as_secs_f64(),
@@ -190,7 +191,7 @@ impl Measured {
         }
     }
 
-    /// Bytes of records in them.
+    /// Returns the bytes of records a second, over the same responses as `answered_rate`.
     pub fn bytes_rate(&self) -> f64 {
         match self.arrived() {
             Some((_, bytes)) => f64_of(bytes) / self.plan.counted.as_secs_f64(),

@@ -18,7 +18,8 @@ use crate::measure::{f64_of, machine_cpu, process_cpu};
 use crate::parameters::Scale;
 use crate::record::Latency;
 
-/// Longer than uringlog waits before it writes out its cache.
+/// A server counts as idle if it uses next to no CPU for this long. That is longer than uringlog
+/// waits before it writes out its cache.
 const QUIET: Duration = Duration::from_millis(30);
 const QUIET_AFTER_MAX: Duration = Duration::from_secs(1);
 const MEMORY_EVERY: Duration = Duration::from_millis(200);
@@ -29,16 +30,16 @@ const KAFKA: [(&str, &str); 5] = [
     // The kernel sizes the buffers, as it does uringlog's.
     ("socket.send.buffer.bytes", "-1"),
     ("socket.receive.buffer.bytes", "-1"),
-    // Each waits for its own sync, so Kafka gets as many as the pool of plain files has.
+    // Each I/O thread waits for its own sync, so Kafka gets as many as the pool of plain files has.
     ("num.io.threads", "32"),
     // Nothing is compacted here, and the default takes 128 MiB of the heap.
     ("log.cleaner.dedupe.buffer.size", "2097152"),
 ];
 
-/// All that the harness may use: the first is the servers', the others are the clients'.
+/// The cores that the harness may use. Servers run on the first, and clients on the others.
 pub struct Cores(pub Vec<usize>);
 
-/// Its server is paused, except in [`Contender::awake`].
+/// One of the servers that are compared. It is paused, except in [`Contender::awake`].
 pub struct Contender<'a> {
     pub engine: EngineName,
     pub server: Server,
@@ -50,17 +51,17 @@ pub struct Contender<'a> {
 pub struct Moved {
     pub bytes: u64,
     pub time: Duration,
-    /// Produced while `bytes` were drained.
+    /// The bytes that were produced while consumers drained a backlog of `bytes`.
     pub bytes_beside: u64,
     pub deleted_bytes: u64,
     /// The CPU time of clients that are processes of their own.
     pub outside_cpu: Duration,
     pub latency: Latency,
-    /// How late the generator sent one request in a hundred, in nanoseconds.
+    /// The p99 of the generator's delay in sending a request, in nanoseconds.
     pub late_p99: u64,
 }
 
-/// The sum of a contender's turns at a point.
+/// What a contender moved and used at a point, over all its turns.
 #[derive(Default)]
 pub struct Spent {
     pub moved: Moved,
@@ -74,7 +75,8 @@ pub struct Spent {
 }
 
 impl Cores {
-    /// Claims them as uringlog does. Otherwise the first server alone would pin its shards.
+    /// Claims the cores as uringlog does, by binding an abstract socket for each. Otherwise the
+    /// first server alone would pin its shards.
     pub fn claim(&self) -> Vec<UnixDatagram> {
         let name = |core: &usize| SocketAddr::from_abstract_name(format!("uringlog/core/{core}"));
         self.0.iter().filter_map(|core| UnixDatagram::bind_addr(&name(core).ok()?).ok()).collect()
@@ -113,6 +115,7 @@ impl<'a> Contender<'a> {
         Contender::start_with(context, engine, cgroup, cores, has_all, &settings)
     }
 
+    /// Starts a server and pauses it. With `has_all` the server gets all cores instead of one.
     /// Leaves the calling thread on the clients' cores, and Kafka on all, for its warm-up.
     pub fn start_with(
         context: &Context,
@@ -130,13 +133,13 @@ impl<'a> Contender<'a> {
         } else {
             // By default a timed probe decides, which could give the engines different write paths.
             settings.push(("journal.enable", "true"));
-            // A start writes the whole journal.
+            // A start writes the whole journal, so a quick run gets a small one.
             settings
                 .extend((context.scale == Scale::Quick).then_some(("journal.bytes", "4194304")));
             settings.extend(has_all.then_some((SHARDS, "")));
         }
         let heap = context.parameters.number("memory_cap") >> 21;
-        // In smaller regions each request of 1 MB would be a humongous object.
+        // In smaller G1 regions each request of 1 MB would be a humongous object.
         let java = format!(
             "-Xms{heap}m -Xmx{heap}m -XX:+AlwaysPreTouch -XX:G1HeapRegionSize=4m \
              -XX:ActiveProcessorCount=1"
@@ -168,7 +171,7 @@ impl<'a> Contender<'a> {
         Ok(done)
     }
 
-    /// Adds what the work costs.
+    /// Runs the work, and adds what it costs to `spent`.
     pub fn count(
         &self,
         context: &Context,

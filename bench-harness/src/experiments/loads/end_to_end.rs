@@ -145,8 +145,8 @@ const fn seconds(name: &'static str, default: Scaled<f64>, help: &'static str) -
 const ACKS: &[&str] = &["all", "1", "0"];
 const KINDS: [Kind; 3] = [Kind::Produce, Kind::Fetch, Kind::EndToEnd];
 const MIB: u64 = 1 << 20;
-/// Topics go at once when they are deleted, so that no point's data weighs on the next one. Batches
-/// of every size are taken.
+/// A deleted topic's files are removed at once, so that one point's data does not affect the next.
+/// Batches of every size are accepted.
 const SETTINGS: &[(&str, &str)] =
     &[("log.segment.delete.delay.ms", "0"), ("message.max.bytes", "134217728")];
 
@@ -200,7 +200,7 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
             sweep.measure(points, &mut server, &plan)
         })?;
         recorder.forget("varied");
-        // The base is a point of each factor.
+        // The base load's maximum is recorded under every factor, as a point of each curve.
         let factors =
             sweeps.iter().filter(|sweep| sweep.kind == kind).map(|sweep| sweep.varied).unique();
         let factors =
@@ -370,7 +370,7 @@ fn delete(server: &mut Server, topic: &str) -> Result<(), ExperimentError> {
 
 /// About how long a cell takes without the server's warm-up.
 fn estimate(parameters: &Parameters, sweeps: &[Sweep<'_>]) -> Duration {
-    /// Connections, topics and last answers.
+    /// The time that each point needs for connections, topics and the last responses.
     const BESIDE_EACH: Duration = Duration::from_millis(60);
     const SERVER: Duration = Duration::from_millis(400);
     let maximum = parameters.seconds("maximum_seconds") * u32::from(parameters.number("rate") == 0);

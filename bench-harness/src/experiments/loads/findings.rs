@@ -20,7 +20,8 @@ const NEWEST_BYTES: u64 = 4 << 20;
 pub struct Findings<'a> {
     recorder: &'a mut Recorder,
     table: Table,
-    /// Elsewhere uringlog writes nothing directly, and reads may not be counted.
+    /// Whether the file system is ext4 or XFS. On others uringlog writes nothing with direct I/O,
+    /// and reads may not be counted.
     is_checked: bool,
 }
 
@@ -97,7 +98,7 @@ impl<'a> Findings<'a> {
         self.recorder.table(self.table);
     }
 
-    /// Whether the load was what its name says.
+    /// Records the figures and checks that show whether the load did what its name says.
     fn check(
         &mut self,
         load: Load,
@@ -152,7 +153,7 @@ impl<'a> Findings<'a> {
     }
 }
 
-/// Reads the end of the log, and sees how much of it the device has to give.
+/// Reads the end of the log, and returns the share of it that was not in the page cache.
 fn uncached_share(contender: &Contender<'_>) -> Result<f64, ExperimentError> {
     let folder = contender.server.data.join(LARGE_FOLDER);
     let segments = files::segments(&folder)?;

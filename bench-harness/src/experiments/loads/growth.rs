@@ -63,7 +63,8 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
         let warm_up = Plan { pace, counted: plan.counted / 5, ..plan.clone() };
         for entrant in &entrants {
             grow(entrant, &plan, before)?;
-            // The first entry of an index is far dearer than the others, so each one gets it here.
+            // The first entry of an index is far more expensive than the others, so every index
+            // gets its first entry here, before the measurement.
             entrant.fill(context, &plan, 3 * partitions)?;
             entrant.warm_up(context, &cores, &warm_up)?;
         }

@@ -59,7 +59,7 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
     warm::keep_heap();
     let cores = Cores(allowed_cores());
     notes(context, recorder);
-    // Declared in this order, the servers go first, then their cgroups, then the parent.
+    // Declared in this order, the servers are dropped first, then their cgroups, then the parent.
     let parent = Parent::find();
     let cgroups = super::cgroups(context, recorder, parent.as_ref());
     let mut servers = Vec::new();
@@ -83,7 +83,8 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
     run_on(cores.of_clients())?;
     let with_floor = [&entrants[..], &[Entrant { name: FLOOR, server: &floor }]].concat();
     let tail = Plan { kind: Kind::EndToEnd, is_direct: false, ..large.clone() };
-    // Java compiles by the number of calls, which large batches would take many minutes to reach.
+    // Java compiles a method after a certain number of calls. Large batches would take many minutes
+    // to reach that number, so Kafka is warmed up with small ones.
     for kafka in entrants.iter().filter(|entrant| entrant.name == KAFKA_NO_SYNC) {
         kafka.warm_up(context, &cores, &keyed)?;
         kafka.warm_up(context, &cores, &Plan { batch_records: 4, ..tail.clone() })?;

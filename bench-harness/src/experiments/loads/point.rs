@@ -43,7 +43,7 @@ pub const MEMORY: &str = "server memory";
 pub const CPU: &str = "server CPU";
 /// How often the server's process is sampled during a point.
 const SAMPLES: u32 = 10;
-/// More than one shard can write.
+/// A write rate that one shard does not reach. It bounds the memory to touch before a closed loop.
 const BYTES_PER_MS_MAX: u64 = 1_500_000;
 
 /// Measures the points that share a table.
@@ -217,7 +217,7 @@ fn record_open_loop(recorder: &mut Recorder, observed: &Observed, offered: f64) 
         recorder.figure(&format!("{of}_latency_p99_of_a_late_generator"), p99, unit::NS.told());
     }
 
-    // A difference, so that all points are one line of the report.
+    // The check is on the difference, so that all points share one line of the report.
     let beside =
         measured.tally.scheduled_count().abs_diff(scheduled(offered, measured.plan.length()));
     let source = "an open loop offers what its rate says, whatever becomes of it";

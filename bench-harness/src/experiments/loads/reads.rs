@@ -81,10 +81,11 @@ const SMALL_FETCH_BYTES: i32 = 17_000;
 struct Load {
     name: &'static str,
     reading: Reading,
-    /// It names the topic, and fills it or produces while the consumers read.
+    /// The plan that names the topic. It either fills the topic beforehand, or produces while the
+    /// consumers read.
     producers: Plan,
     consumers: i32,
-    /// The consumers take the topic's partitions in turn, so many each.
+    /// The number of partitions per consumer. They are assigned round-robin.
     partitions_each: i32,
     /// The limit of a partition in one response.
     fetch_bytes: i32,

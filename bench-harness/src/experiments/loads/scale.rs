@@ -112,7 +112,8 @@ fn cases(context: &Context) -> Vec<(String, Point)> {
     points
 }
 
-/// The load, while another thread fetches here and there from a topic that only the device has.
+/// Measures the load while another thread fetches at scattered offsets from a topic that was
+/// dropped from the page cache.
 fn beside_cold_readers(
     points: &mut Points<'_>,
     server: &mut Server,

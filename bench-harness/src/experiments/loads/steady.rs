@@ -34,9 +34,11 @@ use crate::failure::ExperimentError;
 use crate::measure::{f64_of, machine_cpu, process_cpu, u64_of};
 use crate::record::{Recorder, unit};
 
-/// Kafka is warm when Java's compilers take less of its CPU time in two turns running.
+/// Kafka is warm when Java's compilers take less than this share of its CPU time in two consecutive
+/// turns.
 const WARM_COMPILER_SHARE: f64 = 0.02;
-/// Writing out and syncing 10,000 partitions takes seconds.
+/// The longest wait for a server to become idle. Writing out and syncing 10,000 partitions takes
+/// seconds.
 const QUIET_AFTER_MAX: Duration = Duration::from_secs(10);
 /// These undo what the harness otherwise sets for a Kafka that syncs.
 const KAFKA_DEFAULTS: [(&str, &str); 2] =
@@ -158,7 +160,8 @@ impl Entrant<'_> {
         [EngineName::Kafka.name(), KAFKA_NO_SYNC].contains(&self.name)
     }
 
-    /// The clocks run while the server does, so work that it put off in its last turn counts here.
+    /// Runs one turn. CPU time counts from resuming the server to pausing it, so work that it put
+    /// off in its previous turn counts here.
     fn turn(&self, context: &Context, plan: &Plan) -> Result<Turn, ExperimentError> {
         let server = self.server;
         let settle = || settle_within(context, slice::from_ref(server), QUIET_AFTER_MAX);

@@ -61,7 +61,7 @@ pub fn compare(
     count: usize,
 ) -> Result<(), ExperimentError> {
     let cores = allowed_cores();
-    // Who starts first gets the first blocks of the device for its journal.
+    // The server that starts first gets the first blocks of the device for its journal.
     let setups =
         Vec::from_iter(rounds::turns(setups.len(), context.round, 1).map(|at| &setups[at]));
     let mut contenders = Vec::new();
@@ -144,9 +144,9 @@ fn turn(
     contender.awake(|| block_on(drive(plan, &mut |_, _| context.check())))?.whole()
 }
 
-/// An engine's rate without the machine's drift and stalls. A virtual disk stands still for longer
-/// than a turn now and then, whoever has it. So each turn is held against the fastest engine's turn
-/// beside it, and only the middle half of these ratios counts.
+/// An engine's rate without the machine's drift and stalls. Now and then a virtual disk stalls for
+/// longer than a turn, whichever engine is running. So each turn is compared with the fastest
+/// engine's turn of the same number, and only the middle half of these ratios counts.
 fn typical(own: &[f64], all: &[Vec<f64>]) -> f64 {
     let fastest =
         (0..own.len()).map(|turn| all.iter().map(|turns| turns[turn]).fold(0.0, f64::max));

@@ -27,14 +27,14 @@ pub const LARGE_FOLDER: &str = "large-0";
 const KEYED: &str = "keyed";
 const LARGE: &str = "large";
 const SEGMENT_BYTES_MIN: u64 = 1 << 20;
-/// Retention that has deleted nothing while so much was produced will not begin.
+/// If retention has deleted nothing while this much was produced, the measurement fails.
 const UNDELETED_BYTES_MAX: u64 = 1 << 30;
 const PATIENCE: Duration = Duration::from_secs(300);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Load {
     Keyed,
-    /// At so many bytes a second.
+    /// Keyed batches at this many bytes a second.
     KeyedAt(u64),
     KeyedOnAllShards,
     /// 1 MB batches, with so many consumers at the end of the log.
@@ -45,12 +45,12 @@ pub enum Load {
 
 pub struct Work<'a> {
     pub context: &'a Context,
-    /// There for every load that is not keyed.
+    /// The librdkafka client, which is present for every load that is not keyed.
     pub librdkafka: Option<&'a Librdkafka>,
 }
 
 impl Load {
-    /// Keyed batches at full speed, and nothing else.
+    /// Whether the load is keyed batches at full speed, and nothing else.
     pub fn is_keyed(self) -> bool {
         matches!(self, Load::Keyed | Load::KeyedOnAllShards)
     }
@@ -97,7 +97,7 @@ impl Work<'_> {
         })
     }
 
-    /// Deletes them on a server that stays, and waits until their files are gone.
+    /// Deletes the load's topics on a server that stays up, and waits until their files are gone.
     pub fn clear(&self, contender: &Contender<'_>, load: Load) -> Result<(), ExperimentError> {
         let server = &contender.server;
         let is_left = |name: &str| load.topics().iter().any(|topic| name.starts_with(topic));
@@ -121,7 +121,7 @@ impl Work<'_> {
         })
     }
 
-    /// A lead-in that doesn't count, then the part that does.
+    /// Runs one turn: a lead-in that doesn't count, then the part that does.
     pub fn turn(
         &self,
         contender: &Contender<'_>,
@@ -137,14 +137,15 @@ impl Work<'_> {
         warm::touch_and_free(match load {
             Load::Keyed | Load::KeyedOnAllShards => bytes / 2,
             Load::KeyedAt(rate) => 2 * rate,
-            // More would go back to the host, which stalls the disk, before the turn has used it.
+            // Any more memory would go back to the virtual machine's host before the turn has used
+            // it, and that stalls the disk.
             Load::Tail(_) | Load::Backlog | Load::Retention => bytes,
         });
         let lead_in = |moved: &mut Moved| match load {
             Load::Keyed | Load::KeyedOnAllShards | Load::Backlog => {
                 self.flat_out(server, time / 6, bytes, moved)
             }
-            // Its schedule has one.
+            // The schedule of this load has its own lead-in.
             Load::KeyedAt(_) => Ok(()),
             Load::Tail(0) | Load::Retention => self.produce(server, bytes / 4, 0, moved),
             // With consumers uringlog's write cache grows to its full size first.
@@ -170,7 +171,7 @@ impl Work<'_> {
         turn_bytes: u64,
         moved: &mut Moved,
     ) -> Result<(), ExperimentError> {
-        // A fast disk is not to be filled.
+        // The limit on requests keeps a fast disk from filling up.
         let pace = Pace::Closed { requests_max: turn_bytes / 2 / keyed_batch_bytes() };
         let measured = self.keyed(server, pace, time, &mut |_, _| self.context.check())?;
         moved.bytes += measured.tally.bytes();
@@ -227,7 +228,8 @@ impl Work<'_> {
         }
     }
 
-    /// Goes on until files have gone meanwhile: a turn may be shorter than retention's interval.
+    /// Produces until retention has deleted a segment, because a turn may be shorter than
+    /// retention's interval.
     fn produce_beside_retention(
         &self,
         server: &Server,
@@ -257,7 +259,8 @@ impl Work<'_> {
         let mut consumer: Option<Running> = None;
         let mut watch = |elapsed: Duration, tally: &mut Tally| {
             if consumer.is_none() && self.lead_in() <= elapsed {
-                // It shares a core with the producers, whose lateness would count as latency.
+                // The consumer gets a lower priority. It shares a core with the producers, whose
+                // lateness would count as latency.
                 consumer
                     .insert(self.client().consume(
                         server.address.as_str(),
@@ -329,7 +332,8 @@ pub fn create_topic(server: &Server, new: NewTopic) -> Result<(), ExperimentErro
     })
 }
 
-/// A turn at a fixed rate has to outlast uringlog's interval of background syncs.
+/// Returns the length of a turn at a fixed rate, which has to outlast uringlog's interval of
+/// background syncs.
 pub fn at_rate(turn: Duration) -> Duration {
     turn * 5 / 2
 }

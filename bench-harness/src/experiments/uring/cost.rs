@@ -1,4 +1,5 @@
-//! What a way costs at a point, and how the ring does against the best of the others there.
+//! What a way costs at a point, and how the ring does against the best of the others there. A *way*
+//! is one implementation of an operation, and a *point* is one combination of parameters.
 
 use std::time::{Duration, Instant};
 
@@ -6,15 +7,15 @@ use crate::failure::ExperimentError;
 use crate::measure::{self, Traced, Traces, f64_of, u64_of};
 use crate::record::{Better, Latency, Recorder, Table, Unit, unit};
 
-/// What stands for losses where the ring got nothing done in a point's time.
+/// The text in the column of losses when the ring finished no operation in a point's time.
 const UNMEASURED: &str = "all: nothing was over in the time of the point";
-/// Counts for one operation, which are told and not judged.
+/// The unit of counts per operation. They are reported, but neither direction counts as better.
 const PER_OPERATION: Unit = Unit { name: "per operation", better: Better::None };
 
 /// Which side a way is on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Side {
-    /// It uses the ring where that is the point.
+    /// The way uses the ring for the operation that is compared.
     Ring,
     /// The way uses the ring and a commit journal.
     RingWithJournal,
@@ -22,7 +23,7 @@ pub enum Side {
     Other,
     /// The way uses a commit journal without the ring.
     OtherWithJournal,
-    /// It promises less than the rest, and is shown beside them.
+    /// The way guarantees less than the rest, so it is shown but not compared.
     Aside,
 }
 
@@ -60,8 +61,8 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    /// Whether anything was over before the point's time was: without that there is no latency,
-    /// and the rest is that of nothing.
+    /// Whether any operation finished within the point's time. If none did, there is no latency and
+    /// the other measures mean nothing.
     fn is_measured(&self) -> bool {
         0.0 < self.throughput
     }
@@ -81,7 +82,7 @@ impl Cost {
         let wall = started.elapsed();
         let traced = traces.since(traced);
         let cpu = measure::process_cpu() - cpu;
-        // Those without work stay for some seconds.
+        // Idle kernel workers stay for some seconds, so they can still be counted here.
         let workers = measure::kernel_workers();
         let operations = latency.total().len();
         Ok(Cost { operations, bytes: operations * bytes, wall, cpu, traced, workers, latency })
@@ -106,7 +107,7 @@ impl Cost {
         })
     }
 
-    /// Records it as the way's, under the operation's name.
+    /// Records the cost with `way` as the engine, in figures whose names begin with `operation`.
     pub fn record(
         &self,
         way: &str,
@@ -156,7 +157,7 @@ struct Ratio {
 }
 
 impl Ratios {
-    /// No points yet.
+    /// Starts a comparison without any points.
     pub fn new(title: &str) -> Ratios {
         let columns =
             ["point", "ring", "throughput", "best other", "p99", "CPU", "the ring loses in"];
@@ -164,7 +165,7 @@ impl Ratios {
         Ratios { table: Table::new(&title, &columns), points: 0, lost: 0 }
     }
 
-    /// All ways at one point, whose parameters the recorder has.
+    /// Compares the ways at one point. The caller has set the point's parameters in the recorder.
     pub fn point(&mut self, recorder: &mut Recorder, label: &str, outcomes: &[Outcome]) {
         let is_ring =
             |outcome: &&Outcome| matches!(outcome.side, Side::Ring | Side::RingWithJournal);
@@ -193,7 +194,7 @@ impl Ratios {
         recorder.as_engine("none");
     }
 
-    /// The table, and the counts.
+    /// Records the table, and how many points were compared and lost.
     pub fn finish(self, recorder: &mut Recorder) {
         recorder.as_engine("none");
         recorder.figure("points_compared", self.points, unit::COUNT.told());
@@ -215,11 +216,12 @@ impl Ratio {
     }
 }
 
-/// `None` where there is no other way, or none got anything done.
+/// Compares a way on the ring with the best others. Returns `None` if there is no other way, or
+/// none finished an operation.
 fn ratio(ring: &Outcome, outcomes: &[Outcome]) -> Option<Ratio> {
     let may = |outcome: &&Outcome| match outcome.side {
         Side::Other => true,
-        // A journal is to be beaten with a journal only.
+        // A way with a journal is a rival only for a ring that has a journal too.
         Side::OtherWithJournal => ring.side == Side::RingWithJournal,
         Side::Ring | Side::RingWithJournal | Side::Aside => false,
     };
@@ -240,7 +242,7 @@ fn short(value: f64) -> String {
     if 100.0 <= value { format!("{value:.0}") } else { format!("{value:.2}") }
 }
 
-/// What holds for every part.
+/// Records the notes that apply to every part.
 pub fn notes(recorder: &mut Recorder) {
     let traced = Traces::of_this_thread().start();
     if traced.system_calls.is_none() || traced.punts.is_none() {

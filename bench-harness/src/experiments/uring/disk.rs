@@ -1,5 +1,5 @@
-//! Sequential against random writes: each block of a file is overwritten once, in order or in
-//! disorder. The blocks were written before, so that no way has to find room for them.
+//! Sequential against random writes: each block of a file is overwritten once, in order or
+//! shuffled. The blocks were written before, so that no way has to find room for them.
 
 use std::fs::File;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
@@ -80,7 +80,7 @@ fn prepare(file: &File, bytes: u64) -> std::io::Result<()> {
     file.sync_data()
 }
 
-/// Bytes/s in order and in disorder.
+/// Measures one way, and returns the bytes/s of sequential and of random writes.
 fn patterns(
     context: &Context,
     path: &Path,
@@ -132,7 +132,7 @@ fn write(
                 file.sync_data().doing_to("sync", path)?;
             }
             latency.record(begun.elapsed());
-            // Enough of them for a rate, whatever the time.
+            // At least four blocks are written even if the time is up, so that there is a rate.
             if time <= started.elapsed() && 4 <= blocks {
                 break;
             }

@@ -2,8 +2,8 @@
 //!
 //! Each append is followed by an entry of 8 bytes in the offset index and one of 12 in the time
 //! index, as with Kafka's default interval and batches of 4 KiB. Kafka maps its indexes; the
-//! product writes them in the same chain as the log, since a mapped file tells of a full disk by a
-//! signal, and of nothing else at all.
+//! product writes them in the same chain as the log, since a mapped file reports a full disk with a
+//! signal, and other errors not at all.
 
 use std::fs::File;
 use std::os::fd::AsRawFd;
@@ -30,9 +30,9 @@ const TIME_ENTRY: [u8; 12] = *b"a time entry";
 enum Way {
     /// A linked chain of three writes.
     Chain,
-    /// Three calls.
+    /// Three write system calls.
     Calls,
-    /// One call, two stores.
+    /// One write system call for the log, and two stores into the mapped indexes.
     Mapped,
     /// The log alone.
     LogOnly,
@@ -45,7 +45,7 @@ const WAYS: [Named<Way>; 4] = [
     Named { way: Way::LogOnly, name: "log-only", side: Side::Aside },
 ];
 
-/// With and without syncs.
+/// Compares the ways with and without syncs.
 pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let mut ratios = Ratios::new("Appends with index entries");
     for is_synced in [false, true] {
@@ -89,7 +89,7 @@ impl Files {
         Ok(Files { paths, log, index, time_index })
     }
 
-    /// What was appended is there, and every entry.
+    /// Checks that the log has the length of all appends, and that the indexes have every entry.
     fn check(&self, appends: u64, bytes: u64, has_index: bool) -> Result<(), ExperimentError> {
         let length = self.log.metadata().doing_to("look at", &self.paths[0])?.len();
         let count = usize_of(if has_index { appends } else { 0 });
@@ -105,7 +105,7 @@ impl Files {
     }
 }
 
-/// Whether the index holds so many entries, and zeros behind them.
+/// Whether the index holds so many entries, and zeros after them.
 fn holds(index: &File, entry: &[u8], count: usize) -> Result<bool, ExperimentError> {
     let mut bytes = vec![0; (count + 1) * entry.len()];
     index.read_exact_at(&mut bytes, 0).doing("read an index")?;
@@ -124,7 +124,7 @@ fn measure_way(
     let mut appender = Appender::new(&files, way, is_synced, bytes)?;
     // One entry less than fits, so that zeros follow.
     let appends_max = (LOG_BYTES_MAX / bytes).min(INDEX_BYTES / u64_of(TIME_ENTRY.len()) - 1);
-    // The first one finds nothing ready.
+    // The first append is a warm-up, and is not measured.
     appender.append()?;
     let cost =
         Cost::of_repeated(point_time(context), appends_max - 1, bytes, || appender.append())?;

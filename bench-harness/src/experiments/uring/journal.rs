@@ -236,7 +236,7 @@ fn record_counters(recorder: &mut Recorder, variant: Variant, measured: &Measure
     }
 }
 
-/// Holds the ring's journal against each way without a journal, within this round.
+/// Compares the ring's journal with each way without a journal, within this round.
 fn record_ratios(recorder: &mut Recorder, all: &[Appends]) {
     let Some(journal) = all.iter().find(|appends| appends.variant == Variant::Journal) else {
         return;

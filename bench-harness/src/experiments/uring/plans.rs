@@ -23,10 +23,10 @@ use run::{Cell, Limits, Measured, Variant, journal_options};
 
 /// Points with more bytes in a turn are left out.
 const TURN_BYTES_MAX: u64 = 64 << 20;
-/// Partitions beyond which one turn is enough to begin with.
+/// With more partitions than this, one uncounted turn before the measurement is enough.
 const MANY: u64 = 100;
 
-/// What all ways are compared at.
+/// One combination of parameters, at which all ways are compared.
 #[derive(Clone, Copy, PartialEq, Debug)]
 struct Point {
     partitions: u64,
@@ -45,7 +45,8 @@ pub struct Appends {
     counts: Vec<(&'static str, u64)>,
 }
 
-/// Every point. One that several sweeps have in common is measured once, and recorded for each.
+/// Measures every point. One that several sweeps have in common is measured once, and recorded for
+/// each.
 pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     let points = points(context);
     let mut ratios = Ratios::new("Appends");
@@ -76,7 +77,8 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentE
     Ok(())
 }
 
-/// Points, and which sweeps each is of; the picture of the ring's ratio is over partitions, so that
+/// Returns the points, each with the sweeps that it belongs to. A sweep varies one parameter of the
+/// `middle` point. The picture of the ring's ratio is over partitions, so that
 /// sweep comes first.
 fn points(context: &Context) -> Vec<(Point, Vec<&'static str>)> {
     let parameters = &context.parameters;
@@ -88,7 +90,7 @@ fn points(context: &Context) -> Vec<(Point, Vec<&'static str>)> {
         is_grouped: true,
     };
     let batches = parameters.number("group_batches");
-    // As many bytes in a turn as in the middle.
+    // The batches are smaller, so that a turn has as many bytes as at the `middle` point.
     let batch_bytes = (middle.batch_bytes / batches).max(128);
     let together = Point { batches, batch_bytes, ..middle };
     let by_partitions = with(parameters.numbers("partitions"), middle.partitions).into_iter();
@@ -150,8 +152,8 @@ impl Point {
         Cell { partitions, batch_bytes: usize_of(self.batch_bytes) }
     }
 
-    /// A quick run shows that the ways work, not how fast they are; and a turn of a thousand syncs
-    /// one after the other takes seconds.
+    /// Returns the number of uncounted turns before the measurement. A quick run gets one, as it
+    /// only shows that the ways work. So do many partitions: a thousand serial syncs take seconds.
     fn first_turns(&self, scale: Scale) -> u32 {
         if scale == Scale::Quick || MANY < self.partitions { 1 } else { 3 }
     }
@@ -180,7 +182,7 @@ fn measure(
     let journal = journal_options(context.parameters.number("journal_bytes"), plan_bytes_max);
     let measured =
         run::run(&context.folder, variant, point.cell(), point.limits(context), journal)?;
-    // How disturbed the points are, in the order in which they were taken.
+    // This series shows how much other programs disturbed each point, in order of measurement.
     recorder.as_engine("none");
     recorder.sample("cpu_of_others", measured.others, unit::RATIO);
     recorder.counter("bytes_appended", measured.bytes);

@@ -1,9 +1,9 @@
 //! Set-ups of a ring, and the depth of its queue: writes of one size, each to the end of a file of
-//! its own, so many under way at a time; with and without an fdatasync linked behind each.
+//! its own, `depth` of them at a time; with and without an fdatasync linked after each.
 //!
 //! This loop isn't the product's: a ring that polls its queue or defers its completions needs
 //! another loop than the shard's, which also serves a network. So the loop is the same small one
-//! for all set-ups: refill, enter, take in.
+//! for all set-ups: refill, enter, reap.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -20,9 +20,9 @@ use crate::measure::{Traces, u64_of, usize_of};
 use crate::record::{Latency, Recorder};
 use crate::sys::write_ring::{Append, Appended, RingSetup, WriteRing};
 
-/// Threads of the way that has some.
+/// The most threads that `Way::Threads` uses.
 const THREADS_MAX: usize = 16;
-/// No file grows beyond.
+/// Writes to a file end when it reaches this size.
 const FILE_BYTES_MAX: u64 = 1 << 30;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -86,7 +86,7 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentE
     Ok(())
 }
 
-/// `None` where the kernel refuses the set-up.
+/// Measures and records one way. Returns `None` if the kernel refuses the set-up.
 fn measure_way(
     context: &Context,
     load: Load,
@@ -98,7 +98,7 @@ fn measure_way(
     let files: Result<Vec<File>, ExperimentError> =
         paths.iter().map(|path| new_file(path)).collect();
     let files = files?;
-    // Before a ring, whose polling thread is to be counted, too.
+    // Tracing is set up before the ring, so that the ring's polling thread is counted too.
     let traces = Traces::of_this_thread();
     let mut ring = match way {
         Way::Ring(setup) => match ring(setup, &files, load) {
@@ -132,7 +132,7 @@ fn ring(setup: RingSetup, files: &[File], load: Load) -> std::io::Result<WriteRi
     WriteRing::new(setup, files?, depth, usize_of(load.bytes))
 }
 
-/// The files hold what was written.
+/// Checks that the files' total length is what was written.
 fn check_files(files: &[File], writes: u64, bytes: u64) -> Result<(), ExperimentError> {
     let mut total = 0;
     for file in files {

@@ -27,7 +27,7 @@ const WAYS: [Named<Mode>; 5] = [
     Named { way: Mode::ReadSendZeroCopy, name: "send-zc", side: Side::Ring },
     Named { way: Mode::Mapped, name: "mmap-send", side: Side::Other },
 ];
-/// What the device gave; caches decide.
+/// The unit of bytes read from the device. They depend on caches, so they are not judged.
 const DEVICE_BYTES: Unit = Unit { name: "bytes", better: Better::None };
 
 #[derive(Clone, Copy)]
@@ -133,7 +133,7 @@ fn measure_way(
     Ok(outcome)
 }
 
-/// All of the file is in the page cache.
+/// Reads the whole file into the page cache.
 fn touch(mut file: &File) -> Result<(), ExperimentError> {
     use std::io::{Seek, SeekFrom};
     file.seek(SeekFrom::Start(0)).doing("rewind the served file")?;

@@ -1,4 +1,4 @@
-//! How long does it take to put a full journal in place?
+//! How long does it take to replay a full journal into the logs?
 //!
 //! A journal is filled until it takes no more, with nothing synced on its behalf, and everything is
 //! dropped as it stands. Two crashes are made of it: of the process (the logs are whole, the replay
@@ -64,7 +64,7 @@ impl Crash {
     }
 }
 
-/// A filled journal, and how to have it again after a replay.
+/// A filled journal, with copies of its head and of the logs to restore them before each replay.
 struct Filled<'a> {
     root: &'a Path,
     batch_bytes: usize,
@@ -114,7 +114,7 @@ fn journal_bytes(options: &Options) -> u64 {
     options.journal_bytes.unwrap_or(JournalOptions::default().bytes.0)
 }
 
-/// Turns until the journal takes nothing more.
+/// Appends batches until the journal is full.
 fn fill<'a>(root: &'a Path, cell: Cell, options: &Options) -> Result<Filled<'a>, ExperimentError> {
     let settings = run::journal_options(journal_bytes(options), u64::MAX);
     let file = run::prepare(root, settings)?;

@@ -22,7 +22,7 @@ use crate::record::Recorder;
 use crate::sys::write_range_out;
 use crate::sys::write_ring::{Append, Appended, RingSetup, WriteRing};
 
-/// No file grows beyond; so much is allocated beforehand where that is done.
+/// The largest size of a file. The ways that preallocate reserve this much.
 const FILE_BYTES_MAX: u64 = 256 << 20;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,7 +30,7 @@ enum Way {
     /// A linked chain of write and fdatasync.
     RingLinked,
     Fdatasync,
-    /// As before, with room allocated beforehand.
+    /// A write and fdatasync, into room allocated beforehand.
     Preallocated,
     /// A file that syncs each write (`O_DSYNC`).
     OpenDsync,
@@ -118,14 +118,14 @@ struct Appender {
     file: File,
     ring: Option<WriteRing>,
     batch: Vec<u8>,
-    /// For direct writes: the bytes behind the last whole block, and room for a write.
+    /// For direct writes: the bytes after the last whole block. `block` is the buffer of a write.
     tail: Vec<u8>,
     block: Aligned,
     end: u64,
     rewritten: u64,
 }
 
-/// `None` where the file system refuses.
+/// Measures and records one way. Returns `None` if the file system refuses that way.
 fn measure_way(
     context: &Context,
     bytes: u64,
@@ -137,13 +137,13 @@ fn measure_way(
         Ok(file) => file,
         Err(failure) => {
             recorder.note(&format!("uring, syncs: {name} can't be had here: {failure}"));
-            // It may be there all the same.
+            // The file may have been created before the failure.
             let _ = std::fs::remove_file(&path);
             return Ok(None);
         }
     };
     let mut appender = Appender::new(way, file, bytes)?;
-    // The first one finds nothing ready.
+    // The first append is a warm-up, and is not measured.
     appender.append()?;
     appender.rewritten = 0;
     let cost = Cost::of_repeated(point_time(context), FILE_BYTES_MAX / bytes - 1, bytes, || {
@@ -168,7 +168,7 @@ impl Appender {
             _ => None,
         };
         let batch = vec![0x5a; usize_of(bytes)];
-        // A block before it and one behind.
+        // The buffer has room for the rewritten tail before the batch, and for padding after it.
         let block = Aligned::new(usize_of(bytes) + 2 * BLOCK_BYTES);
         Ok(Appender { way, file, ring, batch, tail: Vec::new(), block, end: 0, rewritten: 0 })
     }
@@ -225,7 +225,8 @@ impl Appender {
         }
     }
 
-    /// The block at the end once more, from the copy, and what follows it.
+    /// Appends with direct I/O: writes the partial last block again from `tail`, then the batch,
+    /// padded to whole blocks.
     fn directly(&mut self) -> Result<(), ExperimentError> {
         let at = self.end - u64_of(self.tail.len());
         self.rewritten += u64_of(self.tail.len());
@@ -246,13 +247,13 @@ impl Appender {
         whole(written, padded)
     }
 
-    /// The file holds as many batches as were appended, to the first and the last byte.
+    /// Checks that the file has the length of all appends, and ends with the batch.
     fn check(self, path: &Path, appends: u64) -> Result<(), ExperimentError> {
         let whole = appends * u64_of(self.batch.len());
         if self.way.is_allocated() {
             self.file.set_len(whole).doing_to("cut", path)?;
         }
-        // Not through a descriptor that takes whole blocks only.
+        // The file is opened again, because an `O_DIRECT` descriptor reads whole blocks only.
         let file = File::open(path).doing_to("open", path)?;
         let length = file.metadata().doing_to("look at", path)?.len();
         let mut last = vec![0; self.batch.len()];

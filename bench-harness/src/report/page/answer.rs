@@ -64,7 +64,8 @@ fn three_brokers(runs: &[Run]) -> Option<String> {
     ))
 }
 
-/// Plain files have the design alone, so a saving is the design's if they have all of it.
+/// Attributes the CPU savings to the design and to direct I/O. Plain files have uringlog's design
+/// without io_uring or direct I/O, so a saving is due to the design if they achieve all of it.
 fn causes(runs: &[Run]) -> Option<String> {
     let small = row(runs, loads::SMALL_CPU);
     let large = row(runs, loads::LARGE_CPU);

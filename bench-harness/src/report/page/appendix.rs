@@ -71,7 +71,8 @@ const METHOD: &str = "\
     touch. That can overstate the gain of direct I/O.\n\
     - A latency counts from when the request was due, so it includes *the generator's delay*. A \
     generator that is over 90 % busy may be what limits the throughput.\n";
-/// The kill of `killed-cold` follows a much smaller load, so it doesn't compare with these.
+/// The cases of `restart` that are shown, with their row names. `killed-cold` is left out: its kill
+/// follows a much smaller load, so it doesn't compare with these.
 const STARTS: [(&str, &str); 3] = [
     ("killed-warm", "after a kill"),
     ("stopped-warm", "after a stop"),

@@ -13,7 +13,7 @@ use crate::report::load::{LatencyFile, Run};
 use crate::report::markdown::plain;
 use crate::report::{pictures, select};
 
-/// A percentile is drawn if so many values lie above it.
+/// A percentile is drawn only if at least this many values lie above it.
 const ABOVE_MIN: f64 = 10.0;
 const BINS_A_DECADE: f64 = 12.0;
 const QUANTILES: [&str; 2] = ["p50", "p90"];
@@ -29,9 +29,10 @@ struct Subject {
     title: &'static str,
     /// The pictures that the experiment declares for the phenomenon and for the latencies.
     pictures: [&'static str; 2],
-    /// Names and what they are of; the one that the section is about comes first.
+    /// Each latency's recorded name and its name on the page. The one that the section is about
+    /// comes first.
     latencies: [(&'static str, &'static str); 2],
-    /// From the figures, and the parameters of the phenomenon's picture.
+    /// Derives the finding from the figures and the parameters of the phenomenon's picture.
     finding: for<'a> fn(&ExperimentFigures<'a>, &Only) -> Finding<'a>,
 }
 
@@ -201,7 +202,8 @@ fn histograms(
     );
 }
 
-/// In a sum of all rounds, the tail would be that of the machine's worst minute.
+/// Returns the histogram of the round with the median p90. In a sum of all rounds, the tail would
+/// be that of the machine's worst minute.
 fn median_round(files: &[LatencyFile]) -> Option<Histogram<u64>> {
     let rounds = files.iter().map(|file| total(file.slices().iter().map(|slice| &slice.histogram)));
     rounds.sorted_by_key(|histogram| histogram.value_at_quantile(0.9)).nth(files.len() / 2)
@@ -221,7 +223,8 @@ fn panels(histograms: &[(Contender, &str, Histogram<u64>)], first: &str) -> Vec<
         let count = f64_of(histogram.len());
         let curve = |label, points| Curve { label, engine: (*engine).to_owned(), points };
         let mut points = select::percentile_points(histogram);
-        // The least value is chance, and a line that ends before the median says nothing.
+        // The minimum is left out because it is down to chance. So is a curve with too few values
+        // to reach the median.
         points.retain(|point| 1.0 < point.x && point.x.max(2.0) * ABOVE_MIN <= count);
         percentiles.curves.push(curve(format!("{name}, {words}"), points));
         if *words == first {

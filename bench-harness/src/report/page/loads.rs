@@ -20,7 +20,7 @@ pub const LARGE: Key = ("1 MB batches, throughput", "large", "throughput");
 pub const LARGE_CPU: Key = ("1 MB batches, CPU per batch", "large", "cpu_per_batch");
 pub const TAIL: Key = ("1 MB batches and a consumer, throughput", "tail", "throughput");
 pub const TAIL_CPU: Key = ("1 MB batches and a consumer, CPU per batch", "tail", "cpu_per_batch");
-/// The write cache grows to its full size only for consumers.
+/// Memory is taken from the load with a consumer, as only then the write cache grows to full size.
 const MEMORY: Key = ("1 MB batches and a consumer, resident memory", "tail", "memory");
 pub const THREE: Key = ("three brokers, throughput", CLUSTER, "throughput");
 pub const THREE_CPU: Key = ("three brokers, CPU", CLUSTER, "cpu_per_gb");
@@ -28,7 +28,7 @@ pub const ONE_HOST: [Key; 9] =
     [SMALL, SMALL_CPU, LIGHT_CPU, SMALL_P50, SMALL_P99, LARGE, LARGE_CPU, TAIL, TAIL_CPU];
 pub const GROWTH: [(&str, &str); 2] = [("CPU per batch", "cpu_per_batch"), ("p99", "produce_p99")];
 
-/// The row is empty if the runs lack its experiment.
+/// Returns the row for a key. It is empty if the runs lack its experiment.
 pub fn row(runs: &[Run], (what, load, figure): Key) -> Row<'_> {
     let row = match load {
         CLUSTER => {

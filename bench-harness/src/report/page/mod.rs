@@ -33,7 +33,7 @@ pub struct Page<'a> {
     ratios: Vec<Ratio>,
     /// Table rows with the wide comparisons that the page leaves to the appendix.
     ranges: Vec<Vec<String>>,
-    /// Why, and what.
+    /// Omissions that are yet to be listed, each as the reason and the thing that was left out.
     left_out: Vec<(&'static str, String)>,
 }
 
@@ -101,7 +101,7 @@ impl Page<'_> {
             &table(&Vec::from_iter(heads.chain(quotients.iter().map(String::as_str))), lines);
     }
 
-    /// What a reader must know before quoting anything.
+    /// Adds the warnings that a reader must see before quoting anything.
     fn warn(&mut self, runs: &[Run], note: &str) {
         let mut all = Vec::from_iter((!note.is_empty()).then(|| plain(note)));
         for run in runs {
@@ -186,7 +186,7 @@ impl Page<'_> {
     }
 }
 
-/// For a picture that is passed on alone.
+/// Describes the setup in a subtitle, for readers who get the picture without its page.
 fn setting(source: &ExperimentFigures) -> String {
     let machine = &source.run.machine;
     let place = source.place;

@@ -6,9 +6,9 @@ use crate::stats::{Spread, median_interval};
 
 /// With fewer rounds, nothing is called higher, lower or level.
 pub const ROUNDS_MIN: usize = 3;
-/// A smaller factor is no difference, however sure it is.
+/// A smaller factor does not count as a difference, however narrow its interval is.
 const DIFFERENCE_MIN: f64 = 1.1;
-/// An interval that reaches further is shown only as a range.
+/// A ratio whose interval reaches further than this from it is shown only as a range.
 const PERCENT_MAX: f64 = 30.0;
 
 /// The side of 1 on which a ratio lies.

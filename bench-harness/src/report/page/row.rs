@@ -29,14 +29,15 @@ pub type Only = [(String, Value)];
 /// The figures of one experiment in one run, durability mode and file system.
 pub struct ExperimentFigures<'a> {
     pub run: &'a Run,
-    /// Its engine and round mean nothing.
+    /// Selects the experiment, mode and file system. Its engine and round are ignored.
     pub place: &'a Place,
 }
 
-/// A contender's figure by round and turn.
+/// A contender's figure by round and turn. A turn is one of the alternating measurements within a
+/// round; it is 0 for a figure that has none.
 pub struct Rounds {
     pub values: BTreeMap<(u32, u64), f64>,
-    /// The median, in the middle half of the values.
+    /// The median, and the bounds of the middle half of the values.
     pub of: Spread,
 }
 
@@ -47,7 +48,8 @@ pub struct Row<'a> {
 }
 
 impl<'a> ExperimentFigures<'a> {
-    /// From the first run that has the experiment: its first file system, in device mode if it can.
+    /// Selects the first run that has the experiment, and in it the first file system. Device mode
+    /// is preferred.
     pub fn of(runs: &'a [Run], experiment: &str) -> Option<ExperimentFigures<'a>> {
         runs.iter().find_map(|run| {
             let places = run.figures.iter().map(|figure| &figure.place);

@@ -6,7 +6,8 @@ use crate::experiments::load::Kind as Load;
 use crate::experiments::loads::point::{CPU, MEMORY, figure_name, name};
 use crate::record::{Kind, Picture, Recorder};
 
-/// Declares all pictures. First of all, so that a run that breaks off has them, too.
+/// Declares all pictures. This is done before measuring, so that a run that breaks off has them,
+/// too.
 pub fn declare(context: &Context, recorder: &mut Recorder) {
     let percents = context.parameters.numbers("percents");
     let middle = nearest(&percents, 50).unwrap_or(50);

@@ -19,7 +19,7 @@ use crate::failure::ExperimentError;
 use crate::measure::{f64_of, machine_cpu, process_cpu, u64_of};
 use crate::record::{Recorder, unit};
 
-/// The interval at which a turn looks whether it is over, or interrupted.
+/// The interval at which a turn checks whether it is over, or interrupted.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
 /// The work of the consumers, and its cost.

@@ -1,4 +1,4 @@
-//! One run: a variant, a cell, some seconds.
+//! Measures one `Variant` of appending at one `Cell` (partition count and batch size).
 
 use std::cell::Cell as Shared;
 use std::fmt;
@@ -27,7 +27,7 @@ use crate::failure::{Doing, ExperimentError};
 use crate::measure::{self, Traced, Traces};
 use crate::record::Latency;
 
-/// Turns that are not counted when nothing else is said.
+/// The default number of uncounted turns before the measurement.
 const FIRST_TURNS: u32 = 3;
 /// Files that a disk may have open: three for each partition, and the journal.
 const FILES_MAX: u16 = 8192;
@@ -99,8 +99,8 @@ impl Variant {
         matches!(self, Variant::Journal | Variant::PlainJournal | Variant::PoolJournal)
     }
 
-    /// The disk, with its ring's counters in `counters`; on the ring, to be used by the calling
-    /// thread only.
+    /// Creates the variant's disk. A disk on the ring copies its counters to `counters`, and may be
+    /// used only by the calling thread.
     fn disk(self, counters: &Rc<Shared<RingCounters>>) -> Result<Box<dyn Disk>, ExperimentError> {
         let ring = || {
             let options = RingOptions { files_max: u32::from(FILES_MAX), ..RingOptions::default() };
@@ -173,10 +173,10 @@ pub struct Limits {
     pub durability: Durability,
     /// Batches that each partition gets in a turn.
     pub batches: u32,
-    /// Whether these make one plan; otherwise the next one is appended when the one before it is
-    /// acknowledged.
+    /// Whether a partition's batches of a turn make one plan; otherwise the next one is appended
+    /// when the one before it is acknowledged.
     pub is_grouped: bool,
-    /// Whether memory for the files is touched before.
+    /// Whether memory for the files is touched before the run.
     pub is_warmed: bool,
     /// Turns before those that are counted: files are made in them.
     pub first_turns: u32,
@@ -212,7 +212,8 @@ pub struct Measured {
     pub others: f64,
     /// The time of each turn.
     pub latency: Latency,
-    /// Turns during which files were synced for the journal's sake, and the others.
+    /// The time of each turn during which files were synced to free the journal's space. `quiet`
+    /// has the other turns.
     pub settling: Latency,
     pub quiet: Latency,
     pub handed: Handed,
@@ -223,7 +224,7 @@ pub struct Measured {
     pub traced: Traced,
     /// Threads that the kernel ran for the ring at the end.
     pub workers: usize,
-    /// Whether time ended it.
+    /// Whether the time limit ended the run before it reached the byte limit.
     pub is_cut: bool,
 }
 
@@ -346,7 +347,8 @@ fn drive(
     })
 }
 
-/// All batches of a turn at once, or one after the other.
+/// Appends a turn's batches: all at once if they are grouped, otherwise one per partition at a
+/// time.
 fn one_turn(
     shard: &mut Shard,
     maker: &mut Maker,

@@ -1,5 +1,5 @@
-//! One shard without a network or a runtime: the engine's [`Logs`] on a disk, turned until the last
-//! log shows its batch.
+//! One shard without a network or a runtime: the engine's [`Logs`] on a disk, turned until every
+//! log's high watermark has passed its batch.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,7 +16,8 @@ use uringlog::{Durability, RecordBatch, now};
 
 use crate::failure::{Doing, ExperimentError};
 
-/// How often the logs are asked for chores that no append waits for (flushes of sealed segments).
+/// How often the logs are asked for background work that no append waits for (flushes of sealed
+/// segments).
 const CHORES_EVERY: Duration = Duration::from_secs(1);
 
 /// What was handed to the disk.
@@ -33,7 +34,7 @@ pub struct Handed {
 /// How one turn went.
 pub struct Turned {
     pub took: Duration,
-    /// Whether files were synced for the journal's sake meanwhile.
+    /// Whether files were synced during the turn to free the journal's space.
     pub is_syncing_segments: bool,
 }
 
@@ -44,11 +45,11 @@ pub struct Shard {
     partitions: u32,
     /// Plans of the housekeeping lane that are under way.
     housekeeping: usize,
-    /// One of them was under way since the turn began.
+    /// Whether a housekeeping plan was under way at any time since the turn began.
     is_syncing_segments: bool,
     chores_at: Instant,
     handed: Handed,
-    /// No file is synced for the journal's sake.
+    /// Whether housekeeping plans are dropped, so that the journal's space is never freed.
     keeps_records: bool,
 }
 
@@ -114,7 +115,8 @@ impl Shard {
         std::mem::take(&mut self.handed)
     }
 
-    /// One turn: as many batches for each log, one log after the other, until all are shown.
+    /// Runs one turn: appends the batches to the logs round-robin, and waits until every high
+    /// watermark has passed them.
     pub fn turn(&mut self, batches: &mut Vec<RecordBatch>) -> Result<Turned, ExperimentError> {
         self.reap(false)?;
         self.is_syncing_segments = 0 < self.housekeeping;
@@ -139,7 +141,7 @@ impl Shard {
         Ok(())
     }
 
-    /// Ends turns and takes outcomes in until every log has come so far.
+    /// Submits plans and reaps their outcomes until `is_there` holds for every log.
     fn turn_until(&mut self, is_there: fn(&PartitionLog) -> bool) -> Result<(), ExperimentError> {
         let mut plans = Vec::new();
         let mut waiting = (0..self.partitions).peekable();
@@ -150,7 +152,8 @@ impl Shard {
             }
             self.disk.enter();
             while waiting.next_if(|number| is_there(self.logs.log(*number))).is_some() {}
-            // What finds the journal full waits for the syncs that are held back.
+            // An append that finds the journal full would wait for the syncs that `keep_records`
+            // drops.
             let is_held = self.keeps_records && self.journal_counters().full != 0;
             if waiting.peek().is_none() || is_held {
                 return Ok(());
@@ -178,7 +181,7 @@ impl Shard {
         self.disk.submit(plan);
     }
 
-    /// Takes in everything that is over, after waiting for one if that is asked for.
+    /// Completes all finished plans. With `wait`, it first blocks until one has finished.
     fn reap(&mut self, wait: bool) -> Result<(), ExperimentError> {
         let mut next = self.disk.reap(wait);
         if wait && next.is_none() {

@@ -15,14 +15,14 @@ use uringlog::ring::{RingCounters, RingDisk};
 
 use crate::measure::u64_of;
 
-/// The product's ring, which tells its counters after every call.
+/// The product's ring, which copies its counters out after every `enter` and `reap`.
 pub struct CountedRing {
     ring: RingDisk,
     counters: Rc<Cell<RingCounters>>,
 }
 
 impl CountedRing {
-    /// Counters are in `counters` from now on.
+    /// Wraps a ring, whose counters can then be read from `counters`.
     pub fn new(ring: RingDisk, counters: Rc<Cell<RingCounters>>) -> CountedRing {
         CountedRing { ring, counters }
     }
@@ -53,8 +53,8 @@ impl Disk for CountedRing {
     }
 }
 
-/// A disk on which each step of a plan is a plan of its own, and goes when the one before it is
-/// over. Plans overtake each other as before.
+/// A disk on which each step of a plan is a plan of its own, and is submitted when the one before
+/// it has finished. Whole plans can still overtake each other.
 pub struct StepDisk<D> {
     inner: D,
     /// Whether each piece of a write is a write.
@@ -108,7 +108,7 @@ impl<D: Disk> StepDisk<D> {
         self.inner.submit(Plan { tag, steps: Steps::from_iter([step]) });
     }
 
-    /// A step or a piece is over; so may be its plan.
+    /// Handles a finished step or piece: submits the next one, or finishes the plan.
     fn step_over(&mut self, Finished { plan: mut done, result }: Finished) {
         let number = done.tag.number;
         let parted = self.under_way.get_mut(&number).expect("it is under way");

@@ -22,7 +22,7 @@ use crate::record::Latency;
 const CLIENT_CORE: usize = 1;
 const WORD_BYTES: u64 = 8;
 
-/// Who reads what.
+/// The load of one measurement: how many connections read how much, and for how long.
 #[derive(Clone, Copy)]
 pub struct Many {
     pub mode: Mode,
@@ -32,11 +32,11 @@ pub struct Many {
     pub file_bytes: u64,
     /// Whether each part of the file is read once at most.
     pub is_once: bool,
-    /// After so long no more is asked for.
+    /// The time after which no more requests are sent.
     pub time: Duration,
 }
 
-/// Writes bytes that tell their position.
+/// Fills the file with 8-byte words that each identify their position.
 pub fn fill(file: &File, bytes: u64) -> Result<(), ExperimentError> {
     use std::os::unix::fs::FileExt;
     const PIECE_WORDS: u64 = (1 << 20) / WORD_BYTES;
@@ -59,10 +59,11 @@ impl Many {
         self.file_bytes / self.response_bytes
     }
 
-    /// All over the file: the stride has no divisor in common with the number of slots.
+    /// Returns the file position of request `number`. A slot is a part of the file as long as one
+    /// response. The stride is coprime to the number of slots, so every slot is visited.
     fn position(&self, number: u64) -> u64 {
         let slots = self.slots();
-        // Far from one, so that the kernel's read-ahead sees no sequence.
+        // The stride is far from one, so that the kernel's read-ahead sees no sequence.
         let mut stride = (slots * 5 / 13).max(1);
         while 1 < greatest_common_divisor(stride, slots) {
             stride += 1;
@@ -75,7 +76,8 @@ fn greatest_common_divisor(one: u64, other: u64) -> u64 {
     if other == 0 { one } else { greatest_common_divisor(other, one % other) }
 }
 
-/// A server of the file, and its readers: the cost, and how often the server entered its ring.
+/// Runs a server of the file and its readers. Returns the cost, and how often the server entered
+/// its ring.
 ///
 /// A latency lasts from the request to the last byte of its response. CPU time is that of the
 /// server and its kernel workers, which are counted every few milliseconds.
@@ -89,7 +91,7 @@ pub fn measure_many(file: &File, many: Many) -> Result<(Cost, u64), ExperimentEr
     let ends: std::io::Result<(Vec<_>, Vec<_>)> =
         (0..=many.connections).map(|_| connection()).collect();
     let (mut streams, sockets) = ends.doing("connect")?;
-    // One more than there are readers keeps the server until the clocks are read.
+    // An extra, idle connection keeps the server running until the clocks are read.
     let idle = streams.pop();
     let (ready, told) = mpsc::channel();
     let server = thread::spawn(move || server::serve(file, many.mode, sockets, &ready));
@@ -182,7 +184,7 @@ async fn keep_reading(mut stream: TcpStream, shared: Rc<Shared>) -> Result<u64, 
     }
 }
 
-/// Length, first and last bytes are those of the file there.
+/// Checks the response's length, and that its first and last words are those of the file's range.
 fn check(response: &[u8], at: u64, length: u64) -> Result<(), ExperimentError> {
     let (header, range) = response.split_first_chunk::<8>().expect("an answer has a header");
     let first = at / WORD_BYTES;

@@ -10,7 +10,8 @@ use crate::failure::{Doing, ExperimentError};
 /// The most that an unprivileged process gets by default (`pipe-max-size`): 256 slots.
 const PIPE_BYTES: usize = 1 << 20;
 const PAGE_BYTES: u64 = 4096;
-/// Pages that one hop may touch. A slot holds a page or a part of one, whatever the positions.
+/// Pages that one hop (a splice into or out of a pipe) may touch. A pipe's slot holds a page or a
+/// part of one, whatever the positions.
 const HOP_PAGES_MAX: u64 = 255;
 
 /// The most bytes from this position that touch no more than the pages of a hop.

@@ -18,7 +18,7 @@ use crate::measure::{self, Traced, Traces, u64_of, usize_of};
 use crate::sys::mapping::Mapping;
 use crate::sys::{Finished, Op, Ring};
 
-/// Position and length.
+/// The size of a request: a position and a length.
 const REQUEST_BYTES: usize = 2 * size_of::<u64>();
 const CORE: usize = 0;
 /// Pipes in the pool, as many as the product has at most.
@@ -26,7 +26,7 @@ const PIPES_MAX: usize = 32;
 const HEADER_BYTES: usize = size_of::<u64>();
 const RING_ENTRIES: u32 = 1024;
 const RECEIVE_BYTES: usize = 64 * REQUEST_BYTES;
-/// Room of one read before it is sent.
+/// The most bytes that are read into a buffer for one send.
 const COPY_BYTES_MAX: u64 = 256 << 10;
 /// The most that one `sendfile`, or one send of mapped memory, moves, so that one socket can't hold
 /// the thread for long.
@@ -39,7 +39,7 @@ pub enum Mode {
     Splice,
     Sendfile,
     ReadSend,
-    /// As `ReadSend`, but that the network may take the buffer's pages instead of copying.
+    /// Like `ReadSend`, except that the network may take the buffer's pages instead of copying.
     ReadSendZeroCopy,
     /// Sends from memory that the file is mapped to.
     Mapped,
@@ -59,12 +59,12 @@ struct Range {
     left: u64,
 }
 
-/// What a socket is doing besides receiving; each but the first and `Waiting` has one chain in
-/// flight, and no two ever do.
+/// What a socket is doing besides receiving; every phase but `Idle` and `Waiting` has one chain in
+/// flight, and a socket never has two transfers in flight.
 enum Phase {
     Idle,
     Header,
-    /// For a pipe.
+    /// Waiting for a free pipe.
     Waiting,
     /// File to pipe, pipe to socket.
     BothHops {
@@ -75,7 +75,7 @@ enum Phase {
     SecondHop {
         pipe: Pipe,
     },
-    /// For room in the socket.
+    /// Waiting for room in the socket's send buffer.
     Full {
         pipe: Option<Pipe>,
     },
@@ -95,7 +95,8 @@ struct Server {
     ring: Ring,
     connections: Vec<Connection>,
     waiting: VecDeque<usize>,
-    /// Who holds a pipe while its socket is full, the longest first; entries may be out of date.
+    /// Connections that hold a pipe while their socket is full, the longest waiting first. Entries
+    /// may be out of date.
     holders: VecDeque<usize>,
     pipes: Pipes,
     /// Buffers that nobody sends from.
@@ -105,13 +106,13 @@ struct Server {
     mapped: Option<Arc<Mapping>>,
     mode: Mode,
     traces: Traces,
-    /// What these stood at when the first request came.
+    /// The counts of `traces` when the first request came.
     begun: Option<Traced>,
     /// Connections that the other side has not closed.
     open: usize,
 }
 
-/// Serves until all readers have closed. Tells when it is ready.
+/// Serves until all readers have closed. Sends on `ready` once it is set up.
 pub fn serve(
     file: File,
     mode: Mode,

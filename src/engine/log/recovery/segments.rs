@@ -418,6 +418,7 @@ impl Examination<'_, '_> {
         Ok(entry.into())
     }
 
+    /// Walks a segment, repairs its damage, and chooses its indexes.
     fn walk_and_repair(
         &mut self,
         base: Offset,
@@ -430,8 +431,7 @@ impl Examination<'_, '_> {
         let start_point = self.validated.filter(|validated| validated.point.segment == base);
         let is_sync_deferred = is_last && self.is_sync_deferred;
         if is_last {
-            // A repair may lead to another walk of a last segment, and that walk must not defer its
-            // sync.
+            // A repair may lead to another walk of a last segment, which must not defer its sync.
             self.is_sync_deferred = false;
         }
 
@@ -453,8 +453,7 @@ impl Examination<'_, '_> {
 
         let file = self.files.open(&name)?;
         if is_sync_deferred {
-            // The length is set again as in `Files::sync_and_evict`, because a failed sync may have
-            // lost a truncation.
+            // The length is set again, because a failed sync may have lost a truncation.
             self.files.step(Step::Truncate { file, length: segment.log_bytes })?;
         }
         let mut window = Window::new(file, segment.log_bytes);

@@ -109,7 +109,8 @@ impl Builder {
             .expect("a topic here has a subscriber")
     }
 
-    /// Of the members that have a partition of the topic, the one with the most in all topics.
+    /// Returns the member with the most partitions in all topics, among those that have one of
+    /// this.
     fn most_loaded(&self, topic: TopicId) -> Option<usize> {
         let members = self.members_by_topic[&topic].iter().copied();
         let owners = members.filter(|&member| self.assigned[member].contains_key(&topic));

@@ -445,7 +445,7 @@ impl ClassicGroup {
             && protocols.iter().any(|(name, _)| self.is_supported_by_all(name))
     }
 
-    /// Of the protocols that all members support, returns the one that most members prefer.
+    /// Returns the protocol that most members prefer, among those that all of them support.
     pub fn elect_protocol(&self) -> String {
         let mut votes: BTreeMap<&String, usize> = BTreeMap::new();
         for member in self.members.values() {

@@ -37,6 +37,7 @@ ENCODERS = {
 COMPANIONS = {
     "time_format": {"time_field": "time"},
     "separator": {"Content-Type": "text/csv"},
+    "skip_lines": {"Content-Type": "text/csv"},
     "header_row": {"Content-Type": "text/csv"},
     "columns": {"Content-Type": "text/csv", "header_row": 1},
     "quoting": {"Content-Type": "text/csv"},

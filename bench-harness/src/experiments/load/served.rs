@@ -20,7 +20,7 @@ const END_AFTER_FAILURE: Duration = Duration::from_secs(2);
 
 /// What came of a load, and what the server took for it.
 pub struct Observed {
-    /// What the load generator measured.
+    /// The figures that the load generator has measured.
     pub measured: Measured,
     /// The server's process over time, since the load began.
     pub samples: Vec<(Duration, Usage)>,

@@ -61,7 +61,7 @@ pub struct Moved {
     pub late_p99: u64,
 }
 
-/// What a contender moved and used at a point, over all its turns.
+/// The data that a contender moved at a point and the resources that it used, over all its turns.
 #[derive(Default)]
 pub struct Spent {
     pub moved: Moved,

@@ -1,5 +1,5 @@
-//! What a way costs at a point, and how the ring does against the best of the others there. A *way*
-//! is one implementation of an operation, and a *point* is one combination of parameters.
+//! Computes the cost of a way at a point, and compares the ring with the best other way there. A
+//! *way* is one implementation of an operation, and a *point* is one combination of parameters.
 
 use std::time::{Duration, Instant};
 

@@ -59,7 +59,7 @@ struct Range {
     left: u64,
 }
 
-/// What a socket is doing besides receiving; every phase but `Idle` and `Waiting` has one chain in
+/// The phase of a socket's sending side. Every phase but `Idle` and `Waiting` has one chain in
 /// flight, and a socket never has two transfers in flight.
 enum Phase {
     Idle,

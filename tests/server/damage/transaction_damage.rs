@@ -133,12 +133,7 @@ fn five(raises_epoch: bool) -> Original {
 
 /// Four segments, each with an abort. One transaction begins in the first and ends in the second.
 fn interleaved(policy: &str) -> Original {
-    interleaved_with_lag(policy, "0")
-}
-
-fn interleaved_with_lag(policy: &str, compaction_lag_ms: &str) -> Original {
     let configs = [
-        ("min.compaction.lag.ms", compaction_lag_ms),
         ("internal.segment.bytes", "1024"),
         ("cleanup.policy", policy),
         ("min.cleanable.dirty.ratio", "0"),
@@ -819,9 +814,46 @@ fn repair_aborts_a_transaction_whose_marker_is_cut_off_without_a_witness() {
 
 #[test]
 fn a_transaction_stays_aborted_when_a_compacted_topic_loses_the_segment_with_its_marker() {
-    // The lag keeps the cleaner from racing the stop. If it has cleaned only the first segment,
-    // `repair` leaves the transaction open, which is a known fault.
-    let original = interleaved_with_lag("compact", "3600000");
+    check_loss_of_second_segment(&interleaved("compact"));
+}
+
+#[test]
+fn a_transaction_of_which_the_cleaner_has_left_an_empty_batch_ends_when_its_marker_is_lost() {
+    const TOPIC: i8 = 2;
+    const HOUR_MS: &str = "3600000";
+    let configs = [
+        ("internal.segment.bytes", "1024"),
+        ("cleanup.policy", "compact"),
+        ("min.cleanable.dirty.ratio", "0"),
+        ("min.compaction.lag.ms", HOUR_MS),
+    ];
+    let original = Original::written(&configs, |cluster| {
+        let set_lag = |lag_ms| {
+            let change = ("min.compaction.lag.ms", 0, Some(lag_ms));
+            assert_eq!(alter(&mut cluster.broker.connect(), (TOPIC, "topic"), change, false), 0);
+        };
+        let mut one = Writer::new(cluster, "one", false);
+        let mut long = Writer::new(cluster, "long", true);
+        one.transact(1..3);
+        long.write("abort-long");
+        one.transact(3..5);
+        long.end(false);
+        // Only the first segment is sealed. The cleaner keeps the last batch of a round, emptied.
+        set_lag("0");
+        wait::until("the first segment is cleaned", || 0 < cluster.broker.count("cleaner_rounds"));
+        set_lag(HOUR_MS);
+        one.transact(5..11);
+    });
+    let is_first_log = |name: &Path| name.ends_with("topic-0/00000000000000000000.log");
+    let (_, first_log) = original.files.iter().find(|file| is_first_log(&file.0)).expect("a log");
+    let (last_header, _) = batches(first_log).pop().expect("a batch");
+    assert!(last_header.is_transactional() && !last_header.is_control());
+    assert_eq!(last_header.record_count, 0);
+    check_loss_of_second_segment(&original);
+}
+
+/// Removes the segment that has the marker of the long transaction, which must stay aborted.
+fn check_loss_of_second_segment(original: &Original) {
     for is_repaired in [false, true] {
         let within = directory();
         let launch = original.copy(within.path());

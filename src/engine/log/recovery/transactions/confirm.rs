@@ -234,8 +234,9 @@ fn is_cut_short(
     has_lost_end(files, tracker, span.end)
 }
 
-/// Whether a transaction that still has records ended in the offsets that are missing before `end`.
-/// Compaction cannot explain such a gap, because it keeps a marker as long as its records.
+/// Whether a transaction that still has a batch ended in the offsets that are missing before `end`.
+/// Compaction cannot explain such a gap, because it keeps a marker as long as any batch of the
+/// transaction. An empty batch counts too, since a replay opens the transaction at that batch.
 pub(super) fn has_lost_end(
     files: &mut Files<'_>,
     tracker: &Tracker,
@@ -254,20 +255,19 @@ pub(super) fn has_lost_end(
 
     let mut spans = Folder::list(files)?.spans;
     spans.retain(|span| search_start < span.end && span.base < end);
-    let mut has_records = false;
+    let mut has_batch = false;
     for span in spans {
         batches::read(files, span, start_of(span), Checksums::Markers, |_, item| {
             if let Item::Batch(header, _) = item
                 && let Some(transaction) = ended.get(&header.producer_id)
             {
-                let is_in_transaction = !header.is_control()
+                has_batch |= !header.is_control()
                     && header.base().is_some_and(|base| transaction.first_offset <= base);
-                has_records |= is_in_transaction && 0 < header.record_count;
             }
-            Ok(stop_if(has_records))
+            Ok(stop_if(has_batch))
         })?;
     }
-    Ok(has_records)
+    Ok(has_batch)
 }
 
 /// Moves `tracker` past a hole, and ends the transactions whose markers the hole held. Returns

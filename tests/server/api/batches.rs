@@ -111,7 +111,7 @@ fn assert_refused(cases: &[Case]) {
         assert_eq!(stored, [(0, b"before".to_vec()), (1, b"after".to_vec())]);
         // A batch may decompress to 128 MiB before it is refused. A bomb has 192 MiB.
         let growth = broker.memory_kib("VmHWM") - idle;
-        assert!(growth < 160 << 10, "{engine}: {growth} KiB more at the peak");
+        assert!(growth < 150 << 10, "{engine}: {growth} KiB more at the peak");
     }
 }
 

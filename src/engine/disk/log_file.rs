@@ -276,9 +276,12 @@ impl LogFile {
             let file = self.file.clone();
             let buffer = self.unshared_buffer();
             buffer.resize(usize_of(read_length), 0);
-            let result = file.read_exact_at(buffer, at);
+            if let Err(error) = file.read_exact_at(buffer, at) {
+                // The buffer holds a mixture of old and new bytes, which no later call may return.
+                buffer.clear();
+                return Err(LogFileError::read(&self.path)(error));
+            }
             self.window.at = at;
-            result.map_err(LogFileError::read(&self.path))?;
         }
         let start = usize_of(at - self.window.at);
         Ok(&self.window.bytes[start..start + usize_of(count)])
@@ -386,4 +389,19 @@ fn decode_header(bytes: &[u8]) -> Result<BatchHeader, CompactError> {
         base_sequence: Sequence(reader.i32()?),
         record_count: reader.i32()?,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_read_fails_again_instead_of_returning_stale_bytes() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        file.as_file().set_len(100).expect("there is room");
+        let mut log = LogFile::open(file.path()).expect("it is there");
+        file.as_file().set_len(10).expect("it is ours");
+        assert!(log.bytes(50, 20).is_err());
+        assert!(log.bytes(50, 20).is_err());
+    }
 }

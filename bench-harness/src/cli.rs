@@ -18,6 +18,8 @@ pub struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
+    /// Compare io_uring with plain files on a disk, in about ten minutes, and write one HTML file.
+    Host(run::host::Options),
     /// Every experiment with the question that it answers, and what can be set.
     List,
     /// Run experiments, and write raw data and report to a new folder.
@@ -74,6 +76,7 @@ struct Replaced {
 /// Runs the subcommand that the command line names.
 pub fn execute(arguments: Arguments) -> Result<(), ExperimentError> {
     match arguments.command {
+        Command::Host(options) => run::host::run(&options),
         Command::List => {
             print!("{}", registry::listing());
             Ok(())

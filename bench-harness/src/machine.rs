@@ -11,6 +11,9 @@ use serde::{Deserialize, Serialize};
 use crate::failure::{Doing, ExperimentError};
 use crate::measure;
 
+/// The description of a device begins with this if the device is a file on another disk.
+const LOOP_DEVICE: &str = "a loop image, ";
+
 /// A folder on a file system under test, with a label: the argument `PATH=LABEL`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Where {
@@ -65,6 +68,16 @@ impl FileSystem {
         })
     }
 
+    /// Returns the type of the file system, without its mount options.
+    pub fn short_kind(&self) -> &str {
+        self.kind.split(" (").next().unwrap_or_default()
+    }
+
+    /// Whether the file system lies in a file on another disk.
+    pub fn is_on_loop_device(&self) -> bool {
+        self.device.starts_with(LOOP_DEVICE)
+    }
+
     /// Formats the description as a list item of the report.
     pub fn line(&self) -> String {
         format!("- **{}**: {}; {}", self.label, self.kind, self.device)
@@ -117,8 +130,7 @@ fn device(mount: &Mount) -> String {
     let folder = Path::new("/sys/dev/block").join(&mount.device);
     let queue = |name: &str| read(&folder.join("queue").join(name));
     let name = mount.source.rsplit('/').next().unwrap_or_default();
-    let loop_image =
-        if folder.join("loop").exists() { "a loop image on the root disk, " } else { "" };
+    let loop_image = if folder.join("loop").exists() { LOOP_DEVICE } else { "" };
     let rotates = if queue("rotational") == "1" { "rotating" } else { "not rotating" };
     format!(
         "{loop_image}device {name}, {rotates}, write cache {}, FUA {}, scheduler {}",
@@ -155,14 +167,19 @@ pub fn kernel() -> String {
     read(Path::new("/proc/sys/kernel/osrelease"))
 }
 
-/// Returns the git revision of the current folder, which the program is assumed to be built from.
+/// The revision of a program that runs away from its sources, such as one from the archive.
+pub const UNKNOWN_REVISION: &str = "unknown";
+
+/// Returns the git revision of the sources, which the program is assumed to be built from.
 pub fn revision() -> String {
     let git = |arguments: &[&str]| {
-        let output = Command::new("git").args(arguments).output().ok()?;
+        let mut command = Command::new("git");
+        command.args(["--no-optional-locks", "-C", env!("CARGO_MANIFEST_DIR")]).args(arguments);
+        let output = command.output().ok()?;
         output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
     };
     let Some(revision) = git(&["rev-parse", "--short", "HEAD"]) else {
-        return "unknown".to_owned();
+        return UNKNOWN_REVISION.to_owned();
     };
     let changes = git(&["status", "--porcelain", "--untracked-files=no"]).unwrap_or_default();
     if changes.is_empty() { revision } else { format!("{revision} with changes") }
@@ -170,7 +187,8 @@ pub fn revision() -> String {
 
 /// Returns the command line without the paths of this machine, which mean nothing to a reader.
 pub fn command() -> String {
-    let arguments: Vec<String> = std::env::args().skip(1).map(without_path).collect();
+    let arguments = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
+    let arguments: Vec<String> = arguments.map(without_path).collect();
     format!("bench-harness {}", arguments.join(" "))
 }
 

@@ -1,6 +1,7 @@
 //! Experiments on a partition log, with latency histograms, engine against engine.
 //!
 //! ```text
+//! bench-harness host DIR                 io_uring against plain files on that disk
 //! bench-harness list                     what there is
 //! bench-harness run NAME...|all          run it: raw data, figures, report with pictures
 //! bench-harness figures                  make and publish all that the manual quotes

@@ -61,6 +61,8 @@ use crate::failure::ExperimentError;
 /// Measurements that are commands, with options of their own.
 pub use experiments::{load, uring::journal, uring::replay};
 
+pub use experiments::embedded::program as embedded_program;
+
 /// Every experiment, in the order in which `all` runs them and reports show them.
 pub const EXPERIMENTS: &[&Experiment] = &[
     &experiments::roll_by_size::EXPERIMENT,
@@ -85,6 +87,7 @@ pub const EXPERIMENTS: &[&Experiment] = &[
     &experiments::loads::scale::EXPERIMENT,
     &experiments::loads::cores::EXPERIMENT,
     &experiments::costs::EXPERIMENT,
+    &experiments::embedded::EXPERIMENT,
     &experiments::soak::EXPERIMENT,
     &experiments::self_test::EXPERIMENT,
 ];

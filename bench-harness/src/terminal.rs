@@ -18,6 +18,7 @@ const LINE_EVERY: Duration = Duration::from_secs(10);
 pub struct Terminal {
     bars: Option<MultiProgress>,
     is_quiet: bool,
+    prints_tables: bool,
     /// The bodies of the tables that were printed so far.
     tables: Arc<Mutex<BTreeSet<String>>>,
 }
@@ -26,13 +27,18 @@ impl Terminal {
     /// Writes to standard output and standard error.
     pub fn new() -> Terminal {
         let bars = std::io::stderr().is_terminal().then(MultiProgress::new);
-        Terminal { bars, is_quiet: false, tables: Arc::default() }
+        Terminal { bars, is_quiet: false, prints_tables: true, tables: Arc::default() }
+    }
+
+    /// Leaves the experiments' tables out, for a command that prints findings of its own.
+    pub fn without_tables(self) -> Terminal {
+        Terminal { prints_tables: false, ..self }
     }
 
     /// Discards all output.
     #[cfg(test)]
     pub fn quiet() -> Terminal {
-        Terminal { bars: None, is_quiet: true, tables: Arc::default() }
+        Terminal { bars: None, is_quiet: true, prints_tables: false, tables: Arc::default() }
     }
 
     /// Prints a result to standard output.
@@ -43,6 +49,9 @@ impl Terminal {
 
     /// Prints a table, unless one with the same body was printed before.
     pub fn print_table(&self, title: &str, body: &str) {
+        if !self.prints_tables {
+            return;
+        }
         let is_new = self.tables.lock().expect("nobody panics with it").insert(body.to_owned());
         if is_new {
             self.print(&format!("{title}\n{body}"));
@@ -53,7 +62,8 @@ impl Terminal {
 
     /// Prints a message to standard error.
     pub fn tell(&self, text: &str) {
-        self.above_bars(|| eprintln!("{text}"));
+        // After a hang-up the write fails, and the run must still remove its files.
+        self.above_bars(|| drop(writeln!(std::io::stderr(), "{text}")));
     }
 
     fn above_bars(&self, write: impl FnOnce()) {

@@ -154,6 +154,9 @@ fn check_command(words: &[String]) -> Result<(), String> {
     {
         return check_member(name, command);
     }
+    if let ("bench-harness" | "./bench-harness", [command, ..]) = (program.as_str(), rest) {
+        return check_member("bench-harness", command);
+    }
     if let Some(options) = words.join(" ").strip_prefix(EMBEDDED_BENCHMARK) {
         let source = read("bench-harness/embedded/src/main.rs");
         let mut flags = options.split(' ').filter_map(|word| word.strip_prefix("--"));

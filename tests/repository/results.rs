@@ -1,6 +1,7 @@
-//! `results/` stays light, by the rule of bench-harness/README.md. Only what git tracks counts:
+//! `results/` stays light, by the rule of docs/dev/bench-harness.md. Only what git tracks counts:
 //! runs leave their raw data there, ignored.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -20,7 +21,25 @@ fn tracked() -> Vec<PathBuf> {
 #[test]
 fn results_are_light() {
     let bytes: u64 = tracked().iter().map(|path| path.metadata().expect("it is there").len()).sum();
-    assert!(bytes < BYTES_MAX, "results/ has {bytes} bytes; see bench-harness/README.md");
+    assert!(bytes < BYTES_MAX, "results/ has {bytes} bytes; see docs/dev/bench-harness.md");
+}
+
+/// Returns the cells of a page's tables, by their row's name and their column's head.
+fn cells(page: &str) -> BTreeMap<(&str, &str), &str> {
+    let mut cells = BTreeMap::new();
+    for table in page.split("\n\n").filter(|block| block.starts_with('|')) {
+        let mut rows =
+            table.lines().map(|line| Vec::from_iter(line.split('|').skip(1).map(str::trim)));
+        let heads = rows.next().expect("a table has a head");
+        // The second line only separates the head from the rows.
+        for row in rows.skip(1) {
+            for (head, cell) in heads.iter().zip(&row).skip(1).filter(|(_, cell)| !cell.is_empty())
+            {
+                cells.insert((row[0], *head), *cell);
+            }
+        }
+    }
+    cells
 }
 
 #[test]
@@ -29,15 +48,15 @@ fn the_readme_quotes_the_published_figures_and_disk() {
         .map(|path| read(path).replace("**", ""));
     let section =
         readme.split("\n## ").find(|section| section.starts_with("How fast")).expect("a section");
-    let rows = Vec::from_iter(section.lines().filter(|line| line.starts_with("| ")));
-    assert!(7 <= rows.len(), "{section}");
-    for row in rows {
-        assert!(figures.contains(row.trim_end_matches(" not run |")), "no published row is {row}");
+    let quoted = cells(section);
+    let published = cells(&figures);
+    assert!(20 <= quoted.len(), "{section}");
+    for (place, cell) in quoted {
+        assert_eq!(published.get(&place), Some(&cell), "{place:?}");
     }
-    let quoted = section.replace('\n', " ");
     let (_, disk) = report.split_once("The disk has ").expect("a disk");
     let (disk, _) = disk.split_once(", where").expect("its speed");
-    assert!(quoted.contains(disk), "README.md needs: {disk}");
+    assert!(section.replace('\n', " ").contains(disk), "README.md needs: {disk}");
 }
 
 #[test]

@@ -8,11 +8,12 @@ use uringlog::Durability;
 
 use super::{EngineName, Mode};
 use crate::failure::{Doing, ExperimentError};
+use crate::measure::proc_field;
 use crate::parameters::{Parameters, Scale};
 use crate::record::output::file_name;
 use crate::terminal::{Task, Terminal};
 
-/// A flag that Ctrl-C and SIGTERM set. A second signal ends the program at once.
+/// A flag that Ctrl-C, SIGTERM and a hang-up set. A second signal ends the program at once.
 #[derive(Clone, Debug, Default)]
 pub struct Interrupt(Arc<AtomicBool>);
 
@@ -20,6 +21,11 @@ impl Interrupt {
     /// Installs the signal handlers.
     pub fn listen() -> Result<Interrupt, ExperimentError> {
         let interrupt = Interrupt::default();
+        // A closed terminal may send SIGHUP twice, so a second one does not end the program.
+        if !is_ignored(libc::SIGHUP) {
+            signal_hook::flag::register(libc::SIGHUP, interrupt.0.clone())
+                .doing("listen to signals")?;
+        }
         for signal in [libc::SIGINT, libc::SIGTERM] {
             // The shutdown handler must run first, so that the first signal finds the flag unset.
             signal_hook::flag::register_conditional_shutdown(signal, 130, interrupt.0.clone())
@@ -33,6 +39,14 @@ impl Interrupt {
     pub fn is_set(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
+}
+
+/// Whether the process was started with this signal ignored, as `nohup` does with SIGHUP.
+fn is_ignored(signal: i32) -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let field = proc_field(&status, "SigIgn").unwrap_or_default();
+    let ignored_signals = u64::from_str_radix(field, 16).unwrap_or_default();
+    ignored_signals & (1 << (signal - 1)) != 0
 }
 
 /// Descriptions of the unexpected exits of a cell's servers. Such an exit is the real cause when a

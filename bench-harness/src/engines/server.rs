@@ -28,10 +28,14 @@ pub const SHARDS: &str = "uringlog.shards";
 pub const FLOOR: &str = "floor";
 /// The name of Kafka with its default of no syncs, where it stands beside durable servers.
 pub const KAFKA_NO_SYNC: &str = "kafka-no-sync";
+/// The name of uringlog in page-cache mode, where it stands beside that Kafka.
+pub const URING_NO_SYNC: &str = "uring-no-sync";
 
 const ANY_PORT: &str = "127.0.0.1:0";
 /// The script's path within the project.
-const KAFKA_SCRIPT: &str = "scripts/kafka";
+pub const KAFKA_SCRIPT: &str = "scripts/kafka";
+/// The Debian package has the project's scripts in this folder of `/usr`.
+const PACKAGE_FOLDER: &str = "share/uringlog";
 /// A server that takes longer for an orderly stop is killed.
 const STOP_MAX: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -391,6 +395,12 @@ fn start_uringlog(
     let data = folder.join("data");
     let program = std::env::current_exe().doing("find this program")?;
     let mut command = confinement.command(program);
+    // The user's variables may configure a production server, and no figure would record them.
+    for (name, _) in std::env::vars_os() {
+        if name.as_encoded_bytes().starts_with(b"URINGLOG_") {
+            command.env_remove(name);
+        }
+    }
     command.args(["serve", "--listen", listen]);
     if settings.iter().all(|(name, _)| *name != SHARDS) {
         command.args(["--shards", "1"]);
@@ -476,8 +486,8 @@ fn start_kafka(place: &Place<'_>, settings: &[(&str, &str)]) -> Result<Server, E
     Ok(place.server(format!("127.0.0.1:{port}"), Process::Kafka { pid, folder: folder.into() }))
 }
 
-/// Finds a script by its path within the project. The search goes upwards from the current folder,
-/// then from the program, and then from the folder where the program was built.
+/// Finds a script by its path within the project. The search goes upwards from the program, then
+/// from the folder where the program was built, and last from the current folder.
 ///
 /// # Errors
 /// [`ExperimentError::Skipped`] when it is in none of them.
@@ -485,15 +495,17 @@ pub fn script(path: &str) -> Result<PathBuf, ExperimentError> {
     let here = std::env::current_dir().ok();
     let program = std::env::current_exe().ok();
     let built = Some(PathBuf::from(env!("CARGO_MANIFEST_DIR")));
-    for start in [here, program, built].into_iter().flatten() {
+    for start in [program, built, here].into_iter().flatten() {
         for folder in start.ancestors() {
-            let file = folder.join(path);
-            if file.is_file() {
+            let candidates = [folder.join(path), folder.join(PACKAGE_FOLDER).join(path)];
+            if let Some(file) = candidates.into_iter().find(|file| file.is_file()) {
                 return Ok(file);
             }
         }
     }
-    Err(ExperimentError::Skipped(format!("{path} is not found; run in the project's folder")))
+    Err(ExperimentError::Skipped(format!(
+        "{path} is not found; run in the project's folder, or in the unpacked archive"
+    )))
 }
 
 /// Returns the port that a broker with these properties listens on.

@@ -1,7 +1,7 @@
 //! What does replication cost three uringlog brokers, and three of Apache Kafka?
 //!
-//! Kafka's warm-up takes minutes, so one cell has all contenders and all their turns. Kafka with
-//! and without syncs is one cluster, whose topics differ.
+//! Kafka's warm-up takes minutes, so one cell has all contenders and all their turns. Each product
+//! has one cluster, with topics that sync and topics that do not.
 //!
 //! # Figures
 //!
@@ -23,13 +23,13 @@ use uringlog::client::NewTopic;
 use uringlog::ring::affinity::allowed_cores;
 
 use super::load::drive::drive_whole;
-use super::load::{Kind, Measured, Pace, Plan, Reach};
+use super::load::{IDEMPOTENT, Kind, Measured, Pace, Plan, Reach, kind_of_producers};
 use super::loads::contender::{Cores, Spent, settle};
 use super::warm;
 use crate::cell::rounds::order;
 use crate::cell::{Context, EngineName, Experiment, Mode};
 use crate::engines::server::cluster::Cluster;
-use crate::engines::server::{KAFKA_NO_SYNC, Server, block_on};
+use crate::engines::server::{KAFKA_NO_SYNC, Server, URING_NO_SYNC, block_on};
 use crate::engines::stored::{self, StoredBatch};
 use crate::engines::topic::await_partitions;
 use crate::failure::ExperimentError;
@@ -45,7 +45,7 @@ pub const EXPERIMENT: Experiment = Experiment {
     engines: &[],
     modes: &[Mode::Device],
     file_systems: true,
-    seconds: Scaled { quick: 70, normal: 950, full: 2500 },
+    seconds: Scaled { quick: 70, normal: 550, full: 2500 },
     run,
 };
 
@@ -53,7 +53,8 @@ const MB: u64 = 1_000_000;
 const PARAMETERS: &[Parameter] = &[
     number("partitions", scaled(3, 12, 12), 1..=1000, "", "each with three replicas"),
     number("producers", scaled(3, 24, 24), 1..=1000, "", "each of which writes to one partition"),
-    number("turns", scaled(1, 11, 30), 1..=1000, "", "of each contender"),
+    IDEMPOTENT,
+    number("turns", scaled(1, 5, 30), 1..=1000, "", "of each contender"),
     number(
         "turn_ms",
         scaled(300, 3000, 6000),
@@ -69,7 +70,7 @@ const PARAMETERS: &[Parameter] = &[
         "at which the time at full speed ends early",
     ),
     number("rate", scaled(MB, 3 * MB, 3 * MB), 100_000..=1000 * MB, "bytes/s", "for latencies"),
-    number("kafka_warm_up_ms", scaled(0, 300_000, 600_000), 0..=3_600_000, "ms", "of load"),
+    number("kafka_warm_up_ms", scaled(0, 180_000, 600_000), 0..=3_600_000, "ms", "of load"),
     warm::REST,
 ];
 
@@ -80,6 +81,8 @@ const RECORD_BYTES: usize = 1010;
 const BATCH_BYTES: u64 = 16_384;
 /// That client's default too.
 const IN_FLIGHT: usize = 5;
+/// Kafka's default, which puts a topic of uringlog into page-cache mode.
+const NO_SYNCS: (&str, &str) = ("flush.messages", "9223372036854775807");
 /// Bounds the disk space of the warm-up.
 const WARM_UP_TURNS_OF_A_TOPIC: usize = 3;
 /// How long uringlog may take to write out its cache.
@@ -108,7 +111,9 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
     let _claims = Cores(allowed_cores()).claim();
     let ours = Cluster::start(context, EngineName::Uring)?;
     ours.pause()?;
-    let contenders = [Contender { name: "uring", cluster: &ours, ..plain }, plain, synced];
+    let durable = Contender { name: "uring", cluster: &ours, ..plain };
+    let cached = Contender { name: URING_NO_SYNC, setting: Some(NO_SYNCS), ..durable };
+    let contenders = [durable, cached, plain, synced];
     take_turns(context, recorder, &contenders, |contender, turn, recorder| {
         contender
             .with_topic(&format!("turn-{turn}"), |topic| contender.at_full_speed(topic, recorder))
@@ -261,6 +266,7 @@ impl Contender<'_> {
             pace,
             connections: self.context.parameters.small("producers"),
             reach: Reach::OnePartition,
+            is_idempotent: self.context.parameters.flag(IDEMPOTENT.name),
             in_flight: IN_FLIGHT,
             batch_records: BATCH_RECORDS,
             record_bytes: RECORD_BYTES,
@@ -317,9 +323,10 @@ fn notes(context: &Context, recorder: &mut Recorder) {
     recorder.note(&format!(
         "Each cluster has three brokers and an Apache Kafka controller. {} producers, each with \
          {IN_FLIGHT} requests in flight, write batches of 16 KB with `acks=all` to {} partitions \
-         that have three replicas and a minimum ISR of three.",
+         that have three replicas and a minimum ISR of three. The producers are {}.",
         number("producers"),
         number("partitions"),
+        kind_of_producers(context),
     ));
     recorder.note(&format!(
         "The contenders take turns in changing order, and are paused in between. They have {} \
@@ -330,8 +337,8 @@ fn notes(context: &Context, recorder: &mut Recorder) {
         2.5 * seconds,
     ));
     recorder.note(&format!(
-        "uringlog has one shard a broker, in device mode. Kafka has a heap of 1 GiB a broker and \
-         socket buffers that the kernel sizes, and is warmed up under this load for {} s.",
+        "uringlog has one shard a broker. Kafka has a heap of 1 GiB a broker and socket buffers \
+         that the kernel sizes, and is warmed up under this load for {} s.",
         number("kafka_warm_up_ms") / 1000,
     ));
     recorder.note(

@@ -10,6 +10,7 @@
 mod alarm;
 mod consume;
 pub mod drive;
+mod idempotence;
 mod multi_batch;
 mod report;
 mod send;
@@ -21,12 +22,22 @@ use std::time::Duration;
 
 use uringlog::client::Acks;
 
+use crate::cell::Context;
 use crate::engines::server::block_on;
 use crate::failure::ExperimentError;
 use crate::measure::{self, f64_of};
+use crate::parameters::{Parameter, flag};
 pub use drive::{Kind, Pace, Plan, Reach};
 pub use send::{STAMP_BYTES, due_at, keyed_batch};
 pub use tally::{Measured, Tally};
+
+/// The parameter of the experiments whose producers are like those of Kafka's Java client.
+pub const IDEMPOTENT: Parameter = flag("idempotent", true, "producers number their batches");
+
+/// Describes the value of [`IDEMPOTENT`], for a note on the method.
+pub fn kind_of_producers(context: &Context) -> &'static str {
+    if context.parameters.flag(IDEMPOTENT.name) { "idempotent" } else { "not idempotent" }
+}
 
 /// Which load.
 #[derive(clap::Subcommand)]

@@ -52,24 +52,38 @@ struct Drawn {
     path: String,
 }
 
+/// The report of a run as one file.
+pub struct SingleFile {
+    /// The page and its appendix, with the pictures embedded.
+    pub html: String,
+    /// The page's findings, as plain text.
+    pub findings: String,
+}
+
+/// The files that accompany a page, and that it may therefore mention.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Form {
+    /// The page has its raw data, and a file for each experiment.
+    Run,
+    /// The page belongs to a published set (see `publish`), which has only a part of the raw data.
+    Published,
+    /// The page stands alone.
+    SingleFile,
+}
+
 /// Where the files beside the page go.
 struct Layout {
     folder: PathBuf,
     /// Keeps two reports in one folder apart; empty for `report.md`.
     prefix: String,
-    /// Whether the report is of a published set (see `publish`), which has no file per experiment.
-    is_published: bool,
+    form: Form,
 }
 
 impl Layout {
-    fn beside(page: &Path, is_published: bool) -> Layout {
+    fn beside(page: &Path, form: Form) -> Layout {
         let stem = page.file_stem().unwrap_or_default().to_string_lossy();
         let prefix = if stem == "report" { String::new() } else { file_name(&stem) + "-" };
-        Layout {
-            folder: page.parent().map_or_else(PathBuf::new, Path::to_owned),
-            prefix,
-            is_published,
-        }
+        Layout { folder: page.parent().map_or_else(PathBuf::new, Path::to_owned), prefix, form }
     }
 
     fn appendix(&self, name: &str) -> String {
@@ -119,7 +133,7 @@ pub fn write(options: &Options) -> Result<PathBuf, ExperimentError> {
     };
     let is_published = matches!(&options.folders[..], [folder] if data_of(folder) != *folder);
     let mut runs = runs(options)?;
-    let layout = Layout::beside(&path, is_published);
+    let layout = Layout::beside(&path, if is_published { Form::Published } else { Form::Run });
     if !is_published {
         layout.write(&layout.appendix("runs"), &markdown::head(&runs))?;
         for name in names(&runs) {
@@ -138,12 +152,24 @@ pub fn write(options: &Options) -> Result<PathBuf, ExperimentError> {
     for (path, svg) in &page.pictures {
         layout.write(path, svg)?;
     }
-    let (text, tables) = page.text.split_at(page.appendix_at.unwrap_or_default());
+    let (text, tables) = page.text.split_at(page.appendix_at);
     layout.write(&layout.tables(), &format!("{}\n", tables.trim_end()))?;
     fs::write(&path, format!("{}\n", text.trim_end())).doing_to("write", &path)?;
     let html = path.with_extension("html");
     fs::write(&html, html::of(&page)).doing_to("write", &html)?;
     Ok(path)
+}
+
+/// Builds the report of the run in `folder` without writing any file.
+///
+/// # Errors
+/// A folder without a run.
+pub fn single_file(folder: &Path) -> Result<SingleFile, ExperimentError> {
+    let mut runs = runs(&Options { folders: vec![folder.to_owned()], ..Options::default() })?;
+    runs.iter_mut().for_each(Run::drop_unfinished);
+    let layout = Layout::beside(&folder.join("report.md"), Form::SingleFile);
+    let page = page::of(&runs, &layout, "");
+    Ok(SingleFile { html: html::of(&page), findings: page.summary.trim_start().to_owned() })
 }
 
 /// Returns the folder that holds the run: `data` in a published set, otherwise `folder` itself.

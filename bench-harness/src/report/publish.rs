@@ -92,10 +92,15 @@ fn condense(run: &Run, to: &Path) -> Result<(), ExperimentError> {
         put(&to.join(log.path()), latency::summed_log(&log.slices(), log.latency).as_bytes())?;
     }
     for (experiment, lines) in &run.lines {
-        let has_logs = logs.iter().any(|log| log.place.experiment == *experiment);
         let kept = lines.iter().filter(|line| match line {
             Line::Latency { file, .. } => logs.iter().any(|log| log.file == file),
-            Line::Sample { place, .. } | Line::Event { place, .. } => has_logs && place.round == 0,
+            Line::Sample { place, .. } | Line::Event { place, .. } => {
+                let is_drawn = logs.iter().any(|log| {
+                    log.place.experiment == place.experiment
+                        && log.place.file_system == place.file_system
+                });
+                is_drawn && place.round == 0
+            }
             Line::Counter { .. } => false,
             Line::Check { .. } | Line::Table { .. } | Line::Note { .. } | Line::Picture { .. } => {
                 true

@@ -1,5 +1,7 @@
 //! Plans the cells of a run and their order.
 
+use std::ops::Range;
+
 use itertools::{Itertools, iproduct};
 
 use crate::cell::rounds::order;
@@ -7,6 +9,7 @@ use crate::cell::{EngineName, Experiment, Mode};
 use crate::record::Place;
 
 /// The selection that the command line has made.
+#[derive(Clone)]
 pub struct Choice {
     /// The experiments, in the registry's order.
     pub experiments: Vec<&'static Experiment>,
@@ -14,8 +17,8 @@ pub struct Choice {
     pub engines: Vec<EngineName>,
     /// The durability modes, in the order given.
     pub modes: Vec<Mode>,
-    /// The number of file systems under test.
-    pub file_systems: usize,
+    /// The indexes of the file systems under test.
+    pub file_systems: Range<usize>,
     /// The number of rounds, which is at least 1.
     pub rounds: u32,
     /// An estimate of a cell's duration that overrides the experiment's own.
@@ -71,8 +74,8 @@ pub fn plan(choice: &Choice) -> (Vec<Cell>, Vec<String>) {
             let only = experiment.modes.iter().join(", ");
             left_out.push(format!("{}: it is for {only} only", experiment.name));
         }
-        let places = if experiment.file_systems { choice.file_systems } else { 1 };
-        for (file_system, &mode, round) in iproduct!(0..places, &modes, 0..choice.rounds) {
+        let places = if experiment.file_systems { choice.file_systems.clone() } else { 0..1 };
+        for (file_system, &mode, round) in iproduct!(places, &modes, 0..choice.rounds) {
             for engine in order(engines.len(), round).into_iter().map(|index| engines[index]) {
                 let engines = choice.engines.clone();
                 let seconds = choice.seconds;
@@ -116,7 +119,7 @@ mod tests {
             experiments: vec![&EACH, &ONCE],
             engines: vec![EngineName::Uring, EngineName::Kafka, EngineName::PlainFile],
             modes: vec![Mode::PageCache],
-            file_systems: 2,
+            file_systems: 0..2,
             rounds: 2,
             seconds: None,
         };

@@ -7,6 +7,7 @@ use std::path::Path;
 use clap::Parser;
 
 use super::Options;
+use super::options::Destination;
 use crate::failure::{Doing, DoingTo, ExperimentError};
 use crate::machine::Where;
 use crate::measure::file_system;
@@ -81,8 +82,8 @@ fn temporary(
     let options = Options::parse_from(["bench-harness run".to_owned()].into_iter().chain(words));
     let top = tempfile::tempdir().doing("make a folder for the run")?;
     let folder = top.path().join(&options.names[0]);
-    let outcome =
-        super::run(Options { fs, out: Some(folder.clone()), is_temporary: true, ..options });
+    let out = Some(folder.clone());
+    let outcome = super::run(Options { fs, out, destination: Destination::Command, ..options });
     let kept = Run::load(&folder).and_then(|run| {
         keep(&folder, &run.figures.iter().map(json_line).collect::<String>())?;
         let skipped = run.state.cells.into_iter().find(|cell| cell.state == "skipped");

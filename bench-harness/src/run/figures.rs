@@ -2,8 +2,11 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use super::cells::Choice;
+use super::comparison::{PARTS, Part, Size, setting};
+use super::options::Destination;
 use super::resume::without_option;
 use crate::cell::{EngineName, Mode};
 use crate::clock;
@@ -19,66 +22,38 @@ use crate::report::publish;
 
 /// The run's folder inside `--out` until it is published.
 const WORK: &str = "run-figures";
-const EXPERIMENTS: [&str; 8] = [
-    "roll-by-size",
-    "sparse-index",
-    "retention",
-    "one-host",
-    "growth",
-    "reads",
-    "costs",
-    "restart",
-];
-/// Pairs of an experiment that has only one cell and a parameter that counts its rounds.
-const TURNS: [(&str, &str); 5] = [
-    ("one-host", "turns"),
-    ("one-host", "paced_turns"),
-    ("growth", "turns"),
-    ("reads", "turns"),
-    ("cluster", "turns"),
-];
-const SETTINGS: [&str; 5] = [
-    "roll-by-size.details=false",
-    "sparse-index.details=false",
-    "retention.details=false",
-    "retention.cost_interval_us=5000",
-    "restart.part=startup",
-];
-const SETTINGS_UNLESS_QUICK: [&str; 7] = [
-    "retention.cost_segments=3000",
-    "retention.cost_before_ms=1000",
-    "retention.file_delete_delay_ms=2000",
-    "sparse-index.time_records=30000",
-    "sparse-index.cold_lookups=1000",
-    "restart.startup_partitions=100",
-    "restart.startup_bytes=500000000",
-];
+/// The experiments that follow the comparison of the ring with plain files.
+const FURTHER_EXPERIMENTS: [&str; 3] = ["growth", "costs", "restart"];
+/// The experiments among the further ones that count their rounds by the parameter `turns`.
+const WITH_TURNS: [&str; 3] = ["growth", "cluster", "embedded"];
+const STARTUP_ONLY: &str = "restart.part=startup";
+const STARTUP_UNLESS_QUICK: [&str; 2] =
+    ["restart.startup_partitions=100", "restart.startup_bytes=500000000"];
 
-/// What `figures` takes.
+/// The options of `figures`.
 #[derive(clap::Args)]
 pub struct Options {
     /// The folder whose published set is replaced; its file system is the one under test [default:
     /// results, or results/run-quick with --quick].
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
-    /// Rough figures in a few minutes, to try the command.
-    #[arg(long)]
-    quick: bool,
-    /// How often each measurement is made [default: 1 with --quick, else 3 to 21].
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
-    rounds: Option<u32>,
+    #[command(flatten)]
+    size: Size,
     /// Go on with the run that the same command began and did not publish.
     #[arg(long)]
     resume: bool,
     /// Leave Kafka out.
     #[arg(long)]
     without_kafka: bool,
-    /// Measure only three brokers, in about 16 minutes, and keep the other figures.
+    /// Measure only three brokers, in about ten minutes, and keep the other figures.
     #[arg(long, conflicts_with = "without_kafka")]
     cluster: bool,
     /// Measure on this folder's file system, and not on that of --out.
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
+    /// Repeat the comparison of io_uring with plain files on this folder's file system.
+    #[arg(long, value_name = "DIR", conflicts_with = "cluster")]
+    repeat_on: Option<PathBuf>,
     /// Change a parameter, as with `run`; may be repeated.
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<Setting>,
@@ -89,7 +64,7 @@ pub struct Options {
 /// # Errors
 /// Fails before the run if the options would spoil the set, and after it if a result is missing.
 pub fn run(options: &Options) -> Result<(), ExperimentError> {
-    let default = if options.quick { "results/run-quick" } else { "results" };
+    let default = if options.size.quick { "results/run-quick" } else { "results" };
     let out = options.out.clone().unwrap_or_else(|| default.into());
     let work = out.join(WORK);
     check(options, &work)?;
@@ -100,9 +75,9 @@ pub fn run(options: &Options) -> Result<(), ExperimentError> {
             run.state.state == State::Complete && run.state.command == command
         });
     if !is_measured {
-        let narrowed = |choice: &mut Choice| narrow(choice, options);
+        let narrowed = |choice| narrow(choice, options.size);
         let mut measured = super::run_narrowed(run_options(options, &work)?, &narrowed);
-        if measured.is_ok() && !options.quick {
+        if measured.is_ok() && !options.size.quick {
             measured = check_none_skipped(&work);
         }
         if measured.is_err() && work.join(RUN_FILE).exists() {
@@ -122,7 +97,7 @@ pub fn run(options: &Options) -> Result<(), ExperimentError> {
 }
 
 fn check(options: &Options, work: &Path) -> Result<(), ExperimentError> {
-    let why = if cfg!(debug_assertions) && !options.quick {
+    let why = if cfg!(debug_assertions) && !options.size.quick {
         "this is a debug build, whose times say little; build with --release, or add --quick".into()
     } else if !options.resume && work.exists() {
         format!("{} holds an unpublished run; add --resume, or remove it", work.display())
@@ -137,7 +112,7 @@ fn check(options: &Options, work: &Path) -> Result<(), ExperimentError> {
 /// Whether a setting names a parameter that only the experiment `loads` has. Scripts set such
 /// parameters, and `loads` then runs too and gets a table in the appendix.
 fn needs_loads(settings: &[Setting]) -> Result<bool, ExperimentError> {
-    let published = registry::chosen(&EXPERIMENTS.map(str::to_owned))?;
+    let published = registry::chosen(&usual_experiments())?;
     let published: Vec<_> = published.iter().map(|experiment| experiment.declared()).collect();
     let loads = [registry::chosen(&["loads".to_owned()])?[0].declared()];
     Ok(settings.iter().any(|setting| {
@@ -146,75 +121,107 @@ fn needs_loads(settings: &[Setting]) -> Result<bool, ExperimentError> {
     }))
 }
 
+/// Returns the experiments that need neither Kafka nor another program.
+fn usual_experiments() -> Vec<String> {
+    let parts = PARTS.iter().map(|part| part.experiment);
+    parts.chain(FURTHER_EXPERIMENTS).map(str::to_owned).collect()
+}
+
 /// Translates the options of `figures` into those of `run`.
 fn run_options(options: &Options, work: &Path) -> Result<super::Options, ExperimentError> {
-    let mut names = if options.cluster { Vec::new() } else { EXPERIMENTS.to_vec() };
+    let size = options.size;
+    let mut names = Vec::new();
+    let mut set = Vec::new();
+    if !options.cluster {
+        names = usual_experiments();
+        if needs_loads(&options.set)? {
+            names.push("loads".to_owned());
+        }
+        if registry::embedded_program().is_some() {
+            names.push("embedded".to_owned());
+        }
+        // The published figures have the full counts, however long they take.
+        set = size.settings(Duration::ZERO);
+        set.push(setting(STARTUP_ONLY));
+        if !size.quick {
+            set.extend(STARTUP_UNLESS_QUICK.map(setting));
+        }
+    }
+
     let mut engines = EngineName::KNOWN.to_vec();
     if options.without_kafka {
         engines.retain(|engine| *engine != EngineName::Kafka);
     } else {
-        names.push("cluster");
+        names.push("cluster".to_owned());
     }
-    if !options.cluster && needs_loads(&options.set)? {
-        names.push("loads");
-    }
-
-    let mut settings = Vec::new();
-    if !options.cluster {
-        settings.extend(SETTINGS.map(str::to_owned));
-        if !options.quick {
-            settings.extend(SETTINGS_UNLESS_QUICK.map(str::to_owned));
+    if let Some(rounds) = size.rounds {
+        for name in names.iter().filter(|name| WITH_TURNS.contains(&name.as_str())) {
+            set.push(setting(&format!("{name}.turns={rounds}")));
         }
     }
-    if let Some(rounds) = options.rounds {
-        for (experiment, parameter) in TURNS {
-            if names.contains(&experiment) {
-                settings.push(format!("{experiment}.{parameter}={rounds}"));
-            }
-        }
-    }
-    let settings = settings.iter().map(|text| text.parse().expect("key=value"));
+    set.extend(options.set.iter().cloned());
 
-    let default_rounds = if options.quick { None } else { Some(21) };
-    let place = |path: &PathBuf| Ok(Where { path: path.clone(), label: file_system(path)? });
     Ok(super::Options {
-        names: names.iter().copied().map(str::to_owned).collect(),
+        names,
         engines,
         durability: Mode::ALL.to_vec(),
-        fs: options.dir.iter().map(place).collect::<Result<_, ExperimentError>>()?,
-        quick: options.quick,
+        fs: places(options, work)?,
+        quick: size.quick,
         full: false,
-        rounds: options.rounds.or(default_rounds),
+        rounds: Some(size.rounds_of_run()),
         out: Some(work.to_owned()),
         resume: options.resume,
         seed: 1,
-        set: settings.chain(options.set.clone()).collect(),
-        is_temporary: false,
+        set,
+        destination: Destination::Folder,
     })
 }
 
-/// Restricts an experiment to the engines and modes that the published pages show. It also limits
-/// the rounds, and estimates the time of the parts that run.
-fn narrow(choice: &mut Choice, options: &Options) {
-    use EngineName::{Kafka, PlainDirect, PlainFile, PlainPool, Uring};
-    let name = choice.experiments[0].name;
-    let usual = |rounds: u32| options.rounds.unwrap_or(rounds);
-    // With one request in flight, plain files do best without a pool. Under load they need it.
-    let (engines, rounds_max, seconds): (&[EngineName], u32, Option<u64>) = match name {
-        "roll-by-size" => (&[Uring, PlainFile], usual(13), Some(8)),
-        "sparse-index" => (&[Uring, PlainFile], usual(21), Some(3)),
-        "retention" => (&[Uring, PlainFile], usual(13), Some(10)),
-        "restart" => (&[Uring, Kafka], 3, Some(45)),
-        "costs" => (&[Uring, Kafka], 3, Some(40)),
-        "loads" => (EngineName::KNOWN, usual(5), None),
-        "reads" => (&[Uring, PlainDirect, Kafka], 1, None),
-        "growth" | "cluster" => (&[Uring, Kafka], 1, None),
-        _ => (&[Uring, PlainPool, PlainDirect, Kafka], 1, None),
+/// Returns the file systems under test. An empty list stands for that of the run's own folder.
+fn places(options: &Options, work: &Path) -> Result<Vec<Where>, ExperimentError> {
+    let place = |path: &Path| file_system(path).map(|label| Where { path: path.into(), label });
+    let Some(second) = &options.repeat_on else {
+        return options.dir.iter().map(|dir| place(dir)).collect();
     };
-    choice.engines.retain(|engine| engines.contains(engine));
-    choice.modes.retain(|mode| *mode == Mode::Device || name == "costs");
+    let out = work.parent().expect("the run's folder is inside --out");
+    fs::create_dir_all(out).doing_to("make the folder", out)?;
+    let first = place(options.dir.as_deref().unwrap_or(out))?;
+    let mut second = place(second)?;
+    if second.label == first.label {
+        second.label += "-2";
+    }
+    Ok(vec![first, second])
+}
+
+/// Restricts an experiment to the engines, modes and rounds that the published pages show. Only the
+/// comparison of the ring with plain files is repeated on a second file system.
+fn narrow(choice: Choice, size: Size) -> Vec<Choice> {
+    let first = Choice { file_systems: 0..1, ..choice.clone() };
+    let Some(part) = Part::of(&choice) else { return vec![narrow_further(first, size)] };
+    let mut repeated = Choice { file_systems: 1..choice.file_systems.end, ..choice };
+    repeated.engines.retain(|engine| *engine != EngineName::Kafka);
+    vec![part.narrow(first, size), part.narrow(repeated, size)]
+}
+
+fn narrow_further(mut choice: Choice, size: Size) -> Choice {
+    let name = choice.experiments[0].name;
+    if name != "loads" {
+        choice.engines.retain(|engine| [EngineName::Uring, EngineName::Kafka].contains(engine));
+    }
+    if name != "costs" {
+        choice.modes.retain(|mode| *mode == Mode::Device);
+    }
+    let rounds_max = match name {
+        "restart" | "costs" => 3,
+        "loads" => size.rounds.unwrap_or(5),
+        _ => 1,
+    };
     choice.rounds = choice.rounds.min(rounds_max);
-    choice.seconds = if options.quick { None } else { seconds };
+    // Only a part of these two experiments runs, so their own estimates would be too high.
+    if ["restart", "costs"].contains(&name) && !size.quick {
+        choice.seconds = Some(25);
+    }
+    choice
 }
 
 /// Fails if a cell was skipped, because a set with a gap is not published. Skipped cells are marked

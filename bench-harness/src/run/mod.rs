@@ -2,7 +2,9 @@
 
 pub mod cells;
 pub mod commands;
+mod comparison;
 pub mod figures;
+pub mod host;
 pub mod machine;
 pub mod options;
 mod resume;
@@ -12,6 +14,7 @@ use std::time::{Duration, Instant};
 pub use options::Options;
 
 use cells::{Cell, Choice};
+use options::Destination;
 
 use crate::cell::{Context, Endings, EngineName, Interrupt};
 use crate::failure::{Doing, DoingTo, ExperimentError};
@@ -46,11 +49,14 @@ struct Run {
 /// # Errors
 /// Fails before the run for bad options, and at its end if a cell failed or it was interrupted.
 pub fn run(options: Options) -> Result<(), ExperimentError> {
-    run_narrowed(options, &|_| {})
+    run_narrowed(options, &|choice| vec![choice])
 }
 
-/// Like [`run`], but `narrow` may change the choice for each experiment.
-fn run_narrowed(options: Options, narrow: &dyn Fn(&mut Choice)) -> Result<(), ExperimentError> {
+/// Like [`run`], but `narrow` replaces the choice for each experiment by any number of others.
+fn run_narrowed(
+    options: Options,
+    narrow: &dyn Fn(Choice) -> Vec<Choice>,
+) -> Result<(), ExperimentError> {
     let experiments = registry::chosen(&options.names)?;
     let declared: Vec<_> = experiments.iter().map(|experiment| experiment.declared()).collect();
     check_keys(&declared, &options.set)?;
@@ -62,18 +68,19 @@ fn run_narrowed(options: Options, narrow: &dyn Fn(&mut Choice)) -> Result<(), Ex
     let (engines, mut skipped) = usable_engines(&options);
     let mut cells = Vec::new();
     for experiment in experiments {
-        let mut choice = Choice {
+        let choice = Choice {
             experiments: vec![experiment],
             engines: engines.clone(),
             modes: options.durability.clone(),
-            file_systems: options.fs.len().max(1),
+            file_systems: 0..options.fs.len().max(1),
             rounds: options.rounds(),
             seconds: None,
         };
-        narrow(&mut choice);
-        let (planned, left_out) = cells::plan(&choice);
-        cells.extend(planned);
-        skipped.extend(left_out);
+        for narrowed in narrow(choice) {
+            let (planned, left_out) = cells::plan(&narrowed);
+            cells.extend(planned);
+            skipped.extend(left_out);
+        }
     }
     if cells.is_empty() {
         return Err(ExperimentError::Usage(format!(
@@ -100,11 +107,15 @@ fn run_narrowed(options: Options, narrow: &dyn Fn(&mut Choice)) -> Result<(), Ex
     output.write_state(&state)?;
 
     uringlog::ring::limits::raise_nofile();
+    let terminal = match options.destination {
+        Destination::Folder | Destination::Command => Terminal::new(),
+        Destination::SingleFile => Terminal::new().without_tables(),
+    };
     let run = Run {
         options,
         places,
         output,
-        terminal: Terminal::new(),
+        terminal,
         interrupt: Interrupt::listen()?,
         started: Instant::now(),
         state,
@@ -149,7 +160,10 @@ impl Run {
         };
         let cells: Vec<&Cell> = cells.iter().filter(|cell| !is_over(cell)).collect();
         self.announce(&cells);
-        let bar = self.terminal.task(u64::try_from(cells.len()).unwrap_or(u64::MAX), "all cells");
+        // The bar counts estimated seconds, because one cell may take as long as fifty others.
+        let scale = self.options.scale();
+        let bar =
+            self.terminal.task(estimate(&cells, scale).as_secs(), "all cells, in planned seconds");
         self.calibrate("before", 0);
         for (number, cell) in cells.iter().enumerate() {
             if self.interrupt.is_set() {
@@ -157,7 +171,7 @@ impl Run {
             }
             self.run_cell(cell, cell.place(&labels), &cells[number + 1..])?;
             self.calibrate("between", cell.file_system);
-            bar.advance(1);
+            bar.advance(estimate(&[cell], scale).as_secs());
         }
         drop(bar);
         self.calibrate("after", 0);
@@ -173,10 +187,13 @@ impl Run {
         }
         let time = about(estimate(cells, self.options.scale()));
         let folder = self.output.folder().display();
-        let message = if self.options.is_temporary {
-            format!("cells to run: {}", cells.len())
-        } else {
-            format!("cells to run: {}, {time}; raw data and report in {folder}", cells.len())
+        let count = cells.len();
+        let message = match self.options.destination {
+            Destination::Folder => {
+                format!("cells to run: {count}, {time}; raw data and report in {folder}")
+            }
+            Destination::Command => format!("cells to run: {count}"),
+            Destination::SingleFile => format!("{count} measurements, {time}"),
         };
         self.terminal.tell(&message);
         if cfg!(debug_assertions) {
@@ -295,7 +312,7 @@ impl Run {
         self.output.write_state(&self.state)?;
         let folders = vec![self.output.folder().to_owned()];
         let report = report::write(&report::Options { folders, ..Default::default() })?;
-        if !self.options.is_temporary {
+        if self.options.destination == Destination::Folder {
             self.terminal.print(&format!("report: {}", report.display()));
         }
 

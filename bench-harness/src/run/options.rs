@@ -50,9 +50,21 @@ pub struct Options {
     /// EXPERIMENT.KEY=VALUE; may be repeated.
     #[arg(long, value_name = "KEY=VALUE")]
     pub set: Vec<Setting>,
-    /// Whether `out` is removed afterwards, by a command that passes the results on itself.
+    /// The fate of the results.
     #[arg(skip)]
-    pub is_temporary: bool,
+    pub destination: Destination,
+}
+
+/// The place in which the user gets a run's results.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Destination {
+    /// The folder `out`, which stays.
+    #[default]
+    Folder,
+    /// The output of a command that passes the results on, and then removes `out`.
+    Command,
+    /// One file with the report, which `host` writes before it removes `out`.
+    SingleFile,
 }
 
 impl Options {

@@ -393,7 +393,7 @@ fn reads_consumes_every_batch_and_times_it_from_its_producer() {
     let mut timed = [of("fanout", "end_to_end_p50"), of("wide", "end_to_end_p50")].concat();
     timed.retain(|ns| 0.0 < *ns);
     assert_eq!(timed.len(), 4);
-    assert!(whole_report(&out).contains("wide, p50 from producer to consumer"));
+    assert!(whole_report(&out).contains("producer to a consumer of many partitions, p50"));
 }
 
 #[test]

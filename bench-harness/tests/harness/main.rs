@@ -1,6 +1,7 @@
 //! The harness as its user runs it.
 
 mod costs;
+mod host;
 mod layers;
 mod loads;
 mod phenomena;

@@ -132,7 +132,7 @@ fn the_three_experiments_give_every_engine_the_same_parameters() {
     }
     let page = fs::read_to_string(out.join("report.md")).expect("a page");
     for part in [
-        "## Segment rolling: with io_uring, the median append takes ",
+        "## Segment rolling: an append that rolls takes ",
         "## The sparse index: with batches of 1 kB it takes 0.16 % of a segment's size",
         "## Retention: only whole segments are deleted, so this log keeps 1.5 times",
         "| kept under a limit of 2.1 MB | 3.1",

@@ -25,9 +25,10 @@ fn figures(rounds: u32, engines: &[(&str, f64)]) -> Vec<Value> {
     {
         let speed = factor * f64::from(8 + round) / 10.0;
         let mut add = |parameters: Value, figure: &str, unit: &str, value: f64| {
+            let better = if unit == "bytes/s" { "higher" } else { "lower" };
             all.push(json!({"experiment": "one-host", "engine": engine, "tier": "device",
                 "round": round, "file_system": "xfs", "figure": figure, "unit": unit,
-                "better": "lower", "parameters": parameters, "value": value}));
+                "better": better, "parameters": parameters, "value": value}));
         };
         for load in LOADS {
             add(json!({"load": load}), "throughput", "bytes/s", 1e8 * speed);
@@ -48,7 +49,7 @@ fn record(run: &Path, figures: &[Value], command: &str, cells: Value) {
         json!({"label": "xfs", "kind": "xfs with a journal (rw)", "device": "", "free_bytes": 1});
     let machine = json!({"host": "h", "kernel": "k", "processor": "<b>|[x](y)\n", "cores": 2,
         "cores_usable": 2, "memory_bytes": 1, "file_systems": [disk], "io_uring": "yes",
-        "version": "0", "revision": "abc1234", "rustc": "r", "build": "release", "java": "none",
+        "version": "7.8.9", "revision": "abc1234", "rustc": "r", "build": "release", "java": "none",
         "date": "", "command": "", "scale": "normal", "load_before": "0", "rounds": rounds,
         "seed": 1});
     let state = json!({"state": "complete", "command": command, "started": "", "planned": 0,
@@ -84,7 +85,8 @@ fn check(figures: &[Value], parts: &[&str]) -> String {
 }
 
 fn of(uring: f64, direct: f64) -> Vec<Value> {
-    let others = [("kafka-no-sync", 0.5), ("plain-pool", 1.0), ("kafka", 0.2)];
+    let others =
+        [("kafka-no-sync", 0.5), ("uring-no-sync", 5.0), ("plain-pool", 1.0), ("kafka", 0.2)];
     figures(5, &[&[("uring", uring), ("plain-direct", direct)], &others[..]].concat())
 }
 
@@ -92,69 +94,159 @@ fn results() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../results")
 }
 
-#[test]
-fn the_sentences_and_the_tables_have_the_same_figures() {
-    let parts = [
-        "**8.0 times the throughput of default Kafka**, which does not sync, and 20.0 times",
-        "| small batches, throughput | 400 MB/s | 50 MB/s | 20 MB/s | **8×** (8 to 8) | **20×**",
-        "| 1 MB batches, CPU per batch | 15 us | 30 us | 60 us | **0.5×** (0.5 to 0.5) | **0.25×**",
-        "xfs with a journal, where appending 4 KiB and syncing took 4 us",
-    ];
-    check(&of(4.0, 2.0), &parts);
+/// Figures in which plain files have the factor 1, and io_uring the given one.
+fn ring_against_plain_files(uring: f64) -> Vec<Value> {
+    figures(5, &[("uring", uring), ("plain-pool", 1.0)])
+}
+
+/// Multiplies the values of the figures that `is_meant` selects.
+fn scale(figures: &mut [Value], factor: f64, is_meant: impl Fn(&Value) -> bool) {
+    for figure in figures.iter_mut().filter(|figure| is_meant(figure)) {
+        figure["value"] = (factor * figure["value"].as_f64().expect("a number")).into();
+    }
 }
 
 #[test]
-fn the_committed_data_confirm_every_claim_and_other_data_do_not() {
-    let packed = fs::File::open(results().join("data/results.json.gz")).expect("a published set");
-    let text = std::io::read_to_string(flate2::read::GzDecoder::new(packed)).expect("text");
-    let mut figures: Vec<Value> = serde_json::from_str(&text).expect("figures");
-    let used = ["throughput", "cpu_per_batch", "cpu_per_gb", "produce_p50", "produce_p99"];
-    figures.retain(|figure| {
-        figure["parameters"]["turn"].is_u64() && used.iter().any(|of| figure["figure"] == *of)
-    });
-    let page = check(&figures, &[]);
-    assert!(!page.contains("does not confirm"), "rewrite the sentence in answer.rs: {page}");
-    let (first_screen, _) = page.split_once("\n## ").expect("sections");
-    assert_eq!([".\n", ". ", "!["].map(|mark| first_screen.matches(mark).count()), [5, 0, 1]);
-    for (experiment, engine, figure, factor, subject) in [
-        ("one-host", "kafka", "throughput", 20.0, "one broker"),
-        ("cluster", "uring", "cpu_per_gb", 10.0, "three brokers"),
-        ("one-host", "plain-pool", "cpu_per_batch", 2.0, "the design and direct I/O"),
-        ("one-host", "plain-direct", "throughput", 0.5, "io_uring"),
-        ("one-host", "uring", "produce_p50", 0.5, "where default Kafka is ahead"),
-        ("growth", "uring", "cpu_per_batch", 3.0, "more partitions"),
-    ] {
-        let mut changed = figures.clone();
-        for entry in changed.iter_mut().filter(|figure| figure["experiment"] == experiment) {
-            if entry["engine"] == engine && entry["figure"] == figure {
-                entry["value"] = (factor * entry["value"].as_f64().expect("a number")).into();
-            }
+fn the_page_says_whether_the_ring_wins_loses_or_ties() {
+    let wins = [
+        "**io_uring is faster than plain files in 7 of 7 figures, and slower in none.**\n",
+        "With 1 MB batches, io_uring is **faster** than plain files: 200 MB/s against 100 MB/s.",
+        "| small batches, CPU per batch | 30 us | 60 us | faster: **0.5×** (0.5 to 0.5) |",
+    ];
+    let loses = [
+        "**io_uring is slower than plain files in 7 of 7 figures, and faster in none.**\n",
+        "With 1 MB batches, io_uring is **slower** than plain files: 50 MB/s against 100 MB/s.",
+        "| small batches, CPU per batch | 120 us | 60 us | slower: **2×** (2 to 2) |",
+    ];
+    let ties = [
+        "**io_uring is level with plain files: no figure shows a clear difference.**",
+        "With 1 MB batches, io_uring is **level** with plain files: 105 MB/s against 100 MB/s.",
+        "| 1 MB batches, throughput | 105 MB/s | 100 MB/s | level: 1.05× (1.05 to 1.05) |",
+    ];
+    for (factor, verdict, parts) in
+        [(2.0, "faster", wins), (0.5, "slower", loses), (1.05, "level", ties)]
+    {
+        let page = check(&ring_against_plain_files(factor), &parts);
+        for word in ["faster", "slower", "level", "undecided"] {
+            let is_said =
+                page.contains(&format!("**{word}**")) || page.contains(&format!("| {word}:"));
+            assert_eq!(is_said, word == verdict, "{word}: {page}");
         }
-        let page = check(&changed, &[&format!("does not confirm the usual finding on {subject}.")]);
-        assert_eq!(page.matches("does not confirm").count(), 1, "{page}");
     }
+}
+
+#[test]
+fn rounds_that_scatter_or_are_too_few_leave_it_undecided() {
+    let mut scattered = ring_against_plain_files(1.0);
+    scale(&mut scattered, 2.0, |figure| figure["engine"] == "uring" && figure["round"] == 4);
+    let parts = [
+        "**It is undecided whether io_uring is faster than plain files.** The rounds leave 7",
+        "100 MB/s against 100 MB/s, but the rounds scatter too much.",
+        "| 100 MB/s | 100 MB/s | undecided: 1× to 2× |",
+    ];
+    check(&scattered, &parts);
+
+    let two = figures(2, &[("uring", 2.0), ("plain-pool", 1.0)]);
+    check(&two, &["Few rounds", "undecided: 2×, may be noise", "but the rounds are too few."]);
+}
+
+#[test]
+fn the_first_table_and_its_sentences_have_every_loss_of_the_ring() {
+    let is_ring_cpu = |figure: &Value| figure["engine"] == "uring" && figure["unit"] == "ns";
+    let mut all = ring_against_plain_files(2.0);
+    // The whole machine's CPU is no main figure, so it appears only where the ring loses.
+    let mut further = all.clone();
+    further.retain(|figure| figure["figure"] == "cpu_per_batch");
+    for figure in &mut further {
+        figure["figure"] = "machine_cpu_per_gb".into();
+    }
+    scale(&mut further, 8.0, |figure| {
+        is_ring_cpu(figure) && figure["parameters"]["load"] == "large"
+    });
+    all.append(&mut further);
+
+    let page = check(&all, &["faster than plain files in 7 of 8 figures, and slower in 1.**"]);
+    let first_section = page.split("\n## ").nth(1).expect("a section");
+    assert!(first_section.starts_with("io_uring or plain files?"), "{page}");
+    assert!(first_section.contains("**slower**: 1 MB batches, the whole machine's CPU."), "{page}");
+    assert!(first_section.contains("| 1 MB batches, the whole machine's CPU | 240 us |"), "{page}");
+    assert!(!first_section.contains("small batches, the whole machine's CPU"), "{page}");
+}
+
+#[test]
+fn the_page_names_what_limits_the_throughput() {
+    for (cpu_per_gb, generator_busy, sentence) in [
+        (9.0, 0.9, "the server's core is the limit: it is 90 % busy."),
+        (5.0, 0.95, "the load generator is the limit: it is 95 % busy."),
+        (5.0, 0.2, "the device is the limit: the server's core is 50 % busy, and the load"),
+    ] {
+        let mut all = ring_against_plain_files(1.0);
+        for (name, value) in [("cpu_per_gb", cpu_per_gb), ("generator_busy", generator_busy)] {
+            let mut figure = all[0].clone();
+            figure["figure"] = name.into();
+            figure["value"] = value.into();
+            all.push(figure);
+        }
+        check(&all, &[&format!("With small batches, {sentence}")]);
+    }
+}
+
+#[test]
+fn kafka_is_compared_like_with_like_and_by_the_defaults() {
+    let page = check(&of(4.0, 2.0), &["uringlog 7.8.9 (abc1234)", "xfs with a journal, where"]);
+    for (title, sentence, row) in [
+        ("Both with syncs", "400 MB/s against 20 MB/s", "| 400 MB/s | 20 MB/s | faster: **20×**"),
+        (
+            "Both without syncs",
+            "500 MB/s against 50 MB/s",
+            "| 500 MB/s | 50 MB/s | faster: **10×**",
+        ),
+        ("The two defaults", "400 MB/s against 50 MB/s", "| faster: **8×** (8 to 8) |"),
+    ] {
+        let section = page.split("\n### ").find(|part| part.starts_with(title)).expect(title);
+        assert!(section.contains(&format!("uringlog is **faster** than Kafka: {sentence}.")));
+        assert!(section.contains(row), "{section}");
+    }
+}
+
+#[test]
+fn a_second_file_system_gets_the_table_again_and_a_loop_device_is_named() {
+    let mut all = ring_against_plain_files(2.0);
+    for mut figure in ring_against_plain_files(0.5) {
+        figure["file_system"] = "image".into();
+        all.push(figure);
+    }
+    let run = folder();
+    record(run.path(), &all, "", json!([]));
+    let path = run.path().join("machine.json");
+    let mut machine = json(&path);
+    let image = json!({"label": "image", "kind": "ext4 with a journal (rw)", "free_bytes": 1,
+        "device": "a loop image, device loop0"});
+    machine["file_systems"].as_array_mut().expect("a list").push(image);
+    put(&path, machine.to_string());
+
+    let page = page(run.path());
+    let (first, second) = page.split_once("## io_uring or plain files on image?").expect("both");
+    assert!(first.contains("faster than plain files in 7 of 7") && !first.contains("loop"));
+    assert!(second.contains("slower than plain files in 7 of 7"), "{second}");
+    assert!(second.contains("The disk has ext4 with a journal. It is a loop device"), "{second}");
 }
 
 #[test]
 fn what_is_missing_or_not_to_be_quoted_is_not_on_the_page() {
-    check(&[], &["this run has no figures"]);
-    let two = figures(2, &[("uring", 2.0), ("plain-pool", 1.0)]);
-    check(&two, &["Few rounds", "2×, may be noise", "the usual finding on one broker"]);
+    assert!(!check(&[], &[]).contains("plain files"));
+    let without_kafka = check(&ring_against_plain_files(2.0), &[]);
+    for word in ["Kafka", "Java", "floor", "irect I/O", "brokers", "partitions", "library"] {
+        assert!(!without_kafka.contains(word), "{word} is in {without_kafka}");
+    }
 
     let mut all = of(4.0, 2.0);
     for figure in all.iter_mut().filter(|figure| figure["engine"] == "plain-pool") {
-        let round = figure["round"].as_u64().expect("one");
-        match figure["figure"].as_str() {
-            Some("produce_p99") => figure["better"] = "none".into(),
-            Some("throughput") => figure["value"] = (100_000_000_u64 << round).into(),
-            _ => {}
+        if figure["figure"] == "produce_p99" {
+            figure["better"] = "none".into();
         }
     }
-    let parts = [
-        "Too few samples for the percentile: small batches, p99 at 50 MB/s (plain files)",
-        "| 400 MB/s | **2×** (2 to 2) | [a wide range](figures.md#wide-ranges) |",
-        "| 1 MB batches, throughput | io_uring ÷ plain files | 0.3× to 3.2× |",
-    ];
+    let parts = ["Too few samples for the percentile: small batches, p99 at 50 MB/s (plain files)"];
     assert!(!check(&all, &parts).contains("777"));
 }
 
@@ -220,7 +312,7 @@ fn publishing_replaces_the_last_set_and_nothing_else() {
     let read = |name: &str| fs::read_to_string(out.join(name)).expect(name);
     let report = read("report.md");
     let further = read("figures.md");
-    assert!(further.contains("| 1 MB batches, throughput | 400 MB/s | 50 MB/s |"), "{further}");
+    assert!(further.contains("| 1 MB batches, throughput | 400 MB/s | 100 MB/s |"), "{further}");
     assert!(further.contains("## TLS\n\nSo.\n") && further.contains("| on | 3 (2 to 4) |"));
     fs::remove_file(out.join("report.md")).expect("it was there");
     assert_eq!((page(out), read("figures.md")), (report, further));
@@ -245,7 +337,7 @@ fn three_brokers_are_published_beside_the_other_figures() {
             let values = [("throughput", 1e7 * speed * factor), ("cpu_per_gb", speed / factor)];
             figures.extend(values.map(|(figure, value)| {
                 json!({"experiment": "cluster", "engine": engine, "tier": "device", "round": 0,
-                    "file_system": "xfs", "figure": figure, "unit": "bytes/s", "better": "lower",
+                    "file_system": "xfs", "figure": figure, "unit": "bytes/s", "better": "higher",
                     "parameters": {"turn": turn, "turns": 3}, "value": value})
             }));
         }
@@ -256,7 +348,9 @@ fn three_brokers_are_published_beside_the_other_figures() {
     let output = harness(&["figures", "--cluster", "--quick", "--out", text(out), "--resume"]);
     assert!(output.status.success(), "{}", said(&output));
     let after = read();
-    for part in ["have 4.0 times the throughput of default Kafka, and need 75 %", "**8.0 times"] {
+    for part in
+        ["replicas, uringlog is **faster** than Kafka: 160 MB/s against 40 MB/s", "400 MB/s"]
+    {
         assert!(after.contains(part), "{part} is not in {after}");
     }
     publish(out, &of(4.0, 2.0));
@@ -323,6 +417,7 @@ fn the_figures_script_takes_its_former_options_and_names_their_replacements() {
         ("--beside=old", "", "bench-harness pairs"),
         ("--serve=--engine=plain-file", "", "--engines"),
         ("--dir data --rounds 2", " --dir /data --rounds 2", ""),
+        ("--repeat-on=data", " --repeat-on /data", ""),
     ] {
         let output = script(&format!("{given} --quick"));
         let words = String::from_utf8_lossy(&output.stdout);

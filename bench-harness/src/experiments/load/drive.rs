@@ -10,6 +10,7 @@ use uringlog::client::{
 };
 
 use super::alarm::Alarm;
+use super::idempotence::Sequencer;
 use super::tally::{Measured, Tally};
 use super::{consume, send};
 use crate::cell::Context;
@@ -89,6 +90,9 @@ pub struct Plan {
     /// The size of a record's value; [`send::STAMP_BYTES`] at least.
     pub record_bytes: usize,
     pub acks: Acks,
+    /// Whether each connection is an idempotent producer. That needs one batch in a request, and at
+    /// most five requests in flight.
+    pub is_idempotent: bool,
     /// Whether each produced batch says when it was due, for consumers outside the run.
     pub is_stamped: bool,
     /// Bytes that one fetch may bring.
@@ -123,6 +127,7 @@ impl Plan {
             batch_records: 1,
             record_bytes: send::STAMP_BYTES,
             acks: Acks::All,
+            is_idempotent: false,
             is_stamped: false,
             fetch_bytes: 1 << 20,
             warm_up: Duration::ZERO,
@@ -199,6 +204,7 @@ pub async fn drive(plan: Plan, watch: Watch<'_>) -> Result<Measured, ExperimentE
         connections.push((connect(client, &plan, partitions[0]).await?, partitions));
     }
     let ends = ends(client, &plan).await?;
+    let mut sequencers = sequencers(&plan).await?;
     let places = plan.in_flight * usize_of(u64::from(plan.connections.unsigned_abs()));
     let mut tally = Tally::new();
     if !plan.is_sliced {
@@ -227,7 +233,8 @@ pub async fn drive(plan: Plan, watch: Watch<'_>) -> Result<Measured, ExperimentE
         let end_of = |partition: &i32| ends[usize::try_from(*partition).expect("not negative")];
         let partitions =
             partitions.iter().map(|partition| (*partition, end_of(partition))).collect();
-        tokio::task::spawn_local(send::serve(run.clone(), connection, partitions, due));
+        let sequencer = sequencers.pop();
+        tokio::task::spawn_local(send::serve(run.clone(), connection, partitions, sequencer, due));
     }
     Ok(measured(&run, queues, watch).await)
 }
@@ -425,6 +432,19 @@ async fn connect(
         }
     };
     Ok(Connection::open(leader.address(), &set).await?)
+}
+
+/// Returns a new producer for each connection of an idempotent load, and none for another load.
+async fn sequencers(plan: &Plan) -> Result<Vec<Sequencer>, ExperimentError> {
+    let mut sequencers = Vec::new();
+    if plan.is_idempotent {
+        assert_eq!(plan.request_batches, 1, "requests with several batches repeat one batch");
+        let client = Client::connect(&plan.bootstrap, ClientOptions::default()).await?;
+        for _ in 0..plan.connections {
+            sequencers.push(Sequencer::new(client.init_producer_id().await?));
+        }
+    }
+    Ok(sequencers)
 }
 
 /// Where each partition ends now.

@@ -12,6 +12,7 @@ use uringlog::client::{
 use uringlog::{BatchBuilder, Codec, NewRecord, now};
 
 use super::drive::{Kind, Reach, Run};
+use super::idempotence::Sequencer;
 use super::multi_batch;
 use crate::failure::ExperimentError;
 
@@ -22,11 +23,13 @@ pub const STAMP_BYTES: usize = 16;
 pub const PRODUCE_TIMEOUT_MS: i32 = 30_000;
 
 /// Sends a request for each due time that comes through `due`, to the partitions round-robin.
-/// `partitions` has each partition's number and end offset.
+/// `partitions` has each partition's number and end offset. An idempotent producer has a
+/// `sequencer`.
 pub async fn serve(
     run: Rc<Run>,
     connection: Connection,
     partitions: Vec<(i32, i64)>,
+    mut sequencer: Option<Sequencer>,
     mut due: mpsc::UnboundedReceiver<Duration>,
 ) {
     // Batches that nobody reads are all the same, which costs the harness nothing.
@@ -38,7 +41,10 @@ pub async fn serve(
     while let Some(due) = due.recv().await {
         let partition = partitions[turn].0;
         let is_stamped = run.plan.is_stamped || run.plan.kind == Kind::EndToEnd;
-        let batch = if is_stamped { batch(&run, due) } else { same.clone() };
+        let mut batch = if is_stamped { batch(&run, due) } else { same.clone() };
+        if let Some(sequencer) = &mut sequencer {
+            batch = sequencer.number(partition, batch);
+        }
         let request = match run.plan.kind {
             Kind::Fetch => fetch(&run, &connection, partition, offsets[turn].next()),
             Kind::Produce if 1 < batches => {

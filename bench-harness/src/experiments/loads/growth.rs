@@ -1,7 +1,7 @@
 //! What does the same load cost when it is spread over more and more partitions?
 //!
 //! The figures are those of [`steady`], for each number of `partitions`. Kafka does not sync here,
-//! because one core could not sync this many batches one by one.
+//! because one core could not sync this many batches one by one. uringlog runs in both modes.
 
 use std::time::Duration;
 
@@ -9,10 +9,10 @@ use itertools::Itertools;
 use uringlog::ring::affinity::allowed_cores;
 
 use super::contender::Cores;
-use super::steady::{self, Entrant};
+use super::steady::{self, Entrant, Servers};
 use super::work::IN_FLIGHT;
-use crate::cell::{Context, EngineName, Experiment, Mode};
-use crate::engines::server::{KAFKA_NO_SYNC, Server, block_on};
+use crate::cell::{Context, Experiment, Mode};
+use crate::engines::server::block_on;
 use crate::engines::topic;
 use crate::experiments::load::{Kind, Pace, Plan, Reach};
 use crate::experiments::warm;
@@ -24,21 +24,21 @@ use crate::record::Recorder;
 /// See the module.
 pub const EXPERIMENT: Experiment = Experiment {
     name: "growth",
-    question: "What does the same load cost on 10 partitions, and on 10,000?",
+    question: "What does the same load cost on 100 partitions, and on 10,000?",
     parameters: PARAMETERS,
     engines: &[],
     modes: &[Mode::Device],
     file_systems: true,
-    seconds: Scaled { quick: 5, normal: 950, full: 2500 },
+    seconds: Scaled { quick: 5, normal: 600, full: 2500 },
     run,
 };
 
 const PARAMETERS: &[Parameter] = &[
-    numbers("partitions", sweep(&[10, 30], &[10, 100, 1000, 10_000]), 10..=10_000, "", "in turn"),
+    numbers("partitions", sweep(&[10, 30], &[100, 1000, 10_000]), 10..=10_000, "", "in turn"),
     number("requests", same(400), 1..=100_000, "requests/s", "each with ten batches"),
     number("turns", scaled(1, 5, 15), 1..=1000, "", "of each contender at each point"),
-    // With its lead-in, a turn spans two of the intervals at which uringlog syncs slow partitions.
-    number("turn_ms", scaled(100, 15_000, 15_000), 10..=600_000, "ms", "after a lead-in"),
+    // A turn spans the interval of 8 s at which uringlog syncs slow partitions.
+    number("turn_ms", scaled(100, 9000, 15_000), 10..=600_000, "ms", "after a lead-in"),
     number("memory_cap", same(2 << 30), 128 << 20..=1 << 40, "bytes", "twice Kafka's heap"),
     number("kafka_warm_up_ms", scaled(0, 30_000, 300_000), 0..=600_000, "ms", "at each point"),
     warm::REST,
@@ -48,14 +48,12 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
     warm::keep_heap();
     let cores = Cores(allowed_cores());
     let parameters = &context.parameters;
-    let start = |engine: &EngineName| steady::start(context, *engine, None, &cores, &[]);
-    let servers: Vec<Server> = context.engines.iter().map(start).try_collect()?;
-    let entrants = Vec::from_iter(context.engines.iter().zip(&servers).map(|(engine, server)| {
-        let name = if *engine == EngineName::Kafka { KAFKA_NO_SYNC } else { engine.name() };
-        Entrant { name, server }
-    }));
+    let servers = Servers::start(context, &cores, &[])?;
+    let entrants = servers.entrants();
     let mut plan = plan(context, recorder);
-    entrants.iter().try_for_each(|entrant| entrant.create_topic(&plan))?;
+    for entrant in &entrants {
+        entrant.create_topic(context, &plan)?;
+    }
     for partitions in parameters.numbers("partitions").into_iter().sorted().dedup() {
         let before = plan.partitions;
         plan.partitions = i32::try_from(partitions).expect("bounded by the table");
@@ -66,13 +64,22 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
             // The first entry of an index is far more expensive than the others, so every index
             // gets its first entry here, before the measurement.
             entrant.fill(context, &plan, 3 * partitions)?;
-            entrant.warm_up(context, &cores, &warm_up)?;
+            let turn = || Ok(entrant.turn(context, &warm_up)?.compiler_share());
+            entrant.warm_up(context, &cores, turn)?;
         }
         warm::rest(context);
         recorder.vary("partitions", partitions);
-        steady::compare(context, recorder, &entrants, &plan, parameters.length("turns"))?;
+        let load = format!("{partitions} partitions");
+        steady::compare(
+            context,
+            recorder,
+            &load,
+            &entrants,
+            parameters.length("turns"),
+            |entrant| entrant.turn(context, &plan),
+        )?;
     }
-    servers.into_iter().try_for_each(Server::discard)
+    servers.discard()
 }
 
 fn grow(entrant: &Entrant<'_>, plan: &Plan, before: i32) -> Result<(), ExperimentError> {
@@ -98,8 +105,8 @@ fn plan(context: &Context, recorder: &mut Recorder) -> Plan {
     let counted = Duration::from_millis(ms);
     recorder.note(&format!(
         "Eight producers together send {rate} requests a second. A request has ten batches of two \
-         250-byte records, for the next ten partitions. Each server has one core and no memory \
-         cap, and takes {turns} turns of {} s at each point.",
+         250-byte records, for the next ten partitions. The producers are not idempotent. Each \
+         server has one core, and takes {turns} turns of {} s at each point.",
         counted.as_secs_f64(),
     ));
     Plan {

@@ -1,22 +1,23 @@
-//! How does one broker compare with Kafka, with and without its syncs, and with the floor?
+//! How does one broker compare with Kafka, both with syncs and both without, and with the floor?
 //!
-//! The figures are those of [`steady`], for each `load`.
+//! The figures are those of [`steady`], for each `load`. A turn at full speed has a topic of its
+//! own and a limit in bytes, so the experiment needs the same space on a disk of any speed.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use uringlog::ring::affinity::allowed_cores;
 
 use super::contender::{Cores, run_on};
-use super::steady::{self, Entrant};
+use super::steady::{self, Entrant, Servers, Turn};
 use super::work::{IN_FLIGHT, KEYED_RECORDS, KEYED_VALUE_BYTES, keyed_batch_bytes, paced};
 use crate::cell::{Context, EngineName, Experiment, Mode};
-use crate::engines::cgroup::Parent;
-use crate::engines::server::{FLOOR, KAFKA_NO_SYNC, Server};
-use crate::experiments::load::{Kind, Plan, Reach};
+use crate::engines::server::{FLOOR, Server};
+use crate::experiments::load::{IDEMPOTENT, Kind, Pace, Plan, Reach, kind_of_producers};
 use crate::experiments::warm;
 use crate::failure::ExperimentError;
 use crate::measure::f64_of;
-use crate::parameters::{Parameter, Scaled, number, same, scaled};
+use crate::parameters::{Parameter, Scaled, flag, number, same, scaled};
 use crate::record::Recorder;
 
 /// See the module.
@@ -27,7 +28,7 @@ pub const EXPERIMENT: Experiment = Experiment {
     engines: &[],
     modes: &[Mode::Device],
     file_systems: true,
-    seconds: Scaled { quick: 10, normal: 2000, full: 5000 },
+    seconds: Scaled { quick: 10, normal: 900, full: 5000 },
     run,
 };
 
@@ -35,80 +36,180 @@ const MB: u64 = 1_000_000;
 const PARAMETERS: &[Parameter] = &[
     number("producers", scaled(4, 32, 32), 1..=1000, "", "of small batches"),
     number("keyed_partitions", scaled(8, 128, 128), 1..=10_000, "", "that each of them writes to"),
+    IDEMPOTENT,
     number("rate", scaled(MB, 3 * MB, 3 * MB), 100_000..=1000 * MB, "bytes/s", "for latencies"),
-    number("turns", scaled(1, 16, 40), 1..=1000, "", "of each contender at full speed"),
-    number("turn_ms", scaled(60, 2400, 2400), 10..=60_000, "ms", "after a quarter as a lead-in"),
-    number("paced_turns", scaled(1, 11, 30), 1..=1000, "", "of each contender at `rate`"),
-    // uringlog syncs a slow partition every 8 s, and a turn without that would flatter its p99.
-    number("paced_ms", scaled(100, 10_000, 10_000), 10..=600_000, "ms", "of such a turn"),
+    number("turns", scaled(1, 8, 40), 1..=1000, "", "of each contender at full speed"),
+    number("turn_ms", scaled(60, 1200, 2400), 10..=60_000, "ms", "after a quarter as a lead-in"),
     number(
-        "memory_cap",
-        same(2 << 30),
-        128 << 20..=1 << 40,
+        "turn_bytes_max",
+        scaled(300 * MB, 2000 * MB, 5000 * MB),
+        100 * MB..=100_000 * MB,
         "bytes",
-        "of each server's cgroup; half of it is Kafka's heap",
+        "at which a turn at full speed ends early",
     ),
-    number("kafka_warm_up_ms", scaled(0, 40_000, 300_000), 0..=600_000, "ms", "for each load"),
+    number("paced_turns", scaled(1, 5, 30), 1..=1000, "", "of each contender at `rate`"),
+    // uringlog syncs a slow partition every 8 s, and a turn without that would flatter its p99.
+    number("paced_ms", scaled(100, 9000, 10_000), 10..=600_000, "ms", "of such a turn"),
+    flag("with_floor", true, "the floor takes part in the loads of small batches"),
+    number("memory_cap", same(2 << 30), 128 << 20..=1 << 40, "bytes", "twice Kafka's heap"),
+    number("kafka_warm_up_ms", scaled(0, 30_000, 300_000), 0..=600_000, "ms", "for each load"),
+    warm::REST,
 ];
 
-/// Retention bounds the disk space of the 1 MB batches.
-const RETENTION: [(&str, &str); 2] =
-    [("log.initial.task.delay.ms", "0"), ("log.retention.check.interval.ms", "10000")];
+/// With these settings Kafka removes the files of a deleted topic at once. It polls at the second
+/// interval, so a delay of 0 would keep it busy.
+const PROMPT_DELETION: [(&str, &str); 2] =
+    [("log.initial.task.delay.ms", "0"), ("log.segment.delete.delay.ms", "100")];
+/// The first entry of an index is far more expensive than the others. So a new partition gets this
+/// many batches before the measurement.
+const FIRST_BATCHES: u64 = 3;
 
 fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     warm::keep_heap();
     let cores = Cores(allowed_cores());
     notes(context, recorder);
-    // Declared in this order, the servers are dropped first, then their cgroups, then the parent.
-    let parent = Parent::find();
-    let cgroups = super::cgroups(context, recorder, parent.as_ref());
-    let mut servers = Vec::new();
-    for (at, engine) in context.engines.iter().copied().enumerate() {
-        servers.push(steady::start(context, engine, cgroups.get(at), &cores, &RETENTION)?);
+    let servers = Servers::start(context, &cores, &PROMPT_DELETION)?;
+    let mut brokers = servers.entrants();
+    let default_kafka = brokers.iter().copied().find(Entrant::is_kafka);
+    if let Some(kafka) = default_kafka {
+        brokers.push(Entrant { name: EngineName::Kafka.name(), ..kafka });
     }
-    let mut entrants = Vec::new();
-    for (engine, server) in context.engines.iter().zip(&servers) {
-        if *engine == EngineName::Kafka {
-            entrants.push(Entrant { name: KAFKA_NO_SYNC, server });
-        }
-        entrants.push(Entrant { name: engine.name(), server });
-    }
-    let large = large(context);
+
     let keyed = keyed(context);
-    for plan in [&large, &keyed] {
-        entrants.iter().try_for_each(|entrant| entrant.create_topic(plan))?;
+    let tail = Plan { kind: Kind::EndToEnd, is_direct: false, ..large(context, "tail") };
+    let large = large(context, "large");
+    let floor = start_floor(context, &cores, keyed.partitions)?;
+    let mut with_floor = brokers.clone();
+    if let Some(server) = &floor {
+        with_floor.push(Entrant { name: FLOOR, server });
     }
-    run_on(cores.of_server())?;
-    let floor = Server::start_floor(context, keyed.partitions)?;
-    run_on(cores.of_clients())?;
-    let with_floor = [&entrants[..], &[Entrant { name: FLOOR, server: &floor }]].concat();
-    let tail = Plan { kind: Kind::EndToEnd, is_direct: false, ..large.clone() };
+
     // Java compiles a method after a certain number of calls. Large batches would take many minutes
     // to reach that number, so Kafka is warmed up with small ones.
-    for kafka in entrants.iter().filter(|entrant| entrant.name == KAFKA_NO_SYNC) {
-        kafka.warm_up(context, &cores, &keyed)?;
-        kafka.warm_up(context, &cores, &Plan { batch_records: 4, ..tail.clone() })?;
+    if let Some(kafka) = &default_kafka {
+        warm_up(context, &cores, kafka, &keyed)?;
+        warm_up(context, &cores, kafka, &Plan { batch_records: 4, ..tail.clone() })?;
     }
-    // The large batches come first and fill the page cache, as it is on a broker in service.
-    for (load, plan, entrants) in
-        [("large", &large, &entrants), ("tail", &tail, &entrants), ("keyed", &keyed, &with_floor)]
-    {
-        recorder.vary("load", load);
-        entrants.iter().try_for_each(|entrant| entrant.warm_up(context, &cores, plan))?;
-        steady::compare(context, recorder, entrants, plan, context.parameters.length("turns"))?;
+    for (plan, entrants) in [(&large, &brokers), (&tail, &brokers), (&keyed, &with_floor)] {
+        recorder.vary("load", plan.topic.as_str());
+        compare_at_full_speed(context, recorder, &cores, entrants, plan)?;
     }
     recorder.vary("load", "paced");
-    let counted = Duration::from_millis(context.parameters.number("paced_ms"));
-    let plan = Plan { pace: paced(context.parameters.number("rate")), counted, ..keyed };
-    let turns = context.parameters.length("paced_turns");
-    steady::compare(context, recorder, &with_floor, &plan, turns)?;
-    servers.into_iter().chain([floor]).try_for_each(Server::discard)
+    compare_at_fixed_rate(context, recorder, &with_floor, &keyed)?;
+
+    servers.discard()?;
+    floor.map_or(Ok(()), Server::discard)
+}
+
+fn start_floor(
+    context: &Context,
+    cores: &Cores,
+    partitions: i32,
+) -> Result<Option<Server>, ExperimentError> {
+    if !context.parameters.flag("with_floor") {
+        return Ok(None);
+    }
+    run_on(cores.of_server())?;
+    let floor = Server::start_floor(context, partitions)?;
+    run_on(cores.of_clients())?;
+    Ok(Some(floor))
+}
+
+/// Returns the bytes that the last turn of the warm-up has written.
+fn warm_up(
+    context: &Context,
+    cores: &Cores,
+    entrant: &Entrant<'_>,
+    plan: &Plan,
+) -> Result<u64, ExperimentError> {
+    let mut bytes = 0;
+    entrant.warm_up(context, cores, || {
+        let turn = turn_at_full_speed(context, entrant, plan, bytes)?;
+        bytes = turn.bytes();
+        Ok(turn.compiler_share())
+    })?;
+    Ok(bytes)
+}
+
+fn compare_at_full_speed(
+    context: &Context,
+    recorder: &mut Recorder,
+    cores: &Cores,
+    entrants: &[Entrant<'_>],
+    plan: &Plan,
+) -> Result<(), ExperimentError> {
+    let mut last_bytes = BTreeMap::new();
+    for entrant in entrants {
+        last_bytes.insert(entrant.name, warm_up(context, cores, entrant, plan)?);
+    }
+    let turns = context.parameters.length("turns");
+    steady::compare(context, recorder, &plan.topic, entrants, turns, |entrant| {
+        let turn = turn_at_full_speed(context, entrant, plan, last_bytes[entrant.name])?;
+        last_bytes.insert(entrant.name, turn.bytes());
+        Ok(turn)
+    })
+}
+
+/// Runs a turn on a new topic, and deletes the topic. Memory for `expected_bytes` is touched
+/// before, because a virtual machine may be slow to provide new page cache (see [`warm`]).
+fn turn_at_full_speed(
+    context: &Context,
+    entrant: &Entrant<'_>,
+    plan: &Plan,
+    expected_bytes: u64,
+) -> Result<Turn, ExperimentError> {
+    let requests_max = context.parameters.number("turn_bytes_max") / plan.batch_bytes();
+    let limited = Plan { pace: Pace::Closed { requests_max }, ..plan.clone() };
+    prepare_topic(context, entrant, plan)?;
+    warm::touch_and_free(expected_bytes + expected_bytes / 4);
+    let turn = entrant.turn(context, &limited)?;
+    entrant.delete_topic(context, plan)?;
+    Ok(turn)
+}
+
+fn prepare_topic(
+    context: &Context,
+    entrant: &Entrant<'_>,
+    plan: &Plan,
+) -> Result<(), ExperimentError> {
+    entrant.create_topic(context, plan)?;
+    entrant.fill(context, plan, FIRST_BATCHES * u64::from(plan.partitions.unsigned_abs()))
+}
+
+/// The fixed rate keeps its topics, because a deletion disturbs the disk.
+fn compare_at_fixed_rate(
+    context: &Context,
+    recorder: &mut Recorder,
+    entrants: &[Entrant<'_>],
+    keyed: &Plan,
+) -> Result<(), ExperimentError> {
+    let parameters = &context.parameters;
+    let plan = Plan {
+        topic: "paced".to_owned(),
+        pace: paced(parameters.number("rate")),
+        counted: Duration::from_millis(parameters.number("paced_ms")),
+        ..keyed.clone()
+    };
+    for entrant in entrants {
+        prepare_topic(context, entrant, &plan)?;
+    }
+    warm::rest(context);
+    let turns = parameters.length("paced_turns");
+    steady::compare(context, recorder, &plan.topic, entrants, turns, |entrant| {
+        entrant.turn(context, &plan)
+    })
 }
 
 fn at_full_speed(context: &Context, topic: &str) -> Plan {
     let counted = Duration::from_millis(context.parameters.number("turn_ms"));
-    let plan = Plan::new(Kind::Produce, "", topic);
-    Plan { is_direct: true, in_flight: IN_FLIGHT, warm_up: counted / 4, counted, ..plan }
+    Plan {
+        is_direct: true,
+        is_idempotent: context.parameters.flag(IDEMPOTENT.name),
+        in_flight: IN_FLIGHT,
+        warm_up: counted / 4,
+        counted,
+        ..Plan::new(Kind::Produce, "", topic)
+    }
 }
 
 fn keyed(context: &Context) -> Plan {
@@ -122,43 +223,35 @@ fn keyed(context: &Context) -> Plan {
     }
 }
 
-fn large(context: &Context) -> Plan {
-    // Only segments that have left the page cache are deleted.
-    let kept = context.parameters.number("memory_cap");
-    let settings = [("retention.bytes", kept), ("file.delete.delay.ms", 0)];
-    Plan {
-        topic_settings: settings
-            .map(|setting| (setting.0.to_owned(), setting.1.to_string()))
-            .to_vec(),
-        batch_records: 990,
-        record_bytes: 1000,
-        ..at_full_speed(context, "large")
-    }
+fn large(context: &Context, topic: &str) -> Plan {
+    Plan { batch_records: 990, record_bytes: 1000, ..at_full_speed(context, topic) }
 }
 
-/// The method, for the report.
+/// Records the method, for the report.
 fn notes(context: &Context, recorder: &mut Recorder) {
     let number = |name: &str| context.parameters.number(name);
     let seconds = |name: &str| f64_of(number(name)) / 1e3;
     recorder.note(&format!(
-        "Each server has one core for all its threads, and the load generator has another. The \
-         servers take turns in changing order, and are paused in between. After a lead-in, a turn \
-         lasts {} s at full speed ({} rounds) or {} s at the fixed rate ({} rounds).",
-        seconds("turn_ms"),
-        number("turns"),
+        "Each server has one core for all its threads, and the load generator runs on the others \
+         if there are any. The servers take turns in changing order, and are paused in between. \
+         After a lead-in, a turn lasts {} s at the fixed rate ({} rounds). At full speed it has a \
+         new topic, and ends after {} s or {} MB ({} rounds).",
         seconds("paced_ms"),
         number("paced_turns"),
+        seconds("turn_ms"),
+        number("turn_bytes_max") / MB,
+        number("turns"),
     ));
     recorder.note(&format!(
         "Small batches have {KEYED_RECORDS} keyed records and {} bytes, and {} producers each \
-         write them to all {} partitions. One producer writes the 1 MB batches to one partition, \
-         whose retention keeps {} MiB. With a consumer, a batch is in flight until it is consumed. \
-         A request has one batch and `acks=all`. Producers have {IN_FLIGHT} requests in flight, \
-         and use neither idempotence nor compression.",
+         write them to all {} partitions. One producer writes the 1 MB batches to one partition. \
+         With a consumer, a batch is in flight until it is consumed. A request has one \
+         uncompressed batch and `acks=all`. Producers are {}, and have {IN_FLIGHT} requests in \
+         flight.",
         keyed_batch_bytes(),
         number("producers"),
         number("keyed_partitions"),
-        number("memory_cap") >> 20,
+        kind_of_producers(context),
     ));
     if context.engines.contains(&EngineName::Kafka) {
         recorder.note(&format!(

@@ -1,7 +1,7 @@
 //! What does reading cost: from memory, from the device, in small pieces, and at the tail?
 //!
 //! Every consumer has a fetch session, and checks that it gets each batch once and in order. Kafka
-//! does not sync here.
+//! does not sync here, and is joined by a uringlog that does not either.
 //!
 //! # Figures
 //!
@@ -25,15 +25,13 @@ mod turn;
 
 use std::time::Duration;
 
-use itertools::Itertools;
 use uringlog::ring::affinity::allowed_cores;
 
 use super::contender::Cores;
-use super::steady::{self, Entrant};
+use super::steady::{Entrant, Servers};
 use super::work::IN_FLIGHT;
 use crate::cell::rounds::order;
-use crate::cell::{Context, EngineName, Experiment, Mode};
-use crate::engines::server::{KAFKA_NO_SYNC, Server};
+use crate::cell::{Context, Experiment, Mode};
 use crate::experiments::load::{Kind, Pace, Plan, Reach};
 use crate::experiments::warm;
 use crate::failure::ExperimentError;
@@ -50,7 +48,7 @@ pub const EXPERIMENT: Experiment = Experiment {
     engines: &[],
     modes: &[Mode::Device],
     file_systems: true,
-    seconds: Scaled { quick: 5, normal: 400, full: 1500 },
+    seconds: Scaled { quick: 5, normal: 300, full: 1500 },
     run,
 };
 
@@ -67,7 +65,7 @@ const PARAMETERS: &[Parameter] = &[
     number("consumers", scaled(3, 50, 50), 1..=500, "", "of `fanout`"),
     number("wide_partitions", scaled(40, 1000, 1000), 20..=10_000, "", "of `wide`"),
     number("turns", scaled(1, 5, 15), 1..=1000, "", "of each contender with each load"),
-    number("turn_ms", scaled(100, 2000, 2000), 10..=600_000, "ms", "at the tail twice as long"),
+    number("turn_ms", scaled(100, 1000, 2000), 10..=600_000, "ms", "at the tail twice as long"),
     number("memory_cap", same(2 << 30), 128 << 20..=1 << 40, "bytes", "twice Kafka's heap"),
     number("kafka_warm_up_ms", scaled(0, 20_000, 300_000), 0..=600_000, "ms", "for each load"),
 ];
@@ -106,12 +104,8 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
     warm::keep_heap();
     let cores = Cores(allowed_cores());
     notes(context, recorder);
-    let start = |engine: &EngineName| steady::start(context, *engine, None, &cores, &[]);
-    let servers: Vec<Server> = context.engines.iter().map(start).try_collect()?;
-    let entrants = Vec::from_iter(context.engines.iter().zip(&servers).map(|(engine, server)| {
-        let name = if *engine == EngineName::Kafka { KAFKA_NO_SYNC } else { engine.name() };
-        Entrant { name, server }
-    }));
+    let servers = Servers::start(context, &cores, &[])?;
+    let entrants = servers.entrants();
     let chosen = context.parameters.choice("load");
     let mut topic = None;
     for load in loads(context).iter().filter(|load| ["all", load.name].contains(&chosen)) {
@@ -121,18 +115,18 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
                 prepare(context, entrant, load)?;
             }
             let turn = || Ok(Turn::take(context, entrant, load)?.compiler_share());
-            entrant.warm_up_with(context, &cores, turn)?;
+            entrant.warm_up(context, &cores, turn)?;
         }
         recorder.vary("load", load.name);
         compare(context, recorder, &entrants, load)?;
     }
-    servers.into_iter().try_for_each(Server::discard)
+    servers.discard()
 }
 
 /// Creates the load's topic, and stores the records that it reads.
 fn prepare(context: &Context, entrant: &Entrant<'_>, load: &Load) -> Result<(), ExperimentError> {
     let plan = &load.producers;
-    entrant.create_topic(plan)?;
+    entrant.create_topic(context, plan)?;
     if load.reading == Reading::AtTail {
         return Ok(());
     }
@@ -146,7 +140,7 @@ fn compare(
     load: &Load,
 ) -> Result<(), ExperimentError> {
     let count = context.parameters.length("turns");
-    let progress = context.progress(u64_of(count), "turns");
+    let progress = context.progress(u64_of(count), &format!("rounds of {}", load.name));
     for number in (0..).take(count) {
         recorder.vary("turn", number);
         for entrant in order(entrants.len(), number).into_iter().map(|at| &entrants[at]) {
@@ -225,8 +219,8 @@ fn notes(context: &Context, recorder: &mut Recorder) {
         number("wide_partitions"),
     ));
     recorder.note(&format!(
-        "Each consumer has a fetch session. Each server has one core and no memory cap, and takes \
-         {} turns of {} s with each load, at the tail twice as long.",
+        "Each consumer has a fetch session. Each server has one core, and takes {} turns of {} s \
+         with each load, at the tail twice as long.",
         number("turns"),
         f64_of(number("turn_ms")) / 1e3,
     ));

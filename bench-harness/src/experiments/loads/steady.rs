@@ -15,6 +15,7 @@
 //! | `generator_late_p99` | at a fixed rate: how late one request in a hundred was sent |
 //! | `compiler_share` | of Kafka's CPU time that Java's compilers took |
 
+use std::fs;
 use std::slice;
 use std::time::{Duration, Instant};
 
@@ -24,13 +25,12 @@ use super::contender::{Contender, Cores, compiler_cpu, settle_within};
 use super::findings::MEMORY;
 use super::work::create_topic;
 use crate::cell::rounds::order;
-use crate::cell::{Context, EngineName};
-use crate::engines::cgroup::Cgroup;
-use crate::engines::server::{KAFKA_NO_SYNC, Server};
+use crate::cell::{Context, EngineName, Mode};
+use crate::engines::server::{FLOOR, KAFKA_NO_SYNC, Server, URING_NO_SYNC, block_on};
 use crate::engines::usage::memory_of;
 use crate::experiments::load::drive::drive_whole;
 use crate::experiments::load::{Measured, Pace, Plan};
-use crate::failure::ExperimentError;
+use crate::failure::{DoingTo, ExperimentError};
 use crate::measure::{f64_of, machine_cpu, process_cpu, u64_of};
 use crate::record::{Recorder, unit};
 
@@ -40,9 +40,15 @@ const WARM_COMPILER_SHARE: f64 = 0.02;
 /// The longest wait for a server to become idle. Writing out and syncing 10,000 partitions takes
 /// seconds.
 const QUIET_AFTER_MAX: Duration = Duration::from_secs(10);
+/// The longest wait until the files of a deleted topic are gone.
+const DELETION_MAX: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// These undo what the harness otherwise sets for a Kafka that syncs.
 const KAFKA_DEFAULTS: [(&str, &str); 2] =
     [("log.flush.interval.messages", "9223372036854775807"), ("num.io.threads", "8")];
+
+/// The paused servers of a comparison, each with the name that its figures get.
+pub struct Servers(Vec<(&'static str, Server)>);
 
 /// A paused server under the name that its figures get. Kafka with and without syncs is one
 /// server, whose topics differ.
@@ -52,8 +58,8 @@ pub struct Entrant<'a> {
     pub server: &'a Server,
 }
 
-/// What a server has spent from being resumed to being paused.
-struct Turn {
+/// A server's work and its cost, from being resumed to being paused.
+pub struct Turn {
     measured: Measured,
     cpu: Duration,
     compiler_cpu: Duration,
@@ -61,33 +67,63 @@ struct Turn {
     memory: u64,
 }
 
-/// Starts an engine on the servers' core, and pauses it.
-pub fn start(
-    context: &Context,
-    engine: EngineName,
-    cgroup: Option<&Cgroup>,
-    cores: &Cores,
-    settings: &[(&str, &str)],
-) -> Result<Server, ExperimentError> {
-    let own: &[_] = if engine == EngineName::Kafka { &KAFKA_DEFAULTS } else { &[] };
-    let settings = [own, settings].concat();
-    Ok(Contender::start_with(context, engine, cgroup, cores, false, &settings)?.server)
+impl Servers {
+    /// Starts each engine on the servers' core, and pauses it. Kafka does not sync by default, so
+    /// it is joined by a uringlog in page-cache mode.
+    pub fn start(
+        context: &Context,
+        cores: &Cores,
+        settings: &[(&str, &str)],
+    ) -> Result<Servers, ExperimentError> {
+        let start = |context: &Context, engine, settings: &[(&str, &str)]| {
+            let contender = Contender::start_with(context, engine, None, cores, false, settings);
+            contender.map(|contender| contender.server)
+        };
+        let mut servers = Vec::new();
+        for engine in context.engines.iter().copied() {
+            if engine == EngineName::Kafka {
+                let settings = [&KAFKA_DEFAULTS, settings].concat();
+                servers.push((KAFKA_NO_SYNC, start(context, engine, &settings)?));
+            } else {
+                servers.push((engine.name(), start(context, engine, settings)?));
+            }
+        }
+
+        let pair = [EngineName::Uring, EngineName::Kafka];
+        if pair.iter().all(|engine| context.engines.contains(engine)) {
+            let mut without_syncs = context.in_mode(Mode::PageCache);
+            without_syncs.folder.push(URING_NO_SYNC);
+            servers.push((URING_NO_SYNC, start(&without_syncs, EngineName::Uring, settings)?));
+        }
+        Ok(Servers(servers))
+    }
+
+    /// Returns one entrant for each server.
+    pub fn entrants(&self) -> Vec<Entrant<'_>> {
+        self.0.iter().map(|(name, server)| Entrant { name, server }).collect()
+    }
+
+    /// Kills the servers and removes their data.
+    pub fn discard(self) -> Result<(), ExperimentError> {
+        self.0.into_iter().try_for_each(|(_, server)| server.discard())
+    }
 }
 
-/// Gives each entrant `count` turns of the plan, in changing order.
+/// Gives each entrant `count` turns, in changing order. `load` names them in the progress bar.
 pub fn compare(
     context: &Context,
     recorder: &mut Recorder,
+    load: &str,
     entrants: &[Entrant<'_>],
-    plan: &Plan,
     count: usize,
+    mut take_turn: impl FnMut(&Entrant<'_>) -> Result<Turn, ExperimentError>,
 ) -> Result<(), ExperimentError> {
-    let progress = context.progress(u64_of(count), "turns");
+    let progress = context.progress(u64_of(count), &format!("rounds of {load}"));
     for number in (0..).take(count) {
         recorder.vary("turn", number);
         for entrant in order(entrants.len(), number).into_iter().map(|at| entrants[at]) {
             recorder.as_engine(entrant.name);
-            entrant.turn(context, plan)?.record(recorder, entrant.is_kafka());
+            take_turn(&entrant)?.record(recorder, entrant.is_kafka());
         }
         recorder.flush();
         progress.advance(1);
@@ -100,7 +136,11 @@ impl Entrant<'_> {
         format!("{}-{}", plan.topic, self.name)
     }
 
-    pub fn create_topic(&self, plan: &Plan) -> Result<(), ExperimentError> {
+    /// Creates the plan's topic. The floor has no topics, and takes batches for any.
+    pub fn create_topic(&self, context: &Context, plan: &Plan) -> Result<(), ExperimentError> {
+        if self.name == FLOOR {
+            return Ok(());
+        }
         let mut configs = plan.topic_settings.clone();
         if self.name == EngineName::Kafka.name() {
             configs.push(("flush.messages".to_owned(), "1".to_owned()));
@@ -109,7 +149,45 @@ impl Entrant<'_> {
         let partitions = plan.partitions;
         self.server.resume()?;
         create_topic(self.server, NewTopic { name, partitions, replication_factor: 1, configs })?;
+        self.settle(context)?;
         self.server.pause()
+    }
+
+    /// Deletes the plan's topic, and waits until its files are gone.
+    pub fn delete_topic(&self, context: &Context, plan: &Plan) -> Result<(), ExperimentError> {
+        if self.name == FLOOR {
+            return Ok(());
+        }
+        let topic = self.topic(plan);
+        self.server.resume()?;
+        block_on(async { Ok(self.server.client().await?.delete_topic(&topic).await?) })?;
+        let deadline = Instant::now() + DELETION_MAX;
+        while !self.sweep_folders_of(&topic)? {
+            context.check()?;
+            if deadline < Instant::now() {
+                return Err(ExperimentError::Wrong(format!("the files of {topic} stay")));
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        self.settle(context)?;
+        self.server.pause()
+    }
+
+    /// Returns whether all folders of a deleted topic are gone. uringlog renames them at once, but
+    /// removes them only after seconds, so the harness does that in its place.
+    fn sweep_folders_of(&self, topic: &str) -> Result<bool, ExperimentError> {
+        let data = &self.server.data;
+        let mut are_all_gone = true;
+        for entry in fs::read_dir(data).doing_to("list", data)?.flatten() {
+            let name = entry.file_name().to_string_lossy().into_owned();
+            if !name.starts_with(topic) {
+                continue;
+            }
+            let may_remove = !self.is_kafka() && name.ends_with("-delete");
+            let is_removed = may_remove && fs::remove_dir_all(entry.path()).is_ok();
+            are_all_gone &= is_removed;
+        }
+        Ok(are_all_gone)
     }
 
     /// Sends so many requests at full speed, however long that takes.
@@ -123,21 +201,12 @@ impl Entrant<'_> {
     }
 
     /// Runs one turn that does not count. Kafka gets more, on all cores, while Java compiles.
+    /// `turn` returns the share of Java's compilers in the turn's CPU time.
     pub fn warm_up(
         &self,
         context: &Context,
         cores: &Cores,
-        plan: &Plan,
-    ) -> Result<(), ExperimentError> {
-        self.warm_up_with(context, cores, || Ok(self.turn(context, plan)?.compiler_share()))
-    }
-
-    /// Warms up with any kind of turn, which returns the share of Java's compilers in its CPU time.
-    pub fn warm_up_with(
-        &self,
-        context: &Context,
-        cores: &Cores,
-        turn: impl Fn() -> Result<f64, ExperimentError>,
+        mut turn: impl FnMut() -> Result<f64, ExperimentError>,
     ) -> Result<(), ExperimentError> {
         if !self.is_kafka() {
             return turn().map(drop);
@@ -162,34 +231,44 @@ impl Entrant<'_> {
 
     /// Runs one turn. CPU time counts from resuming the server to pausing it, so work that it put
     /// off in its previous turn counts here.
-    fn turn(&self, context: &Context, plan: &Plan) -> Result<Turn, ExperimentError> {
+    pub fn turn(&self, context: &Context, plan: &Plan) -> Result<Turn, ExperimentError> {
         let server = self.server;
-        let settle = || settle_within(context, slice::from_ref(server), QUIET_AFTER_MAX);
         let clocks = || [server.cpu(), compiler_cpu(server), machine_cpu(), process_cpu()];
-        let bootstrap = server.address.clone();
-        let topic = self.topic(plan);
         let before = clocks();
         server.resume()?;
-        settle()?;
-        let measured = drive_whole(context, Plan { bootstrap, topic, ..plan.clone() })?;
+        self.settle(context)?;
+        let measured = self.drive(context, plan)?;
         let memory = memory_of(server.pid()).unwrap_or_default();
-        settle()?;
+        self.settle(context)?;
         server.pause()?;
         let after = clocks();
+
         let [cpu, compiler_cpu, machine, harness] =
             std::array::from_fn(|at| after[at].saturating_sub(before[at]));
-        Ok(Turn {
-            measured,
-            cpu,
-            compiler_cpu,
-            machine_cpu: machine.saturating_sub(harness),
-            memory,
-        })
+        let machine_cpu = machine.saturating_sub(harness);
+        Ok(Turn { measured, cpu, compiler_cpu, machine_cpu, memory })
+    }
+
+    fn drive(&self, context: &Context, plan: &Plan) -> Result<Measured, ExperimentError> {
+        let bootstrap = self.server.address.clone();
+        let topic = self.topic(plan);
+        // The floor gives out no producer ids.
+        let is_idempotent = plan.is_idempotent && self.name != FLOOR;
+        drive_whole(context, Plan { bootstrap, topic, is_idempotent, ..plan.clone() })
+    }
+
+    fn settle(&self, context: &Context) -> Result<(), ExperimentError> {
+        settle_within(context, slice::from_ref(self.server), QUIET_AFTER_MAX)
     }
 }
 
 impl Turn {
-    fn compiler_share(&self) -> f64 {
+    /// Returns the bytes of all batches, including those of the lead-in.
+    pub fn bytes(&self) -> u64 {
+        self.measured.tally.bytes_ever()
+    }
+
+    pub fn compiler_share(&self) -> f64 {
         self.compiler_cpu.div_duration_f64(self.cpu)
     }
 
@@ -198,17 +277,16 @@ impl Turn {
         let ns_per = |cpu: Duration, count: u64| {
             cpu.saturating_sub(self.compiler_cpu).as_secs_f64() * 1e9 / f64_of(count.max(1))
         };
-        let bytes = tally.bytes_ever();
         let batches = tally.responses() * u64_of(plan.request_batches);
         recorder.figure("throughput", self.measured.bytes_rate(), unit::BYTES_PER_SECOND);
-        recorder.figure("cpu_per_gb", ns_per(self.cpu, bytes), unit::CPU_SECONDS_PER_GB);
+        recorder.figure("cpu_per_gb", ns_per(self.cpu, self.bytes()), unit::CPU_SECONDS_PER_GB);
         recorder.figure("cpu_per_batch", ns_per(self.cpu, batches), unit::NS);
         recorder.figure("memory", self.memory, MEMORY);
         if let Pace::Rate(_) = plan.pace {
             recorder.latency("produce", &tally.latencies);
             recorder.figure("generator_late_p99", tally.late_p99(), unit::NS.told());
         } else {
-            let machine = ns_per(self.machine_cpu, bytes);
+            let machine = ns_per(self.machine_cpu, self.bytes());
             recorder.figure("machine_cpu_per_gb", machine, unit::CPU_SECONDS_PER_GB);
             recorder.figure("generator_busy", self.measured.busy(), unit::RATIO);
         }

@@ -3,74 +3,62 @@
 use itertools::{Itertools, iproduct};
 use serde_json::Value;
 
-use super::Page;
-use super::loads::{self, CLUSTER, GROWTH, Key, growth_rows, row};
+use super::keys::{self, Key, cluster, read, write};
 use super::row::{
-    Contender, DIRECT, ExperimentFigures, FLOOR, KAFKA, PLAIN, SYNCING_KAFKA, URINGLOG, amount,
-    only,
+    Contender, DIRECT, ExperimentFigures, FLOOR, KAFKA_NO_SYNC, PLAIN, Pair, Row, SYNCING_KAFKA,
+    Scope, URINGLOG, URINGLOG_NO_SYNC, amount, only,
 };
+use super::{Page, growth, library, warnings};
 use crate::record::{Line, Place};
 use crate::report::chart::{digits, unique};
 use crate::report::load::Run;
 use crate::report::markdown::{fenced, table};
 use crate::stats::{Spread, spread};
 
-const RIVALS: [Contender; 4] = [URINGLOG, KAFKA, SYNCING_KAFKA, FLOOR];
-const ONE_HOST: [Key; 7] = [
-    ("small batches, the whole machine's CPU", "keyed", "machine_cpu_per_gb"),
-    ("1 MB batches, the whole machine's CPU", "large", "machine_cpu_per_gb"),
-    ("generator's delay, p99 at RATE", "paced", "generator_late_p99"),
-    ("generator busy, small batches", "keyed", "generator_busy"),
-    ("generator busy, with a consumer", "tail", "generator_busy"),
-    ("Java's compilers, small batches", "keyed", "compiler_share"),
-    ("Java's compilers at RATE", "paced", "compiler_share"),
+/// Every server that a load may have. A table leaves out those that did not take part.
+const SERVERS: [Contender; 7] =
+    [URINGLOG, PLAIN, DIRECT, SYNCING_KAFKA, URINGLOG_NO_SYNC, KAFKA_NO_SYNC, FLOOR];
+/// The page has the ratios of the other pairs.
+const PAIRS: [Pair; 2] = [URINGLOG.against(KAFKA_NO_SYNC), URINGLOG.against(FLOOR)];
+
+const ABOUT_WRITES: [Key; 7] = [
+    // Only with a consumer does the write cache grow to its full size.
+    write("1 MB batches and a consumer, resident memory", "tail", "memory"),
+    write("generator's delay, p99 at RATE", "paced", "generator_late_p99"),
+    write("generator busy, small batches", "keyed", "generator_busy"),
+    write("generator busy, 1 MB batches", "large", "generator_busy"),
+    write("generator busy, with a consumer", "tail", "generator_busy"),
+    write("Java's compilers, small batches", "keyed", "compiler_share"),
+    write("Java's compilers at RATE", "paced", "compiler_share"),
 ];
-const THREE_BROKERS: [Key; 9] = [
-    loads::THREE,
-    loads::THREE_CPU,
-    ("three brokers, resident memory", CLUSTER, "memory"),
-    ("three brokers, p50 at RATE", CLUSTER, "paced_p50"),
-    ("three brokers, p99 at RATE", CLUSTER, "paced_p99"),
-    ("three brokers, CPU at RATE", CLUSTER, "paced_cpu_per_gb"),
-    ("generator's delay, p99 at RATE", CLUSTER, "generator_late_p99"),
-    ("Java's compilers at full speed", CLUSTER, "compiler_share"),
-    ("Java's compilers at RATE", CLUSTER, "paced_compiler_share"),
+const ABOUT_READS: [Key; 3] = [
+    read("generator busy, warm reads", "warm", "generator_busy"),
+    read("generator busy, cold reads", "cold", "generator_busy"),
+    read("generator busy, many consumers", "fanout", "generator_busy"),
 ];
-const READS: [Key; 17] = [
-    ("warm, throughput", "warm", "throughput"),
-    ("warm, the whole machine's CPU", "warm", "machine_cpu_per_gb"),
-    ("warm, generator busy", "warm", "generator_busy"),
-    ("cold, throughput", "cold", "throughput"),
-    ("cold, the whole machine's CPU", "cold", "machine_cpu_per_gb"),
-    ("cold, generator busy", "cold", "generator_busy"),
-    ("small, CPU per fetch", "small", "cpu_per_response"),
-    ("small, p50 of a fetch", "small", "fetch_p50"),
-    ("small, p99 of a fetch", "small", "fetch_p99"),
-    ("fanout, CPU per fetch", "fanout", "cpu_per_response"),
-    ("fanout, p50 from producer to consumer", "fanout", "end_to_end_p50"),
-    ("fanout, p99 from producer to consumer", "fanout", "end_to_end_p99"),
-    ("fanout, generator busy", "fanout", "generator_busy"),
-    ("wide, the whole machine's CPU as a share of a core", "wide", "machine_busy"),
-    ("wide, CPU per fetch", "wide", "cpu_per_response"),
-    ("wide, p50 from producer to consumer", "wide", "end_to_end_p50"),
-    ("wide, p99 from producer to consumer", "wide", "end_to_end_p99"),
+const ABOUT_THREE_BROKERS: [Key; 5] = [
+    cluster("three brokers, CPU at RATE", "paced_cpu_per_gb"),
+    cluster("three brokers, resident memory", "memory"),
+    cluster("generator's delay, p99 at RATE", "generator_late_p99"),
+    cluster("Java's compilers at full speed", "compiler_share"),
+    cluster("Java's compilers at RATE", "paced_compiler_share"),
 ];
 const METHOD: &str = "\
     - The contenders alternate within each round, and a figure is the median of its rounds.\n\
     - A ratio is the quotient of two figures. Its interval is the sign test's for the ratios \
     within the rounds, widened if necessary to include that quotient. It has 90 % confidence or \
     more from five rounds on, and is not corrected for the number of comparisons.\n\
-    - A comparison that is uncertain by more than 30 % is given only as a range.\n\
-    - *Default Kafka* acknowledges from the page cache. *Kafka with syncs* has `flush.messages=1`, \
-    and so promises what uringlog does by default. *The floor* only receives, checks, journals \
-    and stores batches: it has no reads, recovery, producer state or limits.\n\
+    - A ratio that is uncertain by more than 30 %, or undecided, is given only as a range.\n";
+const METHOD_OF_LOADS: &str = "\
     - CPU is that of the server's process with its io_uring workers. *The whole machine's CPU* \
-    adds the kernel's writeback and interrupts. The share of Java's compilers is left out of \
-    both, but not of throughput and latency.\n\
-    - On a virtual machine that gives idle memory back to its host, new page cache is slow to \
-    touch. That can overstate the gain of direct I/O.\n\
+    adds the kernel's writeback and interrupts.\n\
     - A latency counts from when the request was due, so it includes *the generator's delay*. A \
-    generator that is over 90 % busy may be what limits the throughput.\n";
+    generator that is nearly always busy may be what limits the throughput.\n";
+const METHOD_OF_KAFKA: &str = "\
+    - The share of Java's compilers is left out of Kafka's CPU time, but not of its throughput and \
+    latency.\n\
+    - Without syncs, a throughput includes what the page cache has taken and the disk has not \
+    yet.\n";
 /// The cases of `restart` that are shown, with their row names. `killed-cold` is left out: its kill
 /// follows a much smaller load, so it doesn't compare with these.
 const STARTS: [(&str, &str); 3] = [
@@ -79,65 +67,82 @@ const STARTS: [(&str, &str); 3] = [
     ("stopped-cold", "after a stop, cold"),
 ];
 
-pub fn add(page: &mut Page, runs: &[Run]) {
-    page.text += "# Appendix to the report\n\n";
-    page.warn(runs, "");
-    let rows = |keys: &[Key]| keys.iter().map(|key| row(runs, *key)).collect_vec();
-    let growth = GROWTH.into_iter().chain([("generator's delay", "generator_late_p99")]);
-    for (title, experiment, rows) in [
-        ("One broker", "one-host", rows(&[&loads::ONE_HOST[..], &ONE_HOST].concat())),
-        ("Three brokers", CLUSTER, rows(&THREE_BROKERS)),
-        ("More partitions", "growth", growth.flat_map(|key| growth_rows(runs, key)).collect()),
-    ] {
-        if let Some(source) = ExperimentFigures::of(runs, experiment) {
-            page.text += &format!("## {title}\n\n");
-            page.compare(&rows, &RIVALS);
-            page.text += &(notes(source.run, experiment) + "\n");
-        }
+pub fn add(page: &mut Page, scope: Scope) {
+    page.paragraph("# Appendix to the report");
+    for warning in warnings(scope.runs) {
+        page.paragraph(&format!("> {warning}"));
     }
-    reads(page, runs);
-    by_load(page, runs, "floor", &["cpu_per_request", "produce_p99", "generator_busy"]);
-    by_load(page, runs, "loads", &["drain_throughput", "cpu_per_gb", "memory", "client_busy"]);
-    let ranges = table(&["figure", "ratio", "range"], std::mem::take(&mut page.ranges));
-    if !ranges.is_empty() {
-        page.text += "## Wide ranges\n\nThe report's tables leave these comparisons open.\n\n";
-        page.text += &ranges;
+    loads(page, scope);
+    by_load(page, scope, "floor", &["cpu_per_request", "produce_p99", "generator_busy"]);
+    by_load(page, scope, "loads", &["drain_throughput", "cpu_per_gb", "memory", "client_busy"]);
+    if let Some(source) = scope.experiment(library::EXPERIMENT) {
+        page.paragraph("## The library");
+        let rows = library::rows(scope, "reopening after appends", "reopen_time");
+        page.compare(&rows, &library::CONTENDERS, &library::PAIRS);
+        page.paragraph(&notes(source.run, library::EXPERIMENT));
     }
-    let narrow = page.ratios.iter().filter(|ratio| ratio.reach(ratio.of.median) <= 20.0).count();
-    let commands = fenced(&unique(runs.iter().map(|run| run.state.command.as_str())));
-    page.text += &format!(
-        "## Method\n\n{METHOD}- Of the {} ratios here and in the report, {narrow} have an interval \
-         that stays within 20 % of them.\n- In the sections below, the brackets hold the range of \
-         all rounds.\n\n{commands}\n",
-        page.ratios.len(),
-    );
-    if let Some(source) = &ExperimentFigures::of(runs, "restart") {
+    method(page, scope);
+    if let Some(source) = &scope.experiment("restart") {
         start_up(page, source);
     }
-    runs.iter().for_each(|run| costs(page, run));
+    for run in scope.runs {
+        costs(page, run);
+    }
     page.omissions();
 }
 
-fn reads(page: &mut Page, runs: &[Run]) {
-    let Some(source) = ExperimentFigures::of(runs, "reads") else { return };
-    let rows = READS.map(|(what, load, figure)| source.row(what, figure, &only("load", load)));
-    page.text += "## Reads\n\n";
-    page.compare(&rows, &[URINGLOG, ("plain-file", "plain-file"), DIRECT, PLAIN, KAFKA]);
-    page.text += &(notes(source.run, "reads") + "\n");
+/// Adds a table with all servers for each experiment whose loads the page shows.
+fn loads(page: &mut Page, scope: Scope) {
+    let mut section = |title: &str, experiment: &str, rows: &[Row]| {
+        let Some(source) = scope.experiment(experiment) else { return };
+        page.paragraph(&format!("## {title}"));
+        page.compare(rows, &SERVERS, &PAIRS);
+        page.paragraph(&notes(source.run, experiment));
+    };
+    let writes = keys::rows(scope, &[&keys::WRITES, &keys::FURTHER_WRITES, &ABOUT_WRITES]);
+    section("Writes", keys::ONE_HOST, &writes);
+    let reads = keys::rows(scope, &[&keys::MAIN_READS, &keys::FURTHER_READS, &ABOUT_READS]);
+    section("Reads", keys::READS, &reads);
+    let three_brokers = keys::rows(scope, &[&keys::THREE_BROKERS, &ABOUT_THREE_BROKERS]);
+    section("Three brokers", keys::CLUSTER, &three_brokers);
+
+    let delay = growth::Measure { label: "generator's delay", figure: "generator_late_p99" };
+    let by_measure = [growth::CPU, growth::P99, delay].map(|measure| growth::rows(scope, measure));
+    section("More partitions", growth::EXPERIMENT, &by_measure.concat());
 }
 
-/// The table of an experiment that is no part of the published set, and may have any engines.
-fn by_load(page: &mut Page, runs: &[Run], experiment: &str, figures: &[&str]) {
-    let Some(source) = ExperimentFigures::of(runs, experiment) else { return };
+/// Adds the table of an experiment that is no part of the published set, and may have any engines.
+fn by_load(page: &mut Page, scope: Scope, experiment: &str, figures: &[&str]) {
+    let Some(source) = scope.experiment(experiment) else { return };
     let all = source.figures(figures[1], &[]);
     let loads = unique(all.iter().filter_map(|figure| figure.parameters.get("load")?.as_str()));
     let rows = iproduct!(loads, ["throughput"].iter().chain(figures)).map(|(load, figure)| {
         let at_full_speed = [only("load", load), only("rate", Value::Null)].concat();
         source.row(&format!("{load}, `{figure}`"), figure, &at_full_speed)
     });
-    let others = ["plain-file", "plain-no-write-cache"].map(|engine| (engine, engine));
-    page.text += &format!("## The experiment `{experiment}`\n\n");
-    page.compare(&rows.collect_vec(), &[&RIVALS[..], &[DIRECT, PLAIN], &others].concat());
+    let variants = ["plain-direct", "plain-pool", "plain-file", "plain-no-write-cache"];
+    let mut contenders = vec![URINGLOG, KAFKA_NO_SYNC, SYNCING_KAFKA, FLOOR];
+    contenders.extend(variants.map(|engine| Contender::new(engine, engine)));
+    let pairs = contenders[1..].iter().map(|rival| URINGLOG.against(*rival)).collect_vec();
+    page.paragraph(&format!("## The experiment `{experiment}`"));
+    page.compare(&rows.collect_vec(), &contenders, &pairs);
+}
+
+fn method(page: &mut Page, scope: Scope) {
+    let figures = || scope.runs.iter().flat_map(|run| &run.figures);
+    let mut text = METHOD.to_owned();
+    if figures().any(|figure| figure.figure == "generator_busy") {
+        text += METHOD_OF_LOADS;
+    }
+    if figures().any(|figure| figure.figure == "compiler_share") {
+        text += METHOD_OF_KAFKA;
+    }
+    if ["restart", "costs"].iter().any(|experiment| scope.experiment(experiment).is_some()) {
+        text += "- In the sections below, the brackets hold the range of all rounds.\n";
+    }
+    page.paragraph("## Method");
+    page.paragraph(&text);
+    page.paragraph(&fenced(&unique(scope.runs.iter().map(|run| run.state.command.as_str()))));
 }
 
 /// An experiment's notes on its method, as items of a list.
@@ -172,7 +177,7 @@ fn start_up(page: &mut Page, source: &ExperimentFigures) {
                 .and_then(|rounds| spread(&rounds.values.into_values().collect_vec()));
             of.map_or_else(String::new, |of| with_range(of, |value| amount(value, row.unit())))
         });
-        vec![row.what.clone(), ours, kafka]
+        vec![row.label.clone(), ours, kafka]
     });
     page.text += &table(&["start", "uringlog", "Kafka"], cells.collect());
 }

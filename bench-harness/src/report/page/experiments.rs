@@ -1,145 +1,243 @@
 //! A section each for segment rolling, the sparse index and retention.
 
+use std::ops::RangeInclusive;
+
 use hdrhistogram::Histogram;
 use itertools::{Itertools, iproduct};
+use serde_json::Value;
 
 use super::Page;
-use super::row::{Contender, ExperimentFigures, Only, PLAIN, RING, Row, amount, only};
+use super::row::{
+    Contender, ExperimentFigures, Only, PLAIN, RING, Row, SYNCING_KAFKA, Scope, amount, only,
+};
+use super::verdict::Headline;
 use crate::measure::f64_of;
 use crate::record::Picture;
 use crate::record::latency::total;
 use crate::report::chart::{Axis, Chart, Curve, Panel, Point, Scale, digits, factor};
 use crate::report::load::{LatencyFile, Run};
 use crate::report::markdown::plain;
-use crate::report::{pictures, select};
+use crate::report::{Form, pictures, select};
 
 /// A percentile is drawn only if at least this many values lie above it.
 const ABOVE_MIN: f64 = 10.0;
 const BINS_A_DECADE: f64 = 12.0;
 const QUANTILES: [&str; 2] = ["p50", "p90"];
 const COLD: &str = "read_at_offset_cold";
-/// With one request in flight, plain files do best when they sync on the shard's own thread.
-const PLAIN_FORMS: [Contender; 2] = [("plain-file", PLAIN.1), PLAIN];
+const KAFKA: Contender = SYNCING_KAFKA.called("Kafka");
 
-/// A heading's statement, and the rows besides latencies from which it follows.
-type Finding<'a> = Option<(String, Vec<Row<'a>>)>;
+/// An experiment's result, which its heading states.
+#[derive(Default)]
+struct Finding<'a> {
+    statement: String,
+    /// The rows besides latencies from which the statement follows.
+    rows: Vec<Row<'a>>,
+}
+
+/// A kind of request whose latency an experiment records.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Request {
+    /// The name of the recorded latency.
+    latency: &'static str,
+    /// The name on the page.
+    label: &'static str,
+}
+
+/// The latencies of one contender and kind of request, in one round.
+struct Distribution {
+    contender: Contender,
+    engine: &'static str,
+    request: Request,
+    histogram: Histogram<u64>,
+}
 
 struct Subject {
     experiment: &'static str,
     title: &'static str,
-    /// The pictures that the experiment declares for the phenomenon and for the latencies.
-    pictures: [&'static str; 2],
-    /// Each latency's recorded name and its name on the page. The one that the section is about
-    /// comes first.
-    latencies: [(&'static str, &'static str); 2],
+    /// The name of the picture that the experiment declares for the phenomenon.
+    phenomenon_picture: &'static str,
+    /// The name of the picture that it declares for the latencies.
+    latency_picture: &'static str,
+    /// The kind of request that the section is about comes first.
+    requests: [Request; 2],
+    /// The opening of a sentence about that kind of request.
+    situation: &'static str,
     /// Derives the finding from the figures and the parameters of the phenomenon's picture.
-    finding: for<'a> fn(&ExperimentFigures<'a>, &Only) -> Finding<'a>,
+    finding: for<'a> fn(&ExperimentFigures<'a>, &Only) -> Option<Finding<'a>>,
 }
 
 const SUBJECTS: [Subject; 3] = [
     Subject {
         experiment: "roll-by-size",
         title: "Segment rolling",
-        pictures: ["active-segment", "wire-roll-latency"],
-        latencies: [
-            ("wire_append_that_rolls", "appends that roll"),
-            ("wire_other_append", "other appends"),
+        phenomenon_picture: "active-segment",
+        latency_picture: "wire-roll-latency",
+        requests: [
+            Request { latency: "wire_append_that_rolls", label: "appends that roll" },
+            Request { latency: "wire_other_append", label: "appends that do not roll" },
         ],
+        situation: "When an append rolls its segment",
         finding: rolling,
     },
     Subject {
         experiment: "sparse-index",
         title: "The sparse index",
-        pictures: ["interval-trade", "fetch-latency"],
-        latencies: [("read_at_offset", "cached fetches"), (COLD, "cold fetches")],
+        phenomenon_picture: "interval-trade",
+        latency_picture: "fetch-latency",
+        requests: [
+            Request { latency: "read_at_offset", label: "cached lookups" },
+            Request { latency: COLD, label: "cold lookups" },
+        ],
+        situation: "Fetching from a random offset",
         finding: index,
     },
     Subject {
         experiment: "retention",
         title: "Retention",
-        pictures: ["stages-by-size", "pass-append-latency"],
-        latencies: [
-            ("append_during_pass", "appends during deletion"),
-            ("append_before_pass", "appends before deletion"),
+        phenomenon_picture: "stages-by-size",
+        latency_picture: "pass-append-latency",
+        requests: [
+            Request { latency: "append_during_pass", label: "appends during deletion" },
+            Request { latency: "append_before_pass", label: "appends before deletion" },
         ],
+        situation: "Appending while retention deletes",
         finding: retention,
     },
 ];
 
-fn rolling<'a>(source: &ExperimentFigures<'a>, _: &Only) -> Finding<'a> {
-    let median = |name| Some(source.row("", name, &[]).get(RING)?.of.median);
-    let times = factor(median("wire_append_that_rolls_p50")? / median("wire_other_append_p50")?);
-    Some((
-        format!("with io_uring, the median append takes {times} times as long if it rolls"),
-        vec![],
-    ))
+fn rolling<'a>(source: &ExperimentFigures<'a>, _: &Only) -> Option<Finding<'a>> {
+    let rolling = source.row("", "wire_append_that_rolls_p50", &[]);
+    let others = source.row("", "wire_other_append_p50", &[]);
+    let ratio_of = |contender| Some(rolling.median(contender)? / others.median(contender)?);
+    let times = factor(ratio_of(RING).or_else(|| ratio_of(PLAIN))?);
+    let statement = format!("an append that rolls takes {times} times as long as another one");
+    Some(Finding { statement, rows: Vec::new() })
 }
 
-fn index<'a>(source: &ExperimentFigures<'a>, drawn: &Only) -> Finding<'a> {
+fn index<'a>(source: &ExperimentFigures<'a>, drawn: &Only) -> Option<Finding<'a>> {
     let by_default = [drawn, &only("sweep_intervals", 4096)].concat();
     let log = source.row("size of the segment", "sweep_log_bytes", &by_default);
     let index = source.row("size of its index", "sweep_index_bytes", &by_default);
     let scan = source.row("scanned by a lookup, mean", "walked_bytes_mean", &by_default);
-    let text = format!(
+    let statement = format!(
         "with batches of {} it takes {} % of a segment's size, and a lookup scans {}",
         amount(log.parameter("sweep_batches")?, "bytes"),
         digits(100.0 * index.value()? / log.value()?),
         amount(scan.value()?, "bytes"),
     );
-    Some((text, vec![log, index, scan]))
+    Some(Finding { statement, rows: vec![log, index, scan] })
 }
 
-fn retention<'a>(source: &ExperimentFigures<'a>, drawn: &Only) -> Finding<'a> {
+fn retention<'a>(source: &ExperimentFigures<'a>, drawn: &Only) -> Option<Finding<'a>> {
     let mut kept = source.row("", "kept_bytes", drawn);
     let limit = kept.parameter("retention_bytes")?;
-    kept.what = format!("kept under a limit of {}", amount(limit, "bytes"));
+    kept.label = format!("kept under a limit of {}", amount(limit, "bytes"));
     let times = factor(kept.value()? / limit);
-    Some((
-        format!("only whole segments are deleted, so this log keeps {times} times its limit"),
-        vec![kept],
-    ))
+    let statement =
+        format!("only whole segments are deleted, so this log keeps {times} times its limit");
+    Some(Finding { statement, rows: vec![kept] })
 }
 
 /// Adds the sections that the runs have data for.
-pub fn sections(page: &mut Page, runs: &[Run]) {
+pub(super) fn sections(page: &mut Page, scope: Scope) {
     for subject in &SUBJECTS {
-        let Some(source) = ExperimentFigures::of(runs, subject.experiment) else { continue };
-        let [phenomenon, latency] = subject.pictures.map(|name| declared(&source, name));
-        let [drawn_with, timed_with] = [&phenomenon, &latency]
-            .map(|picture| picture.as_ref().map_or(&[][..], |picture| &picture.only));
-        let finding = (subject.finding)(&source, drawn_with)
-            .map(|finding| (format!(": {}", finding.0), finding.1));
-        let (finding, mut rows) = finding.unwrap_or_default();
-        page.text += &format!("## {}{finding}\n\n", subject.title);
-        let mut kinds = subject.latencies.to_vec();
-        let read = source.figures(&format!("{COLD}_device_bytes"), timed_with);
-        if read.iter().any(|figure| figure.number() == Some(0.0)) {
-            kinds.retain(|kind| kind.0 != COLD);
-            page.left_out.push(("Nothing was read from a device", "cold fetches".to_owned()));
-        }
-        rows.extend(iproduct!(&kinds, QUANTILES).map(|((name, words), quantile)| {
-            source.row(&format!("{words}, {quantile}"), &format!("{name}_{quantile}"), timed_with)
-        }));
-        let has = |form: &Contender| rows.iter().any(|row| row.get(*form).is_some());
-        let contenders = [RING, PLAIN_FORMS.into_iter().find(has).unwrap_or(PLAIN_FORMS[0])];
-        page.compare(&rows, &[&contenders[..], &[("kafka", "Kafka")]].concat());
-        if let Some((picture, chart)) = phenomenon.and_then(|picture| drawn(&source, picture)) {
-            page.show(subject.experiment, &chart, &picture.see);
-        }
-        if let Some(picture) = latency {
-            histograms(page, &source, &kinds, contenders, &picture);
+        if let Some(source) = scope.experiment(subject.experiment) {
+            subject.section(page, &source);
         }
     }
 }
 
-/// The histograms that the sections are drawn from.
-pub fn logs(run: &Run) -> Vec<LatencyFile<'_>> {
-    let of = |subject: &Subject| {
-        let source = ExperimentFigures::of(std::slice::from_ref(run), subject.experiment)?;
-        let picture = declared(&source, subject.pictures[1])?;
-        Some(subject.latencies.map(|kind| files(&source, kind.0, &picture.only)))
+/// Returns a quantile of every latency of the three experiments.
+pub(super) fn latency_rows<'a>(scope: Scope<'a>, quantile: &str) -> Vec<Row<'a>> {
+    let mut rows = Vec::new();
+    for subject in &SUBJECTS {
+        let Some(source) = scope.experiment(subject.experiment) else { continue };
+        for request in subject.valid_requests(&source) {
+            rows.push(subject.latency_row(&source, request, quantile));
+        }
+    }
+    rows
+}
+
+/// Returns the median of the latency that each experiment is about.
+pub(super) fn headlines(scope: Scope<'_>) -> Vec<Headline<'_>> {
+    let headline = |subject: &Subject| {
+        let source = scope.experiment(subject.experiment)?;
+        let row = subject.latency_row(&source, subject.requests[0], "p50");
+        Some(Headline { situation: subject.situation.to_owned(), measure: "in the median", row })
     };
-    SUBJECTS.iter().filter_map(of).flatten().flatten().collect()
+    SUBJECTS.iter().filter_map(headline).collect()
+}
+
+/// Returns the histograms that the sections are drawn from.
+pub fn logs(run: &Run) -> Vec<LatencyFile<'_>> {
+    let scope = Scope { runs: std::slice::from_ref(run), file_system: None };
+    let mut logs = Vec::new();
+    for subject in &SUBJECTS {
+        let Some(source) = scope.experiment(subject.experiment) else { continue };
+        let Some(picture) = declared(&source, subject.latency_picture) else { continue };
+        for request in subject.requests {
+            logs.extend(files(&source, request.latency, &picture.only));
+        }
+    }
+    logs
+}
+
+impl Subject {
+    fn section(&self, page: &mut Page, source: &ExperimentFigures) {
+        let phenomenon = declared(source, self.phenomenon_picture);
+        let drawn_with = phenomenon.as_ref().map_or(&[][..], |picture| &picture.only);
+        let Finding { statement, mut rows } =
+            (self.finding)(source, drawn_with).unwrap_or_default();
+        if statement.is_empty() {
+            page.heading(self.title);
+        } else {
+            page.heading(&format!("{}: {statement}", self.title));
+        }
+
+        let requests = self.valid_requests(source);
+        if requests.len() < self.requests.len() {
+            page.leave_out("Nothing was read from a device", "cold lookups".to_owned());
+        }
+        for (request, quantile) in iproduct!(&requests, QUANTILES) {
+            rows.push(self.latency_row(source, *request, quantile));
+        }
+        page.compare(&rows, &[RING, PLAIN, KAFKA], &[RING.against(PLAIN), RING.against(KAFKA)]);
+
+        if let Some((picture, chart)) = phenomenon.and_then(|picture| drawn(source, picture)) {
+            page.show(self.experiment, &chart, &picture.see);
+        }
+        if let Some(picture) = declared(source, self.latency_picture) {
+            let main_row = self.latency_row(source, self.requests[0], "p50");
+            histograms(page, source, &requests, &main_row, &picture);
+        }
+    }
+
+    /// Returns the parameters with which the latencies were measured.
+    fn timed_with(&self, source: &ExperimentFigures) -> Vec<(String, Value)> {
+        declared(source, self.latency_picture).map(|picture| picture.only).unwrap_or_default()
+    }
+
+    /// Returns the kinds of request, but for cold lookups that never reached a device.
+    fn valid_requests(&self, source: &ExperimentFigures) -> Vec<Request> {
+        let read = source.figures(&format!("{COLD}_device_bytes"), &self.timed_with(source));
+        let mut requests = self.requests.to_vec();
+        if read.iter().any(|figure| figure.number() == Some(0.0)) {
+            requests.retain(|request| request.latency != COLD);
+        }
+        requests
+    }
+
+    fn latency_row<'a>(
+        &self,
+        source: &ExperimentFigures<'a>,
+        request: Request,
+        quantile: &str,
+    ) -> Row<'a> {
+        let label = format!("{}, {quantile}", request.label);
+        let figure = format!("{}_{quantile}", request.latency);
+        source.row(&label, &figure, &self.timed_with(source))
+    }
 }
 
 fn declared(source: &ExperimentFigures, name: &str) -> Option<Picture> {
@@ -174,32 +272,39 @@ fn drawn(source: &ExperimentFigures, picture: Picture) -> Option<(Picture, Chart
     Some((picture, chart))
 }
 
+/// Adds the picture of the latencies. `main_row` tells which engine stands for plain files.
 fn histograms(
     page: &mut Page,
     source: &ExperimentFigures,
-    kinds: &[(&str, &str)],
-    contenders: [Contender; 2],
+    requests: &[Request],
+    main_row: &Row,
     picture: &Picture,
 ) {
+    let mut distributions = Vec::new();
+    for (request, contender) in iproduct!(requests.iter().copied(), [RING, PLAIN]) {
+        let engine = main_row.engine(contender);
+        let mut files = files(source, request.latency, &picture.only);
+        files.retain(|file| file.place.engine == engine);
+        if let Some(histogram) = median_round(&files).filter(|histogram| !histogram.is_empty()) {
+            distributions.push(Distribution { contender, engine, request, histogram });
+        }
+    }
+    let Some(first) = distributions.first() else { return };
+    let title = format!("The latency of {}", first.request.label);
+    let subtitle = format!("Each curve is the median round by p90; {}", super::short_setup(source));
+    let chart = Chart { title, subtitle, panels: panels(&distributions, first.request) };
     let experiment = &source.place.experiment;
-    let all = Vec::from_iter(iproduct!(kinds, contenders).filter_map(|((name, words), of)| {
-        let mut files = files(source, name, &picture.only);
-        files.retain(|file| file.place.engine == of.0);
-        Some((of, *words, median_round(&files).filter(|histogram| !histogram.is_empty())?))
-    }));
-    let Some((_, words, _)) = all.first() else { return };
-    let title = format!("The latency of {words}");
-    let subtitle = format!("Each curve is the median round by p90; {}", super::setting(source));
-    let chart = Chart { title, subtitle, panels: panels(&all, words) };
     page.show(&format!("{experiment}-latency"), &chart, &picture.see);
-    let folder = page.layout.link(&source.run.folder.join(experiment));
-    page.text += &format!(
-        "Plain files are uringlog without io_uring (`{}`). The raw logs are {} in \
-         [{}](<{folder}>).\n\n",
-        contenders[1].0,
-        kinds.iter().map(|kind| format!("`{}.*.hlog`", kind.0)).join(" and "),
-        plain(&folder),
-    );
+
+    if page.layout.form != Form::SingleFile {
+        let folder = page.layout.link(&source.run.folder.join(experiment));
+        let logs = requests.iter().map(|request| format!("`{}.*.hlog`", request.latency));
+        page.paragraph(&format!(
+            "The raw logs are {} in [{}](<{folder}>).",
+            logs.collect_vec().join(" and "),
+            plain(&folder),
+        ));
+    }
 }
 
 /// Returns the histogram of the round with the median p90. In a sum of all rounds, the tail would
@@ -209,37 +314,54 @@ fn median_round(files: &[LatencyFile]) -> Option<Histogram<u64>> {
     rounds.sorted_by_key(|histogram| histogram.value_at_quantile(0.9)).nth(files.len() / 2)
 }
 
-/// The histogram of one kind of request, and the percentiles of all kinds.
-fn panels(histograms: &[(Contender, &str, Histogram<u64>)], first: &str) -> Vec<Panel> {
+/// Returns the histogram of the `main` kind of request, and the percentiles of all kinds.
+fn panels(distributions: &[Distribution], main: Request) -> Vec<Panel> {
     let time = || Axis::log("latency", Scale::Time);
-    let mut shares = Panel::new(time(), Axis::linear(&format!("% of {first}"), Scale::Plain));
+    let share = Axis::linear(&format!("% of {}", main.label), Scale::Plain);
+    let mut shares = Panel::new(time(), share);
     let mut percentiles = Panel::new(Axis::log("percentile", Scale::Percentile), time());
-    let edge = |bin: f64| 10f64.powf(bin / BINS_A_DECADE);
-    let bin = |value: u64| (f64_of(value).log10() * BINS_A_DECADE).floor();
-    let both = || histograms.iter().filter(|entry| entry.1 == first).map(|entry| &entry.2);
-    let from = bin(both().map(Histogram::min).min().unwrap_or(1)) - 1.0;
-    let to = bin(both().map(Histogram::max).max().unwrap_or(1)) + 1.0;
-    for ((engine, name), words, histogram) in histograms {
+
+    let of_main = distributions.iter().filter(|distribution| distribution.request == main);
+    let histograms = of_main.map(|distribution| &distribution.histogram).collect_vec();
+    let least = histograms.iter().map(|histogram| histogram.min()).min().unwrap_or(1);
+    let most = histograms.iter().map(|histogram| histogram.max()).max().unwrap_or(1);
+    let bins = bin_of(least) - 1.0..=bin_of(most) + 1.0;
+
+    for Distribution { contender, engine, request, histogram } in distributions {
+        let name = contender.label;
         let count = f64_of(histogram.len());
         let curve = |label, points| Curve { label, engine: (*engine).to_owned(), points };
         let mut points = select::percentile_points(histogram);
         // The minimum is left out because it is down to chance. So is a curve with too few values
         // to reach the median.
         points.retain(|point| 1.0 < point.x && point.x.max(2.0) * ABOVE_MIN <= count);
-        percentiles.curves.push(curve(format!("{name}, {words}"), points));
-        if *words == first {
-            let step = |number: f64| {
-                let within = histogram
-                    .iter_recorded()
-                    .filter(|bucket| bin(bucket.value_iterated_to()) == number);
-                let y = 100.0 * f64_of(within.map(|bucket| bucket.count_at_value()).sum()) / count;
-                [edge(number), edge(number + 1.0)].map(|x| Point { x, low: y, y, high: y })
-            };
-            let bins = (0..).map(|step| from + f64::from(step)).take_while(|edge| *edge <= to);
-            shares
-                .curves
-                .push(curve(format!("{name} (n = {count})"), bins.flat_map(step).collect()));
+        percentiles.curves.push(curve(format!("{name}, {}", request.label), points));
+        if *request == main {
+            shares.curves.push(curve(format!("{name} (n = {count})"), steps(histogram, &bins)));
         }
     }
     [shares, percentiles].into_iter().filter(|panel| !panel.is_empty()).collect()
+}
+
+/// Returns the number of the logarithmic bin that holds a latency.
+fn bin_of(nanoseconds: u64) -> f64 {
+    (f64_of(nanoseconds).log10() * BINS_A_DECADE).floor()
+}
+
+/// Returns the outline of a histogram: for each bin its share in percent, at both of its edges.
+fn steps(histogram: &Histogram<u64>, bins: &RangeInclusive<f64>) -> Vec<Point> {
+    let mut points = Vec::new();
+    let mut bin = *bins.start();
+    while bins.contains(&bin) {
+        let buckets = histogram.iter_recorded();
+        let within = buckets.filter(|bucket| bin_of(bucket.value_iterated_to()) == bin);
+        let count = within.map(|bucket| bucket.count_at_value()).sum();
+        let y = 100.0 * f64_of(count) / f64_of(histogram.len());
+        for edge in [bin, bin + 1.0] {
+            let x = 10_f64.powf(edge / BINS_A_DECADE);
+            points.push(Point { x, low: y, y, high: y });
+        }
+        bin += 1.0;
+    }
+    points
 }

@@ -8,8 +8,8 @@ use crate::stats::{Spread, median_interval};
 pub const ROUNDS_MIN: usize = 3;
 /// A smaller factor does not count as a difference, however narrow its interval is.
 const DIFFERENCE_MIN: f64 = 1.1;
-/// A ratio whose interval reaches further than this from it is shown only as a range.
-const PERCENT_MAX: f64 = 30.0;
+/// A ratio whose interval reaches further than this factor from it is shown only as a range.
+const REACH_MAX: f64 = 1.3;
 
 /// The side of 1 on which a ratio lies.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -24,9 +24,9 @@ pub enum Direction {
 /// The quotient of two medians, which a reader can check, in the interval of the rounds' ratios.
 #[derive(Clone, Copy, Debug)]
 pub struct Ratio {
-    pub of: Spread,
+    pub spread: Spread,
     pub direction: Direction,
-    has_few_rounds: bool,
+    pub has_few_rounds: bool,
 }
 
 impl Ratio {
@@ -34,42 +34,50 @@ impl Ratio {
     pub fn paired(one: &Rounds, other: &Rounds) -> Option<Ratio> {
         let ratios =
             one.values.iter().filter_map(|(round, value)| Some(value / other.values.get(round)?));
-        let ratios = Vec::from_iter(ratios.filter(|ratio| ratio.is_normal()));
-        let median = one.of.median / other.of.median;
+        let ratios: Vec<f64> = ratios.filter(|ratio| ratio.is_normal()).collect();
+        let median = one.spread.median / other.spread.median;
         let interval = median_interval(&ratios)?;
-        let of = Spread { min: interval.min.min(median), median, max: interval.max.max(median) };
+        let min = interval.min.min(median);
+        let max = interval.max.max(median);
+        let spread = Spread { min, median, max };
+
         let has_few_rounds = ratios.len() < ROUNDS_MIN;
-        let mut ratio = Ratio { of, direction: Direction::Open, has_few_rounds };
-        ratio.direction = match of {
-            _ if has_few_rounds => Direction::Open,
-            _ if 1.0 < of.min && DIFFERENCE_MIN <= median => Direction::Higher,
-            _ if of.max < 1.0 && median <= 1.0 / DIFFERENCE_MIN => Direction::Lower,
-            _ if ratio.reach(1.0).max(ratio.reach(median)) <= PERCENT_MAX => Direction::Level,
-            _ => Direction::Open,
+        let is_small = 1.0 / DIFFERENCE_MIN < median && median < DIFFERENCE_MIN;
+        let direction = if has_few_rounds {
+            Direction::Open
+        } else if is_small && is_narrow(spread, 1.0) && is_narrow(spread, median) {
+            Direction::Level
+        } else if !is_small && 1.0 < min {
+            Direction::Higher
+        } else if !is_small && max < 1.0 {
+            Direction::Lower
+        } else {
+            Direction::Open
         };
-        Some(ratio)
+        Some(Ratio { spread, direction, has_few_rounds })
     }
 
-    /// The distance from a value to the far end of the interval, in percent.
-    pub fn reach(&self, from: f64) -> f64 {
-        (100.0 * ((self.of.max / from).max(from / self.of.min) - 1.0) - 1e-9).ceil().max(1.0)
-    }
-
-    /// Whether only the interval may be quoted.
-    pub fn is_wide(&self) -> bool {
-        let is_open = self.direction == Direction::Open;
-        !self.has_few_rounds && (is_open || PERCENT_MAX < self.reach(self.of.median))
-    }
-
+    /// Formats the ratio. An uncertain one is only a range.
     pub fn shown(&self) -> String {
-        let [median, min, max] = [self.of.median, self.of.min, self.of.max].map(factor);
+        let Spread { min, median, max } = self.spread;
+        let is_certain = is_narrow(self.spread, median);
+        let [min, median, max] = [min, median, max].map(factor);
         match self.direction {
-            _ if self.is_wide() => format!("{min}× to {max}×"),
-            Direction::Open => format!("{median}×, may be noise"),
+            Direction::Open if self.has_few_rounds => format!("{median}×, may be noise"),
             Direction::Level => format!("{median}× ({min} to {max})"),
-            Direction::Higher | Direction::Lower => format!("**{median}×** ({min} to {max})"),
+            Direction::Higher | Direction::Lower if is_certain => {
+                format!("**{median}×** ({min} to {max})")
+            }
+            Direction::Higher | Direction::Lower | Direction::Open => format!("{min}× to {max}×"),
         }
     }
+}
+
+/// Whether both ends of an interval lie within [`REACH_MAX`] of a value.
+fn is_narrow(interval: Spread, around: f64) -> bool {
+    // The margin absorbs the rounding of a quotient that is exactly at the limit.
+    let reach = (interval.max / around).max(around / interval.min);
+    reach <= REACH_MAX + 1e-9
 }
 
 #[cfg(test)]
@@ -84,13 +92,14 @@ mod tests {
 
     #[test]
     fn a_ratio_says_no_more_than_its_rounds_allow() {
-        let cases: [(&[f64], &str, Direction); 7] = [
+        let cases: [(&[f64], &str, Direction); 8] = [
             (&[0.5, 0.6, 0.7], "**0.6×** (0.5 to 0.7)", Direction::Lower),
             (&[1.3, 1.5, 1.4, 1.2, 1.82], "**1.4×** (1.2 to 1.8)", Direction::Higher),
             (&[1.3, 1.5, 1.4, 1.2, 1.9], "1.2× to 1.9×", Direction::Higher),
             (&[1.05, 1.06, 1.07, 1.08, 1.12], "1.07× (1.05 to 1.12)", Direction::Level),
             (&[0.8, 1.0, 1.01], "1× (0.8 to 1.01)", Direction::Level),
             (&[0.99, 1.2, 1.4], "0.99× to 1.4×", Direction::Open),
+            (&[0.99, 1.2, 1.25], "0.99× to 1.2×", Direction::Open),
             (&[3.0, 3.0], "3×, may be noise", Direction::Open),
         ];
         for (factors, shown, direction) in cases {

@@ -1,0 +1,74 @@
+//! How does the library compare with other logs that a Rust program can embed?
+//!
+//! The program `bench-embedded` measures, so that the harness links none of those logs. This
+//! experiment runs it and records its figures, with each of its rounds as a `turn`.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+
+use crate::cell::{Context, Experiment, Mode};
+use crate::failure::{Doing, DoingTo, ExperimentError};
+use crate::parameters::{Parameter, Scaled, number, same, scaled};
+use crate::record::output::RESULTS_FILE;
+use crate::record::{Figure, Recorder, unit};
+
+/// See the module.
+pub const EXPERIMENT: Experiment = Experiment {
+    name: "embedded",
+    question: "How does the library compare with okaywal and raft-engine?",
+    parameters: PARAMETERS,
+    engines: &[],
+    modes: &[Mode::Device],
+    file_systems: true,
+    seconds: Scaled { quick: 40, normal: 200, full: 600 },
+    run,
+};
+
+const PARAMETERS: &[Parameter] = &[
+    number("turns", scaled(1, 5, 15), 1..=1000, "", "of each contender with each load"),
+    number("turn_seconds", same(1), 1..=60, "s", "of appends"),
+];
+
+/// Returns the path of `bench-embedded`, if it lies beside this program.
+pub fn program() -> Option<PathBuf> {
+    let path = std::env::current_exe().ok()?.with_file_name("bench-embedded");
+    path.is_file().then_some(path)
+}
+
+fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
+    let Some(program) = program() else {
+        let remedy = "it needs `cargo build --release -p bench-embedded --features peers`";
+        return Err(ExperimentError::Skipped(remedy.to_owned()));
+    };
+    let turns = context.parameters.number("turns");
+    let seconds = context.parameters.number("turn_seconds");
+    let mut command = Command::new(program);
+    command.arg("--out").arg(&context.folder);
+    command.arg(format!("--rounds={turns}")).arg(format!("--seconds={seconds}"));
+    let status = command.stdout(Stdio::null()).status().doing("start bench-embedded")?;
+    context.check()?;
+    if !status.success() {
+        return Err(ExperimentError::Wrong(format!("bench-embedded has failed: {status}")));
+    }
+
+    let path = context.folder.join(RESULTS_FILE);
+    let text = fs::read_to_string(&path).doing_to("read", &path)?;
+    let figures: Vec<Figure> = serde_json::from_str(&text).doing_to("parse", &path)?;
+    for figure in figures {
+        recorder.as_engine(&figure.place.engine);
+        recorder.vary("turn", figure.place.round);
+        for (name, value) in figure.parameters {
+            recorder.vary(&name, value);
+        }
+        let is_time = figure.unit == unit::SECONDS.name;
+        let unit = if is_time { unit::SECONDS } else { unit::RECORDS_PER_SECOND };
+        recorder.figure(&figure.figure, figure.value, unit);
+    }
+    recorder.note(&format!(
+        "Each writer waits until its own append is durable. The contenders alternate, in {turns} \
+         rounds of {seconds} s. A second set of records is then reopened and read by one reader. \
+         The page cache is not dropped, so a contender that writes through it also reads from it."
+    ));
+    Ok(())
+}

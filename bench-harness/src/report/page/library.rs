@@ -1,0 +1,56 @@
+//! The section that compares the library with other embeddable logs.
+
+use itertools::Itertools;
+use serde_json::Value;
+
+use super::Page;
+use super::row::{Contender, Pair, Row, Scope, amount, only};
+use super::verdict::summary;
+
+pub const EXPERIMENT: &str = "embedded";
+
+const STORE: Contender = Contender::new("uringlog", "uringlog");
+const OKAYWAL: Contender = Contender::new("okaywal", "okaywal");
+const RAFT_ENGINE: Contender = Contender::new("raft-engine", "raft-engine");
+pub const CONTENDERS: [Contender; 3] = [STORE, OKAYWAL, RAFT_ENGINE];
+pub const PAIRS: [Pair; 2] = [STORE.against(OKAYWAL), STORE.against(RAFT_ENGINE)];
+
+pub fn section(page: &mut Page, scope: Scope) {
+    let mut rows = rows(scope, "appends", "append_rate");
+    if rows.is_empty() {
+        return;
+    }
+    rows.extend(self::rows(scope, "reads", "read_rate"));
+    page.heading("The library against its peers");
+    page.paragraph(
+        "These logs run inside the program, without a server. Each writer waits until its append \
+         is durable. The reads follow a reopening, and the figures are records a second.",
+    );
+    for summary in PAIRS.iter().filter_map(|pair| summary(&rows, *pair)) {
+        page.finding(&summary);
+    }
+    page.compare(&rows, &CONTENDERS, &PAIRS);
+}
+
+/// Returns a row of one figure for each load. The loads differ in their numbers of writers.
+pub fn rows<'a>(scope: Scope<'a>, label: &str, figure: &str) -> Vec<Row<'a>> {
+    let Some(source) = scope.experiment(EXPERIMENT) else { return Vec::new() };
+    let figures = source.figures(figure, &[]);
+    let writer_counts = figures
+        .iter()
+        .filter_map(|figure| figure.parameters.get("writers").and_then(Value::as_u64));
+    let mut rows = Vec::new();
+    for writers in writer_counts.unique() {
+        let mut row = source.row("", figure, &only("writers", writers));
+        let count = |parameter, noun| counted(row.parameter(parameter).unwrap_or_default(), noun);
+        let size = amount(row.parameter("record_size").unwrap_or_default(), "bytes");
+        row.label =
+            format!("{label} of {size}, {}, {}", count("writers", "writer"), count("logs", "log"));
+        rows.push(row);
+    }
+    rows
+}
+
+fn counted(count: f64, noun: &str) -> String {
+    if count == 1.0 { format!("1 {noun}") } else { format!("{count} {noun}s") }
+}

@@ -1,0 +1,133 @@
+//! The experiments that compare the ring with plain files. `host` and `figures` run them alike.
+
+use std::time::Duration;
+
+use super::cells::Choice;
+use crate::cell::EngineName::{self, Kafka, PlainDirect, PlainFile, PlainPool, Uring};
+use crate::cell::Mode;
+use crate::parameters::Setting;
+
+/// An experiment of the comparison, and the part of it that the report shows.
+pub struct Part {
+    pub experiment: &'static str,
+    engines: &'static [EngineName],
+    /// The number of cells for each engine. An experiment that alternates its engines within one
+    /// cell has `None`, and counts its rounds by the parameter `turns`.
+    rounds: Option<u32>,
+    /// The usual duration of a cell without Kafka.
+    seconds: u64,
+}
+
+/// With one request in flight, plain files do best without a pool of threads.
+const WITHOUT_LOAD: &[EngineName] = &[Uring, PlainFile];
+const UNDER_LOAD: &[EngineName] = &[Uring, PlainPool, PlainDirect, Kafka];
+/// Kafka brings up to three more contenders, and has to warm up.
+const KAFKA_TIME_FACTOR: u64 = 3;
+
+pub const PARTS: [Part; 5] = [
+    Part { experiment: "roll-by-size", engines: WITHOUT_LOAD, rounds: Some(8), seconds: 3 },
+    Part { experiment: "sparse-index", engines: WITHOUT_LOAD, rounds: Some(8), seconds: 2 },
+    Part { experiment: "retention", engines: WITHOUT_LOAD, rounds: Some(5), seconds: 8 },
+    Part { experiment: "one-host", engines: UNDER_LOAD, rounds: None, seconds: 330 },
+    Part { experiment: "reads", engines: UNDER_LOAD, rounds: None, seconds: 130 },
+];
+
+/// The most rounds that any part has by default.
+pub const ROUNDS_MAX: u32 = 8;
+
+/// The parameters that count the rounds of the experiments with only one cell.
+const TURNS: [&str; 3] = ["one-host.turns", "one-host.paced_turns", "reads.turns"];
+const SETTINGS: [&str; 4] = [
+    "roll-by-size.details=false",
+    "sparse-index.details=false",
+    "retention.details=false",
+    "retention.cost_interval_us=5000",
+];
+const SETTINGS_UNLESS_QUICK: [&str; 2] =
+    ["retention.cost_before_ms=1000", "retention.file_delete_delay_ms=2000"];
+/// These parameters count requests that wait for the disk one after another.
+const SERIAL_COUNTS: [(&str, u128); 4] = [
+    ("roll-by-size.cost_rolls", 300),
+    ("retention.cost_segments", 3000),
+    ("sparse-index.time_records", 30_000),
+    ("sparse-index.cold_lookups", 1000),
+];
+/// The serial counts are divided by the milliseconds of a sync, but by no more than this.
+const DIVISOR_MAX: u128 = 10;
+
+/// The size of a comparison, as the command line gives it.
+#[derive(clap::Args, Clone, Copy)]
+pub struct Size {
+    /// Rough figures in little time, to try the command.
+    #[arg(long)]
+    pub quick: bool,
+    /// How often each measurement is made [default: 1 with --quick, else up to 8].
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
+    pub rounds: Option<u32>,
+}
+
+impl Size {
+    /// Returns the value for the option `--rounds` of `run`.
+    pub fn rounds_of_run(self) -> u32 {
+        self.rounds.unwrap_or(if self.quick { 1 } else { ROUNDS_MAX })
+    }
+
+    /// Returns the settings of all parts, for a disk on which a sync takes `sync_time`. A slow disk
+    /// gets fewer requests, so that the run takes about as long on any disk.
+    pub fn settings(self, sync_time: Duration) -> Vec<Setting> {
+        let mut settings = Vec::from(SETTINGS.map(setting));
+        if !self.quick {
+            settings.extend(SETTINGS_UNLESS_QUICK.map(setting));
+            let divisor = sync_time.as_millis().clamp(1, DIVISOR_MAX);
+            for (key, count) in SERIAL_COUNTS {
+                settings.push(setting(&format!("{key}={}", count / divisor)));
+            }
+        }
+        if let Some(rounds) = self.rounds {
+            settings.extend(TURNS.map(|key| setting(&format!("{key}={rounds}"))));
+        }
+        settings
+    }
+}
+
+/// Parses a `KEY=VALUE` that the harness has written itself.
+pub fn setting(text: &str) -> Setting {
+    text.parse().expect("the text has an equals sign")
+}
+
+impl Part {
+    /// Returns the part for the experiment of a choice, if that belongs to the comparison.
+    pub fn of(choice: &Choice) -> Option<&'static Part> {
+        PARTS.iter().find(|part| part.experiment == choice.experiments[0].name)
+    }
+
+    /// Restricts a choice to this part's engines, mode and rounds, and estimates its time.
+    pub fn narrow(&self, mut choice: Choice, size: Size) -> Choice {
+        choice.engines.retain(|engine| self.engines.contains(engine));
+        choice.modes.retain(|mode| *mode == Mode::Device);
+        let rounds_max = match self.rounds {
+            Some(usual) => size.rounds.unwrap_or(usual),
+            None => 1,
+        };
+        choice.rounds = choice.rounds.min(rounds_max);
+        if !size.quick {
+            let factor = if choice.engines.contains(&Kafka) { KAFKA_TIME_FACTOR } else { 1 };
+            choice.seconds = Some(self.seconds * factor);
+        }
+        choice
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_disk_gets_fewer_serial_requests() {
+        let size = Size { quick: false, rounds: None };
+        for (sync_us, segments) in [(50, 3000), (1900, 3000), (4000, 750), (60_000, 300)] {
+            let settings = size.settings(Duration::from_micros(sync_us));
+            assert!(settings.contains(&setting(&format!("retention.cost_segments={segments}"))));
+        }
+    }
+}

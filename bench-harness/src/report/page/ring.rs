@@ -17,13 +17,16 @@ pub fn section(page: &mut Page, scope: Scope) {
     let rows = rows(scope);
     let Some(pair) = main_pair(&rows) else { return };
     page.heading("io_uring or plain files?");
+    page.paragraph(
+        "Both are uringlog on one core, with the same log and the same durability. *Plain files* \
+         use ordinary system calls, and write through the page cache.",
+    );
     state_findings(page, scope, &rows, pair);
     table(page, &rows);
 
     page.paragraph(
-        "All contenders are uringlog on one core, with the same log and the same durability. \
-         *Plain files* use ordinary system calls, and write through the page cache. The table has \
-         the main figures, and every other one of this report in which io_uring is slower.",
+        "The table has the main figures, and every other one of this report in which io_uring is \
+         slower. For a time or for CPU, a ratio below 1 means faster.",
     );
     if rows.iter().any(|row| row.get(DIRECT).is_some()) {
         page.paragraph(

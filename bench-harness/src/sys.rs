@@ -267,11 +267,14 @@ pub fn map(file: &File) -> io::Result<Mmap> {
 }
 
 /// Returns the allocator's free memory to the kernel, so that resident memory grows with every
-/// later allocation.
+/// later allocation. musl, which the archive's build has, returns free memory by itself.
 pub fn give_back_free_memory() {
+    #[cfg(target_env = "gnu")]
     // SAFETY: the call takes no pointer, and releases only pages that hold no allocation. Its
     // result, whether there were any such pages, does not matter here.
-    unsafe { libc::malloc_trim(0) };
+    unsafe {
+        libc::malloc_trim(0);
+    }
 }
 
 /// Starts writing a range of a file out and waits until the device has it (`sync_file_range` with

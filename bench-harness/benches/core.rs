@@ -134,7 +134,7 @@ fn created(directory: &Path) -> (PartitionLog, PlainDisk) {
     (log, disk)
 }
 
-/// What a start after a kill does to a segment: checksums, headers, both indexes anew.
+/// Times the recovery of a segment after a kill: checksums, headers, and both indexes anew.
 fn recovery_scan(criterion: &mut Criterion) {
     const BYTES: usize = 16 << 20;
     let mut group = criterion.benchmark_group("recovery scan");

@@ -28,7 +28,7 @@ enum Command {
     Figures(run::figures::Options),
     /// Make the report anew from recorded data; with several folders, side by side.
     Report(report::Options),
-    /// What differs between two runs, by a rank test; fails on a regression beyond the noise.
+    /// Compare two runs by a rank test; fails on a regression beyond the noise.
     Compare {
         /// Folder of the run before.
         #[arg(value_name = "DIR_A")]

@@ -8,7 +8,7 @@ use crate::load::{Load, Until};
 /// Any failure ends the run, so nobody tells failures apart.
 pub type AnyError = Box<dyn std::error::Error + Send + Sync>;
 
-/// What an instance is opened for. A peer's best settings depend on it.
+/// The purpose for which an instance is opened. A peer's best settings depend on it.
 #[derive(Clone, Copy)]
 pub enum Purpose {
     /// The instance appends for this long, and may discard its records.

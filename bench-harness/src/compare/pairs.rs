@@ -18,7 +18,7 @@ use crate::report::load::Run;
 const PAIRS_FILE: &str = "pairs.txt";
 const SIDES: [&str; 2] = ["a", "b"];
 
-/// What `pairs` takes.
+/// The options of `pairs`.
 #[derive(clap::Args)]
 pub struct Options {
     /// The bench-harness program before the change.

@@ -92,7 +92,7 @@ struct Contender<'a> {
     context: &'a Context,
     name: &'static str,
     cluster: &'a Cluster,
-    /// What its topics have besides the common settings.
+    /// The setting that its topics have besides the common ones.
     setting: Option<(&'static str, &'static str)>,
 }
 

@@ -272,7 +272,7 @@ fn ready<'a>(
     Ok(contender)
 }
 
-/// What each one's turns add up to.
+/// Runs the contenders' turns, and returns the sums of each contender.
 fn take_turns(
     work: &Work<'_>,
     contenders: &[&Contender<'_>],

@@ -115,7 +115,7 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
     Ok(())
 }
 
-/// What happens to the log that is stopped.
+/// The workload of the log that is stopped.
 struct Workload {
     records: u64,
     batch_records: u64,
@@ -173,7 +173,7 @@ impl Workload {
         Ok(())
     }
 
-    /// What the consumer has committed: all but its last batch.
+    /// Returns the consumer's committed offset, which covers all but its last batch.
     fn committed(&self) -> u64 {
         self.consumed.saturating_sub(self.batch_records)
     }

@@ -66,7 +66,7 @@ pub const EXPERIMENT: Experiment = Experiment {
 
 const TOPIC: &str = "soak";
 const MIB: u64 = 1 << 20;
-/// What is left of logs is looked at that often while retention has its last passes.
+/// The interval at which the logs' sizes are read while retention has its last passes.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// So long may they take, passes aside.
 const SETTLE_MAX: Duration = Duration::from_secs(20);

@@ -98,7 +98,7 @@ fn join<T>(thread: Thread<T>) -> Result<T, ExperimentError> {
     thread.join().unwrap_or_else(|_| Err(ExperimentError::Wrong("a thread panicked".to_owned())))
 }
 
-/// What a server tells once it is ready, or why it has ended before.
+/// Returns a server's message that it is ready, or the reason why it has ended before.
 fn when_ready<T, R>(
     server: Thread<T>,
     told: &Receiver<R>,

@@ -3,7 +3,7 @@
 /// Fewer ticks don't show how an axis runs.
 const TICKS_MIN: usize = 3;
 
-/// What an axis counts, which decides how its marks are written.
+/// The quantity on an axis, which decides how its marks are written.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Scale {
     /// Nanoseconds, written as time.
@@ -113,7 +113,7 @@ fn percentile(inverse: f64) -> String {
 /// An axis.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Axis {
-    /// What it counts, in words.
+    /// The name of the quantity.
     pub label: String,
     /// How its marks are written.
     pub scale: Scale,

@@ -131,7 +131,7 @@ fn machine(machine: &MachineRecord) -> String {
     text
 }
 
-/// What the same work took before, between and after the cells.
+/// Formats the times of the calibration loop before, between and after the cells.
 fn noise(noise: &[Noise]) -> String {
     let cpu = noise.iter().map(|sample| ("fixed arithmetic".to_owned(), f64_of(sample.cpu_ns)));
     let syncs = noise.iter().sorted_by_key(|sample| sample.file_system.clone()).map(|sample| {

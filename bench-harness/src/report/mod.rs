@@ -26,7 +26,7 @@ use crate::record::{Line, Picture};
 use crate::registry::EXPERIMENTS;
 use load::{Run, lines_of};
 
-/// What `report` takes.
+/// The options of `report`.
 #[derive(clap::Args, Default)]
 pub struct Options {
     /// Folders of runs, or the one that `figures` has published to.
@@ -36,7 +36,7 @@ pub struct Options {
     /// the folder; required for several].
     #[arg(long, value_name = "FILE")]
     pub out: Option<PathBuf>,
-    /// What readers should know and the data doesn't say; it stands at the top.
+    /// A remark for readers, which stands at the top of the page.
     #[arg(long, value_name = "TEXT")]
     pub note: Option<String>,
     /// Leave an experiment out, of all runs or of the one in the folder named RUN; may be repeated.

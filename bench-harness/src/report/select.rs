@@ -70,7 +70,7 @@ struct PictureData<'a> {
     setting: &'a Setting,
 }
 
-/// What tells a curve from others.
+/// The values that tell a curve from the others.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 struct Key {
     run: String,

@@ -11,7 +11,7 @@ use crate::parameters::{Scale, Setting};
 /// The default for `--rounds`. A quick run has one round instead.
 const ROUNDS: u32 = 3;
 
-/// What to run, on what, how large.
+/// The options of `run`.
 #[derive(clap::Parser, Clone, Debug)]
 pub struct Options {
     /// Experiments by name, or `all`.
@@ -20,7 +20,7 @@ pub struct Options {
     /// Engines to compare: uring, plain-file, kafka; for some experiments also plain-pool.
     #[arg(long, value_delimiter = ',', default_value = "uring,plain-file")]
     pub engines: Vec<EngineName>,
-    /// What an acknowledgement promises: device, page-cache.
+    /// Durability modes to compare: device, page-cache.
     #[arg(long, value_delimiter = ',', default_value = "device,page-cache")]
     pub durability: Vec<Mode>,
     /// A folder on a file system under test, and what to call it; may be repeated. Without it the

@@ -165,7 +165,7 @@ async fn by_the_log(
     Ok(())
 }
 
-/// What the codecs look like.
+/// Declares the pictures of the codecs.
 pub fn pictures(context: &Context, recorder: &mut Recorder) {
     recorder.picture(
         Picture::new(

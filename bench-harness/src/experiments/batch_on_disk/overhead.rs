@@ -113,7 +113,7 @@ async fn cost(
     Ok(())
 }
 
-/// What the sweeps look like.
+/// Declares the pictures of the sweeps.
 pub fn pictures(context: &Context, recorder: &mut Recorder) {
     recorder.picture(
         Picture::new(

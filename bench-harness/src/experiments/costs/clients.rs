@@ -41,7 +41,7 @@ pub struct Load<'a> {
     pub batches: u64,
 }
 
-/// What a [`Load`] took, in nanoseconds.
+/// The times that a [`Load`] took, in nanoseconds.
 pub struct Took {
     pub server_cpu: f64,
     pub wall: f64,

@@ -83,7 +83,7 @@ async fn appends(context: &Context, sink: &Sink, count: u64) -> Result<Latency, 
     timed(context, sink, &batches::uniform(&[&value], now()), count).await
 }
 
-/// What the sweep looks like.
+/// Declares the pictures of the sweep.
 pub fn pictures(recorder: &mut Recorder) {
     for (prefix, how) in [("wire", "through the wire"), ("library", "by the library")] {
         recorder.picture(Picture::new(

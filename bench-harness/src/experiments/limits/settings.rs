@@ -56,7 +56,7 @@ fn row(table: &mut Table, setting: &str, value: u64, found: &LogOnDisk) {
     table.row([setting.to_owned()].into_iter().chain(cells).collect());
 }
 
-/// What lies on disk, and from where it can be read.
+/// A log's files, and the offset from which it can be read.
 struct LogOnDisk {
     segments: Vec<Segment>,
     log_start: u64,
@@ -218,7 +218,7 @@ async fn after_passes(
     LogOnDisk::of(log).await
 }
 
-/// What the sweeps look like.
+/// Declares the pictures of the sweeps.
 pub fn pictures(recorder: &mut Recorder) {
     for (parameter, setting) in
         [("segment_bytes", "segment.bytes"), ("segment_hours", "segment.ms, in hours")]

@@ -21,7 +21,7 @@ use crate::measure::{self, f64_of, u64_of, usize_of};
 use crate::record::Latency;
 use crate::sys::priority::punctually;
 
-/// What a connection is told to send, by turns.
+/// The kind of request that the connections send.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
     /// Batches, until they are acknowledged.
@@ -65,7 +65,7 @@ pub enum Reach {
     Keyed,
 }
 
-/// What is sent where, how fast and for how long.
+/// Describes a load: its requests, their destination, their rate and its duration.
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub kind: Kind,
@@ -159,7 +159,7 @@ impl Plan {
     }
 }
 
-/// What all tasks of a run share; one thread.
+/// The state that all tasks of a run share. They run on one thread.
 pub struct Run {
     pub plan: Plan,
     /// Tells this run's batches from others in the topic. It is `start` in nanoseconds since 1970.

@@ -18,7 +18,7 @@ pub const CORES: Unit = Unit { name: "cores", better: Better::None };
 /// A connection may fail that long before the server's process is seen to have ended.
 const END_AFTER_FAILURE: Duration = Duration::from_secs(2);
 
-/// What came of a load, and what the server took for it.
+/// The result of a load, and the resources that the server used for it.
 pub struct Observed {
     /// The figures that the load generator has measured.
     pub measured: Measured,

@@ -49,7 +49,7 @@ pub struct Measured {
     /// When the last response was there, or nobody waited for it any longer.
     pub after: Duration,
     pub tally: Tally,
-    /// What ended it early.
+    /// The error that ended the run early, if there was one.
     pub broken_off: Option<ExperimentError>,
 }
 

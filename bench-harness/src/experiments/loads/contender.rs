@@ -46,7 +46,7 @@ pub struct Contender<'a> {
     pub cgroup: Option<&'a Cgroup>,
 }
 
-/// What clients did.
+/// The data that clients moved, and their times.
 #[derive(Default)]
 pub struct Moved {
     pub bytes: u64,

@@ -6,7 +6,7 @@ use uringlog::{ByteCount, Offset, Partition, ReadError};
 use crate::failure::ExperimentError;
 use crate::measure::usize_of;
 
-/// What one look at the log takes at most.
+/// The most bytes that one read of the log returns.
 const FETCH_BYTES: ByteCount = ByteCount(1 << 20);
 
 /// Holds the offset of the record that it gets next.

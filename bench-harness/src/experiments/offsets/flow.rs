@@ -41,7 +41,7 @@ const OFFSETS: [Series; 7] = [
 const DISTANCES: [&str; 3] =
     ["appended, not readable", "readable, not durable", "readable, not consumed"];
 
-/// What producer, consumers and the one who draws share.
+/// The state that the producer, the consumers and the sampler of the picture share.
 struct Flow {
     partition: Partition,
     batch_records: u64,
@@ -57,7 +57,7 @@ struct Flow {
     seen: RefCell<Seen>,
 }
 
-/// What was seen of the offsets.
+/// The observations of the offsets.
 #[derive(Default)]
 struct Seen {
     samples: Vec<Sample>,
@@ -85,7 +85,7 @@ impl Sample {
             .map(|(to, from)| to.saturating_sub(from))
     }
 
-    /// What always holds, whatever happens.
+    /// Whether the offsets are in the order that must hold at all times.
     fn is_in_order(&self) -> bool {
         let Cursors { log_start, high_watermark, log_end, next, durable_end, recovery_point } =
             self.cursors;

@@ -25,7 +25,7 @@ const CHECKPOINT: &str = "recovery-point-offset-checkpoint";
 const DEFINITION: &str = "the offset's definition";
 const FETCH_BYTES: i32 = 1 << 20;
 
-/// What the server said.
+/// The server's responses.
 struct Responses {
     log_start: i64,
     high_watermark: i64,

@@ -28,7 +28,7 @@ const CONTROL: i16 = 0x20;
 /// Key (version 0, commit) and value (version 0, coordinator epoch 0) of a transaction's end.
 const COMMIT: (&[u8], &[u8]) = (&[0, 0, 0, 1], &[0, 0, 0, 0, 0, 0]);
 
-/// What the file holds.
+/// The contents of the file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 struct Made {
     end: u64,
@@ -53,7 +53,7 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentE
     Ok(())
 }
 
-/// What a consumer found.
+/// The observations of a consumer.
 #[derive(Clone, Copy, Default)]
 struct Seen {
     start: u64,

@@ -210,7 +210,7 @@ fn first_keys(context: &Context, after: u64, found: &[KeyPartitions], recorder: 
     recorder.table(table);
 }
 
-/// What growing looks like.
+/// Declares the pictures of adding partitions.
 pub fn pictures(context: &Context, recorder: &mut Recorder) {
     recorder.picture(
         Picture::new(

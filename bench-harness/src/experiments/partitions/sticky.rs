@@ -201,7 +201,7 @@ fn read_back(
     Ok(cells.into())
 }
 
-/// What spreading looks like.
+/// Declares the pictures of how records spread over partitions.
 pub fn pictures(recorder: &mut Recorder) {
     for partitioner in Partitioner::ALL {
         let file = partitioner.name().replace(' ', "-");

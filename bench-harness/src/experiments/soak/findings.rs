@@ -69,7 +69,7 @@ impl Findings {
         }
     }
 
-    /// What the process takes, and what lies on disk.
+    /// Samples the resources of the process, and the files on disk.
     pub fn look(
         &mut self,
         elapsed: Duration,
@@ -162,7 +162,7 @@ impl Findings {
     }
 }
 
-/// What retention has left of all bytes, and whether that is as much as its rule says.
+/// Records the bytes that retention has left, and checks them against its rule.
 pub fn retention(
     recorder: &mut Recorder,
     kept: Kept,

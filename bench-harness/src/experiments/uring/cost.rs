@@ -35,7 +35,7 @@ pub struct Named<W> {
     pub side: Side,
 }
 
-/// What was measured of a way at a point.
+/// The measurements of one variant at one point.
 pub struct Cost {
     pub operations: u64,
     pub bytes: u64,
@@ -204,7 +204,7 @@ impl Ratios {
 }
 
 impl Ratio {
-    /// What the ring is worse in, beyond the digits that are shown.
+    /// Names the figures in which the ring is worse, beyond the digits that are shown.
     fn losses(&self) -> Vec<&'static str> {
         const SHOWN: f64 = 0.005;
         let all = [

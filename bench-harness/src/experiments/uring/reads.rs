@@ -140,7 +140,7 @@ fn touch(mut file: &File) -> Result<(), ExperimentError> {
     std::io::copy(&mut file, &mut std::io::sink()).doing("read the served file").map(drop)
 }
 
-/// What this process has had devices read; `None` where the kernel doesn't say.
+/// Returns the bytes that this process has read from devices, if the kernel reports them.
 fn device_bytes() -> Option<u64> {
     let text = std::fs::read_to_string("/proc/self/io").ok()?;
     measure::proc_field(&text, "read_bytes")?.parse().ok()

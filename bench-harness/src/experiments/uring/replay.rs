@@ -29,7 +29,7 @@ use crate::measure::usize_of;
 
 const FILES_MAX: usize = 8192;
 
-/// What to measure.
+/// The options of `replay`.
 #[derive(clap::Args, Clone)]
 pub struct Options {
     /// `PATH=LABEL`: a folder on the file system under test, and what to call it; may be repeated.
@@ -48,7 +48,7 @@ pub struct Options {
     out: Option<PathBuf>,
 }
 
-/// What is left after the crash.
+/// The state in which a crash leaves the files.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Crash {
     Process,

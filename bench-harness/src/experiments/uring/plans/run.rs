@@ -169,7 +169,7 @@ pub struct Limits {
     pub time: Duration,
     /// The core of the shard's thread and, as in the server, of its kernel workers.
     pub core: Option<usize>,
-    /// What the logs promise.
+    /// The durability mode of the logs.
     pub durability: Durability,
     /// Batches that each partition gets in a turn.
     pub batches: u32,
@@ -198,7 +198,7 @@ impl Default for Limits {
     }
 }
 
-/// What a run has measured.
+/// The measurements of a run.
 pub struct Measured {
     pub turns: u64,
     pub batches: u64,
@@ -220,7 +220,7 @@ pub struct Measured {
     pub journal: JournalCounters,
     /// The ring's chains, entries and enters; zeros without one.
     pub ring: [u64; 3],
-    /// What the kernel's tracepoints counted, of the pool's threads too.
+    /// The counts of the kernel's tracepoints, including those of the pool's threads.
     pub traced: Traced,
     /// Threads that the kernel ran for the ring at the end.
     pub workers: usize,

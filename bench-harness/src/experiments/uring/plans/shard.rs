@@ -20,7 +20,7 @@ use crate::failure::{Doing, ExperimentError};
 /// segments).
 const CHORES_EVERY: Duration = Duration::from_secs(1);
 
-/// What was handed to the disk.
+/// The work that was handed to the disk.
 #[derive(Clone, Copy, Default)]
 pub struct Handed {
     pub plans: u64,
@@ -98,7 +98,7 @@ impl Shard {
         self.submit(plan);
     }
 
-    /// What the journal has done so far.
+    /// Returns the journal's counters.
     pub fn journal_counters(&self) -> JournalCounters {
         self.logs.journal().map_or_else(JournalCounters::default, Journal::counters)
     }
@@ -110,7 +110,7 @@ impl Shard {
         (0..self.partitions).for_each(|number| self.logs.prioritize(number));
     }
 
-    /// What was handed to the disk since this was asked last.
+    /// Returns the work that was handed to the disk since the last call.
     pub fn take_handed(&mut self) -> Handed {
         std::mem::take(&mut self.handed)
     }

@@ -122,7 +122,7 @@ struct Readers {
     cpu: Duration,
 }
 
-/// What the tasks of the readers' thread share.
+/// The state that the tasks of the readers' thread share.
 struct Shared {
     many: Many,
     next: Cell<u64>,

@@ -45,7 +45,7 @@ pub enum Mode {
     Mapped,
 }
 
-/// What the server counted.
+/// The server's counters.
 pub struct Served {
     pub enters: u64,
     /// The tracepoint counts of the server's thread since its first request.

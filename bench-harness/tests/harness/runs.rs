@@ -246,6 +246,42 @@ fn three_brokers_are_skipped_without_kafka_and_the_remedy_is_named() {
     assert!(output.status.success() && text.contains("add --engines uring,kafka"), "{text}");
 }
 
+/// The peers of the real program are built only on request, so a script writes its figures.
+#[test]
+fn the_figures_of_the_program_beside_the_harness_become_the_librarys_table() {
+    let folder = folder();
+    let program = folder.path().join("bench-harness");
+    fs::hard_link(env!("CARGO_BIN_EXE_bench-harness"), &program).expect("one file system");
+    let report_of = |name: &str| {
+        let out = folder.path().join(name);
+        let mut command = Command::new(&program);
+        command.arg("run").args(["embedded", "--quick", "--out"]).arg(&out);
+        let output = command.output().expect("it starts");
+        assert!(output.status.success(), "{}", said(&output));
+        fs::read_to_string(out.join("report.md")).expect("a report")
+    };
+    assert!(report_of("without").contains("-p bench-embedded --features peers"));
+
+    let mut figures = Vec::new();
+    for round in 0..3 {
+        for (engine, rate) in [("uringlog", 4000), ("okaywal", 2000), ("raft-engine", 8000)] {
+            figures.push(serde_json::json!({"experiment": "embedded", "engine": engine,
+                "tier": "device", "file_system": "", "round": round, "figure": "append_rate",
+                "parameters": {"writers": 64, "logs": 1, "record_size": 200}, "value": rate,
+                "unit": "records/s", "better": "higher"}));
+        }
+    }
+    let script = folder.path().join("bench-embedded");
+    let text = format!("#!/bin/sh\necho '{}' >\"$2/results.json\"\n", serde_json::json!(figures));
+    fs::write(&script, text).expect("a file");
+    let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
+    fs::set_permissions(&script, mode).expect("it is ours");
+    let report = report_of("with");
+    let row = "| appends of 200 B, 64 writers, 1 log | 4,000/s | 2,000/s | 8,000/s | \
+               faster: **2×** (2 to 2) | slower: **0.5×** (0.5 to 0.5) |";
+    assert!(report.contains(row), "{report}");
+}
+
 /// The broker once stayed behind, in a folder that was gone.
 #[test]
 fn a_kafka_that_does_not_start_in_time_leaves_no_process() {

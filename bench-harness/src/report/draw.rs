@@ -227,11 +227,19 @@ fn widest<'a>(lines: impl Iterator<Item = &'a String>) -> f64 {
 }
 
 fn colour(panel: &Panel, engine: &str) -> String {
-    let is_drawn = |engine: &str| panel.legend().iter().any(|entry| entry.1 == engine);
-    let stand_in = STAND_INS.into_iter().find(|pair| pair.0 == engine && !is_drawn(pair.1));
-    let engine = stand_in.map_or(engine, |pair| pair.1);
-    let all = unique(ENGINES.into_iter().chain(panel.legend().into_iter().map(|entry| entry.1)));
-    format!("c{}", all.iter().position(|known| *known == engine).unwrap_or_default() % COLOURS)
+    let drawn: Vec<&str> = panel.legend().into_iter().map(|(_, engine)| engine).collect();
+    let owners = drawn.iter().map(|engine| colour_owner(engine, &drawn));
+    let all = unique(ENGINES.into_iter().chain(owners));
+    let owner = colour_owner(engine, &drawn);
+    format!("c{}", all.iter().position(|known| *known == owner).unwrap_or_default() % COLOURS)
+}
+
+/// Returns the engine whose colour `engine` has, in a panel that shows the engines in `drawn`.
+fn colour_owner<'a>(engine: &'a str, drawn: &[&str]) -> &'a str {
+    match STAND_INS.into_iter().find(|(stand_in, _)| *stand_in == engine) {
+        Some((_, owner)) if !drawn.contains(&owner) => owner,
+        Some(_) | None => engine,
+    }
 }
 
 #[cfg(test)]

@@ -81,9 +81,10 @@ fn picture(page: &mut Page, scope: Scope) {
     let contenders = [
         URINGLOG.called("uringlog with syncs (default)"),
         SYNCING_KAFKA,
-        FLOOR.called("the floor, with syncs"),
         URINGLOG_NO_SYNC,
         KAFKA_NO_SYNC.called("Kafka without syncs (default)"),
+        // Some panels lack the floor. It comes last, so that the others keep their colours.
+        FLOOR.called("the floor, with syncs"),
     ];
     let shown = [keys::SMALL, keys::SMALL_CPU, keys::LARGE];
     page.bars("against-kafka", "One broker on one core", scope, &shown, &contenders);

@@ -73,11 +73,7 @@ fn main_pair(rows: &[Row]) -> Option<Pair> {
 }
 
 fn state_findings(page: &mut Page, scope: Scope, rows: &[Row], pair: Pair) {
-    for pair in PAIRS {
-        if let Some(summary) = summary(rows, pair) {
-            page.finding(&summary);
-        }
-    }
+    page.finding(&summary(rows, pair).unwrap_or_default());
 
     let mut headlines = Vec::new();
     headlines.extend(keys::write_headlines(scope));
@@ -97,6 +93,12 @@ fn state_findings(page: &mut Page, scope: Scope, rows: &[Row], pair: Pair) {
         sentences.push(format!("Further figures in which io_uring is **slower**: {other_losses}."));
     }
     page.findings(&sentences);
+
+    if pair.other != DIRECT
+        && let Some(summary) = summary(rows, RING.against(DIRECT))
+    {
+        page.finding(&summary);
+    }
 }
 
 fn table(page: &mut Page, rows: &[Row]) {

@@ -71,6 +71,10 @@ fn main() -> ExitCode {
     if URINGLOG_COMMANDS.iter().any(|command| subcommand == *command) {
         return as_uringlog();
     }
+    // The server under test does not get here, so it allocates as the released one does.
+    if cfg!(target_env = "musl") {
+        sys::ALLOCATOR.start_reuse();
+    }
     match cli::execute(cli::Arguments::parse()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {

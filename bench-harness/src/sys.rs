@@ -1,6 +1,8 @@
 //! The one module of the harness that holds `unsafe`: rings that own all memory their operations
 //! point at, mapped files, tracepoint counters, the placement of kernel workers, and the allocator.
 
+mod allocator;
+
 pub mod cpu;
 
 pub mod mapping;
@@ -22,7 +24,11 @@ use io_uring::{IoUring, cqueue, opcode, squeue, types};
 use memmap2::Mmap;
 use uringlog::disk::Aligned;
 
+use allocator::Allocator;
 use mapping::Mapping;
+
+#[global_allocator]
+pub static ALLOCATOR: Allocator = Allocator::new();
 
 /// The most operations in a chain of linked ring entries. The writes to a log, its index and its
 /// time index fit, with a sync.
@@ -267,8 +273,9 @@ pub fn map(file: &File) -> io::Result<Mmap> {
 }
 
 /// Returns the allocator's free memory to the kernel, so that resident memory grows with every
-/// later allocation. musl, which the archive's build has, returns free memory by itself.
+/// later allocation. musl, which the archive's build has, returns its free memory by itself.
 pub fn give_back_free_memory() {
+    ALLOCATOR.release();
     #[cfg(target_env = "gnu")]
     // SAFETY: the call takes no pointer, and releases only pages that hold no allocation. Its
     // result, whether there were any such pages, does not matter here.

@@ -192,6 +192,28 @@ fn the_page_names_what_limits_the_throughput() {
 }
 
 #[test]
+fn the_page_names_the_limit_of_reads_and_blames_no_device_for_warm_ones() {
+    for (load, generator_busy, sentence) in [
+        ("warm", 0.95, "With warm reads, the load generator is the limit: it is 95 % busy."),
+        ("warm", 0.2, "With warm reads, no core is saturated: the server's is 50 % busy"),
+        ("cold", 0.2, "With cold reads, the device is the limit: the server's core is 50 % busy"),
+    ] {
+        let mut all = ring_against_plain_files(1.0);
+        for (name, value) in
+            [("throughput", 1e8), ("cpu_per_gb", 5.0), ("generator_busy", generator_busy)]
+        {
+            let mut figure = all[0].clone();
+            figure["experiment"] = "reads".into();
+            figure["parameters"] = json!({"load": load});
+            figure["figure"] = name.into();
+            figure["value"] = value.into();
+            all.push(figure);
+        }
+        check(&all, &[sentence]);
+    }
+}
+
+#[test]
 fn kafka_is_compared_like_with_like_and_by_the_defaults() {
     let page = check(&of(4.0, 2.0), &["uringlog 7.8.9 (abc1234)", "xfs with a journal, where"]);
     for (title, sentence, row) in [

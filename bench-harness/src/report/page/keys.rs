@@ -4,10 +4,10 @@ use super::row::{Row, Scope, only};
 use super::verdict::Headline;
 
 /// Selects a recorded figure, and names its row.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq)]
 pub struct Key {
     label: &'static str,
-    experiment: &'static str,
+    pub experiment: &'static str,
     /// The value of the parameter `load`, if the experiment has several loads.
     load: Option<&'static str>,
     figure: &'static str,
@@ -22,6 +22,7 @@ pub const SMALL_CPU: Key = write("small batches, CPU per batch", "keyed", "cpu_p
 pub const SMALL_P50: Key = write("small batches, p50 at RATE", "paced", "produce_p50");
 pub const LARGE: Key = write("1 MB batches, throughput", "large", "throughput");
 pub const LARGE_CPU: Key = write("1 MB batches, CPU per batch", "large", "cpu_per_batch");
+pub const TAIL: Key = write("1 MB batches and a consumer, throughput", "tail", "throughput");
 pub const WARM: Key = read("warm reads, throughput", "warm", "throughput");
 pub const COLD: Key = read("cold reads, throughput", "cold", "throughput");
 pub const FANOUT_P50: Key = read("producer to many consumers, p50", "fanout", "end_to_end_p50");
@@ -35,7 +36,7 @@ pub const WRITES: [Key; 9] = [
     write("small batches, CPU per batch at RATE", "paced", "cpu_per_batch"),
     LARGE,
     LARGE_CPU,
-    write("1 MB batches and a consumer, throughput", "tail", "throughput"),
+    TAIL,
     write("1 MB batches and a consumer, CPU per batch", "tail", "cpu_per_batch"),
 ];
 

@@ -105,10 +105,16 @@ fn table(page: &mut Page, rows: &[Row]) {
     page.compare(rows, &[RING, PLAIN, DIRECT], &PAIRS);
 }
 
-/// Says what limits the throughput of io_uring in each load of writes at full speed.
+/// Lists what limits the throughput of io_uring in each load at full speed.
 fn limits(scope: Scope) -> String {
-    let loads = [(keys::SMALL, "small batches"), (keys::LARGE, "1 MB batches")];
-    loads.iter().filter_map(|(key, name)| limit(scope, *key, name)).join(" ")
+    let loads = [
+        (keys::SMALL, "small batches"),
+        (keys::LARGE, "1 MB batches"),
+        (keys::TAIL, "1 MB batches and a consumer"),
+        (keys::WARM, "warm reads"),
+        (keys::COLD, "cold reads"),
+    ];
+    loads.iter().filter_map(|(key, name)| limit(scope, *key, name)).join("\n")
 }
 
 fn limit(scope: Scope, throughput: Key, load: &str) -> Option<String> {
@@ -118,7 +124,7 @@ fn limit(scope: Scope, throughput: Key, load: &str) -> Option<String> {
     let generator_busy = median(throughput.with_figure("generator_busy"))?;
     let server = amount(server_busy.min(1.0), "ratio");
     let generator = amount(generator_busy, "ratio");
-    let source = scope.experiment(keys::ONE_HOST)?;
+    let source = scope.experiment(throughput.experiment)?;
     let shares_core = source.run.machine.cores_usable == 1;
     let cause = if shares_core && SATURATED <= server_busy + generator_busy {
         "the one core is the limit, which the server shares with the load generator".to_owned()
@@ -126,13 +132,16 @@ fn limit(scope: Scope, throughput: Key, load: &str) -> Option<String> {
         format!("the server's core is the limit: it is {server} busy")
     } else if SATURATED <= generator_busy {
         format!("the load generator is the limit: it is {generator} busy")
-    } else if source.place.file_system == "tmpfs" {
-        return None;
+    } else if throughput == keys::WARM || source.place.file_system == "tmpfs" {
+        format!(
+            "no core is saturated: the server's is {server} busy, and the load generator \
+             {generator}"
+        )
     } else {
         format!(
             "the device is the limit: the server's core is {server} busy, and the load generator \
              {generator}"
         )
     };
-    Some(format!("With {load}, {cause}."))
+    Some(format!("- With {load}, {cause}."))
 }

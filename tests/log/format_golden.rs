@@ -8,8 +8,6 @@ use std::path::Path;
 
 use uringlog::format::batch::{BatchHeader, Codec};
 use uringlog::format::codec::decompress;
-use uringlog::format::kraft::ClusterRecord::{RegisterBroker, RegisterController};
-use uringlog::format::kraft::MetadataRecord;
 use uringlog::format::record::{self, NewRecord, RecordView, RecordsIter};
 use uringlog::format::scan::{Scan, Window, batch_at, bytes_of};
 use uringlog::format::{batch, checkpoint, partition_metadata, properties};
@@ -82,8 +80,12 @@ fn every_codec_holds_the_same_records() {
     }
 }
 
+#[cfg(feature = "server")]
 #[test]
 fn metadata_records_are_read_and_written_alike() {
+    use uringlog::format::kraft::ClusterRecord::{RegisterBroker, RegisterController};
+    use uringlog::format::kraft::MetadataRecord;
+
     let mut known = 0;
     let mut unknown = 0;
     for (header, payload) in batches(&golden("cluster-metadata.log")) {

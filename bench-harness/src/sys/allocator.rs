@@ -46,6 +46,10 @@ impl Allocator {
         *self.free.lock().unwrap_or_else(PoisonError::into_inner) = FreeBlocks::NONE;
     }
 
+    fn take(&self, layout: Layout) -> Option<FreeBlock> {
+        self.blocks_for(layout)?.take(layout)
+    }
+
     /// Returns the kept blocks if a block with this layout belongs among them. It does not wait for
     /// another thread, because the wait would count as latency.
     fn blocks_for(&self, layout: Layout) -> Option<MutexGuard<'_, FreeBlocks>> {
@@ -57,10 +61,11 @@ impl Allocator {
     }
 }
 
-// SAFETY: each block comes from `System`, has one owner at a time, and never changes its layout.
+// SAFETY: each block comes from `System`, has one owner at a time, and is reused only for the
+// layout that `System` knows it by.
 unsafe impl GlobalAlloc for Allocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        match self.blocks_for(layout).and_then(|mut blocks| blocks.take(layout)) {
+        match self.take(layout) {
             Some(block) => block.into_raw(),
             // SAFETY: the caller's promises are those that `System` needs.
             None => unsafe { System.alloc(layout) },
@@ -81,8 +86,18 @@ unsafe impl GlobalAlloc for Allocator {
     }
 
     unsafe fn realloc(&self, start: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
-        // SAFETY: the caller owns the block, which `System` has made with this layout.
-        unsafe { System.realloc(start, layout, new_size) }
+        let new_layout = Layout::from_size_align(new_size, layout.align()).ok();
+        let Some(block) = new_layout.and_then(|new_layout| self.take(new_layout)) else {
+            // SAFETY: the caller owns the block, which `System` has made with this layout.
+            return unsafe { System.realloc(start, layout, new_size) };
+        };
+
+        let new_start = block.into_raw();
+        // SAFETY: both blocks have this many bytes, and nobody else has the new one.
+        unsafe { new_start.copy_from_nonoverlapping(start, layout.size().min(new_size)) };
+        // SAFETY: the caller has given the old block up, now that the new one exists.
+        unsafe { self.dealloc(start, layout) };
+        new_start
     }
 }
 
@@ -146,6 +161,32 @@ mod tests {
         assert_eq!(kept_sizes(&allocator), [MB, MB + 1]);
         allocator.release();
         assert_eq!(kept_sizes(&allocator), [0; 0]);
+    }
+
+    #[test]
+    fn a_block_that_grows_or_shrinks_moves_to_a_kept_one_with_its_bytes() {
+        for new_size in [MB / 2, 2 * MB] {
+            let allocator = Allocator::new();
+            allocator.start_reuse();
+            let kept = use_block(&allocator, new_size);
+            let layout = Layout::new::<[u8; MB]>();
+            // SAFETY: the size is not zero.
+            let start = unsafe { allocator.alloc(layout) };
+            // SAFETY: the block has this many bytes.
+            unsafe { start.write_bytes(7, MB) };
+
+            // SAFETY: the allocator has just made the block with this layout.
+            let moved = unsafe { allocator.realloc(start, layout, new_size) };
+            assert_eq!(moved, kept);
+            // SAFETY: the block has this many bytes, and they were written before the move.
+            let bytes = unsafe { std::slice::from_raw_parts(moved, MB.min(new_size)) };
+            assert!(bytes.iter().all(|byte| *byte == 7));
+
+            let new_layout = Layout::array::<u8>(new_size).expect("the size is small");
+            // SAFETY: the block now has this layout.
+            unsafe { allocator.dealloc(moved, new_layout) };
+            assert_eq!(kept_sizes(&allocator), [new_size, MB]);
+        }
     }
 
     #[test]

@@ -111,6 +111,12 @@ pub(super) fn relative(base: Offset, offset: Offset) -> Option<u32> {
     u32::try_from(distance).ok()
 }
 
+/// Whether a segment lacks room for two more batches like its last one.
+pub(super) fn is_nearly_full(last_batch: Range<Position>, segment_bytes: ByteCount) -> bool {
+    let batch_bytes = last_batch.end - last_batch.start;
+    ByteCount(last_batch.end.0) + batch_bytes + batch_bytes > segment_bytes
+}
+
 /// The state of one of an active segment's files.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Presence {
@@ -292,11 +298,10 @@ impl ActiveSegment {
             || time_entries + 1 >= self.entries_max(TIME_ENTRY_BYTES)
     }
 
-    /// Whether the segment lacks room for two more batches like its last one.
+    /// See [`is_nearly_full`].
     pub fn is_nearly_full(&self, segment_bytes: ByteCount) -> bool {
         let Some(last) = self.last_batch else { return false };
-        let batch_bytes = Position(self.size.0) - last.at;
-        self.size + batch_bytes + batch_bytes > segment_bytes
+        is_nearly_full(last.at..Position(self.size.0), segment_bytes)
     }
 
     /// Makes the next plan create both index files at full length, if they are absent. Kafka

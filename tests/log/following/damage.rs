@@ -111,6 +111,46 @@ fn nothing_is_kept_after_a_segment_that_is_gone_or_short() {
 }
 
 #[test]
+fn a_last_batch_after_a_gap_is_kept_wherever_the_recovery_point_is() {
+    let mode = Durability::Device;
+    for earlier_batches in [1, PER_SEGMENT - 1] {
+        for gap in 1..=3 {
+            for how in [CLEAN, KILLED] {
+                let mut batches = pairs(earlier_batches);
+                batches.push(stamped(2 * earlier_batches + gap, 8, 2));
+                let mut replica = committed(config(mode), batches);
+                if how.clean {
+                    replica.close();
+                }
+                let before = replica.log.cursors();
+
+                let how = Opening { recovery_point: Some(before.recovery_point), ..how };
+                let (log, report) =
+                    open(&mut replica.disk.reopen(), mode, how, false).expect("it opens");
+                assert_eq!(log.cursors().log_end, before.log_end, "{before:?}: {report}");
+            }
+        }
+    }
+}
+
+#[test]
+fn an_exact_recovery_point_reveals_a_last_batch_that_a_flipped_bit_has_moved_by_one() {
+    let mode = Durability::Device;
+    let size = stamped(0, 0, 2).size().0;
+    for (batches, how) in [(2, KILLED), (PER_SEGMENT, CLEAN)] {
+        let mut replica = committed(config(mode), pairs(batches));
+        if how.clean {
+            replica.close();
+        }
+        let how = Opening { recovery_point: Some(replica.log.cursors().recovery_point), ..how };
+        let mut disk = replica.disk.reopen();
+        let lowest_offset_byte = (batches - 1) * size + 7;
+        disk.flip_bit(Path::new(SEGMENT), lowest_offset_byte, 0);
+        assert_cut(disk, mode, how, batches - 1);
+    }
+}
+
+#[test]
 fn the_gaps_of_an_earlier_compaction_are_no_holes() {
     let mode = Durability::Device;
     let size = stamped(0, 0, 2).size().0;

@@ -11,18 +11,39 @@ use super::repair::{Broken, RepairOutcome};
 use super::report::OpenError;
 use super::segments::Examination;
 use super::walk::Window;
-use crate::format::batch::{ATTRIBUTES_AT, CRC_AT, HEADER_BYTES};
+use crate::format::batch::{ATTRIBUTES_AT, BatchHeader, CRC_AT, HEADER_BYTES};
 use crate::format::names::{FileKind, SegmentFile};
-use crate::units::{ByteCount, Offset, byte_count, u64_of};
+use crate::log::segment::is_nearly_full;
+use crate::units::{ByteCount, Offset, Position, byte_count, u64_of};
+
+/// The furthest offset that a log is known to have reached.
+#[derive(Clone, Copy)]
+pub(in crate::log) struct KnownEnd {
+    pub offset: Offset,
+    /// Whether a clean stop or a durable point shows that a batch ended at `offset`.
+    is_exact: bool,
+    segment_bytes: ByteCount,
+}
+
+impl KnownEnd {
+    /// Whether a sound last batch at `at` explains this offset. A running log keeps its recovery
+    /// point at the last offset of a nearly full segment, one before the end.
+    pub fn is_held_back_in(self, at: Position, header: &BatchHeader) -> bool {
+        !self.is_exact
+            && header.last_offset() == Some(self.offset)
+            && is_nearly_full(at..at + header.size, self.segment_bytes)
+    }
+}
 
 impl Examination<'_, '_> {
-    /// Returns the furthest offset at which the log is known to have ended.
-    pub(super) fn known_end(&self) -> Option<Offset> {
+    pub(super) fn known_end(&self) -> Option<KnownEnd> {
         let point_offsets = self.points.iter().map(|point| point.next);
         let ends = point_offsets.chain([self.recovery_point, self.synced]);
         // The recovery point also follows the log start, which may lie inside a batch. So only an
         // offset after the log start counts.
-        ends.filter(|end| self.log_start < *end && *end < Offset::MAX).max()
+        let offset = ends.filter(|end| self.log_start < *end && *end < Offset::MAX).max()?;
+        let is_exact = self.clean || self.points.iter().any(|point| point.next == offset);
+        Some(KnownEnd { offset, is_exact, segment_bytes: self.config.segment_bytes })
     }
 
     /// Returns the former log end, if the walk stopped at the last batch of the newest durable

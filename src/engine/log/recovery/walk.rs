@@ -12,6 +12,7 @@ use bytes::BytesMut;
 
 use super::checkpoint_validation::ValidatedPoint;
 use super::files::Files;
+use super::last_batch::KnownEnd;
 use super::overlap::{ClaimedRange, Overlap};
 use super::report::OpenError;
 use super::transactions::{is_marker_like, read_whole};
@@ -47,8 +48,8 @@ pub(in crate::log) struct Window {
     /// Whether all bytes that are read are written back, so that the next sync stores them even if
     /// an earlier sync failed.
     pub writes_back: bool,
-    /// The offset at which the log is known to have ended; set only for its last segment.
-    pub known_end: Option<Offset>,
+    /// The offset that the log is known to have reached; set only for its last segment.
+    pub known_end: Option<KnownEnd>,
     /// The segment's base offset, if its `.index` may be read to identify a damaged offset.
     pub segment: Option<Offset>,
     /// The position at which the caller expects to stop. The read-ahead passes it by at most
@@ -173,12 +174,19 @@ impl Window {
         let following_base = self.base_offset_at(files, at + header.size, HEADER_WINDOW_BYTES)?;
         let offset_count = last.0 - first.0 + 1;
         let end_without_jump = expected + offset_count;
-        if following_base.or(self.known_end) != Some(end_without_jump) {
+        let known_end = self.known_end.map(|end| end.offset);
+        if following_base.or(known_end) != Some(end_without_jump) {
+            return Ok(false);
+        }
+
+        // A replica's last batch may really follow a gap of one offset.
+        let is_held_back = self.known_end.is_some_and(|end| end.is_held_back_in(at, header));
+        if following_base.is_none() && is_held_back {
             return Ok(false);
         }
 
         // In a compacted log the jump may be real, and the following batch may be the damaged one.
-        let room = expected..self.known_end.unwrap_or(expected);
+        let room = expected..known_end.unwrap_or(expected);
         let Some(overlap) = self.overlap(files, at, header, room)? else { return Ok(true) };
         let Some(segment) = self.segment else { return Ok(true) };
         let index = read_whole(files, segment, FileKind::Index).unwrap_or_default();

@@ -53,6 +53,7 @@ pub fn run(options: &Options) -> Result<(), ExperimentError> {
     check_space(options, &disk)?;
     check_io_uring()?;
     if options.kafka {
+        check_path_for_kafka(&directory)?;
         install_kafka()?;
     }
     if disk.short_kind() == "tmpfs" {
@@ -144,7 +145,23 @@ fn check_io_uring() -> Result<(), ExperimentError> {
     }
 }
 
-/// Fetches Kafka unless the cache has it, so that a failure to do so precedes the measurements.
+/// Kafka reads its `log.dirs` as a comma-separated list in Latin-1, with escapes. It would take
+/// some paths for others, and leave its files outside the directory.
+fn check_path_for_kafka(directory: &Path) -> Result<(), ExperimentError> {
+    let name = directory.to_string_lossy();
+    let is_misread = |character: &char| {
+        !character.is_ascii() || character.is_control() || matches!(character, ',' | '\\')
+    };
+    match name.chars().find(is_misread) {
+        None => Ok(()),
+        Some(character) => Err(ExperimentError::Usage(format!(
+            "--kafka: Kafka would misread the {character:?} in {name}; name another directory"
+        ))),
+    }
+}
+
+/// Fetches Kafka unless the cache has it, and runs one of its tools. A Kafka that failed later
+/// would cost the figures of all servers that take turns with it.
 fn install_kafka() -> Result<(), ExperimentError> {
     let refusal = |why: &str| ExperimentError::Usage(format!("--kafka: {why}"));
     if machine::java() == "none" {
@@ -154,10 +171,16 @@ fn install_kafka() -> Result<(), ExperimentError> {
         ExperimentError::Skipped(why) => refusal(&why),
         other => other,
     })?;
-    let mut command = Command::new(script);
-    let status = command.arg("install").stdin(Stdio::null()).status();
-    if !status.doing("start scripts/kafka")?.success() {
+    let run_script = |arguments: &[&str]| {
+        let mut command = Command::new(&script);
+        command.args(arguments).stdin(Stdio::null()).stdout(Stdio::null());
+        command.status().doing("start scripts/kafka")
+    };
+    if !run_script(&["install"])?.success() {
         return Err(refusal("Kafka could not be fetched; see the message above"));
+    }
+    if !run_script(&["storage", "random-uuid"])?.success() {
+        return Err(refusal("Kafka does not run with this java; it needs Java 17 or newer"));
     }
     Ok(())
 }

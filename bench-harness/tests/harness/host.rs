@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
@@ -104,6 +105,35 @@ fn a_wrong_path_or_a_lack_of_java_is_named_before_the_start() {
     assert_refused(&run(host(disk.path()).args(out)), "cannot write /proc/report.html");
     assert_refused(&run(host(disk.path()).arg("--kafka").env("PATH", "/nowhere")), "no java");
     assert_eq!(entries(disk.path()), [file]);
+}
+
+#[test]
+fn a_path_that_kafka_would_misread_is_named_before_the_start() {
+    let disk = folder();
+    for name in ["données", "a,b", r"a\b", "a\nb"] {
+        let directory = disk.path().join(name);
+        fs::create_dir(&directory).expect("a folder");
+        let output = host(&directory).arg("--kafka").output().expect("it starts");
+        assert_refused(&output, "Kafka would misread the ");
+    }
+}
+
+#[test]
+fn a_java_that_cannot_run_kafka_is_named_before_the_start() {
+    let disk = folder();
+    let home = folder();
+    let java = home.path().join("java");
+    fs::write(&java, "#!/bin/sh\n[ \"$1\" = -version ] && echo 11\n").expect("a file");
+    fs::set_permissions(&java, fs::Permissions::from_mode(0o755)).expect("it is ours");
+    let jars = home.path().join("uringlog/kafka-0");
+    fs::create_dir_all(&jars).expect("a folder");
+    fs::write(jars.join(".complete"), "").expect("a file");
+
+    let mut command = host(disk.path());
+    command.arg("--kafka").env("PATH", format!("{}:/usr/bin:/bin", home.path().display()));
+    command.env("XDG_CACHE_HOME", home.path()).env("KAFKA_VERSION", "0");
+    assert_refused(&command.output().expect("it starts"), "Kafka does not run with this java");
+    assert!(entries(disk.path()).is_empty());
 }
 
 #[test]

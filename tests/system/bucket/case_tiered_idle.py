@@ -107,6 +107,12 @@ def an_idle_server_with_a_pin_falls_silent_until_the_next_backup(trial):
     comes_to(server, 8)
 
 
+def obeys_start_after(trial):
+    """Whether a listing can begin after a key that does not exist. In rclone it cannot."""
+    query = {"list-type": "2", "prefix": f"{trial.prefix}/", "start-after": f"{trial.prefix}/~"}
+    return b"<Key>" not in trial.store.must("GET", query=query)
+
+
 @full_case
 def a_deletion_does_not_list_a_pinned_range_to_its_end(trial):
     server = evicted(trial, NO_DELAY, count=2801)
@@ -116,7 +122,8 @@ def a_deletion_does_not_list_a_pinned_range_to_its_end(trial):
     trim(server, 2804)
     server.wait_until(lambda: server.proxy.kinds["DELETE log"], "the deletion")
     says(server, "delays the deletion")
-    equal(len(listings(server, "/events-")), 2)
+    # A store that ignores the start sends all three pages for the second listing.
+    equal(len(listings(server, "/events-")), 2 if obeys_start_after(trial) else 4)
     equal(server.remote_bases(), [*range(0, 2800, 4), 2804])
 
     def ignore_start(request):

@@ -247,6 +247,27 @@ fn a_wrong_index_of_transactions_is_written_again_behind_a_snapshot() {
     }
 }
 
+/// The recovery point can reach a segment's end before the roll flushes its `.txnindex`.
+#[test]
+fn an_unflushed_index_of_transactions_is_written_again_below_the_recovery_point() {
+    let folder = Folder::new();
+    let mut store = folder.create();
+    begin(&mut store, 1, 0, 1);
+    end(&mut store, 1, false);
+    for _ in 0..2 {
+        store.append(batch(1, 3_000, START));
+        store.settle();
+    }
+    assert_eq!(bases(&store), [0, 3]);
+    drop(store);
+    std::fs::write(folder.file(0, FileKind::TxnIndex), b"").expect("writable");
+
+    let how = uringlog::log::Opening { recovery_point: Some(Offset(3)), ..KILLED };
+    let (store, _) = folder.open(how);
+    assert_eq!(txn_index(&folder, 0), [entry(1, 0, 1, 2)]);
+    assert_eq!(store.log.aborted(Offset(0), Offset(3)).count(), 1);
+}
+
 /// Where no batch is left, no transaction of one is.
 #[test]
 fn an_empty_segment_has_an_empty_index_of_transactions() {

@@ -19,8 +19,8 @@ use crate::support::{KILLED, START, Store, batch, config, idempotent, spec};
 const DIRECTORY: &str = "/data/topic-0";
 const SEGMENT_MS: i64 = 60_000;
 const IDEMPOTENT_PRODUCER: i64 = 5;
-/// Seven batches with a record of this size nearly fill the first segment.
-const RECORD_BYTES: usize = 380;
+/// Seven batches with two records of this size nearly fill the first segment.
+const RECORD_BYTES: usize = 185;
 
 type Tree = BTreeMap<PathBuf, Vec<u8>>;
 
@@ -36,22 +36,36 @@ enum Roll {
     Twice,
     Preallocated,
     PageCache,
+    /// As `ByTime`, but the log is in the page-cache mode and was synced in the background.
+    IdlePageCache,
+    /// As `IdlePageCache`, with a preallocated `.log`.
+    IdlePreallocated,
 }
 
 impl Roll {
-    const ALL: [Roll; 6] = [
+    const ALL: [Roll; 8] = [
         Roll::BySize,
         Roll::ByTime,
         Roll::WithAbort,
         Roll::Twice,
         Roll::Preallocated,
         Roll::PageCache,
+        Roll::IdlePageCache,
+        Roll::IdlePreallocated,
     ];
 
+    fn is_by_time(self) -> bool {
+        matches!(self, Roll::ByTime | Roll::IdlePageCache | Roll::IdlePreallocated)
+    }
+
+    fn is_page_cache(self) -> bool {
+        matches!(self, Roll::PageCache | Roll::IdlePageCache | Roll::IdlePreallocated)
+    }
+
     fn spec(self) -> LogSpec {
-        let mode = if self == Roll::PageCache { Durability::PageCache } else { Durability::Device };
+        let mode = if self.is_page_cache() { Durability::PageCache } else { Durability::Device };
         let config = LogConfig {
-            preallocate: self == Roll::Preallocated,
+            preallocate: matches!(self, Roll::Preallocated | Roll::IdlePreallocated),
             segment_ms: SEGMENT_MS.unsigned_abs(),
             ..config(mode)
         };
@@ -65,15 +79,20 @@ impl Roll {
         let mut store = Store::create(disk, self.spec());
         store.append(idempotent(IDEMPOTENT_PRODUCER, 0, 1));
         abort(&mut store, 7);
-        let batches = if self == Roll::ByTime { 4 } else { 7 };
+        let batches = if self.is_by_time() { 4 } else { 7 };
         for number in 1..=batches {
-            store.append(batch(1, RECORD_BYTES, Timestamp(START.0 + number)));
+            store.append(batch(2, RECORD_BYTES, Timestamp(START.0 + number)));
             store.settle();
+        }
+        if self.is_by_time() {
+            store.log.sync_segments();
+            store.settle();
+            assert_eq!(store.log.cursors().recovery_point, store.log.cursors().next);
         }
         if self == Roll::WithAbort {
             abort(&mut store, 8);
         }
-        let later = if self == Roll::ByTime { 2 * SEGMENT_MS } else { 100 };
+        let later = if self.is_by_time() { 2 * SEGMENT_MS } else { 100 };
         store.append(batch(1, 2_000, Timestamp(START.0 + later)));
         if self == Roll::Twice {
             store.append(batch(1, 2_000, Timestamp(START.0 + later + 1)));
@@ -155,7 +174,7 @@ fn a_roll_without_syncs_creates_the_new_indexes_with_the_log() {
 
 #[test]
 fn nothing_relies_on_a_segment_before_its_files_are_complete() {
-    for roll in Roll::ALL.into_iter().filter(|roll| *roll != Roll::ByTime) {
+    for roll in Roll::ALL.into_iter().filter(|roll| !roll.is_by_time()) {
         let quiet = roll.quiet_files();
         let mut store = roll.staged(SimOptions::default());
         let base = second_base(&store);

@@ -53,6 +53,7 @@ impl PartitionLog {
             spare: &mut self.spare,
             has_new_log: false,
         };
+        let trims_log = segment.is_preallocated();
         segment.last_log_steps(&mut planner);
         let log_steps_end = planner.steps.len();
         let creates_index_files = !segment.has_index_files();
@@ -70,8 +71,15 @@ impl PartitionLog {
             let postponed = steps.drain(urgent_count..).collect();
             self.unfinished.push_back(Unfinished { base: segment.base, steps: postponed });
         }
-        if is_trusted_by_kafka && is_synced {
+
+        // The files that Kafka trusts must be durable before the next `.log` exists, even in a plan
+        // that syncs no records. Such a plan leaves out only a segment whose records are deleted.
+        let has_live_records = self.cursors.log_start < next_base;
+        if is_trusted_by_kafka && (is_synced || has_live_records) {
             steps.extend(self.index_sync_steps(segment));
+            if trims_log && !is_synced {
+                steps.push(Step::Sync { file: segment.files.log });
+            }
         }
         steps
     }

@@ -76,6 +76,7 @@ fn check_for_kafka(crashed: &Crashed, quiet: &Tree, context: &str) {
     let has_rolled = found.contains_key(&name(crashed.second_base, FileKind::Log));
     if has_rolled && crashed.second_base <= crashed.recovery_point {
         assert_complete(&found, quiet, &INDEXES, context);
+        assert_complete(&found, quiet, &[FileKind::Log], context);
     }
 }
 
@@ -84,7 +85,7 @@ fn check_for_kafka(crashed: &Crashed, quiet: &Tree, context: &str) {
 fn may_stop_kafka(roll: Roll, end: End, files: &Tree) -> bool {
     let mut logs = files.keys().filter(|path| path.extension().is_some_and(|kind| kind == "log"));
     let lacks_index = logs.any(|log| !files.contains_key(&log.with_extension("index")));
-    roll == Roll::PageCache && matches!(end, End::PowerCut { .. }) && lacks_index
+    roll.is_page_cache() && matches!(end, End::PowerCut { .. }) && lacks_index
 }
 
 fn check_recovery(roll: Roll, crashed: Crashed, sent: &[RecordBatch], quiet: &Tree, context: &str) {

@@ -1,6 +1,7 @@
 //! Opening a log after a kill, a power cut, or damage: on real files, changed as the case says.
 
 mod pitfalls;
+mod synced_end;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -408,7 +408,7 @@ fn a_segment_whose_indexes_were_lost_is_not_taken_for_old() {
         let spec = spec(Path::new(DIRECTORY), config);
         let mut store = Store::create(run.disk(), spec.clone());
         while store.log.segments().count() < 2 {
-            store.append(batch(1, 600, START));
+            store.append(batch(2, 300, START));
             let plan = store.log.plan(store.now).expect("a batch is staged");
             let finished = Disk::run(&mut store.disk, plan);
             store.log.complete(finished, store.now);

@@ -87,9 +87,13 @@ impl PartitionLog {
     /// The recovery point for files that are synced up to `synced`. If the active segment is about
     /// to roll, the point stays one offset before its end. Kafka would then still recover the
     /// segment, so the roll need not wait for the indexes.
+    ///
+    /// The point is held back only inside the last batch, where it still shows that the batch was
+    /// synced. With a point before the batch, recovery would take damage for a torn write.
     pub(super) fn recovery_point_for(&self, synced: Offset) -> Offset {
         let is_at_end = self.state == LogState::Serving && synced == self.cursors.next;
-        if is_at_end && self.active.is_nearly_full(self.config.segment_bytes) {
+        let may_hold_back = is_at_end && self.active.has_multi_offset_last_batch;
+        if may_hold_back && self.active.is_nearly_full(self.config.segment_bytes) {
             return Offset(synced.0 - 1);
         }
         synced

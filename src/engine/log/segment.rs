@@ -168,6 +168,8 @@ pub(super) struct ActiveSegment {
     /// The max timestamp of the first batch. `segment.ms` counts from this time.
     pub first_timestamp: Option<Timestamp>,
     pub last_batch: Option<BatchMark>,
+    /// Whether the last batch is known to span several offsets. Recovery leaves this flag unset.
+    pub has_multi_offset_last_batch: bool,
     /// The length and checksum of the whole `.txnindex`, including staged entries.
     pub txn_index: Prefix,
     /// The time of the segment's creation. `segment.ms` counts from this time if the first batch
@@ -234,6 +236,7 @@ impl ActiveSegment {
             largest: Largest::none(base),
             first_timestamp: None,
             last_batch: None,
+            has_multi_offset_last_batch: false,
             txn_index: Prefix::default(),
             created: now,
             modified_ms: now.0,
@@ -334,6 +337,7 @@ impl ActiveSegment {
         self.index_batch(&header, last_offset, interval);
         self.first_timestamp.get_or_insert(header.max_timestamp);
         self.last_batch = Some(BatchMark { at, crc: header.crc, epoch: header.leader_epoch });
+        self.has_multi_offset_last_batch = header.base() != Some(last_offset);
         self.size += batch.size();
         self.modified_ms = now.0;
         self.has_staged_marker |= header.is_control();

@@ -26,8 +26,8 @@ pub(in crate::log) struct KnownEnd {
 }
 
 impl KnownEnd {
-    /// Whether a sound last batch at `at` explains this offset. A running log keeps its recovery
-    /// point at the last offset of a nearly full segment, one before the end.
+    /// Whether a sound last batch at `at` explains this offset. A running log may keep its
+    /// recovery point at the last offset of a nearly full segment, one before the end.
     pub fn is_held_back_in(self, at: Position, header: &BatchHeader) -> bool {
         !self.is_exact
             && header.last_offset() == Some(self.offset)

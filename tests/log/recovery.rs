@@ -1,6 +1,7 @@
 //! Opening a log after a kill, a power cut, or damage: on real files, changed as the case says.
 
 mod pitfalls;
+mod preallocation;
 mod synced_end;
 
 use std::collections::BTreeMap;

@@ -22,6 +22,9 @@ use crate::units::{ByteCount, Offset, Position, byte_count};
 /// The suffix of a file that keeps damaged bytes. Kafka ignores such a file.
 pub const QUARANTINE_SUFFIX: &str = ".log.quarantine";
 
+/// The usual values of `segment.bytes` are multiples of this size. Appends rarely end at one.
+const SEGMENT_UNIT_BYTES: u64 = 1 << 20;
+
 /// A walked segment that may have more bytes after its last valid batch.
 pub(super) struct Broken<'a> {
     pub base: Offset,
@@ -72,7 +75,7 @@ impl Examination<'_, '_> {
 
         // Records from the limit on were never acknowledged.
         if walked.next == self.limit {
-            return self.truncate_segment(base, valid_end, window);
+            return self.truncate_segment(broken, window);
         }
         // If the next segment continues the offsets, the remaining bytes hold none of the log's.
         if next_base == Some(walked.next) {
@@ -88,7 +91,7 @@ impl Examination<'_, '_> {
             // An earlier start was interrupted between the two steps of a split.
             if next_base == Some(batch.first) {
                 self.report.split.push(batch.first);
-                return self.truncate_segment(base, valid_end, window);
+                return self.truncate_segment(broken, window);
             }
             if batch.last < limit {
                 self.report.split.push(batch.first);
@@ -312,7 +315,7 @@ impl Examination<'_, '_> {
         } else if broken.next_base.is_none() && self.config.durability() == Durability::PageCache {
             self.report.has_unfinished_write = self.is_unfinished_write(broken, window)?;
         }
-        self.truncate_segment(broken.base, valid_end, window)
+        self.truncate_segment(broken, window)
     }
 
     /// Whether a tail comes from a write that a full disk or a kill has interrupted.
@@ -323,7 +326,7 @@ impl Examination<'_, '_> {
     ) -> Result<bool, OpenError> {
         let tail_at = broken.walked.end;
         let is_partial_batch = formats::is_cut_short(self.files, window, tail_at)?
-            || (self.config.preallocate
+            || (self.is_preallocated(broken)
                 && formats::ends_in_preallocated_space(self.files, window, tail_at)?);
         if !is_partial_batch {
             return Ok(false);
@@ -355,21 +358,37 @@ impl Examination<'_, '_> {
         Ok(name)
     }
 
-    /// Truncates the `.log` of the segment at `base`, and reports the removed bytes.
+    /// Truncates a `.log` after its last valid batch, and reports the removed bytes.
     pub(super) fn truncate_segment(
         &mut self,
-        base: Offset,
-        at: Position,
+        broken: &Broken<'_>,
         window: &mut Window,
     ) -> Result<RepairOutcome, OpenError> {
+        let at = broken.walked.end;
         // Preallocated space that was never written is not a loss.
-        let is_unused_space = self.config.preallocate && window.is_empty_from(self.files, at)?;
+        let is_unused_space =
+            self.is_preallocated(broken) && window.is_empty_from(self.files, at)?;
         self.files.truncate(window.file, ByteCount(at.0))?;
         if !is_unused_space {
             let bytes = window.length - at;
-            self.report.truncated.push(Truncated { segment: base, at, bytes });
+            self.report.truncated.push(Truncated { segment: broken.base, at, bytes });
         }
         Ok(RepairOutcome::Kept)
+    }
+
+    /// Whether zeros at the end of a `.log` count as preallocated space. The settings may have
+    /// changed since the file was created, so a length that looks like a `segment.bytes` counts
+    /// too, unless the log is known to have had more records.
+    fn is_preallocated(&self, broken: &Broken<'_>) -> bool {
+        if self.config.preallocate {
+            return true;
+        }
+        let length = broken.segment.log_bytes;
+        let has_full_length =
+            length == self.config.segment_bytes || length.0.is_multiple_of(SEGMENT_UNIT_BYTES);
+        let lacks_records = self.known_end().is_some_and(|end| broken.walked.next < end.offset);
+        // A clean stop trims the file.
+        has_full_length && !lacks_records && !self.clean
     }
 
     /// Whether the invalid bytes up to `to` are a hole left by an unsynced write, in the device

@@ -181,7 +181,7 @@ impl Examination<'_, '_> {
 
         if has_all_offsets {
             self.announce_truncation(base, segment)?;
-            return self.truncate_segment(base, walked.end, window);
+            return self.truncate_segment(broken, window);
         }
 
         let is_sealed = next_base.is_some();

@@ -2,6 +2,7 @@
 //! that follows it when the log stops, the disk fills or retention comes first.
 
 mod crashes;
+mod full_disk;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

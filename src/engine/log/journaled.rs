@@ -263,10 +263,11 @@ impl PartitionLog {
     /// Whether the files can be synced. They cannot after a sync has failed, or after the log was
     /// closed or retired.
     pub fn can_sync_segments(&self) -> bool {
-        !matches!(
-            self.state,
-            LogState::Offline(Cause::Sync { .. } | Cause::Closed | Cause::Retired)
-        )
+        match self.state {
+            LogState::Serving | LogState::ReadOnly(_) => true,
+            LogState::Offline(Cause::Write { .. }) => !self.is_closed_after_failure,
+            LogState::Offline(Cause::Sync { .. } | Cause::Closed | Cause::Retired) => false,
+        }
     }
 
     /// Returns the log end, and the steps that make the log durable up to it. The steps sync every

@@ -142,6 +142,8 @@ impl PartitionLog {
     /// entry of the time index, trims the files to their contents, and syncs and closes them.
     /// Afterwards the log is offline, and its recovery point is the log end.
     ///
+    /// For a log that is out of service, the plan only closes the files.
+    ///
     /// # Panics
     /// While another plan of the log is in flight.
     pub fn close(&mut self, now: Timestamp) -> Plan {
@@ -154,10 +156,16 @@ impl PartitionLog {
             steps.extend(self.closing_steps());
         }
         steps.extend(self.open_files().map(|file| Step::Close { file }));
+        // A log that is out of service may have no open file, but a disk takes no empty plan. This
+        // step needs no space, and succeeds if the file is absent.
+        if steps.is_empty() {
+            steps.push(Step::Remove { place: self.room_check_place() });
+        }
 
         let target = self.end_of_staged();
         self.last_sync = now;
         self.in_flight = Some(InFlight::new(target, is_serving));
+        self.is_closed_after_failure = !is_serving;
         self.state = match self.state {
             LogState::Serving => LogState::Offline(Cause::Closed),
             LogState::ReadOnly(cause) | LogState::Offline(cause) => LogState::Offline(cause),
@@ -304,6 +312,7 @@ impl PartitionLog {
             has_unsynced_name: false,
             in_flight: None,
             not_open: Vec::new(),
+            is_closed_after_failure: false,
             retry: None,
             producers: parts.producers,
             aborted: parts.aborted,

@@ -212,6 +212,9 @@ pub struct PartitionLog {
     pub(super) last_sync: Timestamp,
     /// Files that have a handle but were never opened, because the log went out of service first.
     pub(super) not_open: Vec<FileId>,
+    /// Whether the log was closed while it was out of service. Its state then still names the
+    /// failure, and does not show that the files are closed.
+    pub(super) is_closed_after_failure: bool,
     /// The aborted transactions, ordered by the offsets of their markers.
     pub(super) aborted: Vec<Ended>,
     pub(super) txn_indexes: TxnIndexes,

@@ -38,9 +38,7 @@ impl PartitionLog {
     pub fn check_room(&mut self, disk: &mut dyn Disk) -> Result<(), DiskError> {
         assert!(!self.is_in_flight(), "a plan is still under way");
         let file = self.new_file();
-        let directory = self.directory.clone();
-        let name = format!("room{TEMPORARY_SUFFIX}").into_boxed_str();
-        let place = Place { directory, name };
+        let place = self.room_check_place();
         let tag = self.tag(Lane::Housekeeping, 0);
 
         let zeros = Parts::from_iter([vec![0; ROOM_BYTES].into()]);
@@ -59,6 +57,12 @@ impl PartitionLog {
         let remove_result = disk.run(Plan { tag, steps }).result;
 
         write_result.and(remove_result).map_err(|failure| failure.error)
+    }
+
+    /// The temporary file of [`PartitionLog::check_room`].
+    pub(super) fn room_check_place(&self) -> Place {
+        let name = format!("room{TEMPORARY_SUFFIX}").into_boxed_str();
+        Place { directory: self.directory.clone(), name }
     }
 
     /// The ranges that the next `bytes` of appends write to, each as a file, a start and a length.

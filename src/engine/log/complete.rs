@@ -5,8 +5,8 @@
 use smallvec::SmallVec;
 
 use super::housekeeping::Retained;
-use super::journaled::RecordState;
 use super::partition::{Cause, InFlight, LogState, PartitionLog, Target};
+use super::route::{RecordState, Route};
 use crate::disk::errors::is_failed_sync;
 use crate::disk::{DiskError, Finished, Lane, Plan, Step, StepFailure};
 use crate::units::{Offset, Timestamp};
@@ -79,7 +79,7 @@ impl PartitionLog {
         }
 
         let was_already_stopped = in_flight.is_given_up;
-        let was_journaled = in_flight.record.is_some();
+        let was_journaled = in_flight.route.record().is_some();
         self.in_flight = None;
         if was_journaled {
             self.request_journal_abort();
@@ -110,8 +110,8 @@ impl PartitionLog {
     fn append_succeeded(&mut self, plan: Plan) -> Completed {
         self.recycle(plan);
         let in_flight = self.in_flight.as_mut().expect("one append plan is in flight");
-        if in_flight.record == Some(RecordState::InFlightWithPlan) {
-            in_flight.record = Some(RecordState::InFlightAlone);
+        if in_flight.route == Route::JournalAndWrite(RecordState::InFlightWithPlan) {
+            in_flight.route = Route::JournalAndWrite(RecordState::InFlightAlone);
         } else {
             self.in_flight_done();
         }
@@ -125,17 +125,17 @@ impl PartitionLog {
         if in_flight.is_given_up {
             return;
         }
-        let target = in_flight.target;
-        let is_in_journal = in_flight.record == Some(RecordState::Written);
+        let InFlight { target, route, .. } = in_flight;
+        let is_in_journal = route.record() == Some(RecordState::Written);
 
-        if is_in_journal && !in_flight.has_steps {
+        if route == Route::Journal(RecordState::Written) {
             self.note_record_boundary(target);
         }
         self.end = target;
         self.cursors.set_log_end(target.next);
-        if in_flight.has_steps {
+        if route.has_steps() {
             // The last plan of a log that is out of service only closes files, and writes nothing.
-            let has_written = self.state == LogState::Serving || in_flight.is_synced;
+            let has_written = self.state == LogState::Serving || route.is_synced();
             if has_written {
                 self.cache.advance_written(target);
             }
@@ -145,7 +145,7 @@ impl PartitionLog {
         }
         self.complete_seals(&in_flight);
 
-        if in_flight.is_synced {
+        if route.is_synced() {
             self.synced = target;
             self.has_unsynced_name = false;
         }
@@ -153,7 +153,7 @@ impl PartitionLog {
             self.journaled.end = target;
         }
         // The plan of a clean stop has synced every file.
-        if self.state == LogState::Offline(Cause::Closed) && in_flight.is_synced {
+        if self.state == LogState::Offline(Cause::Closed) && route.is_synced() {
             for segment in &mut self.sealed {
                 segment.unflushed = None;
                 segment.is_seal_complete = true;
@@ -172,7 +172,7 @@ impl PartitionLog {
         for segment in sealed.chain(deleted) {
             if segment.next_base <= plan.target.segment {
                 segment.is_seal_complete = true;
-                segment.is_log_durable = plan.is_synced;
+                segment.is_log_durable = plan.route.is_synced();
             }
         }
     }

@@ -691,7 +691,7 @@ impl PartitionLog {
     fn segment_sync_job(&mut self) -> Option<(Job, Steps)> {
         // This sync waits for an append plan that syncs. That plan makes more records durable, and
         // the kernel reports an error to only one of two concurrent syncs of a file.
-        let is_append_syncing = self.in_flight.is_some_and(|append| append.is_synced);
+        let is_append_syncing = self.in_flight.is_some_and(|append| append.route.is_synced());
         if !self.housekeeping.wants_segment_sync || is_append_syncing {
             return None;
         }

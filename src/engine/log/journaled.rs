@@ -16,24 +16,12 @@ use std::path::Path;
 
 use super::journal::OpenRecord;
 use super::partition::{Cause, InFlight, LogState, PartitionLog, Target};
+use super::route::{RecordState, Route};
 use crate::disk::plan::Steps;
 use crate::disk::{Plan, Step};
 use crate::format::journal::{AbortEntry, Data, ENTRY_HEADER_BYTES, PartitionName};
 use crate::format::names::PartitionDirectory;
 use crate::units::{Offset, Position, TopicId, usize_of};
-
-/// The state of the journal record that covers the append plan in flight.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum RecordState {
-    /// Neither the record nor the plan has completed.
-    InFlightWithPlan,
-    /// Only the record is outstanding. The plan has completed, or has no steps.
-    InFlightAlone,
-    /// The record is durable.
-    Written,
-    /// The record could not be written.
-    Lost,
-}
 
 /// A log's view of the journal. Records are identified by their sequence numbers.
 #[derive(Debug)]
@@ -119,22 +107,11 @@ impl PartitionLog {
 
         if writes_behind {
             self.active.clear_staged();
-            self.in_flight = Some(InFlight {
-                target: self.active_target(),
-                is_synced: false,
-                has_steps: false,
-                record: Some(RecordState::InFlightAlone),
-                tries: 0,
-                is_given_up: false,
-            });
+            let route = Route::Journal(RecordState::InFlightAlone);
+            self.in_flight = Some(InFlight::new(self.active_target(), route));
             return None;
         }
-
-        let is_synced = false;
-        let plan = self.plan_steps(is_synced);
-        let in_flight = self.in_flight.as_mut().expect("it was just planned");
-        in_flight.record = Some(RecordState::InFlightWithPlan);
-        Some(plan)
+        Some(self.plan_steps(Route::JournalAndWrite(RecordState::InFlightWithPlan)))
     }
 
     /// Adds one entry with all staged batches to `record`.
@@ -159,7 +136,7 @@ impl PartitionLog {
 
     /// Whether a journal record makes the append plan in flight durable.
     pub fn is_journaled(&self) -> bool {
-        self.in_flight.is_some_and(|in_flight| in_flight.record.is_some())
+        self.in_flight.is_some_and(|in_flight| in_flight.route.record().is_some())
     }
 
     /// Takes the result of the record that covers the plan in flight. `is_durable` says whether
@@ -167,7 +144,7 @@ impl PartitionLog {
     pub fn complete_record(&mut self, is_durable: bool) -> Option<Offset> {
         let old_high_watermark = self.cursors.high_watermark;
         let in_flight = self.in_flight.as_mut()?;
-        let record = in_flight.record.as_mut()?;
+        let record = in_flight.route.record_mut()?;
 
         let has_plan_completed = *record == RecordState::InFlightAlone;
         *record = if is_durable { RecordState::Written } else { RecordState::Lost };

@@ -18,6 +18,7 @@ use super::partition::{Cause, InFlight, LogSpec, LogState, PartitionLog, Target}
 use super::producers::{Ended, Producers};
 use super::remote::Remote;
 use super::roll;
+use super::route::Route;
 use super::segment::{
     ActiveSegment, Beginning, EndSnapshot, Planner, SealedSegment, SegmentFiles, snapshot_steps,
 };
@@ -74,8 +75,7 @@ impl PartitionLog {
 
         let mut log = PartitionLog::assemble(spec, parts);
         let steps = log.create_steps();
-        let is_synced = true;
-        log.in_flight = Some(InFlight::new(Target::base_of(base), is_synced));
+        log.in_flight = Some(InFlight::new(Target::base_of(base), Route::WriteAndSync));
         let plan = Plan { tag: log.tag(Lane::Append, 0), steps };
         (log, plan)
     }
@@ -164,7 +164,8 @@ impl PartitionLog {
 
         let target = self.end_of_staged();
         self.last_sync = now;
-        self.in_flight = Some(InFlight::new(target, is_serving));
+        let route = if is_serving { Route::WriteAndSync } else { Route::Write };
+        self.in_flight = Some(InFlight::new(target, route));
         self.is_closed_after_failure = !is_serving;
         self.state = match self.state {
             LogState::Serving => LogState::Offline(Cause::Closed),
@@ -281,8 +282,7 @@ impl PartitionLog {
         steps.push(Step::SyncDirectory { directory: parent });
 
         // The plan syncs no segment.
-        let is_synced = false;
-        self.in_flight = Some(InFlight::new(self.end, is_synced));
+        self.in_flight = Some(InFlight::new(self.end, Route::Write));
         Plan { tag: self.tag(Lane::Append, 0), steps }
     }
 

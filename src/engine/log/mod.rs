@@ -33,6 +33,8 @@ mod segment;
 
 mod roll;
 
+mod route;
+
 mod journaled;
 
 pub mod journal;

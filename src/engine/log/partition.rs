@@ -21,7 +21,7 @@ use super::error::AppendError;
 use super::finishing::Unfinished;
 use super::housekeeping::Housekeeping;
 use super::index_check::IndexChecks;
-use super::journaled::{Journaled, RecordState};
+use super::journaled::Journaled;
 use super::locate::Notes;
 use super::mismatches::Mismatch;
 use super::producers::{Ended, Producers};
@@ -29,6 +29,7 @@ use super::remote::Remote;
 use super::replication::Replication;
 use super::retention::SegmentInfo;
 use super::roll;
+use super::route::Route;
 use super::segment::{ActiveSegment, Beginning, EndSnapshot, Largest, SealedSegment, SegmentFiles};
 use super::truncation::TruncationStage;
 use super::txn_indexes::TxnIndexes;
@@ -146,14 +147,7 @@ pub(super) struct Target {
 pub(super) struct InFlight {
     /// The log end after the plan has completed.
     pub target: Target,
-    /// Whether the plan syncs what it writes.
-    pub is_synced: bool,
-    /// Whether the plan has file operations. It has none if its batches go only to the commit
-    /// journal and stay in the write cache.
-    pub has_steps: bool,
-    /// The state of the commit journal's record, if such a record makes the batches durable. The
-    /// append then completes when both the plan and the record have completed.
-    pub record: Option<RecordState>,
+    pub route: Route,
     /// The number of times that the plan has failed with a transient error.
     pub tries: u32,
     /// Whether the log has gone out of service since the plan was built. The plan's success is then
@@ -447,7 +441,7 @@ impl PartitionLog {
 
     /// Whether an append plan may be writing the files.
     pub(super) fn has_steps_in_flight(&self) -> bool {
-        self.in_flight.is_some_and(|in_flight| in_flight.has_steps)
+        self.in_flight.is_some_and(|in_flight| in_flight.route.has_steps())
     }
 
     pub(super) fn is_device_mode(&self) -> bool {

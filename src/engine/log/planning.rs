@@ -8,6 +8,7 @@
 //! roll leaves the indexes and the snapshot to [later jobs](super::finishing).
 
 use super::partition::{InFlight, LogState, PartitionLog, Target};
+use super::route::Route;
 use super::segment::{Largest, Planner};
 use crate::disk::plan::Steps;
 use crate::disk::{Lane, Plan, PlanTag, Step};
@@ -43,11 +44,11 @@ impl PartitionLog {
             return None;
         }
 
-        let is_synced = self.wants_sync(now);
-        if is_synced {
+        let route = if self.wants_sync(now) { Route::WriteAndSync } else { Route::Write };
+        if route.is_synced() {
             self.last_sync = now;
         }
-        Some(self.plan_steps(is_synced))
+        Some(self.plan_steps(route))
     }
 
     /// Whether an append plan has anything to write.
@@ -73,7 +74,9 @@ impl PartitionLog {
     }
 
     /// Builds the append plan and marks it as in flight.
-    pub(super) fn plan_steps(&mut self, is_synced: bool) -> Plan {
+    pub(super) fn plan_steps(&mut self, route: Route) -> Plan {
+        assert!(route.has_steps());
+        let is_synced = route.is_synced();
         let staged_end = self.active_target();
         self.number_aborted_files();
         self.cache.unwritten_since = None;
@@ -123,7 +126,7 @@ impl PartitionLog {
 
         // The log's flag is cleared only when a sync has completed.
         self.has_unsynced_name |= has_unsynced_name;
-        self.in_flight = Some(InFlight::new(target, is_synced));
+        self.in_flight = Some(InFlight::new(target, route));
         Plan { tag: self.tag(Lane::Append, 0), steps }
     }
 
@@ -144,9 +147,9 @@ impl PartitionLog {
 }
 
 impl InFlight {
-    /// The state of a new plan that has steps and does not depend on the journal.
-    pub(super) fn new(target: Target, is_synced: bool) -> InFlight {
-        InFlight { target, is_synced, has_steps: true, record: None, tries: 0, is_given_up: false }
+    /// The state of an append that has just been planned.
+    pub(super) fn new(target: Target, route: Route) -> InFlight {
+        InFlight { target, route, tries: 0, is_given_up: false }
     }
 }
 

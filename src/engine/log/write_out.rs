@@ -54,7 +54,7 @@ impl PartitionLog {
     pub fn unwritten_bytes(&self) -> ByteCount {
         // Batches that are on their way only to the journal count too.
         let end = match self.in_flight {
-            Some(in_flight) if !in_flight.has_steps => in_flight.target,
+            Some(in_flight) if !in_flight.route.has_steps() => in_flight.target,
             _ => self.end,
         };
         let unwritten = end.at - self.cache.written_in(end.segment);

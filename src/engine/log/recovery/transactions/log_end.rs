@@ -15,6 +15,7 @@ use crate::log::recovery::files::Files;
 use crate::log::recovery::losses::Evidence;
 use crate::log::recovery::report::{OpenError, RecoveryReport};
 use crate::log::recovery::segments::SEGMENT_BYTES_MAX;
+use crate::log::route::Route;
 use crate::log::segment::relative;
 use crate::units::{LeaderEpoch, Offset, Timestamp, u64_of, usize_of};
 
@@ -129,8 +130,7 @@ impl PartitionLog {
         }
 
         while self.is_dirty() {
-            let is_synced = true;
-            let plan = self.plan_steps(is_synced);
+            let plan = self.plan_steps(Route::WriteAndSync);
             let finished = disk.run(plan);
             if let Err(failure) = &finished.result {
                 let what = "append lost transaction markers".to_owned();

@@ -62,7 +62,7 @@ impl PartitionLog {
                 base_offset,
                 last_offset,
                 log_append_time: timestamp,
-                log_start: self.cursors.log_start,
+                log_start: self.cursors().log_start,
                 // The first copy of the batch may not be durable yet.
                 due: last_offset + 1,
                 duplicate: true,
@@ -101,7 +101,7 @@ impl PartitionLog {
     /// Writes the next offset and the leader epoch into the batch's header, and notes where the
     /// epoch starts if it is new. The next offset itself moves only when the batch is staged.
     fn assign_offsets(&mut self, batch: &mut RecordBatch) -> Result<(), AppendError> {
-        let next = self.cursors.next;
+        let next = self.cursors().next;
         // Real traffic cannot exhaust 63 bits of offsets, but a wrong file name or checkpoint can.
         if next + batch.offsets() >= Offset::MAX {
             let message = format!("the log is at offset {next} and has none left");
@@ -135,7 +135,7 @@ impl PartitionLog {
         now: Timestamp,
     ) -> Appended {
         let header = *batch.header();
-        let base_offset = self.cursors.next;
+        let base_offset = self.cursors().next;
         let last_offset = header.last_offset().expect("offsets were just assigned");
         let next = last_offset + 1;
 
@@ -148,13 +148,13 @@ impl PartitionLog {
         }
 
         self.active.stage(batch, self.config.index_interval_bytes, now);
-        self.cursors.set_next(next);
+        self.boundaries.advance_next(next);
         self.note_batch_end();
         Appended {
             base_offset,
             last_offset,
             log_append_time,
-            log_start: self.cursors.log_start,
+            log_start: self.cursors().log_start,
             due: next,
             duplicate: false,
         }

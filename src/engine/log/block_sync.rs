@@ -73,33 +73,35 @@ impl PartitionLog {
     /// Notes the log end as a boundary for block syncs. Called when the log's newest journal record
     /// is durable, just before the log end moves to `new_end`.
     pub(super) fn note_record_boundary(&mut self, new_end: Target) {
+        let end = self.boundaries.end();
         let last_block_start = Position(whole_blocks(new_end.at.0));
-        if self.end.at <= last_block_start {
+        if end.at <= last_block_start {
             let next_record = self.journaled.last().expect("a record has the batches");
-            self.block_syncs.candidate = Some(RecordBoundary { end: self.end, next_record });
+            self.block_syncs.candidate = Some(RecordBoundary { end, next_record });
         }
     }
 
     /// Returns a block sync that can replace the requested full sync, if that is allowed and saves
     /// a write.
     pub(super) fn block_sync(&self) -> Option<BlockSync> {
+        let end = self.boundaries.end();
         let boundary = self.block_syncs.candidate?;
         let needs_remainder = self.block_syncs.needs_remainder
             || self.housekeeping.wants_write_out
             || self.has_checkpoint_after(boundary.end.next)
             || self.state != LogState::Serving;
-        if needs_remainder || boundary.end.segment != self.end.segment {
+        if needs_remainder || boundary.end.segment != end.segment {
             return None;
         }
 
         // The write would extend the file from `old_length` to `length`.
-        let old_length = self.cache.file_length(self.end.segment);
-        let length = Position(whole_blocks(self.end.at.0));
+        let old_length = self.cache.file_length(end.segment);
+        let length = Position(whole_blocks(end.at.0));
         let is_direct_write = old_length + self.cache.direct_bytes_min() <= length;
-        let has_remainder = length < self.end.at;
+        let has_remainder = length < end.at;
 
-        let unwritten_bytes = self.end.at - old_length;
-        let bytes_left_unsynced = self.end.at - boundary.end.at;
+        let unwritten_bytes = end.at - old_length;
+        let bytes_left_unsynced = end.at - boundary.end.at;
         let leaves_little = bytes_left_unsynced.0 * REMAINDER_PARTS <= unwritten_bytes.0;
 
         let is_worthwhile = is_direct_write && has_remainder && leaves_little;
@@ -114,7 +116,7 @@ impl PartitionLog {
 
     /// Records that the steps of a block sync have succeeded.
     pub(super) fn block_sync_completed(&mut self, sync: BlockSync) {
-        self.cache.advance_written(sync.boundary.end);
+        self.advance_written(sync.boundary.end);
         self.cache.note_file_length(sync.length);
         self.active.steps_completed();
         if self.can_sync_segments() {

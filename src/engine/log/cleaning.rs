@@ -30,7 +30,7 @@ use super::clean::{
 use super::complete::Completed;
 use super::config::LogConfig;
 use super::index_check::IndexTrust;
-use super::partition::{Cause, FileName, LogState, PartitionLog, Target};
+use super::partition::{Cause, FileName, LogState, PartitionLog};
 use super::segment::{Extras, SealedSegment, u32_of};
 use crate::disk::plan::{Parts, Steps};
 use crate::disk::{FileId, Place, Plan, Step, StepFailure};
@@ -138,7 +138,7 @@ impl PartitionLog {
         let first_unflushed = self.unflushed().next().map_or(Offset::MAX, |segment| segment.base);
         let limit = self.last_stable().min(first_unflushed);
         let checkpoint = self.cleaning.first_dirty;
-        let log_start = self.cursors.log_start;
+        let log_start = self.cursors().log_start;
         let config = &self.config;
         Some(cleanable(&segments, &first_timestamps, checkpoint, log_start, limit, config, now))
     }
@@ -148,7 +148,7 @@ impl PartitionLog {
         let Some(first_dirty) = self.cleaning.first_dirty else { return false };
         let is_segment_base =
             self.sealed.binary_search_by_key(&first_dirty, |segment| segment.base).is_ok();
-        !is_segment_base && self.cursors.log_start < first_dirty && first_dirty < self.active.base
+        !is_segment_base && self.cursors().log_start < first_dirty && first_dirty < self.active.base
     }
 
     /// The first offset that no round has cleaned. `cleaner-offset-checkpoint` stores this value.
@@ -618,15 +618,7 @@ impl PartitionLog {
         let old_segments: Vec<SealedSegment> = self.sealed.drain(old_indexes).collect();
         let new_segment = SealedSegment::from_output(output, last_input, has_snapshot);
         self.sealed.insert(first_index, new_segment);
-
-        // These ends of the log may point after the last batch of an old file. Such a position
-        // means nothing in the new file, so it becomes the start of the next segment.
-        let ends = [&mut self.end, &mut self.readable, &mut self.synced, &mut self.journaled.end];
-        for end in ends {
-            if offsets.contains(&end.segment) {
-                *end = Target::base_of(offsets.end);
-            }
-        }
+        self.boundaries.move_past_replaced(offsets.clone());
 
         for mut segment in old_segments {
             if segment.base == offsets.start {
@@ -657,7 +649,7 @@ impl PartitionLog {
         if !has_max_lag || self.cleaning.is_in_flight() {
             return None;
         }
-        let first_dirty = self.cleaning.first_dirty.unwrap_or(self.cursors.log_start);
+        let first_dirty = self.cleaning.first_dirty.unwrap_or(self.cursors().log_start);
         self.sealed.iter().find(|segment| {
             let is_dirty = segment.next_base > first_dirty;
             is_dirty && segment.size.0 > 0 && segment.first_timestamp.is_none()

@@ -44,7 +44,7 @@ impl PartitionLog {
     /// If the plan belongs to another log, or is not in flight.
     pub fn complete(&mut self, finished: Finished, now: Timestamp) -> Completed {
         assert_eq!(finished.plan.tag.owner, self.number, "a plan of another log");
-        let old_high_watermark = self.cursors.high_watermark;
+        let old_high_watermark = self.cursors().high_watermark;
         let mut completed = match finished.plan.tag.lane {
             Lane::Append => self.complete_append(finished),
             Lane::WriteOut | Lane::Housekeeping => self.complete_housekeeping(finished, now),
@@ -56,7 +56,7 @@ impl PartitionLog {
 
     /// Returns the high watermark if it differs from `old_high_watermark`.
     pub(super) fn high_watermark_if_moved(&self, old_high_watermark: Offset) -> Option<Offset> {
-        let high_watermark = self.cursors.high_watermark;
+        let high_watermark = self.cursors().high_watermark;
         (high_watermark != old_high_watermark).then_some(high_watermark)
     }
 
@@ -131,13 +131,12 @@ impl PartitionLog {
         if route == Route::Journal(RecordState::Written) {
             self.note_record_boundary(target);
         }
-        self.end = target;
-        self.cursors.set_log_end(target.next);
+        self.boundaries.advance_end(target);
         if route.has_steps() {
             // The last plan of a log that is out of service only closes files, and writes nothing.
             let has_written = self.state == LogState::Serving || route.is_synced();
             if has_written {
-                self.cache.advance_written(target);
+                self.advance_written(target);
             }
             self.active.steps_completed();
         } else {
@@ -146,11 +145,11 @@ impl PartitionLog {
         self.complete_seals(&in_flight);
 
         if route.is_synced() {
-            self.synced = target;
+            self.boundaries.advance_synced(target);
             self.has_unsynced_name = false;
         }
         if is_in_journal {
-            self.journaled.end = target;
+            self.boundaries.advance_journaled(target);
         }
         // The plan of a clean stop has synced every file.
         if self.state == LogState::Offline(Cause::Closed) && route.is_synced() {
@@ -181,15 +180,13 @@ impl PartitionLog {
     pub(super) fn advance_ends(&mut self) {
         // A batch is durable if its segment is synced or the journal has it.
         let synced = self.file_target();
-        let is_journal_ahead = self.journaled.end.next > synced.next;
-        let durable = if is_journal_ahead { self.journaled.end } else { synced };
-        if durable.next > self.cursors.durable_end {
-            self.cursors.set_durable_end(durable.next);
-        }
+        let is_journal_ahead = self.boundaries.journaled().next > synced.next;
+        let durable = if is_journal_ahead { self.boundaries.journaled() } else { synced };
+        self.boundaries.raise_durable_end(durable.next);
 
         // A batch becomes visible when it is stored as the durability mode promises. In a replica
         // it must also be committed.
-        let stored = if self.is_device_mode() { durable } else { self.end };
+        let stored = if self.is_device_mode() { durable } else { self.boundaries.end() };
         let visible = self.store(stored);
         self.make_readable(visible);
 
@@ -200,50 +197,47 @@ impl PartitionLog {
             None => synced.next,
         };
         let recovery_point = self.recovery_point_for(flushed);
-        if recovery_point > self.cursors.recovery_point {
-            self.cursors.set_recovery_point(recovery_point);
-        }
+        self.boundaries.raise_recovery_point(recovery_point);
     }
 
     /// Makes the batches before `visible` readable: raises the high watermark, and with it the
     /// position at which reads stop.
     pub(super) fn make_readable(&mut self, visible: Target) {
-        let previous = self.readable;
-        let high_watermark = self.cursors.high_watermark;
+        let previous = self.boundaries.readable();
+        let high_watermark = self.cursors().high_watermark;
         if visible.next > high_watermark {
             // Consumers that have caught up fetch from the old high watermark next, so its
             // position is remembered.
             if let Some(file) = self.open_log(previous.segment) {
                 self.note(previous.next, file, previous.at);
             }
-            self.cursors.set_high_watermark(visible.next);
             self.producers.replicated(visible.next);
-            self.readable = visible;
+            self.boundaries.advance_readable(visible);
         } else if visible.next == high_watermark && visible.segment > previous.segment {
             // After a roll, the same offset is the start of a new segment.
-            self.readable = visible;
+            self.boundaries.advance_readable(visible);
         }
     }
 
     /// The boundary up to which the segment files are synced without a gap. A sync of the active
     /// segment counts only if all earlier segments are synced too.
     pub(super) fn file_target(&self) -> Target {
+        let end = self.boundaries.end();
+        let synced = self.boundaries.synced();
+
         // A segment that a failed plan sealed starts after the log end, and does not count.
-        let first_unsynced = self
-            .unflushed()
-            .find(|segment| !segment.is_log_durable && segment.base <= self.end.next);
+        let first_unsynced =
+            self.unflushed().find(|segment| !segment.is_log_durable && segment.base <= end.next);
         if let Some(segment) = first_unsynced {
-            let is_partly_synced = self.synced.segment == segment.base;
-            return if is_partly_synced { self.synced } else { Target::base_of(segment.base) };
+            let is_partly_synced = synced.segment == segment.base;
+            return if is_partly_synced { synced } else { Target::base_of(segment.base) };
         }
 
         // All sealed segments are synced, which may reach further than the last synced plan.
         let last_sealed = self.sealed.iter().rev().find(|segment| segment.is_seal_complete);
         match last_sealed {
-            Some(segment) if segment.next_base > self.synced.next => {
-                Target::base_of(segment.next_base)
-            }
-            _ => self.synced,
+            Some(segment) if segment.next_base > synced.next => Target::base_of(segment.next_base),
+            _ => synced,
         }
     }
 
@@ -296,8 +290,8 @@ impl PartitionLog {
             self.not_open.extend(segment.unopened_files());
         }
         self.active.clear_staged();
-        self.cache.truncate(self.end);
-        self.cursors.set_next(self.cursors.log_end);
+        self.cache.truncate(self.boundaries.end());
+        self.boundaries.rewind_next();
 
         // The journal must not bring back the batches of the append plan in flight.
         if self.is_journaled() {

@@ -42,7 +42,7 @@ impl PartitionLog {
         // Kafka does not recover a segment that ends at or before the recovery point. It would read
         // the zeros of an untrimmed time index as the year 1970, and its retention would delete the
         // segment. So the indexes of such a segment cannot wait.
-        let is_trusted_by_kafka = next_base <= self.cursors.recovery_point;
+        let is_trusted_by_kafka = next_base <= self.cursors().recovery_point;
 
         // The steps come in three groups: for the `.log`, for the indexes and for the snapshot.
         let mut planner = Planner {
@@ -74,7 +74,7 @@ impl PartitionLog {
 
         // The files that Kafka trusts must be durable before the next `.log` exists, even in a plan
         // that syncs no records. Such a plan leaves out only a segment whose records are deleted.
-        let has_live_records = self.cursors.log_start < next_base;
+        let has_live_records = self.cursors().log_start < next_base;
         if is_trusted_by_kafka && (is_synced || has_live_records) {
             steps.extend(self.index_sync_steps(segment));
             if trims_log && !is_synced {
@@ -91,7 +91,7 @@ impl PartitionLog {
     /// The point is held back only inside the last batch, where it still shows that the batch was
     /// synced. With a point before the batch, recovery would take damage for a torn write.
     pub(super) fn recovery_point_for(&self, synced: Offset) -> Offset {
-        let is_at_end = self.state == LogState::Serving && synced == self.cursors.next;
+        let is_at_end = self.state == LogState::Serving && synced == self.cursors().next;
         let may_hold_back = is_at_end && self.active.has_multi_offset_last_batch;
         if may_hold_back && self.active.is_nearly_full(self.config.segment_bytes) {
             return Offset(synced.0 - 1);
@@ -107,7 +107,7 @@ impl PartitionLog {
     /// Whether the plan of a roll has completed, and its segment waits to be finished.
     pub(super) fn is_finishing_due(&self) -> bool {
         let Some(oldest) = self.unfinished.front() else { return false };
-        self.state == LogState::Serving && oldest.base < self.end.segment
+        self.state == LogState::Serving && oldest.base < self.boundaries.end().segment
     }
 
     /// Whether the active segment waits for a write-out to create its indexes.

@@ -99,7 +99,7 @@ impl PartitionLog {
             return Err(ReplicateError::Truncating);
         }
 
-        let mut end = self.cursors.next;
+        let mut end = self.cursors().next;
         for batch in batches {
             let BatchOffsets { base_offset, last_offset } = offsets_of(batch.header())?;
             if base_offset < end {
@@ -117,11 +117,11 @@ impl PartitionLog {
         // A new segment begins at the log's end even if the batch follows a gap, because recovery
         // treats offsets that are missing between two segments as lost. The segment begins at the
         // batch only if the gap is too wide for the 31-bit relative offsets of an index.
-        let can_index_span_gap = relative(self.cursors.next, offsets.last_offset).is_some();
+        let can_index_span_gap = relative(self.cursors().next, offsets.last_offset).is_some();
         if can_index_span_gap {
             self.make_room(&batch, now);
         } else {
-            self.cursors.set_next(offsets.base_offset);
+            self.boundaries.advance_next(offsets.base_offset);
             self.roll(now);
         }
 
@@ -134,7 +134,7 @@ impl PartitionLog {
         // If this broker has led without appending a record, its epoch is left at the end of the
         // log. That entry is dropped when the leader's batches continue an earlier epoch.
         if self.last_epoch().is_some_and(|last_epoch| epoch < last_epoch) {
-            let has_changed = self.epochs.truncate_from_end(self.cursors.next);
+            let has_changed = self.epochs.truncate_from_end(self.cursors().next);
             self.housekeeping.has_new_epochs |= has_changed;
         }
 
@@ -150,7 +150,7 @@ impl PartitionLog {
     fn replace_followed(&mut self, batch: FollowedBatch) -> Option<EpochStart> {
         let replication = self.replication.as_mut().expect("only a replica follows");
         let previous = replication.last_followed.replace(batch)?;
-        let is_at_log_end = previous.next == self.cursors.next;
+        let is_at_log_end = previous.next == self.cursors().next;
         is_at_log_end.then_some(previous.stamp)
     }
 }

@@ -26,7 +26,7 @@ impl PartitionLog {
 
     /// The base offset of the high watermark's segment, and its position in that segment.
     pub fn watermark_position(&self) -> (Offset, Position) {
-        (self.readable.segment, self.readable.at)
+        (self.boundaries.readable().segment, self.boundaries.readable().at)
     }
 
     /// Returns the bytes that only the write cache has, up to an earlier result of
@@ -37,11 +37,11 @@ impl PartitionLog {
         if is_all_written {
             return Some(Vec::new());
         }
-        if matches!(self.state, LogState::Offline(_)) || segment != self.end.segment {
+        if matches!(self.state, LogState::Offline(_)) || segment != self.boundaries.end().segment {
             return None;
         }
 
-        let from = self.cache.written_in(segment);
+        let from = self.boundaries.written().position_in(segment);
         let mut bytes = vec![0; usize_of((at - from).0)];
         let cached = self.cached(self.file_of_unwritten(), from..at);
         let missing_bytes = cached.copy_to_end_of(&mut bytes);

@@ -281,9 +281,9 @@ impl PartitionLog {
     /// result.
     pub fn retain(&mut self, now: Timestamp) -> Retained {
         self.renew_index_checks(now);
-        let old_log_start = self.cursors.log_start;
+        let old_log_start = self.cursors().log_start;
         let retained = self.retain_by(now, retention::expired);
-        Retained { offsets: self.cursors.log_start.0 - old_log_start.0, ..retained }
+        Retained { offsets: self.cursors().log_start.0 - old_log_start.0, ..retained }
     }
 
     /// Deletes only the segments before the log start offset, whatever the retention settings are.
@@ -359,8 +359,9 @@ impl PartitionLog {
         }
 
         let expired_but_kept = &segments[removed_count..expired.count()];
-        let has_newest_records =
-            |segment: &SegmentInfo| segment.size.0 > 0 && segment.next_base == self.end.next;
+        let has_newest_records = |segment: &SegmentInfo| {
+            segment.size.0 > 0 && segment.next_base == self.boundaries.end().next
+        };
         Retained {
             segments: removed_count,
             offsets: 0,
@@ -405,7 +406,7 @@ impl PartitionLog {
     /// # Errors
     /// [`AdvanceError::BeyondHighWatermark`].
     pub fn advance_log_start(&mut self, to: Offset) -> Result<(), AdvanceError> {
-        let high_watermark = self.cursors.high_watermark;
+        let high_watermark = self.cursors().high_watermark;
         if to > high_watermark {
             return Err(AdvanceError::BeyondHighWatermark { to, high_watermark });
         }
@@ -415,16 +416,13 @@ impl PartitionLog {
 
     /// Advances the log start without a check, and drops the state about earlier offsets.
     pub(super) fn raise_log_start(&mut self, to: Offset) {
-        if to <= self.cursors.log_start {
+        if to <= self.cursors().log_start {
             return;
         }
-        self.cursors.set_log_start(to);
+        self.boundaries.advance_log_start(to);
 
         let outdated_count = self.aborted.partition_point(|aborted| aborted.last_offset < to);
         self.aborted.drain(..outdated_count);
-        if self.cursors.recovery_point < to {
-            self.cursors.set_recovery_point(to);
-        }
         if self.epochs.truncate_from_start(to) {
             self.housekeeping.has_new_epochs = true;
         }
@@ -543,7 +541,7 @@ impl PartitionLog {
 
     /// The time at which `flush.ms` calls for a sync, if the log has records that are not durable.
     fn flush_ms_due_at(&self) -> Option<Timestamp> {
-        if self.cursors.next <= self.durable_offset() {
+        if self.cursors().next <= self.durable_offset() {
             return None;
         }
         let flush_ms = i64::try_from(self.config.flush_ms).ok()?;
@@ -623,7 +621,7 @@ impl PartitionLog {
         }
         if self.are_new_indexes_due() && !self.is_write_out_blocked(now) {
             let is_synced = false;
-            let job = Job::WriteOut { target: self.end, is_synced };
+            let job = Job::WriteOut { target: self.boundaries.end(), is_synced };
             return Some((job, self.write_out_steps(is_synced)));
         }
         self.flush_job()
@@ -683,7 +681,7 @@ impl PartitionLog {
         if let Some(sync) = block_sync {
             return Some((Job::SyncBlocks(sync), self.block_sync_steps(sync)));
         }
-        let job = Job::WriteOut { target: self.end, is_synced };
+        let job = Job::WriteOut { target: self.boundaries.end(), is_synced };
         Some((job, self.write_out_steps(is_synced)))
     }
 
@@ -698,7 +696,7 @@ impl PartitionLog {
 
         self.housekeeping.wants_segment_sync = false;
         self.block_syncs.needs_remainder = false;
-        if self.end.next <= self.files_synced_end() {
+        if self.boundaries.end().next <= self.files_synced_end() {
             return None;
         }
         let (target, steps) = self.segment_sync_steps();
@@ -906,7 +904,7 @@ impl PartitionLog {
             (Job::SyncSegments(target), Ok(())) => self.segments_synced(target),
             (Job::SyncBlocks(sync), Ok(())) => self.block_sync_completed(sync),
             (Job::WriteOut { target, is_synced }, Ok(())) => {
-                self.cache.advance_written(target);
+                self.advance_written(target);
                 self.active.steps_completed();
                 if is_synced && self.can_sync_segments() {
                     self.segments_synced(target);

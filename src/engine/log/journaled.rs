@@ -28,9 +28,6 @@ use crate::units::{Offset, Position, TopicId, usize_of};
 pub(super) struct Journaled {
     /// The log's name in records. It is `None` if the directory is not named like a partition's.
     pub name: Option<PartitionName>,
-    /// The end of the log's batches in the newest durable record. All earlier batches are durable
-    /// too.
-    pub end: Target,
     /// The newest record that has data of this log.
     last_record: Option<u64>,
     /// The journal's tail: the first record that a replay would read.
@@ -43,15 +40,8 @@ pub(super) struct Journaled {
 
 impl Journaled {
     /// Creates the state of a log whose batches are all in its files.
-    pub fn new(end: Target, name: Option<PartitionName>) -> Journaled {
-        Journaled {
-            name,
-            end,
-            last_record: None,
-            tail: 0,
-            abort_from: None,
-            abort_in_flight_from: None,
-        }
+    pub fn new(name: Option<PartitionName>) -> Journaled {
+        Journaled { name, last_record: None, tail: 0, abort_from: None, abort_in_flight_from: None }
     }
 
     /// The newest record that has data of this log.
@@ -83,7 +73,7 @@ impl PartitionLog {
 
         let seals_or_creates_file = !self.sealing.is_empty() || !self.active.is_log_present();
         let is_durable_so_far =
-            !self.has_unsynced_name && self.cursors.durable_end == self.cursors.log_end;
+            !self.has_unsynced_name && self.cursors().durable_end == self.cursors().log_end;
         if seals_or_creates_file || !is_durable_so_far {
             return None;
         }
@@ -116,16 +106,17 @@ impl PartitionLog {
 
     /// Adds one entry with all staged batches to `record`.
     fn copy_staged_to(&mut self, record: &mut OpenRecord<'_>) {
+        let end = self.boundaries.end();
         let name = self.journaled.name.expect("checked before");
         let (cached_range, uncached_parts) = self.active.staged();
-        assert_eq!((self.end.segment, self.end.at), (self.active.base, cached_range.start));
+        assert_eq!((end.segment, end.at), (self.active.base, cached_range.start));
 
         let header = Data {
             name,
             epoch: self.leader_epoch,
-            first: self.end.next,
-            segment: self.end.segment,
-            at: self.end.at,
+            first: end.next,
+            segment: end.segment,
+            at: end.at,
             bytes: &[],
         };
         let cached = self.cache.newest_bytes(self.active.files.log, cached_range);
@@ -142,7 +133,7 @@ impl PartitionLog {
     /// Takes the result of the record that covers the plan in flight. `is_durable` says whether
     /// the record is on the device. Returns the high watermark if it has moved.
     pub fn complete_record(&mut self, is_durable: bool) -> Option<Offset> {
-        let old_high_watermark = self.cursors.high_watermark;
+        let old_high_watermark = self.cursors().high_watermark;
         let in_flight = self.in_flight.as_mut()?;
         let record = in_flight.route.record_mut()?;
 
@@ -161,13 +152,13 @@ impl PartitionLog {
 
     /// The offset up to which the log is durable, through its last sync or through the journal.
     pub(super) fn durable_offset(&self) -> Offset {
-        self.synced.next.max(self.journaled.end.next)
+        self.boundaries.synced().next.max(self.boundaries.journaled().next)
     }
 
     /// Requests an abort entry for the journal's data after the log end. Called when a plan that
     /// the journal covers has failed, because the plan's offsets will be assigned again.
     pub(super) fn request_journal_abort(&mut self) {
-        let log_end = self.cursors.log_end;
+        let log_end = self.cursors().log_end;
         let abort_from = match self.journaled.abort_from {
             Some(earlier_request) => earlier_request.min(log_end),
             None => log_end,
@@ -179,7 +170,7 @@ impl PartitionLog {
     /// truncation, once the segment files are synced. An abort entry cancels only whole data
     /// entries, and one of them may span the truncation point, so all of them are cancelled.
     pub(super) fn abort_all_entries(&mut self) {
-        assert!(self.cursors.next <= self.files_synced_end(), "nothing depends on the journal");
+        assert!(self.cursors().next <= self.files_synced_end(), "nothing depends on the journal");
         self.journaled.abort_from = self.journaled.has_live_data().then_some(Offset(0));
     }
 
@@ -250,7 +241,8 @@ impl PartitionLog {
     /// Returns the log end, and the steps that make the log durable up to it. The steps sync every
     /// `.log` that may have unsynced data, and the directory if a name is not durable.
     pub(super) fn segment_sync_steps(&self) -> (Target, Steps) {
-        let has_last_batch = |base| base == self.end.segment && self.end.at > Position(0);
+        let end = self.boundaries.end();
+        let has_last_batch = |base| base == end.segment && end.at > Position(0);
         let is_open = |file| !self.not_open.contains(&file);
         let mut steps = Steps::new();
 
@@ -271,7 +263,7 @@ impl PartitionLog {
         if self.has_unsynced_name {
             steps.push(Step::SyncDirectory { directory: self.directory.clone() });
         }
-        (self.end, steps)
+        (end, steps)
     }
 
     /// Records that a background sync has made the segment files durable up to `target`.
@@ -286,8 +278,8 @@ impl PartitionLog {
         if target.segment == self.active.base && target.at > Position(0) {
             self.has_unsynced_name = false;
         }
-        if target.next > self.synced.next {
-            self.synced = target;
+        if target.next > self.boundaries.synced().next {
+            self.boundaries.advance_synced(target);
         }
         self.advance_ends();
     }
@@ -296,7 +288,7 @@ impl PartitionLog {
     /// resume. The journal may still have data of the old log.
     pub(super) fn inherit_record(&mut self, old_log: &PartitionLog) {
         let old = &old_log.journaled;
-        self.journaled = Journaled::new(self.end, old.name);
+        self.journaled = Journaled::new(old.name);
         self.journaled.last_record = old.last_record;
         self.journaled.tail = old.tail;
         for segment in &mut self.sealed {

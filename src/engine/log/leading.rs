@@ -53,7 +53,7 @@ impl PartitionLog {
         if self.is_truncating() {
             return None;
         }
-        let next = self.cursors.next;
+        let next = self.cursors().next;
         let replication = self.replication.as_mut().expect("only a replica is elected");
         let leads_already = replication.leading.is_some() && self.leader_epoch == epoch;
         if !leads_already {
@@ -95,7 +95,7 @@ impl PartitionLog {
             return None;
         }
         let visible = replication.commit_to_limit();
-        let old_high_watermark = self.cursors.high_watermark;
+        let old_high_watermark = self.cursors().high_watermark;
         self.make_readable(visible);
         self.high_watermark_if_moved(old_high_watermark)
     }
@@ -103,7 +103,7 @@ impl PartitionLog {
     /// Whether the log has this limit already, and no record waits for the high watermark.
     pub(crate) fn is_committed_with_limit(&self, limit: Offset) -> bool {
         let has_limit = self.leading().is_some_and(|leading| leading.limit == limit);
-        has_limit && self.cursors.next <= self.cursors.high_watermark
+        has_limit && self.cursors().next <= self.cursors().high_watermark
     }
 
     /// Fails unless the log leads and is in service, as it must to assign offsets to a batch.

@@ -5,10 +5,10 @@ use std::collections::VecDeque;
 use bytes::BytesMut;
 
 use super::block_sync::BlockSyncs;
+use super::boundaries::Boundaries;
 use super::cache::LogCache;
 use super::checkpoints::CheckpointState;
 use super::cleaning::Cleaning;
-use super::cursors::Cursors;
 use super::epochs::LeaderEpochs;
 use super::housekeeping::{Housekeeping, place_of_directory};
 use super::index_check::IndexChecks;
@@ -31,11 +31,9 @@ use crate::units::{Offset, Timestamp};
 
 /// The contents of a new or recovered log, for [`PartitionLog::assemble`].
 pub(super) struct LogParts {
-    pub cursors: Cursors,
+    pub boundaries: Boundaries,
     pub sealed: VecDeque<SealedSegment>,
     pub active: ActiveSegment,
-    /// The location of the log end.
-    pub end: Target,
     pub producers: Producers,
     pub aborted: Vec<Ended>,
     /// The offset of the newest `.snapshot`, if there is one.
@@ -61,10 +59,9 @@ impl PartitionLog {
         let mut epochs = LeaderEpochs::default();
         epochs.assign(spec.leader_epoch, base);
         let parts = LogParts {
-            cursors: Cursors::recovered(base, base, base),
+            boundaries: Boundaries::new(base, Target::base_of(base), base),
             sealed: VecDeque::new(),
             active,
-            end: Target::base_of(base),
             producers: Producers::default(),
             aborted: Vec::new(),
             snapshot: None,
@@ -131,9 +128,13 @@ impl PartitionLog {
 
         // An empty write marks the `.log` as dirty. A `Disk` that closes files to free descriptors
         // then syncs this file first.
-        let is_unsynced = self.cursors.durable_end < self.cursors.log_end;
+        let is_unsynced = self.cursors().durable_end < self.cursors().log_end;
         if is_unsynced {
-            steps.push(Step::Write { file: files.log, at: self.end.at, parts: Parts::new() });
+            steps.push(Step::Write {
+                file: files.log,
+                at: self.boundaries.end().at,
+                parts: Parts::new(),
+            });
         }
         Plan { tag: self.tag(Lane::Append, 0), steps }
     }
@@ -176,8 +177,8 @@ impl PartitionLog {
 
     /// The boundary after the last staged batch, or the log end if no batch is staged.
     fn end_of_staged(&self) -> Target {
-        if self.cursors.next == self.end.next {
-            return self.end;
+        if self.cursors().next == self.boundaries.end().next {
+            return self.boundaries.end();
         }
         self.active_target()
     }
@@ -282,13 +283,14 @@ impl PartitionLog {
         steps.push(Step::SyncDirectory { directory: parent });
 
         // The plan syncs no segment.
-        self.in_flight = Some(InFlight::new(self.end, Route::Write));
+        self.in_flight = Some(InFlight::new(self.boundaries.end(), Route::Write));
         Plan { tag: self.tag(Lane::Append, 0), steps }
     }
 
     /// Builds a log from new or recovered parts.
     pub(super) fn assemble(spec: LogSpec, parts: LogParts) -> PartitionLog {
-        let end = parts.end;
+        let end = parts.boundaries.end();
+        let log_start = parts.boundaries.cursors().log_start;
         let name = journaled::name_of(spec.topic_id, &spec.directory);
         PartitionLog {
             number: spec.number,
@@ -298,16 +300,13 @@ impl PartitionLog {
             leader_epoch: spec.leader_epoch,
             jitter_seed: spec.jitter_seed,
             files: parts.files,
-            cursors: parts.cursors,
+            boundaries: parts.boundaries,
             state: LogState::Serving,
             sealed: parts.sealed,
             sealing: VecDeque::new(),
             active: parts.active,
-            end,
-            readable: end,
             replication: None,
             truncation: None,
-            synced: end,
             last_sync: parts.now,
             has_unsynced_name: false,
             in_flight: None,
@@ -317,7 +316,7 @@ impl PartitionLog {
             producers: parts.producers,
             aborted: parts.aborted,
             txn_indexes: TxnIndexes::new(end.segment),
-            last_snapshot: parts.snapshot.unwrap_or(parts.cursors.log_start),
+            last_snapshot: parts.snapshot.unwrap_or(log_start),
             has_last_snapshot: parts.snapshot.is_some(),
             epochs: parts.epochs,
             housekeeping: Housekeeping::default(),
@@ -328,7 +327,7 @@ impl PartitionLog {
             notes: Notes::default(),
             corrupt_ranges: Vec::new(),
             mismatches: Vec::new(),
-            journaled: Journaled::new(end, name),
+            journaled: Journaled::new(name),
             checkpoints: CheckpointState::default(),
             cache: LogCache::new(end),
             block_syncs: BlockSyncs::default(),

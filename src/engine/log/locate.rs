@@ -158,7 +158,7 @@ impl PartitionLog {
     /// As [`PartitionLog::locate`].
     pub fn locate_to(&mut self, offset: Offset, limit: ReadLimit) -> Result<Located, ReadError> {
         let end = match limit {
-            ReadLimit::HighWatermark => self.readable,
+            ReadLimit::HighWatermark => self.boundaries.readable(),
             ReadLimit::Stored => self.stored_target(),
         };
         self.check_readable()?;
@@ -166,7 +166,7 @@ impl PartitionLog {
         self.notes.has_readers = true;
 
         let log_start = self.local_start();
-        let log_end = self.cursors.next;
+        let log_end = self.cursors().next;
         if offset < log_start || offset > log_end {
             return Err(ReadError::OffsetOutOfRange { offset, log_start, log_end });
         }
@@ -286,7 +286,7 @@ impl PartitionLog {
 
     /// The position up to which consumers may read a segment of this size.
     pub(super) fn readable_end(&self, segment: Offset, size: Position) -> Position {
-        self.readable.end_in(segment, size)
+        self.boundaries.readable().end_in(segment, size)
     }
 
     /// Whether all bytes of a segment before `end` lie below the high watermark.
@@ -333,18 +333,18 @@ impl PartitionLog {
     pub fn offset_bound(&self, segment: Offset, file: FileId, to: Position) -> Offset {
         if self.open_log(segment) != Some(file) {
             // Compaction has replaced the file.
-            return self.cursors.next;
+            return self.cursors().next;
         }
         let position = to_index_position(to);
         if segment == self.active.base {
             let entry = index::upper_position(&self.active.index.offsets, position);
-            return entry.map_or(self.cursors.next, |entry| entry.offset(segment));
+            return entry.map_or(self.cursors().next, |entry| entry.offset(segment));
         }
 
         // The index of a sealed segment may be damaged, so the bound comes from the second entry at
         // or after `to`. The entries are in order, so the bound holds even if one of the two is
         // wrong.
-        let Some(sealed) = self.sealed_floor_segment(segment) else { return self.cursors.next };
+        let Some(sealed) = self.sealed_floor_segment(segment) else { return self.cursors().next };
         let offset_index = sealed.loaded_offset_index();
         let first = index::upper_position(offset_index, position);
         let second =

@@ -67,7 +67,7 @@ impl PartitionLog {
     /// The checksummed copy of the log's offsets, with which the next start confirms the log's
     /// lines in the checkpoint files.
     pub fn offset_copy(&self) -> OffsetCopy {
-        let log_start = self.needs_log_start_checkpoint().then_some(self.cursors.log_start);
+        let log_start = self.needs_log_start_checkpoint().then_some(self.cursors().log_start);
         // Until deleted segments are renamed, the directory still has files before the first base.
         let first_base =
             if self.housekeeping.is_renaming() { Offset(0) } else { self.first_base() };

@@ -17,6 +17,8 @@ pub mod error;
 
 pub mod cursors;
 
+mod boundaries;
+
 pub mod validate;
 
 pub mod producers;

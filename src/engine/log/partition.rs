@@ -10,6 +10,7 @@ use std::sync::Arc;
 use bytes::BytesMut;
 
 use super::block_sync::BlockSyncs;
+use super::boundaries::Boundaries;
 use super::cache::LogCache;
 use super::checkpoints::CheckpointState;
 use super::cleaning::Cleaning;
@@ -174,17 +175,11 @@ pub struct PartitionLog {
     /// An append plan that failed without any effect, and is to be submitted again.
     pub(super) retry: Option<Box<Plan>>,
     pub(super) in_flight: Option<InFlight>,
-    pub(super) cursors: Cursors,
     /// The sealed segments, oldest first. The newest ones may also be in `sealing`.
     pub(super) sealed: VecDeque<SealedSegment>,
     /// Segments that have rolled, and whose last writes are in no plan yet.
     pub(super) sealing: VecDeque<ActiveSegment>,
-    /// The location of `cursors.log_end`.
-    pub(super) end: Target,
-    /// The location of `cursors.high_watermark`, where consumers' reads stop.
-    pub(super) readable: Target,
-    /// The boundary up to which a plan has last synced the log.
-    pub(super) synced: Target,
+    pub(super) boundaries: Boundaries,
     pub(super) journaled: Journaled,
     pub(super) cache: LogCache,
     pub(super) block_syncs: BlockSyncs,
@@ -237,7 +232,7 @@ impl PartitionLog {
 
     /// The offsets at which the log starts and ends, and up to which it is durable.
     pub fn cursors(&self) -> Cursors {
-        self.cursors
+        self.boundaries.cursors()
     }
 
     /// Whether the log is serving, read-only or offline.
@@ -253,7 +248,7 @@ impl PartitionLog {
     /// Whether the segment with this base lies before the segment of the high watermark. Such a
     /// segment gets no more records, and all its records are visible.
     pub fn is_complete(&self, segment: Offset) -> bool {
-        segment < self.readable.segment
+        segment < self.boundaries.readable().segment
     }
 
     /// The settings.
@@ -298,7 +293,7 @@ impl PartitionLog {
             size: self.active.size,
             largest_timestamp: self.active.largest.timestamp,
             modified_ms: self.active.modified_ms,
-            next_base: self.cursors.next,
+            next_base: self.cursors().next,
         };
         self.sealed.range(skipped..).map(SealedSegment::info).chain([active])
     }
@@ -306,9 +301,11 @@ impl PartitionLog {
     /// The last stable offset, where `read_committed` consumers stop. It is the start of the first
     /// unfinished transaction, or else the high watermark (`UnifiedLog#lastStableOffset`).
     pub fn last_stable(&self) -> Offset {
-        let high_watermark = self.cursors.high_watermark;
+        let high_watermark = self.cursors().high_watermark;
         match self.producers.first_unstable() {
-            Some(first_unstable) => first_unstable.max(self.cursors.log_start).min(high_watermark),
+            Some(first_unstable) => {
+                first_unstable.max(self.cursors().log_start).min(high_watermark)
+            }
             None => high_watermark,
         }
     }
@@ -354,13 +351,16 @@ impl PartitionLog {
     /// - Deleted segments have not been renamed yet.
     pub fn needs_log_start_checkpoint(&self) -> bool {
         let has_catalog = self.catalog().is_some() || !self.is_catalog_stored();
-        has_catalog || self.first_base() < self.cursors.log_start || self.housekeeping.is_renaming()
+        has_catalog
+            || self.first_base() < self.cursors().log_start
+            || self.housekeeping.is_renaming()
     }
 
     /// Returns the largest known epoch at or below `epoch`, and the offset after that epoch's last
     /// record. The newest epoch ends at the high watermark, or in a replica at the next offset.
     pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> (LeaderEpoch, Option<Offset>) {
-        let end = if self.is_replica() { self.cursors.next } else { self.cursors.high_watermark };
+        let end =
+            if self.is_replica() { self.cursors().next } else { self.cursors().high_watermark };
         self.epochs.end_offset_for(epoch, end)
     }
 
@@ -373,7 +373,7 @@ impl PartitionLog {
     /// Notes that this broker leads the partition in `epoch`, from the next offset on.
     pub fn become_leader(&mut self, epoch: LeaderEpoch, _now: Timestamp) {
         self.leader_epoch = epoch;
-        let is_new_epoch = self.epochs.assign(epoch, self.cursors.next);
+        let is_new_epoch = self.epochs.assign(epoch, self.cursors().next);
         if is_new_epoch {
             self.housekeeping.has_new_epochs = true;
         }
@@ -401,7 +401,7 @@ impl PartitionLog {
         }
         let needs_sync = self.is_device_mode()
             && self.in_flight.is_none()
-            && self.durable_offset() < self.cursors.next;
+            && self.durable_offset() < self.cursors().next;
         self.state == LogState::Serving && (self.is_dirty() || needs_sync)
     }
 
@@ -412,7 +412,7 @@ impl PartitionLog {
         if self.state != LogState::Serving {
             return 0;
         }
-        self.cursors.next.0.saturating_sub(self.stored_end().0)
+        self.cursors().next.0.saturating_sub(self.stored_end().0)
     }
 
     /// The error of a log that is out of service. It applies to new appends, and to earlier appends
@@ -462,7 +462,7 @@ impl PartitionLog {
     /// Seals the active segment and starts a new one at the next offset. This changes only memory;
     /// later plans change the files.
     pub(super) fn roll(&mut self, now: Timestamp) {
-        let base = self.cursors.next;
+        let base = self.cursors().next;
         assert!(self.active.base < base, "an empty segment is never rolled");
 
         let jitter_ms = roll::jitter_ms(&self.config, self.jitter_seed, base);
@@ -487,7 +487,7 @@ impl PartitionLog {
     /// Takes a snapshot of the producer state at the next offset, unless a `.snapshot` of that
     /// offset exists already (`ProducerStateManager#takeSnapshot`).
     pub(super) fn new_snapshot(&mut self) -> Option<EndSnapshot> {
-        let at = self.cursors.next;
+        let at = self.cursors().next;
         if at <= self.last_snapshot {
             return None;
         }

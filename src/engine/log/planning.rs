@@ -58,7 +58,7 @@ impl PartitionLog {
 
     /// Whether `flush.messages` or `flush.ms`, counted from the last sync, asks for a sync.
     pub(super) fn is_sync_due(&self, now: Timestamp) -> bool {
-        let unsynced_records = self.cursors.next - self.durable_offset();
+        let unsynced_records = self.cursors().next - self.durable_offset();
         if unsynced_records == 0 {
             return false;
         }
@@ -133,7 +133,7 @@ impl PartitionLog {
     /// The boundary after all batches appended so far, including the staged ones.
     pub(super) fn active_target(&self) -> Target {
         Target {
-            next: self.cursors.next,
+            next: self.cursors().next,
             segment: self.active.base,
             at: Position(self.active.size.0),
             largest: self.active.largest,
@@ -157,5 +157,10 @@ impl Target {
     /// The boundary at the start of the segment with this base offset.
     pub(super) fn base_of(segment: Offset) -> Target {
         Target { next: segment, segment, at: Position(0), largest: Largest::none(segment) }
+    }
+
+    /// The position that this boundary has reached in its own segment or in a later one.
+    pub(super) fn position_in(self, segment: Offset) -> Position {
+        if self.segment == segment { self.at } else { Position(0) }
     }
 }

@@ -114,15 +114,15 @@ impl PartitionLog {
     /// Returns the first offset that can be read from the disk.
     pub fn local_start(&self) -> Offset {
         match self.remote.catalog {
-            Some(_) => self.first_base().max(self.cursors.log_start),
-            None => self.cursors.log_start,
+            Some(_) => self.first_base().max(self.cursors().log_start),
+            None => self.cursors().log_start,
         }
     }
 
     /// Returns the offset before which consumers read from the bucket. That is the local start,
     /// unless a segment was damaged after its upload.
     pub fn remote_read_end(&self) -> Offset {
-        let Some(catalog) = self.catalog() else { return self.cursors.log_start };
+        let Some(catalog) = self.catalog() else { return self.cursors().log_start };
         let mut read_end = self.local_start();
         for range in &self.corrupt_ranges {
             if let Some(damaged) = self.resting_segment(range.segment)
@@ -140,7 +140,7 @@ impl PartitionLog {
     /// Whether a record that is read from the bucket may have the timestamp `least` or a later one.
     pub fn may_have_remote_time(&self, least: Timestamp) -> bool {
         let Some(catalog) = self.catalog() else { return false };
-        let log_start = self.cursors.log_start;
+        let log_start = self.cursors().log_start;
         let read_end = self.remote_read_end();
         catalog
             .spans_from(log_start)
@@ -155,7 +155,7 @@ impl PartitionLog {
 
     /// Returns the first offset that is still to be uploaded.
     pub fn uploaded_end(&self) -> Offset {
-        self.catalog().map_or(self.cursors.log_start, |catalog| catalog.end)
+        self.catalog().map_or(self.cursors().log_start, |catalog| catalog.end)
     }
 
     /// Returns the leader epochs from the log start to before `end`.
@@ -196,14 +196,14 @@ impl PartitionLog {
         let Some(base) = segments.iter().map(|segment| segment.base).min() else { return false };
         let Some(end) = segments.last().map(|segment| segment.end) else { return false };
         let continues_catalog = (base..end).contains(&self.uploaded_end());
-        let is_committed = end <= self.cursors.high_watermark;
+        let is_committed = end <= self.cursors().high_watermark;
         if !continues_catalog || !is_committed || self.is_truncating() {
             return false;
         }
 
         let epochs = self.epochs_before(end);
         if self.remote.catalog.is_none() {
-            let catalog = Catalog::new(partition.clone(), self.cursors.log_start);
+            let catalog = Catalog::new(partition.clone(), self.cursors().log_start);
             self.remote.catalog = Some(Arc::new(catalog));
         }
         self.change_catalog(base, |catalog| {
@@ -266,7 +266,7 @@ impl PartitionLog {
         // joined, the leader may be unable to commit any record for such a segment. So if all
         // committed records are uploaded, the local ones are uploaded a second time.
         let followers_need_upload = self.lacks_restart_point();
-        let high_watermark = self.cursors.high_watermark;
+        let high_watermark = self.cursors().high_watermark;
         let is_all_uploaded = high_watermark <= self.uploaded_end();
         let is_undamaged = self.first_damage().is_none() && self.is_complete_from(Offset(0));
         if followers_need_upload && is_all_uploaded && is_undamaged {
@@ -313,7 +313,7 @@ impl PartitionLog {
     /// Returns the segments before the local start, as retention sees them.
     pub fn remote_segments(&self) -> Vec<SegmentInfo> {
         let Some(catalog) = self.catalog() else { return Vec::new() };
-        let log_start = self.cursors.log_start;
+        let log_start = self.cursors().log_start;
         let local_start = self.local_start();
         if local_start <= log_start {
             return Vec::new();
@@ -342,8 +342,8 @@ impl PartitionLog {
     pub(super) fn retention_view<'a>(&self, segments: &'a [SegmentInfo]) -> RetentionView<'a> {
         RetentionView {
             segments,
-            high_watermark: self.cursors.high_watermark,
-            log_start: self.cursors.log_start,
+            high_watermark: self.cursors().high_watermark,
+            log_start: self.cursors().log_start,
         }
     }
 
@@ -355,7 +355,7 @@ impl PartitionLog {
     /// Drops the segments that the log start has passed from the catalog.
     pub(super) fn trim_catalog(&mut self) {
         let Some(catalog) = self.catalog() else { return };
-        if 0 < catalog.count_before(self.cursors.log_start) {
+        if 0 < catalog.count_before(self.cursors().log_start) {
             // Every change advances the catalog's log start, so an empty change is enough.
             self.change_catalog(Offset::MAX, |_| {});
         }
@@ -381,8 +381,8 @@ impl PartitionLog {
         let Some(catalog) = self.catalog() else { return false };
         let local_start = self.local_start();
         let is_leader = self.is_replica() && self.leadership().is_some();
-        let has_remote_only_records = self.cursors.log_start < local_start;
-        let has_committed_local_records = local_start < self.cursors.high_watermark;
+        let has_remote_only_records = self.cursors().log_start < local_start;
+        let has_committed_local_records = local_start < self.cursors().high_watermark;
         if !is_leader || !has_remote_only_records || !has_committed_local_records {
             return false;
         }
@@ -395,7 +395,7 @@ impl PartitionLog {
     fn change_catalog(&mut self, from: Offset, change: impl FnOnce(&mut Catalog)) {
         let Some(catalog) = self.remote.catalog.as_mut().map(Arc::make_mut) else { return };
         change(catalog);
-        catalog.advance_log_start(self.cursors.log_start);
+        catalog.advance_log_start(self.boundaries.cursors().log_start);
         let is_empty = catalog.segments.is_empty();
 
         self.remote.listed_end = self.remote.listed_end.min(from);

@@ -12,7 +12,7 @@ impl PartitionLog {
     /// Estimates when the oldest record that the bucket lacks was written.
     pub fn oldest_not_uploaded(&self) -> Option<Timestamp> {
         let uploaded_end = self.uploaded_end();
-        if self.cursors.next <= uploaded_end.max(self.cursors.log_start) {
+        if self.cursors().next <= uploaded_end.max(self.cursors().log_start) {
             return None;
         }
         let uploaded_count = self.sealed.partition_point(|sealed| sealed.next_base <= uploaded_end);
@@ -27,7 +27,7 @@ impl PartitionLog {
     /// arrives. That roll is needed because only sealed segments are uploaded.
     pub(super) fn idle_roll_due(&self) -> Option<Timestamp> {
         let is_uploading = self.remote.usage == RemoteUse::Uploading && self.leadership().is_some();
-        let is_active_empty = self.cursors.next <= self.active.base;
+        let is_active_empty = self.cursors().next <= self.active.base;
         if !is_uploading || is_active_empty {
             return None;
         }

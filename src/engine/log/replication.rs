@@ -159,7 +159,7 @@ impl PartitionLog {
         let spec = LogSpec { leader_epoch: LeaderEpoch::NONE, ..spec };
         let (mut log, plan) = PartitionLog::create(spec, now);
         log.leader_epoch = epoch;
-        log.replication = Some(Replication::new(log.end, log.end));
+        log.replication = Some(Replication::new(log.boundaries.end(), log.boundaries.end()));
         (log, plan)
     }
 
@@ -173,7 +173,7 @@ impl PartitionLog {
     pub fn stored_end(&self) -> Offset {
         match &self.replication {
             Some(replication) => replication.stored.next,
-            None => self.cursors.high_watermark,
+            None => self.cursors().high_watermark,
         }
     }
 
@@ -193,15 +193,15 @@ impl PartitionLog {
         replication.commit(offset);
         let visible_end = replication.visible_end();
 
-        let old_high_watermark = self.cursors.high_watermark;
+        let old_high_watermark = self.cursors().high_watermark;
         self.make_readable(visible_end);
-        let new_high_watermark = self.cursors.high_watermark;
+        let new_high_watermark = self.cursors().high_watermark;
         (new_high_watermark > old_high_watermark).then_some(new_high_watermark)
     }
 
     /// Advances the log start to the leader's, `offset`, but not beyond this log's high watermark.
     pub fn follow_log_start(&mut self, offset: Offset) {
-        self.raise_log_start(offset.min(self.cursors.high_watermark));
+        self.raise_log_start(offset.min(self.cursors().high_watermark));
     }
 
     /// Records that another broker leads the partition in `epoch`. The epoch enters the log's list
@@ -237,8 +237,10 @@ impl PartitionLog {
         // The cleaner moves the batches before the high watermark, and corrects the position only
         // in `readable`. So `readable` is preferred where both have the same offset.
         match &self.replication {
-            Some(replication) if replication.stored.next > self.readable.next => replication.stored,
-            _ => self.readable,
+            Some(replication) if replication.stored.next > self.boundaries.readable().next => {
+                replication.stored
+            }
+            _ => self.boundaries.readable(),
         }
     }
 

@@ -25,7 +25,7 @@ pub(super) enum RollReason {
 impl PartitionLog {
     /// Makes the next batch the first of a segment, so that all earlier records can be deleted.
     pub fn roll_unless_empty(&mut self, now: Timestamp) {
-        if self.state == LogState::Serving && self.active.base < self.cursors.next {
+        if self.state == LogState::Serving && self.active.base < self.cursors().next {
             self.roll(now);
         }
     }

@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 
+use super::boundaries::Boundaries;
 use super::cursors::Cursors;
 use super::housekeeping::TEMPORARY_SUFFIX;
 use super::lifecycle::LogParts;
@@ -81,7 +82,7 @@ impl PartitionLog {
     /// Rolls if the log start has passed every record of the active segment, so that retention can
     /// delete it. Kafka keeps such a segment, which a full disk cannot afford.
     pub fn roll_if_unreadable(&mut self, now: Timestamp) {
-        let Cursors { log_start, next, .. } = self.cursors;
+        let Cursors { log_start, next, .. } = self.cursors();
         let is_unreadable = log_start == next && self.active.base < next;
         let is_busy = self.is_cleaning() || self.is_paused();
         if is_unreadable && self.state == LogState::Serving && !is_busy {
@@ -91,9 +92,10 @@ impl PartitionLog {
 
     /// Whether the log is read-only, and the log start has passed every record of its last file.
     pub fn has_only_deleted_records(&self) -> bool {
+        let end = self.boundaries.end();
         matches!(self.state, LogState::ReadOnly(_))
-            && self.cursors.log_start == self.end.next
-            && self.end.segment < self.end.next
+            && self.cursors().log_start == end.next
+            && end.segment < end.next
     }
 
     /// Deletes all segments of a read-only log, which stays read-only. This replaces a roll, which
@@ -113,7 +115,7 @@ impl PartitionLog {
         // `Files` runs blocking operations, and borrows the log's counter of file handles for them.
         let mut files = Files::new(disk, self.directory.clone(), self.number);
         files.count = self.files;
-        let result = begin_segment(&mut files, self.end);
+        let result = begin_segment(&mut files, self.boundaries.end());
         files.abandon();
         self.files = files.count;
         if files.has_failed_sync
@@ -133,14 +135,13 @@ impl PartitionLog {
     /// Replaces the log in memory with an empty one that starts at the log end. A later
     /// housekeeping plan closes the old files.
     fn forget_segments(&mut self, now: Timestamp) {
-        let base = self.end.next;
+        let base = self.boundaries.end().next;
         self.raise_log_start(base);
         let beginning = Beginning { base, files: self.new_files(), now, jitter_ms: 0 };
         let parts = LogParts {
-            cursors: Cursors::recovered(base, base, base),
+            boundaries: Boundaries::new(base, Target::base_of(base), base),
             sealed: VecDeque::new(),
             active: ActiveSegment::new(beginning, &self.config),
-            end: Target::base_of(base),
             producers: Producers::default(),
             aborted: Vec::new(),
             snapshot: None,
@@ -154,22 +155,25 @@ impl PartitionLog {
         // Carry over the state that does not belong to the segments.
         self.remote = std::mem::take(&mut old_log.remote);
         self.state = old_log.state;
-        self.replication = old_log.is_replica().then(|| Replication::new(self.end, self.end));
+        let end = self.boundaries.end();
+        self.replication = old_log.is_replica().then(|| Replication::new(end, end));
         self.inherit_leadership(&old_log);
         self.cache.is_write_through = old_log.cache.is_write_through;
         self.inherit_record(&old_log);
         self.inherit_mismatches(&old_log);
-        self.housekeeping.close_deleted(old_log.end.segment, old_log.open_files().collect());
+        self.housekeeping
+            .close_deleted(old_log.boundaries.end().segment, old_log.open_files().collect());
     }
 
     /// Removes from a segment's description the batches that failed when the log went out of
     /// service.
     pub(super) fn without_refused(&self, segment: SegmentInfo) -> SegmentInfo {
+        let end = self.boundaries.end();
         if self.state == LogState::Serving {
             return segment;
         }
-        let next_base = segment.next_base.min(self.end.next);
-        let size = if segment.base < self.end.next { segment.size } else { ByteCount(0) };
+        let next_base = segment.next_base.min(end.next);
+        let size = if segment.base < end.next { segment.size } else { ByteCount(0) };
         SegmentInfo { next_base, size, ..segment }
     }
 }

@@ -89,7 +89,7 @@ impl PartitionLog {
         from: Offset,
     ) -> Result<TimestampSearch, ReadError> {
         self.check_readable()?;
-        let from = from.max(self.cursors.log_start);
+        let from = from.max(self.cursors().log_start);
         let first_number = self.sealed.partition_point(|segment| segment.next_base <= from);
         let distance = self
             .segments_from(first_number)
@@ -150,7 +150,7 @@ impl PartitionLog {
 
     /// The largest timestamp in the readable part of each segment, oldest segment first.
     fn readable_largest_timestamps(&self) -> impl Iterator<Item = Largest> + '_ {
-        let readable_end = self.readable;
+        let readable_end = self.boundaries.readable();
         self.sealed
             .iter()
             .map(|segment| (segment.base, segment.largest))
@@ -174,7 +174,7 @@ impl PartitionLog {
         }
         let segment = self.searched_segment(number);
         let base = segment.base;
-        let log_start = self.cursors.log_start;
+        let log_start = self.cursors().log_start;
 
         let (start_offset, timestamp) = match goal {
             SearchGoal::AtOrAbove(target) => {

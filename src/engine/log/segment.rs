@@ -15,6 +15,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use super::cache::{Location, LogCache};
 use super::config::LogConfig;
 use super::index_check::IndexTrust;
+use super::partition::Target;
 use super::producers::Ended;
 use crate::disk::plan::{Parts, Steps};
 use crate::disk::{FileId, Place, Step};
@@ -346,7 +347,7 @@ impl ActiveSegment {
 
     /// Moves the staged bytes to the write cache. If the cache needs another chunk for them,
     /// returns the location and the desired size of that chunk.
-    pub fn move_to(&mut self, cache: &mut LogCache) -> Option<(Location, usize)> {
+    pub fn move_to(&mut self, cache: &mut LogCache, written: Target) -> Option<(Location, usize)> {
         while !self.pending.is_empty() {
             let copied = cache.append(self.pending_location(), &self.pending[0]);
             self.pending_at += byte_count(copied);
@@ -355,7 +356,7 @@ impl ActiveSegment {
             let bytes_left = self.pending[0].len();
             if bytes_left > 0 {
                 let chunk_start = self.pending_location();
-                let chunk_bytes = cache.chunk_wanted(chunk_start, bytes_left);
+                let chunk_bytes = cache.chunk_wanted(chunk_start, bytes_left, written);
                 return Some((chunk_start, chunk_bytes));
             }
             self.pending.remove(0);

@@ -34,7 +34,7 @@ impl PartitionLog {
 
     /// The segment's base offset and the position up to which the log is written to its files.
     pub(crate) fn written_end(&self) -> (Offset, Position) {
-        (self.cache.written.segment, self.cache.written.at)
+        (self.boundaries.written().segment, self.boundaries.written().at)
     }
 
     /// Whether a segment still has this file open. Retention, the cleaner and a resume close or
@@ -58,7 +58,7 @@ impl PartitionLog {
     pub(crate) fn stored_around(&self, segment: Offset, at: Position) -> Range<Boundary> {
         let start = self.sound_from(segment, at);
         let next_corrupt = self.corrupt_ranges_of(segment).find(|range| at < range.to.at);
-        let written = self.cache.written;
+        let written = self.boundaries.written();
         let end = if let Some(corrupt) = next_corrupt {
             corrupt.from
         } else if let Some(sealed) = self.complete_segment(segment) {

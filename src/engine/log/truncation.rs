@@ -55,7 +55,7 @@ impl PartitionLog {
     /// Whether this truncation would change the log.
     pub fn is_changed_by(&self, truncation: Truncation) -> bool {
         let Truncation::To(offset) = truncation else { return true };
-        let end = self.cursors.next;
+        let end = self.cursors().next;
         // An epoch that begins at the end of the log is removed even if no batch is. Otherwise
         // follower and leader would exchange epochs for ever without agreeing (KAFKA-10706).
         let has_empty_epoch = self.epochs.latest().is_some_and(|latest| latest.start >= end);
@@ -68,7 +68,7 @@ impl PartitionLog {
     /// The offset at which readers would meet the first corrupt range. A truncation to this offset
     /// removes that range and all later ones.
     pub fn first_damage(&self) -> Option<Offset> {
-        let log_start = self.cursors.log_start;
+        let log_start = self.cursors().log_start;
         let first_range = self.corrupt_ranges.iter().find(|range| log_start < range.to.offset)?;
         Some(first_range.from.offset.max(log_start))
     }
@@ -110,7 +110,7 @@ impl PartitionLog {
         if self.is_in_flight() || self.has_staged() || self.cleaning.is_swapping() || is_loading {
             return Ok(false);
         }
-        if self.files_synced_end() < self.cursors.log_end {
+        if self.files_synced_end() < self.cursors().log_end {
             self.sync_segments();
             return Ok(false);
         }
@@ -127,7 +127,7 @@ impl PartitionLog {
         assert_eq!(self.truncation, Some(TruncationStage::Aborting), "the cut was prepared");
         self.truncation = Some(TruncationStage::Cutting);
 
-        let old_start = self.cursors.log_start;
+        let old_start = self.cursors().log_start;
         let offset = match truncation {
             Truncation::To(offset) => offset,
             Truncation::RestartAt(new_start) => return self.job_for_cut(new_start, None),
@@ -136,7 +136,7 @@ impl PartitionLog {
             return self.job_for_cut(offset.min(old_start), None);
         }
 
-        let new_end = offset.min(self.cursors.next);
+        let new_end = offset.min(self.cursors().next);
         if new_end <= old_start {
             return self.job_for_cut(new_end, None);
         }
@@ -148,7 +148,7 @@ impl PartitionLog {
     fn must_empty_for_cut_at(&self, offset: Offset) -> bool {
         // The cleaner has dropped records in favour of later ones that the cut would remove. It has
         // also dropped markers of transactions that the older snapshots list as open.
-        let cleaned_end = self.first_dirty().unwrap_or_default().min(self.cursors.high_watermark);
+        let cleaned_end = self.first_dirty().unwrap_or_default().min(self.cursors().high_watermark);
         let is_in_cleaned_part = offset < cleaned_end;
         // No local snapshot has the producers' state at an offset that only the bucket has.
         let is_only_in_bucket = offset < self.local_start();
@@ -181,7 +181,7 @@ impl PartitionLog {
             segment: last_segment.base,
             size: last_segment.size,
             search_from: self.indexed_before(last_segment.base, limit).unwrap_or(Position(0)),
-            cursors: self.cursors,
+            cursors: self.cursors(),
             first_dirty: self.first_dirty(),
             epochs: self.epochs.clone(),
             points: self.checkpoints_for_cut(),

@@ -105,7 +105,7 @@ impl PartitionLog {
             return;
         }
 
-        let log_start = self.cursors.log_start;
+        let log_start = self.cursors().log_start;
         let old_entries =
             self.count_aborted_before(segment)..self.count_aborted_before(segment_end);
         let new_entries =

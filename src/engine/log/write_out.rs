@@ -37,17 +37,17 @@ impl PartitionLog {
 
     /// Whether the files lack batches before the log end.
     pub fn has_unwritten(&self) -> bool {
-        self.cache.written.next < self.end.next
+        self.boundaries.written().next < self.boundaries.end().next
     }
 
     /// Whether the write cache has unwritten batches that no plan in flight is writing.
     pub(super) fn has_unplanned_cached(&self) -> bool {
-        self.written_or_planned().next < self.end.next && !self.has_steps_in_flight()
+        self.written_or_planned().next < self.boundaries.end().next && !self.has_steps_in_flight()
     }
 
     /// The boundary up to which the files are written once a write-out in flight has completed.
     fn written_or_planned(&self) -> Target {
-        self.housekeeping.write_out_target().unwrap_or(self.cache.written)
+        self.housekeeping.write_out_target().unwrap_or(self.boundaries.written())
     }
 
     /// The disk space that a replay of the journal could need for this log.
@@ -55,9 +55,9 @@ impl PartitionLog {
         // Batches that are on their way only to the journal count too.
         let end = match self.in_flight {
             Some(in_flight) if !in_flight.route.has_steps() => in_flight.target,
-            _ => self.end,
+            _ => self.boundaries.end(),
         };
-        let unwritten = end.at - self.cache.written_in(end.segment);
+        let unwritten = end.at - self.boundaries.written().position_in(end.segment);
         if unwritten == ByteCount(0) {
             return ByteCount(0);
         }
@@ -73,18 +73,19 @@ impl PartitionLog {
         if !is_cached || self.cache.is_write_through {
             return None;
         }
-        self.active.move_to(&mut self.cache)
+        self.active.move_to(&mut self.cache, self.boundaries.written())
     }
 
     /// Requests a write-out if the unwritten bytes exceed the room left in their segment, so that
     /// the roll finds little to write. The room halves from one such write-out to the next.
     pub(super) fn write_out_before_roll(&mut self) {
+        let end = self.boundaries.end();
         let planned = self.written_or_planned();
-        if planned.segment != self.end.segment {
+        if planned.segment != end.segment {
             return;
         }
-        let unwritten = self.end.at - planned.at;
-        let room = ByteCount(self.config.segment_bytes.0.saturating_sub(self.end.at.0));
+        let unwritten = end.at - planned.at;
+        let room = ByteCount(self.config.segment_bytes.0.saturating_sub(end.at.0));
         if unwritten >= room && unwritten >= EARLY_TAIL_BYTES_MIN {
             self.housekeeping.wants_write_out = true;
         }
@@ -101,8 +102,9 @@ impl PartitionLog {
     /// The steps that write the cached bytes before the log end and their index entries. With
     /// `is_synced` they end with a sync.
     pub(super) fn write_out_steps(&mut self, is_synced: bool) -> Steps {
+        let end = self.boundaries.end();
         self.cache.unwritten_since = None;
-        self.write_out_steps_to(self.end.at, self.end.next, is_synced)
+        self.write_out_steps_to(end.at, end.next, is_synced)
     }
 
     /// The steps that write the cached bytes before `at`, and the index entries of the batches
@@ -113,7 +115,7 @@ impl PartitionLog {
         next: Offset,
         is_synced: bool,
     ) -> Steps {
-        let segment = self.end.segment;
+        let segment = self.boundaries.end().segment;
         let file = self.file_of_unwritten();
         let mut planner = Planner {
             directory: &self.directory,
@@ -165,8 +167,14 @@ impl PartitionLog {
             self.note_not_created(&plan.steps[failure.step..]);
             return Err(failure.error);
         }
-        self.cache.advance_written(self.end);
+        self.advance_written(self.boundaries.end());
         Ok(())
+    }
+
+    /// Notes that a plan has written everything before `target`.
+    pub(super) fn advance_written(&mut self, target: Target) {
+        self.cache.note_write(self.boundaries.written(), target);
+        self.boundaries.advance_written(target);
     }
 
     /// Takes the log out of service after `step` of a write-out has failed.
@@ -186,7 +194,7 @@ impl PartitionLog {
     /// roll's plan, and retention may have removed the sealed segment since. The file stays open
     /// and keeps its name until that plan has run.
     pub(super) fn file_of_unwritten(&self) -> FileId {
-        let base = self.end.segment;
+        let base = self.boundaries.end().segment;
         if let Some(file) = self.open_log(base) {
             return file;
         }

@@ -65,10 +65,10 @@ impl CacheLimits {
 /// One log's part of the write cache.
 #[derive(Debug)]
 pub(super) struct LogCache {
-    /// The `.log` files have every byte before this point. All later bytes of the log are cached.
-    pub written: Target,
-    /// The length of the `.log` that `written` is in. It exceeds `written.at` after a sync of whole
-    /// blocks, which can end inside a batch.
+    /// The base offset of the segment that was written last.
+    file_segment: Offset,
+    /// The length of that segment's `.log`. The file ends with the written batches, except after a
+    /// sync of whole blocks, which can end inside a batch.
     file_length: Position,
     /// The time since which the log has had journaled bytes that no plan is writing to its file.
     pub unwritten_since: Option<Timestamp>,
@@ -129,7 +129,7 @@ impl LogCache {
     /// Creates the empty cache of a log whose files end at `written`.
     pub fn new(written: Target) -> LogCache {
         LogCache {
-            written,
+            file_segment: written.segment,
             file_length: written.at,
             unwritten_since: None,
             is_write_through: false,
@@ -163,8 +163,8 @@ impl LogCache {
     /// Returns the size for a new chunk that is to take `bytes` at `to`. A busy log gets large
     /// chunks, so that most of its writes come from one chunk. The other logs are numerous, so each
     /// must waste little memory.
-    pub fn chunk_wanted(&self, to: Location, bytes: usize) -> usize {
-        let unwritten = to.at - self.written_in(to.segment);
+    pub fn chunk_wanted(&self, to: Location, bytes: usize, written: Target) -> usize {
+        let unwritten = to.at - written.position_in(to.segment);
         let write_bytes = usize_of(unwritten.max(self.last_write).0);
         let is_busy = write_bytes >= BUSY_BYTES;
         let size_for_writes = if is_busy { 2 * write_bytes } else { write_bytes / 8 };
@@ -184,29 +184,23 @@ impl LogCache {
         self.direct_bytes_min = limits.direct_bytes_min;
     }
 
-    /// Returns the position up to which a segment's `.log` is written. The segment must be the
-    /// active one, or one that is being sealed.
-    pub fn written_in(&self, segment: Offset) -> Position {
-        if self.written.segment == segment { self.written.at } else { Position(0) }
-    }
-
-    /// Notes that a plan has written everything before `target`.
-    pub fn advance_written(&mut self, target: Target) {
-        self.last_write = target.at - self.written_in(target.segment);
-        self.written = target;
+    /// Notes that a plan has written the batches between `previous` and `target`.
+    pub fn note_write(&mut self, previous: Target, target: Target) {
+        self.last_write = target.at - previous.position_in(target.segment);
+        self.file_segment = target.segment;
         self.file_length = target.at;
     }
 
-    /// Notes that the plan of the last [`LogCache::advance_written`] has also written the bytes up
+    /// Notes that the plan of the last [`LogCache::note_write`] has also written the bytes up
     /// to `length`, which is inside a batch.
     pub fn note_file_length(&mut self, length: Position) {
-        assert!(self.written.at <= length);
+        assert!(self.file_length <= length);
         self.file_length = length;
     }
 
     /// Returns the length of a segment's `.log`, which is where the next write starts.
     pub fn file_length(&self, segment: Offset) -> Position {
-        if self.written.segment == segment { self.file_length } else { Position(0) }
+        if self.file_segment == segment { self.file_length } else { Position(0) }
     }
 
     /// Returns the size of the smallest direct write.
@@ -297,11 +291,11 @@ impl LogCache {
         extents.map(move |extent| &extent.chunk.bytes()[extent.indexes_from(range.start)])
     }
 
-    /// Removes the oldest chunk if all its bytes are written and its serial is at most
+    /// Removes the oldest chunk if it ends at or before `written` and its serial is at most
     /// `serial_max`.
-    pub fn evict(&mut self, serial_max: u64) -> Option<Chunk> {
+    pub fn evict(&mut self, serial_max: u64, written: Target) -> Option<Chunk> {
         let oldest = self.older.front().or(self.newest.as_ref())?;
-        let written_end = (self.written.segment, self.written.at);
+        let written_end = (written.segment, written.at);
         let is_written = (oldest.segment, oldest.range.end) <= written_end;
         if oldest.serial > serial_max || !is_written {
             return None;
@@ -310,12 +304,12 @@ impl LogCache {
         Some(evicted.chunk)
     }
 
-    /// Removes the oldest chunk if all its bytes are written. The newest chunk always stays,
+    /// Removes the oldest chunk if it ends at or before `written`. The newest chunk always stays,
     /// because the next batch continues it.
-    pub fn evict_full(&mut self) -> Option<Chunk> {
+    pub fn evict_full(&mut self, written: Target) -> Option<Chunk> {
         let newest_serial = self.newest.as_ref()?.serial;
         let serial_max = newest_serial.checked_sub(1)?;
-        self.evict(serial_max)
+        self.evict(serial_max, written)
     }
 
     /// Whether the chunk with this serial is still cached.
@@ -488,7 +482,7 @@ mod tests {
     fn writes(cached: Range<u64>, written: u64) -> Vec<(bool, Range<u64>)> {
         let mut cache = filled(cached.clone());
         let mut steps = Steps::new();
-        cache.advance_written(target(written));
+        cache.note_write(target(cached.start), target(written));
         let place = || Place { directory: Path::new("").into(), name: "".into() };
         cache.write_steps(location(cached.end), place, &mut steps);
         let described = steps.iter().map(|step| {
@@ -528,12 +522,11 @@ mod tests {
             assert_eq!(buffer, bytes_of(range));
             missing
         };
-        assert!(cache.evict(u64::MAX).is_none());
+        assert!(cache.evict(u64::MAX, target(0)).is_none());
         assert_eq!([read(100..39_000), read(200..300), read(20_000..33_000)], [0, 0, 0]);
 
-        cache.advance_written(target(20_000));
-        assert!(cache.evict(u64::MAX).is_some());
-        assert!(cache.evict(u64::MAX).is_none());
+        assert!(cache.evict(u64::MAX, target(20_000)).is_some());
+        assert!(cache.evict(u64::MAX, target(20_000)).is_none());
         assert_eq!([read(100..39_000), read(200..300), read(20_000..33_000)], [16_284, 100, 0]);
     }
 }

@@ -122,7 +122,8 @@ impl PartitionLog {
     /// segments than it had when that point was made.
     pub fn has_other_segments_than_its_point(&self) -> bool {
         let Some(point) = &self.checkpoints.last else { return false };
-        let ends_at_point = point.segment == self.active.base && point.next == self.cursors.log_end;
+        let ends_at_point =
+            point.segment == self.active.base && point.next == self.cursors().log_end;
         ends_at_point && point.sealed != self.sealed_crc_before(point.segment)
     }
 
@@ -150,9 +151,7 @@ impl PartitionLog {
     pub(super) fn set_synced_end(&mut self, synced_end: Target) {
         // If that segment is no longer the active one, it was repaired, and a repair syncs.
         if synced_end.segment == self.active.base {
-            self.synced = synced_end;
-            self.journaled.end = synced_end;
-            self.cursors = self.cursors.durable_only_to(synced_end.next);
+            self.boundaries.lower_durable_end(synced_end);
         }
         self.has_unsynced_name = true;
     }
@@ -168,7 +167,7 @@ impl PartitionLog {
             return None;
         }
 
-        let needs_sync = self.files_synced_end() < self.cursors.log_end;
+        let needs_sync = self.files_synced_end() < self.cursors().log_end;
         let Some(baseline) = self.checkpoints.baseline else {
             return Some(Lag { bytes: self.active.size, has_changed: true, needs_sync });
         };
@@ -197,7 +196,7 @@ impl PartitionLog {
 
     /// The bytes that are appended, but not yet written.
     pub(super) fn staged_bytes(&self) -> ByteCount {
-        self.bytes_after_position(LogPosition::of_target(self.end))
+        self.bytes_after_position(LogPosition::of_target(self.boundaries.end()))
     }
 
     /// Whether a noted point waits for an append plan.
@@ -269,7 +268,8 @@ impl PartitionLog {
         }
 
         // Bytes that are only in the write cache need no append plan: the sync writes them first.
-        let is_only_cached = self.cache.written.next < next && next <= self.cursors.log_end;
+        let is_only_cached =
+            self.boundaries.written().next < next && next <= self.cursors().log_end;
         let is_written_by_sync =
             is_only_cached && self.sealing.is_empty() && !self.active.are_entries_due();
         if !self.is_point_written(noted) && !is_written_by_sync {
@@ -350,10 +350,10 @@ impl PartitionLog {
             self.active.awaits_index_files() || awaits_held_entries
         } else {
             // The log has rolled since. The indexes are complete once the segment is finished.
-            let is_roll_unwritten = self.end.segment <= point.segment;
+            let is_roll_unwritten = self.boundaries.end().segment <= point.segment;
             is_roll_unwritten || self.is_unfinished_up_to(point.segment)
         };
-        point.next <= self.cache.written.next && !awaits_indexes
+        point.next <= self.boundaries.written().next && !awaits_indexes
     }
 
     /// Describes the end of the staged batches, or returns `None` if the active segment is empty.
@@ -370,7 +370,7 @@ impl PartitionLog {
 
         Some(RecoveryCheckpoint {
             segment: active.base,
-            next: self.cursors.next,
+            next: self.cursors().next,
             at: Position(active.size.0),
             last_batch: active.last_batch?,
             first_timestamp: active.first_timestamp?,
@@ -388,7 +388,7 @@ impl PartitionLog {
         let previous_point = self.checkpoints.last.replace(Arc::new(point));
         if self.is_replica()
             && let Some(previous_point) = previous_point
-            && previous_point.next <= self.cursors.high_watermark
+            && previous_point.next <= self.cursors().high_watermark
         {
             self.checkpoints.committed = Some(previous_point);
         }

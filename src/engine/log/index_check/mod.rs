@@ -122,7 +122,7 @@ impl PartitionLog {
         target: Option<Timestamp>,
         from: Offset,
     ) -> Option<Offset> {
-        let from = from.max(self.cursors.log_start);
+        let from = from.max(self.cursors().log_start);
         let first = self.sealed.partition_point(|segment| segment.next_base <= from);
         let skipped = self.sealed.range(first..).take_while(|segment| {
             segment.size.0 == 0 || target.is_none_or(|target| segment.largest.timestamp < target)

@@ -366,7 +366,7 @@ impl WriteBehind {
         if has_readers {
             return;
         }
-        while let Some(chunk) = log.cache.evict_full() {
+        while let Some(chunk) = log.cache.evict_full(log.boundaries.written()) {
             self.pool.release(chunk, now);
         }
     }
@@ -391,7 +391,8 @@ impl WriteBehind {
     fn evict_oldest(&mut self, entries: &mut Entries, now: Timestamp) -> Eviction {
         let oldest = self.chunks.pop_front().expect("the caller has looked");
         let Some(entry) = entries.get_mut(oldest.log_number) else { return Eviction::Done };
-        while let Some(chunk) = entry.log.cache.evict(oldest.serial) {
+        let written = entry.log.boundaries.written();
+        while let Some(chunk) = entry.log.cache.evict(oldest.serial, written) {
             self.pool.release(chunk, now);
         }
 

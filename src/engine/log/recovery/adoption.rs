@@ -22,7 +22,7 @@ impl PartitionLog {
         spec: LogSpec,
         now: Timestamp,
     ) -> Result<PartitionLog, OpenError> {
-        let log_end = self.cursors.log_end;
+        let log_end = self.cursors().log_end;
         // At the latest possible time, every producer without an open transaction has expired.
         self.producers.expire(Timestamp(i64::MAX), 0);
         let close_plan = self.close(now);

@@ -46,7 +46,7 @@ impl PartitionLog {
             [entry] => entry.epoch == self.leader_epoch && entry.start <= local_start,
             _ => false,
         };
-        if local_start == self.cursors.log_end || has_only_current_epoch {
+        if local_start == self.cursors().log_end || has_only_current_epoch {
             return;
         }
 
@@ -99,7 +99,7 @@ impl PartitionLog {
     /// Whether the batches have the recorded epochs on both sides of each recent change of the
     /// epoch, and at the log's end. In a replica, the first batch is checked too.
     fn epochs_match_batches(&self, files: &mut Files<'_>) -> Result<bool, OpenError> {
-        let local_offsets = self.local_start()..self.cursors.log_end;
+        let local_offsets = self.local_start()..self.cursors().log_end;
         // If a replica's `leader-epoch-checkpoint` lacked the epochs of the log's tail, it may lack
         // earlier ones too.
         let is_file_stale = self.is_replica() && self.housekeeping.has_new_epochs;

@@ -94,8 +94,8 @@ pub use transactions::{
 pub(super) use truncation::KeptPart;
 pub use truncation::{CutError, TruncatedLog, TruncationJob};
 
+use super::boundaries::Boundaries;
 use super::config::Durability;
-use super::cursors::Cursors;
 use super::epochs::LeaderEpochs;
 use super::lifecycle::LogParts;
 use super::mismatches::Mismatch;
@@ -284,7 +284,7 @@ impl PartitionLog {
             return Err(OpenError::Disk { what: "write the cached records".to_owned(), error });
         }
 
-        let cursors = self.cursors;
+        let cursors = self.cursors();
         let opening = Opening {
             clean: false,
             // Syncs after the recovery point do not count, because the indexes of the segments that
@@ -343,7 +343,7 @@ impl PartitionLog {
         self.inherit_leadership(&old_log);
 
         self.epochs = old_log.epochs;
-        self.epochs.truncate_from_end(self.cursors.log_end);
+        self.epochs.truncate_from_end(self.cursors().log_end);
         if self.leadership().is_some() {
             self.become_leader(old_log.leader_epoch, now);
         }
@@ -443,7 +443,7 @@ impl Recovery<'_> {
             self.recover_local(files, directory, recorded_epochs, has_topic_id, &mut report)?;
         if let Some(catalog) = catalog {
             log.attach_catalog(files, catalog, first_epoch_start)?;
-            report.log_start = log.cursors.log_start;
+            report.log_start = log.cursors().log_start;
         }
         if let Some(replica) = replica {
             log.replicate_from(files, replica.high_watermark)?;
@@ -527,10 +527,10 @@ impl Recovery<'_> {
         // As Kafka does, use the checkpointed log start and not the base of the first segment.
         rebuilt.epochs.truncate_from_start(checkpointed_start);
 
+        let end = end_of(&active, log_end);
         let parts = LogParts {
-            cursors: Cursors::recovered(log_start, log_end, self.new_recovery_point(report)),
+            boundaries: Boundaries::new(log_start, end, self.new_recovery_point(report)),
             sealed: VecDeque::from(segments.sealed),
-            end: end_of(&active, log_end),
             active,
             producers: producer_state.producers,
             aborted: producer_state.aborted,

@@ -108,7 +108,7 @@ impl PartitionLog {
         mut catalog: Catalog,
         first_epoch_start: Option<Offset>,
     ) -> Result<(), OpenError> {
-        let local_start = self.cursors.log_start;
+        let local_start = self.cursors().log_start;
         let end_in_file = catalog.end;
         let were_earlier_offsets_deleted =
             first_epoch_start.is_some_and(|offset| local_start <= offset);
@@ -121,7 +121,7 @@ impl PartitionLog {
         }
 
         // The offsets after the log end will be given to other records.
-        catalog.truncate(self.cursors.log_end);
+        catalog.truncate(self.cursors().log_end);
         if catalog.segments.is_empty() {
             let have_epochs_changed = self.epochs.truncate_from_start(local_start);
             self.housekeeping.has_new_epochs |= have_epochs_changed;
@@ -136,7 +136,7 @@ impl PartitionLog {
         }
         self.files = files.count;
 
-        self.cursors = self.cursors.starting_at(catalog.log_start);
+        self.boundaries.lower_log_start(catalog.log_start);
         let last_incomplete =
             self.sealed.iter().rfind(|local| is_shorter_than_copy(local, &catalog));
         self.remote.incomplete_end = last_incomplete.map_or(Offset(0), |local| local.next_base);
@@ -163,7 +163,7 @@ impl PartitionLog {
         for entry in local.entries() {
             merged.assign(entry.epoch, entry.start);
         }
-        merged.truncate_from_start(self.cursors.log_start);
+        merged.truncate_from_start(self.cursors().log_start);
         merged
     }
 

@@ -46,24 +46,24 @@ impl PartitionLog {
         files: &mut Files<'_>,
         offset: Offset,
     ) -> Result<(), OpenError> {
+        let end = self.boundaries.end();
         // Only committed records are uploaded, so the high watermark is not below their end.
-        let high_watermark = offset.clamp(self.uploaded_end(), self.cursors.log_end);
+        let high_watermark = offset.clamp(self.uploaded_end(), self.cursors().log_end);
         let scan = self.scan_tail(files, high_watermark)?;
         self.files = files.count;
 
         // The log start may lie inside a batch.
         let readable_end = scan.committed_end.next.max(self.local_start());
-        self.readable = Target { next: readable_end, ..scan.committed_end };
-        self.cursors = self.cursors.shown_only_to(readable_end);
+        self.boundaries.lower_readable(Target { next: readable_end, ..scan.committed_end });
 
         for marker in scan.uncommitted_markers {
             let start = self.start_of_aborted(marker.offset).or(marker.transaction_start);
             // If the first offset is unknown, the log start stands in for it. `read_committed`
             // consumers then wait until the marker is replicated.
-            let start = start.unwrap_or(self.cursors.log_start);
+            let start = start.unwrap_or(self.cursors().log_start);
             self.producers.ended_unreplicated(start, marker.offset);
         }
-        let replication = scan.replication.unwrap_or_else(|| Replication::new(self.end, self.end));
+        let replication = scan.replication.unwrap_or_else(|| Replication::new(end, end));
         self.replication = Some(replication);
         Ok(())
     }
@@ -80,8 +80,8 @@ impl PartitionLog {
             at: Position(sealed.size.0),
             largest: sealed.largest,
         });
-        let mut scan = TailScan::new(high_watermark, self.end);
-        for segment_end in sealed_ends.chain([self.end]) {
+        let mut scan = TailScan::new(high_watermark, self.boundaries.end());
+        for segment_end in sealed_ends.chain([self.boundaries.end()]) {
             if segment_end.next <= high_watermark {
                 continue;
             }

@@ -82,7 +82,7 @@ impl PartitionLog {
                 producer_id,
                 epoch: transaction.epoch,
                 first_offset: transaction.first_offset,
-                offset: self.cursors.next + u64_of(lost.len()),
+                offset: self.cursors().next + u64_of(lost.len()),
                 time: Timestamp::NONE,
                 commits: false,
                 basis: Basis::Doubt,
@@ -123,7 +123,7 @@ impl PartitionLog {
         if lost.is_empty() {
             return Ok(());
         }
-        let leader_epoch = self.epochs.epoch_of(self.cursors.next).unwrap_or(LeaderEpoch::NONE);
+        let leader_epoch = self.epochs.epoch_of(self.cursors().next).unwrap_or(LeaderEpoch::NONE);
         for lost_marker in lost {
             let batch = lost_marker.batch(leader_epoch);
             self.stage(batch, Timestamp::NONE, Some(&lost_marker.marker()), now);

@@ -88,7 +88,7 @@ impl PartitionLog {
         let boundary = self.block_syncs.candidate?;
         let needs_remainder = self.block_syncs.needs_remainder
             || self.housekeeping.wants_write_out
-            || self.has_checkpoint_after(boundary.end.next)
+            || self.has_durable_point_after(boundary.end.next)
             || self.state != LogState::Serving;
         if needs_remainder || boundary.end.segment != end.segment {
             return None;

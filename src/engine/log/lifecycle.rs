@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use super::block_sync::BlockSyncs;
 use super::boundaries::Boundaries;
 use super::cache::LogCache;
-use super::checkpoints::CheckpointState;
+use super::checkpoints::DurablePoints;
 use super::cleaning::Cleaning;
 use super::epochs::LeaderEpochs;
 use super::housekeeping::{Housekeeping, place_of_directory};
@@ -328,7 +328,7 @@ impl PartitionLog {
             corrupt_ranges: Vec::new(),
             mismatches: Vec::new(),
             journaled: Journaled::new(name),
-            checkpoints: CheckpointState::default(),
+            durable_points: DurablePoints::default(),
             cache: LogCache::new(end),
             block_syncs: BlockSyncs::default(),
             scratch: BytesMut::new(),

@@ -12,7 +12,7 @@ use bytes::BytesMut;
 use super::block_sync::BlockSyncs;
 use super::boundaries::Boundaries;
 use super::cache::LogCache;
-use super::checkpoints::CheckpointState;
+use super::checkpoints::DurablePoints;
 use super::cleaning::Cleaning;
 use super::config::{Durability, LogConfig};
 use super::corrupt_ranges::CorruptRange;
@@ -217,7 +217,7 @@ pub struct PartitionLog {
     /// The ranges that are known to be corrupt, ordered by segment and position.
     pub(super) corrupt_ranges: Vec<CorruptRange>,
     pub(super) mismatches: Vec<Mismatch>,
-    pub(super) checkpoints: CheckpointState,
+    pub(super) durable_points: DurablePoints,
     /// A buffer for index entries that plans write. See [`Planner`](super::segment::Planner).
     pub(super) scratch: BytesMut,
     /// An empty list of write buffers, kept from a finished plan to save an allocation.

@@ -93,7 +93,7 @@ impl PartitionLog {
 
         self.truncation = Some(TruncationStage::Syncing);
         self.cleaning.abort();
-        self.drop_noted_checkpoint();
+        self.drop_noted_durable_point();
         Ok(())
     }
 
@@ -184,7 +184,7 @@ impl PartitionLog {
             cursors: self.cursors(),
             first_dirty: self.first_dirty(),
             epochs: self.epochs.clone(),
-            points: self.checkpoints_for_cut(),
+            points: self.durable_points_for_cut(),
         }
     }
 
@@ -201,8 +201,8 @@ impl PartitionLog {
     }
 
     /// The log's durable points, newest first.
-    fn checkpoints_for_cut(&self) -> Vec<Arc<RecoveryCheckpoint>> {
-        self.checkpoints.last.iter().chain(&self.checkpoints.committed).cloned().collect()
+    fn durable_points_for_cut(&self) -> Vec<Arc<RecoveryCheckpoint>> {
+        self.durable_points.last.iter().chain(&self.durable_points.committed).cloned().collect()
     }
 
     /// Gives this log, which a [`TruncationJob`] has made, the state of `old_log` that the files do
@@ -216,7 +216,7 @@ impl PartitionLog {
         self.inherit_record(old_log);
         self.inherit_mismatches(old_log);
         self.set_remote_use(old_log.remote_use());
-        self.drop_noted_checkpoint();
+        self.drop_noted_durable_point();
 
         if keeps_records {
             self.inherit_corrupt_ranges(old_log);
@@ -229,8 +229,8 @@ impl PartitionLog {
         }
     }
 
-    /// Ends the truncation. Call this once no checkpoint refers to the removed records any more,
-    /// because their offsets may now be used again.
+    /// Ends the truncation. Call this once no checkpoint file or durable point refers to the
+    /// removed records any more, because their offsets may now be used again.
     pub fn end_truncation(&mut self) {
         self.truncation = None;
     }

@@ -1,11 +1,13 @@
-//! The durable points of one log. A *durable point*, or *checkpoint*, is a place inside a segment
-//! at which recovery may begin. It carries the state of the indexes and the producers there.
+//! The durable points of one log. A *durable point* is a place inside a segment at which recovery
+//! may begin. It carries the state of the indexes and the producers there.
 //!
 //! That state exists in memory only for the end of the staged batches, ahead of the files. So a
 //! point is *noted* at that end, and *reached* when the device has caught up with it.
 //!
 //! A point describes bytes that never change. An old point therefore stays as valid as the newest,
 //! and any point may be discarded.
+//!
+//! The public names, such as [`RecoveryCheckpoint`], call a durable point a checkpoint.
 
 mod file;
 
@@ -27,7 +29,7 @@ const TAIL_BYTES_PER_PRODUCER: u64 = 2048;
 
 /// The durable points of a log.
 #[derive(Debug, Default)]
-pub(super) struct CheckpointState {
+pub(super) struct DurablePoints {
     /// The newest point that was reached, or that recovery has validated.
     pub last: Option<Arc<RecoveryCheckpoint>>,
     /// In a replica, an older point below the high watermark. A truncation seldom cuts before it.
@@ -97,7 +99,7 @@ pub(super) struct Lag {
 }
 
 /// The progress of a noted point.
-pub(super) enum CheckpointProgress {
+pub(super) enum PointProgress {
     /// The point waits for an append plan, or for the index files after a roll.
     Writing,
     /// The point waits for a housekeeping plan that syncs.
@@ -114,14 +116,14 @@ impl PartitionLog {
             return None;
         }
         let producers = self.producers.save();
-        let point = self.checkpoint_at_end()?;
-        self.reach_checkpoint(RecoveryCheckpoint { is_indexed: true, producers, ..point })
+        let point = self.durable_point_at_end()?;
+        self.reach_durable_point(RecoveryCheckpoint { is_indexed: true, producers, ..point })
     }
 
     /// Whether a log that was just opened ends exactly at its newest point, but has other sealed
     /// segments than it had when that point was made.
     pub fn has_other_segments_than_its_point(&self) -> bool {
-        let Some(point) = &self.checkpoints.last else { return false };
+        let Some(point) = &self.durable_points.last else { return false };
         let ends_at_point =
             point.segment == self.active.base && point.next == self.cursors().log_end;
         ends_at_point && point.sealed != self.sealed_crc_before(point.segment)
@@ -135,15 +137,15 @@ impl PartitionLog {
             layout: self.sealed_layout(),
             is_indexed: point.is_indexed,
         };
-        self.checkpoints.baseline = has_same_segments.then_some(baseline);
-        self.checkpoints.last = Some(point);
+        self.durable_points.baseline = has_same_segments.then_some(baseline);
+        self.durable_points.last = Some(point);
     }
 
     /// Gives up the noted point, and makes the next one due even if nothing is appended. A
     /// truncation needs this, because it voids the log's points.
-    pub(super) fn drop_noted_checkpoint(&mut self) {
-        self.checkpoints.noted = None;
-        self.checkpoints.baseline = None;
+    pub(super) fn drop_noted_durable_point(&mut self) {
+        self.durable_points.noted = None;
+        self.durable_points.baseline = None;
     }
 
     /// Records that the log is synced only up to `synced_end`. Recovery has left the later bytes,
@@ -160,7 +162,7 @@ impl PartitionLog {
     /// needs no new point, or cannot note one now.
     pub(super) fn lag(&self) -> Option<Lag> {
         let can_note = self.state == LogState::Serving
-            && self.checkpoints.noted.is_none()
+            && self.durable_points.noted.is_none()
             && !self.is_truncating()
             && self.active.last_batch.is_some();
         if !can_note {
@@ -168,7 +170,7 @@ impl PartitionLog {
         }
 
         let needs_sync = self.files_synced_end() < self.cursors().log_end;
-        let Some(baseline) = self.checkpoints.baseline else {
+        let Some(baseline) = self.durable_points.baseline else {
             return Some(Lag { bytes: self.active.size, has_changed: true, needs_sync });
         };
         let bytes = self.bytes_after_position(baseline.end);
@@ -181,7 +183,7 @@ impl PartitionLog {
 
     /// The bytes after the newest point, which are about what recovery would have to read.
     pub(super) fn tail_bytes(&self) -> ByteCount {
-        match &self.checkpoints.last {
+        match &self.durable_points.last {
             Some(point) => self.bytes_after_position(LogPosition::of_point(point)),
             None => self.active.size,
         }
@@ -200,35 +202,35 @@ impl PartitionLog {
     }
 
     /// Whether a noted point waits for an append plan.
-    pub(super) fn has_unwritten_checkpoint(&self) -> bool {
-        self.checkpoints.noted.as_ref().is_some_and(|noted| !self.is_point_written(noted))
+    pub(super) fn has_unwritten_durable_point(&self) -> bool {
+        self.durable_points.noted.as_ref().is_some_and(|noted| !self.is_point_written(noted))
     }
 
     /// Whether a noted point waits for a sync of its records.
-    pub(super) fn has_unsynced_checkpoint(&self) -> bool {
-        self.has_checkpoint_after(self.files_synced_end())
+    pub(super) fn has_unsynced_durable_point(&self) -> bool {
+        self.has_durable_point_after(self.files_synced_end())
     }
 
     /// Whether a point is noted after this offset.
-    pub(super) fn has_checkpoint_after(&self, offset: Offset) -> bool {
-        self.checkpoints.noted.as_ref().is_some_and(|noted| offset < noted.point.next)
+    pub(super) fn has_durable_point_after(&self, offset: Offset) -> bool {
+        self.durable_points.noted.as_ref().is_some_and(|noted| offset < noted.point.next)
     }
 
     /// Holds new index entries back until the next point. This does nothing while a point is noted,
     /// because that point relies on the entries of the staged batches being written.
     pub(super) fn hold_entries(&mut self) {
-        if self.checkpoints.noted.is_none() {
+        if self.durable_points.noted.is_none() {
             self.active.hold_entries();
         }
     }
 
     /// Notes a point at the end of the staged batches, unless [`PartitionLog::lag`] is `None`. The
-    /// caller then calls [`PartitionLog::advance_checkpoint`] until the point is reached.
-    pub(super) fn note_checkpoint(&mut self, scope: SyncScope) {
+    /// caller then calls [`PartitionLog::advance_durable_point`] until the point is reached.
+    pub(super) fn note_durable_point(&mut self, scope: SyncScope) {
         if self.lag().is_none() {
             return;
         }
-        let Some(mut point) = self.checkpoint_at_end() else { return };
+        let Some(mut point) = self.durable_point_at_end() else { return };
 
         let extra_producers = u64_of(self.producers.len().saturating_sub(PRODUCERS_FREE));
         let has_producers = self.tail_bytes().0 >= extra_producers * TAIL_BYTES_PER_PRODUCER;
@@ -237,7 +239,7 @@ impl PartitionLog {
         }
 
         let wants_indexes = scope == SyncScope::RecordsAndIndexes;
-        self.checkpoints.baseline = Some(Baseline {
+        self.durable_points.baseline = Some(Baseline {
             end: LogPosition::of_point(&point),
             layout: self.sealed_layout(),
             is_indexed: wants_indexes,
@@ -250,21 +252,21 @@ impl PartitionLog {
         }
         let has_held_entries = self.active.release_entries();
         let noted = NotedPoint { point, has_producers, wants_indexes, has_held_entries };
-        self.checkpoints.noted = Some(Box::new(noted));
+        self.durable_points.noted = Some(Box::new(noted));
     }
 
     /// Requests the sync that the noted point still needs, or completes the point. After the first
     /// call, call this again whenever a plan of the log completes.
-    pub(super) fn advance_checkpoint(&mut self) -> CheckpointProgress {
-        let Some(noted) = &self.checkpoints.noted else { return CheckpointProgress::Over(None) };
+    pub(super) fn advance_durable_point(&mut self) -> PointProgress {
+        let Some(noted) = &self.durable_points.noted else { return PointProgress::Over(None) };
         let RecoveryCheckpoint { segment, next, .. } = noted.point;
 
         // A segment that retention has deleted is never synced, and a power cut may bring it back.
         let oldest_base = self.sealed.front().map_or(self.active.base, |oldest| oldest.base);
         let is_segment_deleted = segment < oldest_base;
         if self.state != LogState::Serving || is_segment_deleted {
-            self.checkpoints.noted = None;
-            return CheckpointProgress::Over(None);
+            self.durable_points.noted = None;
+            return PointProgress::Over(None);
         }
 
         // Bytes that are only in the write cache need no append plan: the sync writes them first.
@@ -273,25 +275,25 @@ impl PartitionLog {
         let is_written_by_sync =
             is_only_cached && self.sealing.is_empty() && !self.active.are_entries_due();
         if !self.is_point_written(noted) && !is_written_by_sync {
-            return CheckpointProgress::Writing;
+            return PointProgress::Writing;
         }
 
         if self.files_synced_end() < next {
             if !self.is_syncing_segments() {
                 self.sync_segments();
             }
-            return CheckpointProgress::Syncing;
+            return PointProgress::Syncing;
         }
         let awaits_earlier_flush = self.unflushed().any(|sealed| sealed.base < segment);
         if awaits_earlier_flush || self.wants_index_sync() {
-            return CheckpointProgress::Syncing;
+            return PointProgress::Syncing;
         }
 
-        let frame = match self.checkpoints.noted.take() {
-            Some(noted) if noted.has_producers => self.reach_checkpoint(noted.point),
+        let frame = match self.durable_points.noted.take() {
+            Some(noted) if noted.has_producers => self.reach_durable_point(noted.point),
             _ => None,
         };
-        CheckpointProgress::Over(frame)
+        PointProgress::Over(frame)
     }
 
     /// If the noted point waits for a sync of the indexes, returns the point's offset and the steps
@@ -300,7 +302,7 @@ impl PartitionLog {
         if !self.wants_index_sync() {
             return None;
         }
-        let noted = self.checkpoints.noted.as_ref()?;
+        let noted = self.durable_points.noted.as_ref()?;
         let RecoveryCheckpoint { segment, next, indexes, .. } = noted.point;
         let [_, _, txn_index] = indexes;
 
@@ -314,8 +316,8 @@ impl PartitionLog {
 
         // The names of the files have to be durable too. A `.txnindex` may have been created since
         // the last sync of the directory.
-        let is_new_segment = self.checkpoints.directory_synced_for != Some(segment);
-        self.checkpoints.directory_synced_for = Some(segment);
+        let is_new_segment = self.durable_points.directory_synced_for != Some(segment);
+        self.durable_points.directory_synced_for = Some(segment);
         if is_new_segment || has_txn_index {
             steps.push(Step::SyncDirectory { directory: self.directory.clone() });
         }
@@ -325,7 +327,7 @@ impl PartitionLog {
     /// Records that the indexes are synced for the point at the offset `next`.
     pub(super) fn indexes_synced(&mut self, next: Offset) {
         // After a roll, the point that asked for this sync may no longer be the noted one.
-        if let Some(noted) = &mut self.checkpoints.noted
+        if let Some(noted) = &mut self.durable_points.noted
             && noted.point.next == next
         {
             noted.point.is_indexed = true;
@@ -335,7 +337,7 @@ impl PartitionLog {
     /// Whether the noted point waits for a sync of the active segment's indexes. The indexes of a
     /// sealed segment are left to the flush of that segment.
     fn wants_index_sync(&self) -> bool {
-        let Some(noted) = &self.checkpoints.noted else { return false };
+        let Some(noted) = &self.durable_points.noted else { return false };
         let is_written = self.state == LogState::Serving && self.is_point_written(noted);
         let lacks_indexes = noted.wants_indexes && !noted.point.is_indexed;
         lacks_indexes && is_written && noted.point.segment == self.active.base
@@ -358,10 +360,10 @@ impl PartitionLog {
 
     /// Describes the end of the staged batches, or returns `None` if the active segment is empty.
     /// The producers and the checksum of the sealed segments are left for the caller to fill in.
-    fn checkpoint_at_end(&self) -> Option<RecoveryCheckpoint> {
+    fn durable_point_at_end(&self) -> Option<RecoveryCheckpoint> {
         let active = &self.active;
         // The checksums of the indexes continue from the last point, if it is in this segment.
-        let [known_offsets, known_times, _] = match &self.checkpoints.last {
+        let [known_offsets, known_times, _] = match &self.durable_points.last {
             Some(last) if last.segment == active.base => last.indexes,
             _ => [Prefix::default(); 3],
         };
@@ -383,18 +385,18 @@ impl PartitionLog {
     }
 
     /// Makes `point` the log's newest point, and returns the frame that records it.
-    fn reach_checkpoint(&mut self, mut point: RecoveryCheckpoint) -> Option<Frame> {
+    fn reach_durable_point(&mut self, mut point: RecoveryCheckpoint) -> Option<Frame> {
         point.sealed = self.sealed_crc_before(point.segment);
-        let previous_point = self.checkpoints.last.replace(Arc::new(point));
+        let previous_point = self.durable_points.last.replace(Arc::new(point));
         if self.is_replica()
             && let Some(previous_point) = previous_point
             && previous_point.next <= self.cursors().high_watermark
         {
-            self.checkpoints.committed = Some(previous_point);
+            self.durable_points.committed = Some(previous_point);
         }
 
         let name = self.journaled.name?;
-        Some((name, self.checkpoints.last.clone()))
+        Some((name, self.durable_points.last.clone()))
     }
 
     /// The [`sealed_crc`] of the segments before the one with this base offset.

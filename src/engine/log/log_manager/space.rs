@@ -107,7 +107,7 @@ impl Logs {
     /// Syncs a log's segments for the journal. Returns whether the sync is in flight, or will
     /// follow the log's current plan.
     fn start_segment_sync(&mut self, number: u32, now: Timestamp) -> bool {
-        self.note_deferred_checkpoint(number);
+        self.note_deferred_durable_point(number);
         self.log_mut(number).sync_for_journal();
         let is_started = self.start_housekeeping(number, now);
         if !is_started {

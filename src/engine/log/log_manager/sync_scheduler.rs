@@ -1,8 +1,8 @@
 //! Background syncs: decides which logs of a shard get a durable point next.
 //!
-//! A [durable point](crate::log::checkpoints), or *checkpoint*, is a place where recovery may
-//! begin. It is *noted* at the end of a log, and *reached* when everything before it is synced. The
-//! *tail* of a log is what follows its newest point.
+//! A [durable point](crate::log::checkpoints) is a place where recovery may begin. It is *noted*
+//! at the end of a log, and *reached* when everything before it is synced. The *tail* of a log is
+//! what follows its newest point.
 //!
 //! The scheduler runs a *pass* a few times a second. A pass visits the logs that were changed since
 //! the last one, and puts each into one of the [queues](super::sync_queues). A log is not visited
@@ -29,7 +29,7 @@ use super::{Entry, Logs};
 use crate::format::durable_points::Frame;
 use crate::format::journal::PartitionName;
 use crate::log::LogState;
-use crate::log::checkpoints::{CheckpointProgress, SyncScope};
+use crate::log::checkpoints::{PointProgress, SyncScope};
 use crate::units::{ByteCount, Offset, Timestamp};
 
 /// The most logs of a shard that are synced at a time. The journal's writes queue behind them.
@@ -133,7 +133,7 @@ impl Logs {
         let is_throttled = self.renew_throttle(policy.unsynced_max);
         let is_over_limit = is_throttled || self.backlog.tail_bytes >= policy.bytes.0;
         self.scheduler.begin_pass(Pass { policy, uptime_ms, is_idle, is_over_limit });
-        self.advance_checkpoints(now);
+        self.advance_durable_points(now);
 
         if is_idle && self.scheduler.in_flight.is_empty() {
             self.release_journal();
@@ -152,7 +152,7 @@ impl Logs {
         self.requeue_changed_logs(Scope::Surplus, pass.policy, uptime_ms);
         if pass.uptime_ms < uptime_ms {
             self.scheduler.begin_pass(Pass { uptime_ms, ..pass });
-            self.advance_checkpoints(now);
+            self.advance_durable_points(now);
         }
     }
 
@@ -170,29 +170,29 @@ impl Logs {
     /// Runs when a plan of this log has completed, which its point may have been waiting for.
     pub(super) fn continue_scheduled_sync(&mut self, number: u32, now: Timestamp) {
         if self.scheduler.in_flight.contains(&number) {
-            self.advance_checkpoints(now);
+            self.advance_durable_points(now);
         }
     }
 
     /// Runs when the journal is about to sync the log. A deferred point piggybacks on that sync.
-    pub(super) fn note_deferred_checkpoint(&mut self, number: u32) {
+    pub(super) fn note_deferred_durable_point(&mut self, number: u32) {
         let Some(pass) = self.scheduler.pass else { return };
         let sync = &self.entries.expect_mut(number).sync;
         let Some(place) = sync.place else { return };
 
         let is_deferred = place.queue.needs_small_sync() && !sync.is_piggybacking;
         if is_deferred && pass.is_interval_over(place.since_ms) {
-            self.note_piggybacking_checkpoint(number);
+            self.note_piggybacking_durable_point(number);
         }
     }
 
     /// Notes a point that waits for a sync which comes anyway. The next pass queues the log again.
-    fn note_piggybacking_checkpoint(&mut self, number: u32) {
+    fn note_piggybacking_durable_point(&mut self, number: u32) {
         let Entry { log, sync, .. } = self.entries.expect_mut(number);
         let old_place = sync.place.take();
         self.scheduler.queues.relocate(number, old_place, None);
 
-        log.note_checkpoint(SyncScope::Records);
+        log.note_durable_point(SyncScope::Records);
         sync.noted_ms = self.scheduler.last_pass_ms;
         sync.is_piggybacking = true;
     }
@@ -221,21 +221,21 @@ impl Logs {
     }
 
     /// Advances the points in flight, and begins due ones as far as [`IN_FLIGHT_MAX`] allows.
-    fn advance_checkpoints(&mut self, now: Timestamp) {
+    fn advance_durable_points(&mut self, now: Timestamp) {
         let mut in_flight = take(&mut self.scheduler.in_flight);
-        in_flight.retain(|&number| self.advance_checkpoint_of(number, now));
+        in_flight.retain(|&number| self.advance_durable_point_of(number, now));
 
         while in_flight.len() < IN_FLIGHT_MAX {
             let Some(pass) = self.scheduler.pass else { break };
             let Some(number) = self.scheduler.first_due(&pass) else { break };
             self.entries.visits += 1;
             if self.entries.expect_mut(number).may_piggyback(&pass) {
-                self.note_piggybacking_checkpoint(number);
+                self.note_piggybacking_durable_point(number);
                 continue;
             }
 
-            self.begin_checkpoint(number, &pass);
-            let is_in_flight = self.advance_checkpoint_of(number, now);
+            self.begin_durable_point(number, &pass);
+            let is_in_flight = self.advance_durable_point_of(number, now);
             if is_in_flight {
                 in_flight.push(number);
             }
@@ -244,7 +244,7 @@ impl Logs {
     }
 
     /// Takes a due log out of its queue, charges its syncs to the budget, and notes its point.
-    fn begin_checkpoint(&mut self, number: u32, pass: &Pass) {
+    fn begin_durable_point(&mut self, number: u32, pass: &Pass) {
         let scheduler = &mut self.scheduler;
         let entry = self.entries.expect_mut(number);
         let place = entry.sync.place.take().expect("the log stood in a queue");
@@ -273,26 +273,26 @@ impl Logs {
             sync.noted_ms = pass.uptime_ms;
         }
         let scope = if wants_indexes { SyncScope::RecordsAndIndexes } else { SyncScope::Records };
-        entry.log.note_checkpoint(scope);
+        entry.log.note_durable_point(scope);
     }
 
     /// Starts the write or sync that the log's noted point needs next. Returns whether the point
     /// is still in flight.
-    fn advance_checkpoint_of(&mut self, number: u32, now: Timestamp) -> bool {
+    fn advance_durable_point_of(&mut self, number: u32, now: Timestamp) -> bool {
         let Some(entry) = self.entries.get_mut(number) else { return false };
-        match entry.log.advance_checkpoint() {
-            CheckpointProgress::Writing => {
+        match entry.log.advance_durable_point() {
+            PointProgress::Writing => {
                 if entry.log.active.are_entries_due() {
                     self.list_for_planning(number);
                 }
                 self.release_from_throttle(number);
                 true
             }
-            CheckpointProgress::Syncing => {
+            PointProgress::Syncing => {
                 self.start_housekeeping(number, now);
                 true
             }
-            CheckpointProgress::Over(reached_point) => {
+            PointProgress::Over(reached_point) => {
                 if entry.log.state() == LogState::Serving {
                     let noted_ms = entry.sync.noted_ms;
                     self.backlog.synced_until(entry, noted_ms);
@@ -344,7 +344,7 @@ impl Entry {
 
     /// Chooses the queue of a log whose point is noted and waits for another sync.
     fn queue_while_piggybacking(&self) -> Queue {
-        if !self.log.has_unsynced_checkpoint() {
+        if !self.log.has_unsynced_durable_point() {
             return Queue::Ready;
         }
 

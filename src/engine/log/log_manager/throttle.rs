@@ -72,7 +72,7 @@ impl Throttle {
         }
 
         let is_grant_spent = self.debt + self.planned >= granted;
-        if is_grant_spent && !log.has_unwritten_checkpoint() {
+        if is_grant_spent && !log.has_unwritten_durable_point() {
             self.held_logs.push_back(log.number());
             self.plans_held += 1;
             return Admission::Held;

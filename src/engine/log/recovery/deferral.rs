@@ -2,10 +2,10 @@
 //! page-cache mode no producer has waited for the device, so a start need not wait either.
 
 use super::Recovery;
-use super::checkpoint_validation::ValidatedPoint;
 use super::directory::{Directory, ListedSegment};
 use super::files::Files;
 use super::formats::begins_as_segment;
+use super::point_validation::ValidatedPoint;
 use super::report::OpenError;
 use super::walk::Window;
 use crate::format::durable_points::RecoveryCheckpoint;

@@ -27,7 +27,7 @@ mod directory;
 
 pub(in crate::log) mod strangers;
 
-mod checkpoint_validation;
+mod point_validation;
 
 mod deferral;
 
@@ -111,9 +111,9 @@ use crate::format::durable_points::{Prefix, RecoveryCheckpoint};
 use crate::format::names::{FileKind, SegmentFile};
 use crate::format::partition_metadata;
 use crate::units::{ByteCount, LeaderEpoch, Offset, Position, Timestamp, TopicId, byte_count};
-use checkpoint_validation::ValidatedPoint;
 use directory::Directory;
 use files::Files;
+use point_validation::ValidatedPoint;
 use producers::{KafkaRecovery, ProducerRebuild, Span};
 use segments::{Examination, ExaminedSegments, LastSegment};
 use walk::Rebuilt;
@@ -305,7 +305,7 @@ impl PartitionLog {
             replica,
             ..Parameters::DEFAULT
         };
-        let points = self.checkpoints.last.as_slice();
+        let points = self.durable_points.last.as_slice();
         let recovery = Recovery { spec: self.spec(), opening, now, parameters, points };
 
         let mut files = Files::new(disk, self.directory.clone(), self.number);

@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Bytes, BytesMut};
 
-use super::checkpoint_validation::ValidatedPoint;
 use super::files::Files;
+use super::point_validation::ValidatedPoint;
 use super::recent_batches;
 use super::report::{OpenError, RecoveryReport};
 use super::transactions::confirm_active;

@@ -7,10 +7,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::checkpoint_validation::ValidatedPoint;
 use super::directory::ListedSegment;
 use super::files::Files;
 use super::indexes::has_whole_entries;
+use super::point_validation::ValidatedPoint;
 use super::repair::{Broken, RepairOutcome, quarantine_name};
 use super::replica::ReplicaOpening;
 use super::report::{Gap, OpenError, RecoveryReport};

@@ -10,10 +10,10 @@ use std::ops::Range;
 
 use bytes::BytesMut;
 
-use super::checkpoint_validation::ValidatedPoint;
 use super::files::Files;
 use super::last_batch::KnownEnd;
 use super::overlap::{ClaimedRange, Overlap};
+use super::point_validation::ValidatedPoint;
 use super::report::OpenError;
 use super::transactions::{is_marker_like, read_whole};
 use crate::disk::FileId;

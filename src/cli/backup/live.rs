@@ -14,8 +14,6 @@ use std::os::unix::net::{SocketAddr, UnixStream};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Flock, FlockType, fcntl_getlk};
-
 use super::error::{BackupError, failed};
 use super::reuse::KnownPieces;
 use super::source::{
@@ -23,7 +21,7 @@ use super::source::{
 };
 use super::{Job, files, tiered};
 use crate::broker::backup::protocol::{self, Message, OPENED, OPENING, PartitionPoint};
-use crate::disk::lock::LOCK_FILE;
+use crate::disk::lock::{self, LOCK_FILE};
 use crate::format::kraft_snapshot::SnapshotId;
 use crate::format::names::{CLUSTER_METADATA, DirectoryState, PartitionDirectory};
 use crate::format::remote::CATALOG_NAME;
@@ -55,11 +53,8 @@ pub fn lock_holder(root: &Path) -> Result<Option<i32>, BackupError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(failed("read", &path)(error)),
     };
-    let lock = fcntl_getlk(&file, &Flock::from(FlockType::ReadLock))
-        .map_err(io::Error::from)
-        .map_err(failed("test the lock", &path))?;
-    let Some(lock) = lock else { return Ok(None) };
-    Ok(Some(lock.pid.map_or(0, |pid| pid.as_raw_pid())))
+    let pid = lock::holder(&file).map_err(failed("test the lock", &path))?;
+    Ok(pid.map(u32::cast_signed))
 }
 
 /// Connects to the source's server. Returns `None` if no server runs.

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use rustix::fs::{major, minor};
 
-use crate::disk::BLOCK_BYTES;
+use crate::disk::{BLOCK_BYTES, lock};
 use crate::format::root_files;
 use crate::units::u64_of;
 
@@ -55,15 +55,20 @@ fn holder(locks: &str, device: u64, inode: u64) -> Option<String> {
         0 => format!(":{inode}"),
         major => format!("{major:02x}:{:02x}:{inode}", minor(device)),
     };
+    let mut named_by_length = None;
     for line in locks.lines() {
         let words: Vec<&str> = line.split_whitespace().collect();
-        if let [_, _, _, "WRITE", process, file, ..] = words[..]
-            && file.ends_with(&file_id)
-        {
+        let [_, kind, _, "WRITE", process, file, _, end] = words[..] else { continue };
+        if !file.ends_with(&file_id) {
+            continue;
+        }
+        if kind != "OFDLCK" {
             return Some(process.to_owned());
         }
+        // The OFD lock begins at byte 1, so its last byte is also its length.
+        named_by_length = Some(end.parse().map_or(0, lock::pid_in_length).to_string());
     }
-    None
+    named_by_length
 }
 
 #[cfg(test)]

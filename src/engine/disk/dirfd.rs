@@ -12,6 +12,8 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, Stat};
 
+use crate::sys::process::Process;
+
 /// The process-wide registry, with one entry for each [`OpenDirectory`].
 static REGISTRY: RwLock<Vec<Arc<Entry>>> = RwLock::new(Vec::new());
 
@@ -41,6 +43,7 @@ pub struct Inode {
 
 #[derive(Debug)]
 struct Entry {
+    opener: Process,
     path: PathBuf,
     descriptor: OwnedFd,
     /// The descriptor's path under `/proc`. It is `None` if `/proc` is not mounted.
@@ -60,9 +63,12 @@ impl OpenDirectory {
         let proc_path = PathBuf::from(format!("/proc/self/fd/{}", descriptor.as_raw_fd()));
         let is_proc_usable = Inode::at(&proc_path) == Ok(inode);
         let proc_path = is_proc_usable.then_some(proc_path);
-        let entry = Arc::new(Entry { path: path.to_owned(), descriptor, proc_path });
+        let opener = Process::current();
+        let entry = Arc::new(Entry { opener, path: path.to_owned(), descriptor, proc_path });
 
         let mut registry = REGISTRY.write().unwrap_or_else(PoisonError::into_inner);
+        // A forked child never drops the directories of its parent's threads.
+        registry.retain(|other| other.opener.is_current());
         if registry.iter().any(|other| other.path == path) {
             return Ok(None);
         }
@@ -73,6 +79,10 @@ impl OpenDirectory {
 
 impl Drop for OpenDirectory {
     fn drop(&mut self) {
+        // In a forked child, a thread of the parent may seem to hold the registry's lock.
+        if !self.entry.opener.is_current() {
+            return;
+        }
         let mut registry = REGISTRY.write().unwrap_or_else(PoisonError::into_inner);
         registry.retain(|entry| !Arc::ptr_eq(entry, &self.entry));
     }

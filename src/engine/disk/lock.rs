@@ -1,56 +1,50 @@
 //! The lock on a data directory's `.lock` file, which admits one process at a time.
 //!
-//! It is a POSIX write lock on the whole file. Java's `FileChannel.tryLock` takes the same lock, so
-//! a Kafka broker and this broker keep each other out. The kernel frees the lock however the
-//! process ends, and the file is never removed.
+//! Kafka and earlier releases take a POSIX write lock on the whole file. A process loses such a
+//! lock as soon as it closes any descriptor of the file, as a program does that copies its own
+//! directory. So the holder takes two locks, each of which conflicts with Kafka's:
+//!
+//! ```text
+//! 0            1                                  1 + (pid namespace << 23 | process id)
+//! | POSIX lock | open file description (OFD) lock |
+//! ```
+//!
+//! The OFD lock keeps other writers out. The POSIX lock lets the kernel name the holder, which it
+//! does not do for an OFD lock. Once the POSIX lock is lost, the OFD lock's length names the holder.
+//! The file stays empty and is never removed.
+//!
+//! A forked child shares the OFD lock, so the holder unlocks explicitly. If the holder is killed,
+//! the lock lasts until such children have ended or called `exec`.
 //!
 //! The last holder's direct writes may still be in flight when the lock is free. The replay of the
 //! journals waits for them.
 
-use std::collections::BTreeSet;
 use std::io;
+use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
-use rustix::fs::FlockOperation;
-use rustix::io::Errno;
-use rustix::process::{Flock, FlockType};
 
 use crate::disk::dirfd::OpenDirectory;
 use crate::disk::fs::{self, File};
 use crate::format::{clean_shutdown, root_files};
+use crate::sys::process::Process;
+use crate::sys::range_lock::{self, Access, Owner, Span};
 
 /// The name of the lock's file in the data directory.
 pub const LOCK_FILE: &str = root_files::LOCK;
 
-/// The directories that this process has locked. The set is needed because a POSIX lock doesn't
-/// keep a process from locking the same file again.
-static LOCKED_DIRECTORIES: Mutex<BTreeSet<DirectoryId>> = Mutex::new(BTreeSet::new());
+const POSIX_SPAN: Span = Span { start: 0, length: 1 };
+const OFD_START: i64 = POSIX_SPAN.start + POSIX_SPAN.length;
+/// Linux gives out no process id above 2^22.
+const PID_BITS: u32 = 23;
 
-/// Identifies a directory. A path would not do, since a bind mount gives a directory a second one.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-struct DirectoryId {
-    device: u64,
-    inode: u64,
-}
-
-/// The lock of a data directory. Dropping it frees the lock.
+/// The lock of a data directory. Dropping it frees the lock, except in a forked child.
 #[derive(Debug)]
 pub struct DirectoryLock {
     directory: PathBuf,
-    // Closing any descriptor of the file frees a POSIX lock, so this one stays open.
-    _file: File,
-    // The claim must be dropped after the file. Otherwise another thread could take the lock in
-    // between, and closing the file would free that thread's lock.
-    _claim: Claim,
+    file: File,
+    holder: Process,
     open_directory: Option<OpenDirectory>,
-}
-
-/// Owns an entry of [`LOCKED_DIRECTORIES`], and removes it when dropped.
-#[derive(Debug)]
-struct Claim {
-    id: DirectoryId,
 }
 
 /// The reason why a directory can't be locked.
@@ -85,21 +79,15 @@ impl DirectoryLock {
     /// [`LockError::Held`] at once when another process, or this one, holds the lock.
     pub fn acquire(directory: &Path) -> Result<DirectoryLock, LockError> {
         let failed = |error| LockError::File { directory: directory.to_owned(), error };
-        let metadata = fs::metadata(directory).map_err(failed)?;
-        let id = DirectoryId { device: metadata.dev(), inode: metadata.ino() };
-        let is_new = locked_directories().insert(id);
-        if !is_new {
-            return Err(held_by(directory, std::process::id()));
+        let mut options = File::options();
+        options.read(true).write(true).create(true).truncate(false);
+        let file = fs::open_with(directory.join(LOCK_FILE), &options).map_err(failed)?;
+        if !try_lock(&file).map_err(failed)? {
+            let pid = conflicting_pid(&file, Access::Write).ok().flatten();
+            return Err(held_by(directory, pid.unwrap_or(0)));
         }
-
-        let claim = Claim { id };
-        let file = open_and_lock(directory)?;
-        Ok(DirectoryLock {
-            directory: directory.to_owned(),
-            _file: file,
-            _claim: claim,
-            open_directory: None,
-        })
+        let directory = directory.to_owned();
+        Ok(DirectoryLock { directory, file, holder: Process::current(), open_directory: None })
     }
 
     /// Opens an existing directory and takes its lock. Until the lock is dropped, the disks and
@@ -134,14 +122,33 @@ impl DirectoryLock {
     }
 }
 
-impl Drop for Claim {
+impl Drop for DirectoryLock {
     fn drop(&mut self) {
-        locked_directories().remove(&self.id);
+        if self.holder.is_current() {
+            // If this fails, closing the file still frees the lock unless a child shares it.
+            let _ = range_lock::unlock(self.file.as_fd(), Owner::OpenFile);
+        }
     }
 }
 
-fn locked_directories() -> MutexGuard<'static, BTreeSet<DirectoryId>> {
-    LOCKED_DIRECTORIES.lock().unwrap_or_else(PoisonError::into_inner)
+/// Returns the id of the process that holds an open lock file, as in [`LockError::Held`]. This
+/// takes no lock, so it keeps nobody from starting.
+///
+/// # Errors
+/// Those of fcntl(2).
+#[doc(hidden)]
+pub fn holder(file: &File) -> io::Result<Option<u32>> {
+    conflicting_pid(file, Access::Read)
+}
+
+/// Returns the process id that the length of an OFD lock stands for, or 0 if the process is in
+/// another pid namespace.
+#[doc(hidden)]
+pub fn pid_in_length(length: i64) -> u32 {
+    if length >> PID_BITS != i64::from(pid_namespace()) {
+        return 0;
+    }
+    u32::try_from(length % (1 << PID_BITS)).unwrap_or(0)
 }
 
 fn held_by(directory: &Path, pid: u32) -> LockError {
@@ -149,25 +156,32 @@ fn held_by(directory: &Path, pid: u32) -> LockError {
     LockError::Held { directory, pid }
 }
 
-/// Opens or creates a directory's lock file, and locks it without waiting.
-fn open_and_lock(directory: &Path) -> Result<File, LockError> {
-    let failed = |error| LockError::File { directory: directory.to_owned(), error };
-    let mut options = File::options();
-    options.read(true).write(true).create(true).truncate(false);
-    let file = fs::open_with(directory.join(LOCK_FILE), &options).map_err(failed)?;
-    match rustix::fs::fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive) {
-        Ok(()) => Ok(file),
-        Err(Errno::ACCESS | Errno::AGAIN) => Err(held_by(directory, holder_pid(&file))),
-        Err(error) => Err(failed(error.into())),
+/// Takes both locks without waiting. Returns `false` if the file is locked already.
+fn try_lock(file: &File) -> io::Result<bool> {
+    if !range_lock::try_lock(file.as_fd(), Owner::Process, POSIX_SPAN)? {
+        return Ok(false);
+    }
+    let length = (i64::from(pid_namespace()) << PID_BITS) | i64::from(std::process::id());
+    match range_lock::try_lock(file.as_fd(), Owner::OpenFile, Span { start: OFD_START, length }) {
+        // Some emulations of Linux have only POSIX locks.
+        Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(true),
+        result => result,
     }
 }
 
-/// The id of the process that holds the file's lock, or 0 if the kernel doesn't tell.
-fn holder_pid(file: &File) -> u32 {
-    let write_lock = Flock::from(FlockType::WriteLock);
-    let Ok(Some(conflict)) = rustix::process::fcntl_getlk(file, &write_lock) else { return 0 };
-    let Some(pid) = conflict.pid else { return 0 };
-    u32::try_from(pid.as_raw_pid()).unwrap_or(0)
+fn conflicting_pid(file: &File, access: Access) -> io::Result<Option<u32>> {
+    for span in [POSIX_SPAN, Span::WHOLE_FILE] {
+        if let Some(lock) = range_lock::conflict(file.as_fd(), access, span)? {
+            return Ok(Some(lock.pid.unwrap_or_else(|| pid_in_length(lock.span.length))));
+        }
+    }
+    Ok(None)
+}
+
+/// The number of this process's pid namespace, or 0 if `/proc` is not mounted.
+fn pid_namespace() -> u32 {
+    let inode = fs::metadata("/proc/self/ns/pid").map_or(0, |metadata| metadata.ino());
+    u32::try_from(inode).unwrap_or(0)
 }
 
 #[cfg(test)]

@@ -51,6 +51,8 @@ pub(crate) mod dirfd;
 
 pub(crate) mod fs;
 
+pub(crate) mod file_lock;
+
 pub mod plain;
 
 pub mod reopening;

@@ -24,7 +24,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use rustc_hash::FxHashMap;
-use rustix::fs::{AtFlags, FlockOperation, Mode, OFlags, Timespec, Timestamps};
+use rustix::fs::{AtFlags, Mode, OFlags, Timespec, Timestamps};
 use rustix::io::{Errno, ReadWriteFlags};
 use smallvec::SmallVec;
 
@@ -34,6 +34,7 @@ pub use self::listing::list_directory;
 use crate::disk::aligned::{check_alignment, whole_blocks};
 use crate::disk::dirfd::resolve;
 use crate::disk::faults::{FaultHook, SyncFault, WriteFault};
+use crate::disk::file_lock::FileLock;
 use crate::disk::listed::Listed;
 use crate::disk::plan::{Disk, DiskError, FileId, Finished, Place, Plan, Step, StepFailure};
 use crate::disk::{errors, fs};
@@ -58,6 +59,7 @@ pub struct PlainDisk {
     /// are closed and their locks are freed.
     background: Option<background::Background>,
     files: FxHashMap<FileId, Arc<OwnedFd>>,
+    locks: FxHashMap<FileId, FileLock>,
     /// The limit on the number of entries in `files`.
     files_max: usize,
     finished: VecDeque<Finished>,
@@ -139,6 +141,7 @@ impl PlainDisk {
         assert!(0 < files_max, "a disk without files is of no use");
         PlainDisk {
             files: FxHashMap::default(),
+            locks: FxHashMap::default(),
             files_max,
             finished: VecDeque::new(),
             held: Vec::new(),
@@ -325,9 +328,7 @@ impl PlainDisk {
             Step::Open { file, place } => return self.open(*file, place, OFlags::empty()),
             Step::OpenDirect { file, place } => return self.open(*file, place, OFlags::DIRECT),
             Step::Close { file } => return self.close(*file),
-            Step::Lock { file, is_exclusive } => {
-                return lock(self.descriptor(*file)?, *is_exclusive);
-            }
+            Step::Lock { file, is_exclusive } => return self.lock(*file, *is_exclusive),
             Step::Allocate { file, length } | Step::Truncate { file, length } => {
                 rustix::fs::ftruncate(self.descriptor(*file)?, length.0)
             }
@@ -363,7 +364,15 @@ impl PlainDisk {
         Ok(())
     }
 
+    fn lock(&mut self, file: FileId, is_exclusive: bool) -> Result<(), DiskError> {
+        let descriptor = self.share(file).ok_or_else(errors::not_open)?;
+        self.locks.remove(&file);
+        self.locks.insert(file, FileLock::acquire(descriptor, is_exclusive)?);
+        Ok(())
+    }
+
     fn close(&mut self, file: FileId) -> Result<(), DiskError> {
+        self.locks.remove(&file);
         if let Some(background) = &mut self.background {
             background.pool.take_tail(file);
         }
@@ -614,18 +623,6 @@ pub fn path_of(place: &Place) -> PathBuf {
 /// The total length of the buffers of a write.
 pub fn parts_bytes(parts: &[impl AsRef<[u8]>]) -> u64 {
     parts.iter().map(|part| u64_of(part.as_ref().len())).sum()
-}
-
-/// Carries out a [`Step::Lock`].
-pub(crate) fn lock(file: &OwnedFd, is_exclusive: bool) -> Result<(), DiskError> {
-    let operation =
-        if is_exclusive { FlockOperation::LockExclusive } else { FlockOperation::LockShared };
-    match rustix::io::retry_on_intr(|| rustix::fs::flock(file, operation)) {
-        Ok(()) => Ok(()),
-        // The file system has no such locks.
-        Err(Errno::NOLCK | Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => Ok(()),
-        Err(errno) => Err(errors::of_errno(errno)),
-    }
 }
 
 /// Drops a file's clean pages from the page cache, from position `from` on.

@@ -172,9 +172,7 @@ pub enum Step {
     /// process takes a shared lock on any one of its files, and the next process waits for an
     /// exclusive lock on that file.
     ///
-    /// The wait blocks the disk's thread. On a file system without such locks nothing happens. The
-    /// file must not be the directory's `.lock`, because closing any descriptor of that file
-    /// releases its POSIX lock.
+    /// The wait blocks the disk's thread. On a file system without such locks nothing happens.
     Lock {
         /// The file that the step acts on.
         file: FileId,

@@ -15,6 +15,7 @@ use io_uring::{IoUring, opcode};
 use rustc_hash::FxHashMap;
 use rustix::io::Errno;
 
+use crate::disk::file_lock::FileLock;
 use crate::disk::plain::list_directory;
 use crate::disk::{
     Aligned, Disk, DiskError, FileId, Finished, Lane, Listed, Plan, Step, StepFailure,
@@ -96,6 +97,8 @@ pub struct RingDisk {
     /// The result that [`RingDisk::lend`] waits for: a descriptor or a negated errno.
     pub(super) lend_result: Option<i32>,
     pub(super) inline: Inline,
+    /// The locks are dropped after `inline`, whose thread pool may still be writing.
+    pub(super) locks: FxHashMap<FileId, FileLock>,
     pub(super) buffers: Buffers,
     pub(super) slots: Slots,
     pub(super) admission: Admission,
@@ -173,6 +176,7 @@ impl RingDisk {
             descriptors: FxHashMap::default(),
             lend_result: None,
             inline: Inline::default(),
+            locks: FxHashMap::default(),
             buffers: Buffers::default(),
             slots: Slots::new(slots_max),
             admission: Admission::new(usize_of(u64::from(options.workers_bounded))),
@@ -378,6 +382,7 @@ impl RingDisk {
                 Step::Close { file } if succeeded => {
                     self.files.release(*file);
                     self.inline.forget(*file);
+                    self.locks.remove(file);
                 }
                 _ => {}
             }

@@ -5,7 +5,8 @@ use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use rustix::fs::OFlags;
 
 use crate::disk::errors;
-use crate::disk::plain::{lock, open_place, path_of, set_modified};
+use crate::disk::file_lock::FileLock;
+use crate::disk::plain::{open_place, path_of, set_modified};
 use crate::disk::{DiskError, FileId, Place, Step};
 use crate::ring::disk::RingDisk;
 use crate::ring::files::FileSlot;
@@ -41,10 +42,12 @@ impl RingDisk {
             }
             Step::Lock { file, is_exclusive } => {
                 // The lock belongs to the open file description, which this descriptor shares with
-                // the file in the table. So the lock lasts exactly as long as the ring holds the
-                // file.
+                // the file in the table. So after a kill the lock lasts as long as the ring holds
+                // the file.
                 let descriptor = self.lend(file)?;
-                lock(&descriptor, is_exclusive)
+                self.locks.remove(&file);
+                self.locks.insert(file, FileLock::acquire(descriptor.into(), is_exclusive)?);
+                Ok(())
             }
             _ => unreachable!("all other steps run inside chains"),
         }
@@ -86,6 +89,7 @@ impl RingDisk {
         self.set_file_slot(file_slot, NO_DESCRIPTOR)?;
         self.files.release(file);
         self.descriptors.remove(&file);
+        self.locks.remove(&file);
         self.inline.forget(file);
         Ok(())
     }

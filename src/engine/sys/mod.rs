@@ -1,4 +1,6 @@
-//! Calls to the allocator and the processor, which need `unsafe`.
+//! Calls to the allocator, the C library and the processor, which need `unsafe`.
 
 pub mod heap;
 pub mod prefetch;
+pub mod process;
+pub mod range_lock;

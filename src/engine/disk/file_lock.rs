@@ -31,6 +31,11 @@ impl FileLock {
             Err(errno) => Err(errors::of_errno(errno)),
         }
     }
+
+    /// Leaves the file locked until the kernel has closed it, as the end of the process would.
+    pub fn abandon(mut self) {
+        self.holder = None;
+    }
 }
 
 impl Drop for FileLock {

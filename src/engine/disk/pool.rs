@@ -13,9 +13,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use rustc_hash::FxHashMap;
 use rustix::event::{EventfdFlags, eventfd};
 
-use crate::disk::FileId;
 use crate::disk::workers::Workers;
 use crate::disk::writeback::{SyncRange, Writeback};
+use crate::disk::{FileId, thread_group};
 
 /// The most threads that any one queue may occupy. It is high because concurrent syncs share the
 /// device's cache flushes.
@@ -53,8 +53,9 @@ pub(crate) struct Pool<T> {
     write_out: Arc<Backlog>,
     housekeeping: Arc<Backlog>,
     deletion: Arc<Backlog>,
-    result_sender: mpsc::Sender<T>,
-    result_receiver: mpsc::Receiver<T>,
+    /// A job that has panicked sends `None`.
+    result_sender: mpsc::Sender<Option<T>>,
+    result_receiver: mpsc::Receiver<Option<T>>,
     eventfd: Arc<OwnedFd>,
     /// The number of jobs whose results have not been reaped.
     in_flight: usize,
@@ -113,7 +114,7 @@ impl<T: Send + 'static> Pool<T> {
         let result_sender = self.result_sender.clone();
         let eventfd = self.eventfd.clone();
         let run_and_report = move || {
-            let result = job();
+            let result = thread_group::contain_panic(job);
             // Neither call fails: the receiver outlives all jobs, and the eventfd's counter of 64
             // bits never fills.
             let _ = result_sender.send(result);
@@ -139,6 +140,9 @@ impl<T: Send + 'static> Pool<T> {
 
 impl<T> Pool<T> {
     /// Returns the result of a finished job. With `wait`, `None` means that no job is in flight.
+    ///
+    /// # Panics
+    /// If the job has panicked.
     pub(crate) fn reap(&mut self, wait: bool) -> Option<T> {
         if self.in_flight == 0 {
             return None;
@@ -149,7 +153,7 @@ impl<T> Pool<T> {
             self.result_receiver.try_recv().ok()?
         };
         self.in_flight -= 1;
-        Some(result)
+        Some(result.expect("a job of the pool does not panic"))
     }
 
     pub(crate) fn in_flight(&self) -> usize {
@@ -189,7 +193,7 @@ impl<T> Drop for Pool<T> {
     /// Waits for the jobs. Their descriptors must be closed when the disk is dropped, because a
     /// directory may be unmounted next. Also, no write may outlast the disk's locks.
     fn drop(&mut self) {
-        while self.reap(true).is_some() {}
+        self.result_receiver.iter().take(self.in_flight).for_each(drop);
     }
 }
 

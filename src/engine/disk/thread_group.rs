@@ -1,38 +1,71 @@
-//! Groups the threads that work for one owner, so that the owner can wait until all have ended.
+//! Groups the threads that work on one data directory, so that they end and fail together.
 //!
 //! Pools start threads on demand, deep inside the disks. A new thread therefore joins the group of
 //! the thread that starts it, and no pool has to know its owner.
+//!
+//! A panic on any member *poisons* the group: the state in memory may be half changed, so only a
+//! recovery from the files can go on. In a program that aborts at a panic, none of this matters.
 
-use std::cell::OnceCell;
+use std::cell::RefCell;
 use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{Builder, JoinHandle};
 
+use tokio::sync::Notify;
+
 thread_local! {
-    static CURRENT: OnceCell<ThreadGroup> = const { OnceCell::new() };
+    static CURRENT: RefCell<Option<ThreadGroup>> = const { RefCell::new(None) };
 }
 
-/// The threads that the group's members have started with [`spawn`]. Clones refer to one group.
+/// A group of threads. Clones refer to one group.
 #[derive(Clone, Default, Debug)]
-pub struct ThreadGroup {
-    threads: Arc<Mutex<Vec<JoinHandle<()>>>>,
+pub struct ThreadGroup(Arc<Shared>);
+
+#[derive(Default, Debug)]
+struct Shared {
+    /// The threads that members have started with [`spawn`].
+    threads: Mutex<Vec<JoinHandle<()>>>,
+    is_poisoned: AtomicBool,
+    poisoning: Notify,
+}
+
+/// Keeps the calling thread in a group until it is dropped.
+#[must_use]
+pub struct Membership {
+    previous: Option<ThreadGroup>,
 }
 
 impl ThreadGroup {
-    /// Makes the calling thread a member for the rest of its life, unless it has a group already.
-    pub fn enter(&self) {
-        let _ = CURRENT.with(|current| current.set(self.clone()));
+    /// Makes the calling thread a member.
+    pub fn enter(&self) -> Membership {
+        Membership { previous: CURRENT.replace(Some(self.clone())) }
     }
 
     /// Whether the calling thread is a member.
     pub fn is_current(&self) -> bool {
-        current().is_some_and(|group| Arc::ptr_eq(&group.threads, &self.threads))
+        with_current(|group| Arc::ptr_eq(&group.0, &self.0)) == Some(true)
     }
 
-    /// Waits until all threads have ended, including those that start meanwhile.
+    /// Whether a member has panicked.
+    pub fn is_poisoned(&self) -> bool {
+        self.0.is_poisoned.load(Ordering::SeqCst)
+    }
+
+    /// Waits until a member has panicked.
+    pub async fn poisoned(&self) {
+        // The future is created before the check, so that it misses no notification.
+        let poisoning = self.0.poisoning.notified();
+        if !self.is_poisoned() {
+            poisoning.await;
+        }
+    }
+
+    /// Waits until all threads from [`spawn`] have ended, including those that start meanwhile.
     pub fn join(&self) {
         while let Some(thread) = self.pop_thread() {
-            // A panic was reported when it happened.
+            // The threads contain their panics.
             let _ = thread.join();
         }
     }
@@ -44,7 +77,13 @@ impl ThreadGroup {
     }
 
     fn lock_threads(&self) -> MutexGuard<'_, Vec<JoinHandle<()>>> {
-        self.threads.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.threads.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Membership {
+    fn drop(&mut self) {
+        CURRENT.set(self.previous.take());
     }
 }
 
@@ -55,10 +94,8 @@ impl ThreadGroup {
 pub fn spawn(builder: Builder, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
     let inherited_group = current();
     let new_thread = builder.spawn(move || {
-        if let Some(group) = inherited_group {
-            group.enter();
-        }
-        work();
+        let _membership = inherited_group.as_ref().map(ThreadGroup::enter);
+        contain_panic(work);
     })?;
 
     if let Some(group) = current() {
@@ -69,8 +106,34 @@ pub fn spawn(builder: Builder, work: impl FnOnce() + Send + 'static) -> io::Resu
     Ok(())
 }
 
+/// Runs `work`. If that panics, poisons the calling thread's group and returns `None`.
+pub fn contain_panic<T>(work: impl FnOnce() -> T) -> Option<T> {
+    let outcome = catch_unwind(AssertUnwindSafe(work)).ok();
+    if outcome.is_none() {
+        poison();
+    }
+    outcome
+}
+
+/// Poisons the calling thread's group, if it has one.
+pub fn poison() {
+    if let Some(group) = current() {
+        group.0.is_poisoned.store(true, Ordering::SeqCst);
+        group.0.poisoning.notify_waiters();
+    }
+}
+
+/// Whether the calling thread is in a poisoned group.
+pub fn is_poisoned() -> bool {
+    with_current(ThreadGroup::is_poisoned) == Some(true)
+}
+
 /// The group of the calling thread.
-fn current() -> Option<ThreadGroup> {
+pub fn current() -> Option<ThreadGroup> {
+    with_current(ThreadGroup::clone)
+}
+
+fn with_current<T>(look: impl FnOnce(&ThreadGroup) -> T) -> Option<T> {
     // `CURRENT` may be gone, if the caller is the destructor of another thread-local value.
-    CURRENT.try_with(|current| current.get().cloned()).unwrap_or(None)
+    CURRENT.try_with(|current| current.borrow().as_ref().map(look)).unwrap_or(None)
 }

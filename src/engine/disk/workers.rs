@@ -120,7 +120,8 @@ impl Pool {
             let _ = rustix::process::nice(NICE_INCREMENT);
         }
         while let Some(job) = self.next_job() {
-            job();
+            // The thread outlives a panic, because somebody may wait for the later jobs.
+            thread_group::contain_panic(job);
         }
     }
 

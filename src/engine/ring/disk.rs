@@ -18,7 +18,7 @@ use rustix::io::Errno;
 use crate::disk::file_lock::FileLock;
 use crate::disk::plain::list_directory;
 use crate::disk::{
-    Aligned, Disk, DiskError, FileId, Finished, Lane, Listed, Plan, Step, StepFailure,
+    Aligned, Disk, DiskError, FileId, Finished, Lane, Listed, Plan, Step, StepFailure, thread_group,
 };
 use crate::ring::admission::{Admission, Class};
 use crate::ring::buffers::Buffers;
@@ -325,6 +325,9 @@ impl RingDisk {
 
     fn dispatch(&mut self, ticket: Ticket, result: i32) {
         match ticket {
+            // No plan goes on once the ring is being dropped. After a panic, none could.
+            Ticket::Chain { .. } if self.is_shutting_down => self.entries_in_kernel -= 1,
+            Ticket::Eventfd | Ticket::FaultTimer if self.is_shutting_down => {}
             Ticket::Chain { slot, member } => self.complete_member(slot, member, result),
             Ticket::FaultTimer => self.fault_timer_expired(),
             Ticket::Fill { .. } | Ticket::Drain { .. } | Ticket::Writable { .. } => {
@@ -463,8 +466,8 @@ impl RingDisk {
                     self.admission.begin(class);
                 }
                 self.count_chain(slot_index, &entries);
-                self.entries_in_kernel += entries.len();
                 self.push(&entries);
+                self.entries_in_kernel += entries.len();
             }
             Err(action) => self.run_off_chain(slot_index, action),
         }
@@ -523,6 +526,16 @@ impl RingDisk {
         self.is_short_of_room = false;
         // Some of the new plans may have been queued for a worker that is free.
         self.push_continuing();
+    }
+
+    /// Waits until the kernel has completed all chains and transfers that were pushed.
+    fn wait_for_kernel(&mut self) {
+        self.give_up_sends();
+        self.handle_completions();
+        while self.entries_in_kernel != 0 || self.has_sends_in_kernel() {
+            self.submit_and_wait(1);
+            self.handle_completions();
+        }
     }
 
     pub(super) fn submit_pushed(&mut self) {
@@ -617,15 +630,15 @@ impl Drop for RingDisk {
     /// Waits for all chains and transfers in the kernel, because their buffers must outlive them.
     /// Plans that are not in the kernel are abandoned.
     fn drop(&mut self) {
-        self.ready_slots.clear();
-        self.waiting_plans.clear();
         self.is_shutting_down = true;
-        self.give_up_sends();
-        self.handle_completions();
-        while self.entries_in_kernel != 0 || self.has_sends_in_kernel() {
-            self.continuing_slots.clear();
-            self.submit_and_wait(1);
-            self.handle_completions();
+        if thread_group::contain_panic(|| self.wait_for_kernel()).is_none() {
+            // The kernel may still use the plans' memory, so it is never freed. The locks make the
+            // next replay wait for the last write.
+            std::mem::forget(std::mem::replace(&mut self.slots, Slots::new(1)));
+            for (_, lock) in self.locks.drain() {
+                lock.abandon();
+            }
+            return;
         }
 
         // The kernel would close the files only some time after the ring, but their directory may

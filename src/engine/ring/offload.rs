@@ -67,7 +67,7 @@ impl RingDisk {
             self.complete_off_chain_step(outcome.slot_index, outcome.result);
         }
 
-        if 0 < self.pool().in_flight() && !self.is_shutting_down {
+        if 0 < self.pool().in_flight() {
             self.poll_eventfd();
         }
     }

@@ -19,7 +19,7 @@ use crate::shard::engine::{Core, now};
 use crate::shard::journals::nonce;
 use crate::shard::partition::{Partition, PartitionCell};
 use crate::shard::reader::ReadError;
-use crate::shard::runtime;
+use crate::shard::supervision;
 use crate::units::{ByteCount, Offset, Timestamp, u64_of};
 
 /// The upper limit on the size of a slice, whatever `log.cleaner.io.buffer.size` says. Appends have
@@ -183,7 +183,7 @@ impl Core {
     fn begin_confirming(self: &Rc<Self>, cell: Rc<PartitionCell>) {
         self.cleaner.is_confirming.set(true);
         let partition = Partition::new(self.clone(), cell);
-        runtime::spawn(async move {
+        supervision::spawn(async move {
             let outcome = partition.confirm_all().await;
             let core = &partition.core;
             core.cleaner.is_confirming.set(false);

@@ -13,7 +13,7 @@ use crate::log::{LogSpec, PartitionLog};
 use crate::shard::engine::{Core, Engine, PartitionSpec, now};
 use crate::shard::error::EngineError;
 use crate::shard::partition::{Partition, PartitionCell};
-use crate::shard::runtime;
+use crate::shard::supervision;
 use crate::units::Timestamp;
 
 impl Engine {
@@ -54,7 +54,7 @@ impl Engine {
         let core = self.core.clone();
         let task_cell = cell.clone();
         let (sender, receiver) = oneshot::channel();
-        runtime::spawn(async move {
+        supervision::spawn(async move {
             let result = core.create_files(&task_cell, plan).await;
             if result.is_err() {
                 core.forget(&task_cell);

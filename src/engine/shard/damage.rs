@@ -11,7 +11,7 @@ use crate::log::corrupt_ranges::CorruptRange;
 use crate::shard::engine::on;
 use crate::shard::losses::{LossReport, Tally};
 use crate::shard::partition::Partition;
-use crate::shard::runtime;
+use crate::shard::supervision;
 use crate::units::{ByteCount, LeaderEpoch};
 
 /// A hook that raises a partition's leader epoch. It is set where clients have to learn of the new
@@ -63,7 +63,7 @@ impl Partition {
 
         if self.is_replica() {
             let writing = self.keep_until_healed(loss);
-            runtime::spawn(async move {
+            supervision::spawn(async move {
                 writing.await;
                 let _ = sender.send(());
             });
@@ -75,7 +75,7 @@ impl Partition {
         let new_loss = is_new.then_some(loss);
         let partition = self.clone();
         let directory = self.cell.directory.clone();
-        runtime::spawn(async move {
+        supervision::spawn(async move {
             let core = &partition.core;
             let epoch = partition.leader_epoch();
             let work = move || update_report(&directory, new_loss, epoch);

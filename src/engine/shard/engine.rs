@@ -16,13 +16,13 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use tokio::sync::{Notify, oneshot};
 
 use crate::disk::faults::FaultHook;
-use crate::disk::fs;
 use crate::disk::lock::DirectoryLock;
 use crate::disk::plain::PlainDisk;
 use crate::disk::reopening::Reopening;
 use crate::disk::workers::Workers;
 use crate::disk::writeback::WritebackPriority;
 use crate::disk::{Disk, DiskError, FileId, Finished, Plan, PlanTag};
+use crate::disk::{fs, thread_group};
 use crate::format::names::TopicName;
 use crate::format::partition_metadata;
 use crate::log::recovery::Evidence;
@@ -48,6 +48,7 @@ use crate::shard::shared_logs::SharedLogs;
 use crate::shard::slice::{Loans, ReadSlice, Spared};
 use crate::shard::stats::{ShardStats, Stats};
 use crate::shard::storage::{Aside, EngineKind, Storage};
+use crate::shard::supervision;
 use crate::shard::truncation::Truncations;
 use crate::shard::turn;
 use crate::shard::turn::RecordSubmission;
@@ -281,12 +282,12 @@ impl Engine {
             core.use_journal(journal)?;
         }
 
-        runtime::spawn(turn::flusher(core.clone()));
+        supervision::spawn(turn::flusher(core.clone()));
         let completions = runtime::watch(completions).map_err(EngineError::Runtime)?;
-        runtime::spawn(turn::reaper(core.clone(), completions));
-        runtime::spawn(write_behind::run(core.clone()));
-        runtime::spawn(background_tasks::run(core.clone()));
-        runtime::spawn(background_tasks::run_queued(core.clone()));
+        supervision::spawn(turn::reaper(core.clone(), completions));
+        supervision::spawn(write_behind::run(core.clone()));
+        supervision::spawn(background_tasks::run(core.clone()));
+        supervision::spawn(background_tasks::run_queued(core.clone()));
         Ok(Engine { core })
     }
 
@@ -512,7 +513,13 @@ pub async fn on<T: Send + 'static>(
         // The caller may have dropped its future.
         let _ = sender.send(outcome);
     });
-    receiver.await.expect("a panic ends the process")
+    if let Ok(outcome) = receiver.await {
+        return outcome;
+    }
+    // The work has panicked. The runtime of a poisoned group drops this future.
+    assert!(thread_group::current().is_some(), "a worker has panicked");
+    thread_group::poison();
+    std::future::pending().await
 }
 
 /// Sets up the disk that the options ask for.

@@ -40,8 +40,9 @@ pub(crate) mod state_limits;
 pub(crate) mod stats;
 mod storage;
 mod subscriptions;
+pub(crate) mod supervision;
 mod syncs;
-mod thread;
+pub(crate) mod thread;
 pub(crate) mod truncation;
 mod turn;
 mod txn_indexes;
@@ -68,6 +69,7 @@ pub use stats::{ShardStats, Stats};
 pub use storage::EngineKind;
 #[doc(hidden)]
 pub use subscriptions::{Feed, Subscription};
+pub use supervision::Poisoned;
 pub use thread::{ThreadOptions, start_thread};
 pub use truncation::TruncateError;
 #[doc(hidden)]

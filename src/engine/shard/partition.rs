@@ -26,10 +26,10 @@ use crate::shard::error::EngineError;
 use crate::shard::full_disk::Headroom;
 use crate::shard::losses::Unsynced;
 use crate::shard::reader::Trust;
-use crate::shard::runtime;
 use crate::shard::shared_logs::{Changing, SharedLogs};
 use crate::shard::slice::Pinned;
 use crate::shard::stats::{Meter, Stats};
+use crate::shard::supervision;
 use crate::shard::truncation::Cuts;
 use crate::shard::waiting::Waiting;
 use crate::sys::prefetch::prefetch;
@@ -630,7 +630,7 @@ impl Partition {
 
         let partition = self.clone();
         let (sender, receiver) = oneshot::channel();
-        runtime::spawn(async move {
+        supervision::spawn(async move {
             let finished = renaming.await;
             let result = finished.result;
             partition.cell.log_mut().complete(finished, now());

@@ -24,8 +24,8 @@ use crate::log::producers::Ended;
 use crate::log::{Located, ReadLimit, Slice};
 use crate::shard::engine::{Core, now};
 use crate::shard::partition::Partition;
-use crate::shard::runtime;
 use crate::shard::slice::{FilePin, ReadSlice};
+use crate::shard::supervision;
 use crate::units::{ByteCount, LeaderEpoch, Offset, Position, Timestamp, byte_count, usize_of};
 pub(super) use checks::CHECKS_MAX;
 use checks::CheckOutcome;
@@ -281,7 +281,7 @@ impl Partition {
         let running = self.core.run(plan);
         let partition = self.clone();
         let (sender, receiver) = oneshot::channel();
-        runtime::spawn(async move {
+        supervision::spawn(async move {
             let finished = running.await;
             let segment = Offset(finished.plan.tag.number);
             // A failed plan is not always a failed load: retention may have deleted the segment.

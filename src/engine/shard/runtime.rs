@@ -19,7 +19,6 @@ use std::future::{Future, poll_fn};
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
-use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
@@ -32,7 +31,9 @@ use tokio::io::unix::AsyncFd;
 use tokio_uring::buf::BoundedBuf;
 
 use crate::disk::errors::without_restart_code;
+use crate::disk::thread_group;
 use crate::ring::{SharedDescriptor, set_receive_low_water, undelivered_bytes};
+use crate::shard::supervision::{self, Task};
 
 // The names of release 0.1.0, which stay usable.
 pub use self::{RuntimeKind as EdgeKind, yield_to_reactor as give_way};
@@ -83,8 +84,13 @@ thread_local! {
 /// Runs `main` to its end on a single-threaded runtime of the given kind.
 ///
 /// # Errors
-/// The runtime could not be built. For tokio-uring, this is the error of `io_uring_setup`.
+/// The runtime could not be built. For tokio-uring, this is the error of `io_uring_setup`. If a
+/// task or a thread of an engine panics, `main` is dropped, and the error wraps
+/// [`Poisoned`](super::Poisoned).
 pub fn run<F: Future>(kind: RuntimeKind, main: F) -> io::Result<F::Output> {
+    let group = thread_group::current().unwrap_or_default();
+    let _membership = group.enter();
+    let main = supervision::until_poisoned(&group, Box::pin(main));
     match kind {
         RuntimeKind::Uring => {
             let mut ring = tokio_uring::uring_builder();
@@ -95,20 +101,23 @@ pub fn run<F: Future>(kind: RuntimeKind, main: F) -> io::Result<F::Output> {
             CURRENT_KIND.set(RuntimeKind::Uring);
             let outcome = runtime.block_on(main);
             CURRENT_KIND.set(RuntimeKind::Tokio);
-            Ok(outcome)
+            outcome
         }
         RuntimeKind::Tokio => {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-            Ok(tokio::task::LocalSet::new().block_on(&runtime, main))
+            tokio::task::LocalSet::new().block_on(&runtime, main)
         }
     }
 }
 
 /// Starts a task on the thread's runtime.
 pub fn spawn<F: Future<Output = ()> + 'static>(task: F) {
-    // Boxed futures share one copy of tokio's task machinery.
-    let task: Pin<Box<dyn Future<Output = ()>>> = Box::pin(task);
-    tokio::task::spawn_local(task);
+    let task: Task = Box::pin(task);
+    if supervision::is_thread_dedicated() {
+        supervision::spawn_boxed(task);
+    } else {
+        tokio::task::spawn_local(task);
+    }
 }
 
 /// Lets all other tasks and the network I/O run. Long computations call this between their steps.

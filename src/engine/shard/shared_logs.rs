@@ -71,6 +71,10 @@ impl<T> DerefMut for Changing<'_, T> {
 impl Drop for Notifier<'_> {
     #[inline]
     fn drop(&mut self) {
+        // The logs may be half changed, and a second panic would abort the process.
+        if std::thread::panicking() {
+            return;
+        }
         let mut logs = self.shared.logs.borrow_mut();
         // The logs cache a summary of each log's offsets, and drop it when that log may change.
         while let Some(DroppedSummary { number, summary }) = logs.pop_dropped_summary() {

@@ -25,6 +25,7 @@ use crate::shard::lent;
 use crate::shard::partition::{Partition, PartitionCell};
 use crate::shard::reader::{ReadError, fill_start};
 use crate::shard::storage::{EngineKind, Storage};
+use crate::shard::supervision;
 use crate::shard::truncation::CutFlag;
 use crate::units::{ByteCount, Offset, Position, byte_count, u64_of, usize_of};
 
@@ -422,6 +423,10 @@ impl Clone for FilePin {
 
 impl Drop for FilePin {
     fn drop(&mut self) {
+        // Unpinning may submit and complete plans.
+        if supervision::is_ending() {
+            return;
+        }
         self.partition.core.unpin(&self.partition.cell, self.file);
     }
 }

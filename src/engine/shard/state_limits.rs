@@ -16,7 +16,7 @@ use crate::format::batch::BatchHeader;
 use crate::log::AppendError;
 use crate::shard::engine::{Core, Engine, now};
 use crate::shard::partition::Partition;
-use crate::shard::runtime;
+use crate::shard::supervision;
 use crate::units::{ByteCount, ProducerId};
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -57,7 +57,7 @@ impl Engine {
     /// Enforces the limits from now on.
     pub(crate) fn limit_state(&self, limits: StateLimits) {
         self.core.state_usage.producers_max.set(Some(limits.producers_max));
-        runtime::spawn(enforce_limits(self.core.clone(), limits));
+        supervision::spawn(enforce_limits(self.core.clone(), limits));
     }
 }
 

@@ -3,9 +3,11 @@
 use std::io;
 use std::thread::JoinHandle;
 
+use crate::disk::thread_group::{self, ThreadGroup};
 use crate::logger;
 use crate::ring::affinity::pin_current_thread;
 use crate::shard::runtime::{self, RuntimeKind};
+use crate::shard::supervision::{self, Poisoned};
 
 /// The settings of a shard's thread.
 #[derive(Clone, Debug)]
@@ -32,12 +34,42 @@ where
     M: FnOnce() -> F + Send + 'static,
     F: Future<Output = T>,
 {
-    std::thread::Builder::new().name(options.name).spawn(move || {
-        if let Some(core) = options.core
-            && let Err(error) = pin_current_thread(core)
-        {
-            logger::warn!("{error}; the shard runs unpinned");
-        }
-        runtime::run(options.runtime, async move { main().await })
+    let builder = std::thread::Builder::new().name(options.name.clone());
+    builder.spawn(move || run_pinned(&options, main))
+}
+
+/// Like [`start_thread`], for a thread that runs nothing but a shard. Any panic on it poisons the
+/// group, which ends the group's other shards too.
+///
+/// # Errors
+/// As [`start_thread`].
+pub fn start_shard_thread<T, M, F>(
+    options: ThreadOptions,
+    group: ThreadGroup,
+    main: M,
+) -> io::Result<JoinHandle<io::Result<T>>>
+where
+    T: Send + 'static,
+    M: FnOnce() -> F + Send + 'static,
+    F: Future<Output = T>,
+{
+    let builder = std::thread::Builder::new().name(options.name.clone());
+    builder.spawn(move || {
+        let _membership = group.enter();
+        supervision::dedicate_thread();
+        let outcome = thread_group::contain_panic(|| run_pinned(&options, main));
+        outcome.unwrap_or_else(|| Err(io::Error::other(Poisoned)))
     })
+}
+
+fn run_pinned<F: Future>(
+    options: &ThreadOptions,
+    main: impl FnOnce() -> F,
+) -> io::Result<F::Output> {
+    if let Some(core) = options.core
+        && let Err(error) = pin_current_thread(core)
+    {
+        logger::warn!("{error}; the shard runs unpinned");
+    }
+    runtime::run(options.runtime, async move { main().await })
 }

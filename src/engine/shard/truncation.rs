@@ -24,7 +24,7 @@ use crate::log::{AppendError, Cause, Completed, FileName, RemoteStart, Truncatio
 use crate::shard::create::left_open;
 use crate::shard::engine::{now, on};
 use crate::shard::partition::{Partition, PartitionCell};
-use crate::shard::runtime;
+use crate::shard::supervision;
 use crate::units::Offset;
 
 /// The number of partitions whose files one shard cuts at a time.
@@ -141,7 +141,7 @@ impl Partition {
     ) -> Result<Offset, TruncateError> {
         let (sender, receiver) = oneshot::channel();
         let partition = self.clone();
-        runtime::spawn(async move {
+        supervision::spawn(async move {
             let _guard = partition.cell.cuts.lock.lock().await;
             let result = partition.truncate_locked(truncation, remote).await;
             // The caller may have been cancelled.

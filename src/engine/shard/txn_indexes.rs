@@ -17,8 +17,8 @@ use crate::shard::engine::on;
 use crate::shard::losses::LossReport;
 use crate::shard::partition::Partition;
 use crate::shard::reader::ReadError;
-use crate::shard::runtime;
 use crate::shard::slice::ReadSlice;
+use crate::shard::supervision;
 use crate::units::{ByteCount, Offset, Position};
 
 /// The number of segments that one shard confirms at a time.
@@ -86,7 +86,7 @@ impl Partition {
     /// Confirms a segment again in the background, because the scrubber has found its index wrong.
     pub(crate) fn confirm_again(&self, segment: Offset) {
         let partition = self.clone();
-        runtime::spawn(async move {
+        supervision::spawn(async move {
             let _guard = partition.cell.confirming.lock().await;
             if let Err(error) = partition.confirm_segment(segment).await {
                 let directory = partition.directory().display();
@@ -135,7 +135,7 @@ impl Partition {
     ) -> oneshot::Receiver<Result<(), ReadError>> {
         let (sender, receiver) = oneshot::channel();
         let partition = self.clone();
-        runtime::spawn(async move {
+        supervision::spawn(async move {
             let result = loop {
                 let unconfirmed = next_segment(&partition.cell.log());
                 let Some(segment) = unconfirmed else { break Ok(()) };

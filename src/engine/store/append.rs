@@ -5,7 +5,7 @@ use std::rc::Rc;
 use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
 
-use super::pending::{Reply, send_result};
+use super::pending::Reply;
 use super::shard::{OpenLog, Shard};
 use super::{Error, Log, LogOptions, Record};
 use crate::format::batch::Codec;
@@ -23,7 +23,7 @@ pub(super) struct Append {
     records: SmallVec<[Record; 1]>,
     /// An upper bound on the size of the records in a batch.
     pub bytes_max: usize,
-    reply: Reply<u64>,
+    pub reply: Reply<u64>,
 }
 
 impl Append {
@@ -77,7 +77,7 @@ impl Batches {
             Ok(log) => log,
             Err(error) => {
                 shard.queue.release(append.bytes_max);
-                send_result(append.reply, Err(error));
+                append.reply.send(Err(error));
                 return;
             }
         };
@@ -156,7 +156,7 @@ impl Batch {
             for caller in callers {
                 let offset_delta = u64::from(caller.offset_delta);
                 let first_offset = result.clone().map(|base_offset| base_offset.0 + offset_delta);
-                send_result(caller.reply, first_offset);
+                caller.reply.send(first_offset);
             }
         });
     }

@@ -14,7 +14,6 @@ use super::directory::Directory;
 use super::opening::{self, PriorState};
 use super::shard::{ShardSetup, ShardThread};
 use super::{Error, Log, LogOptions, Pending, StoreOptions};
-use crate::disk::thread_group::ThreadGroup;
 use crate::format::journal::PartitionName;
 use crate::format::names::{CLUSTER_METADATA, TopicName};
 use crate::format::store::StoredConfig;
@@ -50,12 +49,7 @@ struct Entry {
 
 impl Catalog {
     /// Locks the directory, replays its journals, starts the shards and opens all logs.
-    pub fn open(
-        path: &Path,
-        options: &StoreOptions,
-        control: Control,
-        threads: &ThreadGroup,
-    ) -> Result<Catalog, Error> {
+    pub fn open(path: &Path, options: &StoreOptions, control: Control) -> Result<Catalog, Error> {
         options.check()?;
         let directory = Directory::open(path)?;
         let was_clean = directory.take_clean_marker()?;
@@ -80,7 +74,7 @@ impl Catalog {
             let journal = journals.files.get(number).cloned();
             let shard = ShardThread::start(ShardSetup {
                 thread: options.thread_options(number),
-                threads: threads.clone(),
+                liveness: catalog.control.liveness.clone(),
                 engine: EngineOptions { journal, ..engine_options.clone() },
                 checkpoints: catalog.checkpoints.clone(),
                 reserve: catalog.directory.reserve.clone(),
@@ -91,6 +85,7 @@ impl Catalog {
         let prior_state =
             if was_clean && journals.were_empty { PriorState::Closed } else { PriorState::Crashed };
         catalog.open_logs(prior_state)?;
+        catalog.control.liveness.check()?;
         catalog.undo_unfinished_creations()?;
         catalog.maintain_reserve();
         Ok(catalog)
@@ -261,6 +256,7 @@ impl Catalog {
         if shard_result.is_ok() {
             return Ok(());
         }
+        self.control.liveness.check()?;
 
         // The log was not open, or its shard could not rename it. Only its folder is left.
         if let Err(error) = self.directory.delete_folder(&name) {
@@ -307,7 +303,7 @@ impl Catalog {
     }
 
     /// Closes all logs, waits for all threads, and then unlocks the directory.
-    pub fn close(self, threads: &ThreadGroup) -> Result<(), Error> {
+    pub fn close(self) -> Result<(), Error> {
         self.directory.reserve.release();
         for shard in &self.shards {
             shard.queue.close();
@@ -315,7 +311,8 @@ impl Catalog {
 
         // Every thread must have ended before the first error is returned.
         let shard_results: Vec<_> = self.shards.into_iter().map(ShardThread::join).collect();
-        threads.join();
+        self.control.liveness.threads.join();
+        self.control.liveness.check()?;
         for result in shard_results {
             result?;
         }

@@ -5,9 +5,10 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use super::catalog::Catalog;
-use super::pending::{Reply, send_result};
+use super::liveness::Liveness;
+use super::pending::Reply;
 use super::{Error, Pending};
-use crate::disk::thread_group::ThreadGroup;
+use crate::disk::thread_group::{self, contain_panic};
 
 const RESERVE_CHECK_EVERY: Duration = Duration::from_secs(1);
 
@@ -16,11 +17,11 @@ enum Job {
     Close(Reply<()>),
 }
 
-/// Sends jobs to the control thread. Once that thread has ended, a job is dropped, and its caller
-/// gets [`Error::Closed`].
+/// Sends jobs to the control thread.
 #[derive(Clone)]
 pub(super) struct Control {
     sender: mpsc::Sender<Job>,
+    pub liveness: Liveness,
 }
 
 /// The control thread's end of the channel of jobs.
@@ -31,7 +32,7 @@ pub(super) struct Jobs {
 impl Control {
     pub fn new() -> (Control, Jobs) {
         let (sender, receiver) = mpsc::channel();
-        (Control { sender }, Jobs { receiver })
+        (Control { sender, liveness: Liveness::new() }, Jobs { receiver })
     }
 
     /// Runs `work` on the control thread.
@@ -39,37 +40,53 @@ impl Control {
         &self,
         work: impl FnOnce(&mut Catalog) -> Result<T, Error> + Send + 'static,
     ) -> Pending<T> {
-        let (reply, pending) = Pending::new();
-        let job = Job::Run(Box::new(|catalog| send_result(reply, work(catalog))));
-        let _ = self.sender.send(job);
-        pending
+        if let Err(error) = self.liveness.check() {
+            return Pending::failed(error);
+        }
+        self.send(|reply| Job::Run(Box::new(|catalog| reply.send(work(catalog)))))
     }
 
+    /// Closes the store. That is also needed after a panic, to unlock the directory.
     pub fn close(&self) -> Pending<()> {
+        if !self.liveness.process.is_current() {
+            return Pending::failed(Error::Forked);
+        }
+        self.send(Job::Close)
+    }
+
+    fn send<T>(&self, job: impl FnOnce(Reply<T>) -> Job) -> Pending<T> {
         let (reply, pending) = Pending::new();
-        let _ = self.sender.send(Job::Close(reply));
-        pending
+        match self.sender.send(job(reply)) {
+            Ok(()) => pending,
+            Err(_) => Pending::failed(self.liveness.cause_of_end()),
+        }
     }
 }
 
 impl Jobs {
     /// Runs the jobs until the store is closed.
-    pub fn serve(self, mut catalog: Catalog, threads: &ThreadGroup) {
+    pub fn serve(self, mut catalog: Catalog) {
         let mut last_reserve_check = Instant::now();
         let close_reply = loop {
             match self.receiver.recv_timeout(RESERVE_CHECK_EVERY) {
-                Ok(Job::Run(work)) => work(&mut catalog),
+                Ok(Job::Run(work)) => run_unless_poisoned(|| work(&mut catalog)),
                 Ok(Job::Close(reply)) => break reply,
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => unreachable!("the catalog has a sender"),
             }
             if last_reserve_check.elapsed() >= RESERVE_CHECK_EVERY {
-                catalog.maintain_reserve();
+                run_unless_poisoned(|| catalog.maintain_reserve());
                 last_reserve_check = Instant::now();
             }
         };
 
-        let result = catalog.close(threads);
-        send_result(close_reply, result);
+        let result = contain_panic(|| catalog.close());
+        close_reply.send(result.unwrap_or(Err(Error::Poisoned)));
+    }
+}
+
+fn run_unless_poisoned(work: impl FnOnce()) {
+    if !thread_group::is_poisoned() {
+        contain_panic(work);
     }
 }

@@ -17,6 +17,14 @@ pub enum Error {
     /// The store was closed, or its last [`Store`](crate::Store) handle was dropped.
     #[error("the store is closed; its logs work only while a Store handle exists")]
     Closed,
+    /// A thread of the store has panicked, so the store has stopped. An append with this error may
+    /// or may not be stored. Close the store and open it again, which recovers every acknowledged
+    /// record.
+    #[error("the store has stopped after a panic; close it and open it again")]
+    Poisoned,
+    /// The handle was inherited by `fork`, and the store's threads run only in the parent.
+    #[error("the store belongs to the process that opened it, and this is a forked child")]
+    Forked,
     /// This or another process has the directory open.
     #[error("{} is in use by process {pid}", .directory.display())]
     Locked {

@@ -7,9 +7,9 @@ use std::thread::{self, JoinHandle};
 
 use super::catalog::Catalog;
 use super::control::{Control, Jobs};
-use super::pending::{Reply, send_result};
+use super::pending::Reply;
 use super::{Error, Log, LogOptions, Pending, StoreOptions};
-use crate::disk::thread_group::ThreadGroup;
+use crate::disk::thread_group::contain_panic;
 
 /// A directory of logs, and the threads that work on it.
 ///
@@ -22,7 +22,6 @@ struct Shared {
     directory: PathBuf,
     control: Control,
     control_thread: Mutex<Option<JoinHandle<()>>>,
-    threads: ThreadGroup,
 }
 
 impl Store {
@@ -46,14 +45,12 @@ impl Store {
             directory: directory.as_ref().to_owned(),
             control,
             control_thread: Mutex::default(),
-            threads: ThreadGroup::default(),
         }));
         let (reply, pending) = Pending::new();
         let opening = Opening {
             directory: store.0.directory.clone(),
             options,
             control: store.0.control.clone(),
-            threads: store.0.threads.clone(),
             store: Arc::downgrade(&store.0),
         };
 
@@ -114,7 +111,8 @@ impl Store {
     /// on any handle fail with [`Error::Closed`].
     ///
     /// # Errors
-    /// [`Error::Io`] if a file could not be completed. The next opening then recovers the store.
+    /// [`Error::Io`] if a file could not be completed, and [`Error::Poisoned`]. The directory is
+    /// unlocked all the same, and the next opening recovers the store.
     pub fn close(&self) -> Pending<()> {
         self.0.control.close().with_guard(self.clone())
     }
@@ -128,14 +126,19 @@ impl fmt::Debug for Store {
 
 impl Drop for Shared {
     fn drop(&mut self) {
+        let thread = self.control_thread.get_mut().unwrap_or_else(PoisonError::into_inner).take();
+        if !self.control.liveness.process.is_current() {
+            // The thread exists only in the parent, so a forked child cannot even detach it.
+            std::mem::forget(thread);
+            return;
+        }
         // This sends the request to close. The join below waits for it.
         drop(self.control.close());
-        let thread = self.control_thread.get_mut().unwrap_or_else(PoisonError::into_inner).take();
         // A waker can drop the last handle on a thread of the store, which cannot wait for itself.
         if let Some(thread) = thread
-            && !self.threads.is_current()
+            && !self.control.liveness.threads.is_current()
         {
-            // A panic was reported when it happened.
+            // The thread contains its panics.
             let _ = thread.join();
         }
     }
@@ -146,7 +149,6 @@ struct Opening {
     directory: PathBuf,
     options: StoreOptions,
     control: Control,
-    threads: ThreadGroup,
     /// The reference is weak so that the store closes if the caller drops the pending result.
     store: Weak<Shared>,
 }
@@ -154,16 +156,18 @@ struct Opening {
 impl Opening {
     /// Opens the store, sends the caller the result, and serves jobs until the store is closed.
     fn run(self, reply: Reply<Store>, jobs: Jobs) {
-        self.threads.enter();
-        match Catalog::open(&self.directory, &self.options, self.control, &self.threads) {
+        let threads = self.control.liveness.threads.clone();
+        let _membership = threads.enter();
+        let opened = contain_panic(|| Catalog::open(&self.directory, &self.options, self.control));
+        match opened.unwrap_or(Err(Error::Poisoned)) {
             Ok(catalog) => {
                 let store = self.store.upgrade().map(Store);
-                send_result(reply, store.ok_or(Error::Closed));
-                jobs.serve(catalog, &self.threads);
+                reply.send(store.ok_or(Error::Closed));
+                jobs.serve(catalog);
             }
             Err(error) => {
-                self.threads.join();
-                send_result(reply, Err(error));
+                threads.join();
+                reply.send(Err(error));
             }
         }
     }

@@ -9,10 +9,15 @@ use std::thread::{self, Thread};
 use tokio::sync::oneshot;
 
 use super::Error;
+use crate::disk::thread_group;
+use crate::sys::process::Process;
 
 /// The sending half of a [`Pending`], which a thread of the store holds. If it is dropped without a
-/// result, the caller gets [`Error::Closed`].
-pub(super) type Reply<T> = oneshot::Sender<Result<T, Error>>;
+/// result, the caller gets [`Error::Poisoned`] after a panic, and [`Error::Closed`] otherwise.
+pub(super) struct Reply<T> {
+    /// This is `None` once the result is sent.
+    sender: Option<oneshot::Sender<Result<T, Error>>>,
+}
 
 /// The result of a call that is under way. Await it on any executor, or block with
 /// [`wait`](Pending::wait).
@@ -21,25 +26,29 @@ pub(super) type Reply<T> = oneshot::Sender<Result<T, Error>>;
 /// done either completely or not at all.
 #[must_use = "only the result says whether the call has succeeded"]
 pub struct Pending<T> {
-    result: oneshot::Receiver<Result<T, Error>>,
+    /// Only the destructor takes the receiver out.
+    result: Option<oneshot::Receiver<Result<T, Error>>>,
+    caller: Process,
     /// A value that is dropped when the caller receives the result, or drops the `Pending`.
     guard: Option<Box<dyn Send + Sync>>,
 }
 
 impl<T> Pending<T> {
     pub(super) fn new() -> (Reply<T>, Pending<T>) {
-        let (reply, result) = oneshot::channel();
-        (reply, Pending { result, guard: None })
+        let (sender, receiver) = oneshot::channel();
+        let pending = Pending { result: Some(receiver), caller: Process::current(), guard: None };
+        (Reply { sender: Some(sender) }, pending)
     }
 
     pub(super) fn failed(error: Error) -> Pending<T> {
         let (reply, pending) = Pending::new();
-        send_result(reply, Err(error));
+        reply.send(Err(error));
         pending
     }
 
-    pub(super) fn with_guard(self, guard: impl Send + Sync + 'static) -> Pending<T> {
-        Pending { guard: Some(Box::new(guard)), ..self }
+    pub(super) fn with_guard(mut self, guard: impl Send + Sync + 'static) -> Pending<T> {
+        self.guard = Some(Box::new(guard));
+        self
     }
 
     /// Blocks the calling thread until the result has arrived.
@@ -55,9 +64,13 @@ impl<T> Future for Pending<T> {
     type Output = Result<T, Error>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let result = ready!(Pin::new(&mut self.result).poll(context));
+        if !self.caller.is_current() {
+            return Poll::Ready(Err(Error::Forked));
+        }
+        let receiver = self.result.as_mut().expect("it is not dropped");
+        let result = ready!(Pin::new(receiver).poll(context));
         self.guard = None;
-        Poll::Ready(result.unwrap_or(Err(Error::Closed)))
+        Poll::Ready(result.expect("a reply always sends a result"))
     }
 }
 
@@ -67,9 +80,47 @@ impl<T> fmt::Debug for Pending<T> {
     }
 }
 
-/// Sends a result to the caller. It is no error if the caller has dropped its [`Pending`].
-pub(super) fn send_result<T>(reply: Reply<T>, result: Result<T, Error>) {
-    let _ = reply.send(result);
+impl<T> Drop for Pending<T> {
+    fn drop(&mut self) {
+        // In a forked child, these values would wake the parent's threads and take their locks.
+        if !self.caller.is_current() {
+            std::mem::forget(self.result.take());
+            std::mem::forget(self.guard.take());
+        }
+    }
+}
+
+impl<T> Reply<T> {
+    /// Sends the result. It is no error if the caller has dropped its [`Pending`].
+    pub fn send(mut self, result: Result<T, Error>) {
+        self.send_once(result);
+    }
+
+    /// Waits until the caller has dropped its [`Pending`].
+    pub async fn closed(&mut self) {
+        self.sender.as_mut().expect("sending consumes the reply").closed().await;
+    }
+
+    fn send_once(&mut self, result: Result<T, Error>) {
+        if let Some(sender) = self.sender.take() {
+            // Sending runs the caller's waker, which may panic, even while this thread unwinds.
+            thread_group::contain_panic(|| drop(sender.send(result)));
+        }
+    }
+}
+
+impl<T> Drop for Reply<T> {
+    fn drop(&mut self) {
+        if self.sender.is_none() {
+            return;
+        }
+        // The store is poisoned before the caller hears of it, so that its next call fails too.
+        if thread::panicking() {
+            thread_group::poison();
+        }
+        let error = if thread_group::is_poisoned() { Error::Poisoned } else { Error::Closed };
+        self.send_once(Err(error));
+    }
 }
 
 /// Runs a future on the calling thread.

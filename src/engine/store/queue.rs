@@ -13,7 +13,8 @@ use tokio::sync::Notify;
 
 use super::Error;
 use super::append::Append;
-use super::pending::{Pending, send_result};
+use super::liveness::Liveness;
+use super::pending::Pending;
 use super::shard::Shard;
 use crate::shard::runtime;
 
@@ -26,8 +27,8 @@ pub(super) enum Command {
     Call(Box<dyn FnOnce(Rc<Shard>) + Send>),
 }
 
-#[derive(Default)]
 pub(super) struct Queue {
+    liveness: Liveness,
     state: Mutex<State>,
     /// Wakes the shard for a new command, for room that a waiting append may use, or for the close.
     changed: Notify,
@@ -52,13 +53,19 @@ pub(super) struct Ticket {
 }
 
 impl Queue {
-    /// Queues an append, and returns a ticket if the append has to wait. A closed queue drops the
-    /// append, so that its caller gets [`Error::Closed`].
+    pub fn new(liveness: Liveness) -> Queue {
+        Queue { liveness, state: Mutex::default(), changed: Notify::new() }
+    }
+
+    /// Queues an append, and returns a ticket if the append has to wait.
     pub fn append(self: &Arc<Self>, append: Append) -> Option<Ticket> {
-        let mut state = self.lock();
-        if state.is_closed {
-            return None;
-        }
+        let mut state = match self.lock_if_open() {
+            Ok(state) => state,
+            Err(error) => {
+                append.reply.send(Err(error));
+                return None;
+            }
+        };
         if state.waiting.is_empty() && has_room(state.admitted_bytes, &append) {
             state.admitted_bytes += append.bytes_max;
             self.push(state, Command::Append(append));
@@ -76,20 +83,21 @@ impl Queue {
         T: Send + 'static,
         F: Future<Output = Result<T, Error>> + 'static,
     {
+        let state = match self.lock_if_open() {
+            Ok(state) => state,
+            Err(error) => return Pending::failed(error),
+        };
         let (mut reply, pending) = Pending::new();
         let spawn_task = move |shard| {
             runtime::spawn(async move {
                 tokio::select! {
                     biased;
-                    result = work(shard) => send_result(reply, result),
+                    result = work(shard) => reply.send(result),
                     () = reply.closed() => {}
                 }
             });
         };
-        let state = self.lock();
-        if !state.is_closed {
-            self.push(state, Command::Call(Box::new(spawn_task)));
-        }
+        self.push(state, Command::Call(Box::new(spawn_task)));
         pending
     }
 
@@ -144,6 +152,12 @@ impl Queue {
         if was_empty {
             self.changed.notify_one();
         }
+    }
+
+    fn lock_if_open(&self) -> Result<MutexGuard<'_, State>, Error> {
+        self.liveness.check()?;
+        let state = self.lock();
+        if state.is_closed { Err(self.liveness.cause_of_end()) } else { Ok(state) }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

@@ -12,16 +12,18 @@ use rustc_hash::FxHashMap;
 use tokio::sync::Mutex;
 
 use super::append::Batches;
-use super::pending::{Reply, send_result};
+use super::liveness::Liveness;
+use super::pending::Reply;
 use super::queue::{Command, Queue};
 use super::{Error, Log, LogOptions, Pending};
 use crate::disk::Place;
 use crate::disk::reserve::Reserve;
-use crate::disk::thread_group::ThreadGroup;
+use crate::disk::thread_group;
 use crate::format::durable_points::Frame;
 use crate::log::{Logs, SyncPolicy};
 use crate::shard::recovery_checkpoints::RecoveryCheckpoints;
-use crate::shard::{Engine, EngineOptions, Partition, ThreadOptions, now, runtime, start_thread};
+use crate::shard::thread::start_shard_thread;
+use crate::shard::{Engine, EngineOptions, Partition, ThreadOptions, now, runtime};
 use crate::units::{Offset, TopicId};
 
 const SYNC_CHECK_EVERY: Duration = Duration::from_millis(100);
@@ -30,7 +32,7 @@ const PUBLISH_EVERY: Duration = Duration::from_secs(1);
 /// The arguments of a shard's thread.
 pub(super) struct ShardSetup {
     pub thread: ThreadOptions,
-    pub threads: ThreadGroup,
+    pub liveness: Liveness,
     pub engine: EngineOptions,
     pub checkpoints: Arc<RecoveryCheckpoints>,
     pub reserve: Arc<Reserve>,
@@ -46,11 +48,12 @@ pub(super) struct ShardThread {
 impl ShardThread {
     /// Starts the thread, and blocks until its engine runs.
     pub fn start(setup: ShardSetup) -> Result<ShardThread, Error> {
-        let queue = Arc::new(Queue::default());
+        let queue = Arc::new(Queue::new(setup.liveness.clone()));
         let (reply, started) = Pending::new();
         let options = setup.thread.clone();
         let receiver = Receiver { queue: queue.clone() };
-        let thread = start_thread(options, move || run(setup, receiver, reply))
+        let group = setup.liveness.threads.clone();
+        let thread = start_shard_thread(options, group, move || run(setup, receiver, reply))
             .map_err(Error::from_thread)?;
         let shard = ShardThread { queue, thread: Some(thread) };
 
@@ -70,10 +73,10 @@ impl ShardThread {
     fn finish(&mut self) -> Result<(), Error> {
         self.queue.close();
         let Some(thread) = self.thread.take() else { return Ok(()) };
-        match thread.join() {
-            Ok(Ok(shard_result)) => shard_result,
-            Ok(Err(runtime_error)) => Err(Error::from_thread(runtime_error)),
-            Err(_panic) => Err(Error::from_thread("it has panicked")),
+        match thread.join().expect("the thread contains its panics") {
+            Ok(shard_result) => shard_result,
+            Err(_) if thread_group::is_poisoned() => Err(Error::Poisoned),
+            Err(runtime_error) => Err(Error::from_thread(runtime_error)),
         }
     }
 }
@@ -93,13 +96,15 @@ struct Receiver {
 
 impl Drop for Receiver {
     fn drop(&mut self) {
+        if std::thread::panicking() {
+            thread_group::poison();
+        }
         self.queue.abandon();
     }
 }
 
 /// The main function of a shard's thread.
 async fn run(setup: ShardSetup, receiver: Receiver, started: Reply<()>) -> Result<(), Error> {
-    setup.threads.enter();
     let engine = Engine::start(setup.engine).map_err(Error::from_engine)?;
     engine.core.background.reserve.set(setup.reserve).expect("the engine is new");
     engine.core.background.shares_heap.set(true);
@@ -115,7 +120,7 @@ async fn run(setup: ShardSetup, receiver: Receiver, started: Reply<()>) -> Resul
     runtime::spawn(shard.clone().schedule_syncs());
     runtime::spawn(shard.clone().record_checkpoints());
     runtime::spawn(shard.clone().publish_offsets());
-    send_result(started, Ok(()));
+    started.send(Ok(()));
 
     shard.serve().await;
     shard.close().await

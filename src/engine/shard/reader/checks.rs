@@ -25,8 +25,8 @@ use crate::shard::damage::Finding;
 use crate::shard::engine::on;
 use crate::shard::losses::{is_whole, read_index};
 use crate::shard::partition::Partition;
-use crate::shard::runtime;
 use crate::shard::slice::ReadSlice;
+use crate::shard::supervision;
 use crate::units::{ByteCount, Offset, Position};
 
 /// The number of checks that one shard runs at a time. They mostly wait for the device.
@@ -157,7 +157,7 @@ impl Partition {
         let (sender, receiver) = oneshot::channel();
         let partition = self.clone();
         // A separate task records the result, so the work is not lost if the reader is cancelled.
-        runtime::spawn(async move {
+        supervision::spawn(async move {
             let result = on(&partition.core.checkers, move || check.run()).await;
             let outcome = partition.record_check(segment, file, result).await;
             let _ = sender.send(outcome);

@@ -21,7 +21,7 @@ use crate::disk::workers::Workers;
 use crate::disk::{FileId, page_cache};
 use crate::shard::engine::{Core, on};
 use crate::shard::partition::Partition;
-use crate::shard::runtime;
+use crate::shard::supervision;
 use crate::units::{ByteCount, Offset, Position};
 
 /// A read probes if its range includes a multiple of this distance. The probed byte lies the same
@@ -160,7 +160,7 @@ fn continue_stream(core: &Rc<Core>, stream: Rc<Stream>, read: ReadRange) {
     }
     let Ok(descriptor) = core.lend(stream.file) else { return };
     stream.is_loading.set(true);
-    runtime::spawn(load(core.clone(), stream, Arc::new(descriptor)));
+    supervision::spawn(load(core.clone(), stream, Arc::new(descriptor)));
 }
 
 /// Loads pieces until the stream is far enough ahead of its reader.

@@ -24,7 +24,7 @@ use crate::broker::control::takeover;
 use crate::broker::coordinators::CoordinatorMemory;
 use crate::broker::declared_topics;
 use crate::broker::files::capacity;
-use crate::broker::files::directory::DataDirectory;
+use crate::broker::files::directory::{DataDirectory, DirectoryError};
 use crate::broker::files::log_dir::LogDir;
 use crate::broker::files::remote_guard;
 use crate::broker::files::startup_state::StartupState;
@@ -38,6 +38,8 @@ use crate::broker::state::progress::Progress;
 use crate::broker::state::{BrokerShard, Shared};
 use crate::config::{ConfigError, MemoryUse, ServerConfig};
 use crate::disk::faults::FaultHook;
+use crate::format::clean_shutdown;
+use crate::internals::{CloseError, Stop};
 use crate::log::JournalError;
 use crate::logger;
 pub use crate::monitor::Monitor;
@@ -52,7 +54,7 @@ use crate::server::ready_lines::{durability_line, ready_lines, remote_line};
 use crate::server::restored::RecordedSettings;
 use crate::server::shards::{Shards, ShardsSetup};
 use crate::server::{directory_size, memory, write_cache};
-use crate::shard::journals::{self, Journals, retire_journals};
+use crate::shard::journals::{Journals, ReplayLimits};
 use crate::shard::runtime::{self, RuntimeKind};
 use crate::shard::{EngineKind, Watchdog, now};
 use crate::sorting::DynSort;
@@ -192,12 +194,11 @@ impl Server {
             }
         }
 
-        let shards = u32::try_from(options.shards).expect("shards are at most SHARDS_MAX");
         let journal_config = options.config.journal;
-        let part_bytes = memory::replay_part_bytes(&options.config);
-        let replay = |root: &DataDirectory| {
-            let journals =
-                journals::start(root.path(), root.id(), shards, journal_config, part_bytes)?;
+        let part_bytes_max = memory::replay_part_bytes(&options.config);
+        let limits = ReplayLimits { part_bytes_max, ..ReplayLimits::default() };
+        let replay = |log_dir: &LogDir| {
+            let journals = log_dir.storage.replay(log_dir.id(), journal_config, limits)?;
             logger::info!(target: LOGGER, "durability: {}", journals.line);
             Ok(journals)
         };
@@ -311,7 +312,7 @@ impl Server {
         options: ServerOptions,
         chosen: ChosenEngine,
         directory: DataDirectory,
-        replay: impl FnOnce(&DataDirectory) -> Result<Journals, JournalError>,
+        replay: impl FnOnce(&LogDir) -> Result<Journals, JournalError>,
         mut joining: Option<JoiningMember<'_>>,
         Ports { sockets, addresses, endpoints, listeners }: Ports,
         tier: Option<Arc<Tier>>,
@@ -336,8 +337,9 @@ impl Server {
         let mut unwritten_max = ByteCount(0);
         let replay = || {
             let log_dir = shared.log_dir();
-            let journals = replay(&log_dir.root)?;
-            log_dir.note_startup_state(StartupState::of(&log_dir.root, &journals)?);
+            let journals = replay(log_dir)?;
+            let points = log_dir.storage.durable_points().clone();
+            log_dir.note_startup_state(StartupState::of(&log_dir.root, &journals, points)?);
             let cache_check = write_cache::unwritten_bytes_max(&shared.config, &journals.files);
             lines.push(durability_line(&shared, &journals, cache_check.as_ref().err()));
             unwritten_max = cache_check.unwrap_or_default();
@@ -450,7 +452,8 @@ impl Server {
         drop(self.acceptor);
         drop(self.backups);
         self.background_tasks.request_stop();
-        self.shared.log_dir().reserve.release();
+        let storage = &self.shared.log_dir().storage;
+        storage.begin_stop();
         self.shards.drain_controller();
         let closed = stop_shards(self.shards);
 
@@ -459,7 +462,9 @@ impl Server {
         let root = &self.shared.log_dir().root;
         let _checkpoint_guard = root.checkpointing.lock();
         // The control thread may have been filling the reserve during the first release.
-        self.shared.log_dir().reserve.release();
+        storage.begin_stop();
+        // A shard that has ended in a panic reports no offsets, which the checkpoints would lose.
+        storage.check_poison().map_err(|poisoned| stop_error(root, poisoned.into()))?;
         if closed.has_dropped_batches {
             return Err(StopError::SlowDisk);
         }
@@ -470,15 +475,24 @@ impl Server {
         if self.shared.tier.is_some() || remote_guard::exists(root.path()) {
             remote_guard::update(root.path())?;
         }
-        retire_journals(root.path())?;
+        let close = |stop| storage.close(stop).map_err(|error| stop_error(root, error));
         if 0 < closed.unrecovered {
+            close(Stop::Unrecovered)?;
             return Err(StopError::Unrecovered(closed.unrecovered));
         }
-        match departure {
-            Some(departure) => root.mark_clean_at(departure.clean_epoch())?,
-            None => root.mark_clean()?,
+        let broker_epoch = departure.map_or(root.broker_epoch, Departure::clean_epoch);
+        close(Stop::Clean { broker_epoch })
+    }
+}
+
+fn stop_error(root: &DataDirectory, error: CloseError) -> StopError {
+    match error {
+        CloseError::Poisoned(poisoned) => StopError::Unclosed(vec![poisoned.to_string()]),
+        CloseError::Journal(error) => error.into(),
+        CloseError::Marker(error) => {
+            let path = root.path().join(clean_shutdown::FILE_NAME);
+            DirectoryError::File { path, error }.into()
         }
-        Ok(())
     }
 }
 
@@ -551,7 +565,7 @@ fn shared_state(
         share_sessions: Mutex::default(),
         shards: options.shards,
         cluster_id: directory.identity.cluster_id.clone(),
-        log_dirs: [LogDir::new(directory, options.config.reserve_bytes)],
+        log_dirs: [LogDir::new(directory, options.shards, options.config.reserve_bytes)],
         cluster,
         progress: Progress::default(),
         is_stopping: AtomicBool::new(false),

@@ -58,9 +58,6 @@ pub(super) async fn run(
         }
         responding.await;
     }
-    // A log that a full disk has made read-only can't be closed in order. The stop has released the
-    // disk reserve, so such logs can resume now.
-    core.resume_now();
     apply::close(broker).await
 }
 

@@ -7,11 +7,12 @@ use std::thread::JoinHandle;
 
 use tokio::sync::{Barrier, Notify, oneshot};
 
-use crate::broker::background::{syncs, truncations};
+use crate::broker::background::truncations;
 use crate::broker::cluster::{fetcher, healing, lagging};
 use crate::broker::control::controller::{Controller, ControllerError};
 use crate::broker::control::{apply, opener};
 use crate::broker::files::capacity;
+use crate::broker::files::startup_state::keeps_points;
 use crate::broker::share_state::pruning;
 use crate::broker::shares::{cuts, given_up};
 use crate::broker::state::commands::{Closed, ControllerCommand, ShardCommand};
@@ -22,15 +23,14 @@ use crate::broker::{share_groups, transactions};
 use crate::config::{MemoryBudget, MemoryUse, ServerConfig};
 use crate::disk::faults::FaultHook;
 use crate::internals::EngineInternals;
-use crate::internals::StateLimits;
+use crate::internals::{Hooks, ShardSetup, StateLimits, start_shard_thread};
 use crate::net::{self, Arrivals, NetworkMemory, NetworkOptions};
 use crate::ring::RingOptions;
 use crate::server::cores::{self, Claim};
 use crate::server::lifecycle::{ChosenEngine, StartError};
 use crate::server::{shard_stop, write_cache};
 use crate::shard::{
-    Channel, Engine, EngineError, EngineOptions, Inbox, JournalFile, Mailbox, ThreadOptions,
-    runtime, start_thread,
+    Channel, EngineError, EngineOptions, Inbox, JournalFile, Mailbox, ThreadOptions, runtime,
 };
 use crate::units::{ByteCount, usize_of};
 
@@ -165,7 +165,8 @@ impl Shards {
             let core = shards.claims.get(shard).map(|claim| claim.core);
             let options =
                 ThreadOptions { name: format!("shard-{shard}"), core, runtime: chosen.runtime };
-            let thread = start_thread(options, move || {
+            let group = shared.log_dir().storage.threads.clone();
+            let thread = start_shard_thread(options, group, move || {
                 let channel = Rc::new(channel);
                 channel.clone().drive(run(start, channel))
             });
@@ -216,7 +217,7 @@ impl Shards {
 /// Waits for a shard's thread, and turns each kind of failure into a [`StartError::Shard`].
 fn join(shard: usize, thread: ShardThread) -> Result<Closed, StartError> {
     let failure = |reason: String| StartError::Shard { shard, reason };
-    let runtime_result = thread.join().map_err(|_| failure("the thread panicked".to_owned()))?;
+    let runtime_result = thread.join().expect("the thread contains its panics");
     let engine_result = runtime_result.map_err(|error| failure(error.to_string()))?;
     engine_result.map_err(|error| match error {
         EngineError::Ring(error) => {
@@ -228,11 +229,12 @@ fn join(shard: usize, thread: ShardThread) -> Result<Closed, StartError> {
 
 /// Runs a shard from its start to its end, on the shard's thread.
 async fn run(start: ShardStart, channel: Rc<Channel<Message>>) -> Result<Closed, EngineError> {
-    let engine = Engine::start(start.engine)?;
-    engine.core().background.reserve.get_or_init(|| start.shared.log_dir().reserve.clone());
-    if start.shared.config.has_sync_pool {
-        engine.core().sync_in_pool();
-    }
+    let setup = ShardSetup {
+        directory: start.shared.log_dir().storage.clone(),
+        has_sync_pool: start.shared.config.has_sync_pool,
+        shares_heap: false,
+    };
+    let engine = setup.start(start.engine)?;
     if let Some(limits) = state_limits(&start.shared.config.memory) {
         engine.limit_state(limits);
     }
@@ -244,9 +246,9 @@ async fn run(start: ShardStart, channel: Rc<Channel<Message>>) -> Result<Closed,
         on_task: share_groups::on_effect,
     };
     let broker = BrokerShard::new(start.shard, start.shared, engine.clone(), links);
+    engine.core().set_hooks(hooks(&broker, start.cluster_shards));
 
-    if let Some(shards) = start.cluster_shards {
-        truncations::record(&broker, shards);
+    if broker.shared.cluster.is_some() {
         runtime::spawn(fetcher::run(broker.clone()));
         runtime::spawn(lagging::run(broker.clone()));
         runtime::spawn(healing::run(broker.clone()));
@@ -254,7 +256,7 @@ async fn run(start: ShardStart, channel: Rc<Channel<Message>>) -> Result<Closed,
     let stop = Rc::new(Notify::new());
     runtime::spawn(apply::run(broker.clone(), start.inbox, stop.clone()));
     runtime::spawn(opener::run(broker.clone()));
-    runtime::spawn(syncs::run(broker.clone()));
+    runtime::spawn(begin_syncs(broker.clone()));
     runtime::spawn(pruning::run(broker.clone()));
     runtime::spawn(given_up::write_lines(broker.clone()));
     runtime::spawn(given_up::search_deleted(broker.clone()));
@@ -269,6 +271,28 @@ async fn run(start: ShardStart, channel: Rc<Channel<Message>>) -> Result<Closed,
     let serving = net::serve(&engine, start.arrivals, broker.clone(), options);
     stop.notified().await;
     Ok(shard_stop::run(&broker, serving, &start.all_disconnected).await)
+}
+
+fn hooks(broker: &Rc<BrokerShard>, cluster_shards: Option<Vec<Mailbox<ShardCommand>>>) -> Hooks {
+    let weak = Rc::downgrade(broker);
+    let exists =
+        move |name| weak.upgrade().is_some_and(|broker| keeps_points(&broker.image(), name));
+    Hooks {
+        raise_epoch: cluster_shards.is_none().then(|| opener::epoch_hook(broker)),
+        record_cut: cluster_shards.map(|shards| truncations::hook(broker, shards)),
+        keeps_points: Some(Box::new(exists)),
+    }
+}
+
+/// Lets the engine's background syncs begin once the shard serves.
+async fn begin_syncs(broker: Rc<BrokerShard>) {
+    let Some(policy) = broker.shared.config.sync else { return };
+    broker.served().await;
+    let shared = broker.shared.clone();
+    broker.engine.core().begin_syncs(policy, move || {
+        let (opened_count, partition_count) = shared.progress.counts();
+        opened_count == partition_count
+    });
 }
 
 impl ControllerStart {

@@ -105,6 +105,20 @@ impl DirectoryLock {
         Ok(lock)
     }
 
+    /// The directory's path.
+    pub fn directory(&self) -> &Path {
+        &self.directory
+    }
+
+    /// Writes the marker of a clean shutdown, so that the next start recovers nothing.
+    ///
+    /// # Errors
+    /// When the marker can't be written durably.
+    pub fn mark_clean(&self, broker_epoch: i64) -> io::Result<()> {
+        let marker = self.directory.join(clean_shutdown::FILE_NAME);
+        fs::replace(&marker, ".tmp", clean_shutdown::print(broker_epoch).as_bytes())
+    }
+
     /// Removes the marker of a clean shutdown, and returns whether it existed. Until the marker is
     /// written again, a stop counts as a crash.
     ///

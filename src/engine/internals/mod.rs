@@ -11,14 +11,17 @@ pub use self::partition::PartitionInternals;
 pub use crate::log::index_check::PendingEntries;
 pub use crate::ring::descriptor::{peer_of, set_unsent_max};
 pub use crate::ring::socket_set::{SocketGuard, SocketSet};
+pub use crate::shard::data_directory::{CloseError, DataDirectory, DirectoryOptions, Stop};
+pub use crate::shard::durable_points::DurablePoints;
 pub use crate::shard::engine::{Clocks, Core, on};
+pub use crate::shard::hosting::{Hooks, ShardSetup};
 pub use crate::shard::opening::{Interruptible, OPENINGS_MAX};
 pub use crate::shard::partition::PartitionCell;
 pub use crate::shard::reader::find_record;
-pub use crate::shard::recovery_checkpoints::RecoveryCheckpoints;
 pub use crate::shard::slice::LentSlice;
 pub use crate::shard::state_limits::StateLimits;
 pub use crate::shard::stats::Traffic;
+pub use crate::shard::thread::start_shard_thread;
 pub use crate::shard::truncation::RecordCut;
 
 // Private modules cannot be re-exported, but their public items can.

@@ -4,15 +4,13 @@
 //! *Housekeeping* is a log's file work apart from appends, such as flushing a sealed segment or
 //! deleting an expired one. A log runs one housekeeping plan at a time.
 
-use std::cell::{Cell, OnceCell, RefCell};
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
 
-use crate::disk::reserve::Reserve;
 use crate::disk::{Disk, DiskError};
 use crate::log::{Completed, OpenError, Retained, SegmentInfo};
 use crate::logger;
@@ -146,13 +144,8 @@ pub struct BackgroundTasks {
     pub(super) full_disk_checks: Cell<u32>,
     /// Whether logs are being opened. The cleaner waits, since one of them may be the dirtiest.
     pub is_opening: Cell<bool>,
-    /// Whether the engine is embedded in another program, whose threads would be held up if the
-    /// heap were trimmed.
-    pub(crate) shares_heap: Cell<bool>,
     /// Retention and compaction pause until this time.
     pub keep_all_until: Cell<Option<Timestamp>>,
-    /// The space that a server sets aside for the time when the disk is full.
-    pub reserve: OnceCell<Arc<Reserve>>,
 }
 
 impl BackgroundTasks {
@@ -278,7 +271,7 @@ impl Core {
         let had_write_cache = self.has_write_cache_memory();
         self.in_turn(|logs| logs.tick(now, nonce()));
         let has_freed_write_cache = had_write_cache && !self.has_write_cache_memory();
-        if has_freed_write_cache && !self.background.shares_heap.get() {
+        if has_freed_write_cache && !self.setup().is_some_and(|setup| setup.shares_heap) {
             // The shard has been idle for seconds, so the memory of its requests can be freed too.
             crate::sys::heap::trim_heap();
         }
@@ -402,7 +395,7 @@ impl Core {
     }
 
     /// Tries to make read-only partitions writable again, however recently they were tried.
-    pub fn resume_now(&self) {
+    pub(super) fn resume_now(&self) {
         for cell in &self.cells() {
             cell.resume_not_before.set(None);
         }
@@ -470,8 +463,10 @@ mod tests {
     use crate::format::record::{BatchBuilder, NewRecord};
     use crate::log::Durability;
     use crate::log::LogState;
+    use crate::shard::data_directory::{DataDirectory, DirectoryOptions};
     use crate::shard::engine::{Engine, EngineOptions, PartitionSpec};
     use crate::shard::full_disk::FULL_CHECKS_MAX;
+    use crate::shard::hosting::ShardSetup;
     use crate::shard::runtime::{self, RuntimeKind};
     use crate::shard::storage::EngineKind;
     use crate::units::ByteCount;
@@ -559,9 +554,13 @@ mod tests {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let run = runtime::run(RuntimeKind::Tokio, async move {
             let options = EngineOptions::new(directory.path(), EngineKind::PlainFile);
-            let engine = Engine::start(options).expect("plain files need nothing");
-            let reserve = Reserve::new(directory.path(), ByteCount(0));
-            engine.core.background.reserve.set(reserve.clone()).expect("it has none");
+            let lock = DataDirectory::lock(directory.path()).expect("it is free");
+            let threads = Default::default();
+            let one_shard = DirectoryOptions { shards: 1, reserve_bytes: ByteCount(0), threads };
+            let directory = DataDirectory::new(lock, one_shard);
+            let reserve = directory.reserve.clone();
+            let setup = ShardSetup { directory, has_sync_pool: false, shares_heap: false };
+            let engine = setup.start(options).expect("plain files need nothing");
             let has_retained_after = |checks, is_full| {
                 if is_full {
                     reserve.note_no_space();

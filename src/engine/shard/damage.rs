@@ -16,7 +16,7 @@ use crate::units::{ByteCount, LeaderEpoch};
 
 /// A hook that raises a partition's leader epoch. It is set where clients have to learn of the new
 /// epoch before the log uses it.
-pub(crate) type RaiseEpoch = Box<dyn Fn(&Partition, LeaderEpoch)>;
+pub type RaiseEpoch = Box<dyn Fn(&Partition, LeaderEpoch)>;
 
 /// A part of a segment that is damaged, missing or unreadable.
 pub struct Finding {
@@ -96,7 +96,7 @@ impl Partition {
         if self.leader_epoch() >= epoch {
             return;
         }
-        match self.core.raise_epoch.get() {
+        match &self.core.hooks.borrow().raise_epoch {
             Some(raise_epoch) => raise_epoch(self, epoch),
             None => self.become_leader(epoch),
         }

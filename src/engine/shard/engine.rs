@@ -4,7 +4,7 @@
 //! is an ordered list of file operations with one outcome. A *cell* is a [`PartitionCell`], the
 //! shard's state for one partition.
 
-use std::cell::{Cell, OnceCell, RefCell};
+use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
@@ -16,7 +16,6 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use tokio::sync::{Notify, oneshot};
 
 use crate::disk::faults::FaultHook;
-use crate::disk::lock::DirectoryLock;
 use crate::disk::plain::PlainDisk;
 use crate::disk::reopening::Reopening;
 use crate::disk::workers::Workers;
@@ -34,11 +33,13 @@ use crate::logger;
 use crate::ring::{RingDisk, RingOptions, SendError, Writes, limits};
 use crate::shard::background_tasks::{self, BackgroundTasks};
 use crate::shard::cleaner::{Cleaner, CleanerOptions};
-use crate::shard::damage::RaiseEpoch;
+use crate::shard::data_directory::{DataDirectory, DirectoryOptions, Stop};
 use crate::shard::error::EngineError;
+use crate::shard::hosting::{Hooks, Hosting};
 use crate::shard::journal::CloseJournalError;
-use crate::shard::journals::{self, JournalFile, JournalOptions};
+use crate::shard::journals::{self, JournalFile, JournalOptions, ReplayLimits};
 use crate::shard::losses::LossReport;
+use crate::shard::maintenance::Maintenance;
 use crate::shard::partition::{Partition, PartitionCell};
 use crate::shard::pending_writes::PendingWrites;
 use crate::shard::reader::{Allowance, CHECKS_MAX, ReadAhead};
@@ -172,8 +173,8 @@ pub struct Core {
     /// The submission of the journal record in flight. It is set only if some logs in the record
     /// have no plan of their own.
     pub(super) record_submitted: Cell<Option<RecordSubmission>>,
-    /// The clock for background syncs. It is `None` until the engine's owner schedules them.
-    pub(super) uptime: Cell<Option<super::syncs::Uptime>>,
+    /// The state of the background syncs and the durable points.
+    pub(super) maintenance: Maintenance,
     /// Notified when the write cache gets its first unwritten bytes.
     pub(crate) unwritten_begun: Notify,
     /// The plans whose outcome goes to a waiting task and not to their log.
@@ -201,7 +202,7 @@ pub struct Core {
     /// The state of compaction.
     pub cleaner: Cleaner,
     /// The state that all truncations share.
-    pub truncations: Truncations,
+    pub(super) truncations: Truncations,
     /// The threads that confirm transaction indexes, that is, compare them with their segments.
     pub(super) confirmers: Workers,
     /// The threads that open partitions and do the broker's other blocking work.
@@ -217,11 +218,10 @@ pub struct Core {
     pub(super) recheck_allowance: RefCell<Allowance>,
     /// The state of read-ahead for consumers that lag.
     pub(super) read_ahead: ReadAhead,
-    /// The hook that raises the leader epoch after a loss. Without it, only the log's own epoch is
-    /// raised.
-    pub raise_epoch: OnceCell<RaiseEpoch>,
-    /// The data directory's lock, held from [`Engine::open_directory`] until [`Engine::close`].
-    lock: RefCell<Option<DirectoryLock>>,
+    /// The decisions that the host has taken over.
+    pub(super) hooks: RefCell<Hooks>,
+    /// The locked directory, until [`Engine::close`]. It is dropped after the disk.
+    pub(super) hosting: RefCell<Hosting>,
 }
 
 /// A splice in flight.
@@ -252,7 +252,7 @@ impl Engine {
             logs: Rc::default(),
             turn_begun: Notify::new(),
             record_submitted: Cell::new(None),
-            uptime: Cell::new(None),
+            maintenance: Maintenance::default(),
             unwritten_begun: Notify::new(),
             awaited_plans: RefCell::default(),
             splices: RefCell::default(),
@@ -275,8 +275,8 @@ impl Engine {
             checkers: Workers::new("checks", CHECKS_MAX),
             recheck_allowance: RefCell::default(),
             read_ahead: ReadAhead::new(),
-            raise_epoch: OnceCell::new(),
-            lock: RefCell::default(),
+            hooks: RefCell::default(),
+            hosting: RefCell::default(),
         });
         if let Some(journal) = core.options.journal.clone() {
             core.use_journal(journal)?;
@@ -299,15 +299,17 @@ impl Engine {
     /// [`EngineError::Directory`], [`EngineError::Lock`], [`EngineError::Journal`], and those of
     /// [`Engine::start`].
     pub fn open_directory(options: EngineOptions) -> Result<Engine, EngineError> {
-        let path = options.directory.clone();
-        let directory_error = |error| EngineError::Directory { path: path.clone(), error };
-        crate::disk::plain::create_directories(&path).map_err(directory_error)?;
-        let lock = DirectoryLock::open(&path)?;
-        let journal = journals::of_directory(&path, options.journals)?;
-        lock.take_clean_marker().map_err(directory_error)?;
+        let lock = DataDirectory::lock(&options.directory)?;
+        let threads = thread_group::current().unwrap_or_default();
+        let alone = DirectoryOptions { shards: 1, reserve_bytes: ByteCount(0), threads };
+        let directory = DataDirectory::new(lock, alone);
+        let id = journals::directory_id(directory.path())?;
+        let journals = directory.replay(id, options.journals, ReplayLimits::default())?;
+        let journal = journals.refuse_conflicts()?.files.pop();
+        directory.take_clean_marker()?;
 
         let engine = Engine::start(EngineOptions { journal, ..options })?;
-        engine.core.lock.replace(Some(lock));
+        engine.core.hosting.replace(Hosting::Alone(directory));
         Ok(engine)
     }
 
@@ -437,6 +439,11 @@ impl Engine {
     /// Returns the directory of each partition that could not be closed, with the reason. A failure
     /// of the journal is listed under the data directory.
     pub async fn close(&self) -> Vec<(PathBuf, String)> {
+        if self.core.setup().is_some() {
+            // A log that a full disk has made read-only cannot be closed in order. The host has
+            // released the reserve, so such a log can resume now.
+            self.core.resume_now();
+        }
         self.core.stopped.set(true);
         self.core.in_turn(Logs::stop_scheduling_syncs);
         self.core.set_writeback_priority(WritebackPriority::Full);
@@ -451,7 +458,8 @@ impl Engine {
             let directory = self.core.options.directory.clone();
             failures.push((directory, format!("the journal: {reason}")));
         }
-        self.core.lock.replace(None);
+        self.core.write_closing_points(&cells).await;
+        self.core.hosting.take();
         failures
     }
 
@@ -492,11 +500,12 @@ impl Engine {
     /// Empties and closes the shard's journal. An engine that has locked the data directory is its
     /// only shard, and so also retires the directory's journals.
     async fn close_and_retire_journal(&self) -> Result<(), CloseJournalError> {
-        let options = &self.core.options;
-        let has_only_journal = self.core.lock.borrow().is_some() && options.journal.is_some();
         self.core.close_journal().await?;
-        if has_only_journal {
-            journals::retire_journals(&options.directory).map_err(CloseJournalError::Retire)?;
+        if let Hosting::Alone(directory) = &*self.core.hosting.borrow()
+            && self.core.options.journal.is_some()
+        {
+            // The engine does not know whether it has opened every log of the directory.
+            directory.close(Stop::Unrecovered).map_err(CloseJournalError::Retire)?;
         }
         Ok(())
     }
@@ -788,7 +797,7 @@ impl Core {
     }
 
     /// With plain files, moves the syncs of appends to other threads from now on.
-    pub fn sync_in_pool(&self) {
+    pub(super) fn sync_in_pool(&self) {
         if let Storage::Plain(plain) = self.storage.borrow_mut().below() {
             plain.sync_appends_in_background();
         }

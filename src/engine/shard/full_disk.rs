@@ -6,9 +6,10 @@
 //! is space that is allocated beyond the end of a log's files, where no other program can take it.
 
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
-use crate::disk::reserve::{Loan, Need, allocate_ahead};
+use crate::disk::reserve::{Loan, Need, Reserve, allocate_ahead};
 use crate::disk::{DiskError, Plan};
 use crate::log::{Cause, LogState, OpenError, RemoteUse};
 use crate::logger;
@@ -45,11 +46,17 @@ pub(crate) struct Headroom {
 
 impl Core {
     /// Checks whether the disk is full, and frees space if it is. This runs about once a second.
+    /// The space that a host sets aside for the time when the disk is full.
+    fn reserve(&self) -> Option<Arc<Reserve>> {
+        self.setup().map(|setup| setup.directory.reserve.clone())
+    }
+
     /// While the disk is full, retention does not wait for its interval, and deleted files do not
     /// wait for their delay.
     pub(super) fn relieve_full_disk(&self, now: Timestamp) {
         let active_cells = self.active_cells();
-        let reserve = self.background.reserve.get();
+        let reserve = self.reserve();
+        let reserve = reserve.as_ref();
         let has_failed_write = active_cells.iter().any(|cell| lacks_space(cell));
         if has_failed_write && let Some(reserve) = reserve {
             reserve.note_no_space();
@@ -102,7 +109,7 @@ impl Core {
 
     /// Takes back the pieces of the reserve that were given up. Returns whether it got them all.
     pub(super) fn take_back_reserve(&self) -> bool {
-        self.background.reserve.get().is_none_or(|reserve| reserve.take_back())
+        self.reserve().is_none_or(|reserve| reserve.take_back())
     }
 
     /// Deletes all segments of a read-only log, which cannot roll.
@@ -235,7 +242,7 @@ impl Core {
 
     /// Opens a loan from the reserve, if the shard has a reserve.
     fn loan(&self, need: Need, purpose: &'static str) -> Option<Loan> {
-        self.background.reserve.get().map(|reserve| reserve.loan(need, purpose))
+        self.reserve().map(|reserve| reserve.loan(need, purpose))
     }
 }
 

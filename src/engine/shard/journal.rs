@@ -6,6 +6,7 @@ use crate::disk::{Disk, DiskError};
 use crate::log::journal::{JournalCounters, JournalState};
 use crate::log::{Journal, JournalError, Logs};
 use crate::logger;
+use crate::shard::data_directory::CloseError;
 use crate::shard::engine::Core;
 use crate::shard::journals::{JournalFile, nonce};
 use crate::shard::write_behind::check_direct_writes;
@@ -35,7 +36,7 @@ pub(super) enum CloseJournalError {
     Empty(DiskError),
     /// The journal is empty, but could not be retired.
     #[error(transparent)]
-    Retire(JournalError),
+    Retire(CloseError),
 }
 
 impl JournalFile {
@@ -86,6 +87,7 @@ impl Core {
             }
         }
         *self.logs.borrow_mut() = logs;
+        self.apply_unwritten_limit();
         Ok(())
     }
 

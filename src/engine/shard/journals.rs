@@ -84,6 +84,23 @@ pub struct Journals {
     pub line: String,
 }
 
+/// The resources that a replay may take.
+#[doc(hidden)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ReplayLimits {
+    /// The part of the journals that is in memory at a time.
+    pub part_bytes_max: usize,
+    /// The number of open files.
+    pub files_max: usize,
+}
+
+impl Default for ReplayLimits {
+    fn default() -> ReplayLimits {
+        let files_max = limits::read().descriptors_for_files();
+        ReplayLimits { part_bytes_max: REPLAY_PART_BYTES_MIN, files_max }
+    }
+}
+
 /// The times of two ways to write a block durably. Each is the fastest of several attempts, since
 /// a disturbance only ever adds time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -168,7 +185,19 @@ pub fn start(
     options: JournalOptions,
     part_bytes_max: usize,
 ) -> Result<Journals, JournalError> {
-    let replayed = replay_in_parts(root, directory, shards, part_bytes_max)?;
+    let limits = ReplayLimits { part_bytes_max, ..ReplayLimits::default() };
+    start_within(root, directory, shards, options, limits)
+}
+
+/// Like [`start`], with a limit on open files too.
+pub(super) fn start_within(
+    root: &Path,
+    directory: DirectoryId,
+    shards: u32,
+    options: JournalOptions,
+    limits: ReplayLimits,
+) -> Result<Journals, JournalError> {
+    let replayed = replay_within(root, directory, shards, limits)?;
     let were_empty = replayed.is_uneventful();
 
     match prepare_journals(root, directory, shards, options) {
@@ -204,18 +233,18 @@ pub fn replay_journals(
     directory: DirectoryId,
     shards: u32,
 ) -> Result<JournalReplay, JournalError> {
-    replay_in_parts(root, directory, shards, REPLAY_PART_BYTES_MIN)
+    replay_within(root, directory, shards, ReplayLimits::default())
 }
 
-/// Like [`replay_journals`], with a limit on the part of the journals that is replayed at a time.
-fn replay_in_parts(
+/// Like [`replay_journals`], with other limits.
+fn replay_within(
     root: &Path,
     directory: DirectoryId,
     shards: u32,
-    part_bytes_max: usize,
+    ReplayLimits { part_bytes_max, files_max }: ReplayLimits,
 ) -> Result<JournalReplay, JournalError> {
     let plain_disk = recovery_disk(FILES_MAX, None);
-    let mut disk = Reopening::new(plain_disk, limits::read().descriptors_for_files());
+    let mut disk = Reopening::new(plain_disk, files_max);
     // If this fails, the files are synced one after the other.
     let _ = disk.below().work_in_background(crate::ring::sync_range);
     if let Some(writeback) = disk.below().writeback() {
@@ -339,29 +368,19 @@ fn choose(
     Err(NoJournal::Slower(fastest))
 }
 
-/// Like [`start`], for a program that embeds the engine. Such a program cannot resolve a conflict
-/// between a journal and a partition's folder, so a conflict is an error.
-///
-/// # Errors
-/// [`EngineError::Journal`] if the journals can't be replayed. [`EngineError::Directory`] or
-/// [`EngineError::Properties`] if the directory's id can't be read.
-pub(crate) fn for_shards(
-    root: &Path,
-    shards: u32,
-    options: JournalOptions,
-) -> Result<Journals, EngineError> {
-    let directory = directory_id(root)?;
-    let mut journals = start(root, directory, shards, options, REPLAY_PART_BYTES_MIN)?;
-
-    let conflicts = std::mem::take(&mut journals.replayed.conflicts);
-    for conflict in conflicts {
-        if let Some(partition) = conflict.folder {
-            let path = conflict.file;
-            return Err(JournalError::Foreign { path, partition, offset: conflict.offset }.into());
+impl Journals {
+    /// Fails if a journal conflicts with a partition's folder. A program that embeds the engine
+    /// cannot resolve that.
+    pub(crate) fn refuse_conflicts(mut self) -> Result<Journals, JournalError> {
+        for conflict in std::mem::take(&mut self.replayed.conflicts) {
+            if let Some(partition) = conflict.folder {
+                let path = conflict.file;
+                return Err(JournalError::Foreign { path, partition, offset: conflict.offset });
+            }
         }
+        logger::debug!("{}", self.line);
+        Ok(self)
     }
-    logger::debug!("{}", journals.line);
-    Ok(journals)
 }
 
 /// Prepares the journal of a directory that has a single engine. Returns `None` if the engine is to
@@ -373,13 +392,13 @@ pub fn of_directory(
     root: &Path,
     options: JournalOptions,
 ) -> Result<Option<JournalFile>, EngineError> {
-    let mut journals = for_shards(root, 1, options)?;
-    Ok(journals.files.pop())
+    let journals = start(root, directory_id(root)?, 1, options, REPLAY_PART_BYTES_MIN)?;
+    Ok(journals.refuse_conflicts()?.files.pop())
 }
 
 /// Reads the directory's id from `meta.properties`. Only a server writes that file, and without it
 /// the id is all zeros.
-fn directory_id(root: &Path) -> Result<DirectoryId, EngineError> {
+pub(crate) fn directory_id(root: &Path) -> Result<DirectoryId, EngineError> {
     const NO_ID: DirectoryId = DirectoryId([0; 16]);
     let path = root.join(properties::FILE_NAME);
     let bytes = match fs::read(&path) {

@@ -2,8 +2,9 @@
 //!
 //! A shard is one thread, pinned to a core. Only that thread touches its partitions, so they have
 //! no locks. Its async runtime comes from [`runtime`], and its disk is a ring of its own or plain
-//! files (`storage`). [`Engine`] and [`Partition`] are the library's API; the rest of this module
-//! is not a stable interface.
+//! files (`storage`). The store and the broker each run several shards on one data directory
+//! (`data_directory`, `hosting`). [`Engine`] and [`Partition`] also work without such a host; the
+//! rest of this module is not a stable interface.
 
 mod background_tasks;
 mod backlog;
@@ -12,23 +13,26 @@ mod cleaner;
 pub(crate) mod coordinator_log;
 mod create;
 pub(crate) mod damage;
+pub(crate) mod data_directory;
+pub(crate) mod durable_points;
 mod embed;
 pub(crate) mod engine;
 mod error;
 mod follow;
 mod full_disk;
 mod healing;
+pub(crate) mod hosting;
 mod journal;
 pub mod journals;
 mod leading;
 mod lent;
 pub(crate) mod losses;
 mod mailbox;
+mod maintenance;
 pub(crate) mod opening;
 pub(crate) mod partition;
 mod pending_writes;
 pub(crate) mod reader;
-pub(crate) mod recovery_checkpoints;
 mod remote;
 mod replica;
 mod retention_log;
@@ -41,7 +45,6 @@ pub(crate) mod stats;
 mod storage;
 mod subscriptions;
 pub(crate) mod supervision;
-mod syncs;
 pub(crate) mod thread;
 pub(crate) mod truncation;
 mod turn;

@@ -4,7 +4,7 @@
 //! The step of a truncation that changes the files is the *cut*. A worker thread shortens and
 //! recovers the files, and the partition's reads wait meanwhile.
 
-use std::cell::{Cell, OnceCell};
+use std::cell::Cell;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -52,8 +52,8 @@ pub enum TruncateError {
 }
 
 /// A callback that durably records a cut in the files outside the partition's folder. It updates
-/// the partition's offsets in the checkpoint files, and voids its recovery checkpoints. The future
-/// returns `None` if the server stops first.
+/// the partition's offsets in the checkpoint files. The future returns `None` if the server stops
+/// first.
 pub type RecordCut = Box<dyn Fn(PartitionName) -> Pin<Box<dyn Future<Output = RecordedCut>>>>;
 
 /// The result of a [`RecordCut`]. The error's type belongs to the engine's owner.
@@ -62,8 +62,6 @@ type RecordedCut = Option<Result<(), Box<dyn std::error::Error>>>;
 /// The resources that a shard's truncations share.
 pub struct Truncations {
     workers: Workers,
-    /// The callback that records a cut. It stays unset in an engine that has no checkpoints.
-    pub record: OnceCell<RecordCut>,
 }
 
 /// The truncations of one partition.
@@ -94,7 +92,7 @@ struct OfflineReason {
 
 impl Default for Truncations {
     fn default() -> Truncations {
-        Truncations { workers: Workers::new("truncation", CUTS_MAX), record: OnceCell::new() }
+        Truncations { workers: Workers::new("truncation", CUTS_MAX) }
     }
 }
 
@@ -270,12 +268,11 @@ impl Partition {
         Err(OfflineReason::from_disk_error("opening its last segment", error))
     }
 
-    /// Updates the checkpoints. A checkpoint from before the cut would mark the removed offsets as
-    /// durable, although new batches will get those offsets.
+    /// Updates the durable points and checkpoints. One from before the cut would mark the removed
+    /// offsets as durable, although new batches will get those offsets.
     async fn record_cut(&self) -> Result<(), TruncateError> {
         let Some(name) = self.cell.log().name() else { return Ok(()) };
-        let Some(record) = self.core.truncations.record.get() else { return Ok(()) };
-        match record(name).await {
+        match self.update_root_files(name).await {
             Some(Ok(())) => Ok(()),
             Some(Err(error)) if self.check_attached().is_ok() => {
                 let message = error.to_string();
@@ -288,6 +285,17 @@ impl Partition {
                 let reason = "the server is being stopped".to_owned();
                 Err(TruncateError::NotServing(AppendError::Offline { reason }))
             }
+        }
+    }
+
+    async fn update_root_files(&self, name: PartitionName) -> RecordedCut {
+        if let Err(error) = self.core.void_points(name).await {
+            return Some(Err(format!("writing durable-points: {error}").into()));
+        }
+        let recording = self.core.hooks.borrow().record_cut.as_ref().map(|record| record(name));
+        match recording {
+            Some(recording) => recording.await,
+            None => Some(Ok(())),
         }
     }
 

@@ -5,39 +5,35 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
 
 use super::control::Control;
 use super::directory::Directory;
 use super::opening::{self, PriorState};
-use super::shard::{ShardSetup, ShardThread};
-use super::{Error, Log, LogOptions, Pending, StoreOptions};
+use super::shard::{ShardThread, ThreadSetup};
+use super::{Error, Log, LogOptions, StoreOptions};
+use crate::format::clean_shutdown::EPOCH_NONE;
 use crate::format::journal::PartitionName;
 use crate::format::names::{CLUSTER_METADATA, TopicName};
 use crate::format::store::StoredConfig;
+use crate::log::SyncPolicy;
 use crate::logger;
-use crate::shard::recovery_checkpoints::RecoveryCheckpoints;
-use crate::shard::{EngineOptions, journals};
-use crate::units::{ByteCount, Offset, PartitionId, TopicId, u64_of};
+use crate::shard::EngineError;
+use crate::shard::data_directory::{CloseError, Stop};
+use crate::shard::journals::{self, Journals};
+use crate::units::{ByteCount, Offset, PartitionId, TopicId};
 
 pub(super) struct Catalog {
     /// Every log of the store. A log that could not be opened has its error in place of an entry.
     logs: BTreeMap<TopicName, Result<Entry, Error>>,
-    /// This field comes before `directory`, so that the shards end before the directory is unlocked
-    /// when a failed opening drops the catalog.
     shards: Vec<ShardThread>,
     /// The number of logs that were assigned to shards so far. The assignment is round-robin.
     assigned_logs: usize,
     control: Control,
-    checkpoints: Arc<RecoveryCheckpoints>,
-    has_journals: bool,
     /// The limit on *unwritten* bytes, which are in a commit journal but not yet in a segment. A
     /// replay after a crash needs disk space for them.
     unwritten_bytes_max: ByteCount,
-    /// The unwritten bytes for which the reserve holds space, as last reported to the shards.
-    covered_bytes: Option<ByteCount>,
     directory: Directory,
 }
 
@@ -48,38 +44,25 @@ struct Entry {
 }
 
 impl Catalog {
-    /// Locks the directory, replays its journals, starts the shards and opens all logs.
+    /// Locks the directory, starts the shards, replays the journals and opens all logs.
     pub fn open(path: &Path, options: &StoreOptions, control: Control) -> Result<Catalog, Error> {
         options.check()?;
-        let directory = Directory::open(path)?;
-        let was_clean = directory.take_clean_marker()?;
         let shard_count = u32::try_from(options.threads).expect("the options are checked");
-        let journals =
-            journals::for_shards(&directory.path, shard_count, options.journal_options())
-                .map_err(Error::from_engine)?;
-        let engine_options = options.engine_options(&directory.path);
+        let directory = Directory::open(path, shard_count, control.liveness.threads.clone())?;
         let mut catalog = Catalog {
             logs: BTreeMap::new(),
             shards: Vec::new(),
             assigned_logs: 0,
             control,
-            checkpoints: Arc::new(RecoveryCheckpoints::load(&directory.path)),
-            has_journals: !journals.files.is_empty(),
             unwritten_bytes_max: options.unwritten_bytes_max(),
-            covered_bytes: None,
             directory,
         };
+        catalog.start_shards(options)?;
 
-        for number in 0..options.threads {
-            let journal = journals.files.get(number).cloned();
-            let shard = ShardThread::start(ShardSetup {
-                thread: options.thread_options(number),
-                liveness: catalog.control.liveness.clone(),
-                engine: EngineOptions { journal, ..engine_options.clone() },
-                checkpoints: catalog.checkpoints.clone(),
-                reserve: catalog.directory.reserve.clone(),
-            })?;
-            catalog.shards.push(shard);
+        let was_clean = catalog.directory.shared.take_clean_marker().map_err(Error::from_engine)?;
+        let journals = catalog.replay(options).map_err(Error::from_engine)?;
+        for (shard, journal) in catalog.shards.iter().zip(journals.files) {
+            shard.with_engine(|engine| Ok(engine.core.use_journal(journal)?))?;
         }
 
         let prior_state =
@@ -88,11 +71,39 @@ impl Catalog {
         catalog.control.liveness.check()?;
         catalog.undo_unfinished_creations()?;
         catalog.maintain_reserve();
+        for shard in &catalog.shards {
+            shard.with_engine(|engine| {
+                engine.core.begin_syncs(SyncPolicy::DEFAULT, || true);
+                Ok(())
+            })?;
+        }
         Ok(catalog)
+    }
+
+    fn start_shards(&mut self, options: &StoreOptions) -> Result<(), Error> {
+        let engine = options.engine_options(&self.directory.path);
+        for number in 0..options.threads {
+            let shard = ShardThread::start(ThreadSetup {
+                thread: options.thread_options(number),
+                liveness: self.control.liveness.clone(),
+                engine: engine.clone(),
+                directory: self.directory.shared.clone(),
+            })?;
+            self.shards.push(shard);
+        }
+        Ok(())
+    }
+
+    fn replay(&self, options: &StoreOptions) -> Result<Journals, EngineError> {
+        let directory = &self.directory.shared;
+        let id = journals::directory_id(directory.path())?;
+        let journals = directory.replay(id, options.journal_options(), options.replay_limits())?;
+        Ok(journals.refuse_conflicts()?)
     }
 
     /// Opens every log in the directory. A log that fails is recorded with its error.
     fn open_logs(&mut self, prior_state: PriorState) -> Result<(), Error> {
+        let points = self.directory.shared.durable_points().clone();
         let mut entries = Vec::new();
         let mut folders_by_id = FxHashMap::<TopicId, usize>::default();
         for name in self.directory.find_logs()? {
@@ -126,7 +137,7 @@ impl Catalog {
             }
             self.logs.insert(name, entry);
         }
-        self.checkpoints.retain(|name| folders_by_id.contains_key(&name.topic));
+        points.retain(|name| folders_by_id.contains_key(&name.topic));
         Ok(())
     }
 
@@ -275,56 +286,41 @@ impl Catalog {
         queue.call(move |shard| async move { shard.retire(&log, deleted_place).await }).wait()?;
 
         self.directory.remove_deleted(&deleted_name);
-        // `None` cancels the log's recovery checkpoints.
-        self.checkpoints.add(vec![(partition, None)]);
+        // `None` voids the log's durable points.
+        self.directory.shared.durable_points().add(vec![(partition, None)]);
         Ok(())
     }
 
-    /// Refills the reserve of disk space, and limits the shards' unwritten bytes to the amount for
-    /// which the reserve holds space.
-    pub fn maintain_reserve(&mut self) {
-        // This updates the reserve's knowledge of whether the disk is full.
-        self.directory.reserve.look();
-        let covered = self.directory.reserve.hold(self.unwritten_bytes_max).unwrap_or_default();
-        if self.covered_bytes == Some(covered) {
-            return;
-        }
-        self.covered_bytes = Some(covered);
-
-        let limit_per_shard = ByteCount(covered.0 / u64_of(self.shards.len()));
-        for shard_thread in &self.shards {
-            let pending: Pending<()> = shard_thread.queue.call(move |shard| async move {
-                shard.engine.limit_unwritten(limit_per_shard);
-                Ok(())
-            });
-            // The call fails only if the shard has ended, and then it needs no limit.
-            let _ = pending.wait();
-        }
+    /// Checks whether the disk is full, and refills the reserve of disk space.
+    pub fn maintain_reserve(&self) {
+        self.directory.shared.reserve.look();
+        self.directory.shared.maintain_reserve(self.unwritten_bytes_max);
     }
 
     /// Closes all logs, waits for all threads, and then unlocks the directory.
-    pub fn close(self) -> Result<(), Error> {
-        self.directory.reserve.release();
+    pub fn close(mut self) -> Result<(), Error> {
+        self.directory.shared.begin_stop();
         for shard in &self.shards {
             shard.queue.close();
         }
 
         // Every thread must have ended before the first error is returned.
-        let shard_results: Vec<_> = self.shards.into_iter().map(ShardThread::join).collect();
+        let shard_results: Vec<_> = self.shards.drain(..).map(ShardThread::join).collect();
         self.control.liveness.threads.join();
         self.control.liveness.check()?;
         for result in shard_results {
             result?;
         }
 
-        if self.has_journals {
-            self.directory.retire_journals()?;
-        }
         // A log that could not be opened may still need its recovery.
-        if self.logs.values().all(Result::is_ok) {
-            self.directory.mark_clean()?;
-        }
-        Ok(())
+        let are_all_open = self.logs.values().all(Result::is_ok);
+        let stop =
+            if are_all_open { Stop::Clean { broker_epoch: EPOCH_NONE } } else { Stop::Unrecovered };
+        self.directory.shared.close(stop).map_err(|error| match error {
+            CloseError::Poisoned(_) => Error::Poisoned,
+            CloseError::Journal(error) => Error::from_engine(error.into()),
+            CloseError::Marker(error) => Error::from_file(&self.directory.path, &error),
+        })
     }
 
     fn entry(&self, name: &TopicName) -> Result<&Entry, Error> {
@@ -347,6 +343,14 @@ impl Catalog {
         let entry = Entry { log: log.clone(), config, has_config_file: true };
         self.logs.insert(log.topic().clone(), Ok(entry));
         Ok(())
+    }
+}
+
+impl Drop for Catalog {
+    /// Keeps the directory locked until all threads have ended, also after a failed opening.
+    fn drop(&mut self) {
+        self.shards.clear();
+        self.control.liveness.threads.join();
     }
 }
 

@@ -1,5 +1,4 @@
-//! The files of a store outside its logs' segments: the lock, the markers, the configs and the
-//! reserve. All calls here block.
+//! The files that only a store has: its marker, and its logs' configs. All calls here block.
 //!
 //! The *reserve* is a file that holds disk space back. It gives up that space when a full disk
 //! would otherwise prevent a deletion, a clean close or a replay of the journals.
@@ -9,15 +8,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::Error;
-use crate::disk::lock::DirectoryLock;
-use crate::disk::plain::{create_directories, list_directory};
-use crate::disk::reserve::{Need, Reserve};
+use crate::disk::plain::list_directory;
+use crate::disk::reserve::{self, Need};
+use crate::disk::thread_group::ThreadGroup;
 use crate::disk::{Place, fs};
 use crate::format::names::{DirectoryState, PartitionDirectory, SegmentFile, TopicName, Unique};
 use crate::format::store::{self, CONFIG_NAME, MARKER, MARKER_NAME, StoredConfig};
-use crate::format::{checkpoint, clean_shutdown, partition_metadata, properties};
+use crate::format::{checkpoint, partition_metadata, properties};
 use crate::logger;
-use crate::shard::{EngineError, journals};
+use crate::shard::EngineError;
+use crate::shard::data_directory::{DataDirectory, DirectoryOptions};
 use crate::units::{ByteCount, PartitionId, TopicId};
 
 /// The space that is held back for deleting and closing on a full disk.
@@ -32,22 +32,19 @@ const SERVER_FILES: [&str; 3] =
 /// A store's directory, locked.
 pub(super) struct Directory {
     pub path: PathBuf,
-    pub reserve: Arc<Reserve>,
-    lock: DirectoryLock,
+    pub shared: Arc<DataDirectory>,
 }
 
 impl Directory {
-    pub fn open(path: &Path) -> Result<Directory, Error> {
+    pub fn open(path: &Path, shards: u32, threads: ThreadGroup) -> Result<Directory, Error> {
         // The program may change its working directory while the store is open.
         let path = std::path::absolute(path).map_err(|error| Error::from_file(path, &error))?;
-        create_directories(&path).map_err(|error| Error::from_file(&path, &error))?;
-        let lock = DirectoryLock::open(&path).map_err(|error| Error::from_engine(error.into()))?;
-
-        let reserve = Reserve::new(&path, RESERVE_BYTES);
-        let directory = Directory { path, reserve, lock };
+        let lock = DataDirectory::lock(&path).map_err(Error::from_engine)?;
+        let options = DirectoryOptions { shards, reserve_bytes: RESERVE_BYTES, threads };
+        let directory = Directory { path, shared: DataDirectory::new(lock, options) };
         directory.claim()?;
         // After a crash, the replay of the journals may need the reserve's space.
-        directory.reserve.release();
+        reserve::release_if_short(&directory.path);
         Ok(directory)
     }
 
@@ -66,22 +63,6 @@ impl Directory {
             Some(bytes) if store::is_known_marker(&bytes) => Ok(()),
             Some(_) => refuse(format!("{MARKER_NAME} is damaged, or from a newer release")),
         }
-    }
-
-    /// Removes the marker of a clean close, and returns whether it was there. The store then counts
-    /// as crashed until [`Directory::mark_clean`].
-    pub fn take_clean_marker(&self) -> Result<bool, Error> {
-        self.lock.take_clean_marker().map_err(|error| Error::from_file(&self.path, &error))
-    }
-
-    /// Records that the commit journals need no replay, because the segments have all their data.
-    pub fn retire_journals(&self) -> Result<(), Error> {
-        journals::retire_journals(&self.path).map_err(|error| Error::from_engine(error.into()))
-    }
-
-    pub fn mark_clean(&self) -> Result<(), Error> {
-        let marker = clean_shutdown::print(clean_shutdown::EPOCH_NONE);
-        self.replace(&self.path.join(clean_shutdown::FILE_NAME), &marker)
     }
 
     /// Lists the logs, and finishes the deletions that a crash has interrupted.
@@ -194,7 +175,7 @@ impl Directory {
     /// Runs `change`, and retries it with space from the reserve while the disk is full. A full
     /// disk must not prevent the changes that would free space.
     fn with_reserve(&self, path: &Path, change: impl Fn() -> io::Result<()>) -> Result<(), Error> {
-        let mut loan = self.reserve.loan(Need::Freeing, "a change to a log");
+        let mut loan = self.shared.reserve.loan(Need::Freeing, "a change to a log");
         loop {
             let result = change().map_err(|error| Error::from_file(path, &error));
             if !matches!(result, Err(Error::DiskFull(_))) {

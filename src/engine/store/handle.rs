@@ -156,8 +156,7 @@ struct Opening {
 impl Opening {
     /// Opens the store, sends the caller the result, and serves jobs until the store is closed.
     fn run(self, reply: Reply<Store>, jobs: Jobs) {
-        let threads = self.control.liveness.threads.clone();
-        let _membership = threads.enter();
+        let _membership = self.control.liveness.threads.enter();
         let opened = contain_panic(|| Catalog::open(&self.directory, &self.options, self.control));
         match opened.unwrap_or(Err(Error::Poisoned)) {
             Ok(catalog) => {
@@ -165,10 +164,7 @@ impl Opening {
                 reply.send(store.ok_or(Error::Closed));
                 jobs.serve(catalog);
             }
-            Err(error) => {
-                threads.join();
-                reply.send(Err(error));
-            }
+            Err(error) => reply.send(Err(error)),
         }
     }
 }

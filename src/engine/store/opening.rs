@@ -10,8 +10,8 @@ use crate::format::store::StoredConfig;
 use crate::log::recovery::Evidence;
 use crate::log::{Durability, LogSpec, OpenOptions, Opening, PartitionLog};
 use crate::logger;
+use crate::shard::durable_points::DurablePoints;
 use crate::shard::losses::LossReport;
-use crate::shard::recovery_checkpoints::RecoveryCheckpoints;
 use crate::shard::{EngineError, PartitionSpec, now, writeback_errors};
 use crate::units::{LeaderEpoch, Offset, PartitionId};
 
@@ -44,7 +44,7 @@ pub(super) fn start(log: &Log, config: &StoredConfig, prior_state: PriorState) -
         let result = if prior_state == PriorState::New {
             engine.create(spec).await.map(|partition| (partition, Vec::new()))
         } else {
-            let checkpoints = shard.checkpoints.clone();
+            let checkpoints = shard.directory.durable_points().clone();
             let recovery = Recovery { checkpoints, prior_state, log_start };
             let recover = move |disk: &mut PlainDisk, spec| recovery.run(disk, spec);
             engine.open_on_worker(spec, &engine.core.workers, recover).await
@@ -57,7 +57,7 @@ pub(super) fn start(log: &Log, config: &StoredConfig, prior_state: PriorState) -
 
 /// The blocking part of opening an existing log, which runs on a worker thread.
 struct Recovery {
-    checkpoints: Arc<RecoveryCheckpoints>,
+    checkpoints: Arc<DurablePoints>,
     prior_state: PriorState,
     log_start: Offset,
 }

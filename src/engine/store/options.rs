@@ -6,6 +6,7 @@ use super::Error;
 use crate::disk::faults::FaultHook;
 use crate::ring::affinity::allowed_cores;
 use crate::ring::limits;
+use crate::shard::journals::ReplayLimits;
 use crate::shard::runtime::RuntimeKind;
 use crate::shard::{
     CleanerOptions, EngineKind, EngineOptions, JournalOptions, ThreadOptions, WriteBehind,
@@ -91,6 +92,18 @@ impl StoreOptions {
         ByteCount(bytes_per_thread * u64_of(self.threads))
     }
 
+    pub(super) fn replay_limits(&self) -> ReplayLimits {
+        ReplayLimits {
+            files_max: self.files_per_thread() * self.threads,
+            ..ReplayLimits::default()
+        }
+    }
+
+    fn files_per_thread(&self) -> usize {
+        let descriptors = limits::read().descriptors_for_files() / DESCRIPTOR_SHARE;
+        (descriptors / self.threads).max(FILES_PER_THREAD_MIN)
+    }
+
     pub(super) fn thread_options(&self, shard: usize) -> ThreadOptions {
         let core = self.cores.iter().cycle().nth(shard).copied();
         // Tokio suffices, because the engine has its own ring for files and a store has no sockets.
@@ -100,14 +113,16 @@ impl StoreOptions {
     /// The options of each thread's engine, without its journal.
     pub(super) fn engine_options(&self, directory: &Path) -> EngineOptions {
         let kind = self.kind.unwrap_or_else(EngineKind::fastest);
-        let descriptors = limits::read().descriptors_for_files() / DESCRIPTOR_SHARE;
         let cache_bytes = ByteCount(WRITE_CACHE_BYTES / u64_of(self.threads));
         EngineOptions {
             retention_check_ms: RETENTION_CHECK_MS,
             first_retention_ms: RETENTION_CHECK_MS,
-            files_max: (descriptors / self.threads).max(FILES_PER_THREAD_MIN),
+            files_max: self.files_per_thread(),
             cleaner: CleanerOptions::default().share(self.threads),
-            write_behind: Some(WriteBehind::new(cache_bytes)),
+            write_behind: Some(WriteBehind {
+                is_direct_on_plain_files: true,
+                ..WriteBehind::new(cache_bytes)
+            }),
             faults: self.faults.clone(),
             ..EngineOptions::new(directory, kind)
         }

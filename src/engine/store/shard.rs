@@ -6,10 +6,9 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustc_hash::FxHashMap;
-use tokio::sync::Mutex;
 
 use super::append::Batches;
 use super::liveness::Liveness;
@@ -17,25 +16,21 @@ use super::pending::Reply;
 use super::queue::{Command, Queue};
 use super::{Error, Log, LogOptions, Pending};
 use crate::disk::Place;
-use crate::disk::reserve::Reserve;
 use crate::disk::thread_group;
-use crate::format::durable_points::Frame;
-use crate::log::{Logs, SyncPolicy};
-use crate::shard::recovery_checkpoints::RecoveryCheckpoints;
+use crate::shard::data_directory::DataDirectory;
+use crate::shard::hosting::ShardSetup;
 use crate::shard::thread::start_shard_thread;
-use crate::shard::{Engine, EngineOptions, Partition, ThreadOptions, now, runtime};
+use crate::shard::{Engine, EngineError, EngineOptions, Partition, ThreadOptions, now, runtime};
 use crate::units::{Offset, TopicId};
 
-const SYNC_CHECK_EVERY: Duration = Duration::from_millis(100);
 const PUBLISH_EVERY: Duration = Duration::from_secs(1);
 
 /// The arguments of a shard's thread.
-pub(super) struct ShardSetup {
+pub(super) struct ThreadSetup {
     pub thread: ThreadOptions,
     pub liveness: Liveness,
     pub engine: EngineOptions,
-    pub checkpoints: Arc<RecoveryCheckpoints>,
-    pub reserve: Arc<Reserve>,
+    pub directory: Arc<DataDirectory>,
 }
 
 /// A shard as the control thread sees it. Dropping this closes the shard and waits for it.
@@ -47,7 +42,7 @@ pub(super) struct ShardThread {
 
 impl ShardThread {
     /// Starts the thread, and blocks until its engine runs.
-    pub fn start(setup: ShardSetup) -> Result<ShardThread, Error> {
+    pub fn start(setup: ThreadSetup) -> Result<ShardThread, Error> {
         let queue = Arc::new(Queue::new(setup.liveness.clone()));
         let (reply, started) = Pending::new();
         let options = setup.thread.clone();
@@ -63,6 +58,16 @@ impl ShardThread {
             return Err(error);
         }
         Ok(shard)
+    }
+
+    /// Runs `work` on the shard's engine, and waits for its result.
+    pub fn with_engine(
+        &self,
+        work: impl FnOnce(&Engine) -> Result<(), EngineError> + Send + 'static,
+    ) -> Result<(), Error> {
+        self.queue
+            .call(|shard| async move { work(&shard.engine).map_err(Error::from_engine) })
+            .wait()
     }
 
     /// Waits until the shard has closed its logs.
@@ -104,21 +109,14 @@ impl Drop for Receiver {
 }
 
 /// The main function of a shard's thread.
-async fn run(setup: ShardSetup, receiver: Receiver, started: Reply<()>) -> Result<(), Error> {
-    let engine = Engine::start(setup.engine).map_err(Error::from_engine)?;
-    engine.core.background.reserve.set(setup.reserve).expect("the engine is new");
-    engine.core.background.shares_heap.set(true);
-    engine.core.sync_in_pool();
+async fn run(setup: ThreadSetup, receiver: Receiver, started: Reply<()>) -> Result<(), Error> {
+    let directory = setup.directory;
+    let shard_setup =
+        ShardSetup { directory: directory.clone(), has_sync_pool: true, shares_heap: true };
+    let engine = shard_setup.start(setup.engine).map_err(Error::from_engine)?;
 
-    let shard = Rc::new(Shard {
-        engine,
-        queue: receiver.queue.clone(),
-        checkpoints: setup.checkpoints,
-        checkpoint_writes: Mutex::default(),
-        logs: RefCell::default(),
-    });
-    runtime::spawn(shard.clone().schedule_syncs());
-    runtime::spawn(shard.clone().record_checkpoints());
+    let queue = receiver.queue.clone();
+    let shard = Rc::new(Shard { engine, queue, directory, logs: RefCell::default() });
     runtime::spawn(shard.clone().publish_offsets());
     started.send(Ok(()));
 
@@ -130,9 +128,7 @@ async fn run(setup: ShardSetup, receiver: Receiver, started: Reply<()>) -> Resul
 pub(super) struct Shard {
     pub engine: Engine,
     pub queue: Arc<Queue>,
-    pub checkpoints: Arc<RecoveryCheckpoints>,
-    /// This lock makes the checkpoints reach their file in the order in which they were taken.
-    checkpoint_writes: Mutex<()>,
+    pub directory: Arc<DataDirectory>,
     logs: RefCell<FxHashMap<TopicId, Rc<OpenLog>>>,
 }
 
@@ -193,53 +189,13 @@ impl Shard {
     }
 
     async fn close(&self) -> Result<(), Error> {
-        // A log that a full disk has made read-only cannot be closed cleanly. The catalog has just
-        // released the reserved disk space, so such a log can resume first.
-        self.engine.core.resume_now();
-        let partitions = self.engine.partitions();
         let failures = self.engine.close().await;
-
-        let checkpoints = partitions
-            .iter()
-            .filter_map(|partition| partition.cell.log_mut().closing_checkpoint())
-            .collect();
-        self.write_checkpoints(checkpoints).await;
-
         match failures.first() {
             None => Ok(()),
             Some((path, reason)) => Err(Error::Io(format!(
                 "{} was not closed in order, and the next opening recovers it: {reason}",
                 path.display()
             ))),
-        }
-    }
-
-    async fn schedule_syncs(self: Rc<Self>) {
-        let core = &self.engine.core;
-        let started = Instant::now();
-        while !core.is_stopped() {
-            let uptime_ms = u64::try_from(started.elapsed().as_millis()).expect("an uptime");
-            core.schedule_syncs(SyncPolicy::DEFAULT, uptime_ms);
-            core.prioritize_syncs(SyncPolicy::DEFAULT, uptime_ms);
-            tokio::time::sleep(SYNC_CHECK_EVERY).await;
-        }
-    }
-
-    /// Writes new recovery checkpoints to their file periodically. This is a task of its own,
-    /// because the sync of the checkpoints' file may take seconds.
-    async fn record_checkpoints(self: Rc<Self>) {
-        while !self.engine.core.is_stopped() {
-            let checkpoints = self.engine.core.in_turn(Logs::take_checkpoints);
-            self.write_checkpoints(checkpoints).await;
-            tokio::time::sleep(SYNC_CHECK_EVERY).await;
-        }
-    }
-
-    async fn write_checkpoints(&self, frames: Vec<Frame>) {
-        let _guard = self.checkpoint_writes.lock().await;
-        if !frames.is_empty() {
-            let checkpoints = self.checkpoints.clone();
-            self.engine.spawn_blocking(move || checkpoints.add(frames)).await;
         }
     }
 

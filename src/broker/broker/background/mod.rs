@@ -1,7 +1,5 @@
-//! Work that runs on a timer and not for a request: background syncs, checkpoint files, the removal
-//! of deleted partitions, and the scrubber.
-
-pub mod syncs;
+//! Work that runs on a timer and not for a request: checkpoint files, the removal of deleted
+//! partitions, and the scrubber.
 
 pub mod checkpoint_files;
 

@@ -17,12 +17,11 @@ use crate::broker::files::sweep::Sweep;
 use crate::broker::metadata::image::Overrides;
 use crate::broker::state::Shared;
 use crate::broker::state::commands::ShardCommand;
-use crate::broker::state::peers::Message;
 use crate::config::TopicConfigs;
 use crate::internals::fs;
 use crate::logger;
 use crate::shard::Mailbox;
-use crate::units::{ByteCount, u64_of};
+use crate::units::ByteCount;
 
 /// The longest interval between two checks for due work.
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(5);
@@ -90,9 +89,7 @@ pub fn start(
         last_checkpoint_ms: 0,
         rewrite_interval_ms,
         last_rewrite_ms: 0,
-        holds_reserve: shared.log_dir().reserve.is_wanted(),
         unwritten_max,
-        unwritten_covered: ByteCount(0),
         delete_delay_ms: topic_defaults.file_delete_delay_ms,
         sweep: Sweep::default(),
         stopped,
@@ -127,12 +124,8 @@ struct ControlThread {
     /// The interval at which the checkpoint files are written even if nothing has changed.
     rewrite_interval_ms: u64,
     last_rewrite_ms: u64,
-    /// Whether a reserve is configured, and the file system has not refused it.
-    holds_reserve: bool,
     /// The bytes of the write caches that the reserve should cover.
     unwritten_max: ByteCount,
-    /// The part of `unwritten_max` that the reserve covers, as the shards were last told.
-    unwritten_covered: ByteCount,
     delete_delay_ms: u64,
     sweep: Sweep,
     /// This channel is disconnected when the thread is to end.
@@ -144,7 +137,7 @@ impl ControlThread {
         // The wall clock is not used, because it may be set back.
         let started = Instant::now();
         let mut last_check = Instant::now();
-        self.hold_reserve();
+        self.shared.log_dir().storage.maintain_reserve(self.unwritten_max);
         // Only confirmed checkpoints let a start tell a tiered log's retention from a lost catalog.
         if self.shared.tier.is_some() {
             self.write_checkpoints(Rewrite::Always);
@@ -167,7 +160,7 @@ impl ControlThread {
         if let Err(error) = self.sweep_deleted(uptime_ms) {
             logger::warn!("removing deleted partitions: {error}");
         }
-        self.hold_reserve();
+        self.shared.log_dir().storage.maintain_reserve(self.unwritten_max);
 
         if uptime_ms - self.last_checkpoint_ms < self.checkpoint_interval_ms {
             return;
@@ -184,33 +177,6 @@ impl ControlThread {
     fn write_checkpoints(&self, rewrite: Rewrite) {
         if let Some(Err(error)) = checkpoint_files::update(&self.shared, &self.shards, rewrite) {
             logger::warn!("writing checkpoints: {error}");
-        }
-    }
-
-    /// Brings the reserve to its size, and tells the shards if its cover for them has changed.
-    fn hold_reserve(&mut self) {
-        if !self.holds_reserve {
-            return;
-        }
-        match self.shared.log_dir().reserve.hold(self.unwritten_max) {
-            Ok(covered) if covered == self.unwritten_covered => {}
-            Ok(covered) => self.limit_unwritten(covered),
-            Err(error) => {
-                logger::info!("no space is held in reserve for a full disk: {error}");
-                self.holds_reserve = false;
-                self.limit_unwritten(ByteCount(0));
-            }
-        }
-    }
-
-    /// Limits each shard's unwritten bytes to an equal share of what the reserve covers.
-    fn limit_unwritten(&mut self, covered: ByteCount) {
-        self.unwritten_covered = covered;
-        let share = ByteCount(covered.0 / u64_of(self.shards.len()));
-        for shard in &self.shards {
-            let set_limit: Message = Box::new(move |broker| broker.engine.limit_unwritten(share));
-            // A shard that has stopped needs no limit.
-            let _ = shard.send_blocking(ShardCommand::Look(set_limit));
         }
     }
 

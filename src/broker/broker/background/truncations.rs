@@ -1,8 +1,8 @@
 //! Rewrites the files at the root of the data directory after a log has been truncated.
 //!
 //! Those files still describe the old log. A start would apply its recovery point, high watermark,
-//! log start, cleaner offset and durable points to the batches that replace the truncated ones. The
-//! files are therefore rewritten before the next append.
+//! log start and cleaner offset to the batches that replace the truncated ones. The files are
+//! therefore rewritten before the next append.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -13,10 +13,8 @@ use crate::broker::background::checkpoint_files;
 use crate::broker::files::directory::DirectoryError;
 use crate::broker::state::commands::ShardCommand;
 use crate::broker::state::{BrokerShard, Shared};
-use crate::format::journal::PartitionName;
 use crate::internals::EngineInternals;
 use crate::internals::RecordCut;
-use crate::log::OpenError;
 use crate::shard::Mailbox;
 
 /// One shard's writes of the checkpoint files. An election truncates many partitions at once, and
@@ -33,41 +31,26 @@ struct Recorder {
 /// Why a truncation is not recorded in the files.
 #[derive(Debug, thiserror::Error)]
 enum RecordError {
-    #[error("writing durable-points: {0}")]
-    DurablePoints(OpenError),
     #[error("a partition's uringlog-offsets can't be written")]
     OffsetCopy,
     #[error(transparent)]
     Checkpoints(DirectoryError),
 }
 
-/// Makes the shard's engine rewrite the files after each truncation.
-pub fn record(broker: &Rc<BrokerShard>, shards: Vec<Mailbox<ShardCommand>>) {
+/// Returns the engine's hook that rewrites the files after each truncation.
+pub fn hook(broker: &Rc<BrokerShard>, shards: Vec<Mailbox<ShardCommand>>) -> RecordCut {
     let recorder =
         Rc::new(Recorder { shards, request_count: Cell::new(0), covered_count: Mutex::new(0) });
     let weak_broker = Rc::downgrade(broker);
-    let record_cut: RecordCut = Box::new(move |name| {
+    Box::new(move |_| {
         let broker = weak_broker.upgrade();
         let recorder = recorder.clone();
         Box::pin(async move {
             let broker = broker?;
-            let result = match void_points(&broker, name).await {
-                Ok(()) => recorder.write_checkpoints(&broker).await?,
-                Err(error) => Err(error),
-            };
+            let result = recorder.write_checkpoints(&broker).await?;
             Some(result.map_err(Into::into))
         })
-    });
-    broker.engine.core().truncations.record.get_or_init(|| record_cut);
-}
-
-/// Voids a partition's durable points, including those that this shard has submitted before the
-/// truncation and that are still being written.
-async fn void_points(broker: &BrokerShard, name: PartitionName) -> Result<(), RecordError> {
-    let _write_lock = broker.checkpoint_writes.lock().await;
-    let shared = broker.shared.clone();
-    let void = move || shared.log_dir().startup_state().points.void(name);
-    broker.engine.spawn_blocking(void).await.map_err(RecordError::DurablePoints)
+    })
 }
 
 impl Recorder {

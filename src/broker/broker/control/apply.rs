@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use tokio::sync::Notify;
 
-use crate::broker::background::syncs;
 use crate::broker::control::{folders, log_loader, replicas, roles, tiered_losses};
 use crate::broker::files::checkpoints::Folder;
 use crate::broker::files::directory::{PartitionKey, PartitionReport};
@@ -27,7 +26,7 @@ use crate::internals::fs;
 use crate::logger;
 use crate::shard::{EngineError, Inbox, runtime};
 use crate::tasks;
-use crate::units::{ByteCount, Offset, PartitionId, TopicId};
+use crate::units::{Offset, PartitionId, TopicId};
 
 /// The number of new partitions that the response to one change waits for. Each takes five syncs.
 /// The others are made after the response, as Kafka makes all of them, and a partition that a
@@ -59,7 +58,6 @@ pub async fn run(broker: Rc<BrokerShard>, mut inbox: Inbox<ShardCommand>, stop: 
             }
             ShardCommand::Journal { file, response } => {
                 let opened = broker.engine.core().use_journal(file);
-                broker.depend_on_reserve();
                 drop(response.send(opened));
             }
             ShardCommand::Serve => broker.serve(),
@@ -130,14 +128,6 @@ pub(crate) fn follow_inherited(broker: &Rc<BrokerShard>) {
 }
 
 impl BrokerShard {
-    /// If a disk reserve is configured, allows no unwritten bytes until the control thread holds
-    /// the reserve and raises the limit.
-    fn depend_on_reserve(&self) {
-        if self.shared.log_dir().reserve.is_wanted() {
-            self.engine.limit_unwritten(ByteCount(0));
-        }
-    }
-
     /// Answers a query about the shard's state, and ignores other commands.
     fn respond_to_query(self: &Rc<Self>, command: ShardCommand) {
         // The sender may have given up waiting.
@@ -460,11 +450,7 @@ impl BrokerShard {
 /// Partitions that could not be opened count as not closed, because they still need their recovery.
 pub async fn close(broker: &BrokerShard) -> Closed {
     let pending_count = broker.openings.drain().await;
-    let partitions = broker.engine.partitions();
     let failures = broker.engine.close().await;
-    let checkpoints =
-        partitions.iter().filter_map(|partition| partition.cell().log_mut().closing_checkpoint());
-    syncs::write_checkpoints(broker, checkpoints.collect()).await;
 
     let mut closed = Closed { reports: broker.reports(), ..Closed::default() };
     for (path, error) in failures {

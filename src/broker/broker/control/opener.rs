@@ -17,6 +17,7 @@ use crate::broker::state::openings::{Id, Pending, Priority, Raised};
 use crate::broker::state::replicas::Past;
 use crate::internals::EngineInternals;
 use crate::internals::PartitionInternals;
+use crate::internals::damage::RaiseEpoch;
 use crate::log::RecoveryReport;
 use crate::logger;
 use crate::shard::{Partition, runtime};
@@ -53,7 +54,6 @@ pub async fn run(broker: Rc<BrokerShard>) {
         let unclean_shutdown = &broker.shared.log_dir().startup_state().unclean_shutdown;
         unclean_shutdown.tally.count(&broker.engine.core().stats);
     }
-    raise_epochs_of_losses(&broker);
     runtime::spawn(raise_epochs(broker.clone()));
     runtime::spawn(open_deferred(broker.clone()));
     runtime::spawn(retries::run(broker.clone()));
@@ -219,9 +219,9 @@ async fn open(broker: Rc<BrokerShard>, id: Id) {
     }
 }
 
-/// A loss that is found while a partition serves needs a new leader epoch. This installs the
-/// engine's callback, which passes such epochs to [`raise_epochs`].
-fn raise_epochs_of_losses(broker: &Rc<BrokerShard>) {
+/// A loss that is found while a partition serves needs a new leader epoch. This returns the
+/// engine's hook, which passes such epochs to `raise_epochs`.
+pub(crate) fn epoch_hook(broker: &Rc<BrokerShard>) -> RaiseEpoch {
     let weak = Rc::downgrade(broker);
     let raise = move |partition: &Partition, epoch: LeaderEpoch| {
         let Some(broker) = weak.upgrade() else { return };
@@ -238,7 +238,7 @@ fn raise_epochs_of_losses(broker: &Rc<BrokerShard>) {
             broker.openings.has_raised.notify_one();
         }
     };
-    broker.engine.core().raise_epoch.get_or_init(|| Box::new(raise));
+    Box::new(raise)
 }
 
 /// Writes the leader epochs that recovery has bumped to the metadata log. Clients must hear of

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::SystemTime;
 
 use rustix::io::Errno;
@@ -174,8 +174,8 @@ pub struct DataDirectory {
     pub was_clean: bool,
     /// The broker epoch in the clean marker. Kafka's controller takes a stop for a crash unless
     /// this is the epoch of the last registration.
-    broker_epoch: i64,
-    _lock: DirectoryLock,
+    pub(crate) broker_epoch: i64,
+    pub(super) lock: Arc<DirectoryLock>,
 }
 
 /// The content of one checkpoint file.
@@ -240,7 +240,7 @@ impl DataDirectory {
             identity,
             was_clean,
             broker_epoch,
-            _lock: lock,
+            lock: Arc::new(lock),
         };
         if let Some(mismatch) = identity_mismatch {
             directory.note_mismatch(mismatch);
@@ -254,18 +254,17 @@ impl DataDirectory {
     /// The marker can't be removed.
     pub fn begin(&self) -> Result<(), DirectoryError> {
         let marker = self.path.join(clean_shutdown::FILE_NAME);
-        match fs::remove_file(&marker) {
-            Ok(()) => {}
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => return Err(DirectoryError::File { path: marker, error }),
-        }
-        sync_directory(&self.path)
+        let was_marked = self
+            .lock
+            .take_clean_marker()
+            .map_err(|error| DirectoryError::File { path: marker, error })?;
+        // The callers rely on a sync of the directory, which the marker's removal includes.
+        if was_marked { Ok(()) } else { sync_directory(&self.path) }
     }
 
     /// Keeps nothing of the directory but its lock.
     pub fn into_lock(self) -> DirectoryLock {
-        let DataDirectory { _lock: lock, .. } = self;
-        lock
+        Arc::into_inner(self.lock).expect("only a server shares the lock, and it keeps its root")
     }
 
     /// The directory's path.
@@ -473,7 +472,9 @@ impl DataDirectory {
     /// The marker can't be written.
     pub fn mark_clean_at(&self, broker_epoch: i64) -> Result<(), DirectoryError> {
         let marker = self.path.join(clean_shutdown::FILE_NAME);
-        replace(&marker, clean_shutdown::print(broker_epoch).as_bytes())
+        self.lock
+            .mark_clean(broker_epoch)
+            .map_err(|error| DirectoryError::File { path: marker, error })
     }
 
     /// The names of the folders of deleted partitions that await their removal.
@@ -933,9 +934,13 @@ mod tests {
         let id = TopicId([5; 16]);
         fs::write(root.path().join("flights-2/partition.metadata"), partition_metadata::print(id))
             .expect("written");
-        let startup_state =
-            crate::broker::files::startup_state::StartupState::of(&directory, &Default::default())
-                .expect("listed");
+        let points = Arc::new(crate::internals::DurablePoints::load(directory.path()));
+        let startup_state = crate::broker::files::startup_state::StartupState::of(
+            &directory,
+            &Default::default(),
+            points,
+        )
+        .expect("listed");
         let found = startup_state.found(directory.path()).clone();
         assert_eq!(
             found,

@@ -9,12 +9,15 @@ use crate::broker::files::remote::{RemoteFiles, Root};
 use crate::broker::files::startup_state::StartupState;
 use crate::disk::reserve::Reserve;
 use crate::format::properties::DirectoryId;
+use crate::internals::{self, DirectoryOptions};
 use crate::units::ByteCount;
 
 /// A data directory in use.
 pub struct LogDir {
     /// The files at the directory's root.
     pub root: DataDirectory,
+    /// The engine's side of the directory, which the shards share.
+    pub storage: Arc<internals::DataDirectory>,
     /// The space that is held for a full disk.
     pub reserve: Arc<Reserve>,
     /// Whether this run has made the [guard](super::remote_guard) durable.
@@ -25,11 +28,14 @@ pub struct LogDir {
 
 impl LogDir {
     /// Takes a directory whose journals have yet to be replayed.
-    pub fn new(root: DataDirectory, reserve_bytes: ByteCount) -> LogDir {
-        let reserve = Reserve::new(root.path(), reserve_bytes);
+    pub fn new(root: DataDirectory, shards: usize, reserve_bytes: ByteCount) -> LogDir {
+        let shards = u32::try_from(shards).expect("shards are at most SHARDS_MAX");
+        let options = DirectoryOptions { shards, reserve_bytes, threads: Default::default() };
+        let storage = internals::DataDirectory::new(root.lock.clone(), options);
         LogDir {
             root,
-            reserve,
+            reserve: storage.reserve.clone(),
+            storage,
             has_remote_guard: AtomicBool::new(false),
             remote: RemoteFiles::default(),
             startup_state: OnceLock::new(),

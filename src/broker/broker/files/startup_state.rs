@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::Path;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use crate::broker::files::checkpoints::PartitionKey;
 use crate::broker::files::directory::{
@@ -16,7 +16,7 @@ use crate::broker::files::unclean_shutdown::UncleanShutdown;
 use crate::broker::metadata::image::Image;
 use crate::format::id::CLUSTER_METADATA_ID;
 use crate::format::journal::PartitionName;
-use crate::internals::RecoveryCheckpoints;
+use crate::internals::DurablePoints;
 use crate::internals::fs;
 use crate::log::journal::Conflict;
 use crate::shard::journals::Journals;
@@ -27,8 +27,8 @@ pub struct StartupState {
     pub was_clean: bool,
     /// The content of Kafka's checkpoint files.
     pub checkpoints: StartupCheckpoints,
-    /// The content of `durable-points`, this server's own file of recovery checkpoints.
-    pub points: RecoveryCheckpoints,
+    /// The content of `durable-points`.
+    pub points: Arc<DurablePoints>,
     /// The partitions that had a folder.
     pub names: BTreeSet<PartitionKey>,
     pub(crate) unclean_shutdown: UncleanShutdown,
@@ -41,13 +41,16 @@ impl StartupState {
     ///
     /// # Errors
     /// The directory can't be listed.
-    pub fn of(root: &DataDirectory, journals: &Journals) -> Result<StartupState, DirectoryError> {
+    pub fn of(
+        root: &DataDirectory,
+        journals: &Journals,
+        points: Arc<DurablePoints>,
+    ) -> Result<StartupState, DirectoryError> {
         let was_clean = root.was_clean && journals.were_empty;
         let unclean_shutdown = UncleanShutdown::of(root.path(), was_clean, &journals.replayed);
         unclean_shutdown.warn_of_lost_cache(member::is_member(root.path()));
         let names = root.partition_names()?;
         let checkpoints = StartupCheckpoints::new(root.checkpoints());
-        let points = RecoveryCheckpoints::load(root.path());
         Ok(StartupState {
             was_clean,
             checkpoints,
@@ -81,13 +84,13 @@ impl StartupState {
         })
     }
 
-    /// Forgets the recovery checkpoints of topics that the image lacks.
+    /// Forgets the durable points of topics that the image lacks.
     pub(crate) fn forget_other_points(&self, image: &Image) {
         self.points.retain(|name| keeps_points(image, *name));
     }
 }
 
-/// Whether a partition's recovery checkpoints are kept. Those of the metadata log are, although it
+/// Whether a partition's durable points are kept. Those of the metadata log are, although it
 /// is opened without them, because nothing else records how long that log was.
 pub(crate) fn keeps_points(image: &Image, name: PartitionName) -> bool {
     name.topic == CLUSTER_METADATA_ID || image.topic_by_id(name.topic).is_some()

@@ -130,8 +130,6 @@ pub struct BrokerShard {
     pub(crate) openings: Openings,
     /// The replicas that are closed or failed. Only a cluster's member has any.
     pub replicas: Replicas,
-    /// Held while durable points of this shard are written.
-    pub(crate) checkpoint_writes: Mutex<()>,
     /// The partitions that exist and could not be opened, with the reason.
     unopened: RefCell<BTreeMap<PartitionKey, String>>,
 }
@@ -186,7 +184,6 @@ impl BrokerShard {
             large_requests: Semaphore::new(1),
             openings: Openings::new(),
             replicas: Replicas::default(),
-            checkpoint_writes: Mutex::default(),
             unopened: RefCell::default(),
         })
     }

@@ -152,6 +152,8 @@ fn log_panic(panic: &PanicHookInfo<'_>) {
         write(&Event::new(Level::ERROR, "uringlog", &format!("thread {name} {panic}; {trace}")));
     }
     flush();
+    // A build that unwinds would live on without its shards, and no supervisor would restart it.
+    std::process::abort();
 }
 
 fn write(event: &Event) {

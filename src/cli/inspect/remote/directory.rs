@@ -23,7 +23,7 @@ use crate::format::remote::{CATALOG_NAME, RemotePartition};
 use crate::inspect::convert::ConvertError;
 use crate::inspect::convert::root::{self, PUBLIC};
 use crate::inspect::image;
-use crate::internals::RecoveryCheckpoints;
+use crate::internals::DurablePoints;
 use crate::log::epochs::LeaderEpochs;
 use crate::shard::now;
 use crate::tiered::owner::{self, Owner};
@@ -168,10 +168,10 @@ impl Stopped {
 
     /// Invalidates the durable points of these partitions before their segments change.
     ///
-    /// A durable point is a partition's recovery checkpoint, and has a checksum of the sealed
+    /// A durable point of a partition has a checksum of the sealed
     /// segments. A replica whose segments do not match that checksum would count as damaged.
     pub fn void_points(&self, partitions: &[&RemotePartition]) -> Result<(), RemoteError> {
-        let points = RecoveryCheckpoints::load(self.root.path());
+        let points = DurablePoints::load(self.root.path());
         for remote in partitions {
             let name = PartitionName { topic: remote.topic_id, partition: remote.partition };
             if points.has(name) {

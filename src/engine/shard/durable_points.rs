@@ -1,7 +1,6 @@
-//! The `durable-points` file, which holds the recovery checkpoints of all partitions.
+//! The `durable-points` file, which holds the durable points of all partitions.
 //!
-//! A checkpoint, or *point*, describes a durable prefix of a log. Recovery need not read that
-//! prefix.
+//! A *durable point* describes a synced prefix of a log. Recovery need not read that prefix.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -17,17 +16,17 @@ use crate::logger;
 use crate::units::{Offset, TopicId};
 
 /// The shared handle of the file. Writes block, so they must not run on a shard's thread.
-pub struct RecoveryCheckpoints {
+pub struct DurablePoints {
     file: Mutex<CheckpointFile>,
     /// The points that the file had at the start, for the partitions that are not open yet.
     unopened: Mutex<BTreeMap<PartitionName, KeptCheckpoints>>,
-    /// Whether the last call of [`RecoveryCheckpoints::add`] has failed.
+    /// Whether the last call of [`DurablePoints::add`] has failed.
     is_failing: AtomicBool,
 }
 
-impl RecoveryCheckpoints {
+impl DurablePoints {
     /// Reads the file in the data directory `root`. A file that cannot be read counts as empty.
-    pub fn load(root: &Path) -> RecoveryCheckpoints {
+    pub fn load(root: &Path) -> DurablePoints {
         let mut file = CheckpointFile::new(0, root.into());
         match file.load(&mut disk()) {
             Ok(None) => {}
@@ -38,7 +37,7 @@ impl RecoveryCheckpoints {
             Err(error) => logger::warn!("{FILE_NAME}: {error}; partitions take longer to open"),
         }
         let unopened = Mutex::new(file.points().clone());
-        RecoveryCheckpoints { file: Mutex::new(file), unopened, is_failing: AtomicBool::new(false) }
+        DurablePoints { file: Mutex::new(file), unopened, is_failing: AtomicBool::new(false) }
     }
 
     /// Returns the points that the file had at the start, for a partition that is not open yet.
@@ -89,7 +88,7 @@ impl RecoveryCheckpoints {
         lock(&self.file).forget_topic(topic);
     }
 
-    /// Appends checkpoints to the file. This blocks. Only the first of consecutive failures is
+    /// Appends points to the file. This blocks. Only the first of consecutive failures is
     /// logged.
     pub fn add(&self, frames: Vec<Frame>) {
         let result = lock(&self.file).write(&mut disk(), frames);

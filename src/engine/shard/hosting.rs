@@ -1,0 +1,78 @@
+//! Starts an engine as one shard of a [`DataDirectory`], for its *host*: the store or the broker.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use crate::format::journal::PartitionName;
+use crate::shard::damage::RaiseEpoch;
+use crate::shard::data_directory::DataDirectory;
+use crate::shard::engine::Core;
+use crate::shard::truncation::RecordCut;
+use crate::shard::{Engine, EngineError, EngineOptions, maintenance, supervision};
+
+/// The settings of a shard beyond its [`EngineOptions`].
+pub struct ShardSetup {
+    /// The directory that the shard shares with the others.
+    pub directory: Arc<DataDirectory>,
+    /// Whether plain files sync appends on other threads.
+    pub has_sync_pool: bool,
+    /// Whether the engine is embedded in another program, whose threads would be held up if the
+    /// heap were trimmed.
+    pub shares_heap: bool,
+}
+
+/// The decisions that a host can take over from its engine.
+#[derive(Default)]
+pub struct Hooks {
+    /// Raises the leader epoch after a loss. Without it, only the log's own epoch is raised.
+    pub raise_epoch: Option<RaiseEpoch>,
+    /// Records a truncation in the host's own files.
+    pub record_cut: Option<RecordCut>,
+    /// Says whether a partition still exists, so that its durable points are worth writing.
+    pub keeps_points: Option<Box<dyn Fn(PartitionName) -> bool>>,
+}
+
+/// An engine's relation to a locked directory.
+#[derive(Clone, Default)]
+pub(super) enum Hosting {
+    /// The engine holds no lock: the caller of [`Engine::start`] does, or the engine is closed.
+    #[default]
+    Detached,
+    /// The engine has locked the directory itself, and keeps neither a reserve nor durable points.
+    Alone(Arc<DataDirectory>),
+    /// The engine is one shard of a host.
+    Shard(Rc<ShardSetup>),
+}
+
+impl ShardSetup {
+    /// Starts the shard's engine on this thread's runtime. The host then calls
+    /// [`Core::use_journal`], opens the logs, and calls [`Core::begin_syncs`].
+    ///
+    /// # Errors
+    /// As [`Engine::start`].
+    pub fn start(self, options: EngineOptions) -> Result<Engine, EngineError> {
+        let engine = Engine::start(options)?;
+        if self.has_sync_pool {
+            engine.core.sync_in_pool();
+        }
+        let limit = self.directory.unwritten_limit();
+        supervision::spawn(maintenance::follow_unwritten_limit(engine.core.clone(), limit));
+        engine.core.hosting.replace(Hosting::Shard(Rc::new(self)));
+        Ok(engine)
+    }
+}
+
+impl Core {
+    /// Installs the host's hooks. They refer to the host's state, which needs the engine first.
+    pub fn set_hooks(&self, hooks: Hooks) {
+        self.hooks.replace(hooks);
+    }
+
+    /// The setup of a host's shard. A bare engine has none, and neither has a closed one.
+    pub(super) fn setup(&self) -> Option<Rc<ShardSetup>> {
+        match &*self.hosting.borrow() {
+            Hosting::Shard(setup) => Some(setup.clone()),
+            Hosting::Detached | Hosting::Alone(_) => None,
+        }
+    }
+}

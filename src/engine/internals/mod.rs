@@ -18,6 +18,7 @@ pub use crate::shard::hosting::{Hooks, ShardSetup};
 pub use crate::shard::opening::{Interruptible, OPENINGS_MAX};
 pub use crate::shard::partition::PartitionCell;
 pub use crate::shard::reader::find_record;
+pub use crate::shard::recovery::{LastStop, Recovered};
 pub use crate::shard::slice::LentSlice;
 pub use crate::shard::state_limits::StateLimits;
 pub use crate::shard::stats::Traffic;

@@ -24,7 +24,6 @@ use crate::disk::{Disk, DiskError, FileId, Finished, Plan, PlanTag};
 use crate::disk::{fs, thread_group};
 use crate::format::names::TopicName;
 use crate::format::partition_metadata;
-use crate::log::recovery::Evidence;
 use crate::log::{
     Cause, Durability, LogConfig, LogSpec, LogState, Logs, OpenOptions, Opening, PartitionLog,
     RecoveryReport,
@@ -38,11 +37,11 @@ use crate::shard::error::EngineError;
 use crate::shard::hosting::{Hooks, Hosting};
 use crate::shard::journal::CloseJournalError;
 use crate::shard::journals::{self, JournalFile, JournalOptions, ReplayLimits};
-use crate::shard::losses::LossReport;
 use crate::shard::maintenance::Maintenance;
 use crate::shard::partition::{Partition, PartitionCell};
 use crate::shard::pending_writes::PendingWrites;
 use crate::shard::reader::{Allowance, CHECKS_MAX, ReadAhead};
+use crate::shard::recovery::{LastStop, Recovered};
 use crate::shard::runtime;
 use crate::shard::sealed::SealedFiles;
 use crate::shard::shared_logs::SharedLogs;
@@ -54,7 +53,6 @@ use crate::shard::truncation::Truncations;
 use crate::shard::turn;
 use crate::shard::turn::RecordSubmission;
 use crate::shard::write_behind::{self, WriteBehind};
-use crate::shard::writeback_errors;
 use crate::units::{ByteCount, LeaderEpoch, PartitionId, Position, Timestamp, TopicId};
 
 /// The settings of one shard's engine.
@@ -383,28 +381,23 @@ impl Engine {
             Err(error) => return Err(EngineError::Directory { path, error }),
         };
 
-        let opening = Opening {
-            clean: false,
-            recovery_point: None,
-            log_start: None,
-            leader_epoch_bump: true,
-        };
-        writeback_errors::collect(directory, None);
-        let epoch = Some(spec.leader_epoch);
-        let tears_unacknowledged = spec.config.durability() == Durability::Device;
-        let (partition, report) = self.open(PartitionSpec { topic_id, ..spec }, opening)?;
-
-        if report.is_lossy() {
-            logger::error!(partition = %partition.directory().display(), "{report}");
+        if self.core.is_stopped() {
+            return Err(EngineError::Stopped);
         }
-        let evidence = Evidence { tears_unacknowledged, ..Evidence::default() };
-        let losses =
-            LossReport::after_recovery(&mut partition.cell.log_mut(), &report, evidence, epoch);
+        let log_spec = self.core.new_log_spec(PartitionSpec { topic_id, ..spec });
+        let number = log_spec.number;
+        let options = OpenOptions::new(Opening { leader_epoch_bump: true, ..Opening::UNKNOWN });
+        let mut recovered =
+            self.core.blocking(number, |disk| Recovered::open(disk, log_spec, options))?;
+        if recovered.report.is_lossy() {
+            logger::error!(partition = %directory.display(), "{}", recovered.report);
+        }
+        let losses = recovered.report_losses(LastStop::Unknown);
         losses.tally().count(&self.core.stats);
+        recovered.lead(LastStop::Unknown, &losses);
 
-        let epoch_min = losses.epoch().unwrap_or(LeaderEpoch::NONE);
-        partition.become_leader(partition.leader_epoch().max(epoch_min));
-        Ok(partition)
+        let cell = self.core.add(number, recovered.log, directory.into());
+        Ok(Partition::new(self.core.clone(), cell))
     }
 
     /// All partitions of this engine.

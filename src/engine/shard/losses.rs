@@ -103,10 +103,21 @@ impl LossReport {
         report
     }
 
-    /// The offsets whose damaged batches a recovery has moved out of their segments.
-    pub(crate) fn quarantined(&self) -> Vec<std::ops::Range<Offset>> {
-        let quarantined = self.losses().filter(|loss| loss.kind == LossKind::Quarantined);
-        quarantined.filter_map(|loss| Some(loss.from?..loss.to?)).collect()
+    /// The lost offsets that are in no segment, although the log goes on after them.
+    pub(crate) fn holes(&self) -> Vec<std::ops::Range<Offset>> {
+        let is_hole = |loss: &&Loss| matches!(loss.kind, LossKind::Quarantined | LossKind::Missing);
+        self.losses().filter(is_hole).filter_map(|loss| Some(loss.from?..loss.to?)).collect()
+    }
+
+    /// The offset after the last acknowledged record that the report names.
+    pub(crate) fn furthest_offset(&self) -> Option<Offset> {
+        self.losses().filter(|loss| was_acknowledged(loss)).filter_map(|loss| loss.to).max()
+    }
+
+    /// Adds the journals that a replay could not finish, and has kept under these names.
+    pub fn add_journals(&mut self, kept_names: impl IntoIterator<Item = String>) {
+        let loss = |name| Loss { kind: LossKind::Journal, kept_in: Some(name), ..Loss::default() };
+        self.add(kept_names.into_iter().map(loss).collect(), None);
     }
 
     /// Adds those losses of a recovery that the report does not have yet.
@@ -197,7 +208,7 @@ impl LossReport {
 
     /// The first epoch that is higher than `ended_epoch` and than every epoch in the report.
     fn epoch_after(&self, ended_epoch: LeaderEpoch) -> LeaderEpoch {
-        let highest = self.epoch().map_or(ended_epoch, |reported| reported.max(ended_epoch));
+        let highest = self.raise_epoch(ended_epoch);
         LeaderEpoch(highest.0.saturating_add(1))
     }
 
@@ -250,6 +261,11 @@ impl LossReport {
     /// have a lower one.
     pub fn epoch(&self) -> Option<LeaderEpoch> {
         self.entries.iter().filter_map(|entry| entry.epoch).max()
+    }
+
+    /// Raises `epoch` to the one that the losses require, if that is higher.
+    pub fn raise_epoch(&self, epoch: LeaderEpoch) -> LeaderEpoch {
+        self.epoch().map_or(epoch, |required| required.max(epoch))
     }
 
     /// The time of the newest loss of acknowledged records.

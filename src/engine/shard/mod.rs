@@ -33,6 +33,7 @@ pub(crate) mod opening;
 pub(crate) mod partition;
 mod pending_writes;
 pub(crate) mod reader;
+pub(crate) mod recovery;
 mod remote;
 mod replica;
 mod retention_log;

@@ -10,18 +10,20 @@ use rustc_hash::FxHashMap;
 
 use super::control::Control;
 use super::directory::Directory;
-use super::opening::{self, PriorState};
+use super::kept_journals::KeptJournals;
+use super::opening::{self, LastRun};
 use super::shard::{ShardThread, ThreadSetup};
 use super::{Error, Log, LogOptions, StoreOptions};
 use crate::format::clean_shutdown::EPOCH_NONE;
 use crate::format::journal::PartitionName;
 use crate::format::names::{CLUSTER_METADATA, TopicName};
 use crate::format::store::StoredConfig;
-use crate::log::SyncPolicy;
+use crate::log::{JournalReplay, SyncPolicy};
 use crate::logger;
 use crate::shard::EngineError;
 use crate::shard::data_directory::{CloseError, Stop};
 use crate::shard::journals::{self, Journals};
+use crate::shard::recovery::LastStop;
 use crate::units::{ByteCount, Offset, PartitionId, TopicId};
 
 pub(super) struct Catalog {
@@ -65,9 +67,7 @@ impl Catalog {
             shard.with_engine(|engine| Ok(engine.core.use_journal(journal)?))?;
         }
 
-        let prior_state =
-            if was_clean && journals.were_empty { PriorState::Closed } else { PriorState::Crashed };
-        catalog.open_logs(prior_state)?;
+        catalog.open_logs(was_clean && journals.were_empty, &journals.replayed)?;
         catalog.control.liveness.check()?;
         catalog.undo_unfinished_creations()?;
         catalog.maintain_reserve();
@@ -102,11 +102,21 @@ impl Catalog {
     }
 
     /// Opens every log in the directory. A log that fails is recorded with its error.
-    fn open_logs(&mut self, prior_state: PriorState) -> Result<(), Error> {
+    fn open_logs(&mut self, was_clean: bool, replay: &JournalReplay) -> Result<(), Error> {
         let points = self.directory.shared.durable_points().clone();
+        let listing = self.directory.list()?;
+        let kept_journals = KeptJournals::read(&self.directory.path, &listing, replay)?;
+        let stop = if was_clean {
+            LastStop::Clean
+        } else if kept_journals.is_empty() {
+            LastStop::Unknown
+        } else {
+            LastStop::LostWrites
+        };
+
         let mut entries = Vec::new();
         let mut folders_by_id = FxHashMap::<TopicId, usize>::default();
-        for name in self.directory.find_logs()? {
+        for name in self.directory.find_logs(&listing) {
             let entry = self.read_entry(&name);
             if let Ok(entry) = &entry {
                 *folders_by_id.entry(entry.config.topic).or_default() += 1;
@@ -121,7 +131,9 @@ impl Catalog {
                 if folders_by_id[&entry.config.topic] > 1 {
                     return Err(self.directory.copied_folder_error(entry.log.topic()));
                 }
-                let pending = opening::start(&entry.log, &entry.config, prior_state);
+                let journaled_end = kept_journals.end_of(partition_of(&entry.log));
+                let last_run = LastRun { stop, points: points.clone(), journaled_end };
+                let pending = opening::open(&entry.log, &entry.config, last_run);
                 Ok((pending, entry))
             });
             openings.push((name, opening));
@@ -137,7 +149,11 @@ impl Catalog {
             }
             self.logs.insert(name, entry);
         }
-        points.retain(|name| folders_by_id.contains_key(&name.topic));
+        if self.logs.values().all(Result::is_ok) {
+            kept_journals.report();
+            // The id of a log with an unreadable config is unknown, so its points must stay.
+            points.retain(|name| folders_by_id.contains_key(&name.topic));
+        }
         Ok(())
     }
 
@@ -214,7 +230,7 @@ impl Catalog {
         let config = initial_config(TopicId::random(), &options);
         let entry = self.new_entry(&name, config.clone(), options);
         let log = entry.log.clone();
-        opening::start(&log, &config, PriorState::New).wait()?;
+        opening::create(&log, &config).wait()?;
         self.logs.insert(name.clone(), Ok(entry));
         if let Err(error) = self.store_config(&log, config) {
             // The caller needs the original error, even if this cleanup fails too.
@@ -280,7 +296,7 @@ impl Catalog {
     /// Has the shard close a log and rename its folder, and then removes the files.
     fn delete_open_log(&self, log: Log) -> Result<(), Error> {
         let queue = log.queue().clone();
-        let partition = PartitionName { topic: log.id(), partition: PartitionId(0) };
+        let partition = partition_of(&log);
         let deleted_place = self.directory.deleted_place(log.topic());
         let deleted_name = deleted_place.name.clone();
         queue.call(move |shard| async move { shard.retire(&log, deleted_place).await }).wait()?;
@@ -352,6 +368,10 @@ impl Drop for Catalog {
         self.shards.clear();
         self.control.liveness.threads.join();
     }
+}
+
+fn partition_of(log: &Log) -> PartitionName {
+    PartitionName { topic: log.id(), partition: PartitionId(0) }
 }
 
 fn initial_config(topic: TopicId, options: &LogOptions) -> StoredConfig {

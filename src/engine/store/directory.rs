@@ -11,7 +11,7 @@ use super::Error;
 use crate::disk::plain::list_directory;
 use crate::disk::reserve::{self, Need};
 use crate::disk::thread_group::ThreadGroup;
-use crate::disk::{Place, fs};
+use crate::disk::{Listed, Place, fs};
 use crate::format::names::{DirectoryState, PartitionDirectory, SegmentFile, TopicName, Unique};
 use crate::format::store::{self, CONFIG_NAME, MARKER, MARKER_NAME, StoredConfig};
 use crate::format::{checkpoint, partition_metadata, properties};
@@ -65,11 +65,14 @@ impl Directory {
         }
     }
 
-    /// Lists the logs, and finishes the deletions that a crash has interrupted.
-    pub fn find_logs(&self) -> Result<Vec<TopicName>, Error> {
-        let entries = list_directory(&self.path).map_err(|error| {
+    pub fn list(&self) -> Result<Vec<Listed>, Error> {
+        list_directory(&self.path).map_err(|error| {
             Error::from_engine(EngineError::Disk { directory: self.path.clone(), error })
-        })?;
+        })
+    }
+
+    /// Finds the logs among the entries, and finishes the deletions that a crash has interrupted.
+    pub fn find_logs(&self, entries: &[Listed]) -> Vec<TopicName> {
         let mut names = Vec::new();
         for entry in entries.iter().filter(|entry| !entry.is_file) {
             let Ok(folder) = PartitionDirectory::parse(&entry.name) else { continue };
@@ -81,7 +84,7 @@ impl Directory {
                 _ => logger::warn!("{} is no log of the store, and is left alone", entry.name),
             }
         }
-        Ok(names)
+        names
     }
 
     /// Whether the folder for this log name belongs to something else: it has files, but neither

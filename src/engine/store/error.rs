@@ -100,7 +100,7 @@ pub enum Error {
         /// The offset that the next record gets.
         end: u64,
     },
-    /// These records are damaged on disk. The records from `offsets.end` on can be read.
+    /// These records are damaged or missing on disk. Reading can go on at `offsets.end`.
     #[error(
         "the records {offsets:?} are damaged on disk; reading can go on at {}", .offsets.end
     )]

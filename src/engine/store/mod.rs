@@ -15,6 +15,7 @@ mod control;
 mod directory;
 mod error;
 mod handle;
+mod kept_journals;
 mod liveness;
 mod log_handle;
 mod log_options;

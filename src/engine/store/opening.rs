@@ -1,114 +1,137 @@
 //! Opening or creating the partition of one log, without blocking its shard.
+//!
+//! A server gives lost offsets out again, and its consumers notice that by the leader epoch. The
+//! readers of a store see no epochs. So a log that ends earlier than it is known to have ended goes
+//! on in a new segment after the lost offsets, and reading those gives [`Error::Damaged`].
 
 use std::ops::Range;
 use std::sync::Arc;
 
 use super::{Error, Log, Pending};
 use crate::disk::plain::PlainDisk;
+use crate::disk::{Disk, fs};
 use crate::format::journal::PartitionName;
+use crate::format::names::{FileKind, SegmentFile};
 use crate::format::store::StoredConfig;
-use crate::log::recovery::Evidence;
-use crate::log::{Durability, LogSpec, OpenOptions, Opening, PartitionLog};
+use crate::log::recovery::Gap;
+use crate::log::{LogSpec, OpenOptions, Opening, PartitionLog};
 use crate::logger;
 use crate::shard::durable_points::DurablePoints;
 use crate::shard::losses::LossReport;
-use crate::shard::{EngineError, PartitionSpec, now, writeback_errors};
+use crate::shard::recovery::{LastStop, Recovered};
+use crate::shard::{EngineError, PartitionSpec, now};
 use crate::units::{LeaderEpoch, Offset, PartitionId};
 
-/// The state of a log's files before the log is opened.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum PriorState {
-    /// The files do not exist yet.
-    New,
-    /// The store was closed cleanly.
-    Closed,
-    /// The store was not closed cleanly, so the files need recovery.
-    Crashed,
+/// The knowledge of an existing log that comes from the root of the directory.
+pub(super) struct LastRun {
+    pub stop: LastStop,
+    pub points: Arc<DurablePoints>,
+    /// The log's end according to a journal that could not be replayed.
+    pub journaled_end: Option<Offset>,
 }
 
-/// Asks the log's shard to open or create the log.
-pub(super) fn start(log: &Log, config: &StoredConfig, prior_state: PriorState) -> Pending<()> {
-    let spec = PartitionSpec {
+/// Asks the log's shard to create the log.
+pub(super) fn create(log: &Log, config: &StoredConfig) -> Pending<()> {
+    let handle = log.clone();
+    let was_compacted = config.was_compacted;
+    log.queue().call(move |shard| async move {
+        let partition = shard.engine.create(spec_of(&handle)).await.map_err(Error::from_engine)?;
+        shard.add(handle, partition, was_compacted, Vec::new());
+        Ok(())
+    })
+}
+
+/// Asks the log's shard to open the log.
+pub(super) fn open(log: &Log, config: &StoredConfig, last_run: LastRun) -> Pending<()> {
+    let handle = log.clone();
+    let was_compacted = config.was_compacted;
+    let log_start = (config.log_start > Offset(0)).then_some(config.log_start);
+    log.queue().call(move |shard| async move {
+        let work = move |disk: &mut PlainDisk, spec| recover(disk, spec, log_start, &last_run);
+        let opened = shard.engine.open_on_worker(spec_of(&handle), &shard.openers, work).await;
+        let (partition, holes) = opened.map_err(Error::from_engine)?;
+        shard.add(handle, partition, was_compacted, holes);
+        Ok(())
+    })
+}
+
+fn spec_of(log: &Log) -> PartitionSpec {
+    PartitionSpec {
         topic: log.topic().clone(),
         partition: PartitionId(0),
         topic_id: log.id(),
         config: log.options().to_log_config(),
         leader_epoch: LeaderEpoch(0),
-    };
-    let handle = log.clone();
-    let log_start = config.log_start;
-    let was_compacted = config.was_compacted;
-
-    log.queue().call(move |shard| async move {
-        let engine = &shard.engine;
-        let result = if prior_state == PriorState::New {
-            engine.create(spec).await.map(|partition| (partition, Vec::new()))
-        } else {
-            let checkpoints = shard.directory.durable_points().clone();
-            let recovery = Recovery { checkpoints, prior_state, log_start };
-            let recover = move |disk: &mut PlainDisk, spec| recovery.run(disk, spec);
-            engine.open_on_worker(spec, &engine.core.workers, recover).await
-        };
-        let (partition, quarantined) = result.map_err(Error::from_engine)?;
-        shard.add(handle, partition, was_compacted, quarantined);
-        Ok(())
-    })
-}
-
-/// The blocking part of opening an existing log, which runs on a worker thread.
-struct Recovery {
-    checkpoints: Arc<DurablePoints>,
-    prior_state: PriorState,
-    log_start: Offset,
-}
-
-impl Recovery {
-    /// Checks the log from its newest recovery checkpoint on, and reports what is lost. Returns the
-    /// log and its *quarantined* offsets, whose damaged batches were moved out of the segments.
-    fn run(
-        self,
-        disk: &mut PlainDisk,
-        spec: LogSpec,
-    ) -> Result<(PartitionLog, Vec<Range<Offset>>), EngineError> {
-        let name = PartitionName { topic: spec.topic_id, partition: PartitionId(0) };
-        let checkpoints = self.checkpoints.found(name);
-        let checkpointed_end = self.checkpoints.reached(name);
-        let clean = self.prior_state == PriorState::Closed;
-
-        // Recovery cannot resume at a checkpoint once retention has changed the earlier segments.
-        // So the checkpoints also yield a recovery point, before which no segment is checked. A
-        // checkpoint whose indexes were not synced counts only up to the start of its segment.
-        let recovery_point = checkpoints
-            .iter()
-            .map(|point| if point.is_indexed { point.next } else { point.segment })
-            .max();
-        if !clean {
-            writeback_errors::collect(&spec.directory, recovery_point);
-        }
-
-        let log_start = (self.log_start > Offset(0)).then_some(self.log_start);
-        let opening = Opening { clean, recovery_point, log_start, leader_epoch_bump: false };
-        // In the device mode a crash can tear only writes that were never acknowledged.
-        let tears_unacknowledged = !clean && spec.config.durability() == Durability::Device;
-        let options = OpenOptions::at(opening, &checkpoints);
-        let (mut log, report) = PartitionLog::open(disk, spec, options, now())?;
-        if report.is_lossy() {
-            logger::error!(partition = %log.directory().display(), "{report}");
-        }
-
-        // The log resumes in the highest of three leader epochs: its current one, that of its last
-        // batch, and the one that its loss report requires.
-        let last_epoch = log.epoch_of(report.log_end).unwrap_or(LeaderEpoch::NONE);
-        let epoch = log.leader_epoch().max(last_epoch);
-        // `checkpoint` stands for Kafka's checkpoint of recovery points, which is not used here.
-        let evidence = Evidence { tears_unacknowledged, point: checkpointed_end, checkpoint: None };
-        let losses = LossReport::after_recovery(&mut log, &report, evidence, Some(epoch));
-        let leader_epoch = losses.epoch().unwrap_or(epoch).max(epoch);
-        log.become_leader(leader_epoch, now());
-
-        let log_end = log.cursors().log_end;
-        let ends_before_checkpoint = checkpointed_end.is_some_and(|end| log_end < end);
-        self.checkpoints.opened(name, ends_before_checkpoint)?;
-        Ok((log, losses.quarantined()))
     }
+}
+
+/// Checks the log from its newest durable point on, and reports what is lost. Returns the log, and
+/// the lost offsets that are in no segment. This runs on a worker thread.
+fn recover(
+    disk: &mut PlainDisk,
+    spec: LogSpec,
+    log_start: Option<Offset>,
+    last_run: &LastRun,
+) -> Result<(PartitionLog, Vec<Range<Offset>>), EngineError> {
+    let name = PartitionName { topic: spec.topic_id, partition: PartitionId(0) };
+    let points = last_run.points.found(name);
+    // Recovery cannot resume at a point once retention has changed the earlier segments. So the
+    // points also yield a recovery point, before which no segment is checked. A point whose indexes
+    // were not synced counts only up to the start of its segment.
+    let recovery_point =
+        points.iter().map(|point| if point.is_indexed { point.next } else { point.segment }).max();
+    let clean = last_run.stop == LastStop::Clean;
+    let opening = Opening { clean, recovery_point, log_start, leader_epoch_bump: false };
+    let mut recovered = Recovered::open(disk, spec.clone(), OpenOptions::at(opening, &points))?;
+    recovered.confirm_epochs(disk);
+    log_findings(&recovered, clean);
+
+    // The loss report also has the findings of a repair, and of an opening that was killed.
+    let reported_end = LossReport::load(&spec.directory).furthest_offset();
+    let known_end = last_run.points.reached(name).max(last_run.journaled_end).max(reported_end);
+    let lost_end = known_end.filter(|end| recovered.report.log_end < *end);
+    if let Some(end) = lost_end {
+        skip_to(disk, recovered, end, last_run.stop)?;
+        let closed = Opening { clean: true, recovery_point: None, ..opening };
+        recovered = Recovered::open(disk, spec, OpenOptions::new(closed))?;
+        recovered.adopt_last_epoch();
+    }
+
+    let losses = recovered.report_losses(last_run.stop);
+    recovered.lead(last_run.stop, &losses);
+    last_run.points.opened(name, lost_end.is_some())?;
+    Ok((recovered.log, losses.holes()))
+}
+
+fn log_findings(Recovered { log, report, .. }: &Recovered, was_clean: bool) {
+    let partition = log.directory().display();
+    if report.is_lossy() {
+        logger::error!(%partition, "{report}");
+    } else if was_clean && report.is_uneventful() && log.has_other_segments_than_its_point() {
+        logger::warn!(%partition, "segments were removed or changed since the store was closed");
+    }
+}
+
+/// Reports the offsets up to `end` as missing, closes the log, and adds an empty segment at `end`.
+fn skip_to(
+    disk: &mut PlainDisk,
+    mut recovered: Recovered,
+    end: Offset,
+    last_stop: LastStop,
+) -> Result<(), EngineError> {
+    // A truncation in the report would say that the offsets are given out again.
+    let report = &mut recovered.report;
+    report.truncated.clear();
+    report.gaps.push(Gap { from: report.log_end, to: end });
+    report.log_end = end;
+    recovered.report_losses(last_stop);
+
+    let directory = recovered.log.directory().to_path_buf();
+    if let Err(failure) = disk.run(recovered.log.close(now())).result {
+        return Err(EngineError::Disk { directory, error: failure.error });
+    }
+    let path = directory.join(SegmentFile::new(end, FileKind::Log).to_string());
+    let created = fs::create_new(&path).and_then(|file| file.sync_all());
+    let synced = created.and_then(|()| fs::sync_directory(&directory));
+    synced.map_err(|error| EngineError::Directory { path, error })
 }

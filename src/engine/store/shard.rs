@@ -17,13 +17,17 @@ use super::queue::{Command, Queue};
 use super::{Error, Log, LogOptions, Pending};
 use crate::disk::Place;
 use crate::disk::thread_group;
+use crate::disk::workers::Workers;
 use crate::shard::data_directory::DataDirectory;
 use crate::shard::hosting::ShardSetup;
+use crate::shard::opening::OPENINGS_MAX;
 use crate::shard::thread::start_shard_thread;
 use crate::shard::{Engine, EngineError, EngineOptions, Partition, ThreadOptions, now, runtime};
 use crate::units::{Offset, TopicId};
 
 const PUBLISH_EVERY: Duration = Duration::from_secs(1);
+/// A shard recovers one log at a time for this many files that its engine may have open.
+const FILES_PER_OPENER: usize = 16;
 
 /// The arguments of a shard's thread.
 pub(super) struct ThreadSetup {
@@ -110,13 +114,14 @@ impl Drop for Receiver {
 
 /// The main function of a shard's thread.
 async fn run(setup: ThreadSetup, receiver: Receiver, started: Reply<()>) -> Result<(), Error> {
-    let directory = setup.directory;
+    let openings_max = (setup.engine.files_max / FILES_PER_OPENER).clamp(1, OPENINGS_MAX);
+    let openers = Workers::new("opening", openings_max);
     let shard_setup =
-        ShardSetup { directory: directory.clone(), has_sync_pool: true, shares_heap: true };
+        ShardSetup { directory: setup.directory, has_sync_pool: true, shares_heap: true };
     let engine = shard_setup.start(setup.engine).map_err(Error::from_engine)?;
 
     let queue = receiver.queue.clone();
-    let shard = Rc::new(Shard { engine, queue, directory, logs: RefCell::default() });
+    let shard = Rc::new(Shard { engine, queue, openers, logs: RefCell::default() });
     runtime::spawn(shard.clone().publish_offsets());
     started.send(Ok(()));
 
@@ -128,7 +133,8 @@ async fn run(setup: ThreadSetup, receiver: Receiver, started: Reply<()>) -> Resu
 pub(super) struct Shard {
     pub engine: Engine,
     pub queue: Arc<Queue>,
-    pub directory: Arc<DataDirectory>,
+    /// The threads that recover logs. Each has files open beside those of the engine.
+    pub openers: Workers,
     logs: RefCell<FxHashMap<TopicId, Rc<OpenLog>>>,
 }
 
@@ -139,11 +145,11 @@ impl Shard {
         handle: Log,
         partition: Partition,
         was_compacted: bool,
-        quarantined: Vec<Range<Offset>>,
+        holes: Vec<Range<Offset>>,
     ) {
         let options = RefCell::new(handle.options());
         let was_compacted = Cell::new(was_compacted);
-        let log = OpenLog { handle, partition, options, was_compacted, quarantined };
+        let log = OpenLog { handle, partition, options, was_compacted, holes };
         log.publish_offsets();
         self.logs.borrow_mut().insert(log.handle.id(), Rc::new(log));
     }
@@ -219,8 +225,8 @@ pub(super) struct OpenLog {
     pub options: RefCell<LogOptions>,
     /// Whether the log may ever have been compacted, in which case gaps in its offsets are normal.
     was_compacted: Cell<bool>,
-    /// The offsets that recoveries have found damaged, and moved out of the segments.
-    quarantined: Vec<Range<Offset>>,
+    /// The lost offsets that recoveries have found to be in no segment.
+    holes: Vec<Range<Offset>>,
 }
 
 impl OpenLog {
@@ -250,7 +256,7 @@ impl OpenLog {
             return Some(gap);
         }
         let log = self.partition.cell.log();
-        let damaged_ranges = log.corrupt_offsets().chain(self.quarantined.iter().cloned());
+        let damaged_ranges = log.corrupt_offsets().chain(self.holes.iter().cloned());
         damaged_ranges
             .map(|damaged| {
                 let start = damaged.start.0.max(gap.start);

@@ -22,7 +22,7 @@ use crate::disk::{Disk, DiskError, Plan};
 use crate::format::journal::PartitionName;
 use crate::internals::EngineInternals;
 use crate::internals::PartitionInternals;
-use crate::internals::{Interruptible, writeback_errors};
+use crate::internals::{Interruptible, Recovered};
 use crate::log::{LogSpec, OpenError, OpenOptions, Opening, PartitionLog, RecoveryReport};
 use crate::logger;
 use crate::shard::{EngineError, Partition, PartitionSpec, now};
@@ -34,16 +34,6 @@ pub(super) struct LogLoader {
     pub key: PartitionKey,
     pub name: PartitionName,
     pub past: Past,
-}
-
-/// A log after its recovery.
-pub(super) struct Recovered {
-    pub log: PartitionLog,
-    pub report: RecoveryReport,
-    /// The state of the log according to the checkpoints and the clean marker.
-    pub opening: Opening,
-    /// Whether the kernel has failed to write back pages of its files.
-    pub has_failed_write: bool,
 }
 
 /// Runs `attempt`. With `may_borrow`, it is repeated for as long as it lacks space and the disk
@@ -188,9 +178,8 @@ impl LogLoader {
             log_start: confirmed.log_start,
             leader_epoch_bump: false,
         };
-        let has_failed_write =
-            !is_clean && writeback_errors::collect(&spec.directory, opening.recovery_point);
-        let (mut log, report) = PartitionLog::open(disk, spec, options(opening), now())?;
+        let mut recovered = Recovered::open(disk, spec, options(opening))?;
+        let Recovered { log, report, .. } = &mut recovered;
 
         log.set_first_dirty(confirmed.first_dirty.filter(|offset| *offset <= report.log_end));
         let mismatches =
@@ -198,7 +187,7 @@ impl LogLoader {
         for mismatch in mismatches {
             log.note_mismatch(mismatch);
         }
-        Ok(Recovered { log, report, opening, has_failed_write })
+        Ok(recovered)
     }
 
     /// Runs `work` on a disk whose operations fail once [`LogLoader::is_interrupted`] is true.

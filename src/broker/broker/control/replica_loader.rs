@@ -10,7 +10,7 @@
 use std::path::Path;
 
 use crate::broker::control::load_failure::LoadFailure;
-use crate::broker::control::log_loader::{self, LogLoader, Recovered};
+use crate::broker::control::log_loader::{self, LogLoader};
 use crate::broker::control::strays::{self, Occupant};
 use crate::broker::files::checkpoints::Lines;
 use crate::broker::files::directory::{DirectoryError, folder_in, sync_directory};
@@ -22,6 +22,7 @@ use crate::disk::plain::PlainDisk;
 use crate::format::loss_report::{Loss, LossKind};
 use crate::format::names::Suffix;
 use crate::format::remote::CATALOG_NAME;
+use crate::internals::Recovered;
 use crate::internals::fs;
 use crate::internals::losses::LossReport;
 use crate::log::journal::Conflict;

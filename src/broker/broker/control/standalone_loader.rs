@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::broker::control::leftovers::{self, Arrival};
 use crate::broker::control::load_failure::LoadFailure;
-use crate::broker::control::log_loader::{self, LogLoader, Recovered};
+use crate::broker::control::log_loader::{self, LogLoader};
 use crate::broker::control::tiered_losses;
 use crate::broker::files::offset_copies::Confirmed;
 use crate::broker::metadata::image::{Image, Topic};
@@ -18,11 +18,12 @@ use crate::disk::Disk;
 use crate::disk::plain::PlainDisk;
 use crate::internals::coordinator_log;
 use crate::internals::losses::{LossReport, Tally};
+use crate::internals::{LastStop, Recovered};
 use crate::log::recovery::{CoordinatorLog, EndLoss, Evidence, MarkerSource};
-use crate::log::{Durability, LogSpec, OpenError, OpenOptions, PartitionLog, RecoveryReport};
+use crate::log::{LogSpec, OpenError, OpenOptions, PartitionLog, RecoveryReport};
 use crate::logger;
 use crate::shard::{EngineError, now};
-use crate::units::{LeaderEpoch, Offset};
+use crate::units::Offset;
 
 const LOGGER: &str = "uringlog::broker::control::log_loader";
 
@@ -46,11 +47,6 @@ pub(super) struct Findings {
 }
 
 type Loaded = (PartitionLog, Findings);
-
-/// Raises `epoch` to the one that the reported losses require, if that is higher.
-fn epoch_after_losses(epoch: LeaderEpoch, losses: &LossReport) -> LeaderEpoch {
-    losses.epoch().map_or(epoch, |required| required.max(epoch))
-}
 
 impl StandaloneLoader {
     pub fn run(self, disk: &mut PlainDisk, spec: LogSpec) -> Result<Loaded, LoadFailure> {
@@ -148,45 +144,30 @@ impl StandaloneLoader {
             Arrival::Adopt => OpenOptions { coordinator, ..OpenOptions::SALVAGE },
             _ => OpenOptions { coordinator, ..OpenOptions::at(opening, &points) },
         };
-        let Recovered { mut log, mut report, opening, has_failed_write } =
-            loader.recover(disk, spec, is_clean, confirmed, options)?;
-        if is_from_last_run {
-            log.note_rebuilt(&report, is_clean);
-            log.confirm_epochs(disk);
-        }
-        // Records from another cluster, or from a backup, may carry later epochs than the metadata.
-        let last_epoch = log.epoch_of(report.log_end).unwrap_or(LeaderEpoch::NONE);
-        let epoch = log.leader_epoch().max(last_epoch);
-
-        // Decide whether a torn end can have held acknowledged records, and report the losses.
-        let mode = log.config().durability();
-        let may_have_lost = is_from_last_run && startup_state.unclean_shutdown.concerns(mode);
-        let has_kept_cache = startup_state.unclean_shutdown.is_same_boot && !has_failed_write;
-        let has_crashed = is_from_last_run && !startup_state.was_clean;
-        let are_acknowledged_writes_whole =
-            mode == Durability::Device || (has_kept_cache && report.has_unfinished_write);
-        let evidence = Evidence {
-            tears_unacknowledged: has_crashed && !may_have_lost && are_acknowledged_writes_whole,
-            point: points.iter().map(|point| point.next).max(),
-            checkpoint: opening.recovery_point,
+        let mut recovered = loader.recover(disk, spec, is_clean, confirmed, options)?;
+        let last_stop = if is_from_last_run {
+            recovered.confirm_epochs(disk);
+            startup_state.last_stop(recovered.log.config().durability())
+        } else {
+            recovered.adopt_last_epoch();
+            LastStop::Clean
         };
-        let mut losses = LossReport::after_recovery(&mut log, &report, evidence, Some(epoch));
+
+        let mut losses = recovered.report_losses(last_stop);
         let end_loss = if !self.is_old() {
             EndLoss::Unlikely
-        } else if may_have_lost {
+        } else if last_stop == LastStop::LostWrites {
             EndLoss::Likely
         } else {
-            report.end_loss(evidence)
+            recovered.report.end_loss(recovered.evidence(last_stop))
         };
-        let ended = losses.end_transactions(&mut log, disk, &mut report, end_loss, history);
-        log_loader::log_recovery(&loader.key, &report);
+        let Recovered { log, report, .. } = &mut recovered;
+        let ended = losses.end_transactions(log, disk, report, end_loss, history);
+        log_loader::log_recovery(&loader.key, report);
         ended?;
 
-        // Pages that the kernel failed to write may be gone without a trace.
-        let needs_new_epoch = may_have_lost || (has_failed_write && mode == Durability::PageCache);
-        let epoch = if needs_new_epoch { LeaderEpoch(epoch.0.saturating_add(1)) } else { epoch };
-        log.become_leader(epoch_after_losses(epoch, &losses), now());
-        Ok((log, Findings { report: Some(report), tally: losses.tally() }))
+        recovered.lead(last_stop, &losses);
+        Ok((recovered.log, Findings { report: Some(recovered.report), tally: losses.tally() }))
     }
 
     /// Reports the loss of all records, if a partition whose log was just made anew had any.
@@ -196,7 +177,7 @@ impl StandaloneLoader {
         let epoch = log.leader_epoch();
         let losses =
             LossReport::after_recovery(log, &RecoveryReport::default(), evidence, Some(epoch));
-        log.become_leader(epoch_after_losses(epoch, &losses), now());
+        log.become_leader(losses.raise_epoch(epoch), now());
         losses.tally()
     }
 

@@ -17,7 +17,9 @@ use crate::broker::metadata::image::Image;
 use crate::format::id::CLUSTER_METADATA_ID;
 use crate::format::journal::PartitionName;
 use crate::internals::DurablePoints;
+use crate::internals::LastStop;
 use crate::internals::fs;
+use crate::log::Durability;
 use crate::log::journal::Conflict;
 use crate::shard::journals::Journals;
 
@@ -60,6 +62,19 @@ impl StartupState {
             conflicts: journals.replayed.conflicts.clone(),
             folders: OnceLock::new(),
         })
+    }
+
+    /// The way in which the last run has ended for partitions with this mode of durability.
+    pub(crate) fn last_stop(&self, mode: Durability) -> LastStop {
+        if self.unclean_shutdown.concerns(mode) {
+            LastStop::LostWrites
+        } else if self.was_clean {
+            LastStop::Clean
+        } else if self.unclean_shutdown.is_same_boot {
+            LastStop::SameBoot
+        } else {
+            LastStop::Unknown
+        }
     }
 
     /// The conflict with a journal that keeps a partition out of service. A conflict ends when its

@@ -10,7 +10,6 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::broker::files::directory::replace;
-use crate::format::loss_report::{Loss, LossKind};
 use crate::format::root_files;
 use crate::internals::fs;
 use crate::internals::losses::{LossReport, Tally};
@@ -48,15 +47,8 @@ impl UncleanShutdown {
             write_word(root, JOURNAL_LOST);
         }
 
-        let mut losses = Vec::new();
-        for journal in &replay.journals {
-            if journal.kept.is_some() {
-                let kept_in = journal.kept.clone();
-                losses.push(Loss { kind: LossKind::Journal, kept_in, ..Loss::default() });
-            }
-        }
         let mut report = LossReport::load(root);
-        report.add(losses, None);
+        report.add_journals(replay.journals.iter().filter_map(|journal| journal.kept.clone()));
 
         UncleanShutdown {
             has_lost_journal,

@@ -67,6 +67,10 @@ pub fn remove_file(path: impl AsRef<Path>) -> Result<()> {
     with_path(path, fs::remove_file)
 }
 
+pub fn remove_dir(path: impl AsRef<Path>) -> Result<()> {
+    with_path(path, std::fs::remove_dir)
+}
+
 pub fn remove_dir_all(path: impl AsRef<Path>) -> Result<()> {
     with_path(path, fs::remove_dir_all)
 }

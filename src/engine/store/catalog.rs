@@ -69,7 +69,7 @@ impl Catalog {
 
         catalog.open_logs(was_clean && journals.were_empty, &journals.replayed)?;
         catalog.control.liveness.check()?;
-        catalog.undo_unfinished_creations()?;
+        catalog.settle_logs_without_config()?;
         catalog.maintain_reserve();
         for shard in &catalog.shards {
             shard.with_engine(|engine| {
@@ -159,18 +159,25 @@ impl Catalog {
 
     /// Deletes the logs whose creation was interrupted before its last step, which writes the
     /// config file. A log that has records is kept even without that file.
-    fn undo_unfinished_creations(&mut self) -> Result<(), Error> {
-        let mut unfinished_logs = Vec::new();
+    ///
+    /// In a new store, such an empty log is somebody else's. It gets a config file,
+    /// so that the next opening does not take it for unfinished.
+    fn settle_logs_without_config(&mut self) -> Result<(), Error> {
+        let mut empty_logs = Vec::new();
         for entry in self.logs.values() {
             if let Ok(entry) = entry
                 && !entry.has_config_file
                 && entry.log.end() == 0
             {
-                unfinished_logs.push(entry.log.clone());
+                empty_logs.push(entry.log.clone());
             }
         }
-        for log in &unfinished_logs {
-            self.delete(log.name())?;
+        for log in &empty_logs {
+            if self.directory.is_new {
+                self.store_config(log, self.config_of(log)?)?;
+            } else {
+                self.delete(log.name())?;
+            }
         }
         Ok(())
     }

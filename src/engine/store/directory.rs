@@ -15,6 +15,7 @@ use crate::disk::{Listed, Place, fs};
 use crate::format::names::{DirectoryState, PartitionDirectory, SegmentFile, TopicName, Unique};
 use crate::format::store::{self, CONFIG_NAME, MARKER, MARKER_NAME, StoredConfig};
 use crate::format::{checkpoint, partition_metadata, properties};
+use crate::log::recovery::is_log_file;
 use crate::logger;
 use crate::shard::EngineError;
 use crate::shard::data_directory::{DataDirectory, DirectoryOptions};
@@ -33,6 +34,8 @@ const SERVER_FILES: [&str; 3] =
 pub(super) struct Directory {
     pub path: PathBuf,
     pub shared: Arc<DataDirectory>,
+    /// Whether this opening has made the directory a store, so that nothing in it is the store's.
+    pub is_new: bool,
 }
 
 impl Directory {
@@ -41,7 +44,8 @@ impl Directory {
         let path = std::path::absolute(path).map_err(|error| Error::from_file(path, &error))?;
         let lock = DataDirectory::lock(&path).map_err(Error::from_engine)?;
         let options = DirectoryOptions { shards, reserve_bytes: RESERVE_BYTES, threads };
-        let directory = Directory { path, shared: DataDirectory::new(lock, options) };
+        let is_new = !fs::exists(path.join(MARKER_NAME));
+        let directory = Directory { path, shared: DataDirectory::new(lock, options), is_new };
         directory.claim()?;
         // After a crash, the replay of the journals may need the reserve's space.
         reserve::release_if_short(&directory.path);
@@ -77,25 +81,31 @@ impl Directory {
         for entry in entries.iter().filter(|entry| !entry.is_file) {
             let Ok(folder) = PartitionDirectory::parse(&entry.name) else { continue };
             match (folder.state, folder.partition) {
-                (DirectoryState::Live, PartitionId(0)) if !self.is_foreign(&folder.topic) => {
+                (DirectoryState::Live, PartitionId(0)) if self.is_log(&folder.topic) => {
                     names.push(folder.topic);
                 }
-                (DirectoryState::Deleted(_), _) => self.remove_deleted(&entry.name),
+                (DirectoryState::Deleted(_), PartitionId(0)) if !self.is_new => {
+                    self.remove_deleted(&entry.name)
+                }
                 _ => logger::warn!("{} is no log of the store, and is left alone", entry.name),
             }
         }
         names
     }
 
-    /// Whether the folder for this log name belongs to something else: it has files, but neither
-    /// partition metadata nor a segment.
+    /// Whether the folder for this log name has files, but belongs to something else.
     pub fn is_foreign(&self, name: &TopicName) -> bool {
         let entries = list_directory(&self.folder_path(name)).unwrap_or_default();
-        let has_log_file = entries.iter().any(|entry| {
-            entry.name.starts_with(partition_metadata::FILE_NAME)
-                || SegmentFile::parse(&entry.name).is_some()
-        });
-        !entries.is_empty() && !has_log_file
+        !entries.is_empty() && !entries.iter().any(marks_log)
+    }
+
+    /// Whether the folder for this name holds a log. A folder that cannot be listed counts as one,
+    /// so that its error reaches the caller.
+    fn is_log(&self, name: &TopicName) -> bool {
+        match list_directory(&self.folder_path(name)) {
+            Ok(entries) => entries.iter().any(marks_log),
+            Err(_) => true,
+        }
     }
 
     pub fn folder_path(&self, name: &TopicName) -> PathBuf {
@@ -165,8 +175,8 @@ impl Directory {
 
     /// Removes the files of a deleted log. After a failure the next opening tries again.
     pub fn remove_deleted(&self, folder: &str) {
-        if let Err(error) = fs::remove_dir_all(self.path.join(folder)) {
-            logger::warn!("the files of {folder} cannot be removed: {error}");
+        if let Err(error) = remove_log_folder(&self.path.join(folder)) {
+            logger::warn!("the folder {folder} of a deleted log stays: {error}");
         }
     }
 
@@ -190,6 +200,25 @@ impl Directory {
             }
         }
     }
+}
+
+fn marks_log(entry: &Listed) -> bool {
+    entry.name.starts_with(partition_metadata::FILE_NAME)
+        || SegmentFile::parse(&entry.name).is_some()
+}
+
+/// Removes a log's own files, and then its folder. That fails if somebody else has put a file there.
+fn remove_log_folder(folder: &Path) -> io::Result<()> {
+    if fs::is_symlink(folder) {
+        return fs::remove_file(folder);
+    }
+    for entry in fs::read_dir(folder)? {
+        let name = entry?.file_name();
+        if name.to_str().is_some_and(is_log_file) {
+            fs::remove_file(folder.join(name))?;
+        }
+    }
+    fs::remove_dir(folder)
 }
 
 /// Reads at most [`store::BYTES_MAX`] bytes of a file, which is enough for any file that a store

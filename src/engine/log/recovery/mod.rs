@@ -86,6 +86,7 @@ pub(in crate::log) use repair::free_quarantine_name;
 pub use replica::ReplicaOpening;
 pub use report::{Damage, Gap, OpenError, RecoveryReport, Truncated};
 pub use scrub::{Observer, Scrub};
+pub(crate) use strangers::is_log_file;
 pub use strangers::{has_records, is_bare, packed_segments};
 pub use transactions::{
     Basis, BatchKind, Confirmation, CoordinatorLog, Decision, EndLoss, Inquiry, LostMarker,

@@ -43,6 +43,14 @@ pub fn has_records(listing: &[Listed]) -> bool {
     })
 }
 
+/// Whether a log or its recovery creates a file of this name in the partition's directory.
+pub(crate) fn is_log_file(name: &str) -> bool {
+    SegmentFile::parse(name).is_some()
+        || SMALL_FILES.contains(&name)
+        || is_temporary(name)
+        || is_side_file(name)
+}
+
 /// Returns the names in a listing that do not belong to the log.
 ///
 /// # Errors
@@ -62,7 +70,7 @@ pub(in crate::log) fn among(listing: &[Listed]) -> Result<Vec<String>, OpenError
         if suffix == Some(Suffix::Swap) && entry.is_alias {
             return Err(unusable("is to replace a file, and is a link to another name"));
         }
-        if is_needed || segment_file.is_some() || is_temporary(name) || is_side_file(name) {
+        if is_log_file(name) {
             continue;
         }
 

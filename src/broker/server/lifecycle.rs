@@ -45,8 +45,7 @@ use crate::logger;
 pub use crate::monitor::Monitor;
 use crate::monitor::unattended;
 use crate::net::{Acceptor, Dispatcher};
-use crate::ring::SetupFlags;
-use crate::ring::probe::probe;
+use crate::server::engine_choice::{self, ChosenEngine};
 pub use crate::server::error::{StartError, StopError};
 use crate::server::in_process::InProcess;
 use crate::server::ports::{Listen, Ports};
@@ -55,15 +54,15 @@ use crate::server::restored::RecordedSettings;
 use crate::server::shards::{Shards, ShardsSetup};
 use crate::server::{directory_size, memory, write_cache};
 use crate::shard::journals::{Journals, ReplayLimits};
-use crate::shard::runtime::{self, RuntimeKind};
-use crate::shard::{EngineKind, Watchdog, now};
+use crate::shard::runtime;
+use crate::shard::{Watchdog, now};
 use crate::sorting::DynSort;
 use crate::tiered::Tier;
 use crate::units::ByteCount;
 use crate::wire::topics::NodeEndpoint;
 
 /// The name under which operators filter these lines.
-const LOGGER: &str = "uringlog::broker::start::server";
+pub(super) const LOGGER: &str = "uringlog::broker::start::server";
 
 /// The interval at which a waiting start checks whether it should give up.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -162,7 +161,7 @@ impl Server {
         gives_up: GivesUp<'_>,
     ) -> Result<Server, StartError> {
         check_shard_count(&options)?;
-        let chosen = choose_engine(options.engine, &mut options.config)?;
+        let chosen = engine_choice::choose(&mut options)?;
         options.config.fit_memory(memory::cgroup_limit(), options.shards);
         let faults = declared_topics::faults(&options.config);
         if !faults.is_empty() {
@@ -577,46 +576,10 @@ fn shared_state(
     }
 }
 
-/// The engine that runs, and the runtime of the network side.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct ChosenEngine {
-    pub kind: EngineKind,
-    pub runtime: RuntimeKind,
-}
-
 pub(super) fn check_shard_count(options: &ServerOptions) -> Result<(), StartError> {
     let shards = options.shards;
     if (1..=SHARDS_MAX).contains(&shards) {
         return Ok(());
     }
     Err(StartError::Shards { shards })
-}
-
-/// Chooses the engine and the runtime. After a fallback to plain files, adapts the defaults in
-/// `config`.
-pub(super) fn choose_engine(
-    choice: EngineChoice,
-    config: &mut ServerConfig,
-) -> Result<ChosenEngine, StartError> {
-    let ring_probe = probe().ring;
-    let runtime = match &ring_probe {
-        // The network's ring requires all setup flags, and has no fallback for Linux 5.19.
-        Ok(features) if features.socket_reads_wait && features.flags == SetupFlags::All => {
-            RuntimeKind::Uring
-        }
-        Ok(_) | Err(_) => RuntimeKind::Tokio,
-    };
-    match (choice, ring_probe) {
-        (EngineChoice::Auto | EngineChoice::Uring, Ok(_)) => {
-            Ok(ChosenEngine { kind: EngineKind::Ring, runtime })
-        }
-        (EngineChoice::PlainFile, _) => Ok(ChosenEngine { kind: EngineKind::PlainFile, runtime }),
-        (EngineChoice::Uring, Err(error)) => Err(StartError::Refused { reason: error.to_string() }),
-        (EngineChoice::Auto, Err(error)) => {
-            config.fall_back_to_plain_files();
-            let summary = config.plain_files_summary();
-            logger::warn!(target: LOGGER, "{error}. Serving with plain files instead ({summary})");
-            Ok(ChosenEngine { kind: EngineKind::PlainFile, runtime })
-        }
-    }
 }

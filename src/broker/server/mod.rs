@@ -2,6 +2,8 @@
 //!
 //! This module is not a stable interface.
 
+mod engine_choice;
+
 mod error;
 
 pub mod ports;

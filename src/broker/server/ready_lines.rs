@@ -6,7 +6,7 @@ use crate::broker::state::Shared;
 use crate::disk::plain::file_system_type;
 use crate::log::Durability;
 use crate::server::cores::Claim;
-use crate::server::lifecycle::ChosenEngine;
+use crate::server::engine_choice::ChosenEngine;
 use crate::server::mounts::{Mount, Risk};
 use crate::server::shards::Shards;
 use crate::server::write_cache::WriteThrough;

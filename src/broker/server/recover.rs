@@ -13,6 +13,7 @@ use crate::disk::lock::DirectoryLock;
 use crate::format::properties;
 use crate::internals::fs;
 use crate::log::JournalReplay;
+use crate::server::engine_choice;
 use crate::server::lifecycle::{self, Server, ServerOptions, StartError, StopError};
 use crate::server::memory;
 use crate::server::ports::Ports;
@@ -158,7 +159,7 @@ pub fn recover(mut options: ServerOptions) -> Result<Recovery, RecoverError> {
         return Ok(recover_member(&options.directory, options.config.node_id)?);
     }
 
-    let chosen = lifecycle::choose_engine(options.engine, &mut options.config)?;
+    let chosen = engine_choice::choose(&mut options)?;
     options.config.fit_memory(memory::cgroup_limit(), options.shards);
     capacity::fit(&mut options.config, chosen.kind, options.shards);
     // The cleanup policy decides whether a gap between segments is a loss.

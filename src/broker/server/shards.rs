@@ -25,9 +25,9 @@ use crate::disk::faults::FaultHook;
 use crate::internals::EngineInternals;
 use crate::internals::{Hooks, ShardSetup, StateLimits, start_shard_thread};
 use crate::net::{self, Arrivals, NetworkMemory, NetworkOptions};
-use crate::ring::RingOptions;
 use crate::server::cores::{self, Claim};
-use crate::server::lifecycle::{ChosenEngine, StartError};
+use crate::server::engine_choice::{ChosenEngine, ring_options};
+use crate::server::lifecycle::StartError;
 use crate::server::{shard_stop, write_cache};
 use crate::shard::{
     Channel, EngineError, EngineOptions, Inbox, JournalFile, Mailbox, ThreadOptions, runtime,
@@ -58,6 +58,7 @@ struct ShardStart {
     shard: usize,
     shared: Arc<Shared>,
     engine: EngineOptions,
+    setup: ShardSetup,
     arrivals: Arrivals,
     inbox: Inbox<ShardCommand>,
     controller: Mailbox<ControllerCommand>,
@@ -145,7 +146,12 @@ impl Shards {
         let claims = cores::claim(shared.shards);
         let mut shards = Shards { mailboxes, claims, controller, threads: Vec::new() };
         let ShardsSetup { chosen, arrivals, faults } = setup;
-        let engine = engine_options(shared, chosen, faults);
+        // These defaults affect only a shard that ends up with plain files.
+        let mut config = shared.config.clone();
+        if chosen.may_fall_back {
+            config.fall_back_to_plain_files();
+        }
+        let engine = engine_options(shared, &config, chosen, faults);
         let all_disconnected = Arc::new(Barrier::new(shared.shards));
 
         // For each shard: its commands, its new connections and its channel to the other shards.
@@ -155,6 +161,12 @@ impl Shards {
                 shard,
                 shared: shared.clone(),
                 engine: engine.clone(),
+                setup: ShardSetup {
+                    directory: shared.log_dir().storage.clone(),
+                    may_fall_back: chosen.may_fall_back,
+                    has_sync_pool: config.has_sync_pool,
+                    shares_heap: false,
+                },
                 arrivals,
                 inbox,
                 controller: shards.controller.clone(),
@@ -229,12 +241,7 @@ fn join(shard: usize, thread: ShardThread) -> Result<Closed, StartError> {
 
 /// Runs a shard from its start to its end, on the shard's thread.
 async fn run(start: ShardStart, channel: Rc<Channel<Message>>) -> Result<Closed, EngineError> {
-    let setup = ShardSetup {
-        directory: start.shared.log_dir().storage.clone(),
-        has_sync_pool: start.shared.config.has_sync_pool,
-        shares_heap: false,
-    };
-    let engine = setup.start(start.engine)?;
+    let engine = start.setup.start(start.engine)?;
     if let Some(limits) = state_limits(&start.shared.config.memory) {
         engine.limit_state(limits);
     }
@@ -313,10 +320,10 @@ impl ControllerStart {
 
 fn engine_options(
     shared: &Shared,
+    config: &ServerConfig,
     chosen: ChosenEngine,
     faults: Option<FaultHook>,
 ) -> EngineOptions {
-    let config = &shared.config;
     let defaults = EngineOptions::new(shared.log_dir().path().to_owned(), chosen.kind);
     let index_portion = config.memory.portion(MemoryUse::SealedIndexes).unwrap_or(u64::MAX);
     EngineOptions {
@@ -326,16 +333,7 @@ fn engine_options(
         sealed_files_max: capacity::sealed_files_max(config),
         files_max: capacity::descriptors_max(config, shared.shards),
         splice_bytes_min: config.splice_bytes_min,
-        ring: RingOptions {
-            entries: config.ring_entries,
-            cq_entries: CQ_ENTRIES_PER_ENTRY * config.ring_entries,
-            files_max: config.ring_files_max,
-            pipes_max: usize_of(u64::from(config.pipes_max)),
-            workers_bounded: config.workers_bounded_max,
-            workers_unbounded: config.workers_unbounded_max,
-            writes: config.ring_writes,
-            ..RingOptions::default()
-        },
+        ring: ring_options(config),
         cleaner: config.cleaner.share(shared.shards),
         write_behind: write_cache::of_shard(config, shared.shards),
         faults,
@@ -362,9 +360,6 @@ fn network_memory(memory: &MemoryBudget) -> Option<NetworkMemory> {
         sockets: portion(MemoryUse::Sockets)?,
     })
 }
-
-/// The number of completion entries that the storage ring has for each submission entry.
-const CQ_ENTRIES_PER_ENTRY: u32 = 4;
 
 fn network_options(config: &ServerConfig) -> NetworkOptions {
     NetworkOptions {

@@ -67,6 +67,10 @@ pub mod sparse {
     pub use crate::disk::sparse::*;
 }
 
+pub mod memlock {
+    pub use crate::ring::memlock::*;
+}
+
 pub mod coordinator_log {
     pub use crate::shard::coordinator_log::*;
 }

@@ -11,8 +11,7 @@
 //! Memory without a number is written by the ordinary operation.
 
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Once, OnceLock, Weak};
+use std::sync::{Arc, Once, Weak};
 
 use io_uring::IoUring;
 use rustc_hash::FxHashMap;
@@ -21,7 +20,7 @@ use crate::disk::mmap::Mapping;
 use crate::disk::plan::Blocks;
 use crate::disk::{Aligned, Plan, Step};
 use crate::logger;
-use crate::ring::limits;
+use crate::ring::memlock::{self, Charge};
 use crate::units::u64_of;
 
 /// The number of journal buffers that one ring can register in its life. Their numbers are never
@@ -32,12 +31,6 @@ const BUFFERS_MAX: u16 = 8;
 const MAPPINGS_MAX: u16 = 1024;
 /// A smaller mapping is written too rarely to repay a registration.
 const MAPPING_BYTES_MIN: usize = 256 << 10;
-/// Mappings take at most `RLIMIT_MEMLOCK` divided by this number. The limit is shared by all
-/// processes of the user, and some kernels refuse a new ring once the limit is used up.
-const MEMLOCK_DIVISOR: u64 = 4;
-
-/// The bytes of the registered mappings of all rings.
-static PINNED_BYTES: AtomicU64 = AtomicU64::new(0);
 
 /// A ring's table of registered buffers.
 #[derive(Debug, Default)]
@@ -54,24 +47,19 @@ pub(crate) struct Buffers {
     has_table: bool,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 struct RegisteredBuffer {
     identity: u64,
     address: usize,
     bytes: usize,
+    _charge: Charge,
 }
 
 #[derive(Debug)]
 struct RegisteredMapping {
     mapping: Weak<Mapping>,
     number: u16,
-    _charge: MemlockCharge,
-}
-
-/// Counts its bytes in [`PINNED_BYTES`] until it is dropped.
-#[derive(Debug)]
-struct MemlockCharge {
-    bytes: u64,
+    _charge: Charge,
 }
 
 impl Buffers {
@@ -102,24 +90,29 @@ impl Buffers {
             return;
         }
 
+        if let Err(error) = self.register_buffer(ring, buffer) {
+            log_refusal_once(buffer.capacity(), &error);
+        }
+    }
+
+    fn register_buffer(&mut self, ring: &IoUring, buffer: &mut Aligned) -> io::Result<()> {
         let number = u16::try_from(self.journal_buffers.len()).expect("at most BUFFERS_MAX");
         let start = buffer.memory_mut().as_ptr();
         let bytes = buffer.capacity();
         if BUFFERS_MAX <= number {
-            log_refusal_once(bytes, &table_full());
-            return;
+            return Err(table_full());
         }
-        if let Err(error) = self.update_table(ring, number, start, bytes) {
-            log_refusal_once(bytes, &error);
-            return;
-        }
+        let charge = Charge::for_buffer(u64_of(bytes))?;
+        self.update_table(ring, number, start, bytes)?;
 
         self.journal_buffers.push(RegisteredBuffer {
             identity: buffer.identity(),
             address: start.addr(),
             bytes,
+            _charge: charge,
         });
         buffer.set_registration(Some(number));
+        Ok(())
     }
 
     /// Registers the mappings that hold the data of the plan's direct writes, if the kernel allows
@@ -166,7 +159,7 @@ impl Buffers {
         if numbers_in_use == MAPPINGS_MAX {
             return Err(table_full());
         }
-        let charge = MemlockCharge::take(u64_of(mapping.length()))?;
+        let charge = Charge::for_buffer(u64_of(mapping.length()))?;
 
         // A free number leaves its list only once the kernel has accepted the mapping.
         let number = self.free_numbers.last().copied().unwrap_or(BUFFERS_MAX + numbers_in_use);
@@ -201,7 +194,7 @@ impl Buffers {
     }
 }
 
-/// Logs the first refused registration of the process. The message is a warning if no mapping is
+/// Logs the first refused registration of the process. The message is a warning if no buffer is
 /// registered, as when the memlock limit is too low for any.
 fn log_refusal_once(bytes: usize, error: &io::Error) {
     static LOGGED: Once = Once::new();
@@ -211,34 +204,12 @@ fn log_refusal_once(bytes: usize, error: &io::Error) {
              pinned for each write instead, which costs some CPU. A higher memlock limit \
              (`ulimit -l`) helps when memory is what was refused"
         );
-        if PINNED_BYTES.load(Ordering::Relaxed) == 0 {
+        if memlock::buffer_bytes() == 0 {
             logger::warn!("{message}");
         } else {
             logger::info!("{message}");
         }
     });
-}
-
-impl MemlockCharge {
-    /// Fails if the mappings of all rings would exceed their share of `RLIMIT_MEMLOCK`.
-    fn take(bytes: u64) -> io::Result<MemlockCharge> {
-        static LIMIT: OnceLock<Option<u64>> = OnceLock::new();
-        let limit = *LIMIT.get_or_init(limits::pinned_bytes_max);
-
-        let pinned_before = PINNED_BYTES.fetch_add(bytes, Ordering::Relaxed);
-        // If the limit is exceeded, dropping the charge subtracts the bytes again.
-        let charge = MemlockCharge { bytes };
-        if limit.is_some_and(|limit| limit / MEMLOCK_DIVISOR < pinned_before + bytes) {
-            return Err(io::Error::other("the write cache has used its share of locked memory"));
-        }
-        Ok(charge)
-    }
-}
-
-impl Drop for MemlockCharge {
-    fn drop(&mut self) {
-        PINNED_BYTES.fetch_sub(self.bytes, Ordering::Relaxed);
-    }
 }
 
 fn table_full() -> io::Error {

@@ -20,6 +20,7 @@ use crate::disk::plain::list_directory;
 use crate::disk::{
     Aligned, Disk, DiskError, FileId, Finished, Lane, Listed, Plan, Step, StepFailure, thread_group,
 };
+use crate::logger;
 use crate::ring::admission::{Admission, Class};
 use crate::ring::buffers::Buffers;
 use crate::ring::chain::{self, ChainContext};
@@ -30,6 +31,7 @@ use crate::ring::files::FileTable;
 use crate::ring::inline::Inline;
 use crate::ring::limits;
 use crate::ring::links::Links;
+use crate::ring::memlock::{self, Charge};
 use crate::ring::outcome::{self, ChainOutcome};
 use crate::ring::setup::{self, FileMode, NewRing, RingOptions, SetupFlags};
 use crate::ring::slots::{Member, Role, Slots, Ticket};
@@ -78,6 +80,7 @@ pub struct RingCounters {
 /// A [`Disk`] on one io_uring. It must be used on the thread that created it.
 pub struct RingDisk {
     pub(super) ring: IoUring,
+    _charge: Charge,
     pub(super) files: FileTable,
     pub(super) counters: RingCounters,
     pub(super) transfers: Transfers,
@@ -134,13 +137,17 @@ struct Completion {
 }
 
 impl RingDisk {
-    /// Creates a ring on this thread.
+    /// Creates a ring on this thread. Where memory is short, its queues are shorter than asked for.
     ///
     /// # Errors
     /// The error names what was refused, the likely cause, and the remedy.
     pub fn new(options: RingOptions) -> Result<RingDisk, RingError> {
-        let options = options.fitted(limits::read().nofile);
-        let new_ring = setup::create_ring(&options)?;
+        let mut options = options.fitted(limits::read().nofile);
+        let wanted_entries = options.entries;
+        let new_ring = setup::create_fitting_ring(&mut options)?;
+        if options.entries < wanted_entries {
+            logger::warn!("{}", memlock::shortened_warning(options.entries));
+        }
         Ok(RingDisk::from_ring(new_ring, options))
     }
 
@@ -150,10 +157,9 @@ impl RingDisk {
     /// # Errors
     /// As [`RingDisk::new`].
     pub fn with_registered_files(options: RingOptions) -> Result<RingDisk, RingError> {
-        let options = options.fitted(limits::read().nofile);
-        let mut new_ring = setup::create_ring(&options)?;
-        new_ring.mode = FileMode::Registered;
-        Ok(RingDisk::from_ring(new_ring, options))
+        let mut disk = RingDisk::new(options)?;
+        disk.mode = FileMode::Registered;
+        Ok(disk)
     }
 
     fn from_ring(new_ring: NewRing, options: RingOptions) -> RingDisk {
@@ -163,6 +169,7 @@ impl RingDisk {
         let cq_entries = usize_of(u64::from(parameters.cq_entries()));
         RingDisk {
             ring: new_ring.ring,
+            _charge: new_ring.charge,
             files: FileTable::new(options.files_max, options.entries),
             counters: RingCounters::default(),
             transfers: Transfers::new(options.pipes_max),

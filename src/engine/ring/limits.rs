@@ -1,6 +1,7 @@
 //! Limits of the process and the system that a ring runs into.
 
 use std::fs;
+use std::sync::OnceLock;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -50,13 +51,23 @@ pub fn read() -> Limits {
     }
 }
 
-/// Returns the kernel's limit for the bytes of registered buffers, or `None` if there is no limit.
-/// `RLIMIT_MEMLOCK` does not apply to a process with `CAP_IPC_LOCK`.
+/// Returns the kernel's limit for locked memory, or `None` if there is no limit.
 pub(super) fn pinned_bytes_max() -> Option<u64> {
+    static IS_EXEMPT: OnceLock<bool> = OnceLock::new();
+    if *IS_EXEMPT.get_or_init(may_lock_memory) {
+        None
+    } else {
+        getrlimit(Resource::Memlock).current
+    }
+}
+
+/// Whether the process has `CAP_IPC_LOCK`. That counts only in the host's user namespace, which
+/// maps all user ids.
+fn may_lock_memory() -> bool {
     const CAP_IPC_LOCK: u64 = 1 << 14;
-    let capabilities = effective_capabilities().unwrap_or(0);
-    let memlock = getrlimit(Resource::Memlock).current;
-    if capabilities & CAP_IPC_LOCK == 0 { memlock } else { None }
+    let maps_some_ids = |map: String| !map.trim_end().ends_with(&u32::MAX.to_string());
+    let is_in_user_namespace = fs::read_to_string("/proc/self/uid_map").is_ok_and(maps_some_ids);
+    !is_in_user_namespace && effective_capabilities().unwrap_or(0) & CAP_IPC_LOCK != 0
 }
 
 /// Reads the bit mask from procfs, because a seccomp filter may kill a caller of capget(2).

@@ -53,6 +53,7 @@ mod files;
 mod inline;
 mod lend;
 mod links;
+pub(crate) mod memlock;
 mod off_chain;
 mod offload;
 mod outcome;

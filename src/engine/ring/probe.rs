@@ -19,6 +19,7 @@ use crate::disk::fs;
 use crate::ring::error::RingError;
 use crate::ring::limits::{self, Limits};
 use crate::ring::links::Links;
+use crate::ring::memlock;
 use crate::ring::setup::{self, RingOptions, SetupFlags, errno_of};
 
 /// A completion must wake its waiter within this time.
@@ -77,10 +78,12 @@ pub fn probe() -> Probe {
 }
 
 fn find_features() -> Result<Features, RingError> {
+    memlock::check_room(1)?;
     let options =
         RingOptions { entries: 64, cq_entries: 128, files_max: 16, ..RingOptions::default() };
-    let options = options.fitted(limits::read().nofile);
-    let setup::NewRing { mut ring, flags, mode, links } = setup::create_ring(&options)?;
+    let mut options = options.fitted(limits::read().nofile);
+    let setup::NewRing { mut ring, flags, mode, links, .. } =
+        setup::create_fitting_ring(&mut options)?;
 
     if !links.open || !links.short {
         let found =

@@ -1,13 +1,16 @@
 //! Sets up a ring, with as many features as the kernel grants.
 
+use std::time::Duration;
+
 use io_uring::{IoUring, opcode};
 use rustix::io::Errno;
 
 use crate::disk::faults::FaultHook;
 use crate::ring::affinity::allowed_cores;
-use crate::ring::error::{self, RingError};
+use crate::ring::error::{self, Cause, RingError};
 use crate::ring::inline::Writes;
 use crate::ring::links::Links;
+use crate::ring::memlock::{self, Charge};
 
 /// The settings of a ring. All numbers are upper limits.
 #[derive(Clone, Debug)]
@@ -119,6 +122,31 @@ pub(crate) struct NewRing {
     pub(crate) flags: SetupFlags,
     pub(crate) mode: FileMode,
     pub(crate) links: Links,
+    pub(crate) charge: Charge,
+}
+
+/// Creates a ring with the longest queues for which there is memory, and reduces `options` to them.
+pub(crate) fn create_fitting_ring(options: &mut RingOptions) -> Result<NewRing, RingError> {
+    // The kernel frees the memory of a closed ring, such as the probe's, only some time later.
+    const PAUSE: Duration = Duration::from_millis(20);
+    const PAUSES_MAX: u32 = 10;
+
+    *options = options.clone().within(memlock::room_for_rings());
+    let mut pauses = 0;
+    loop {
+        let result = create_ring(options);
+        if !matches!(result, Err(RingError::Refused { cause: Cause::Memlock, .. })) {
+            return result;
+        }
+        match options.halved() {
+            Some(halved) => *options = halved,
+            None if pauses < PAUSES_MAX => {
+                pauses += 1;
+                std::thread::sleep(PAUSE);
+            }
+            None => return result,
+        }
+    }
 }
 
 /// Creates a ring with its file table, configures its workers, and tests its features.
@@ -144,7 +172,8 @@ pub(crate) fn create_ring(options: &RingOptions) -> Result<NewRing, RingError> {
     // With `IORING_FEAT_LINKED_FILE`, an entry can use a file that its own chain has opened.
     let can_open_in_chains = has_truncate && ring.params().is_feature_linked_file();
     let mode = if can_open_in_chains { FileMode::Direct } else { FileMode::Registered };
-    Ok(NewRing { ring, flags, mode, links })
+    let charge = Charge::for_ring(options.locked_bytes());
+    Ok(NewRing { ring, flags, mode, links, charge })
 }
 
 /// Calls `io_uring_setup` with the best set of flags that the kernel knows.

@@ -559,7 +559,12 @@ mod tests {
             let one_shard = DirectoryOptions { shards: 1, reserve_bytes: ByteCount(0), threads };
             let directory = DataDirectory::new(lock, one_shard);
             let reserve = directory.reserve.clone();
-            let setup = ShardSetup { directory, has_sync_pool: false, shares_heap: false };
+            let setup = ShardSetup {
+                directory,
+                may_fall_back: false,
+                has_sync_pool: false,
+                shares_heap: false,
+            };
             let engine = setup.start(options).expect("plain files need nothing");
             let has_retained_after = |checks, is_full| {
                 if is_full {

@@ -4,16 +4,19 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use crate::format::journal::PartitionName;
+use crate::logger;
 use crate::shard::damage::RaiseEpoch;
 use crate::shard::data_directory::DataDirectory;
 use crate::shard::engine::Core;
 use crate::shard::truncation::RecordCut;
-use crate::shard::{Engine, EngineError, EngineOptions, maintenance, supervision};
+use crate::shard::{Engine, EngineError, EngineKind, EngineOptions, maintenance, supervision};
 
 /// The settings of a shard beyond its [`EngineOptions`].
 pub struct ShardSetup {
     /// The directory that the shard shares with the others.
     pub directory: Arc<DataDirectory>,
+    /// Whether the shard takes plain files if it gets no ring, although the probe has got one.
+    pub may_fall_back: bool,
     /// Whether plain files sync appends on other threads.
     pub has_sync_pool: bool,
     /// Whether the engine is embedded in another program, whose threads would be held up if the
@@ -51,7 +54,13 @@ impl ShardSetup {
     /// # Errors
     /// As [`Engine::start`].
     pub fn start(self, options: EngineOptions) -> Result<Engine, EngineError> {
-        let engine = Engine::start(options)?;
+        let engine = match Engine::start(options.clone()) {
+            Err(EngineError::Ring(error)) if self.may_fall_back => {
+                logger::warn!("{error}. One shard uses plain files instead");
+                Engine::start(EngineOptions { kind: EngineKind::PlainFile, ..options })?
+            }
+            started => started?,
+        };
         if self.has_sync_pool {
             engine.core.sync_in_pool();
         }

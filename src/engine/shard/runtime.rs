@@ -32,6 +32,8 @@ use tokio_uring::buf::BoundedBuf;
 
 use crate::disk::errors::without_restart_code;
 use crate::disk::thread_group;
+use crate::logger;
+use crate::ring::memlock::{self, Charge};
 use crate::ring::{SharedDescriptor, set_receive_low_water, undelivered_bytes};
 use crate::shard::supervision::{self, Task};
 
@@ -50,6 +52,11 @@ pub enum RuntimeKind {
 /// The size of the network ring's submission queue. The completion queue is eight times as large.
 const NETWORK_SQ_ENTRIES: u32 = 1024;
 const NETWORK_CQ_ENTRIES: u32 = 8 * NETWORK_SQ_ENTRIES;
+
+/// The warning for an operator whose shards do without the network ring.
+#[doc(hidden)]
+pub const EPOLL_WARNING: &str = "locked memory is short, so sockets use epoll instead of io_uring; \
+    a higher limit (ulimit -l, systemd: LimitMEMLOCK=) saves some CPU";
 
 /// Responses up to this size are sent by a direct system call, because a send through the ring
 /// waits until the thread has nothing else to do. For the pieces of a long response that wait is
@@ -81,7 +88,8 @@ thread_local! {
     static CURRENT_KIND: Cell<RuntimeKind> = const { Cell::new(RuntimeKind::Tokio) };
 }
 
-/// Runs `main` to its end on a single-threaded runtime of the given kind.
+/// Runs `main` to its end on a single-threaded runtime of the given kind. If the kernel has no
+/// memory for the network ring, that runtime is plain tokio.
 ///
 /// # Errors
 /// The runtime could not be built. For tokio-uring, this is the error of `io_uring_setup`. If a
@@ -91,23 +99,37 @@ pub fn run<F: Future>(kind: RuntimeKind, main: F) -> io::Result<F::Output> {
     let group = thread_group::current().unwrap_or_default();
     let _membership = group.enter();
     let main = supervision::until_poisoned(&group, Box::pin(main));
-    match kind {
-        RuntimeKind::Uring => {
-            let mut ring = tokio_uring::uring_builder();
-            ring.setup_single_issuer().setup_coop_taskrun().setup_cqsize(NETWORK_CQ_ENTRIES);
-            let mut builder = tokio_uring::builder();
-            builder.entries(NETWORK_SQ_ENTRIES).uring_builder(&ring);
-            let runtime = tokio_uring::Runtime::new(&builder)?;
-            CURRENT_KIND.set(RuntimeKind::Uring);
-            let outcome = runtime.block_on(main);
-            CURRENT_KIND.set(RuntimeKind::Tokio);
-            outcome
-        }
-        RuntimeKind::Tokio => {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-            tokio::task::LocalSet::new().block_on(&runtime, main)
+    if kind == RuntimeKind::Uring {
+        match uring_runtime() {
+            Ok(runtime) => {
+                let _charge = Charge::for_ring(network_ring_bytes());
+                CURRENT_KIND.set(RuntimeKind::Uring);
+                let outcome = runtime.block_on(main);
+                CURRENT_KIND.set(RuntimeKind::Tokio);
+                return outcome;
+            }
+            Err(error) if error.kind() == io::ErrorKind::OutOfMemory => {
+                logger::warn!("{EPOLL_WARNING}")
+            }
+            Err(error) => return Err(error),
         }
     }
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    tokio::task::LocalSet::new().block_on(&runtime, main)
+}
+
+fn uring_runtime() -> io::Result<tokio_uring::Runtime> {
+    let mut ring = tokio_uring::uring_builder();
+    ring.setup_single_issuer().setup_coop_taskrun().setup_cqsize(NETWORK_CQ_ENTRIES);
+    let mut builder = tokio_uring::builder();
+    builder.entries(NETWORK_SQ_ENTRIES).uring_builder(&ring);
+    tokio_uring::Runtime::new(&builder)
+}
+
+/// The locked memory that the network ring takes on a kernel that counts rings.
+#[doc(hidden)]
+pub fn network_ring_bytes() -> u64 {
+    memlock::ring_bytes(NETWORK_SQ_ENTRIES, NETWORK_CQ_ENTRIES)
 }
 
 /// Starts a task on the thread's runtime.
@@ -151,11 +173,11 @@ impl Listener {
     /// When the socket can't be registered.
     pub fn from_std(kind: RuntimeKind, socket: std::net::TcpListener) -> io::Result<Listener> {
         match kind {
-            RuntimeKind::Uring => {
+            RuntimeKind::Uring if CURRENT_KIND.get() == kind => {
                 socket.set_nonblocking(false)?;
                 Ok(Listener::Uring(tokio_uring::net::TcpListener::from_std(socket)))
             }
-            RuntimeKind::Tokio => {
+            RuntimeKind::Uring | RuntimeKind::Tokio => {
                 socket.set_nonblocking(true)?;
                 Ok(Listener::Tokio(tokio::net::TcpListener::from_std(socket)?))
             }

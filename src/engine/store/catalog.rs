@@ -81,12 +81,13 @@ impl Catalog {
     }
 
     fn start_shards(&mut self, options: &StoreOptions) -> Result<(), Error> {
-        let engine = options.engine_options(&self.directory.path);
+        let engine = options.engine_options(&self.directory.path)?;
         for number in 0..options.threads {
             let shard = ShardThread::start(ThreadSetup {
                 thread: options.thread_options(number),
                 liveness: self.control.liveness.clone(),
                 engine: engine.clone(),
+                may_fall_back: options.kind.is_none(),
                 directory: self.directory.shared.clone(),
             })?;
             self.shards.push(shard);

@@ -4,8 +4,10 @@ use std::path::Path;
 
 use super::Error;
 use crate::disk::faults::FaultHook;
+use crate::logger;
 use crate::ring::affinity::allowed_cores;
-use crate::ring::limits;
+use crate::ring::probe::probe;
+use crate::ring::{RingOptions, limits, memlock};
 use crate::shard::journals::ReplayLimits;
 use crate::shard::runtime::RuntimeKind;
 use crate::shard::{
@@ -22,6 +24,9 @@ const RETENTION_CHECK_MS: u64 = 1_000;
 /// program.
 const DESCRIPTOR_SHARE: usize = 4;
 const FILES_PER_THREAD_MIN: usize = 32;
+/// A store's rings take one part in this many of the locked memory that the process has left,
+/// because the program may open further stores.
+const RING_MEMORY_SHARE: u64 = 8;
 
 /// The options for a store's threads and I/O. They are not stored, so they may differ each time the
 /// store is opened.
@@ -30,7 +35,7 @@ const FILES_PER_THREAD_MIN: usize = 32;
 pub struct StoreOptions {
     pub(super) threads: usize,
     cores: Vec<usize>,
-    kind: Option<EngineKind>,
+    pub(super) kind: Option<EngineKind>,
     faults: Option<FaultHook>,
 }
 
@@ -111,10 +116,16 @@ impl StoreOptions {
     }
 
     /// The options of each thread's engine, without its journal.
-    pub(super) fn engine_options(&self, directory: &Path) -> EngineOptions {
-        let kind = self.kind.unwrap_or_else(EngineKind::fastest);
+    pub(super) fn engine_options(&self, directory: &Path) -> Result<EngineOptions, Error> {
+        let kind = self.choose_engine()?;
+        let ring_bytes = memlock::room_for_rings() / RING_MEMORY_SHARE / u64_of(self.threads);
+        let ring = RingOptions::default().within(ring_bytes);
+        if kind == EngineKind::Ring && ring.entries < RingOptions::default().entries {
+            logger::warn!("{}", memlock::shortened_warning(ring.entries));
+        }
         let cache_bytes = ByteCount(WRITE_CACHE_BYTES / u64_of(self.threads));
-        EngineOptions {
+        Ok(EngineOptions {
+            ring,
             retention_check_ms: RETENTION_CHECK_MS,
             first_retention_ms: RETENTION_CHECK_MS,
             files_max: self.files_per_thread(),
@@ -125,6 +136,24 @@ impl StoreOptions {
             }),
             faults: self.faults.clone(),
             ..EngineOptions::new(directory, kind)
+        })
+    }
+
+    fn choose_engine(&self) -> Result<EngineKind, Error> {
+        let room = || memlock::check_room(u64_of(self.threads));
+        match self.kind {
+            Some(EngineKind::PlainFile) => Ok(EngineKind::PlainFile),
+            Some(EngineKind::Ring) => {
+                room().map_err(|error| Error::from_engine(error.into()))?;
+                Ok(EngineKind::Ring)
+            }
+            None => match probe().ring.and_then(|_| room()) {
+                Ok(()) => Ok(EngineKind::Ring),
+                Err(error) => {
+                    logger::warn!("{error}. The store uses plain files instead");
+                    Ok(EngineKind::PlainFile)
+                }
+            },
         }
     }
 }

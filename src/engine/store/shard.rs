@@ -34,6 +34,7 @@ pub(super) struct ThreadSetup {
     pub thread: ThreadOptions,
     pub liveness: Liveness,
     pub engine: EngineOptions,
+    pub may_fall_back: bool,
     pub directory: Arc<DataDirectory>,
 }
 
@@ -116,8 +117,12 @@ impl Drop for Receiver {
 async fn run(setup: ThreadSetup, receiver: Receiver, started: Reply<()>) -> Result<(), Error> {
     let openings_max = (setup.engine.files_max / FILES_PER_OPENER).clamp(1, OPENINGS_MAX);
     let openers = Workers::new("opening", openings_max);
-    let shard_setup =
-        ShardSetup { directory: setup.directory, has_sync_pool: true, shares_heap: true };
+    let shard_setup = ShardSetup {
+        directory: setup.directory,
+        may_fall_back: setup.may_fall_back,
+        has_sync_pool: true,
+        shares_heap: true,
+    };
     let engine = shard_setup.start(setup.engine).map_err(Error::from_engine)?;
 
     let queue = receiver.queue.clone();

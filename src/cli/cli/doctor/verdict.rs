@@ -10,7 +10,7 @@ use crate::server::mounts::Mount;
 
 /// The limit on open files that a server with many partitions and connections needs.
 const OPEN_FILES_WANTED: u64 = 65_536;
-/// The locked memory that the journal buffers of four shards need.
+/// The locked memory with which four shards get their whole rings, and a registered buffer.
 const MEMLOCK_BYTES_WANTED: u64 = 8 << 20;
 /// With less free space, one segment of the default size fills the disk.
 const FREE_BYTES_WANTED: u64 = 1 << 30;

@@ -25,6 +25,8 @@ mod ingest;
 mod logins;
 mod manual;
 mod mistakes;
+#[path = "../data/panics.rs"]
+mod panics;
 mod producing;
 mod profiles;
 mod provider;

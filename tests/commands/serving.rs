@@ -1,6 +1,7 @@
 //! A server process, and commands that are run against it.
 
 use std::io::{BufRead, BufReader, Write};
+use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, Command, Stdio};
 
 use serde_json::Value;
@@ -120,9 +121,15 @@ impl Serving {
 
 impl Drop for Serving {
     fn drop(&mut self) {
-        self.child.kill().expect("it runs");
-        self.child.wait().expect("it ends");
+        kill_server(&mut self.child);
     }
+}
+
+/// Kills a server. Fails if the server has aborted before, as it does at a panic.
+pub fn kill_server(server: &mut Child) {
+    server.kill().expect("it is ours");
+    let has_aborted = server.wait().expect("it ends").signal() == Some(libc::SIGABRT);
+    assert!(!has_aborted || std::thread::panicking(), "the server has panicked");
 }
 
 /// A command that finds its server at this address.

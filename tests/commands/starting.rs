@@ -70,8 +70,7 @@ impl Service<'_> {
 
 impl Drop for Service<'_> {
     fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        crate::serving::kill_server(&mut self.child);
     }
 }
 

@@ -122,6 +122,7 @@ impl Place {
 
 /// Makes the [`LOGS`]. A server's default retention would delete their records, which are of 2020.
 fn fill(path: &Path) -> Store {
+    crate::panics::forbid();
     let store = Store::open(path).wait().expect("a new store");
     let time = UNIX_EPOCH + Duration::from_secs(1_600_000_000);
     for (name, start, end) in LOGS {

@@ -1,10 +1,11 @@
-//! A `Store` in a child process: killed, on a full disk, and watched as a guest.
+//! A `Store` in a child process: killed, forked, panicking, short of resources, and as a guest.
 //!
 //! `tests/system/power_cuts/store.py` runs the same children on a disk that loses power.
 
 mod appends;
 mod check;
 mod child;
+mod forks;
 mod full_disk;
 mod guest;
 mod history;
@@ -12,9 +13,11 @@ mod kills;
 #[expect(dead_code, reason = "the server's tests use the other file systems")]
 #[path = "../server/support/mount.rs"]
 mod mount;
+mod panics;
 #[expect(dead_code, reason = "the journal's tests use the other methods")]
 #[path = "../journal/random.rs"]
 mod random;
+mod shortages;
 mod subject;
 mod workload;
 

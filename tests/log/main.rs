@@ -21,6 +21,8 @@ mod index_checks;
 mod journal_segment_syncs;
 #[path = "../data/mounting.rs"]
 mod mounting;
+#[path = "../data/panics.rs"]
+mod panics;
 mod partition_log;
 mod programs;
 mod recovery;

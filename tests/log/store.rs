@@ -1,6 +1,8 @@
 //! The embedded API as a program uses it: `Store` and `Log`.
 
 mod appends;
+mod foreign_files;
+mod losses;
 mod management;
 mod reads;
 
@@ -12,6 +14,7 @@ use uringlog::{Log, LogOptions, Record, Store, StoredRecord};
 const MIB: u64 = 1 << 20;
 
 fn directory() -> TempDir {
+    crate::panics::forbid();
     tempfile::tempdir().expect("a temporary directory")
 }
 

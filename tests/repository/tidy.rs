@@ -83,6 +83,8 @@ const UNSAFE_PLACES: &[&str] = &[
     "bench-harness/src/sys.rs",
     "bench-harness/src/sys/",
     "bench-harness/benches/wake.rs",
+    // The only test that forks.
+    "tests/log/embedded/forks.rs",
     // Allocators that count.
     "tests/fuzz/counting.rs",
     "tests/server/wire/allocations.rs",

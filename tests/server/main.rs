@@ -10,6 +10,8 @@ mod host;
 mod monitor;
 #[path = "../data/mounting.rs"]
 mod mounting;
+#[path = "../data/panics.rs"]
+mod panics;
 mod rest;
 mod restart;
 mod security;

@@ -87,4 +87,13 @@ mod tests {
         assert_eq!(holder(locks, disk, 133), None, "it only waits");
         assert_eq!(holder(locks, other, 131), None);
     }
+
+    #[test]
+    fn a_holder_that_has_read_its_lock_file_is_still_named() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let _lock = lock::DirectoryLock::acquire(directory.path()).expect("it is free");
+        fs::read(directory.path().join(root_files::LOCK)).expect("it is readable");
+        let warning = of(directory.path()).expect("it is locked");
+        assert!(warning.starts_with(&format!("process {} ", std::process::id())), "{warning}");
+    }
 }

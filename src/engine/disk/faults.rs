@@ -2,7 +2,7 @@
 //! the hook obeys them.
 //!
 //! A disk asks the hook once for each write and each sync, just before that step would run. There
-//! are four faults:
+//! are five faults:
 //!
 //! - *Hold*: the plan waits before its sync until [`FaultHook::release_syncs`], and no part of the
 //!   sync happens earlier. The ring then submits the sync as a chain of its own. The plain-file
@@ -12,6 +12,7 @@
 //!   clock and ignores delays.
 //! - *Fail*: the step isn't carried out, and fails with a given errno.
 //! - *Short*: only the first bytes are written, and then the step fails with a given errno.
+//! - *Panic*: the thread that asks panics, as it would at a failed assertion.
 
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex};
@@ -43,6 +44,8 @@ struct State {
     delays_ended_changed: Condvar,
     /// Counts the logs that are opened or created. When it fires, the hook begins to hold syncs.
     opening_countdown: Countdown,
+    /// Counts the writes, syncs and delays until one panics.
+    panic_countdown: Countdown,
 }
 
 /// Counts events, and fires once when a set number of them has happened.
@@ -142,6 +145,15 @@ impl FaultHook {
         self.state.sync_countdown.set(nth, errno);
     }
 
+    /// The `nth` write, sync or delay from now (1 is the next) panics.
+    pub fn panic_at(&self, nth: u64) {
+        self.state.panic_countdown.set(nth, 0);
+    }
+
+    fn panic_if_due(&self) {
+        assert!(self.state.panic_countdown.count_down().is_none(), "an injected panic");
+    }
+
     /// Delays one sync in `every` by `delay`. If `every` is 0, no further sync is delayed.
     pub fn delay_syncs(&self, every: u64, delay: Duration) {
         let micros = u64::try_from(delay.as_micros()).expect("a delay of less than 500,000 years");
@@ -173,6 +185,7 @@ impl FaultHook {
 
     /// Returns the fault for the next write. A disk calls this before each write step.
     pub fn before_write(&self) -> WriteFault {
+        self.panic_if_due();
         let Some(errno) = self.state.write_countdown.count_down() else { return WriteFault::None };
         let bytes = self.state.short_write_bytes.load(Ordering::SeqCst);
         WriteFault::Short { bytes, errno }
@@ -180,6 +193,7 @@ impl FaultHook {
 
     /// Returns the fault for the next sync. A disk calls this before each sync of a file.
     pub fn before_sync(&self) -> SyncFault {
+        self.panic_if_due();
         if let Some(errno) = self.state.sync_countdown.count_down() {
             return SyncFault::Fail(errno);
         }
@@ -197,6 +211,7 @@ impl FaultHook {
 
     /// Blocks the thread for a [`SyncFault::Delay`], or until [`FaultHook::end_delays`].
     pub fn sleep(&self, delay: Duration) {
+        self.panic_if_due();
         self.sync_waits();
         let ended = self.state.delays_ended.lock().expect("nobody panics with it");
         let guard =

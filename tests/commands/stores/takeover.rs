@@ -10,6 +10,7 @@ use super::{MARKER, Place, assert_has, fill, retention};
 const CONFIG: &str = "store/orders-0/uringlog-config";
 
 fn assert_library_refuses(place: &Place) {
+    crate::panics::forbid();
     let opened = Store::open(place.path("store")).wait();
     assert!(matches!(opened, Err(Error::NotAStore { .. })), "{:?}", opened.err());
 }

@@ -13,7 +13,7 @@ use uringlog::{Durability, EngineKind};
 
 use super::history::{Event, History, State};
 use super::subject::Subject;
-use super::{full_disk, guest, workload};
+use super::{forks, full_disk, guest, panics, shortages, workload};
 
 const ENTRY: &str = "embedded::child::a_child_reports_a_broken_promise";
 const TASK_VARIABLE: &str = "STORE_TASK";
@@ -27,6 +27,10 @@ pub enum Role {
     FillDisk,
     FreeDisk,
     Guest,
+    Fork,
+    Panic,
+    FewDescriptors,
+    LittleLockedMemory,
 }
 
 /// `tests/system/power_cuts/store.py` writes these fields too.
@@ -76,7 +80,7 @@ impl Task {
         let output = self.output(wrapper);
         let is_expected = match self.role {
             Role::Work | Role::FillDisk => output.status.signal() == Some(libc::SIGKILL),
-            Role::Check | Role::FreeDisk | Role::Guest => output.status.success(),
+            _ => output.status.success(),
         };
         let said = String::from_utf8_lossy(&output.stderr);
         assert!(is_expected, "{self:?} ends with {}:\n{said}", output.status);
@@ -97,6 +101,14 @@ impl Task {
             .env(TASK_VARIABLE, serde_json::to_string(self).expect("plain data"))
             .output()
             .expect("the child starts")
+    }
+}
+
+/// Runs a child with io_uring, and one without.
+pub fn run_on_both_engines(role: Role) {
+    for has_io_uring in [true, false] {
+        let folder = tempfile::tempdir().expect("a temporary directory");
+        Task::new(role, folder.path(), has_io_uring).run(&[]);
     }
 }
 
@@ -132,7 +144,10 @@ fn a_child_reports_a_broken_promise() {
 }
 
 fn carry_out(task: Task) {
-    panic::set_hook(Box::new(|panic| {
+    panic::set_hook(Box::new(move |panic| {
+        if matches!(task.role, Role::Panic) && panics::note_if_expected(panic) {
+            return;
+        }
         let _stderr = std::io::stderr().lock();
         eprintln!("{panic}");
         process::exit(1);
@@ -147,5 +162,9 @@ fn carry_out(task: Task) {
         Role::FillDisk => full_disk::fill(&task),
         Role::FreeDisk => full_disk::free(&task),
         Role::Guest => guest::visit(&task),
+        Role::Fork => forks::run(&task),
+        Role::Panic => panics::run(&task),
+        Role::FewDescriptors => shortages::keep_to_descriptors(&task),
+        Role::LittleLockedMemory => shortages::keep_to_locked_memory(&task),
     }
 }

@@ -92,7 +92,7 @@ fn allocated_bytes() -> u64 {
     status_bytes("RssAnon") + status_bytes("RssShmem")
 }
 
-fn status_bytes(field: &str) -> u64 {
+pub fn status_bytes(field: &str) -> u64 {
     let kib: u64 = status(field).trim_end_matches(" kB").parse().expect("a number");
     kib * 1024
 }

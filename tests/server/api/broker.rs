@@ -52,6 +52,7 @@ impl Setup {
     }
 
     fn start(&self, directory: &Path) -> Server {
+        crate::panics::forbid();
         Server::start(self.options(directory)).expect("the broker starts")
     }
 }

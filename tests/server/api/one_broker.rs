@@ -320,6 +320,7 @@ fn with_faults(engine: EngineChoice, directory: &TempDir, faults: &FaultHook) ->
     ];
     let set = Vec::from(set.map(str::to_owned));
     let listen = Listen::resolve("127.0.0.1", 0).expect("an address");
+    crate::panics::forbid();
     let server = Server::start(ServerOptions {
         config: ServerConfig::load(&Sources { set, ..Sources::default() }).expect("valid"),
         directory: directory.path().to_owned(),

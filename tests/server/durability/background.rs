@@ -38,6 +38,7 @@ fn with_a_pool_a_shard_of_plain_files_answers_during_a_sync() {
         let faults = FaultHook::new();
         let set = ["uringlog.plain.syncs=pool", "uringlog.sync.interval.ms=0"].map(str::to_owned);
         let set = [set.as_slice(), &[format!("journal.enable={journal}")]].concat();
+        crate::panics::forbid();
         let server = Server::start(ServerOptions {
             config: ServerConfig::load(&Sources { set, ..Sources::default() }).expect("valid"),
             directory: place.path().to_owned(),

@@ -50,6 +50,7 @@ impl Held {
             log_levels: None,
             faults: Some(faults.clone()),
         };
+        crate::panics::forbid();
         let server = Server::start(options).expect("it starts");
         Held { server, faults, _directory: directory }
     }

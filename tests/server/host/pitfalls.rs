@@ -268,13 +268,33 @@ fn little_or_no_locked_memory_is_enough() {
     let bin = directory();
     let binary = public_binary(&bin);
     // The kernel counts by user, and frees rings some time after their process.
-    for (user, kib) in (54_330..).zip([0, 3_072]) {
+    for (user, kib) in (54_330..).zip([0, 64, 3_072]) {
         let wrapper = format!("prlimit --memlock={} setpriv --reuid={user}", kib << 10);
         let launch = Launch::new("auto").shards(2).journal(true).binary(binary.clone());
         std::os::unix::fs::chown(launch.place(), Some(user), None).expect("root may");
         let output = serves(&launch.wrapped(wrapper.split(' ')));
         assert!(!output.contains("engine plain-file") || output.contains("ulimit -l"), "{output}");
     }
+}
+
+/// Other processes of the user have taken the locked memory, on a kernel that counts rings.
+#[test]
+fn a_server_starts_with_the_rings_that_the_kernel_still_grants() {
+    let filter = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/server/support/without_io_uring.py");
+    let launch = |engine, entries: u32| {
+        let limit = format!("RING_ENTRIES_MAX={entries}");
+        Launch::new(engine).shards(2).wrapped(["env", &limit, "python3", "-S", filter])
+    };
+    let cases = [
+        ("uring", 32, "queues of 32 entries"),
+        ("plain-file", 64, "sockets use epoll"),
+        ("auto", 0, "Serving with plain files"),
+    ];
+    for (engine, entries, announcement) in cases {
+        let output = serves(&launch(engine, entries));
+        assert!(output.contains(announcement), "{output}");
+    }
+    assert!(launch("uring", 0).refusal().contains("LimitMEMLOCK="));
 }
 
 /// Pitfall D9: of the producers that share a failed sync, some are not told.

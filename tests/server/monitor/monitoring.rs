@@ -233,6 +233,7 @@ fn a_scrape_answers_while_a_shard_hangs_and_shows_a_failed_sync() {
     // A background sync would take the fault that is meant for an append.
     let set = vec!["journal.enable=false".to_owned(), "uringlog.sync.interval.ms=0".to_owned()];
     let listen = || Listen::resolve("127.0.0.1", 0).expect("an address");
+    crate::panics::forbid();
     let server = Server::start(ServerOptions {
         config: ServerConfig::load(&Sources { set, ..Sources::default() }).expect("valid"),
         directory: directory.path().to_owned(),

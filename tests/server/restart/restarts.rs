@@ -296,6 +296,7 @@ fn recovering() -> (Server, FaultHook, Launch) {
     let set =
         ["journal.enable=false", "uringlog.sync.interval.ms=0", "uringlog.disk.timeout.ms=500"];
     let set = Vec::from(set.map(str::to_owned));
+    crate::panics::forbid();
     let server = Server::begin(ServerOptions {
         config: ServerConfig::load(&Sources { set, ..Sources::default() }).expect("valid"),
         directory: launch.place().to_owned(),

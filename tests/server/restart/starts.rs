@@ -119,6 +119,7 @@ fn start(engine: EngineChoice, directory: &Path, faults: FaultHook) -> Server {
         log_levels: None,
         faults: Some(faults),
     };
+    crate::panics::forbid();
     Server::start(options).expect("it starts")
 }
 

@@ -414,6 +414,9 @@ impl Drop for Broker {
         let _ = self.child.wait();
         if std::thread::panicking() {
             eprintln!("the server wrote:\n{}", self.output());
+            return;
         }
+        let output = self.drained();
+        assert!(!output.contains("panicked"), "{output}");
     }
 }

@@ -30,6 +30,18 @@ for index, number in enumerate(REFUSED):
     program.append(instruction(JUMP_IF_EQUAL, len(REFUSED) - index, 0, number))
 program.append(instruction(RETURN, 0, 0, ALLOW))
 program.append(instruction(RETURN, 0, 0, VERDICT))
+if "RING_ENTRIES_MAX" in os.environ:
+    # Only an io_uring_setup with more entries fails, as if locked memory were short.
+    FIRST_ARGUMENT = 16
+    JUMP_IF_GREATER = 0x25
+    FAIL_ENOMEM = 0x5000C
+    program[1:] = [
+        instruction(JUMP_IF_EQUAL, 0, 3, REFUSED[0]),
+        instruction(LOAD_WORD, 0, 0, FIRST_ARGUMENT),
+        instruction(JUMP_IF_GREATER, 0, 1, int(os.environ["RING_ENTRIES_MAX"])),
+        instruction(RETURN, 0, 0, FAIL_ENOMEM),
+        instruction(RETURN, 0, 0, ALLOW),
+    ]
 
 code = b"".join(program)
 buffer = ctypes.create_string_buffer(code, len(code))

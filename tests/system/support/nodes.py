@@ -215,8 +215,27 @@ class Uringlog(Node):
         super().__init__(work, flags.get("node-id", 1), flags.get("listen") or "127.0.0.1:0")
         self.binary, self.flags, self.settings = binary, flags, list(settings)
         self.verbosity = 0
+        self.checked = None
+
+    def check_for_panic(self):
+        """Fails once for a process that has ended in a panic."""
+        if self.process is self.checked or self.is_running() or not self.log.exists():
+            return
+        self.checked = self.process
+        said = self.said()
+        assert "panicked" not in said, f"{self} has panicked: {said[-2000:]}"
+
+    def wait_for_end(self, seconds=None):
+        status = super().wait_for_end(seconds)
+        self.check_for_panic()
+        return status
+
+    def kill(self):
+        super().kill()
+        self.check_for_panic()
 
     def launch(self):
+        self.check_for_panic()
         flags = {"dir": self.data, **self.flags}
         self.command = [self.binary, "serve", *["-v"] * self.verbosity]
         self.command += [f"--{name}={value}" for name, value in flags.items() if value is not None]

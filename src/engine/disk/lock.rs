@@ -10,8 +10,8 @@
 //! ```
 //!
 //! The OFD lock keeps other writers out. The POSIX lock lets the kernel name the holder, which it
-//! does not do for an OFD lock. Once the POSIX lock is lost, the OFD lock's length names the holder.
-//! The file stays empty and is never removed.
+//! does not do for an OFD lock. Once the POSIX lock is lost, the OFD lock's length names the
+//! holder. The file stays empty and is never removed.
 //!
 //! A forked child shares the OFD lock, so the holder unlocks explicitly. If the holder is killed,
 //! the lock lasts until such children have ended or called `exec`.

@@ -16,6 +16,7 @@ use rustix::event::{EventfdFlags, eventfd};
 use crate::disk::workers::Workers;
 use crate::disk::writeback::{SyncRange, Writeback};
 use crate::disk::{FileId, thread_group};
+use crate::sys::process::Process;
 
 /// The most threads that any one queue may occupy. It is high because concurrent syncs share the
 /// device's cache flushes.
@@ -48,6 +49,8 @@ pub(crate) enum Queue {
 
 /// Runs jobs that return a `T`. The pool has threads only while there is work.
 pub(crate) struct Pool<T> {
+    /// The process that has the threads.
+    owner: Process,
     workers: Workers,
     awaited: Arc<Backlog>,
     write_out: Arc<Backlog>,
@@ -94,6 +97,7 @@ impl<T: Send + 'static> Pool<T> {
 
         let (result_sender, result_receiver) = mpsc::channel();
         Ok(Pool {
+            owner: Process::current(),
             workers: Workers::new("sync", threads_max),
             awaited,
             write_out,
@@ -193,7 +197,9 @@ impl<T> Drop for Pool<T> {
     /// Waits for the jobs. Their descriptors must be closed when the disk is dropped, because a
     /// directory may be unmounted next. Also, no write may outlast the disk's locks.
     fn drop(&mut self) {
-        self.result_receiver.iter().take(self.in_flight).for_each(drop);
+        if self.owner.is_current() {
+            self.result_receiver.iter().take(self.in_flight).for_each(drop);
+        }
     }
 }
 

@@ -36,6 +36,7 @@ use crate::ring::outcome::{self, ChainOutcome};
 use crate::ring::setup::{self, FileMode, NewRing, RingOptions, SetupFlags};
 use crate::ring::slots::{Member, Role, Slots, Ticket};
 use crate::ring::splice::Transfers;
+use crate::sys::process::Process;
 use crate::units::{u64_of, usize_of};
 
 /// Counts the work that a ring has done since it was created.
@@ -81,6 +82,8 @@ pub struct RingCounters {
 pub struct RingDisk {
     pub(super) ring: IoUring,
     _charge: Charge,
+    /// A forked child shares the ring's descriptor, but has none of its queues.
+    owner: Process,
     pub(super) files: FileTable,
     pub(super) counters: RingCounters,
     pub(super) transfers: Transfers,
@@ -170,6 +173,7 @@ impl RingDisk {
         RingDisk {
             ring: new_ring.ring,
             _charge: new_ring.charge,
+            owner: Process::current(),
             files: FileTable::new(options.files_max, options.entries),
             counters: RingCounters::default(),
             transfers: Transfers::new(options.pipes_max),
@@ -637,6 +641,9 @@ impl Drop for RingDisk {
     /// Waits for all chains and transfers in the kernel, because their buffers must outlive them.
     /// Plans that are not in the kernel are abandoned.
     fn drop(&mut self) {
+        if !self.owner.is_current() {
+            return;
+        }
         self.is_shutting_down = true;
         if thread_group::contain_panic(|| self.wait_for_kernel()).is_none() {
             // The kernel may still use the plans' memory, so it is never freed. The locks make the

@@ -14,6 +14,7 @@ use std::time::Instant;
 
 use tokio::sync::watch;
 
+use crate::disk::errors;
 use crate::disk::lock::DirectoryLock;
 use crate::disk::plain::create_directories;
 use crate::disk::reserve::Reserve;
@@ -150,7 +151,9 @@ impl DataDirectory {
         }
         let covered = self.reserve.hold(unwritten_max).unwrap_or_else(|error| {
             logger::info!("no space is held in reserve for a full disk: {error}");
-            self.holds_reserve.store(false, Ordering::Relaxed);
+            // A lack of descriptors passes, but a file system that refuses will do so again.
+            let is_passing = errors::of_io(&error).is_some_and(|error| error.is_shortage());
+            self.holds_reserve.store(is_passing, Ordering::Relaxed);
             ByteCount(0)
         });
         let share = ByteCount(covered.0 / u64::from(self.shards));

@@ -96,9 +96,18 @@ thread_local! {
 /// task or a thread of an engine panics, `main` is dropped, and the error wraps
 /// [`Poisoned`](super::Poisoned).
 pub fn run<F: Future>(kind: RuntimeKind, main: F) -> io::Result<F::Output> {
-    let group = thread_group::current().unwrap_or_default();
+    let inherited_group = thread_group::current();
+    let group = inherited_group.clone().unwrap_or_default();
     let _membership = group.enter();
-    let main = supervision::until_poisoned(&group, Box::pin(main));
+    let outcome = block_on(kind, supervision::until_poisoned(&group, Box::pin(main)));
+    if inherited_group.is_none() && group.is_poisoned() {
+        // The caller may open the directory again at once, so no worker may still be writing.
+        group.join();
+    }
+    outcome
+}
+
+fn block_on<T>(kind: RuntimeKind, main: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     if kind == RuntimeKind::Uring {
         match uring_runtime() {
             Ok(runtime) => {

@@ -153,7 +153,14 @@ impl Catalog {
         if self.logs.values().all(Result::is_ok) {
             kept_journals.report();
             // The id of a log with an unreadable config is unknown, so its points must stay.
-            points.retain(|name| folders_by_id.contains_key(&name.topic));
+            points.retain(|name| {
+                let exists = folders_by_id.contains_key(&name.topic);
+                // After a crash, the points may be those of a deleted log.
+                if !exists && was_clean {
+                    logger::warn!("the folder of the log with the id {} is missing", name.topic);
+                }
+                exists
+            });
         }
         Ok(())
     }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use super::Error;
 use crate::disk::plain::list_directory;
-use crate::disk::reserve::{self, Need};
+use crate::disk::reserve::Need;
 use crate::disk::thread_group::ThreadGroup;
 use crate::disk::{Listed, Place, fs};
 use crate::format::names::{DirectoryState, PartitionDirectory, SegmentFile, TopicName, Unique};
@@ -47,8 +47,9 @@ impl Directory {
         let is_new = !fs::exists(path.join(MARKER_NAME));
         let directory = Directory { path, shared: DataDirectory::new(lock, options), is_new };
         directory.claim()?;
-        // After a crash, the replay of the journals may need the reserve's space.
-        reserve::release_if_short(&directory.path);
+        // After a crash, the replay of the journals may need the reserve's space. A run with more
+        // threads may also have left a larger reserve than this one may have.
+        directory.shared.reserve.release();
         Ok(directory)
     }
 
@@ -80,11 +81,12 @@ impl Directory {
         let mut names = Vec::new();
         for entry in entries.iter().filter(|entry| !entry.is_file) {
             let Ok(folder) = PartitionDirectory::parse(&entry.name) else { continue };
+            let has_config = || fs::exists(self.path.join(&entry.name).join(CONFIG_NAME));
             match (folder.state, folder.partition) {
                 (DirectoryState::Live, PartitionId(0)) if self.is_log(&folder.topic) => {
                     names.push(folder.topic);
                 }
-                (DirectoryState::Deleted(_), PartitionId(0)) if !self.is_new => {
+                (DirectoryState::Deleted(_), PartitionId(0)) if has_config() => {
                     self.remove_deleted(&entry.name)
                 }
                 _ => logger::warn!("{} is no log of the store, and is left alone", entry.name),
@@ -207,16 +209,20 @@ fn marks_log(entry: &Listed) -> bool {
         || SegmentFile::parse(&entry.name).is_some()
 }
 
-/// Removes a log's own files, and then its folder. That fails if somebody else has put a file there.
+/// Removes a log's own files, and then its folder. That fails if others have put a file there.
+/// The config goes last, because it shows the next opening that the folder is the store's.
 fn remove_log_folder(folder: &Path) -> io::Result<()> {
     if fs::is_symlink(folder) {
         return fs::remove_file(folder);
     }
     for entry in fs::read_dir(folder)? {
         let name = entry?.file_name();
-        if name.to_str().is_some_and(is_log_file) {
+        if name != CONFIG_NAME && name.to_str().is_some_and(is_log_file) {
             fs::remove_file(folder.join(name))?;
         }
+    }
+    if fs::exists(folder.join(CONFIG_NAME)) {
+        fs::remove_file(folder.join(CONFIG_NAME))?;
     }
     fs::remove_dir(folder)
 }

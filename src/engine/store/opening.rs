@@ -4,6 +4,7 @@
 //! readers of a store see no epochs. So a log that ends earlier than it is known to have ended goes
 //! on in a new segment after the lost offsets, and reading those gives [`Error::Damaged`].
 
+use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -11,6 +12,7 @@ use super::{Error, Log, Pending};
 use crate::disk::plain::PlainDisk;
 use crate::disk::{Disk, fs};
 use crate::format::journal::PartitionName;
+use crate::format::loss_report;
 use crate::format::names::{FileKind, SegmentFile};
 use crate::format::store::StoredConfig;
 use crate::log::recovery::Gap;
@@ -88,7 +90,14 @@ fn recover(
 
     // The loss report also has the findings of a repair, and of an opening that was killed.
     let reported_end = LossReport::load(&spec.directory).furthest_offset();
-    let known_end = last_run.points.reached(name).max(last_run.journaled_end).max(reported_end);
+    // A restored store has no points. A batch that was cut short had at least one offset.
+    let report = &recovered.report;
+    let is_cut = report.truncated.last().is_some_and(|tail| tail.segment == report.active);
+    let cut_end = (clean && is_cut && points.is_empty()).then_some(report.log_end + 1);
+    let known_end = [last_run.points.reached(name), last_run.journaled_end, reported_end, cut_end]
+        .into_iter()
+        .flatten()
+        .max();
     let lost_end = known_end.filter(|end| recovered.report.log_end < *end);
     if let Some(end) = lost_end {
         skip_to(disk, recovered, end, last_run.stop)?;
@@ -127,6 +136,11 @@ fn skip_to(
     recovered.report_losses(last_stop);
 
     let directory = recovered.log.directory().to_path_buf();
+    // In a compacted log, only the report tells these offsets from a harmless gap.
+    if LossReport::load(&directory).furthest_offset() < Some(end) {
+        let error = io::Error::other("lost records cannot be noted here; free some space");
+        return Err(EngineError::Directory { path: directory.join(loss_report::FILE_NAME), error });
+    }
     if let Err(failure) = disk.run(recovered.log.close(now())).result {
         return Err(EngineError::Disk { directory, error: failure.error });
     }

@@ -121,7 +121,7 @@ impl StoreOptions {
         let ring_bytes = memlock::room_for_rings() / RING_MEMORY_SHARE / u64_of(self.threads);
         let ring = RingOptions::default().within(ring_bytes);
         if kind == EngineKind::Ring && ring.entries < RingOptions::default().entries {
-            logger::warn!("{}", memlock::shortened_warning(ring.entries));
+            logger::info!("{}", memlock::shortened_warning(ring.entries));
         }
         let cache_bytes = ByteCount(WRITE_CACHE_BYTES / u64_of(self.threads));
         Ok(EngineOptions {

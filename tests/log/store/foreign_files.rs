@@ -32,11 +32,11 @@ fn deleting_a_log_leaves_other_files_in_its_folder() {
     let root = directory();
     let store = open(root.path());
     create(&store, "events", LogOptions::new());
-    fs::write(root.path().join("events-0/notes.txt"), "mine").expect("written");
+    fs::write(root.path().join("events-0/consumer.checkpoint"), "mine").expect("written");
     store.delete("events").wait().expect("it exists");
 
     let mut paths = fs::read_dir(root.path()).expect("listed").flatten().map(|entry| entry.path());
     let folder = paths.find(|path| path.to_string_lossy().ends_with("-delete")).expect("it stays");
     let names = fs::read_dir(folder).expect("listed").flatten().map(|entry| entry.file_name());
-    assert_eq!(Vec::from_iter(names), ["notes.txt"]);
+    assert_eq!(Vec::from_iter(names), ["consumer.checkpoint"]);
 }

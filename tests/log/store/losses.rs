@@ -66,6 +66,21 @@ fn a_last_segment_that_is_short_or_missing_keeps_its_offsets() {
 }
 
 #[test]
+fn without_durable_points_a_cut_batch_is_still_damaged() {
+    let root = directory();
+    let store = open(root.path());
+    let log = create(&store, "events", LogOptions::new());
+    append_numbers(&log, 0..3);
+    drop(store);
+
+    fs::remove_file(root.path().join("durable-points")).expect("the store was closed");
+    let segment = root.path().join("events-0/00000000000000000000.log");
+    let file = File::options().write(true).open(segment).expect("it exists");
+    file.set_len(file.metadata().expect("it exists").len() - 1).expect("it is writable");
+    assert_lost(root.path(), 2..3);
+}
+
+#[test]
 fn the_offsets_after_a_damaged_journal_record_are_not_given_again() {
     let root = directory();
     let path = |name| root.path().join(name);

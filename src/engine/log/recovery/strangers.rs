@@ -43,12 +43,13 @@ pub fn has_records(listing: &[Listed]) -> bool {
     })
 }
 
-/// Whether a log or its recovery creates a file of this name in the partition's directory.
+/// Whether an ordinary log or its recovery creates a file of this name in its directory.
 pub(crate) fn is_log_file(name: &str) -> bool {
     SegmentFile::parse(name).is_some()
         || SMALL_FILES.contains(&name)
         || is_temporary(name)
-        || is_side_file(name)
+        || name.ends_with(QUARANTINE_SUFFIX)
+        || [COPY_NAME, CONFIG_NAME, loss_report::FILE_NAME].contains(&name)
 }
 
 /// Returns the names in a listing that do not belong to the log.
@@ -70,7 +71,7 @@ pub(in crate::log) fn among(listing: &[Listed]) -> Result<Vec<String>, OpenError
         if suffix == Some(Suffix::Swap) && entry.is_alias {
             return Err(unusable("is to replace a file, and is a link to another name"));
         }
-        if is_log_file(name) {
+        if is_log_file(name) || is_side_file(name) {
             continue;
         }
 
@@ -173,13 +174,12 @@ pub(super) fn is_temporary(name: &str) -> bool {
         || ["room", COPY_NAME, CONFIG_NAME].contains(&final_name)
 }
 
-/// Whether a name is that of a known side file, such as a quarantine file or a KRaft snapshot.
+/// Whether a name is that of a file that only the metadata log or a tiered log has.
 fn is_side_file(name: &str) -> bool {
-    name.ends_with(QUARANTINE_SUFFIX)
-        || name.ends_with(FOREIGN_SUFFIX)
+    name.ends_with(FOREIGN_SUFFIX)
         || name.ends_with(metadata_log::SUFFIX)
         || name.ends_with(metadata_log::PART_SUFFIX)
         || name.starts_with(OLD_CATALOG_PREFIX)
         || name == loss_report::REMOTE_FILE_NAME
-        || ["quorum-state", COPY_NAME, CONFIG_NAME, loss_report::FILE_NAME].contains(&name)
+        || name == "quorum-state"
 }

@@ -226,6 +226,7 @@ mod tests {
         let mut ours = Aligned::new(BLOCK_BYTES);
         ours.set_registration(Some(0));
         let registered = RegisteredBuffer {
+            _charge: Charge::for_ring(0),
             identity: ours.identity(),
             address: ours.bytes().as_ptr().addr(),
             bytes: ours.capacity(),

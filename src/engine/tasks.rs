@@ -6,6 +6,9 @@
 
 use std::any::Any;
 use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Wake, Waker};
+use std::thread::{self, Thread};
 
 use tokio::task::{JoinError, JoinHandle};
 
@@ -26,5 +29,18 @@ pub fn spawn_blocking<T: Send + 'static>(
     async {
         let output = handle.await?;
         Ok(*output.downcast::<T>().expect("the work returns a T"))
+    }
+}
+
+/// Returns a waker that unparks the calling thread, which can thus wait for a future.
+pub fn unparking_waker() -> Waker {
+    Waker::from(Arc::new(Unpark(thread::current())))
+}
+
+struct Unpark(Thread);
+
+impl Wake for Unpark {
+    fn wake(self: Arc<Self>) {
+        self.0.unpark();
     }
 }

@@ -94,6 +94,8 @@ const PURE_PLACES: &[&str] = &[
     "src/engine/format/",
     "src/metadata/",
     "src/engine/disk/plan.rs",
+    "src/engine/disk/scheduler/window.rs",
+    "src/engine/disk/scheduler/queue.rs",
     "src/engine/log/",
     "src/coordinator/coordinator/",
     "src/coordinator/replica/",

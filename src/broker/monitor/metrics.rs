@@ -153,6 +153,15 @@ fn write_host(out: &mut Exposition, Survey { host, started, shared, .. }: &Surve
     ] {
         out.single(name, help, value);
     }
+    let scheduler = shared.log_dir().storage.scheduler.stats();
+    let latency = scheduler.latency.map(|latency| latency.as_secs_f64());
+    out.single("uringlog_disk_latency_seconds", "The device's latency without a queue.", latency);
+    let help = "Time during which background work has waited for the device.";
+    out.single(
+        "uringlog_background_wait_seconds_total",
+        help,
+        Some(scheduler.waited.as_secs_f64()),
+    );
     let help = "Log lines that were dropped because standard error was not being read.";
     out.single("uringlog_log_lines_dropped_total", help, Some(super::dropped_lines::total()));
     let cpu = host.cpu.map(|time| time.as_secs_f64());

@@ -187,6 +187,7 @@ pub(super) fn of(
 
     let stages: Value = STAGES.iter().filter_map(|stage| stage_json(window, stage)).collect();
     let tiered = TieredStorage::of(survey, &topics);
+    let scheduler = survey.shared.log_dir().storage.scheduler.stats();
     let mut status = json!({
         "version": version,
         "broker": survey.shared.node.0,
@@ -208,6 +209,8 @@ pub(super) fn of(
         "disk_free_bytes": survey.host.disk_free_bytes,
         "disk_used_bytes": survey.host.disk_used_bytes,
         "disk_used_percent": survey.host.disk_used_percent(),
+        "disk_latency_us": scheduler.latency.map(|latency| latency.as_micros()),
+        "background_wait_ms": scheduler.waited.as_millis(),
         "retention_check_ms": survey.shared.config.retention_check_ms,
         "records_in_per_second": total_rates.records_in,
         "bytes_in_per_second": total_rates.bytes_in,

@@ -14,6 +14,7 @@ use crate::format::record::RecordsIter;
 use crate::format::remote::{BlockTable, Manifest, RemotePartition, RemoteSegment, SegmentId};
 use crate::format::{control, legacy, stored};
 use crate::internals::fs::{self, File};
+use crate::internals::scheduler::{Class, Scheduler, SequentialReader};
 use crate::log::epochs::LeaderEpochs;
 use crate::log::producers::Producers;
 use crate::log::recovery::{BatchKind, OpenTransactions, Tracker};
@@ -43,6 +44,10 @@ pub struct LocalSegment {
     pub epochs: LeaderEpochs,
     /// This broker.
     pub broker: BrokerId,
+    /// The scheduler of the reads.
+    pub scheduler: Arc<Scheduler>,
+    /// The claim that the reads have on the device.
+    pub class: Class,
 }
 
 /// A segment that is ready for its upload.
@@ -89,7 +94,28 @@ struct Pass {
     now: Timestamp,
 }
 
+/// Reads a `.log` from its start, as background work.
+struct ScheduledLog<'a> {
+    log: &'a File,
+    loader: SequentialReader,
+    at: u64,
+}
+
+impl Read for ScheduledLog<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.loader.load(self.log, self.at..self.at + u64_of(buffer.len()));
+        let length = self.log.read(buffer)?;
+        self.at += u64_of(length);
+        Ok(length)
+    }
+}
+
 impl LocalSegment {
+    /// Returns the loader for one pass over the `.log`.
+    pub fn loader(&self) -> SequentialReader {
+        SequentialReader::new(self.scheduler.clone(), self.class, self.info.size.0)
+    }
+
     /// Reads the whole segment.
     ///
     /// # Errors
@@ -120,7 +146,7 @@ impl LocalSegment {
             now,
         };
         let log = fs::open(self.directory.join(SegmentFile::new(base, FileKind::Log).to_string()))?;
-        pass.read_all(&log, self.info)?;
+        pass.read_all(ScheduledLog { log: &log, loader: self.loader(), at: 0 }, self.info)?;
         let (log_md5, table) = pass.finish(self.info)?;
         let parts = [offsets, times, snapshot, self.epochs.to_text().into_bytes()];
         let (manifest, indexes) = self.describe(log_md5, &parts, &table, now);
@@ -177,7 +203,7 @@ impl LocalSegment {
 }
 
 impl Pass {
-    fn read_all(&mut self, log: &File, info: SegmentInfo) -> Result<(), Unfit> {
+    fn read_all(&mut self, log: ScheduledLog<'_>, info: SegmentInfo) -> Result<(), Unfit> {
         let mut reader = BufReader::with_capacity(BUFFER_BYTES, log.take(info.size.0));
         let mut at = Position(0);
         let mut next = info.base;

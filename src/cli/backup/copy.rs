@@ -3,8 +3,10 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::ops::Range;
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
+use std::sync::Arc;
 
 use rustix::fs::ioctl_ficlone;
 
@@ -18,14 +20,12 @@ use crate::format::batch::HEADER_BYTES;
 use crate::format::loss_report::{Loss, LossKind};
 use crate::format::scan::{self, Scan, Window};
 use crate::internals::losses::LossReport;
+use crate::internals::scheduler::{Class, Scheduler};
+use crate::ring::sync_range;
 use crate::units::{Position, TopicId, usize_of};
 
 /// A piece is synced after this many bytes, so that it doesn't fill the memory with dirty pages.
 const UNSYNCED_BYTES_MAX: u64 = 16 << 20;
-
-/// The bytes between syncs on a running server's disk, where a long sync would delay the server's
-/// acknowledgements.
-const SHARED_UNSYNCED_BYTES_MAX: u64 = 1 << 20;
 
 /// A partition whose records are all in pieces.
 pub struct CopiedPartition {
@@ -138,15 +138,14 @@ fn write_piece(
     check: &mut PieceCheck,
     path: &Path,
 ) -> Result<(), BackupError> {
-    let reader = segment.reader()?;
+    let reader = segment.reader(job)?;
     let PieceFile { mut file, is_filled } = match &reader {
         Some(reader) if check.at == 0 && is_idle(reader) => link_or_clone(job, reader, path)?,
         _ => PieceFile { file: files::create(path)?, is_filled: false },
     };
 
-    let shared_disk = job.shared_disk.get();
-    let unsynced_max =
-        if shared_disk.is_some() { SHARED_UNSYNCED_BYTES_MAX } else { UNSYNCED_BYTES_MAX };
+    let shares_device = files::device_of(&job.options.directory) == files::device_of(path);
+    let scheduler = if shares_device { job.scheduler.get() } else { None };
     let mut at = check.at;
     let mut synced_at = check.at;
     let mut buffer = Vec::new();
@@ -159,8 +158,11 @@ fn write_piece(
         at += chunk_bytes;
         if !is_filled {
             file.write_all(&buffer).map_err(failed("write", path))?;
-            if at - synced_at >= unsynced_max {
-                let _sync_guard = shared_disk.map(Mutex::lock);
+            if let Some(scheduler) = scheduler {
+                let end = at - check.piece.from;
+                write_back(scheduler, &file, end - chunk_bytes..end)
+                    .map_err(failed("write", path))?;
+            } else if at - synced_at >= UNSYNCED_BYTES_MAX {
                 file.sync_data().map_err(failed("write", path))?;
                 synced_at = at;
             }
@@ -178,6 +180,19 @@ fn write_piece(
     let metadata = finished.and_then(|()| file.metadata()).map_err(failed("write", path))?;
     check.piece.modified_ns = files::nanoseconds(metadata.modified());
     Ok(())
+}
+
+/// Writes a range to a running server's device in pieces, since a long sync would delay the
+/// server's acknowledgements.
+fn write_back(scheduler: &Arc<Scheduler>, file: &File, range: Range<u64>) -> io::Result<()> {
+    let descriptor = OwnedFd::from(file.try_clone()?);
+    let is_forbidden = sync_range(&descriptor, 0..0, false).is_err();
+    if is_forbidden {
+        return file.sync_data();
+    }
+    scheduler.in_pieces(Class::Ordinary, range, |piece, permit| {
+        permit.write_back(&descriptor, piece, sync_range)
+    })
 }
 
 /// Whether the segment's file has exactly the bytes of the backup. A file that has grown since the

@@ -1,16 +1,13 @@
 //! Runs the steps of a backup to a directory.
 
-use std::sync::Mutex;
-
 use super::destination::Destination;
 use super::error::BackupError;
-use super::files;
 use super::folder::ClosedFolder;
 use super::inventory::{self, PreviousBackup, StagedBackup};
 use super::job::{Job, Setup};
 use super::pool::Pool;
 use super::reuse::CopyPlan;
-use super::source::{BackupContents, Partition, SourceState};
+use super::source::{BackupContents, Partition};
 use super::{
     BackupOptions, Summary, THREADS, check_regressions, copy, dependencies, folder, overlap, reuse,
     store,
@@ -75,9 +72,6 @@ fn stage(
         destination.refuse_inside(&partition.folder)?;
     }
     dependencies::check_if_reachable(job, &partitions)?;
-    if state == SourceState::Running && files::device_of(source) == files::device_of(&job.stage()) {
-        job.shared_disk.get_or_init(Mutex::default);
-    }
 
     let plans = plan_copies(job, &pool, partitions)?;
     let mut summary = job.announce(state, time, &plans);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::thread;
 use std::time::Duration;
 
@@ -20,6 +20,7 @@ use crate::broker::files::directory::DataDirectory;
 use crate::broker::files::settings_record::{self, SettingsRecord};
 use crate::broker::files::{member, remote_guard};
 use crate::format::properties::MetaProperties;
+use crate::internals::scheduler::Scheduler;
 use crate::shard::now;
 use crate::sorting::DynSort;
 use crate::units::{Offset, Timestamp};
@@ -58,9 +59,8 @@ pub struct Job<'a> {
     /// The first damage that the operator has not allowed. The copy goes on for the sake of the
     /// comparison, and the backup fails afterwards.
     damage: OnceLock<String>,
-    /// Set if a server runs on the backup's file system. The mutex lets only one thread at a time
-    /// sync records.
-    pub shared_disk: OnceLock<Mutex<()>>,
+    /// Set if a server runs on the source. It keeps the backup's queue at the device short.
+    pub scheduler: OnceLock<Arc<Scheduler>>,
 }
 
 impl<'a> Setup<'a> {
@@ -76,7 +76,7 @@ impl<'a> Setup<'a> {
             meter: Meter::new("backup", options.bytes_per_second, options.shows_progress),
             warnings: Mutex::default(),
             damage: OnceLock::new(),
-            shared_disk: OnceLock::new(),
+            scheduler: OnceLock::new(),
         }
     }
 
@@ -120,7 +120,10 @@ impl Job<'_> {
     /// Fixes the instant of the backup, and opens the source's files.
     pub fn open_source(&self, known: &KnownPieces) -> Result<BackupContents, BackupError> {
         match live::connect(self)? {
-            Some(socket) => live::open(self, known, &socket),
+            Some(socket) => {
+                self.scheduler.get_or_init(Scheduler::beside_server);
+                live::open(self, known, &socket)
+            }
             None => stopped::open(self, known),
         }
     }

@@ -147,7 +147,7 @@ fn reusable_prefix(
     if candidates.is_empty() {
         return Ok(Vec::new());
     }
-    let Some(reader) = segment.reader()? else {
+    let Some(reader) = segment.reader(job)? else {
         // The segment is empty, so any empty piece will do.
         for &stored in candidates {
             if stored.piece.bytes == 0 && is_sound(stored)? {

@@ -11,6 +11,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use super::Job;
 use super::error::{BackupError, failed};
 use super::files;
 use super::manifest::FileId;
@@ -22,6 +23,7 @@ use crate::format::checkpoint::EPOCHS_NAME;
 use crate::format::kraft_snapshot::SnapshotId;
 use crate::format::names::{FileKind, SegmentFile, Suffix};
 use crate::format::{id, loss_report, properties, root_files, store};
+use crate::internals::scheduler::{Class, SequentialReader};
 use crate::log::recovery::QUARANTINE_SUFFIX;
 use crate::ring::limits;
 use crate::units::{Offset, Timestamp, TopicId, u64_of, usize_of};
@@ -134,6 +136,8 @@ pub struct Reader<'a> {
     pub segment: &'a Segment,
     pub pinned: &'a PinnedFile,
     pub file: File,
+    /// This is set while a server uses the device.
+    loader: Option<SequentialReader>,
 }
 
 impl Partition {
@@ -212,12 +216,16 @@ impl Segment {
     }
 
     /// Opens the segment. Returns `None` if it has no bytes.
-    pub fn reader(&self) -> Result<Option<Reader<'_>>, BackupError> {
+    pub fn reader(&self, job: &Job<'_>) -> Result<Option<Reader<'_>>, BackupError> {
         if self.bytes == 0 {
             return Ok(None);
         }
         let Some(pinned) = &self.file else { return Ok(None) };
-        Ok(Some(Reader { segment: self, pinned, file: pinned.open()? }))
+        let bytes_in_file = self.bytes - u64_of(self.unwritten.len());
+        let scheduler = job.scheduler.get().cloned();
+        let loader = scheduler
+            .map(|scheduler| SequentialReader::new(scheduler, Class::Ordinary, bytes_in_file));
+        Ok(Some(Reader { segment: self, pinned, file: pinned.open()?, loader }))
     }
 }
 
@@ -298,6 +306,9 @@ impl Reader<'_> {
         let bytes_in_file = usize_of(unwritten_at.saturating_sub(at)).min(buffer.len());
         let (from_file, from_memory) = buffer.split_at_mut(bytes_in_file);
 
+        if let Some(loader) = &self.loader {
+            loader.load(&self.file, at..at + u64_of(bytes_in_file));
+        }
         self.file.read_exact_at(from_file, at).map_err(failed("read", &self.pinned.path))?;
         let skipped = usize_of(at.saturating_sub(unwritten_at));
         from_memory.copy_from_slice(&unwritten[skipped..skipped + from_memory.len()]);

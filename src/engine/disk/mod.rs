@@ -61,6 +61,8 @@ pub mod uncached;
 
 pub(crate) mod page_cache;
 
+pub(crate) mod scheduler;
+
 pub mod sim;
 
 pub mod lock;

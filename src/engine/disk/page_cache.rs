@@ -1,60 +1,123 @@
-//! Tests whether the page cache has a byte of a file, and loads ranges into it without a copy.
+//! Tests whether the page cache has a range of a file, and loads exact ranges into it without a
+//! copy. The kernel's own read-ahead is turned off, because no scheduler could limit it.
 //!
 //! `POSIX_FADV_WILLNEED` allocates single pages, which costs more CPU than sending them does. So
-//! [`load`] maps the range and asks for huge pages. If the file system supports large folios, the
-//! kernel then reads in folios of 2 MiB, whatever the device's `read_ahead_kb` is.
-//!
-//! No code accesses the mapping. `MADV_POPULATE_READ` loads it, and returns an error where an
-//! access would raise `SIGBUS`.
+//! [`load`] maps an aligned range of 2 MiB and asks for a huge page. No code accesses that mapping.
+//! `MADV_POPULATE_READ` loads it, and returns an error where an access would raise `SIGBUS`.
 
 use std::io::{self, IoSliceMut};
+use std::num::NonZeroU64;
 use std::ops::Range;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsRawFd, BorrowedFd};
+use std::time::{Duration, Instant};
 
-use memmap2::{Advice, MmapOptions};
-use rustix::io::{Errno, ReadWriteFlags, preadv2};
+use memmap2::MmapOptions;
+use rustix::fs::{Advice, fadvise};
+use rustix::io::{Errno, ReadWriteFlags, pread, preadv2};
 
 use crate::units::{Position, usize_of};
 
+/// The size and the alignment of the ranges that load at the least cost.
+pub(crate) const HUGE_PAGE_BYTES: u64 = 2 << 20;
 /// Huge pages are requested only with this page size. With larger pages, a huge page has up to
 /// 512 MiB, and the kernel would read that much.
 const SMALL_PAGE_BYTES: usize = 4 << 10;
 
-/// Whether the page cache lacks the byte at `at`, so that a read would wait for the device. Returns
-/// `false` if the file system can't tell.
-pub(crate) fn lacks(file: &OwnedFd, at: Position) -> bool {
-    let mut byte = [0];
-    let buffers = &mut [IoSliceMut::new(&mut byte)];
-    preadv2(file, buffers, at.0, ReadWriteFlags::NOWAIT) == Err(Errno::AGAIN)
+/// One byte in this many is tested for its presence.
+const TEST_EVERY_BYTES: usize = 256 << 10;
+/// The tests avoid the end of a range. A header walk, or the remainder of a direct write, leaves
+/// single pages there.
+const UNTESTED_END_BYTES: u64 = 12 << 10;
+
+/// The kernel may cut a `POSIX_FADV_WILLNEED` down to this length.
+const ADVICE_BYTES_MIN: usize = 128 << 10;
+/// No device loads a huge page within this time.
+const HUGE_PAGE_TIME_MIN: Duration = Duration::from_micros(100);
+
+/// The place from which [`load`] has got a range.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Source {
+    Memory,
+    Device,
 }
 
-/// Waits until the page cache has a range. The kernel goes on to read a few megabytes after it.
+/// Turns off the kernel's read-ahead for an open file. A file system that cannot tell what the page
+/// cache lacks keeps it, because nothing would be loaded in its place.
+pub(crate) fn stop_read_ahead(file: BorrowedFd<'_>) {
+    // A read beyond the end of any segment starts no I/O.
+    if read_without_waiting(file, 1 << 40).is_ok() {
+        let _ = fadvise(file, 0, None, Advice::Random);
+    }
+}
+
+/// Whether samples show that a read of the range would wait for the device. Returns `false` if the
+/// file system can't tell. The kernel loads the first missing page that is tested.
+pub(crate) fn lacks(file: BorrowedFd<'_>, range: Range<Position>) -> bool {
+    let tested = range.start.0..range.end.0.saturating_sub(UNTESTED_END_BYTES);
+    let mut samples = tested.rev().step_by(TEST_EVERY_BYTES);
+    samples.any(|at| read_without_waiting(file, at) == Err(Errno::AGAIN))
+}
+
+/// Waits until the page cache has a range that is not empty.
 ///
 /// # Errors
-/// The device fails, the file ends before the range, or the kernel is older than Linux 5.14.
-pub(crate) fn load(file: &OwnedFd, range: Range<Position>) -> io::Result<()> {
-    let length = usize_of((range.end - range.start).0);
-    let mapping = MmapOptions::new().offset(range.start.0).len(length).map_raw_read_only(file)?;
-    mapping.advise(Advice::Sequential)?;
-    if rustix::param::page_size() == SMALL_PAGE_BYTES {
-        // A kernel without huge pages refuses, and reads ahead as for any sequential reader.
-        let _ = mapping.advise(Advice::HugePage);
+/// The device fails, or the file ends before the range.
+pub(crate) fn load(file: BorrowedFd<'_>, range: Range<u64>) -> io::Result<Source> {
+    let is_huge_page = range.start.is_multiple_of(HUGE_PAGE_BYTES)
+        && range.end - range.start == HUGE_PAGE_BYTES
+        && rustix::param::page_size() == SMALL_PAGE_BYTES;
+    let mut source = Source::Memory;
+    if is_huge_page {
+        let began = Instant::now();
+        // If the kernel refuses, or loads only a part, the code below loads the rest.
+        if load_huge_page(file, range.start).is_ok() && HUGE_PAGE_TIME_MIN < began.elapsed() {
+            source = Source::Device;
+        }
     }
-    mapping.advise(Advice::PopulateRead)
+
+    for at in range.clone().step_by(ADVICE_BYTES_MIN) {
+        fadvise(file, at, NonZeroU64::new(range.end - at), Advice::WillNeed)?;
+    }
+    for at in range.rev().step_by(ADVICE_BYTES_MIN) {
+        if read_without_waiting(file, at) == Ok(1) {
+            continue;
+        }
+        source = Source::Device;
+        if rustix::io::retry_on_intr(|| pread(file, &mut [0], at))? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+    }
+    Ok(source)
+}
+
+/// Faults in the first page of an aligned range, for which the kernel reads the whole huge page.
+fn load_huge_page(file: BorrowedFd<'_>, at: u64) -> io::Result<()> {
+    let length = usize_of(HUGE_PAGE_BYTES);
+    let mapping = MmapOptions::new().offset(at).len(length).map_raw_read_only(file.as_raw_fd())?;
+    // Without this advice the kernel would read a second huge page.
+    mapping.advise(memmap2::Advice::Random)?;
+    mapping.advise(memmap2::Advice::HugePage)?;
+    mapping.advise_range(memmap2::Advice::PopulateRead, 0, SMALL_PAGE_BYTES)
+}
+
+fn read_without_waiting(file: BorrowedFd<'_>, at: u64) -> rustix::io::Result<usize> {
+    preadv2(file, &mut [IoSliceMut::new(&mut [0])], at, ReadWriteFlags::NOWAIT)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::os::fd::AsFd;
+
     use super::*;
 
     #[test]
     fn a_file_that_has_shrunk_is_an_error_and_no_signal() {
         let file = tempfile::tempfile().expect("a temporary file");
-        file.set_len(8 << 20).expect("it grows");
-        let descriptor = OwnedFd::from(file.try_clone().expect("a descriptor"));
-        let range = Position(1_000)..Position(8 << 20);
-        load(&descriptor, range.clone()).expect("the file has the range");
-        file.set_len(1 << 20).expect("it shrinks");
-        assert!(load(&descriptor, range).is_err());
+        for range in [1_000..8 << 20, HUGE_PAGE_BYTES..2 * HUGE_PAGE_BYTES] {
+            file.set_len(8 << 20).expect("it grows");
+            load(file.as_fd(), range.clone()).expect("the file has the range");
+            file.set_len(1 << 20).expect("it shrinks");
+            assert!(load(file.as_fd(), range).is_err());
+        }
     }
 }

@@ -4,14 +4,18 @@
 //! would also evict pages that consumers need, to make room for this file.
 
 use std::io;
+use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::sync::Arc;
 
 use rustix::fs::{Advice, OFlags, fadvise, fcntl_setfl};
 use rustix::io::Errno;
 
 use crate::disk::aligned::{Aligned, BLOCK_BYTES, whole_blocks};
 use crate::disk::fs::{self, File};
+use crate::disk::page_cache;
+use crate::disk::scheduler::{Class, Scheduler};
 use crate::disk::{Disk, DiskError, Finished, Listed, Plan, Step, errors};
 use crate::units::{ByteCount, Position, byte_count, u64_of, usize_of};
 
@@ -24,6 +28,7 @@ pub struct Uncached<'a> {
     /// and cancels the read by returning `false`.
     admit: &'a dyn Fn(ByteCount) -> bool,
     finished: Option<Finished>,
+    scheduler: Option<Arc<Scheduler>>,
 }
 
 impl<'a> Uncached<'a> {
@@ -41,7 +46,14 @@ impl<'a> Uncached<'a> {
         // This hint serves file systems without direct reads. `DontNeed` would also drop the pages
         // that others use.
         let _ = fadvise(&file, 0, None, Advice::NoReuse);
-        let disk = Uncached { file, is_direct, buffer: Aligned::new(0), admit, finished: None };
+        let disk = Uncached {
+            file,
+            is_direct,
+            buffer: Aligned::new(0),
+            admit,
+            finished: None,
+            scheduler: None,
+        };
         Ok((disk, length))
     }
 
@@ -51,6 +63,13 @@ impl<'a> Uncached<'a> {
             self.is_direct = false;
         }
         let _ = fadvise(&self.file, 0, None, Advice::Normal);
+        page_cache::stop_read_ahead(self.file.as_fd());
+    }
+
+    /// Makes the reads background work of this scheduler.
+    #[doc(hidden)]
+    pub fn schedule(&mut self, scheduler: &Arc<Scheduler>) {
+        self.scheduler = Some(scheduler.clone());
     }
 
     /// Drops the file from the page cache, as far as the kernel will.
@@ -63,6 +82,18 @@ impl<'a> Uncached<'a> {
         if !is_admitted {
             return Err(DiskError::Transient(Errno::CANCELED.raw_os_error()));
         }
+        let Some(scheduler) = self.scheduler.clone() else { return self.read_now(at, bytes) };
+        scheduler.in_pieces(Class::Ordinary, 0..u64_of(bytes.len()), |piece, permit| {
+            let part = &mut bytes[usize_of(piece.start)..usize_of(piece.end)];
+            self.read_now(at + ByteCount(piece.start), part)?;
+            if self.is_direct {
+                permit.complete();
+            }
+            Ok(())
+        })
+    }
+
+    fn read_now(&mut self, at: Position, bytes: &mut [u8]) -> Result<(), DiskError> {
         if self.is_direct {
             return self.read_direct(at, bytes);
         }

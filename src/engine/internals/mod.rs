@@ -63,6 +63,10 @@ pub mod parallel {
     pub use crate::disk::parallel::*;
 }
 
+pub mod scheduler {
+    pub use crate::disk::scheduler::*;
+}
+
 pub mod sparse {
     pub use crate::disk::sparse::*;
 }

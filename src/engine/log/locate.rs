@@ -325,6 +325,25 @@ impl PartitionLog {
         indexed_start.max(noted_start).max(from)
     }
 
+    /// The first position at or after `to` at which a batch begins, according to the index.
+    pub(crate) fn position_bound(
+        &self,
+        segment: Offset,
+        file: FileId,
+        to: Position,
+    ) -> Option<Position> {
+        if self.open_log(segment) != Some(file) {
+            return None;
+        }
+        let offset_index = if segment == self.active.base {
+            self.active.index.offsets.as_slice()
+        } else {
+            self.sealed_floor_segment(segment)?.loaded_offset_index()
+        };
+        let entry = index::upper_position(offset_index, to_index_position(to))?;
+        Some(Position(entry.position.into()))
+    }
+
     /// Returns an offset that is greater than that of every record before `to` in a segment
     /// (`LocalLog#addAbortedTransactions`). Too high a bound does no harm, but too low a bound
     /// would let consumers see aborted records.

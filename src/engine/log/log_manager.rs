@@ -84,6 +84,8 @@ pub struct Logs {
     cached_logs: u64,
     /// See [`Logs::space_waits`].
     space_waits: u64,
+    /// Whether the first log in `queue` waits for space.
+    is_waiting_for_space: bool,
 }
 
 impl Logs {

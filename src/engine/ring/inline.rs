@@ -211,7 +211,7 @@ impl RingDisk {
         true
     }
 
-    pub(super) fn descriptor_of(&self, file: FileId) -> Option<&Arc<OwnedFd>> {
+    pub(crate) fn descriptor_of(&self, file: FileId) -> Option<&Arc<OwnedFd>> {
         self.inline.descriptors.get(&file).or_else(|| self.descriptors.get(&file))
     }
 

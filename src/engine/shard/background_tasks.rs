@@ -74,6 +74,7 @@ pub async fn run(core: Rc<Core>) {
             core.relieve_full_disk(now());
         }
         core.run_cleaner(now());
+        core.read_ahead.expire();
         core.background.retention_log.borrow_mut().write_due(Instant::now());
 
         start_in_groups(&core).await;
@@ -86,7 +87,7 @@ pub async fn run(core: Rc<Core>) {
 /// If many housekeeping plans are due, starts them a few at a time and yields in between. After a
 /// crash or a retention pass thousands of logs may have a plan, and with plain files most of a
 /// plan runs on the shard's thread.
-async fn start_in_groups(core: &Core) {
+async fn start_in_groups(core: &Rc<Core>) {
     for _ in 0..GROUPED_PASSES_MAX {
         let pass_start = now();
         core.logs.borrow_mut().sort_out_quiet(pass_start);
@@ -113,7 +114,7 @@ async fn start_in_groups(core: &Core) {
 }
 
 /// Submits the due housekeeping plans of these logs. Returns the number of plans.
-fn submit_housekeeping(core: &Core, cells: &[Rc<PartitionCell>]) -> usize {
+fn submit_housekeeping(core: &Rc<Core>, cells: &[Rc<PartitionCell>]) -> usize {
     let mut plan_count = 0;
     for cell in cells {
         // Other tasks may have run since the log was chosen.
@@ -121,7 +122,7 @@ fn submit_housekeeping(core: &Core, cells: &[Rc<PartitionCell>]) -> usize {
             continue;
         }
         if let Some(plan) = core.change(cell, |log| log.housekeeping(now())) {
-            core.submit(plan);
+            core.schedule(plan);
             plan_count += 1;
         }
     }
@@ -351,13 +352,13 @@ impl Core {
 
     /// Starts the plan of the log that has been queued longest. It starts only one, because with
     /// plain files the plan runs at once while all other tasks wait.
-    fn continue_housekeeping(&self, now: Timestamp) {
+    fn continue_housekeeping(self: &Rc<Self>, now: Timestamp) {
         let oldest = self.background.queue.borrow_mut().pop_front();
         if let Some(cell) = oldest
             && let Some(plan) = self.change(&cell, |log| log.housekeeping(now))
         {
             self.count_cleaning_slice(&cell);
-            self.submit(plan);
+            self.schedule(plan);
             self.enter_and_reap();
         }
         if !self.background.queue.borrow().is_empty() {

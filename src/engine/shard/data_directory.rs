@@ -18,6 +18,7 @@ use crate::disk::errors;
 use crate::disk::lock::DirectoryLock;
 use crate::disk::plain::create_directories;
 use crate::disk::reserve::Reserve;
+use crate::disk::scheduler::Scheduler;
 use crate::disk::thread_group::ThreadGroup;
 use crate::format::clean_shutdown;
 use crate::format::properties::DirectoryId;
@@ -32,6 +33,8 @@ use crate::units::ByteCount;
 pub struct DataDirectory {
     /// The space that is held for a full disk.
     pub reserve: Arc<Reserve>,
+    /// The scheduler of the background I/O.
+    pub scheduler: Arc<Scheduler>,
     /// The shards and their workers.
     pub threads: ThreadGroup,
     shards: u32,
@@ -101,6 +104,7 @@ impl DataDirectory {
         Arc::new(DataDirectory {
             holds_reserve: AtomicBool::new(reserve.is_wanted()),
             reserve,
+            scheduler: Scheduler::new(),
             threads: options.threads,
             shards: options.shards,
             opened_at: Instant::now(),

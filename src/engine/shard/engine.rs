@@ -18,6 +18,7 @@ use tokio::sync::{Notify, oneshot};
 use crate::disk::faults::FaultHook;
 use crate::disk::plain::PlainDisk;
 use crate::disk::reopening::Reopening;
+use crate::disk::scheduler::Scheduler;
 use crate::disk::workers::Workers;
 use crate::disk::writeback::WritebackPriority;
 use crate::disk::{Disk, DiskError, FileId, Finished, Plan, PlanTag};
@@ -40,9 +41,11 @@ use crate::shard::journals::{self, JournalFile, JournalOptions, ReplayLimits};
 use crate::shard::maintenance::Maintenance;
 use crate::shard::partition::{Partition, PartitionCell};
 use crate::shard::pending_writes::PendingWrites;
-use crate::shard::reader::{Allowance, CHECKS_MAX, ReadAhead};
+use crate::shard::read_ahead::ReadAhead;
+use crate::shard::reader::{Allowance, CHECKS_MAX};
 use crate::shard::recovery::{LastStop, Recovered};
 use crate::shard::runtime;
+use crate::shard::scheduling::Scheduling;
 use crate::shard::sealed::SealedFiles;
 use crate::shard::shared_logs::SharedLogs;
 use crate::shard::slice::{Loans, ReadSlice, Spared};
@@ -216,6 +219,8 @@ pub struct Core {
     pub(super) recheck_allowance: RefCell<Allowance>,
     /// The state of read-ahead for consumers that lag.
     pub(super) read_ahead: ReadAhead,
+    /// The shard's side of the directory's scheduler.
+    pub(super) scheduling: Scheduling,
     /// The decisions that the host has taken over.
     pub(super) hooks: RefCell<Hooks>,
     /// The locked directory, until [`Engine::close`]. It is dropped after the disk.
@@ -237,6 +242,14 @@ impl Engine {
     /// # Errors
     /// [`EngineError::Ring`] and [`EngineError::Runtime`].
     pub fn start(options: EngineOptions) -> Result<Engine, EngineError> {
+        Engine::start_with(options, Scheduler::new())
+    }
+
+    /// Like [`Engine::start`], with a scheduler that other shards may share.
+    pub(super) fn start_with(
+        options: EngineOptions,
+        scheduler: Arc<Scheduler>,
+    ) -> Result<Engine, EngineError> {
         let mut storage = open_storage(&options)?;
         let completions = storage.below().completions().map_err(EngineError::Runtime)?;
         let sealed = SealedFiles::new(options.sealed_index_bytes_max, options.sealed_files_max);
@@ -273,6 +286,7 @@ impl Engine {
             checkers: Workers::new("checks", CHECKS_MAX),
             recheck_allowance: RefCell::default(),
             read_ahead: ReadAhead::new(),
+            scheduling: Scheduling::new(scheduler),
             hooks: RefCell::default(),
             hosting: RefCell::default(),
         });
@@ -438,6 +452,7 @@ impl Engine {
             self.core.resume_now();
         }
         self.core.stopped.set(true);
+        self.core.scheduling.turn_ended.notify_waiters();
         self.core.in_turn(Logs::stop_scheduling_syncs);
         self.core.set_writeback_priority(WritebackPriority::Full);
         self.core.sync_in_pool();
@@ -690,6 +705,7 @@ impl Core {
         let is_journal = self.logs.borrow().is_journal(finished.plan.tag.owner);
         self.pending_writes.borrow_mut().end(&finished.plan, is_journal);
         self.release_spared(finished.plan.tag);
+        self.scheduling.note_completion(&finished);
 
         let sender = self.awaited_plans.borrow_mut().remove(&finished.plan.tag);
         match sender {
@@ -738,6 +754,7 @@ impl Core {
     pub(crate) fn submit(&self, mut plan: Plan) {
         self.spare_pinned(&mut plan);
         self.pending_writes.borrow_mut().begin(plan.tag);
+        self.scheduling.note_submission(&plan);
         self.storage.borrow_mut().submit(plan);
     }
 
@@ -804,6 +821,15 @@ impl Core {
         };
         self.reap();
         descriptor
+    }
+
+    /// Returns a descriptor of an open file, which is the disk's own if it has one.
+    pub(super) fn descriptor(&self, file: FileId) -> Option<Arc<OwnedFd>> {
+        let shared = match self.storage.borrow_mut().below() {
+            Storage::Ring(ring) => ring.descriptor_of(file).cloned(),
+            Storage::Plain(plain) => plain.share(file),
+        };
+        shared.or_else(|| self.lend(file).ok().map(Arc::new))
     }
 
     /// Starts a splice of a file's bytes to a socket. Returns `None` if the bytes have to be copied

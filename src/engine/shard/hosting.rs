@@ -54,10 +54,11 @@ impl ShardSetup {
     /// # Errors
     /// As [`Engine::start`].
     pub fn start(self, options: EngineOptions) -> Result<Engine, EngineError> {
-        let engine = match Engine::start(options.clone()) {
+        let start = |options| Engine::start_with(options, self.directory.scheduler.clone());
+        let engine = match start(options.clone()) {
             Err(EngineError::Ring(error)) if self.may_fall_back => {
                 logger::warn!("{error}. One shard uses plain files instead");
-                Engine::start(EngineOptions { kind: EngineKind::PlainFile, ..options })?
+                start(EngineOptions { kind: EngineKind::PlainFile, ..options })?
             }
             started => started?,
         };

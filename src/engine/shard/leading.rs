@@ -66,6 +66,19 @@ impl Partition {
         bytes_max: ByteCount,
         at_least_one: bool,
     ) -> Result<Option<ReadSlice>, ReadError> {
+        self.awaited().locate_stored_in_background(offset, bytes_max, at_least_one).await
+    }
+
+    /// Like [`Partition::locate_stored`], for a follower that no acknowledgement waits for.
+    ///
+    /// # Errors
+    /// As [`Partition::locate`].
+    pub async fn locate_stored_in_background(
+        &self,
+        offset: Offset,
+        bytes_max: ByteCount,
+        at_least_one: bool,
+    ) -> Result<Option<ReadSlice>, ReadError> {
         let limit = ReadLimit::Stored;
         let slice = self
             .past_damage(|| self.locate_once(offset, limit, None, bytes_max, at_least_one))

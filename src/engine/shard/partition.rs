@@ -296,11 +296,13 @@ pub struct Partition {
     pub(crate) cell: Rc<PartitionCell>,
     /// A copy of the cell's number, so that finding the log causes no cache miss on the cell.
     pub(super) number: u32,
+    /// Whether acknowledgements wait for the reads through this handle.
+    pub(super) are_reads_awaited: bool,
 }
 
 impl Partition {
     pub(crate) fn new(core: Rc<Core>, cell: Rc<PartitionCell>) -> Partition {
-        Partition { core, number: cell.number, cell }
+        Partition { core, number: cell.number, cell, are_reads_awaited: false }
     }
 
     /// Loads the cell and the log into the processor's caches. Call it two appends ahead.

@@ -5,8 +5,8 @@
 //! batch. The result is a [`ReadSlice`], whose bytes are read or spliced later.
 
 mod checks;
+mod cold;
 mod entries;
-mod read_ahead;
 mod replay;
 mod tail;
 mod times;
@@ -29,7 +29,6 @@ use crate::shard::supervision;
 use crate::units::{ByteCount, LeaderEpoch, Offset, Position, Timestamp, byte_count, usize_of};
 pub(super) use checks::CHECKS_MAX;
 use checks::CheckOutcome;
-pub(super) use read_ahead::ReadAhead;
 pub use times::find_record;
 pub(super) use trust::{Allowance, Trust};
 
@@ -177,7 +176,6 @@ impl Partition {
             return Ok(None);
         }
 
-        self.read_ahead(slice.segment, slice.file, at..at + length);
         Ok(Some(ReadSlice::new(pin, at, length)))
     }
 
@@ -314,14 +312,21 @@ impl Partition {
     ) -> Result<Option<Position>, ReadError> {
         let known_start = self.cell.log().sound_from(slice.segment, slice.at).at;
         let range = slice.at..slice.end;
+        self.prepare_file(slice.segment, slice.file, slice.at);
         let mut walk = self.begin_walk(slice.segment, slice.file, range, known_start).await?;
         trace.start = walk.at;
+        let mut loaded_to = walk.at + ByteCount(2 * WINDOW_BYTES);
 
         while let Some((header, at)) = walk.next().await? {
             let last_offset = header.last_offset().ok_or(ReadError::Corrupt { at })?;
             if offset <= last_offset {
                 trace.window = walk.window;
                 return Ok(Some(at));
+            }
+            // With a very sparse index, the walk would wait for the device at each window.
+            if loaded_to <= at {
+                loaded_to = slice.end.min(at + checks::CHECK_BYTES_MIN);
+                self.load(slice.segment, slice.file, at..loaded_to, loaded_to).await;
             }
         }
         Ok(None)

@@ -48,8 +48,9 @@ pub async fn flusher(core: Rc<Core>) {
                 let has_sync = plan.steps.iter().any(|step| matches!(step, Step::Sync { .. }));
                 partition.note_submission(submitted_at, has_sync, &core.stats);
             }
-            core.submit(plan);
+            core.schedule(plan);
         }
+        core.scheduling.turn_ended.notify_waiters();
         core.enter_and_reap();
         core.spread_timers(submitted_at);
     }

@@ -2,15 +2,15 @@
 
 use std::fmt;
 use std::pin::{Pin, pin};
-use std::sync::Arc;
-use std::task::{Context, Poll, Wake, Waker, ready};
-use std::thread::{self, Thread};
+use std::task::{Context, Poll, ready};
+use std::thread;
 
 use tokio::sync::oneshot;
 
 use super::Error;
 use crate::disk::thread_group;
 use crate::sys::process::Process;
+use crate::tasks;
 
 /// The sending half of a [`Pending`], which a thread of the store holds. If it is dropped without a
 /// result, the caller gets [`Error::Poisoned`] after a panic, and [`Error::Closed`] otherwise.
@@ -127,20 +127,11 @@ impl<T> Drop for Reply<T> {
 pub(super) fn block_on<F: Future>(future: F) -> F::Output {
     // In a tokio task that has used up its budget, a channel would otherwise never become ready.
     let mut future = pin!(tokio::task::unconstrained(future));
-    let waker = Waker::from(Arc::new(Unpark(thread::current())));
+    let waker = tasks::unparking_waker();
     loop {
         match future.as_mut().poll(&mut Context::from_waker(&waker)) {
             Poll::Ready(output) => return output,
             Poll::Pending => thread::park(),
         }
-    }
-}
-
-/// A waker that unparks the thread which waits in [`block_on`].
-struct Unpark(Thread);
-
-impl Wake for Unpark {
-    fn wake(self: Arc<Self>) {
-        self.0.unpark();
     }
 }

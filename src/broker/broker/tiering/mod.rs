@@ -27,6 +27,7 @@ mod adoption;
 
 mod restart;
 
+use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -43,6 +44,7 @@ use crate::config::{Tiering, TopicConfigs};
 use crate::format::remote::RemotePartition;
 use crate::internals::EngineInternals;
 use crate::internals::PartitionInternals;
+use crate::internals::scheduler::Lag;
 use crate::log::{PartitionLog, SegmentInfo};
 use crate::shard::{Partition, runtime};
 use crate::tiered::Tier;
@@ -62,6 +64,8 @@ struct Job {
     tiering: Tiering,
     /// The count of the partition's truncations when the job began.
     cuts: u64,
+    /// The uploads' progress against the log's growth.
+    lag: Cell<Lag>,
 }
 
 /// The shard's task. It ends at once on a server without a bucket.
@@ -137,6 +141,7 @@ impl Job {
             name: name.clone(),
             tiering,
             cuts: partition.cell().cuts_begun(),
+            lag: Cell::new(Lag::new(partition.cell().meter.read().bytes_in)),
         }
     }
 
@@ -161,6 +166,8 @@ impl Job {
             config: log.config().clone(),
             epochs: log.epochs_before(info.next_base),
             broker: self.broker.shared.node,
+            scheduler: self.broker.shared.log_dir().storage.scheduler.clone(),
+            class: self.lag.get().class(),
         })
     }
 

@@ -1,6 +1,8 @@
 //! A leader uploads a partition's sealed segments, a few at a time, and adds them to its catalog in
 //! order.
 
+use std::cell::Cell;
+
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 
@@ -20,7 +22,7 @@ use crate::tiered::objects::Objects;
 use crate::tiered::pack::{LocalSegment, Unfit};
 use crate::tiered::status::{Work, count};
 use crate::tiered::{Tier, UPLOADS_MAX};
-use crate::units::{Offset, Position};
+use crate::units::{Offset, Position, u64_of};
 
 /// The most segments that are uploaded in one round.
 const ROUND_SEGMENTS_MAX: usize = 64;
@@ -125,7 +127,11 @@ async fn upload(job: &Job, info: SegmentInfo) -> Result<RemoteSegment, UploadFai
         return Err(UploadFailure::Local(Unfit::Damaged(at)));
     }
     let local = job.local_segment(info);
-    job.tier.upload(move |tier| store(tier, &local)).await
+    let segment = job.tier.upload(move |tier| store(tier, &local)).await?;
+    let mut lag = job.lag.get();
+    lag.advance(info.size.0, job.partition.cell().meter.read().bytes_in);
+    job.lag.set(lag);
+    Ok(segment)
 }
 
 fn known_damage(job: &Job, info: SegmentInfo) -> Option<Position> {
@@ -138,7 +144,15 @@ fn known_damage(job: &Job, info: SegmentInfo) -> Option<Position> {
 fn store(tier: &Tier, local: &LocalSegment) -> Result<RemoteSegment, UploadFailure> {
     let packed = local.pack(now()).map_err(UploadFailure::Local)?;
     let objects = Objects { bucket: &tier.bucket, partition: &local.partition };
-    objects.put(&packed, &|bytes| tier.pace(bytes)).map_err(UploadFailure::Store)?;
+    // A segment may not fit into the page cache, so the second pass may read the device too.
+    let loader = local.loader();
+    let sent = Cell::new(0);
+    let pace = |bytes| {
+        tier.pace(bytes);
+        sent.update(|sent| sent + u64_of(bytes));
+        loader.load(&packed.log, sent.get()..sent.get() + u64_of(bytes));
+    };
+    objects.put(&packed, &pace).map_err(UploadFailure::Store)?;
     count(&tier.status.uploaded_segments, 1);
     count(&tier.status.uploaded_bytes, local.info.size.0);
     Ok(packed.manifest.segment)
@@ -169,7 +183,9 @@ async fn report_damage(job: &Job, info: SegmentInfo) {
     if known_damage(job, info).is_some() {
         return;
     }
-    let find = job.look(|log| scrubber::damage_finder(log, info));
+    let find = job.look(|log| {
+        scrubber::damage_finder(log, info, job.broker.shared.log_dir().storage.scheduler.clone())
+    });
     let findings = job.tier.upload(move |_| find()).await;
     if is_still_next(job, info) {
         for finding in findings {

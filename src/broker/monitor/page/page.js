@@ -114,13 +114,15 @@ function curve(points) {
 }
 
 function tiles(status) {
-  const tile = (title, value, detail, picture) =>
-    element("section", "", element("h2", "", title), element("strong", "", value), note(detail), picture);
+  const tile = (title, value, detail, ...below) =>
+    element("section", "", element("h2", "", title), element("strong", "", value), note(detail), ...below);
   const { bytes_in_per_second: read, bytes_out_per_second: sent, requests_per_second: requests } = status;
   const { disk_free_bytes: free, disk_used_bytes: used, disk_used_percent: percent } = status;
   const meter = Object.assign(element("meter", ""), { value: percent / 100, high: 0.9, title: "Part of the disk in use" });
   const stored = status.size_bytes === null ? "" : `, ${bytes(status.size_bytes)} by topics`;
   const disk = percent === null ? "" : `${percent}% full: ${bytes(used)} used${stored}`;
+  const { disk_latency_us: deviceUs, background_wait_ms: waitedMs } = status;
+  const device = deviceUs === null ? "" : `latency ${latency(deviceUs)}, background work has waited ${span(waitedMs)}`;
   const { cluster, remote } = status;
   const clusterTile = () => {
     const short = cluster.offline + cluster.under_replicated;
@@ -133,7 +135,7 @@ function tiles(status) {
     tile(cluster ? "In, from producers and leaders" : "In, from producers", byteRate(read), `${count(status.records_in_per_second)} records/s`, trend("in", read)),
     tile(cluster ? "Out, to consumers and followers" : "Out, to consumers", byteRate(sent), plural(status.group_count, "group"), trend("out", sent)),
     tile("Requests", `${count(requests)}/s`, plural(status.connections, "connection"), trend("requests", requests)),
-    tile("Disk", `${bytes(free)} free`, disk, meter),
+    tile("Disk", `${bytes(free)} free`, disk, note(device), meter),
     ...(remote ? [tile("Bucket", bytes(remote.size_bytes), uploads(remote.upload_lag), trend("bucket", remote.size_bytes ?? 0))] : []),
   ];
 }

@@ -110,7 +110,7 @@ impl Upload<'_, '_> {
         check: &mut PieceCheck,
     ) -> Result<File, BackupError> {
         let job = self.job;
-        let reader = segment.reader()?;
+        let reader = segment.reader(job)?;
         let from = check.piece.from;
         let folder = partition.name();
         let name = check.piece.name(FileKind::Log);

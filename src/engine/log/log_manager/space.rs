@@ -10,6 +10,7 @@
 
 use super::Logs;
 use super::entries::Listed;
+use super::write_behind::WriteBehind;
 use crate::disk::Plan;
 use crate::log::{Journal, LogState};
 use crate::units::Timestamp;
@@ -25,6 +26,16 @@ impl Logs {
         self.space_waits
     }
 
+    /// Whether appends wait, or are about to wait, for a background plan of this log: its own
+    /// appends that the journal does not take, or any that lack space.
+    pub(crate) fn is_awaited(&self, number: u32) -> bool {
+        let Some(entry) = self.entries.get(number) else { return true };
+        let is_blocked =
+            entry.log.has_staged() && !entry.log.is_planned() && entry.listed != Listed::Queued;
+        let is_cache_short = self.write_behind.as_ref().is_some_and(WriteBehind::is_short);
+        is_blocked || self.is_waiting_for_space || (is_cache_short && entry.log.has_unwritten())
+    }
+
     /// Plans the queued logs, until the record is full or space runs short.
     pub(super) fn plan_queued(&mut self, now: Timestamp, plans: &mut Vec<Plan>) {
         let Some(journal) = &self.journal else { return };
@@ -32,6 +43,7 @@ impl Logs {
             return;
         }
 
+        self.is_waiting_for_space = false;
         while let Some(&number) = self.queue.front() {
             if let Some(&next_number) = self.queue.get(1) {
                 self.prefetch(next_number);
@@ -44,6 +56,7 @@ impl Logs {
                     self.wait_for_journal(number, now) || self.wait_for_cache(number, now);
                 if must_wait {
                     self.space_waits += 1;
+                    self.is_waiting_for_space = true;
                     self.note_busy(now);
                     return;
                 }

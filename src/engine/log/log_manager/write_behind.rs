@@ -334,9 +334,14 @@ impl WriteBehind {
 
     /// Whether logs are written out before their bytes have reached the maximum age.
     fn is_urgent(&self, now: Timestamp) -> bool {
-        let is_near_limit = self.unwritten.0 > self.unwritten_max.0 / 8 * 7;
         let is_idle = elapsed_ms(self.last_append, now) >= IDLE_MS;
-        self.is_short_of_chunks || is_near_limit || is_idle
+        self.is_short() || is_idle
+    }
+
+    /// Whether the cache is short of memory, or near its limit on unwritten bytes.
+    pub(super) fn is_short(&self) -> bool {
+        let is_near_limit = self.unwritten.0 > self.unwritten_max.0 / 8 * 7;
+        self.is_short_of_chunks || is_near_limit
     }
 
     /// Adds a log to the waiting logs if it has cached bytes that no plan is writing.

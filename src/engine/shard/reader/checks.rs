@@ -29,7 +29,7 @@ use crate::shard::slice::ReadSlice;
 use crate::shard::supervision;
 use crate::units::{ByteCount, Offset, Position};
 
-/// The number of checks that one shard runs at a time. They mostly wait for the device.
+/// The number of checks that one shard runs at a time.
 pub(crate) const CHECKS_MAX: usize = 4;
 
 /// The least number of bytes that a check tries to cover. A shorter check would spend more on
@@ -143,14 +143,17 @@ impl Partition {
         }
     }
 
-    /// Checks the batches that begin in a range, if they need a check.
+    /// Loads the batches that begin in a range, and checks them if they need a check.
     pub(super) async fn check(
         &self,
         segment: Offset,
         file: FileId,
         range: Range<Position>,
     ) -> Result<CheckOutcome, ReadError> {
-        let Some(check) = self.needed_check(segment, file, range) else {
+        let check = self.needed_check(segment, file, range.clone());
+        let until = check.as_ref().map_or(range.end, |check| check.until);
+        self.load(segment, file, range, until).await;
+        let Some(check) = check else {
             return Ok(CheckOutcome::Sound);
         };
 

@@ -119,7 +119,17 @@ impl Follower {
 
         let located = match partition.locate_tail(fetch.offset, Stored, None, bytes_max).await {
             Some(slice) => Ok(Some(slice)),
-            None => Box::pin(partition.locate_stored(fetch.offset, bytes_max, at_least_one)).await,
+            None if self.is_in_isr(broker, *location) => {
+                Box::pin(partition.locate_stored(fetch.offset, bytes_max, at_least_one)).await
+            }
+            None => {
+                Box::pin(partition.locate_stored_in_background(
+                    fetch.offset,
+                    bytes_max,
+                    at_least_one,
+                ))
+                .await
+            }
         };
         // Meanwhile another leader's records may have taken these offsets (KAFKA-18723).
         check_leading(&partition, epoch)?;

@@ -150,6 +150,7 @@ impl Scrubber {
     ) -> Result<Vec<u8>, DiskError> {
         let admit = |bytes| self.admit(bytes);
         let (mut disk, file_length) = Uncached::open(&directory.join(name.to_string()), &admit)?;
+        disk.schedule(&self.shared.log_dir().storage.scheduler);
         let length = file_length.0.min(bytes_max);
 
         let mut content = Vec::new();

@@ -27,6 +27,7 @@ use crate::disk::{DiskError, FileId};
 use crate::internals::EngineInternals;
 use crate::internals::PartitionInternals;
 use crate::internals::damage::Finding;
+use crate::internals::scheduler::Scheduler;
 use crate::log::recovery::Observer;
 use crate::log::{PartitionLog, SegmentInfo};
 use crate::shard::Mailbox;
@@ -80,6 +81,7 @@ pub fn run(shared: Arc<Shared>, shards: Vec<Mailbox<ShardCommand>>, stopped: Rec
 pub fn damage_finder(
     log: &PartitionLog,
     segment: SegmentInfo,
+    scheduler: Arc<Scheduler>,
 ) -> impl FnOnce() -> Vec<Finding> + Send + use<> {
     let directory = log.directory().clone();
     let is_compacted = log.is_or_was_compacted();
@@ -88,7 +90,9 @@ pub fn damage_finder(
         let admit_all = |_| true;
         let ignore_batches: Observer<'_> = &mut |_, _, _| {};
         let mut findings = Vec::new();
-        segment::check(&target, &admit_all, ignore_batches, &mut |finding| findings.push(finding));
+        segment::check(&target, &scheduler, &admit_all, ignore_batches, &mut |finding| {
+            findings.push(finding)
+        });
         findings
     }
 }
@@ -169,7 +173,10 @@ impl Scrubber {
             }
         };
         let admit = |bytes| self.admit(bytes);
-        segment::check(target, &admit, observer, &mut |finding| self.report(id, target, finding));
+        let scheduler = &self.shared.log_dir().storage.scheduler;
+        segment::check(target, scheduler, &admit, observer, &mut |finding| {
+            self.report(id, target, finding)
+        });
 
         if let Some(indexes) = indexes {
             self.judge_indexes(id, target, &indexes);

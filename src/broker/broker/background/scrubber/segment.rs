@@ -1,11 +1,14 @@
 //! Finds the damage in one segment's `.log`.
 
+use std::sync::Arc;
+
 use super::{Target, is_transient};
 use crate::disk::uncached::Uncached;
 use crate::format::loss_report::LossKind;
 use crate::format::names::{FileKind, SegmentFile};
 use crate::internals::damage::Finding;
 use crate::internals::losses::{is_whole, read_index};
+use crate::internals::scheduler::Scheduler;
 use crate::log::corrupt_ranges::{Boundary, CORRUPT_RANGES_MAX, CorruptRange};
 use crate::log::recovery::{Observer, Scrub};
 use crate::log::{OpenError, SegmentInfo};
@@ -20,6 +23,7 @@ const SKIP_BYTES: u64 = 256 << 10;
 /// `admit` is called before each read and may delay or cancel it. `observer` gets the good batches.
 pub fn check(
     target: &Target,
+    scheduler: &Arc<Scheduler>,
     admit: &dyn Fn(ByteCount) -> bool,
     observer: Observer<'_>,
     report: &mut dyn FnMut(Finding),
@@ -49,6 +53,7 @@ pub fn check(
             return;
         }
     };
+    file.schedule(scheduler);
 
     let file_end = Position(length.min(size).0);
     let load_index = || read_index(&target.directory, base);
@@ -137,9 +142,15 @@ mod tests {
             active: None,
         };
         let mut found = Vec::new();
-        check(&target, &|_| true, &mut |_, _, _| (), &mut |Finding { corrupt_range, loss }| {
-            found.push((loss.kind, corrupt_range.from.offset.0, corrupt_range.to.offset.0));
-        });
+        check(
+            &target,
+            &Scheduler::new(),
+            &|_| true,
+            &mut |_, _, _| (),
+            &mut |Finding { corrupt_range, loss }| {
+                found.push((loss.kind, corrupt_range.from.offset.0, corrupt_range.to.offset.0));
+            },
+        );
         found
     }
 

@@ -1,0 +1,317 @@
+//! Loads the bytes that the page cache lacks, at the pace that the directory's scheduler sets.
+//!
+//! Direct writes leave nothing in the page cache, so a consumer that lags reads from the device. A
+//! read that finds its range cold begins a *stream*, and waits until workers have loaded the range,
+//! piece by piece. While further reads continue the stream, the bytes after them are loaded too.
+//!
+//! The checks and splices that follow are ordinary reads, which find their pages in memory. So a
+//! failed load costs only speed, and the read reports the error.
+
+use std::cell::{Cell, RefCell};
+use std::ops::Range;
+use std::os::fd::{AsFd, OwnedFd};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use rustc_hash::FxHashMap;
+use tokio::sync::Notify;
+
+use crate::disk::FileId;
+use crate::disk::page_cache::{self, HUGE_PAGE_BYTES};
+use crate::disk::scheduler::{Class, Lag, Permit, Pieces, REQUEST_BYTES_MIN, Request};
+use crate::disk::workers::Workers;
+use crate::shard::engine::{Core, on};
+use crate::shard::supervision;
+use crate::units::{Position, u64_of};
+
+/// A stream loads at most this far ahead of its reader, and twice as far if its log outruns it.
+const AHEAD_BYTES_MAX: u64 = 8 << 20;
+
+/// The bounds and the first value of a shard's *budget*: the bytes that all its streams together
+/// load ahead. The budget is halved when the kernel has evicted such bytes before they were read,
+/// and grows by one part in [`BUDGET_GROWTH`] of the other reads.
+const BUDGET_BYTES_MIN: u64 = 1 << 20;
+const BUDGET_BYTES_MAX: u64 = 128 << 20;
+const BUDGET_BYTES_FIRST: u64 = 16 << 20;
+const BUDGET_GROWTH: u64 = 64;
+
+/// The number of streams that a shard remembers. Further cold reads are loaded without read-ahead.
+const STREAMS_MAX: usize = 4096;
+/// The number of threads that load pieces for one shard. They mostly wait for the device.
+const LOADERS_MAX: usize = 8;
+
+/// Nothing more is loaded ahead of a reader that has been away for this long.
+const AWAY_MAX: Duration = Duration::from_secs(1);
+/// A stream is forgotten after this time without a read. A fetch of many partitions may take
+/// seconds to return to one of them.
+const IDLE_MAX: Duration = Duration::from_secs(5);
+
+/// The read-ahead of one shard.
+pub(super) struct ReadAhead {
+    /// The streams, by the number of their log.
+    streams: RefCell<FxHashMap<u32, Vec<Rc<Stream>>>>,
+    stream_count: Cell<usize>,
+    budget: Cell<u64>,
+    pub loaders: Workers,
+}
+
+/// A read that is about to be made.
+pub(super) struct PlannedRead {
+    pub file: FileId,
+    pub descriptor: Arc<OwnedFd>,
+    /// The bytes that the reader gets.
+    pub range: Range<u64>,
+    /// The end of the bytes that are read for that, as by a check.
+    pub touched_end: u64,
+    /// The end of the bytes that only the file has.
+    pub stored_end: u64,
+    /// The log's count of appended bytes.
+    pub inflow: u64,
+    /// Whether acknowledgements wait for the read, so that it is no background work.
+    pub is_awaited: bool,
+}
+
+/// Consecutive reads of one file.
+struct Stream {
+    file: FileId,
+    is_awaited: bool,
+    progress: RefCell<Progress>,
+    piece_loaded: Notify,
+}
+
+struct Progress {
+    last_read: Range<u64>,
+    last_read_at: Instant,
+    stored_end: u64,
+    /// The bytes that were read before the last read.
+    consumed: u64,
+    lag: Lag,
+    /// A reader waits, or has waited, for the bytes up to here.
+    needed_to: u64,
+    /// The pieces are to reach this far.
+    goal: u64,
+    /// The next piece begins here.
+    started_to: u64,
+    /// The starts of the pieces in flight.
+    loading: Vec<u64>,
+    has_task: bool,
+}
+
+impl Core {
+    /// Starts to load what the read lacks and what may follow it. If the read has to wait, returns
+    /// the future for that.
+    pub(super) fn begin_load(
+        self: &Rc<Self>,
+        read: PlannedRead,
+    ) -> Option<impl Future<Output = ()> + use<>> {
+        let stream = self.read_ahead.stream_for(&read)?;
+        let mut progress = stream.progress.borrow_mut();
+        progress.advance(&read, self.read_ahead.share());
+        if !progress.has_task && progress.started_to < progress.goal {
+            progress.has_task = true;
+            supervision::spawn(start_pieces(self.clone(), stream.clone(), read.descriptor));
+        }
+        let is_loaded = read.touched_end <= progress.loaded_to();
+        drop(progress);
+        (!is_loaded).then_some(async move {
+            while stream.progress.borrow().loaded_to() < read.touched_end {
+                stream.piece_loaded.notified().await;
+            }
+        })
+    }
+}
+
+impl ReadAhead {
+    pub fn new() -> ReadAhead {
+        ReadAhead {
+            streams: RefCell::default(),
+            stream_count: Cell::new(0),
+            budget: Cell::new(BUDGET_BYTES_FIRST),
+            loaders: Workers::new("read-ahead", LOADERS_MAX),
+        }
+    }
+
+    /// Forgets the streams whose readers are gone.
+    pub fn expire(&self) {
+        let mut by_log = self.streams.borrow_mut();
+        by_log.retain(|_, streams| {
+            streams.retain(|stream| !stream.progress.borrow().is_idle());
+            !streams.is_empty()
+        });
+        self.stream_count.set(by_log.values().map(Vec::len).sum());
+    }
+
+    /// Each stream's part of the budget.
+    fn share(&self) -> u64 {
+        self.budget.get() / u64_of(self.stream_count.get().max(1))
+    }
+
+    /// Returns the stream that a read continues or begins, or `None` for a read from memory.
+    fn stream_for(&self, read: &PlannedRead) -> Option<Rc<Stream>> {
+        let mut by_log = self.streams.borrow_mut();
+        let known = by_log.get(&read.file.owner).map_or(&[][..], Vec::as_slice);
+        let continued = known.iter().position(|stream| stream.is_continued_by(read));
+        if let Some(index) = continued {
+            if !known[index].has_lost_pages(read) {
+                let growth = (read.range.end - read.range.start) / BUDGET_GROWTH;
+                self.budget.update(|budget| (budget + growth).min(BUDGET_BYTES_MAX));
+                return Some(known[index].clone());
+            }
+            self.budget.update(|budget| (budget / 2).max(BUDGET_BYTES_MIN));
+        } else if !read.is_cold() {
+            return None;
+        }
+
+        // The new stream takes over from one that has lost its pages or has ended with its segment.
+        let predecessor =
+            continued.or_else(|| known.iter().position(|stream| stream.precedes(read)));
+        let stream = Rc::new(Stream::new(read, predecessor.map(|index| &*known[index])));
+        let streams = by_log.entry(read.file.owner).or_default();
+        if let Some(index) = predecessor {
+            streams[index] = stream.clone();
+        } else if self.stream_count.get() < STREAMS_MAX {
+            streams.push(stream.clone());
+            self.stream_count.update(|count| count + 1);
+        }
+        Some(stream)
+    }
+}
+
+impl PlannedRead {
+    /// A short read is tested together with the bytes after it. A header walk may have loaded all
+    /// of it, and a run of such reads needs read-ahead most.
+    fn is_cold(&self) -> bool {
+        let end = self.range.end.max(self.range.start + REQUEST_BYTES_MIN).min(self.stored_end);
+        page_cache::lacks(self.descriptor.as_fd(), Position(self.range.start)..Position(end))
+    }
+}
+
+impl Stream {
+    fn new(read: &PlannedRead, predecessor: Option<&Stream>) -> Stream {
+        let start = read.range.start;
+        let before = predecessor.map(|stream| stream.progress.borrow());
+        let progress = Progress {
+            last_read: start..start,
+            last_read_at: Instant::now(),
+            stored_end: read.stored_end,
+            consumed: before.as_ref().map_or(0, |before| before.consumed),
+            lag: before.as_ref().map_or(Lag::new(read.inflow), |before| before.lag),
+            needed_to: start,
+            goal: start,
+            started_to: start - start % REQUEST_BYTES_MIN,
+            loading: Vec::new(),
+            has_task: false,
+        };
+        let progress = RefCell::new(progress);
+        Stream {
+            file: read.file,
+            is_awaited: read.is_awaited,
+            progress,
+            piece_loaded: Notify::new(),
+        }
+    }
+
+    /// The read may begin within the last one, of which a response may have taken only a part.
+    fn is_continued_by(&self, read: &PlannedRead) -> bool {
+        let progress = self.progress.borrow();
+        let reach = progress.last_read.start..=progress.needed_to.max(progress.started_to);
+        self.file == read.file
+            && self.is_awaited == read.is_awaited
+            && reach.contains(&read.range.start)
+    }
+
+    fn precedes(&self, read: &PlannedRead) -> bool {
+        let progress = self.progress.borrow();
+        read.range.start == 0 && progress.stored_end <= progress.needed_to
+    }
+
+    fn has_lost_pages(&self, read: &PlannedRead) -> bool {
+        let loaded_end = read.range.end.min(self.progress.borrow().loaded_to());
+        page_cache::lacks(read.descriptor.as_fd(), Position(read.range.start)..Position(loaded_end))
+    }
+}
+
+impl Progress {
+    /// Notes the stream's next read, and moves the goal. `share` limits the read-ahead.
+    fn advance(&mut self, read: &PlannedRead, share: u64) {
+        let step = read.range.start - self.last_read.start;
+        self.consumed += step;
+        self.lag.advance(step, read.inflow);
+        self.last_read = read.range.clone();
+        self.last_read_at = Instant::now();
+        self.stored_end = read.stored_end;
+        self.needed_to = self.needed_to.max(read.touched_end);
+
+        let ahead_max = match self.lag.class() {
+            Class::Ordinary => AHEAD_BYTES_MAX,
+            Class::Outrun => 2 * AHEAD_BYTES_MAX,
+        };
+        let ahead = (2 * self.consumed).min(ahead_max).min(share);
+        // The goal moves in large steps, or short reads would lead to short pieces.
+        let alignment = (ahead / 2).next_power_of_two().clamp(REQUEST_BYTES_MIN, HUGE_PAGE_BYTES);
+        let goal = (self.needed_to + ahead).next_multiple_of(alignment);
+        self.goal = goal.min(self.stored_end).max(self.needed_to);
+    }
+
+    /// The request for the next piece, if one is wanted.
+    fn next_request(&self) -> Option<Request> {
+        let is_away = AWAY_MAX <= self.last_read_at.elapsed();
+        let goal = if is_away { self.needed_to } else { self.goal };
+        let end = goal.min((self.started_to + 1).next_multiple_of(HUGE_PAGE_BYTES));
+        let bytes = end.saturating_sub(self.started_to);
+        (0 < bytes).then(|| Request { bytes, class: self.lag.class(), pieces: Pieces::Overlapping })
+    }
+
+    fn start_piece(&mut self, bytes: u64) -> Range<u64> {
+        let start = self.started_to;
+        self.loading.push(start);
+        self.started_to += bytes;
+        start..self.started_to
+    }
+
+    fn loaded_to(&self) -> u64 {
+        self.loading.first().copied().unwrap_or(self.started_to)
+    }
+
+    fn is_idle(&self) -> bool {
+        IDLE_MAX <= self.last_read_at.elapsed() && self.needed_to <= self.loaded_to()
+    }
+}
+
+/// Starts one piece after the other, as the scheduler permits, until the stream is at its goal.
+async fn start_pieces(core: Rc<Core>, stream: Rc<Stream>, descriptor: Arc<OwnedFd>) {
+    loop {
+        let Some(request) = stream.progress.borrow().next_request() else { break };
+        let permit =
+            if stream.is_awaited { None } else { Some(core.scheduler().acquire(request).await) };
+        let bytes = permit.as_ref().map_or(request.bytes, Permit::bytes);
+        let piece = stream.progress.borrow_mut().start_piece(bytes);
+        supervision::spawn(load_piece(
+            core.clone(),
+            stream.clone(),
+            descriptor.clone(),
+            piece,
+            permit,
+        ));
+    }
+    stream.progress.borrow_mut().has_task = false;
+}
+
+async fn load_piece(
+    core: Rc<Core>,
+    stream: Rc<Stream>,
+    descriptor: Arc<OwnedFd>,
+    piece: Range<u64>,
+    permit: Option<Permit>,
+) {
+    let start = piece.start;
+    let load = move || match permit {
+        Some(permit) => permit.load(descriptor.as_fd(), piece),
+        None => page_cache::load(descriptor.as_fd(), piece).map(drop),
+    };
+    // The reader meets the same failure when it gets there, and reports it.
+    let _ = on(&core.read_ahead.loaders, load).await;
+    stream.progress.borrow_mut().loading.retain(|other| *other != start);
+    stream.piece_loaded.notify_waiters();
+}

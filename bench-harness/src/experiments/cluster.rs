@@ -210,6 +210,7 @@ impl Contender<'_> {
             Ok(())
         })?;
         record(recorder, &fast);
+        record_device(recorder, "full speed", &fast);
         let bytes = lead_in + fast.moved.bytes;
         let stored = brokers.iter().map(|broker| self.stored(broker, topic, bytes));
         let stored = stored.collect::<Result<Vec<u64>, ExperimentError>>()?;
@@ -230,6 +231,7 @@ impl Contender<'_> {
             moved.latency = measured.tally.latencies;
             Ok(())
         })?;
+        record_device(recorder, "paced", &paced);
         if 0.95 * f64_of(self.number("rate")) <= reached {
             recorder.figure(
                 "paced_cpu_per_gb",
@@ -314,6 +316,13 @@ fn record(recorder: &mut Recorder, fast: &Spent) {
     recorder.figure("machine_cpu_per_gb", per_gb(machine, fast), unit::CPU_SECONDS_PER_GB);
     recorder.figure("memory", fast.memory, MEMORY);
     recorder.figure("compiler_share", fast.compiler_cpu.div_duration_f64(fast.cpu), unit::RATIO);
+}
+
+/// The device's figures have the same names in both loads, so a parameter tells them apart.
+fn record_device(recorder: &mut Recorder, load: &str, spent: &Spent) {
+    recorder.vary("load", load);
+    spent.record_device(recorder);
+    recorder.forget("load");
 }
 
 /// The method, for the report.

@@ -4,6 +4,7 @@ mod appends;
 pub mod batch_on_disk;
 pub mod cluster;
 pub mod costs;
+mod device;
 pub mod embedded;
 pub mod limits;
 pub mod load;

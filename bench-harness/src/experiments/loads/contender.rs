@@ -12,11 +12,12 @@ use crate::cell::{Context, EngineName};
 use crate::engines::cgroup::Cgroup;
 use crate::engines::server::{Confinement, SHARDS, Server};
 use crate::engines::usage::{Watcher, memory_of};
+use crate::experiments::device::{Meter, Traffic};
 use crate::experiments::page_cache;
 use crate::failure::{Doing, DoingTo, ExperimentError};
 use crate::measure::{f64_of, machine_cpu, process_cpu};
 use crate::parameters::Scale;
-use crate::record::Latency;
+use crate::record::{Latency, Recorder};
 
 /// A server counts as idle if it uses next to no CPU for this long. That is longer than uringlog
 /// waits before it writes out its cache.
@@ -70,6 +71,7 @@ pub struct Spent {
     pub machine_cpu: Duration,
     pub harness_cpu: Duration,
     pub read_bytes: u64,
+    device: Traffic,
     pub memory: u64,
     pub memory_with_cache: Option<u64>,
 }
@@ -192,6 +194,11 @@ impl<'a> Contender<'a> {
 }
 
 impl Spent {
+    /// Records the device's requests and bytes.
+    pub fn record_device(&self, recorder: &mut Recorder) {
+        self.device.record(recorder, self.moved.bytes + self.moved.bytes_beside);
+    }
+
     /// Adds what the work costs the servers, with whatever they and the kernel have put off.
     pub fn count(
         &mut self,
@@ -209,6 +216,7 @@ impl Spent {
         let memory = Watcher::start(MEMORY_EVERY, resident.clone())?;
         let before = clocks();
         let read_before = read();
+        let meter = Meter::start(&context.folder);
         work(&mut self.moved)?;
         let last = resident();
         self.memory = memory.read().into_iter().flatten().chain(last).fold(self.memory, u64::max);
@@ -219,6 +227,7 @@ impl Spent {
             *sum += after.saturating_sub(before);
         }
         self.read_bytes += read().saturating_sub(read_before);
+        self.device.append(meter.stop());
         Ok(())
     }
 }

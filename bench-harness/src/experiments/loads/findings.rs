@@ -80,6 +80,7 @@ impl<'a> Findings<'a> {
             self.recorder.figure("memory_with_cache", bytes, MEMORY.told());
         }
         self.compiler(engine, spent);
+        spent.record_device(self.recorder);
         self.check(load, contender, spent)?;
         self.recorder.flush();
         Ok(())
@@ -90,6 +91,7 @@ impl<'a> Findings<'a> {
         self.recorder.as_engine(engine.name());
         self.recorder.figure("achieved", spent.moved.per_second(), unit::BYTES_PER_SECOND);
         self.compiler(engine, spent);
+        spent.record_device(self.recorder);
         self.latencies(spent);
     }
 

@@ -219,6 +219,7 @@ impl Entrant {
         recorder.figure("throughput", moved.per_second(), unit::BYTES_PER_SECOND);
         recorder.figure("generator_busy", self.generator_busy(), unit::RATIO);
         recorder.latency("produce", &moved.latency);
+        self.spent.record_device(recorder);
     }
 
     /// Returns CPU time, throughput and p99 in the units of the table.

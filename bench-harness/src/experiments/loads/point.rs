@@ -29,6 +29,7 @@ use std::time::Duration;
 use crate::cell::Context;
 use crate::engines::server::Server;
 use crate::engines::usage::Usage;
+use crate::experiments::device::Meter;
 use crate::experiments::load::drive::scheduled;
 use crate::experiments::load::served::{CORES, Observed, REQUESTS_PER_SECOND, observe};
 use crate::experiments::load::{Kind, Pace, Plan, Tally};
@@ -91,7 +92,9 @@ impl<'a> Points<'a> {
         label: &str,
     ) -> Result<Observed, ExperimentError> {
         let load = name(plan.kind);
+        let meter = Meter::start(&self.context.folder);
         let mut observed = self.sampled(server, plan, &format!("{load} {label}"))?;
+        let device = meter.stop();
         self.table.row(row(label, &observed));
         let recorder = &mut *self.recorder;
         let measured = &mut observed.measured;
@@ -118,7 +121,10 @@ impl<'a> Points<'a> {
             ));
         }
         match observed.measured.plan.pace {
-            Pace::Rate(rate) => record_open_loop(recorder, &observed, rate),
+            Pace::Rate(rate) => {
+                record_open_loop(recorder, &observed, rate);
+                device.record(recorder, observed.measured.tally.bytes_ever());
+            }
             Pace::Closed { .. } => record_closed_loop(recorder, &observed),
         }
         recorder.flush();

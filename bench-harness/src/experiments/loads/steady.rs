@@ -28,6 +28,7 @@ use crate::cell::rounds::order;
 use crate::cell::{Context, EngineName, Mode};
 use crate::engines::server::{FLOOR, KAFKA_NO_SYNC, Server, URING_NO_SYNC, block_on};
 use crate::engines::usage::memory_of;
+use crate::experiments::device::{Meter, Traffic};
 use crate::experiments::load::drive::drive_whole;
 use crate::experiments::load::{Measured, Pace, Plan};
 use crate::failure::{DoingTo, ExperimentError};
@@ -65,6 +66,7 @@ pub struct Turn {
     compiler_cpu: Duration,
     machine_cpu: Duration,
     memory: u64,
+    device: Traffic,
 }
 
 impl Servers {
@@ -235,6 +237,7 @@ impl Entrant<'_> {
         let server = self.server;
         let clocks = || [server.cpu(), compiler_cpu(server), machine_cpu(), process_cpu()];
         let before = clocks();
+        let meter = Meter::start(&context.folder);
         server.resume()?;
         self.settle(context)?;
         let measured = self.drive(context, plan)?;
@@ -242,11 +245,12 @@ impl Entrant<'_> {
         self.settle(context)?;
         server.pause()?;
         let after = clocks();
+        let device = meter.stop();
 
         let [cpu, compiler_cpu, machine, harness] =
             std::array::from_fn(|at| after[at].saturating_sub(before[at]));
         let machine_cpu = machine.saturating_sub(harness);
-        Ok(Turn { measured, cpu, compiler_cpu, machine_cpu, memory })
+        Ok(Turn { measured, cpu, compiler_cpu, machine_cpu, memory, device })
     }
 
     fn drive(&self, context: &Context, plan: &Plan) -> Result<Measured, ExperimentError> {
@@ -282,6 +286,7 @@ impl Turn {
         recorder.figure("cpu_per_gb", ns_per(self.cpu, self.bytes()), unit::CPU_SECONDS_PER_GB);
         recorder.figure("cpu_per_batch", ns_per(self.cpu, batches), unit::NS);
         recorder.figure("memory", self.memory, MEMORY);
+        self.device.record(recorder, self.bytes());
         if let Pace::Rate(_) = plan.pace {
             recorder.latency("produce", &tally.latencies);
             recorder.figure("generator_late_p99", tally.late_p99(), unit::NS.told());

@@ -25,6 +25,7 @@ use uringlog::ring::affinity::allowed_cores;
 use super::contender::{Contender, run_on};
 use crate::cell::{Context, EngineName, rounds};
 use crate::engines::server::{Server, block_on};
+use crate::experiments::device::{Meter, Traffic};
 use crate::experiments::load::drive::drive;
 use crate::experiments::load::{Kind, Measured, Plan};
 use crate::experiments::warm;
@@ -49,6 +50,7 @@ struct Turns {
     bytes: u64,
     cpu: Duration,
     generator_busy: f64,
+    device: Traffic,
 }
 
 /// Gives each server `count` turns of the plan, whose address is filled in, and records a table.
@@ -90,6 +92,7 @@ pub fn compare(
             turns.generator_busy / f64_of(u64_of(count)),
             unit::RATIO,
         );
+        turns.device.record(recorder, turns.bytes);
         table.row(vec![setup.name.into(), format!("{:.0}", throughput / 1e6), format!("{cpu:.2}")]);
     }
     recorder.as_engine("none");
@@ -123,11 +126,13 @@ fn measure(
         if plan.kind != Kind::Fetch {
             warm::touch_and_free(2 * turn_bytes);
         }
+        let meter = Meter::start(&context.folder);
         let cpu = contender.server.cpu();
         let measured = turn(context, contender, plan)?;
         let bytes = measured.tally.bytes_ever();
         turns.cpu += contender.server.cpu().saturating_sub(cpu);
         turns.bytes += bytes;
+        turns.device.append(meter.stop());
         turns.bytes_per_second.push(f64_of(bytes) / measured.after.as_secs_f64());
         turns.generator_busy += measured.busy();
     }

@@ -8,7 +8,7 @@ use super::row::{
     Contender, DIRECT, ExperimentFigures, FLOOR, KAFKA_NO_SYNC, PLAIN, Pair, Row, SYNCING_KAFKA,
     Scope, URINGLOG, URINGLOG_NO_SYNC, amount, only,
 };
-use super::{Page, growth, library, warnings};
+use super::{Page, device, growth, library, warnings};
 use crate::record::{Line, Place};
 use crate::report::chart::{digits, unique};
 use crate::report::load::Run;
@@ -97,6 +97,8 @@ fn loads(page: &mut Page, scope: Scope) {
         let Some(source) = scope.experiment(experiment) else { return };
         page.paragraph(&format!("## {title}"));
         page.compare(rows, &SERVERS, &PAIRS);
+        let parameter = if experiment == growth::EXPERIMENT { "partitions" } else { "load" };
+        device::add(page, &source, parameter, &[], &SERVERS);
         page.paragraph(&notes(source.run, experiment));
     };
     let writes = keys::rows(scope, &[&keys::WRITES, &keys::FURTHER_WRITES, &ABOUT_WRITES]);
@@ -126,6 +128,7 @@ fn by_load(page: &mut Page, scope: Scope, experiment: &str, figures: &[&str]) {
     let pairs = contenders[1..].iter().map(|rival| URINGLOG.against(*rival)).collect_vec();
     page.paragraph(&format!("## The experiment `{experiment}`"));
     page.compare(&rows.collect_vec(), &contenders, &pairs);
+    device::add(page, &source, "load", &only("rate", Value::Null), &contenders);
 }
 
 fn method(page: &mut Page, scope: Scope) {
@@ -136,6 +139,9 @@ fn method(page: &mut Page, scope: Scope) {
     }
     if figures().any(|figure| figure.figure == "compiler_share") {
         text += METHOD_OF_KAFKA;
+    }
+    if figures().any(|figure| figure.figure == device::FIGURE) {
+        text += device::METHOD;
     }
     if ["restart", "costs"].iter().any(|experiment| scope.experiment(experiment).is_some()) {
         text += "- In the sections below, the brackets hold the range of all rounds.\n";

@@ -1,6 +1,7 @@
 //! The page that is read, and its appendix. A section appears only if the runs have its figures.
 
 mod appendix;
+mod device;
 pub mod experiments;
 mod growth;
 mod kafka;

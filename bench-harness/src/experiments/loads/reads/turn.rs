@@ -10,6 +10,7 @@ use super::consumers::{Consumed, Consumer};
 use super::{Load, Reading};
 use crate::cell::Context;
 use crate::engines::server::{Server, block_on};
+use crate::experiments::device::{Meter, Traffic};
 use crate::experiments::load::Plan;
 use crate::experiments::load::drive::{DRAIN, drive};
 use crate::experiments::loads::contender::{compiler_cpu, settle};
@@ -27,6 +28,7 @@ pub struct Turn {
     consumed: Consumed,
     before: Clocks,
     after: Clocks,
+    device: Traffic,
 }
 
 /// The counters at one moment.
@@ -61,6 +63,7 @@ impl Turn {
                 }
             }
             let consumed = RefCell::new(Consumed::new(SystemTime::now() + plan.warm_up));
+            let meter = Meter::start(&context.folder);
             let before = Clocks::read(server);
             let consuming = consumers.iter_mut().map(|consumer| consumer.consume(&consumed));
             tokio::select! {
@@ -68,8 +71,9 @@ impl Turn {
                 ended = until_end(context, load, &plan, &consumed) => ended?,
             }
             let after = Clocks::read(server);
+            let device = meter.stop();
             try_join_all(consumers.into_iter().map(Consumer::close)).await?;
-            Ok(Turn { consumed: consumed.into_inner(), before, after })
+            Ok(Turn { consumed: consumed.into_inner(), before, after, device })
         })?;
         server.pause()?;
         Ok(turn)
@@ -97,6 +101,7 @@ impl Turn {
         recorder.figure("generator_busy", harness / seconds, unit::RATIO);
         recorder.figure("consumed_batches", *batches, unit::COUNT.told());
         recorder.figure("read_bytes", read_bytes, unit::BYTES.told());
+        self.device.record(recorder, *bytes);
         let name = if load.reading == Reading::AtTail { "end_to_end" } else { "fetch" };
         recorder.latency(name, latency);
         if entrant.is_kafka() {

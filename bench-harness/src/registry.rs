@@ -82,6 +82,7 @@ pub const EXPERIMENTS: &[&Experiment] = &[
     &experiments::loads::one_host::EXPERIMENT,
     &experiments::loads::growth::EXPERIMENT,
     &experiments::loads::reads::EXPERIMENT,
+    &experiments::loads::reads::catch_up::EXPERIMENT,
     &experiments::cluster::EXPERIMENT,
     &experiments::loads::grid::EXPERIMENT,
     &experiments::loads::scale::EXPERIMENT,

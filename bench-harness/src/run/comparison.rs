@@ -24,19 +24,21 @@ const UNDER_LOAD: &[EngineName] = &[Uring, PlainPool, PlainDirect, Kafka];
 /// Kafka brings up to three more contenders, and has to warm up.
 const KAFKA_TIME_FACTOR: u64 = 3;
 
-pub const PARTS: [Part; 5] = [
+pub const PARTS: [Part; 6] = [
     Part { experiment: "roll-by-size", engines: WITHOUT_LOAD, rounds: Some(8), seconds: 3 },
     Part { experiment: "sparse-index", engines: WITHOUT_LOAD, rounds: Some(8), seconds: 2 },
     Part { experiment: "retention", engines: WITHOUT_LOAD, rounds: Some(5), seconds: 8 },
     Part { experiment: "one-host", engines: UNDER_LOAD, rounds: None, seconds: 330 },
     Part { experiment: "reads", engines: UNDER_LOAD, rounds: None, seconds: 130 },
+    Part { experiment: "catch-up", engines: UNDER_LOAD, rounds: None, seconds: 240 },
 ];
 
 /// The most rounds that any part has by default.
 pub const ROUNDS_MAX: u32 = 8;
 
 /// The parameters that count the rounds of the experiments with only one cell.
-const TURNS: [&str; 3] = ["one-host.turns", "one-host.paced_turns", "reads.turns"];
+const TURNS: [&str; 4] =
+    ["one-host.turns", "one-host.paced_turns", "reads.turns", "catch-up.turns"];
 const SETTINGS: [&str; 4] = [
     "roll-by-size.details=false",
     "sparse-index.details=false",

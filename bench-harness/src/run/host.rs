@@ -29,7 +29,7 @@ pub struct Options {
     /// A directory on the disk under test, with 4 GB free. Its files are not touched.
     #[arg(value_name = "DIR")]
     dir: PathBuf,
-    /// Also measure Apache Kafka, which takes about 25 minutes in all. It needs Java, and Maven to
+    /// Also measure Apache Kafka, which takes about 35 minutes in all. It needs Java, and Maven to
     /// fetch Kafka into ~/.cache/uringlog.
     #[arg(long)]
     kafka: bool,
@@ -100,7 +100,7 @@ fn checked_directory(given: &Path) -> Result<PathBuf, ExperimentError> {
 }
 
 /// Returns the absolute path of the report. A path that cannot be written is refused now, and not
-/// after ten minutes.
+/// after the run.
 fn checked_report_path(options: &Options, directory: &Path) -> Result<PathBuf, ExperimentError> {
     let given = options.out.as_deref().unwrap_or(directory);
     let mut path = std::path::absolute(given).doing_to("find", given)?;

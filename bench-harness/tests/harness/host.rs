@@ -64,6 +64,7 @@ fn it_prints_its_findings_and_leaves_one_html_file() {
     ] {
         assert!(findings.contains(part) && html.contains(part), "{part} is not in {findings}");
     }
+    assert!(html.contains("a light producer beside catching up, p50"));
     assert!(html.contains(concat!("uringlog ", env!("CARGO_PKG_VERSION"))));
     assert_eq!(html.matches("src=\"data:").count(), 7);
     // A picture's Base64 text could hold any word.

@@ -397,6 +397,32 @@ fn reads_consumes_every_batch_and_times_it_from_its_producer() {
 }
 
 #[test]
+fn catch_up_measures_the_producer_and_the_consumers_alone_and_together() {
+    let folder = folder();
+    let out = folder.path().join("out");
+    let set = ["request_rate=500", "turn_ms=80"];
+    succeed(&out, &["catch-up", "--quick", "--engines", "uring,plain-pool"], &set);
+    let of = |load: &str, figure| numbers(&out, figure, &[("load", Value::from(load))]);
+    let positive = |load, figure| of(load, figure).iter().filter(|value| 0.0 < **value).count();
+    assert_eq!(of("producer", "produce_count"), [40.0; 2]);
+    assert_eq!(of("both", "produce_count"), [40.0; 2]);
+    assert!(of("consumers", "produce_count").is_empty());
+    assert_eq!(positive("consumers", "throughput"), 2);
+    assert_eq!(positive("both", "throughput"), 2);
+    assert!(of("producer", "throughput").is_empty());
+    let report = whole_report(&out);
+    assert!(report.contains("| a light producer alone, p50 |"), "{report}");
+
+    // The kernel gives the major number 0 to a file system without a block device.
+    let device = rustix::fs::stat(&out).expect("the run has made it").st_dev;
+    let has_device = rustix::fs::major(device) != 0;
+    for figure in ["device_reads", "device_read_bytes", "device_writes", "device_written_bytes"] {
+        assert_eq!(positive("both", figure), if has_device { 2 } else { 0 }, "{figure}");
+    }
+    assert_eq!(report.contains("| both, uringlog |"), has_device, "{report}");
+}
+
+#[test]
 fn cores_runs_three_loads_on_each_number_of_shards() {
     let folder = folder();
     let out = folder.path().join("out");

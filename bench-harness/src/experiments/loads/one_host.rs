@@ -69,11 +69,8 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
     let cores = Cores(allowed_cores());
     notes(context, recorder);
     let servers = Servers::start(context, &cores, &PROMPT_DELETION)?;
-    let mut brokers = servers.entrants();
+    let brokers = servers.entrants_with_syncing_kafka();
     let default_kafka = brokers.iter().copied().find(Entrant::is_kafka);
-    if let Some(kafka) = default_kafka {
-        brokers.push(Entrant { name: EngineName::Kafka.name(), ..kafka });
-    }
 
     let keyed = keyed(context);
     let tail = Plan { kind: Kind::EndToEnd, is_direct: false, ..large(context, "tail") };

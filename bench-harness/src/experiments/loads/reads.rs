@@ -19,6 +19,7 @@
 //! | `end_to_end_p99` and so on | at the tail: from a batch's due time to its consumer |
 //! | `compiler_share` | of Kafka's CPU time that Java's compilers took |
 
+pub mod catch_up;
 mod consumers;
 mod session;
 mod turn;
@@ -28,14 +29,13 @@ use std::time::Duration;
 use uringlog::ring::affinity::allowed_cores;
 
 use super::contender::Cores;
-use super::steady::{Entrant, Servers};
+use super::steady::{self, Entrant, Servers};
 use super::work::IN_FLIGHT;
-use crate::cell::rounds::order;
 use crate::cell::{Context, Experiment, Mode};
 use crate::experiments::load::{Kind, Pace, Plan, Reach};
 use crate::experiments::warm;
 use crate::failure::ExperimentError;
-use crate::measure::{f64_of, u64_of};
+use crate::measure::f64_of;
 use crate::parameters::{Parameter, Scaled, choice, number, same, scaled};
 use crate::record::Recorder;
 use turn::Turn;
@@ -140,17 +140,10 @@ fn compare(
     load: &Load,
 ) -> Result<(), ExperimentError> {
     let count = context.parameters.length("turns");
-    let progress = context.progress(u64_of(count), &format!("rounds of {}", load.name));
-    for number in (0..).take(count) {
-        recorder.vary("turn", number);
-        for entrant in order(entrants.len(), number).into_iter().map(|at| &entrants[at]) {
-            recorder.as_engine(entrant.name);
-            Turn::take(context, entrant, load)?.record(recorder, entrant, load);
-        }
-        recorder.flush();
-        progress.advance(1);
-    }
-    Ok(())
+    steady::alternate(context, recorder, load.name, entrants, count, |entrant, recorder| {
+        Turn::take(context, entrant, load)?.record(recorder, entrant, load);
+        Ok(())
+    })
 }
 
 fn loads(context: &Context) -> [Load; 5] {

@@ -105,6 +105,15 @@ impl Servers {
         self.0.iter().map(|(name, server)| Entrant { name, server }).collect()
     }
 
+    /// Like [`Servers::entrants`], but Kafka takes part a second time, with syncs.
+    pub fn entrants_with_syncing_kafka(&self) -> Vec<Entrant<'_>> {
+        let mut entrants = self.entrants();
+        if let Some(kafka) = entrants.iter().copied().find(Entrant::is_kafka) {
+            entrants.push(Entrant { name: EngineName::Kafka.name(), ..kafka });
+        }
+        entrants
+    }
+
     /// Kills the servers and removes their data.
     pub fn discard(self) -> Result<(), ExperimentError> {
         self.0.into_iter().try_for_each(|(_, server)| server.discard())
@@ -120,12 +129,27 @@ pub fn compare(
     count: usize,
     mut take_turn: impl FnMut(&Entrant<'_>) -> Result<Turn, ExperimentError>,
 ) -> Result<(), ExperimentError> {
+    alternate(context, recorder, load, entrants, count, |entrant, recorder| {
+        take_turn(entrant)?.record(recorder, entrant.is_kafka());
+        Ok(())
+    })
+}
+
+/// Like [`compare`], for turns that record figures of their own.
+pub fn alternate(
+    context: &Context,
+    recorder: &mut Recorder,
+    load: &str,
+    entrants: &[Entrant<'_>],
+    count: usize,
+    mut take_turn: impl FnMut(&Entrant<'_>, &mut Recorder) -> Result<(), ExperimentError>,
+) -> Result<(), ExperimentError> {
     let progress = context.progress(u64_of(count), &format!("rounds of {load}"));
     for number in (0..).take(count) {
         recorder.vary("turn", number);
         for entrant in order(entrants.len(), number).into_iter().map(|at| entrants[at]) {
             recorder.as_engine(entrant.name);
-            take_turn(&entrant)?.record(recorder, entrant.is_kafka());
+            take_turn(&entrant, recorder)?;
         }
         recorder.flush();
         progress.advance(1);
@@ -253,7 +277,8 @@ impl Entrant<'_> {
         Ok(Turn { measured, cpu, compiler_cpu, machine_cpu, memory, device })
     }
 
-    fn drive(&self, context: &Context, plan: &Plan) -> Result<Measured, ExperimentError> {
+    /// Runs a plan against the server, which must not be paused.
+    pub fn drive(&self, context: &Context, plan: &Plan) -> Result<Measured, ExperimentError> {
         let bootstrap = self.server.address.clone();
         let topic = self.topic(plan);
         // The floor gives out no producer ids.
@@ -261,7 +286,8 @@ impl Entrant<'_> {
         drive_whole(context, Plan { bootstrap, topic, is_idempotent, ..plan.clone() })
     }
 
-    fn settle(&self, context: &Context) -> Result<(), ExperimentError> {
+    /// Waits until the server is idle and the page cache is clean.
+    pub fn settle(&self, context: &Context) -> Result<(), ExperimentError> {
         settle_within(context, slice::from_ref(self.server), QUIET_AFTER_MAX)
     }
 }

@@ -3,7 +3,7 @@
 use itertools::{Itertools, iproduct};
 use serde_json::Value;
 
-use super::keys::{self, Key, cluster, read, write};
+use super::keys::{self, Key, catch_up, cluster, read, write};
 use super::row::{
     Contender, DIRECT, ExperimentFigures, FLOOR, KAFKA_NO_SYNC, PLAIN, Pair, Row, SYNCING_KAFKA,
     Scope, URINGLOG, URINGLOG_NO_SYNC, amount, only,
@@ -35,6 +35,10 @@ const ABOUT_READS: [Key; 3] = [
     read("generator busy, warm reads", "warm", "generator_busy"),
     read("generator busy, cold reads", "cold", "generator_busy"),
     read("generator busy, many consumers", "fanout", "generator_busy"),
+];
+const ABOUT_CATCHING_UP: [Key; 2] = [
+    catch_up("generator's delay alone, p99", "producer", "generator_late_p99"),
+    catch_up("generator's delay beside catching up, p99", "both", "generator_late_p99"),
 ];
 const ABOUT_THREE_BROKERS: [Key; 5] = [
     cluster("three brokers, CPU at RATE", "paced_cpu_per_gb"),
@@ -105,6 +109,8 @@ fn loads(page: &mut Page, scope: Scope) {
     section("Writes", keys::ONE_HOST, &writes);
     let reads = keys::rows(scope, &[&keys::MAIN_READS, &keys::FURTHER_READS, &ABOUT_READS]);
     section("Reads", keys::READS, &reads);
+    let catching_up = keys::rows(scope, &[&keys::CATCHING_UP, &ABOUT_CATCHING_UP]);
+    section("A producer beside consumers that catch up", keys::CATCH_UP, &catching_up);
     let three_brokers = keys::rows(scope, &[&keys::THREE_BROKERS, &ABOUT_THREE_BROKERS]);
     section("Three brokers", keys::CLUSTER, &three_brokers);
 

@@ -1,7 +1,7 @@
 //! The section that compares uringlog with Kafka: both with syncs, and both without.
 
 use super::Page;
-use super::keys::{self, MAIN_READS, THREE_BROKERS, WRITES};
+use super::keys::{self, CATCHING_UP, MAIN_READS, THREE_BROKERS, WRITES};
 use super::row::{FLOOR, KAFKA_NO_SYNC, Pair, SYNCING_KAFKA, Scope, URINGLOG, URINGLOG_NO_SYNC};
 use super::verdict::Headline;
 
@@ -25,7 +25,7 @@ const DEFAULTS: Comparison = Comparison {
 };
 
 pub fn section(page: &mut Page, scope: Scope) {
-    let rows = keys::rows(scope, &[&WRITES, &MAIN_READS, &THREE_BROKERS]);
+    let rows = keys::rows(scope, &[&WRITES, &MAIN_READS, &CATCHING_UP, &THREE_BROKERS]);
     let is_measured = |pair: Pair| rows.iter().any(|row| row.verdict(pair).is_some());
     let mut comparisons = LIKE_WITH_LIKE.iter().chain([&DEFAULTS]);
     if !comparisons.any(|comparison| is_measured(comparison.pair)) {

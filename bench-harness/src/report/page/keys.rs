@@ -15,6 +15,7 @@ pub struct Key {
 
 pub const ONE_HOST: &str = "one-host";
 pub const READS: &str = "reads";
+pub const CATCH_UP: &str = "catch-up";
 pub const CLUSTER: &str = "cluster";
 
 pub const SMALL: Key = write("small batches, throughput", "keyed", "throughput");
@@ -26,6 +27,7 @@ pub const TAIL: Key = write("1 MB batches and a consumer, throughput", "tail", "
 pub const WARM: Key = read("warm reads, throughput", "warm", "throughput");
 pub const COLD: Key = read("cold reads, throughput", "cold", "throughput");
 pub const FANOUT_P50: Key = read("producer to many consumers, p50", "fanout", "end_to_end_p50");
+const BESIDE_P99: Key = catch_up("a light producer beside catching up, p99", "both", "produce_p99");
 pub const THREE: Key = cluster("three brokers, throughput", "throughput");
 
 pub const WRITES: [Key; 9] = [
@@ -66,6 +68,15 @@ pub const FURTHER_READS: [Key; 7] = [
     read("producer to a consumer of many partitions, p99", "wide", "end_to_end_p99"),
 ];
 
+pub const CATCHING_UP: [Key; 6] = [
+    catch_up("a light producer alone, p50", "producer", "produce_p50"),
+    catch_up("a light producer alone, p99", "producer", "produce_p99"),
+    catch_up("a light producer beside catching up, p50", "both", "produce_p50"),
+    BESIDE_P99,
+    catch_up("catching up alone, throughput", "consumers", "throughput"),
+    catch_up("catching up beside a light producer, throughput", "both", "throughput"),
+];
+
 pub const THREE_BROKERS: [Key; 4] = [
     THREE,
     cluster("three brokers, CPU", "cpu_per_gb"),
@@ -81,6 +92,10 @@ pub const fn read(label: &'static str, load: &'static str, figure: &'static str)
     Key { label, experiment: READS, load: Some(load), figure }
 }
 
+pub const fn catch_up(label: &'static str, load: &'static str, figure: &'static str) -> Key {
+    Key { label, experiment: CATCH_UP, load: Some(load), figure }
+}
+
 pub const fn cluster(label: &'static str, figure: &'static str) -> Key {
     Key { label, experiment: CLUSTER, load: None, figure }
 }
@@ -92,7 +107,8 @@ impl Key {
         let of_load = only("load", load);
         // A file system in memory has no cold reads.
         let device_reads = source.figures("read_bytes", &of_load);
-        if load == "cold" && device_reads.iter().any(|figure| figure.number() == Some(0.0)) {
+        let is_cold = load == "cold" || self.experiment == CATCH_UP;
+        if is_cold && device_reads.iter().any(|figure| figure.number() == Some(0.0)) {
             return Row::default();
         }
         source.row(self.label, self.figure, &of_load)
@@ -126,11 +142,12 @@ pub fn write_headlines(scope: Scope<'_>) -> [Headline<'_>; 3] {
     ]
 }
 
-pub fn read_headlines(scope: Scope<'_>) -> [Headline<'_>; 3] {
+pub fn read_headlines(scope: Scope<'_>) -> [Headline<'_>; 4] {
     [
         WARM.headline(scope, "Reading from memory", ""),
         COLD.headline(scope, "Reading from the disk", ""),
         FANOUT_P50.headline(scope, "From a producer to many consumers", "in the median"),
+        BESIDE_P99.headline(scope, "For a producer beside consumers that catch up", "at p99"),
     ]
 }
 

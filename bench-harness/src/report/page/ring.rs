@@ -3,7 +3,7 @@
 
 use itertools::Itertools;
 
-use super::keys::{self, FURTHER_READS, FURTHER_WRITES, Key, MAIN_READS, WRITES};
+use super::keys::{self, CATCHING_UP, FURTHER_READS, FURTHER_WRITES, Key, MAIN_READS, WRITES};
 use super::row::{DIRECT, PLAIN, Pair, RING, Row, Scope, amount};
 use super::verdict::{Verdict, summary};
 use super::{Page, disk, experiments};
@@ -57,7 +57,7 @@ pub fn further_file_systems(page: &mut Page, scope: Scope) {
 
 /// Returns the main rows, followed by the further rows in which io_uring loses.
 fn rows(scope: Scope<'_>) -> Vec<Row<'_>> {
-    let mut rows = keys::rows(scope, &[&WRITES, &MAIN_READS]);
+    let mut rows = keys::rows(scope, &[&WRITES, &MAIN_READS, &CATCHING_UP]);
     rows.extend(experiments::latency_rows(scope, "p50"));
 
     let mut further = keys::rows(scope, &[&FURTHER_WRITES, &FURTHER_READS]);

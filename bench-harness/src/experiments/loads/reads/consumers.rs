@@ -80,6 +80,12 @@ impl Consumer {
         Ok(())
     }
 
+    /// Makes the consumer read a partition again from its start.
+    pub fn rewind(&mut self, partition: i32) {
+        self.session.rewind(partition);
+        self.offsets.insert(partition, 0);
+    }
+
     pub async fn close(self) -> Result<(), ExperimentError> {
         self.session.close().await
     }

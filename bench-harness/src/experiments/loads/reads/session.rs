@@ -65,6 +65,12 @@ impl Session {
         self.moved.push(position);
     }
 
+    /// Moves to the start of a partition, in place of any position that has not been sent yet.
+    pub fn rewind(&mut self, partition: i32) {
+        self.moved.retain(|position| position.partition != partition);
+        self.seek(Position { partition, offset: 0 });
+    }
+
     /// Waits for records, and returns the partitions that have news.
     pub async fn fetch(&mut self) -> Result<Vec<Fetched>, ExperimentError> {
         self.exchange(FetchLimits::default().wait_max_ms).await

@@ -158,7 +158,10 @@ async fn until_end(
     }
 }
 
-async fn wait_until(context: &Context, holds: impl Fn() -> bool) -> Result<(), ExperimentError> {
+pub async fn wait_until(
+    context: &Context,
+    holds: impl Fn() -> bool,
+) -> Result<(), ExperimentError> {
     while !holds() {
         context.check()?;
         tokio::time::sleep(LOOK_EVERY).await;

@@ -1,0 +1,166 @@
+//! How long does a producer wait beside consumers that catch up, and what does it cost them?
+//!
+//! The loads are `producer`, `consumers` and `both`. A contender runs them one after another in
+//! each `turn`, so that a drift of the disk's speed affects all three alike.
+//!
+//! # Figures
+//!
+//! | figure | holds |
+//! |---|---|
+//! | `produce_p99` and so on | from when a request was due to its response |
+//! | `generator_late_p99` | how late one request in a hundred was sent |
+//! | `throughput` | bytes/s of batches that the consumers got together, after the lead-in |
+//! | `read_bytes` | from the device by the server |
+
+mod backlog;
+mod turn;
+
+use std::time::Duration;
+
+use uringlog::ring::affinity::allowed_cores;
+
+use super::{FETCH_BYTES, FEW_PARTITIONS, Load, MB, Reading, prepare};
+use crate::cell::{Context, Experiment, Mode};
+use crate::experiments::load::{Kind, Pace, Plan, Reach};
+use crate::experiments::loads::contender::Cores;
+use crate::experiments::loads::steady::{self, Servers};
+use crate::experiments::loads::work::IN_FLIGHT;
+use crate::experiments::warm;
+use crate::failure::ExperimentError;
+use crate::measure::f64_of;
+use crate::parameters::{Parameter, Scaled, number, same, scaled};
+use crate::record::Recorder;
+use turn::{Clients, Turn};
+
+/// See the module.
+pub const EXPERIMENT: Experiment = Experiment {
+    name: "catch-up",
+    question: "How long does a producer wait beside consumers that catch up?",
+    parameters: PARAMETERS,
+    engines: &[],
+    modes: &[Mode::Device],
+    file_systems: true,
+    seconds: Scaled { quick: 3, normal: 240, full: 1600 },
+    run,
+};
+
+const PARAMETERS: &[Parameter] = &[
+    number(
+        "stored_bytes",
+        scaled(8 * MB, 400 * MB, 400 * MB),
+        8 * MB..=100_000 * MB,
+        "bytes",
+        "that the consumers read",
+    ),
+    number("request_rate", same(300), 1..=100_000, "requests/s", "of the producer"),
+    number("turns", scaled(1, 5, 15), 1..=1000, "", "of each contender with each load"),
+    // The report quotes a p99 only if it comes from at least 1,000 requests.
+    number("turn_ms", scaled(100, 4000, 10_000), 10..=600_000, "ms", "after a lead-in"),
+    number("memory_cap", same(2 << 30), 128 << 20..=1 << 40, "bytes", "twice Kafka's heap"),
+    number("kafka_warm_up_ms", scaled(0, 20_000, 300_000), 0..=600_000, "ms", "at most"),
+];
+
+const RECORD_BYTES: usize = 200;
+/// With many connections, a request rarely waits for the one before it on its connection.
+const CONNECTIONS: i32 = 32;
+
+fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
+    warm::keep_heap();
+    let cores = Cores(allowed_cores());
+    notes(context, recorder);
+    let producer = producer(context);
+    let consumers = consumers(context);
+    let both = Clients { producer: Some(&producer), consumers: Some(&consumers) };
+    let loads = [
+        ("producer", Clients { consumers: None, ..both }),
+        ("consumers", Clients { producer: None, ..both }),
+        ("both", both),
+    ];
+
+    let servers = Servers::start(context, &cores, &[])?;
+    let entrants = servers.entrants_with_syncing_kafka();
+    for entrant in &entrants {
+        prepare(context, entrant, &consumers)?;
+        entrant.create_topic(context, &producer)?;
+        let turn = || Ok(Turn::take(context, entrant, both)?.compiler_share);
+        entrant.warm_up(context, &cores, turn)?;
+    }
+    let turns = context.parameters.length("turns");
+    steady::alternate(
+        context,
+        recorder,
+        EXPERIMENT.name,
+        &entrants,
+        turns,
+        |entrant, recorder| {
+            for (name, clients) in loads {
+                recorder.vary("load", name);
+                Turn::take(context, entrant, clients)?.record(recorder);
+            }
+            Ok(())
+        },
+    )?;
+    servers.discard()
+}
+
+/// Returns a plan with the times of a turn.
+fn plan(context: &Context, topic: &str) -> Plan {
+    let counted = Duration::from_millis(context.parameters.number("turn_ms"));
+    Plan {
+        is_direct: true,
+        partitions: FEW_PARTITIONS,
+        reach: Reach::Keyed,
+        warm_up: counted / 8,
+        counted,
+        ..Plan::new(Kind::Produce, "", topic)
+    }
+}
+
+fn producer(context: &Context) -> Plan {
+    Plan {
+        pace: Pace::Rate(f64_of(context.parameters.number("request_rate"))),
+        connections: CONNECTIONS,
+        record_bytes: RECORD_BYTES,
+        ..plan(context, "light")
+    }
+}
+
+fn consumers(context: &Context) -> Load {
+    // Large batches bypass the journal, which halves the time to store them on a slow disk.
+    let producers = Plan {
+        in_flight: IN_FLIGHT,
+        batch_records: 500,
+        record_bytes: 1000,
+        ..plan(context, "backlog")
+    };
+    Load {
+        name: "consumers",
+        reading: Reading::OnceCold,
+        producers,
+        consumers: FEW_PARTITIONS,
+        partitions_each: 1,
+        fetch_bytes: FETCH_BYTES,
+    }
+}
+
+/// Records the method, for the report.
+fn notes(context: &Context, recorder: &mut Recorder) {
+    let number = |name: &str| context.parameters.number(name);
+    recorder.note(&format!(
+        "The light producer sends {} requests a second over {CONNECTIONS} connections to four \
+         partitions, each with one record of {RECORD_BYTES} bytes and `acks=all`.",
+        number("request_rate"),
+    ));
+    recorder.note(&format!(
+        "Four other partitions hold {} MB in batches of 500 kB. Four consumers each read one of \
+         them from the device, 1 MiB at a time. A consumer that reaches the end drops its \
+         partition from the page cache, and starts again.",
+        number("stored_bytes") / MB,
+    ));
+    recorder.note(&format!(
+        "Each server has one core. In each of {} rounds it serves the producer, the consumers, and \
+         then both, for {} s each after a lead-in.",
+        number("turns"),
+        f64_of(number("turn_ms")) / 1e3,
+    ));
+}

@@ -25,6 +25,7 @@ use super::contender::run_on;
 use super::work::{IN_FLIGHT, KEYED_RECORDS, KEYED_VALUE_BYTES, create_topic};
 use crate::cell::{Context, EngineName, Experiment, Mode, rounds};
 use crate::engines::server::{SHARDS, Server};
+use crate::experiments::device::Meter;
 use crate::experiments::load::drive::drive_whole;
 use crate::experiments::load::{Kind, Measured, Plan, Reach};
 use crate::experiments::warm;
@@ -97,9 +98,10 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
         let (name, reach, batch_records, record_bytes) = load;
         let plan = Plan { reach, batch_records, record_bytes, ..plan(context) };
         run_on(&cores[..usize_of(shards).min(cores.len())])?;
-        let [throughput, cpu, busy, generator] = measure(context, shards, &cores[half..], &plan)?;
         recorder.vary("load", name);
         recorder.vary("shards", shards);
+        let [throughput, cpu, busy, generator] =
+            measure(context, recorder, shards, &cores[half..], &plan)?;
         recorder.figure("throughput", throughput, unit::BYTES_PER_SECOND);
         recorder.figure("cpu_per_gb", cpu, unit::CPU_SECONDS_PER_GB);
         recorder.figure("shard_busy", busy, unit::RATIO);
@@ -133,9 +135,10 @@ fn plan(context: &Context) -> Plan {
     }
 }
 
-/// Returns the figures in the order of the module's table.
+/// Records the device's figures, and returns the others in the order of the module's table.
 fn measure(
     context: &Context,
+    recorder: &mut Recorder,
     shards: u64,
     generators: &[usize],
     plan: &Plan,
@@ -154,6 +157,7 @@ fn measure(
     }
     warm::rest(context);
     let cpu = server.cpu();
+    let meter = Meter::start(&context.folder);
     let started = Instant::now();
     let all: Vec<Measured> = thread::scope(|scope| {
         let threads = Vec::from_iter(generators.iter().map(|&core| {
@@ -165,8 +169,10 @@ fn measure(
     })?;
     let cpu = server.cpu().saturating_sub(cpu);
     let busy = cpu.div_duration_f64(started.elapsed()) / f64_of(shards);
+    let device = meter.stop();
     server.discard()?;
     let bytes = all.iter().map(|observed| observed.tally.bytes_ever()).sum::<u64>();
+    device.record(recorder, bytes);
     let generator = all.iter().map(Measured::busy).fold(0.0, f64::max);
     let throughput = all.iter().map(Measured::bytes_rate).sum();
     Ok([throughput, cpu.as_secs_f64() * 1e9 / f64_of(bytes.max(1)), busy, generator])

@@ -15,7 +15,7 @@ use memmap2::MmapOptions;
 use rustix::fs::{Advice, fadvise};
 use rustix::io::{Errno, ReadWriteFlags, pread, preadv2};
 
-use crate::units::{Position, usize_of};
+use crate::units::{Position, u64_of, usize_of};
 
 /// The size and the alignment of the ranges that load at the least cost.
 pub(crate) const HUGE_PAGE_BYTES: u64 = 2 << 20;
@@ -69,14 +69,20 @@ pub(crate) fn load(file: BorrowedFd<'_>, range: Range<u64>) -> io::Result<Source
     let mut source = Source::Memory;
     if is_huge_page {
         let began = Instant::now();
-        // If the kernel refuses, or loads only a part, the code below loads the rest.
         if load_huge_page(file, range.start).is_ok() && HUGE_PAGE_TIME_MIN < began.elapsed() {
             source = Source::Device;
+            // The kernel may have loaded only a part.
+            if !lacks(file, Position(range.start)..Position(range.end)) {
+                return Ok(source);
+            }
         }
     }
 
-    for at in range.clone().step_by(ADVICE_BYTES_MIN) {
-        fadvise(file, at, NonZeroU64::new(range.end - at), Advice::WillNeed)?;
+    // The first advice makes the longest requests, and the others add what the kernel cut off.
+    fadvise(file, range.start, NonZeroU64::new(range.end - range.start), Advice::WillNeed)?;
+    for at in range.clone().step_by(ADVICE_BYTES_MIN).skip(1) {
+        let length = (range.end - at).min(u64_of(ADVICE_BYTES_MIN));
+        fadvise(file, at, NonZeroU64::new(length), Advice::WillNeed)?;
     }
     for at in range.rev().step_by(ADVICE_BYTES_MIN) {
         if read_without_waiting(file, at) == Ok(1) {

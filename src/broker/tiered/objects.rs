@@ -54,11 +54,11 @@ impl ObjectError {
 }
 
 impl Objects<'_> {
-    /// Uploads a segment, its manifest last. `pace` is called with the size of each piece.
+    /// Uploads a segment, its manifest last. `pace` gets the position and size of each piece.
     ///
     /// # Errors
     /// The store did not confirm an object.
-    pub fn put(self, packed: &Packed, pace: &dyn Fn(usize)) -> Result<(), BucketError> {
+    pub fn put(self, packed: &Packed, pace: &dyn Fn(u64, usize)) -> Result<(), BucketError> {
         let segment = &packed.manifest.segment;
         let key = |kind| self.partition.key(segment, kind);
         let body = FileBody { file: &packed.log, bytes: segment.size.0, pace };

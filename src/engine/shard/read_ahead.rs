@@ -18,7 +18,7 @@ use rustc_hash::FxHashMap;
 use tokio::sync::Notify;
 
 use crate::disk::FileId;
-use crate::disk::page_cache::{self, HUGE_PAGE_BYTES};
+use crate::disk::page_cache::{self, HUGE_PAGE_BYTES, Source};
 use crate::disk::scheduler::{Class, Lag, Permit, Pieces, REQUEST_BYTES_MIN, Request};
 use crate::disk::workers::Workers;
 use crate::shard::engine::{Core, on};
@@ -52,9 +52,16 @@ pub(super) struct ReadAhead {
     /// The streams, by the number of their log.
     streams: RefCell<FxHashMap<u32, Vec<Rc<Stream>>>>,
     stream_count: Cell<usize>,
+    /// The number of streams that have had a second read, and so are read ahead of.
+    continued_count: Cell<usize>,
     budget: Cell<u64>,
     pub loaders: Workers,
+    /// These threads load what acknowledgements wait for.
+    awaited_loaders: Workers,
 }
+
+/// Returns a descriptor of a stream's file, if one can be had.
+pub(super) type Reopen = Box<dyn Fn() -> Option<Arc<OwnedFd>>>;
 
 /// A read that is about to be made.
 pub(super) struct PlannedRead {
@@ -96,21 +103,28 @@ struct Progress {
     /// The starts of the pieces in flight.
     loading: Vec<u64>,
     has_task: bool,
+    /// The place from which the latest piece came.
+    source: Source,
 }
 
 impl Core {
     /// Starts to load what the read lacks and what may follow it. If the read has to wait, returns
-    /// the future for that.
+    /// the future for that. `reopen` gives a descriptor for each piece, because thousands of
+    /// streams may wait for their permits.
     pub(super) fn begin_load(
         self: &Rc<Self>,
         read: PlannedRead,
+        reopen: Reopen,
     ) -> Option<impl Future<Output = ()> + use<>> {
         let stream = self.read_ahead.stream_for(&read)?;
         let mut progress = stream.progress.borrow_mut();
+        if progress.consumed == 0 && progress.last_read.start < read.range.start {
+            self.read_ahead.continued_count.update(|count| count + 1);
+        }
         progress.advance(&read, self.read_ahead.share());
         if !progress.has_task && progress.started_to < progress.goal {
             progress.has_task = true;
-            supervision::spawn(start_pieces(self.clone(), stream.clone(), read.descriptor));
+            supervision::spawn(start_pieces(self.clone(), stream.clone(), reopen));
         }
         let is_loaded = read.touched_end <= progress.loaded_to();
         drop(progress);
@@ -127,6 +141,8 @@ impl ReadAhead {
         ReadAhead {
             streams: RefCell::default(),
             stream_count: Cell::new(0),
+            continued_count: Cell::new(0),
+            awaited_loaders: Workers::new("read-ahead", LOADERS_MAX),
             budget: Cell::new(BUDGET_BYTES_FIRST),
             loaders: Workers::new("read-ahead", LOADERS_MAX),
         }
@@ -140,11 +156,14 @@ impl ReadAhead {
             !streams.is_empty()
         });
         self.stream_count.set(by_log.values().map(Vec::len).sum());
+        let continued =
+            by_log.values().flatten().filter(|stream| 0 < stream.progress.borrow().consumed);
+        self.continued_count.set(continued.count());
     }
 
     /// Each stream's part of the budget.
     fn share(&self) -> u64 {
-        self.budget.get() / u64_of(self.stream_count.get().max(1))
+        self.budget.get() / u64_of(self.continued_count.get().max(1))
     }
 
     /// Returns the stream that a read continues or begins, or `None` for a read from memory.
@@ -153,6 +172,10 @@ impl ReadAhead {
         let known = by_log.get(&read.file.owner).map_or(&[][..], Vec::as_slice);
         let continued = known.iter().position(|stream| stream.is_continued_by(read));
         if let Some(index) = continued {
+            // Only a stream that has reached warm bytes is tested, since a test loads a cold page.
+            if known[index].progress.borrow().source == Source::Memory && !read.is_cold() {
+                return None;
+            }
             if !known[index].has_lost_pages(read) {
                 let growth = (read.range.end - read.range.start) / BUDGET_GROWTH;
                 self.budget.update(|budget| (budget + growth).min(BUDGET_BYTES_MAX));
@@ -202,6 +225,7 @@ impl Stream {
             started_to: start - start % REQUEST_BYTES_MIN,
             loading: Vec::new(),
             has_task: false,
+            source: Source::Device,
         };
         let progress = RefCell::new(progress);
         Stream {
@@ -280,20 +304,14 @@ impl Progress {
 }
 
 /// Starts one piece after the other, as the scheduler permits, until the stream is at its goal.
-async fn start_pieces(core: Rc<Core>, stream: Rc<Stream>, descriptor: Arc<OwnedFd>) {
+async fn start_pieces(core: Rc<Core>, stream: Rc<Stream>, reopen: Reopen) {
     loop {
         let Some(request) = stream.progress.borrow().next_request() else { break };
         let permit =
             if stream.is_awaited { None } else { Some(core.scheduler().acquire(request).await) };
         let bytes = permit.as_ref().map_or(request.bytes, Permit::bytes);
         let piece = stream.progress.borrow_mut().start_piece(bytes);
-        supervision::spawn(load_piece(
-            core.clone(),
-            stream.clone(),
-            descriptor.clone(),
-            piece,
-            permit,
-        ));
+        supervision::spawn(load_piece(core.clone(), stream.clone(), reopen(), piece, permit));
     }
     stream.progress.borrow_mut().has_task = false;
 }
@@ -301,17 +319,21 @@ async fn start_pieces(core: Rc<Core>, stream: Rc<Stream>, descriptor: Arc<OwnedF
 async fn load_piece(
     core: Rc<Core>,
     stream: Rc<Stream>,
-    descriptor: Arc<OwnedFd>,
+    descriptor: Option<Arc<OwnedFd>>,
     piece: Range<u64>,
     permit: Option<Permit>,
 ) {
     let start = piece.start;
     let load = move || match permit {
-        Some(permit) => permit.load(descriptor.as_fd(), piece),
-        None => page_cache::load(descriptor.as_fd(), piece).map(drop),
+        Some(permit) => permit.load(descriptor?.as_fd(), piece).ok(),
+        None => page_cache::load(descriptor?.as_fd(), piece).ok(),
     };
+    let ReadAhead { loaders, awaited_loaders, .. } = &core.read_ahead;
     // The reader meets the same failure when it gets there, and reports it.
-    let _ = on(&core.read_ahead.loaders, load).await;
+    if let Some(source) = on(if stream.is_awaited { awaited_loaders } else { loaders }, load).await
+    {
+        stream.progress.borrow_mut().source = source;
+    }
     stream.progress.borrow_mut().loading.retain(|other| *other != start);
     stream.piece_loaded.notify_waiters();
 }

@@ -151,7 +151,10 @@ impl Core {
     }
 
     fn schedule_housekeeping(self: &Rc<Self>, plan: Plan) {
-        let loaded = self.planned_read(&plan).and_then(|read| self.begin_load(read));
+        let loaded = self.planned_read(&plan).and_then(|read| {
+            let descriptor = read.descriptor.clone();
+            self.begin_load(read, Box::new(move || Some(descriptor.clone())))
+        });
         let output = self.scheduling.output_of(&plan);
         let dirty = output.filter(|(output, end)| {
             output.written_back_to.get() < *end && self.scheduler().has_appends()
@@ -261,8 +264,8 @@ fn is_cleaned_log(place: &Place) -> bool {
         .is_some_and(|file| file.kind == FileKind::Log && file.suffix == Suffix::Cleaned)
 }
 
-/// Opens a file for reading. The plan's own steps report why that fails.
-fn open(place: &Place) -> Option<Arc<OwnedFd>> {
+/// Opens a file for reading. The read itself reports why that fails.
+pub(super) fn open(place: &Place) -> Option<Arc<OwnedFd>> {
     let flags = rustix::fs::OFlags::RDONLY | rustix::fs::OFlags::NONBLOCK;
     let file = fs::open_flags(path_of(place), flags).ok()?;
     Some(Arc::new(file.into()))

@@ -69,8 +69,8 @@ pub struct FileBody<'a> {
     pub file: &'a File,
     /// How many bytes are sent.
     pub bytes: u64,
-    /// A function that gets the size of each piece before that is sent. It may sleep.
-    pub pace: &'a dyn Fn(usize),
+    /// This gets the position and size of each piece before that is read. It may sleep.
+    pub pace: &'a dyn Fn(u64, usize),
 }
 
 struct FileReader<'a> {
@@ -98,9 +98,9 @@ impl Payload<'_> {
 impl Read for FileReader<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let length = buffer.len().min(usize_of(self.body.bytes - self.at));
+        (self.body.pace)(self.at, length);
         self.body.file.read_exact_at(&mut buffer[..length], self.at)?;
         self.at += u64_of(length);
-        (self.body.pace)(length);
         Ok(length)
     }
 }

@@ -100,6 +100,28 @@ fn a_consumer_is_read_ahead_of_within_a_bound_and_gets_no_damage_from_there() {
 }
 
 #[test]
+fn only_cold_reads_wait_for_the_scheduler() {
+    if rustix::fs::statfs(directory().path()).expect("it exists").f_type == libc::TMPFS_MAGIC {
+        return crate::skip::skip("on tmpfs the page cache is the file");
+    }
+    for engine in ENGINES {
+        let broker = cold(&Launch::new(engine), large_batches().take(20));
+        let seconds = |name: &str| -> f64 {
+            let metrics = broker.get("/metrics");
+            let value = metrics.lines().find_map(|line| line.strip_prefix(name));
+            value.expect("the metric exists").trim().parse().expect("a number")
+        };
+        fetch_range(&mut broker.connect(), 0..20);
+        let waited = seconds("uringlog_background_wait_seconds_total");
+        assert!(0.0 < waited, "{engine}");
+        assert!(0.0 < seconds("uringlog_disk_latency_seconds"), "{engine}");
+
+        fetch_range(&mut broker.connect(), 0..20);
+        assert!(seconds("uringlog_background_wait_seconds_total") <= waited, "{engine}");
+    }
+}
+
+#[test]
 fn the_checks_of_consecutive_fetches_read_each_byte_once() {
     let launch = Launch::new("auto");
     let batches = std::iter::repeat_n(batch::large(0, 100_000), 50);

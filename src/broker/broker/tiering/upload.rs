@@ -1,8 +1,6 @@
 //! A leader uploads a partition's sealed segments, a few at a time, and adds them to its catalog in
 //! order.
 
-use std::cell::Cell;
-
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 
@@ -15,6 +13,7 @@ use crate::config::Tiering;
 use crate::format::names::{FileKind, SegmentFile};
 use crate::format::remote::{RemoteSegment, SEGMENTS_MAX};
 use crate::internals::PartitionInternals;
+use crate::internals::scheduler::Lag;
 use crate::log::SegmentInfo;
 use crate::shard::now;
 use crate::tiered::activity::Change;
@@ -83,6 +82,10 @@ async fn round(job: &Job) -> Result<RoundEnd, TieringError> {
     if segments_left == 0 {
         return Err(TieringError::CatalogFull);
     }
+    let second = next_segment(job, Offset(0)).and_then(|first| next_segment(job, first.next_base));
+    if second.is_some() {
+        job.lag.set(Lag::outrun(job.partition.cell().meter.read().bytes_in));
+    }
     let mut running = FuturesOrdered::new();
     // The first segment is uploaded alone, so that a lasting fault does not upload the later ones
     // again and again.
@@ -146,11 +149,9 @@ fn store(tier: &Tier, local: &LocalSegment) -> Result<RemoteSegment, UploadFailu
     let objects = Objects { bucket: &tier.bucket, partition: &local.partition };
     // A segment may not fit into the page cache, so the second pass may read the device too.
     let loader = local.loader();
-    let sent = Cell::new(0);
-    let pace = |bytes| {
+    let pace = |at, bytes| {
         tier.pace(bytes);
-        sent.update(|sent| sent + u64_of(bytes));
-        loader.load(&packed.log, sent.get()..sent.get() + u64_of(bytes));
+        loader.load(&packed.log, at..at + u64_of(bytes));
     };
     objects.put(&packed, &pace).map_err(UploadFailure::Store)?;
     count(&tier.status.uploaded_segments, 1);

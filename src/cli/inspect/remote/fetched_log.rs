@@ -71,7 +71,7 @@ impl FetchedLog {
             return Err(LogFileError::corrupt(&self.path, why).into());
         }
         let key = objects.partition.key(segment, ObjectKind::Log);
-        let body = FileBody { file: &file, bytes: segment.size.0, pace: &|_| {} };
+        let body = FileBody { file: &file, bytes: segment.size.0, pace: &|_, _| {} };
         Ok(objects.bucket.put_file(&key, body, md5)?)
     }
 }

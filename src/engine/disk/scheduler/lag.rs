@@ -20,6 +20,11 @@ impl Lag {
         Lag { inflow, owed: 0 }
     }
 
+    /// Begins for a reader that is known to be falling behind.
+    pub fn outrun(inflow: u64) -> Lag {
+        Lag { inflow, owed: WINDOW_BYTES_MIN }
+    }
+
     /// Notes that the reader has got `bytes`, and that the log's count has reached `inflow`.
     pub fn advance(&mut self, bytes: u64, inflow: u64) {
         let due = inflow.saturating_sub(self.inflow) * 3 / 2;

@@ -43,7 +43,7 @@ const RECHECK_EVERY: Duration = Duration::from_millis(500);
 pub struct Scheduler {
     origin: Instant,
     state: Mutex<State>,
-    /// Whether background work waits or is in flight.
+    /// Whether a long transfer waits or is in flight.
     is_busy: AtomicBool,
     /// Whether the appends are another process's, and so must be assumed.
     assumes_appends: bool,
@@ -105,7 +105,7 @@ impl Scheduler {
         u64::try_from(self.origin.elapsed().as_micros()).expect("an uptime")
     }
 
-    /// Whether background work waits or is in flight. This takes no lock.
+    /// Whether a long transfer waits or is in flight. This takes no lock.
     pub fn is_busy(&self) -> bool {
         self.is_busy.load(Ordering::Relaxed)
     }
@@ -168,7 +168,7 @@ impl Scheduler {
         loop {
             let mut state = self.lock();
             let started = state.queue.grant(self.now_us());
-            self.is_busy.store(!state.queue.is_idle(), Ordering::Relaxed);
+            self.is_busy.store(state.queue.is_busy(), Ordering::Relaxed);
             drop(state);
 
             let Some((sender, grant)) = started else { return };

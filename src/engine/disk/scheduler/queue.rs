@@ -49,6 +49,7 @@ pub struct Grant {
     pub bytes: u64,
     number: u64,
     room: Room,
+    pieces: Pieces,
     start_us: u64,
     delivered_before: u64,
 }
@@ -134,9 +135,20 @@ impl<T> Queue<T> {
     /// Ends a grant whose duration says nothing about the device.
     pub fn release(&mut self, grant: Grant) {
         self.in_flight.retain(|other| other.number != grant.number);
+        if grant.room == Room::Probe {
+            self.window.postpone_probe(self.last_event_us);
+        }
     }
 
-    pub fn is_idle(&self) -> bool {
+    /// Whether any long transfer waits or is in flight. Whole requests do not count, or they would
+    /// keep each other waiting on a device that nothing else uses.
+    pub fn is_busy(&self) -> bool {
+        let waiting = self.waiting.iter().map(|(_, request)| request.pieces);
+        let in_flight = self.in_flight.iter().map(|grant| grant.pieces);
+        in_flight.chain(waiting).any(|pieces| pieces != Pieces::Whole)
+    }
+
+    fn is_idle(&self) -> bool {
         self.waiting.is_empty() && self.in_flight.is_empty()
     }
 
@@ -169,6 +181,7 @@ impl<T> Queue<T> {
             bytes,
             number: self.grants,
             room,
+            pieces: request.pieces,
             start_us: now_us,
             delivered_before: self.delivered,
         };

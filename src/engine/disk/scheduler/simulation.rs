@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::lag::Lag;
-use super::queue::{Grant, Pieces, Queue, REQUEST_BYTES_MIN, Request};
+use super::queue::{Class, Grant, Pieces, Queue, REQUEST_BYTES_MIN, Request};
 use super::window::Foreground;
 
 const SECOND: u64 = 1_000_000;
@@ -283,4 +283,16 @@ fn a_request_that_never_completes_holds_no_share() {
     world.run(1);
     world.events.retain(|_, event| !matches!(event, Event::Read { .. }));
     world.check(60);
+}
+
+#[test]
+fn write_outs_alone_do_not_take_turns() {
+    let mut queue = Queue::default();
+    let request =
+        Request { bytes: REQUEST_BYTES_MIN, class: Class::Ordinary, pieces: Pieces::Whole };
+    (0..4).for_each(|caller| queue.push(caller, request, 0, Foreground::default()));
+    let (_, probe) = queue.grant(0).expect("the queue is empty");
+    queue.release(probe);
+    assert_eq!(std::iter::from_fn(|| queue.grant(1)).count(), 3);
+    assert!(!queue.is_busy());
 }

@@ -13,7 +13,7 @@ use crate::disk::page_cache::{self, Source};
 use crate::disk::writeback::SyncRange;
 use crate::units::Position;
 
-/// A sequential reader loads at most this much ahead of itself.
+/// A sequential reader loads at most this much ahead of itself, or four times that if outrun.
 const AHEAD_BYTES_MAX: u64 = 4 << 20;
 /// A writeback that ends sooner has found its pages clean.
 const WRITEBACK_TIME_MIN: Duration = Duration::from_micros(50);
@@ -55,15 +55,19 @@ impl SequentialReader {
         }
 
         // The look-ahead grows with the bytes that were read in sequence.
-        let ahead = (start - self.loaded_from.get()).min(AHEAD_BYTES_MAX);
+        let ahead_max = match self.class {
+            Class::Ordinary => AHEAD_BYTES_MAX,
+            Class::Outrun => 4 * AHEAD_BYTES_MAX,
+        };
+        let ahead = (start - self.loaded_from.get()).min(ahead_max);
         let end = range.end.max(start + ahead).min(self.end);
         self.loaded_to.set(end);
         let file = file.as_fd();
         page_cache::stop_read_ahead(file);
         if page_cache::lacks(file, Position(start)..Position(end)) {
-            let _ = self
-                .scheduler
-                .in_pieces(self.class, start..end, |piece, permit| permit.load(file, piece));
+            let _ = self.scheduler.in_pieces(self.class, start..end, |piece, permit| {
+                permit.load(file, piece).map(drop)
+            });
         }
     }
 }
@@ -114,10 +118,11 @@ impl Permit {
     ///
     /// # Errors
     /// The device fails, or the file ends before the piece.
-    pub fn load(self, file: BorrowedFd<'_>, piece: Range<u64>) -> io::Result<()> {
-        if page_cache::load(file, piece)? == Source::Device {
+    pub(crate) fn load(self, file: BorrowedFd<'_>, piece: Range<u64>) -> io::Result<Source> {
+        let source = page_cache::load(file, piece)?;
+        if source == Source::Device {
             self.complete();
         }
-        Ok(())
+        Ok(source)
     }
 }

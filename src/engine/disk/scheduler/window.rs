@@ -89,6 +89,11 @@ impl Window {
         self.next_probe_us <= now_us
     }
 
+    /// Notes that a probe has ended, even if it has not reached the device.
+    pub fn postpone_probe(&mut self, now_us: u64) {
+        self.next_probe_us = now_us + PROBE_EVERY_US;
+    }
+
     pub fn record(&mut self, sample: Sample, now_us: u64, foreground: Foreground) {
         if sample.is_probe {
             self.probes_us = [self.probes_us[1], sample.latency_us];

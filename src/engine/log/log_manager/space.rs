@@ -27,13 +27,16 @@ impl Logs {
     }
 
     /// Whether appends wait, or are about to wait, for a background plan of this log: its own
-    /// appends that the journal does not take, or any that lack space.
+    /// appends that the journal does not take, or any that need the space which it frees.
     pub(crate) fn is_awaited(&self, number: u32) -> bool {
         let Some(entry) = self.entries.get(number) else { return true };
         let is_blocked =
             entry.log.has_staged() && !entry.log.is_planned() && entry.listed != Listed::Queued;
         let is_cache_short = self.write_behind.as_ref().is_some_and(WriteBehind::is_short);
-        is_blocked || self.is_waiting_for_space || (is_cache_short && entry.log.has_unwritten())
+        is_blocked
+            || entry.log.housekeeping.wants_segment_sync
+            || self.is_waiting_for_space
+            || (is_cache_short && entry.log.has_unwritten())
     }
 
     /// Plans the queued logs, until the record is full or space runs short.

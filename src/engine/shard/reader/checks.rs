@@ -152,7 +152,11 @@ impl Partition {
     ) -> Result<CheckOutcome, ReadError> {
         let check = self.needed_check(segment, file, range.clone());
         let until = check.as_ref().map_or(range.end, |check| check.until);
+        let cuts = self.cell.cuts_begun();
         self.load(segment, file, range, until).await;
+        if self.cell.cuts_begun() != cuts {
+            return Ok(CheckOutcome::Replaced);
+        }
         let Some(check) = check else {
             return Ok(CheckOutcome::Sound);
         };

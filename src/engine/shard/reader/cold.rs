@@ -5,9 +5,11 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 
 use super::WINDOW_BYTES;
-use crate::disk::{FileId, page_cache};
+use crate::disk::{FileId, Place, page_cache};
+use crate::format::names::{FileKind, SegmentFile};
 use crate::shard::partition::Partition;
 use crate::shard::read_ahead::PlannedRead;
+use crate::shard::scheduling;
 use crate::units::{ByteCount, Offset, Position};
 
 /// A read is extended by at most this much to take in the batch that it ends in.
@@ -30,7 +32,15 @@ impl Partition {
         if self.uncached_end(segment, file, at) <= at {
             return None;
         }
-        let descriptor = self.core.descriptor(file)?;
+        self.descriptor(segment, file)
+    }
+
+    /// A descriptor without read-ahead. A file that the disk has parked is opened by its name.
+    fn descriptor(&self, segment: Offset, file: FileId) -> Option<Arc<OwnedFd>> {
+        let descriptor = self.core.descriptor(file).or_else(|| {
+            let name = SegmentFile::new(segment, FileKind::Log).to_string().into();
+            scheduling::open(&Place { directory: self.cell.directory.clone(), name })
+        })?;
         page_cache::stop_read_ahead(descriptor.as_fd());
         Some(descriptor)
     }
@@ -57,7 +67,9 @@ impl Partition {
             inflow: self.cell.meter.bytes_in.get(),
             is_awaited: self.are_reads_awaited,
         };
-        if let Some(loaded) = self.core.begin_load(read) {
+        let partition = self.clone();
+        let reopen = Box::new(move || partition.descriptor(segment, file));
+        if let Some(loaded) = self.core.begin_load(read, reopen) {
             loaded.await;
         }
     }

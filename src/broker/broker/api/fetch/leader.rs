@@ -73,6 +73,14 @@ impl Follower {
         broker.with_leadership(location, |leadership| leadership.is_in_isr(self.id)) == Some(true)
     }
 
+    /// Whether the high watermark waits for the follower, as it does while that joins the ISR.
+    fn is_awaited(self, broker: &BrokerShard, location: Location) -> bool {
+        let is_member = broker.with_leadership(location, |leadership| {
+            leadership.maximal_isr().any(|member| member == self.id)
+        });
+        is_member == Some(true)
+    }
+
     /// Whether the follower may read from its offset. On the request's first read, the leadership
     /// also records that offset.
     pub fn admit(
@@ -119,7 +127,7 @@ impl Follower {
 
         let located = match partition.locate_tail(fetch.offset, Stored, None, bytes_max).await {
             Some(slice) => Ok(Some(slice)),
-            None if self.is_in_isr(broker, *location) => {
+            None if self.is_awaited(broker, *location) => {
                 Box::pin(partition.locate_stored(fetch.offset, bytes_max, at_least_one)).await
             }
             None => {

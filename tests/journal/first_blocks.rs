@@ -41,7 +41,7 @@ impl Host {
 
     fn write_record(&self, Superblock { generation, .. }: Superblock) {
         let mut block = [0; BLOCK_BYTES];
-        let header = RecordHeader { generation, sequence: 0, tail: 0 };
+        let header = RecordHeader { generation, sequence: 0, tail: 0, overlap: 0 };
         RecordBuilder::default().finish(&mut block, header);
         self.file().write_all_at(&block, RECORDS_START).expect("it is ours");
     }

@@ -4,12 +4,12 @@
 //! block 0, 1   superblock, two copies written in turn: generation g is in block g mod 2
 //! block 2 ..   records in a circle; each starts at a block boundary and is padded with zeros
 //!
-//! superblock   0  magic "uringJNL"        8  version u32 (1)     12  CRC-32C u32 of [16, 512)
+//! superblock   0  magic "uringJNL"        8  version u32         12  CRC-32C u32 of [16, 512)
 //!             16  generation u64         24  nonce u64           32  directory id, 16 bytes
 //!             48  length of the file u64 56  shard u32           60  number of journals u32, or 0
 //!
 //! record       0  magic u32              4  CRC-32C u32 of [8, length)
-//!              8  length u32, without the padding                12  entries u32
+//!              8  length u32, without the padding                12  overlap u8   13  entries u24
 //!             16  generation u64         24  nonce u64
 //!             32  sequence u64           40  tail u64: first sequence that is still needed
 //!             48  entries, one after the other
@@ -43,8 +43,6 @@ use crate::units::{
 pub const BLOCK_BYTES: usize = 4096;
 /// The position of the first record, which follows the two superblocks.
 pub const RECORDS_START: u64 = 2 * 4096;
-/// The version that this code reads and writes.
-pub const VERSION: u32 = 1;
 /// The suffix of a journal's file in the data directory.
 pub const SUFFIX: &str = ".journal";
 /// No valid generation, sequence or position exceeds this, so adding to one cannot overflow.
@@ -84,7 +82,8 @@ mod record_field {
     pub const MAGIC: usize = 0;
     pub const CRC: usize = 4;
     pub const LENGTH: usize = 8;
-    pub const ENTRIES: usize = 12;
+    pub const OVERLAP: usize = 12;
+    pub const ENTRIES: usize = 13;
     pub const GENERATION: usize = 16;
     pub const NONCE: usize = 24;
     pub const SEQUENCE: usize = 32;
@@ -140,9 +139,30 @@ pub struct Generation {
     pub nonce: u64,
 }
 
+/// The version of a journal's format.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Version {
+    /// Version 1, which every release reads. No record has an [overlap](RecordHeader::overlap).
+    /// Emptied journals and conflict files have this version.
+    Serial,
+    /// Version 2, which a journal has while it is in use.
+    Overlapping,
+}
+
+impl Version {
+    fn number(self) -> u32 {
+        match self {
+            Version::Serial => 1,
+            Version::Overlapping => 2,
+        }
+    }
+}
+
 /// The header of a journal's file. The file begins with two copies, which are written in turn.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Superblock {
+    /// The version of the current generation's records.
+    pub version: Version,
     /// The current generation.
     pub generation: Generation,
     /// The id of the data directory that the journal belongs to.
@@ -163,7 +183,7 @@ pub enum SuperblockError {
     #[error("it doesn't begin as a journal does")]
     Magic,
     /// The superblock has a version that this code does not know.
-    #[error("it has version {0}, this program knows version {VERSION}")]
+    #[error("it has version {0}, this program knows version 1 and version 2")]
     Version(u32),
     /// The checksum is wrong, or a field has an impossible value.
     #[error("its first blocks are damaged")]
@@ -176,11 +196,24 @@ impl Superblock {
         self.generation.number % 2
     }
 
+    /// Returns the superblock of the next generation, which goes to the other block.
+    pub fn next(self, version: Version, nonce: u64) -> Superblock {
+        let generation = Generation { number: self.generation.number + 1, nonce };
+        Superblock { version, generation, ..self }
+    }
+
+    /// Returns the superblocks that empty the journal, in the order of their writes. A program that
+    /// knows only [`Version::Serial`] needs that version in both blocks.
+    pub fn emptied(self, nonce: u64) -> [Superblock; 2] {
+        let first = self.next(Version::Serial, nonce);
+        [first, first.next(Version::Serial, nonce)]
+    }
+
     /// Encodes the superblock, padded with zeros to a whole block.
     pub fn encode(&self) -> [u8; BLOCK_BYTES] {
         let mut block = [0; BLOCK_BYTES];
         put(&mut block, superblock_field::MAGIC, &SUPERBLOCK_MAGIC);
-        put(&mut block, superblock_field::VERSION, &VERSION.to_be_bytes());
+        put(&mut block, superblock_field::VERSION, &self.version.number().to_be_bytes());
         put(&mut block, superblock_field::GENERATION, &self.generation.number.to_be_bytes());
         put(&mut block, superblock_field::NONCE, &self.generation.nonce.to_be_bytes());
         put(&mut block, superblock_field::DIRECTORY, &self.directory.0);
@@ -203,12 +236,13 @@ impl Superblock {
         if !sector.starts_with(&SUPERBLOCK_MAGIC) {
             return Err(SuperblockError::Magic);
         }
-        match u32_at(sector, superblock_field::VERSION) {
-            VERSION => {}
+        let version = match u32_at(sector, superblock_field::VERSION) {
+            1 => Version::Serial,
+            2 => Version::Overlapping,
             // No release writes version 0: the block's first write was torn just after the magic.
             0 => return Err(SuperblockError::Checksum),
             version => return Err(SuperblockError::Version(version)),
-        }
+        };
 
         let crc = crc32c::crc32c(&sector[SUPERBLOCK_CHECKED_FROM..]);
         let generation = Generation {
@@ -219,6 +253,7 @@ impl Superblock {
             return Err(SuperblockError::Checksum);
         }
         Ok(Superblock {
+            version,
             generation,
             directory: DirectoryId(bytes_at(sector, superblock_field::DIRECTORY)),
             length: ByteCount(u64_at(sector, superblock_field::LENGTH)),
@@ -231,7 +266,7 @@ impl Superblock {
     /// whether a bit was corrected.
     ///
     /// The checksum does not cover the version. A future version number must therefore differ from
-    /// [`VERSION`] in at least two bits, or this function would take it for damage.
+    /// each [`Version`] in at least two bits, or this function would take it for damage.
     pub fn correct(head: &mut [u8]) -> bool {
         let is_valid = |copy: &[u8]| Superblock::decode(copy).is_ok();
         let mut is_corrected = false;
@@ -273,8 +308,11 @@ impl Superblock {
     ///
     /// A generation's first record goes to [`RECORDS_START`], as does the first one after each
     /// wrap. The generation is therefore empty if that place has zeros or an earlier generation's
-    /// record.
+    /// record. That does not hold where records overlap, since a later one may have survived alone.
     pub fn is_unwritten(&self, head: &[u8]) -> bool {
+        if self.version == Version::Overlapping {
+            return false;
+        }
         let start = usize_of(RECORDS_START);
         let Some(header) = head.get(start..start + RECORD_HEADER_BYTES) else { return true };
         let generation = record_generation(header);
@@ -355,6 +393,16 @@ pub struct RecordHeader {
     /// The sequence number of the oldest record that is still needed. All files with data in older
     /// records have been synced.
     pub tail: u64,
+    /// The number of records directly before this one that were not known to be durable when it was
+    /// written. A power cut may have taken any of them.
+    pub overlap: u8,
+}
+
+impl RecordHeader {
+    /// Whether this record proves that the record with the number `sequence` was once durable.
+    pub fn confirms(&self, sequence: u64) -> bool {
+        sequence + u64::from(self.overlap) < self.sequence
+    }
 }
 
 /// Encodes a record, entry after entry. The caller owns the memory, and must pass the same memory
@@ -435,7 +483,10 @@ impl RecordBuilder {
         let length = u32::try_from(self.length).expect("a record is shorter than 4 GiB");
         put(memory, record_field::MAGIC, &RECORD_MAGIC.to_be_bytes());
         put(memory, record_field::LENGTH, &length.to_be_bytes());
-        put(memory, record_field::ENTRIES, &self.entries.to_be_bytes());
+        let [high_byte, entries @ ..] = self.entries.to_be_bytes();
+        assert_eq!(high_byte, 0, "a record has fewer than 2^24 entries");
+        put(memory, record_field::OVERLAP, &[header.overlap]);
+        put(memory, record_field::ENTRIES, &entries);
         put(memory, record_field::GENERATION, &header.generation.number.to_be_bytes());
         put(memory, record_field::NONCE, &header.generation.nonce.to_be_bytes());
         put(memory, record_field::SEQUENCE, &header.sequence.to_be_bytes());
@@ -506,11 +557,13 @@ impl<'a> Record<'a> {
             generation,
             sequence: u64_at(header_bytes, record_field::SEQUENCE),
             tail: u64_at(header_bytes, record_field::TAIL),
+            overlap: header_bytes[record_field::OVERLAP],
         };
         let record = Record { header, entries: &encoded[RECORD_HEADER_BYTES..] };
 
         // The checksum shows that this program wrote the record, so all entries should decode.
-        let claimed_entries = u64::from(u32_at(header_bytes, record_field::ENTRIES));
+        let [high, middle, low] = bytes_at(header_bytes, record_field::ENTRIES);
+        let claimed_entries = u64::from(u32::from_be_bytes([0, high, middle, low]));
         let decoded_entries = u64_of(record.entries().count());
         if decoded_entries != claimed_entries || header.sequence > NUMBER_MAX {
             return None;
@@ -543,8 +596,8 @@ impl<'a> Record<'a> {
     pub fn correct(bytes: &mut [u8], generation: Generation) -> bool {
         let located_bit = Record::locate_flipped_bit(bytes);
         // The checksum cannot locate a flip in the magic, in the checksum itself or in the length.
-        // These are the fields before the number of entries, and each of their bits is tried.
-        let leading_bits = 0..8 * bytes.len().min(record_field::ENTRIES);
+        // These are the fields before the overlap, and each of their bits is tried.
+        let leading_bits = 0..8 * bytes.len().min(record_field::OVERLAP);
         let candidates = located_bit.into_iter().chain(leading_bits);
         let is_valid = |corrected: &[u8]| Record::parse(corrected, generation).is_some();
         flipped_bit::correct(bytes, candidates, is_valid)
@@ -633,6 +686,7 @@ mod tests {
 
     fn superblock(number: u64) -> Superblock {
         Superblock {
+            version: Version::Overlapping,
             generation: Generation { number, ..GENERATION },
             directory: DirectoryId([4; 16]),
             length: ByteCount(1 << 20),
@@ -657,7 +711,7 @@ mod tests {
         let mut builder = RecordBuilder::default();
         builder.data(&mut memory, data(&[]), [&b"abc"[..], b"defg"].into_iter());
         builder.abort(&mut memory, abort());
-        let header = RecordHeader { generation: GENERATION, sequence: 12, tail: 7 };
+        let header = RecordHeader { generation: GENERATION, sequence: 12, tail: 7, overlap: 3 };
         let padded = builder.finish(&mut memory, header);
         assert_eq!(padded, BLOCK_BYTES);
         memory.truncate(padded);
@@ -696,6 +750,8 @@ mod tests {
         let bytes = record();
         let record = Record::parse(&bytes, GENERATION).expect("it is whole");
         assert_eq!((record.header.sequence, record.header.tail), (12, 7));
+        assert!(record.header.confirms(8));
+        assert!(!record.header.confirms(9));
         assert_eq!(record.padded_length(), u64_of(BLOCK_BYTES));
         let entries: Vec<_> = record.entries().collect();
         assert_eq!(entries, [Entry::Data(data(b"abcdefg")), Entry::Abort(abort())]);

@@ -70,13 +70,12 @@ impl PartitionLog {
         is_on_file.then_some(boundary.next_record)
     }
 
-    /// Notes the log end as a boundary for block syncs. Called when the log's newest journal record
-    /// is durable, just before the log end moves to `new_end`.
-    pub(super) fn note_record_boundary(&mut self, new_end: Target) {
+    /// Notes the log end as a boundary for block syncs. Called when the journal has confirmed
+    /// `next_record`, just before the log end moves to `new_end`.
+    pub(super) fn note_record_boundary(&mut self, new_end: Target, next_record: u64) {
         let end = self.boundaries.end();
         let last_block_start = Position(whole_blocks(new_end.at.0));
         if end.at <= last_block_start {
-            let next_record = self.journaled.last().expect("a record has the batches");
             self.block_syncs.candidate = Some(RecordBoundary { end, next_record });
         }
     }

@@ -128,9 +128,6 @@ impl PartitionLog {
         let InFlight { target, route, .. } = in_flight;
         let is_in_journal = route.record() == Some(RecordState::Written);
 
-        if route == Route::Journal(RecordState::Written) {
-            self.note_record_boundary(target);
-        }
         self.boundaries.advance_end(target);
         if route.has_steps() {
             // The last plan of a log that is out of service only closes files, and writes nothing.

@@ -12,9 +12,10 @@
 //! - The offsets of a failed plan are assigned again only after an *abort entry* in the journal has
 //!   cancelled the plan's data.
 
+use std::collections::VecDeque;
 use std::path::Path;
 
-use super::journal::OpenRecord;
+use super::journal::{OpenRecord, Written};
 use super::partition::{Cause, InFlight, LogState, PartitionLog, Target};
 use super::route::{RecordState, Route};
 use crate::disk::plan::Steps;
@@ -34,14 +35,24 @@ pub(super) struct Journaled {
     tail: u64,
     /// The journal's data from this offset on must be aborted before the offset is assigned again.
     abort_from: Option<Offset>,
-    /// The offset in the abort entry of the record in flight.
-    abort_in_flight_from: Option<Offset>,
+    /// The record in flight that has an abort entry of this log, and the offset in that entry.
+    abort_in_flight: Option<(u64, Offset)>,
+    /// The targets of the appends in flight after the oldest one. Appends overlap only on
+    /// [`Route::Journal`], and each has a record of its own.
+    later_targets: VecDeque<Target>,
 }
 
 impl Journaled {
     /// Creates the state of a log whose batches are all in its files.
     pub fn new(name: Option<PartitionName>) -> Journaled {
-        Journaled { name, last_record: None, tail: 0, abort_from: None, abort_in_flight_from: None }
+        Journaled {
+            name,
+            last_record: None,
+            tail: 0,
+            abort_from: None,
+            abort_in_flight: None,
+            later_targets: VecDeque::new(),
+        }
     }
 
     /// The newest record that has data of this log.
@@ -65,7 +76,7 @@ impl PartitionLog {
     /// is staged, or if a record cannot make the batches durable now.
     pub fn recordable_bytes(&self) -> Option<usize> {
         let can_plan =
-            self.state == LogState::Serving && self.retry.is_none() && self.in_flight.is_none();
+            self.state == LogState::Serving && self.retry.is_none() && !self.has_steps_in_flight();
         let uses_journal = self.is_device_mode() && self.journaled.name.is_some();
         if !can_plan || !uses_journal {
             return None;
@@ -97,16 +108,32 @@ impl PartitionLog {
 
         if writes_behind {
             self.active.clear_staged();
-            let route = Route::Journal(RecordState::InFlightAlone);
-            self.in_flight = Some(InFlight::new(self.active_target(), route));
+            let target = self.active_target();
+            if self.in_flight.is_some() {
+                self.journaled.later_targets.push_back(target);
+            } else {
+                self.in_flight =
+                    Some(InFlight::new(target, Route::Journal(RecordState::InFlightAlone)));
+            }
             return None;
         }
+        assert!(self.in_flight.is_none(), "only appends without a plan overlap");
         Some(self.plan_steps(Route::JournalAndWrite(RecordState::InFlightWithPlan)))
+    }
+
+    /// The log end, once the appends that are on their way only to the journal have completed.
+    pub(super) fn recorded_end(&self) -> Target {
+        match self.in_flight {
+            Some(oldest) if !oldest.route.has_steps() => {
+                self.journaled.later_targets.back().copied().unwrap_or(oldest.target)
+            }
+            Some(_) | None => self.boundaries.end(),
+        }
     }
 
     /// Adds one entry with all staged batches to `record`.
     fn copy_staged_to(&mut self, record: &mut OpenRecord<'_>) {
-        let end = self.boundaries.end();
+        let end = self.recorded_end();
         let name = self.journaled.name.expect("checked before");
         let (cached_range, uncached_parts) = self.active.staged();
         assert_eq!((end.segment, end.at), (self.active.base, cached_range.start));
@@ -130,17 +157,24 @@ impl PartitionLog {
         self.in_flight.is_some_and(|in_flight| in_flight.route.record().is_some())
     }
 
-    /// Takes the result of the record that covers the plan in flight. `is_durable` says whether
-    /// the record is on the device. Returns the high watermark if it has moved.
-    pub fn complete_record(&mut self, is_durable: bool) -> Option<Offset> {
+    /// Takes the result of the record that covers the oldest append in flight. Returns the high
+    /// watermark if it has moved.
+    pub fn complete_record(&mut self, written: &Written) -> Option<Offset> {
         let old_high_watermark = self.cursors().high_watermark;
         let in_flight = self.in_flight.as_mut()?;
+        let before = *in_flight;
         let record = in_flight.route.record_mut()?;
 
         let has_plan_completed = *record == RecordState::InFlightAlone;
-        *record = if is_durable { RecordState::Written } else { RecordState::Lost };
+        *record = if written.is_durable { RecordState::Written } else { RecordState::Lost };
+        if in_flight.route == Route::Journal(RecordState::Written) && !before.is_given_up {
+            self.note_record_boundary(before.target, written.sequence);
+        }
         if has_plan_completed {
             self.in_flight_done();
+            // The next append has the same route, and is given up if this one was.
+            let next_target = self.journaled.later_targets.pop_front();
+            self.in_flight = next_target.map(|target| InFlight { target, ..before });
         }
         self.high_watermark_if_moved(old_high_watermark)
     }
@@ -197,16 +231,23 @@ impl PartitionLog {
         Some(AbortEntry { name, from })
     }
 
-    /// Notes that the record in flight has the entry from [`PartitionLog::abort_wanted`].
-    pub fn abort_in_flight(&mut self) {
-        self.journaled.abort_in_flight_from = self.journaled.abort_from;
+    /// Notes that this record has the entry from [`PartitionLog::abort_wanted`].
+    pub fn abort_in_flight(&mut self, record: u64) {
+        self.journaled.abort_in_flight = self.journaled.abort_from.map(|from| (record, from));
+    }
+
+    /// Whether a record in flight has an abort entry of this log.
+    pub fn has_abort_in_flight(&self) -> bool {
+        self.journaled.abort_in_flight.is_some()
     }
 
     /// Takes the result of the record with the log's abort entry. The request for an abort remains
     /// if the record is not durable, or if the request has changed in the meantime.
-    pub fn abort_completed(&mut self, is_durable: bool) {
-        let aborted_from = self.journaled.abort_in_flight_from.take();
-        if is_durable && self.journaled.abort_from == aborted_from {
+    pub fn abort_completed(&mut self, written: &Written) {
+        // The entry may be one of the log that this log has replaced.
+        let own = self.journaled.abort_in_flight.take_if(|(record, _)| *record == written.sequence);
+        let Some((_, aborted_from)) = own else { return };
+        if written.is_durable && self.journaled.abort_from == Some(aborted_from) {
             self.journaled.abort_from = None;
         }
     }

@@ -10,8 +10,8 @@
 //! ```text
 //! append -> queue (small, a producer's) --end, if there is space--> record --> complete
 //!       \-> dirty (all others) --end--> plan or record ---------------------> complete
-//!             ^                    \--> after_record (a record is in flight)
-//!             \-------------------------/ when that record completes
+//!             ^                    \--> after_record (no record can begin)
+//!             \-------------------------/ when a record completes
 //! ```
 //!
 //! The engine, the crash simulation and the harness all drive this type. A turn visits only the
@@ -58,7 +58,7 @@ pub struct Logs {
     queue: VecDeque<u32>,
     /// Logs that are planned at the end of this turn.
     dirty: Vec<u32>,
-    /// Logs that are planned when the journal record in flight has completed.
+    /// Logs that are planned when a journal record in flight has completed.
     after_record: Vec<u32>,
     /// Logs whose failed append is still in the journal. The next record must cancel that append
     /// with an abort entry.
@@ -137,15 +137,17 @@ impl Logs {
             self.plan_dirty(now, plans);
             self.plan_queued(now, plans);
         }
+        let mut is_next_record_due = false;
         if let Some(journal) = &mut self.journal
             && let Some(record) = journal.seal()
         {
             plans.insert(0, record);
+            is_next_record_due = !self.queue.is_empty() && !journal.is_busy();
         }
 
         self.start_due_syncs(now);
         plans.append(&mut self.housekeeping_plans);
-        self.is_end_due = false;
+        self.is_end_due = is_next_record_due;
     }
 
     /// Plans no further append. The logs cannot be closed afterwards, only recovered.
@@ -156,20 +158,18 @@ impl Logs {
     /// Puts a log into the journal's queue or into `dirty`, so that [`Logs::end`] plans it.
     fn list_for_planning(&mut self, number: u32) {
         let entry = self.entries.expect_mut(number);
-        // A log with a plan in flight is listed again when that plan completes.
-        if entry.log.is_planned() || entry.listed == Listed::Dirty {
+        let journal = self.journal.as_ref().filter(|journal| journal.takes(&entry.log));
+        // A log that has to wait for its append in flight is listed again when that completes.
+        if (entry.log.is_planned() && journal.is_none()) || entry.listed == Listed::Dirty {
             return;
         }
 
         let may_wait = !entry.has_priority && !entry.log.active.has_staged_marker;
-        if may_wait
-            && let Some(journal) = &self.journal
-            && journal.takes(&entry.log)
-        {
+        if may_wait && let Some(journal) = journal {
             if entry.listed != Listed::Queued {
                 entry.listed = Listed::Queued;
                 self.queue.push_back(number);
-                self.is_end_due |= !journal.is_writing();
+                self.is_end_due |= !journal.is_busy();
             }
             return;
         }

@@ -52,11 +52,7 @@ impl PartitionLog {
 
     /// The disk space that a replay of the journal could need for this log.
     pub fn unwritten_bytes(&self) -> ByteCount {
-        // Batches that are on their way only to the journal count too.
-        let end = match self.in_flight {
-            Some(in_flight) if !in_flight.route.has_steps() => in_flight.target,
-            _ => self.boundaries.end(),
-        };
+        let end = self.recorded_end();
         let unwritten = end.at - self.boundaries.written().position_in(end.segment);
         if unwritten == ByteCount(0) {
             return ByteCount(0);

@@ -51,7 +51,7 @@ impl JournalFile {
         let directory = place.directory.to_path_buf();
         let name = place.name.clone();
         let (mut journal, plan) = Journal::new(owner, place, superblock, plan_bytes_max);
-        if let Some(buffer) = journal.buffer() {
+        for buffer in journal.buffers() {
             disk.register(buffer);
         }
         disk.run(plan).result.map_err(|failure| {
@@ -119,12 +119,10 @@ impl Core {
             tokio::task::yield_now().await;
         }
         let Some(owner) = self.logs.borrow().journal().map(Journal::owner) else { return Ok(()) };
-        let is_writing = self.logs.borrow().journal().is_some_and(Journal::is_writing);
-        if is_writing {
+        while self.logs.borrow().journal().is_some_and(Journal::is_writing) {
             let wait = true;
-            if let Some(finished) = self.blocking(owner, |disk| disk.reap(wait)) {
-                self.complete(finished);
-            }
+            let Some(finished) = self.blocking(owner, |disk| disk.reap(wait)) else { break };
+            self.complete(finished);
         }
 
         let result = self.empty_journal(owner);

@@ -31,6 +31,9 @@ pub async fn flusher(core: Rc<Core>) {
         core.stats.turns.add(u64::from(is_dirty));
         core.cleaner.turn_ends();
         core.in_turn(|logs| logs.end(now(), &mut plans));
+        if core.logs.borrow().wants_end() {
+            core.turn_begun.notify_one();
+        }
         let submitted_at = Instant::now();
 
         // A log whose batches go only to the journal record has no plan of its own, but the

@@ -118,7 +118,14 @@ fn journal_of(dice: &mut Dice, tree: &Tree) -> Vec<u8> {
     let generation = GENERATION;
     let mut file = vec![0; 4 * BLOCK_BYTES];
     let length = ByteCount(file.len() as u64);
-    let superblock = Superblock { generation, directory: DIRECTORY, length, shard: 0, shards: 1 };
+    let superblock = Superblock {
+        version: journal::Version::Overlapping,
+        generation,
+        directory: DIRECTORY,
+        length,
+        shard: 0,
+        shards: 1,
+    };
     file[..BLOCK_BYTES].copy_from_slice(&superblock.encode());
     let mut at = Position(0);
     let blocks = file.chunks_mut(BLOCK_BYTES).skip(2);
@@ -130,7 +137,7 @@ fn journal_of(dice: &mut Dice, tree: &Tree) -> Vec<u8> {
         if dice.one_in(4) {
             record.abort(block, AbortEntry { name: NAME, from: first });
         }
-        record.finish(block, RecordHeader { generation, sequence, tail: 0 });
+        record.finish(block, RecordHeader { generation, sequence, tail: 0, overlap: 0 });
         at += header.size;
     }
     file

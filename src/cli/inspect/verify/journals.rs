@@ -130,7 +130,7 @@ fn read_changes(
     let generation = superblock.generation;
 
     let mut changes = Vec::new();
-    let mut oldest_needed_sequence = 0;
+    let mut headers = BTreeMap::new();
     let mut at = RECORDS_START;
     while at + block_bytes <= length {
         let bytes_max = RECORD_BYTES_MAX.min(length - at);
@@ -148,12 +148,18 @@ fn read_changes(
         for entry in record.entries() {
             changes.push(Change::of(entry, record.header.sequence, &keeps_batches));
         }
-        oldest_needed_sequence = oldest_needed_sequence.max(record.header.tail);
+        headers.insert(record.header.sequence, record.header);
         at += record.padded_length();
     }
 
+    let Some(newest) = headers.values().next_back() else { return Ok(changes) };
     // A start replays no older records, even if a copy of the log lacks their batches.
-    changes.retain(|change| oldest_needed_sequence <= change.sequence);
+    changes.retain(|change| newest.tail <= change.sequence);
+    // Neither does it replay what follows a record that was in flight at a power cut.
+    let in_flight = newest.sequence.saturating_sub(newest.overlap.into())..newest.sequence;
+    if let Some(gap) = in_flight.into_iter().find(|sequence| !headers.contains_key(sequence)) {
+        changes.retain(|change| change.sequence < gap);
+    }
     // The ring may have wrapped around, and an abort must take back only older entries.
     changes.dyn_sort_by_key(|change| change.sequence);
     Ok(changes)

@@ -93,6 +93,12 @@ struct Running {
     is_held: bool,
 }
 
+impl Running {
+    fn is_record(&self) -> bool {
+        matches!(self.plan.steps[..], [Step::WriteDurable { .. }])
+    }
+}
+
 impl SimDisk {
     /// Creates a disk on which only the root directory exists.
     pub fn new(options: SimOptions) -> SimDisk {
@@ -200,13 +206,15 @@ impl SimDisk {
         (0..self.running.len()).filter(|index| self.is_eligible(*index)).collect()
     }
 
-    /// Plans of one owner and lane run one at a time, in order. Only reads run in any order.
+    /// Plans of one owner and lane run one at a time, in order. Only reads and the journal's
+    /// records run in any order.
     fn is_eligible(&self, index: usize) -> bool {
         let PlanTag { owner, lane, .. } = self.running[index].plan.tag;
         let shares_lane =
             |other: &Running| other.plan.tag.owner == owner && other.plan.tag.lane == lane;
         let earlier_plans = &self.running[..index];
-        let has_predecessor = lane != Lane::Read && earlier_plans.iter().any(shares_lane);
+        let is_ordered = lane != Lane::Read && !self.running[index].is_record();
+        let has_predecessor = is_ordered && earlier_plans.iter().any(shares_lane);
         !self.running[index].is_held && !has_predecessor
     }
 
@@ -250,6 +258,7 @@ impl SimDisk {
             Some(0) => {
                 self.is_crashed = true;
                 self.tear_step(step);
+                self.tear_records();
                 return Outcome::failed(errors::input_output());
             }
             Some(left) => *left -= 1,
@@ -257,6 +266,17 @@ impl SimDisk {
         }
         self.land_due_writes();
         self.run_step(step)
+    }
+
+    /// Lets the power fail during some of the other records in flight, too.
+    fn tear_records(&mut self) {
+        let plans = std::mem::take(&mut self.running);
+        for running in &plans {
+            if running.is_record() && !running.is_held && self.random.one_in(2) {
+                self.tear_durable(&running.plan.steps[0]);
+            }
+        }
+        self.running = plans;
     }
 
     /// Applies a random part of the step during which the power fails.

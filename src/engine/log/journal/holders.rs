@@ -25,10 +25,10 @@ struct Mark {
 /// A log that holds records.
 #[derive(Debug, Default)]
 struct Holder {
-    /// The marks, oldest first. They are merged so that at most three remain:
+    /// The marks, oldest first. They are merged so that only these remain:
     /// 1. one for the entries that the sync in flight covers, if there is such a sync,
     /// 2. one for the entries since then,
-    /// 3. one for the newest entry alone, whose batches may not be in the files yet.
+    /// 3. one each for the newest entry and those in flight, which a sync would not cover yet.
     marks: SmallVec<[Mark; 4]>,
     /// The number of leading marks that the sync in flight covers.
     marks_in_sync: usize,
@@ -42,6 +42,19 @@ struct Holder {
 impl Holder {
     fn is_heavy(&self) -> bool {
         self.bytes_since_sync >= SYNC_BYTES
+    }
+
+    /// Merges the marks from index `first` on that a sync would cover now. Returns whether there
+    /// are any.
+    fn merge_marks(&mut self, first: usize, last_completed: u64) -> bool {
+        let completed = self.marks.partition_point(|mark| mark.sequence <= last_completed);
+        let end = completed.min(self.marks.len() - 1);
+        if end <= first {
+            return false;
+        }
+        self.marks[first].end = self.marks[end - 1].end;
+        self.marks.drain(first + 1..end);
+        true
     }
 }
 
@@ -58,9 +71,16 @@ pub(super) struct Holders {
     /// The logs in `heavy`, so that none is queued twice.
     heavy_set: FxHashSet<u32>,
     syncs_in_flight: usize,
+    /// The records after this one are in flight.
+    last_completed: u64,
 }
 
 impl Holders {
+    /// Notes that the records up to `sequence` are no longer in flight.
+    pub fn note_completed(&mut self, sequence: u64) {
+        self.last_completed = sequence;
+    }
+
     /// Notes that record `sequence` has `bytes` of a log, whose batches end at offset `end`.
     pub fn note(&mut self, owner: u32, sequence: u64, end: Offset, bytes: u64) {
         let holder = self.by_owner.entry(owner).or_default();
@@ -76,13 +96,7 @@ impl Holders {
             self.by_oldest_record.insert((sequence, owner));
         }
         holder.marks.push(Mark { sequence, end });
-
-        // At most two marks follow those of the sync in flight. Of three, the older two are merged.
-        let first_unsynced = holder.marks_in_sync;
-        if holder.marks.len() > first_unsynced + 2 {
-            let merged = holder.marks.remove(first_unsynced + 1);
-            holder.marks[first_unsynced].end = merged.end;
-        }
+        holder.merge_marks(holder.marks_in_sync, self.last_completed);
     }
 
     /// Notes that a log's appends after offset `end` have failed, so no record is held for them.
@@ -193,13 +207,7 @@ impl Holders {
         holder.bytes_since_sync = 0;
         holder.is_syncing = true;
         self.syncs_in_flight += 1;
-
-        // The sync covers all marks but the newest, so those are merged into one.
-        if let [oldest, .., second_newest, newest] = holder.marks[..] {
-            let merged = Mark { sequence: oldest.sequence, end: second_newest.end };
-            holder.marks = SmallVec::from_slice(&[merged, newest]);
-        }
-        holder.marks_in_sync = holder.marks.len() - 1;
+        holder.marks_in_sync = usize::from(holder.merge_marks(0, self.last_completed));
     }
 
     /// Notes that a log has no sync in flight any more, whatever the outcome was. If `can_sync` is
@@ -248,10 +256,23 @@ mod tests {
     }
 
     #[test]
+    fn a_sync_frees_the_records_before_those_in_flight() {
+        let mut holders = Holders::default();
+        holders.note_completed(2);
+        for sequence in 1..=5 {
+            holders.note(1, sequence, Offset(sequence), 1);
+        }
+        holders.begin_sync(1);
+        holders.segments_synced(1, Offset(2));
+        assert_eq!(holders.oldest_record(), Some(3));
+    }
+
+    #[test]
     fn marks_stay_few() {
         let mut holders = Holders::default();
         for sequence in 0..1000 {
             holders.note(1, sequence, Offset(sequence + 1), 1);
+            holders.note_completed(sequence);
             if sequence % 10 == 0 {
                 holders.begin_sync(1);
                 holders.end_sync(1, true);

@@ -11,18 +11,19 @@
 //! 1. [`Journal::plan`] is called for every log that has staged batches.
 //! 2. [`Journal::seal`] is called once.
 //! 3. The logs' plans and the record's plan are submitted together.
-//! 4. When the record's write has completed, [`Journal::finish`] returns the logs that it covers.
-//!    An append is complete when both its own plan and the record are.
+//! 4. [`Journal::finish`] takes the outcome of a write, and [`Journal::next_written`] returns the
+//!    logs that each record covers. An append is complete when its own plan and the record are.
 //!
-//! One record is in flight at a time. Batches that are staged meanwhile go into the next record,
-//! which amounts to group commit without a timer.
+//! The *depth* limits the records in flight. Batches that are staged meanwhile go into the next
+//! record, which amounts to group commit. A record is *confirmed* when it and all earlier ones are
+//! durable, and the logs learn of it only then.
 //!
 //! Each record carries a *tail*, the number of the oldest record that is still needed. These
 //! invariants let [`replay`] find every acknowledged batch:
-//! - Records are numbered without gaps, and none is written before the previous one is durable. So
-//!   all records from the newest record's tail up to the newest record are present.
+//! - Records are numbered without gaps, and each says how many before it were unconfirmed. All
+//!   other records from the newest record's tail on are present.
 //! - The tail passes a record only after all files with data in that record have been synced. Space
-//!   is overwritten only after the tail of a durable record has passed it.
+//!   is overwritten only after the tail of a confirmed record has passed it.
 //! - If a plan fails, an abort entry cancels its data. That entry is durable before the plan's
 //!   offsets are assigned again.
 //!
@@ -32,27 +33,30 @@
 mod circle;
 mod file;
 mod holders;
+mod in_flight;
 mod reclaim;
 mod replay;
 
 use crate::disk::{Aligned, DiskError, FileId, Finished, Lane, Place, Plan, PlanTag, Step};
 use crate::format::journal::{
-    BLOCK_BYTES, Data, ENTRY_HEADER_BYTES, Generation, RECORDS_START, RecordBuilder, RecordHeader,
-    Superblock,
+    BLOCK_BYTES, Data, ENTRY_HEADER_BYTES, RECORDS_START, RecordBuilder, RecordHeader, Superblock,
+    Version,
 };
 use crate::format::journal_count::KAFKA_GUARD_NAME;
 use crate::log::PartitionLog;
 use crate::units::{ByteCount, Position, Timestamp, byte_count, u64_of, usize_of};
 use circle::Circle;
 use holders::Holders;
+use in_flight::InFlight;
 
 pub use file::{JournalError, JournalLayout, make, retire};
+pub use in_flight::{DEPTH_MAX, Written};
 pub use replay::{
     Conflict, JournalReplay, REPLAY_PART_BYTES_MIN, Replay, Replayed, are_retired, quarantine,
     replay,
 };
 
-/// The maximum length of a record. A record also takes at most a quarter of the journal.
+/// No release has written a longer record.
 const RECORD_BYTES_MAX: usize = 2 << 20;
 /// The space that only records without data may use, since a full journal needs such a record to
 /// move its tail. The reserve is at most an eighth of the journal.
@@ -66,8 +70,8 @@ pub enum PlanDecision {
     Plan(Plan),
     /// There is nothing to submit. The record has the batches, and they stay in the write cache.
     Cached,
-    /// The batches must wait for the next record, because a record is in flight or this turn's
-    /// record is full.
+    /// The batches must wait for the next record, because enough records are in flight or this
+    /// turn's record is full.
     Later,
     /// The log has nothing that it can do now.
     Nothing,
@@ -91,6 +95,8 @@ pub struct JournalCounters {
     pub records: u64,
     /// The number of plans that these records made durable.
     pub plans: u64,
+    /// The number of records that were written while an earlier one was in flight.
+    pub overlapping: u64,
     /// The bytes copied into records: batches and the headers of their entries.
     pub copied: u64,
     /// The bytes written, including padding.
@@ -101,19 +107,6 @@ pub struct JournalCounters {
     pub large: u64,
     /// The number of syncs that were requested to reclaim space.
     pub segment_syncs: u64,
-}
-
-/// The outcome of a record's write, and the logs that wait for it.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub struct Written {
-    /// Whether the record has reached the device.
-    pub is_durable: bool,
-    /// The logs with a data entry in the record. Each needs a call of
-    /// [`PartitionLog::complete_record`].
-    pub members: Vec<u32>,
-    /// The logs with an abort entry in the record. Each needs a call of
-    /// [`PartitionLog::abort_completed`].
-    pub aborts: Vec<u32>,
 }
 
 /// The record that the current turn fills.
@@ -128,20 +121,11 @@ struct PendingRecord {
     aborts: Vec<u32>,
 }
 
-/// A write of the journal that is in flight.
+/// The write that begins a new generation. If it succeeds, the journal enters `next_state`.
 #[derive(Debug)]
-enum WriteInFlight {
-    Record {
-        sequence: u64,
-        tail: u64,
-        members: Vec<u32>,
-        aborts: Vec<u32>,
-    },
-    /// The write begins a new generation. If it succeeds, the journal enters `next_state`.
-    Superblock {
-        superblock: Superblock,
-        next_state: JournalState,
-    },
+struct NewGeneration {
+    superblock: Superblock,
+    next_state: JournalState,
 }
 
 /// The journal of one shard.
@@ -153,13 +137,14 @@ pub struct Journal {
     superblock: Superblock,
     /// The largest entry that the journal accepts. Larger appends bypass the journal.
     plan_bytes_max: ByteCount,
-    record_bytes_max: usize,
+    /// The most records in flight.
+    depth: usize,
     reserve_bytes: u64,
     circle: Circle,
     holders: Holders,
     /// The sequence number of the next record.
     next_sequence: u64,
-    /// The tail that the newest durable record carries.
+    /// The tail that the newest confirmed record carries.
     tail: u64,
     /// The record that the tail should move past even if there is room; see [`Journal::pass`].
     record_to_pass: Option<u64>,
@@ -170,9 +155,9 @@ pub struct Journal {
     /// Whether batches have found no space since the tail last moved.
     was_full: bool,
     building: PendingRecord,
-    writing: Option<WriteInFlight>,
-    /// The memory in which records are built. It is `None` while a write in flight owns it.
-    buffer: Option<Box<Aligned>>,
+    in_flight: InFlight,
+    new_generation: Option<NewGeneration>,
+    may_restart: bool,
     state: JournalState,
     counters: JournalCounters,
 }
@@ -208,15 +193,14 @@ impl Journal {
     ) -> (Journal, Plan) {
         let file = FileId { owner, number: 0 };
         let circle = Circle::new(Position(RECORDS_START), Position(superblock.length.0));
-        let blocks_in_a_quarter = usize_of(circle.capacity().0) / 4 / BLOCK_BYTES;
-        let record_bytes_max = RECORD_BYTES_MAX.min(blocks_in_a_quarter * BLOCK_BYTES);
+        let in_flight = InFlight::new(usize_of(circle.capacity().0));
         let journal = Journal {
             owner,
             file,
             place: place.clone(),
             superblock,
             plan_bytes_max,
-            record_bytes_max,
+            depth: 1,
             reserve_bytes: RESERVE_BYTES.min(circle.capacity().0 / 8),
             circle,
             holders: Holders::default(),
@@ -227,8 +211,9 @@ impl Journal {
             debt: 0,
             was_full: false,
             building: PendingRecord::default(),
-            writing: None,
-            buffer: Some(Box::new(Aligned::new(record_bytes_max))),
+            in_flight,
+            new_generation: None,
+            may_restart: true,
             state: JournalState::Serving,
             counters: JournalCounters::default(),
         };
@@ -257,9 +242,19 @@ impl Journal {
         self.plan_with_steps([Step::Close { file: self.file }])
     }
 
-    /// Returns the buffer for records, so that the caller can register it with the disk.
-    pub fn buffer(&mut self) -> Option<&mut Aligned> {
-        self.buffer.as_deref_mut()
+    /// Returns the buffers for records, so that the caller can register them with the disk.
+    pub fn buffers(&mut self) -> impl Iterator<Item = &mut Aligned> {
+        self.in_flight.free_buffers()
+    }
+
+    /// Sets the most records in flight, from 1 to [`DEPTH_MAX`]. A journal begins with 1.
+    pub fn set_depth(&mut self, depth: usize) {
+        self.depth = depth.clamp(1, DEPTH_MAX);
+    }
+
+    /// Sets the largest entry that the journal accepts from now on.
+    pub fn set_plan_bytes_max(&mut self, bytes: ByteCount) {
+        self.plan_bytes_max = bytes;
     }
 
     /// Returns the journal's number among the disk's users. The outcomes of plans with this owner
@@ -275,7 +270,17 @@ impl Journal {
 
     /// Whether the write of a record or a superblock is in flight.
     pub fn is_writing(&self) -> bool {
-        self.writing.is_some()
+        self.in_flight.len() > 0 || self.new_generation.is_some()
+    }
+
+    /// Whether a write has to complete before the next record can begin.
+    pub fn is_busy(&self) -> bool {
+        self.in_flight.len() >= self.depth || self.new_generation.is_some()
+    }
+
+    /// Returns the number of the oldest record that is in flight, or else of the next one.
+    fn first_unconfirmed(&self) -> u64 {
+        self.next_sequence - u64_of(self.in_flight.len())
     }
 
     /// Returns the directory and the name of the journal's file.
@@ -317,9 +322,9 @@ impl Journal {
         Some(bytes)
     }
 
-    /// Whether the journal serves and has no write in flight.
+    /// Whether the journal serves and may have one more record in flight.
     fn can_write_record(&self) -> bool {
-        self.state == JournalState::Serving && self.writing.is_none()
+        self.state == JournalState::Serving && !self.is_busy()
     }
 
     /// Returns the position for a record with batches. If there is none, notes that the journal is
@@ -353,28 +358,35 @@ impl Journal {
             return plan_without_journal(log, now);
         }
         if entry_bytes > usize_of(self.plan_bytes_max.0) {
-            self.counters.large += 1;
-            return plan_without_journal(log, now);
+            let decision = plan_without_journal(log, now);
+            self.counters.large += u64::from(matches!(decision, PlanDecision::Plan(_)));
+            return decision;
         }
 
-        // A plan that writes to the log's file must not overlap with a write-out of the cache.
+        // A plan that writes to the log's file overlaps neither a write-out nor another append.
         let writes_behind = may_write_behind && !log.active.needs_steps();
-        if !writes_behind && log.housekeeping.is_writing_out() {
+        if !writes_behind && (log.housekeeping.is_writing_out() || log.is_planned()) {
             return PlanDecision::Nothing;
         }
-        if self.writing.is_some() {
+        if self.is_busy() {
             return PlanDecision::Later;
         }
 
         let record_bytes = self.building.builder.padded_length(entry_bytes);
-        if record_bytes > self.record_bytes_max {
+        if record_bytes > self.in_flight.next_buffer().capacity() {
             // An entry that is too long even for an empty record would wait forever.
-            if self.building.builder.entries() == 0 {
+            if RecordBuilder::default().padded_length(entry_bytes)
+                > self.in_flight.record_bytes_max()
+            {
                 return plan_without_journal(log, now);
             }
             return PlanDecision::Later;
         }
         let Some(at) = self.place_data(record_bytes) else {
+            // A record in flight may move the tail.
+            if self.is_writing() {
+                return PlanDecision::Later;
+            }
             self.counters.full += 1;
             return plan_without_journal(log, now);
         };
@@ -395,7 +407,7 @@ impl Journal {
         writes_behind: bool,
     ) -> Option<Plan> {
         let sequence = self.next_sequence;
-        let memory = self.buffer.as_mut().expect("no write is under way").memory_mut();
+        let memory = self.in_flight.next_buffer().memory_mut();
         let mut record = OpenRecord { builder: &mut self.building.builder, memory, sequence };
         let plan = log.plan_journaled(&mut record, writes_behind);
 
@@ -408,12 +420,15 @@ impl Journal {
     }
 
     /// Adds an abort entry to the next record, if the log wants one. Returns `false` if that is not
-    /// possible now. The caller then tries again when the record in flight has completed.
+    /// possible now. The caller then tries again when a record in flight has completed.
     pub fn roll_back(&mut self, log: &mut PartitionLog) -> bool {
         log.note_journal_tail(self.tail);
         let Some(abort) = log.abort_wanted() else { return true };
         let record_bytes = self.building.builder.padded_length(ENTRY_HEADER_BYTES);
-        if !self.can_write_record() || record_bytes > self.record_bytes_max {
+        if log.has_abort_in_flight()
+            || !self.can_write_record()
+            || record_bytes > self.in_flight.next_buffer().capacity()
+        {
             return false;
         }
 
@@ -422,15 +437,15 @@ impl Journal {
         let Some(at) = self.circle.place(u64_of(record_bytes), reserve) else { return false };
         self.building.at = at;
 
-        let memory = self.buffer.as_mut().expect("no write is under way").memory_mut();
+        let memory = self.in_flight.next_buffer().memory_mut();
         self.building.builder.abort(memory, abort);
         self.building.aborts.push(log.number());
-        log.abort_in_flight();
+        log.abort_in_flight(self.next_sequence);
         true
     }
 
-    /// Completes this turn's record, and returns the plan that writes it. A record without entries
-    /// is written only if it should move the tail to free space.
+    /// Completes this turn's record, and returns the plan that writes it. The plan's tag has the
+    /// record's number. A record without entries is written only to move the tail.
     pub fn seal(&mut self) -> Option<Plan> {
         if !self.can_write_record() {
             return None;
@@ -444,9 +459,11 @@ impl Journal {
 
         let PendingRecord { builder, at, members, aborts } = std::mem::take(&mut self.building);
         let sequence = self.next_sequence;
-        let tail = self.holders.oldest_record().unwrap_or(sequence);
-        let mut buffer = self.buffer.take().expect("no write is under way");
-        let header = RecordHeader { generation: self.superblock.generation, sequence, tail };
+        let tail = self.holders.oldest_record().unwrap_or(sequence).min(self.first_unconfirmed());
+        let overlap = u8::try_from(self.in_flight.len()).expect("the depth is small");
+        let mut buffer = self.in_flight.take_buffer();
+        let header =
+            RecordHeader { generation: self.superblock.generation, sequence, tail, overlap };
         let length = builder.finish(buffer.memory_mut(), header);
         buffer.set_length(length);
 
@@ -455,8 +472,11 @@ impl Journal {
         self.next_sequence += 1;
         self.counters.records += 1;
         self.counters.written += u64_of(length);
-        self.writing = Some(WriteInFlight::Record { sequence, tail, members, aborts });
-        Some(self.plan_with_steps([Step::WriteDurable { file: self.file, at, buffer }]))
+        self.counters.overlapping += u64::from(overlap > 0);
+        self.in_flight.push(Written { sequence, tail, is_durable: true, members, aborts });
+        let mut plan = self.plan_with_steps([Step::WriteDurable { file: self.file, at, buffer }]);
+        plan.tag.number = sequence;
+        Some(plan)
     }
 
     /// Whether [`Journal::seal`] would write a record even if no log adds anything more.
@@ -470,40 +490,37 @@ impl Journal {
         self.should_move_tail() && self.place_empty_record().is_some()
     }
 
-    /// Handles the outcome of the journal's write in flight. After the write of a superblock, the
-    /// result names no logs.
-    ///
-    /// # Panics
-    /// If no write is in flight.
-    pub fn finish(&mut self, finished: Finished) -> Written {
-        let Finished { mut plan, result } = finished;
-        if let Some(Step::WriteDurable { buffer, .. }) = plan.steps.pop() {
-            self.buffer = Some(buffer);
+    /// Handles the outcome of one of the journal's writes.
+    pub fn finish(&mut self, Finished { plan, result }: Finished) {
+        for step in plan.steps {
+            if let Step::WriteDurable { buffer, .. } = step {
+                self.in_flight.return_buffer(buffer);
+            }
         }
-        let write = self.writing.take().expect("a write of the journal is under way");
-
-        let is_durable = result.is_ok();
         if let Err(failure) = result {
             self.state = JournalState::Frozen(failure.error);
         }
-        match write {
-            WriteInFlight::Record { sequence, tail, members, aborts } => {
-                if is_durable {
-                    assert!(self.tail <= tail && tail <= sequence);
-                    self.advance_tail(tail);
-                }
-                Written { is_durable, members, aborts }
-            }
-            WriteInFlight::Superblock { superblock, next_state } => {
-                if is_durable {
-                    self.enter_generation(superblock, next_state);
-                }
-                Written::default()
-            }
+        match self.new_generation.take() {
+            Some(new) if result.is_ok() => self.enter_generation(new.superblock, new.next_state),
+            // A failed close may have left a newer superblock than the one that a restart writes.
+            Some(new) => self.may_restart &= new.next_state == JournalState::Serving,
+            None => self.in_flight.complete(plan.tag.number, result.is_ok()),
         }
     }
 
-    /// Frees the records before `tail`, which a durable record now carries.
+    /// Returns the oldest record whose write has finished, once all earlier ones were returned. Its
+    /// logs need [`PartitionLog::complete_record`] and [`PartitionLog::abort_completed`].
+    pub fn next_written(&mut self) -> Option<Written> {
+        let record = self.in_flight.pop()?;
+        self.holders.note_completed(record.sequence);
+        if record.is_durable {
+            assert!(self.tail <= record.tail && record.tail <= record.sequence);
+            self.advance_tail(record.tail);
+        }
+        Some(record)
+    }
+
+    /// Frees the records before `tail`, which a confirmed record now carries.
     fn advance_tail(&mut self, tail: u64) {
         if tail != self.tail {
             self.was_full = false;
@@ -568,10 +585,11 @@ impl Journal {
     /// Returns the plan that restarts a frozen journal, once no log needs its records.
     pub fn restart(&mut self, nonce: u64) -> Option<Plan> {
         let is_frozen = matches!(self.state, JournalState::Frozen(_));
-        if !is_frozen || !self.can_be_emptied() {
+        if !is_frozen || !self.may_restart || !self.can_be_emptied() {
             return None;
         }
-        Some(self.plan_new_generation(nonce, JournalState::Serving))
+        let superblock = self.superblock.next(Version::Overlapping, nonce);
+        Some(self.plan_new_generation(&[superblock], JournalState::Serving))
     }
 
     /// Returns the plan that empties the journal at a clean stop, after all logs have been synced.
@@ -582,25 +600,30 @@ impl Journal {
         if self.state == JournalState::Closed || !self.can_be_emptied() {
             return None;
         }
-        Some(self.plan_new_generation(nonce, JournalState::Closed))
+        Some(self.plan_new_generation(&self.superblock.emptied(nonce), JournalState::Closed))
     }
 
     fn can_be_emptied(&self) -> bool {
-        self.holders.is_empty() && self.writing.is_none()
+        self.holders.is_empty() && !self.is_writing()
     }
 
-    /// Returns the plan that writes the next generation's superblock and so empties the journal.
-    fn plan_new_generation(&mut self, nonce: u64, next_state: JournalState) -> Plan {
+    /// Returns the plan that writes these superblocks in turn, and so empties the journal.
+    fn plan_new_generation(
+        &mut self,
+        superblocks: &[Superblock],
+        next_state: JournalState,
+    ) -> Plan {
         self.building = PendingRecord::default();
-        let generation = Generation { number: self.superblock.generation.number + 1, nonce };
-        let superblock = Superblock { generation, ..self.superblock };
-
-        let mut buffer = self.buffer.take().expect("no write is under way");
-        buffer.memory_mut()[..BLOCK_BYTES].copy_from_slice(&superblock.encode());
-        buffer.set_length(BLOCK_BYTES);
-        let at = file::superblock_position(&superblock);
-        self.writing = Some(WriteInFlight::Superblock { superblock, next_state });
-        self.plan_with_steps([Step::WriteDurable { file: self.file, at, buffer }])
+        let mut steps = Vec::new();
+        for &superblock in superblocks {
+            let mut buffer = self.in_flight.take_buffer();
+            buffer.memory_mut()[..BLOCK_BYTES].copy_from_slice(&superblock.encode());
+            buffer.set_length(BLOCK_BYTES);
+            let at = file::superblock_position(&superblock);
+            steps.push(Step::WriteDurable { file: self.file, at, buffer });
+            self.new_generation = Some(NewGeneration { superblock, next_state });
+        }
+        self.plan_with_steps(steps)
     }
 
     /// Returns a plan of these steps, tagged with the journal as its owner.

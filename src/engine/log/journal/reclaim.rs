@@ -37,7 +37,8 @@ impl Journal {
     /// far behind.
     pub fn lacks_space(&mut self, log: &PartitionLog) -> bool {
         let Some(bytes) = self.accepted_bytes(log) else { return false };
-        let record_bytes = self.building.builder.padded_length(bytes).min(self.record_bytes_max);
+        let record_bytes =
+            self.building.builder.padded_length(bytes).min(self.in_flight.record_bytes_max());
         let is_behind = self.debt() > self.debt_max() && self.eighths_used() >= SLOWED_FROM;
         let is_full = self.place_data(record_bytes).is_none();
         is_full || is_behind
@@ -54,6 +55,11 @@ impl Journal {
         let owner = self.log_due_for_sync()?;
         let has_begun = self.begin_segment_sync(owner);
         has_begun.then_some(owner)
+    }
+
+    /// Returns the number of logs that have been asked to sync, and have not finished.
+    pub fn syncs_in_flight(&self) -> usize {
+        self.holders.syncs_in_flight()
     }
 
     /// Whether [`Journal::next_segment_sync`] would return a log.
@@ -110,10 +116,10 @@ impl Journal {
     }
 
     /// Whether a record should be written just to move the tail. Space that no log needs any more
-    /// becomes free only when the tail of a durable record says so.
+    /// becomes free only when the tail of a confirmed record says so.
     pub(super) fn should_move_tail(&self) -> bool {
         let new_tail = self.holders.oldest_record().unwrap_or(self.next_sequence);
-        if new_tail <= self.tail {
+        if new_tail <= self.tail || self.is_writing() {
             return false;
         }
         let freed_records = self.tail..new_tail;

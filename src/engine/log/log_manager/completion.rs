@@ -4,6 +4,7 @@ use smallvec::SmallVec;
 
 use super::Logs;
 use crate::disk::Finished;
+use crate::log::journal::Written;
 use crate::log::{Completed, Journal, LogState, PartitionLog};
 use crate::units::{Offset, Timestamp};
 
@@ -30,31 +31,46 @@ impl Logs {
 
     /// Takes the outcome of a plan of the journal.
     ///
-    /// `on_log` is called for each log that has data in the record, with the log's high watermark
-    /// if that has moved. The call comes while the log is still in the processor's cache.
+    /// `on_log` is called for each log that has data in a record that is now confirmed or lost,
+    /// with the log's high watermark if that has moved. The call comes while the log is still in
+    /// the processor's cache.
     pub fn complete_record(
         &mut self,
         finished: Finished,
         now: Timestamp,
         mut on_log: impl FnMut(&PartitionLog, Option<Offset>),
     ) {
-        let journal = self.journal.as_mut().expect("the plan is its own");
-        let record = journal.finish(finished);
-        for &number in &record.aborts {
-            if let Some(entry) = self.entries.get_mut(number) {
-                entry.log.abort_completed(record.is_durable);
-            }
+        self.journal.as_mut().expect("the plan is its own").finish(finished);
+        self.dirty.append(&mut self.after_record);
+        while let Some(record) = self.journal.as_mut().and_then(Journal::next_written) {
+            self.tell_logs(&record, now, &mut on_log);
+            self.journal.as_mut().expect("the record was its own").recycle(record);
         }
 
-        self.dirty.append(&mut self.after_record);
+        let journal = self.journal.as_mut().expect("the plan was its own");
         self.is_end_due |= !self.dirty.is_empty() || !self.aborts.is_empty();
+        self.is_end_due |= !self.queue.is_empty() || journal.wants_seal() || journal.wants_sync();
+    }
+
+    /// Hands the outcome of a record to the logs that have entries in it.
+    fn tell_logs(
+        &mut self,
+        record: &Written,
+        now: Timestamp,
+        on_log: &mut impl FnMut(&PartitionLog, Option<Offset>),
+    ) {
+        for &number in &record.aborts {
+            if let Some(entry) = self.entries.get_mut(number) {
+                entry.log.abort_completed(record);
+            }
+        }
 
         for (index, &number) in record.members.iter().enumerate() {
             if let Some(&next_number) = record.members.get(index + 1) {
                 self.prefetch(next_number);
             }
             let Some(entry) = self.entries.get_mut(number) else { continue };
-            let high_watermark = entry.log.complete_record(record.is_durable);
+            let high_watermark = entry.log.complete_record(record);
             on_log(&entry.log, high_watermark);
             match entry.log.state() {
                 // A record syncs no segment, so the journal has nothing new to learn about a log
@@ -63,10 +79,6 @@ impl Logs {
                 LogState::ReadOnly(_) | LogState::Offline(_) => self.follow_up(number, now),
             }
         }
-
-        let journal = self.journal.as_mut().expect("the plan was its own");
-        journal.recycle(record);
-        self.is_end_due |= !self.queue.is_empty() || journal.wants_seal() || journal.wants_sync();
     }
 
     /// Runs after a completion or a [`PartitionLog::resume`]. The log may have more to write, it
@@ -78,8 +90,8 @@ impl Logs {
         self.release_written(number, now);
 
         // The queued logs may have been waiting for the space that this log has freed.
-        let is_record_in_flight = self.journal.as_ref().is_some_and(Journal::is_writing);
-        self.is_end_due |= !self.queue.is_empty() && !is_record_in_flight;
+        let is_journal_busy = self.journal.as_ref().is_some_and(Journal::is_busy);
+        self.is_end_due |= !self.queue.is_empty() && !is_journal_busy;
     }
 
     /// Starts or lists whatever had to wait for the log's plan or record.

@@ -42,7 +42,7 @@ impl Logs {
     /// Plans the queued logs, until the record is full or space runs short.
     pub(super) fn plan_queued(&mut self, now: Timestamp, plans: &mut Vec<Plan>) {
         let Some(journal) = &self.journal else { return };
-        if journal.is_writing() {
+        if journal.is_busy() {
             return;
         }
 
@@ -78,8 +78,8 @@ impl Logs {
         if !journal.lacks_space(&self.entries.expect_mut(number).log) {
             return false;
         }
-        // The record that the journal is about to write releases space.
-        if journal.wants_seal() {
+        // A record that is in flight, or about to be, releases space.
+        if journal.is_writing() || journal.wants_seal() {
             return true;
         }
 
@@ -104,8 +104,10 @@ impl Logs {
         }
 
         let is_writing_out = self.write_out_oldest(now);
-        // The logs of this turn's record can be written out once that record has completed.
-        is_writing_out || self.cached_logs > 0
+        // The logs of a record can be written out once that record has completed.
+        let has_record =
+            self.cached_logs > 0 || self.journal.as_ref().is_some_and(Journal::is_writing);
+        is_writing_out || has_record
     }
 
     /// Starts the syncs that the journal needs in order to free space as fast as it fills.

@@ -375,6 +375,7 @@ fn counted_since(after: JournalCounters, before: JournalCounters) -> JournalCoun
     JournalCounters {
         records: after.records - before.records,
         plans: after.plans - before.plans,
+        overlapping: after.overlapping - before.overlapping,
         copied: after.copied - before.copied,
         written: after.written - before.written,
         full: after.full - before.full,

@@ -20,7 +20,7 @@ use super::source::{ScannedJournal, ShortFile};
 use crate::disk::{Disk, FileId, Step};
 use crate::format::journal::{
     Data, ENTRY_HEADER_BYTES, PartitionName, RECORDS_START, RecordBuilder, RecordHeader,
-    Superblock, conflict_name,
+    Superblock, Version, conflict_name,
 };
 use crate::log::journal::JournalError;
 use crate::log::journal::file::{temporary_name, write_superblock_and_close};
@@ -201,7 +201,11 @@ impl ConflictWriter {
         let temporary = temporary_name(&name);
         files.remove(&temporary)?;
         let file = files.create(&temporary)?;
-        let superblock = Superblock { length: ByteCount(RECORDS_START), ..journal_superblock };
+        let superblock = Superblock {
+            version: Version::Serial,
+            length: ByteCount(RECORDS_START),
+            ..journal_superblock
+        };
         Ok(ConflictWriter { name, file, superblock, last_sequence: 0 })
     }
 
@@ -221,7 +225,7 @@ impl ConflictWriter {
         // The tail stays at the first record, because all records are needed.
         self.last_sequence += 1;
         let generation = self.superblock.generation;
-        let header = RecordHeader { generation, sequence: self.last_sequence, tail: 1 };
+        let header = RecordHeader { generation, sequence: self.last_sequence, tail: 1, overlap: 0 };
         let length = builder.finish(&mut memory, header);
         files.write(self.file, Position(self.superblock.length.0), memory.into())?;
         self.superblock.length += byte_count(length);

@@ -26,7 +26,7 @@ use std::sync::Arc;
 
 use super::file::{JournalError, remove_count_and_guard, write_superblock};
 use crate::disk::{Disk, FileId, Listed};
-use crate::format::journal::{Generation, SUFFIX, Superblock, SuperblockError, file_name};
+use crate::format::journal::{SUFFIX, SuperblockError, file_name};
 use crate::format::names::PartitionDirectory;
 use crate::format::properties::DirectoryId;
 use crate::format::{clean_shutdown, journal_count};
@@ -397,7 +397,9 @@ impl Replay {
     ) -> Result<(), OpenError> {
         for (journal, replayed) in journal_files.journals.iter().zip(&report.journals) {
             if replayed.kept.is_none() && !journal.is_retired {
-                self.begin_new_generation(files, journal.superblock)?;
+                for superblock in journal.superblock.emptied(self.nonce) {
+                    write_superblock(files, &file_name(superblock.shard), &superblock)?;
+                }
             }
         }
         // A start refuses a missing journal while `commit-journals` exists, so that file is removed
@@ -423,17 +425,6 @@ impl Replay {
             }
         }
         Ok(())
-    }
-
-    /// Empties a journal by writing the superblock that follows `current`.
-    fn begin_new_generation(
-        &self,
-        files: &mut Files<'_>,
-        current: Superblock,
-    ) -> Result<(), OpenError> {
-        let generation = Generation { number: current.generation.number + 1, nonce: self.nonce };
-        let next = Superblock { generation, ..current };
-        write_superblock(files, &file_name(current.shard), &next)
     }
 }
 

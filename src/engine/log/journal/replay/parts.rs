@@ -90,18 +90,18 @@ impl ScannedRecords {
         }
     }
 
-    /// Divides the records before the first damaged one into parts, oldest first.
+    /// Divides the records before the gap into parts, oldest first.
     pub fn split_into_parts(
         &mut self,
         files: &mut Files<'_>,
         journal: &mut Window,
-        first_damaged: Option<u64>,
+        gap: Option<u64>,
     ) -> Result<Vec<Part>, OpenError> {
         if !self.origins.is_abridged {
             let all_records = 0..=u64::MAX;
             return Ok(vec![all_records]);
         }
-        let end = first_damaged.unwrap_or(u64::MAX);
+        let end = gap.unwrap_or(u64::MAX);
         self.add_aborts_for_data_after_gap(files, journal, end)?;
 
         let mut parts = Vec::<Part>::new();
@@ -142,7 +142,7 @@ impl ScannedRecords {
         Ok(())
     }
 
-    /// Adds abort entries that stand in for the abridged data entries after a damaged record.
+    /// Adds abort entries that stand in for the abridged data entries after the gap.
     ///
     /// Such a data entry cancels the earlier entries from its offset on, as an abort entry does.
     /// One abort entry at each partition's lowest offset has the effect of them all.
@@ -150,10 +150,10 @@ impl ScannedRecords {
         &mut self,
         files: &mut Files<'_>,
         journal: &mut Window,
-        first_damaged: u64,
+        gap: u64,
     ) -> Result<(), OpenError> {
         let mut lowest_offsets = BTreeMap::new();
-        for (&sequence, _) in self.by_sequence.range(first_damaged..) {
+        for (&sequence, _) in self.by_sequence.range(gap..) {
             for entry in self.read_again(files, journal, sequence)? {
                 let OwnedEntry::Data(data) = entry else { continue };
                 let lowest = lowest_offsets.entry(data.name).or_insert(data.first);
@@ -161,7 +161,7 @@ impl ScannedRecords {
             }
         }
 
-        let first_after_gap = self.by_sequence.range_mut(first_damaged..).next();
+        let first_after_gap = self.by_sequence.range_mut(gap..).next();
         if let Some((_, entries)) = first_after_gap {
             for (name, from) in lowest_offsets {
                 entries.push(OwnedEntry::Abort(AbortEntry { name, from }));

@@ -15,7 +15,10 @@ pub(super) type EntriesByPartition<'a> = BTreeMap<PartitionName, Vec<&'a DataEnt
 pub(super) struct UsableRecords<'a> {
     /// The entries of each record, oldest first.
     pub records: Vec<&'a [OwnedEntry]>,
-    /// The sequence number of the first damaged record, which leaves the gap.
+    /// The sequence number of the first missing record, if later ones are intact.
+    pub gap: Option<u64>,
+    /// The sequence number of the first record that may have been acknowledged and is lost. A gap
+    /// is no damage if its record may have been in flight at a power cut.
     pub first_damaged: Option<u64>,
     /// The intact records after the gap. Their data is not replayed, because the data of the gap
     /// would be missing before it. But earlier entries that they cancel, or whose offsets they
@@ -42,7 +45,9 @@ impl<'a> UsableRecords<'a> {
         };
         for sequence in newest.tail..=newest.sequence {
             let Some(entries) = scanned.by_sequence.get(&sequence) else {
-                usable.first_damaged = Some(sequence);
+                let is_damage = newest.confirms(sequence) || is_truncated;
+                usable.gap = Some(sequence);
+                usable.first_damaged = is_damage.then_some(sequence);
                 let later_records = scanned.by_sequence.range(sequence..);
                 usable.after_gap = later_records.map(|(_, entries)| entries.as_slice()).collect();
                 return usable;
@@ -134,7 +139,8 @@ mod tests {
                 }
             }
             let sequence = FIRST_SEQUENCE + u64_of(number);
-            let header = RecordHeader { generation: GENERATION, sequence, tail: FIRST_SEQUENCE };
+            let header =
+                RecordHeader { generation: GENERATION, sequence, tail: FIRST_SEQUENCE, overlap: 0 };
             builder.finish(&mut memory, header);
             if damaged.contains(&number) {
                 memory[60] ^= 1;

@@ -14,7 +14,7 @@ use crate::format::journal::{
     RECORD_HEADER_BYTES, RECORDS_START, Record, RecordHeader, Superblock,
 };
 use crate::format::stored;
-use crate::log::journal::RECORD_BYTES_MAX;
+use crate::log::journal::{DEPTH_MAX, RECORD_BYTES_MAX};
 use crate::log::recovery::OpenError;
 use crate::log::recovery::files::Files;
 use crate::log::recovery::walk::Window;
@@ -26,7 +26,7 @@ pub(super) const WINDOW_BYTES: u64 = 1 << 20;
 /// it.
 const KEPT_BYTES_MAX: usize = 2048;
 /// At most this many damaged records of one journal are searched for a flipped bit.
-const CORRECTIONS_MAX: usize = 4;
+const CORRECTIONS_MAX: usize = 3 + DEPTH_MAX;
 
 /// The records that a scan has found in a journal.
 #[derive(Default)]
@@ -39,8 +39,7 @@ pub(super) struct ScannedRecords {
     /// Whether a record has a later generation than the valid superblock. That shows that the
     /// other superblock, which is damaged, was the newer one.
     pub has_newer_generation: bool,
-    /// Whether the newest record had a flipped bit. Its entries then cannot be read from the file
-    /// again.
+    /// Whether a record had a flipped bit. Its entries then cannot be read from the file again.
     pub is_corrected: bool,
     pub origins: Origins,
 }
@@ -157,11 +156,9 @@ impl ScannedRecords {
         }
     }
 
-    /// Adds the damaged record at the start of `bytes`, if it has a single flipped bit and is newer
-    /// than all others.
-    ///
-    /// Only the newest record needs this. Damage to an older record leaves a gap, which is
-    /// reported, but damage to the newest would pass for a torn write.
+    /// Adds the damaged record at the start of `bytes`, if it has a single flipped bit and no other
+    /// record confirms it. Damage to a confirmed record is reported, but damage to the others would
+    /// pass for a torn write.
     fn try_to_correct(&mut self, bytes: &[u8], at: Position, generation: Generation) {
         let length = bytes.len().min(RECORD_BYTES_MAX);
         let mut corrected = bytes[..length].to_vec();
@@ -169,8 +166,9 @@ impl ScannedRecords {
             return;
         }
         let Some(record) = Record::parse(&corrected, generation) else { return };
-        let is_newest = self.newest.is_none_or(|newest| newest.sequence < record.header.sequence);
-        if is_newest && record.entries().all(has_intact_batches) {
+        let is_confirmed =
+            self.newest.is_some_and(|newest| newest.confirms(record.header.sequence));
+        if !is_confirmed && record.entries().all(has_intact_batches) {
             self.is_corrected = true;
             self.add(record, &corrected, at);
         }

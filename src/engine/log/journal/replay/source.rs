@@ -52,10 +52,10 @@ impl ScannedJournal {
 
         let usable = UsableRecords::find(&records, is_truncated);
         let usable_count = u64_of(usable.records.len());
-        let first_damaged = usable.first_damaged;
+        let UsableRecords { gap, first_damaged, .. } = usable;
 
         let mut window = Window::new(journal.file, length);
-        let parts = records.split_into_parts(files, &mut window, first_damaged)?;
+        let parts = records.split_into_parts(files, &mut window, gap)?;
         Ok(ScannedJournal {
             journal,
             superblock,

@@ -124,7 +124,7 @@ pub fn by_hand(world: &mut World, steps: impl IntoIterator<Item = Step>) {
     assert_eq!(world.disk.run(plan).result, Ok(()));
 }
 
-fn replayed(world: &mut World) -> Result<JournalReplay, JournalError> {
+pub fn replayed(world: &mut World) -> Result<JournalReplay, JournalError> {
     replay(&mut world.disk, MAKER, &World::root(), DIRECTORY_ID, 1, 1)
 }
 

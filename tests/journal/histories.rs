@@ -28,6 +28,8 @@ pub struct Kind {
     has_both_modes: bool,
     is_crowded: bool,
     has_bursts: bool,
+    /// Whether several records are in flight.
+    has_overlap: bool,
     has_cache: bool,
     is_replicated: bool,
     /// Whether replicas are elected, too.
@@ -44,6 +46,7 @@ const PLAIN: Kind = Kind {
     has_both_modes: false,
     is_crowded: false,
     has_bursts: false,
+    has_overlap: false,
     has_cache: false,
     is_replicated: false,
     has_leaders: false,
@@ -156,6 +159,7 @@ impl Kind {
                     let is_burst = self.has_bursts && world.random.one_in(5);
                     match self.is_replicated {
                         _ if is_burst => world.burst(),
+                        _ if self.has_overlap && world.random.one_in(3) => world.overlap(),
                         true if self.has_leaders => world.act_as_candidate(self.weights),
                         true => world.act_as_follower(self.weights),
                         false => world.act(self.weights),
@@ -311,6 +315,7 @@ impl World {
         for journal in self.shards.iter().filter_map(|logs| logs.journal()) {
             let counters = journal.counters();
             self.counts.records += counters.records;
+            self.counts.overlapping += counters.overlapping;
             self.counts.journaled_plans += counters.plans;
             self.counts.large_plans += counters.large;
             self.counts.full += counters.full;
@@ -505,4 +510,45 @@ fn a_leader_has_the_producers_and_transactions_of_its_batches() {
     let weights = Weights { retention: 0, ..QUIET };
     let kind = Kind { name: "leading producers", weights, has_producers: true, ..LEADERS };
     play_all(kind, 3_000, has_led);
+}
+
+const OVERLAP: Kind = Kind { has_overlap: true, kills: 2, ..CACHED };
+
+fn has_overlapped(counts: &Counts) -> bool {
+    counts.overlapping > 2 * counts.histories
+}
+
+#[test]
+fn any_records_in_flight_may_survive_a_power_cut() {
+    let kind = Kind { name: "overlap", kills: 0, ..OVERLAP };
+    play_all(kind, 10_000, has_overlapped);
+    let weights = Weights { retention: 0, topics: 0, space: 2, faults: 1 };
+    let kind = Kind { name: "overlapping producers", weights, has_producers: true, ..OVERLAP };
+    play_all(kind, 4_000, has_overlapped);
+}
+
+#[test]
+fn records_in_flight_complete_and_fail_in_any_order() {
+    let weights = Weights { retention: 8, topics: 3, space: 8, faults: 8 };
+    for (name, has_cache) in [("failing overlap", true), ("uncached overlap", false)] {
+        let kind = Kind { name, weights, has_bursts: true, has_cache, ..OVERLAP };
+        play_all(kind, 10_000, |counts| {
+            counts.overlapping > counts.histories / 2
+                && counts.rolled_back > 0
+                && counts.restarts > 0
+        });
+    }
+}
+
+#[test]
+fn damage_among_overlapping_records_is_reported() {
+    let kind = Kind { name: "damaged overlap", stops: 0, is_damaged: true, ..OVERLAP };
+    play_all(kind, 6_000, has_overlapped);
+}
+
+#[test]
+fn a_replica_is_truncated_with_records_in_flight() {
+    let weights = Weights { retention: 8, topics: 0, space: 2, faults: 2 };
+    let kind = Kind { name: "overlapping replicas", weights, is_replicated: true, ..OVERLAP };
+    play_all(kind, 6_000, |counts| has_overlapped(counts) && counts.truncations > 0);
 }

@@ -24,6 +24,7 @@ mod follower;
 mod histories;
 mod known;
 mod leader;
+mod overlap;
 mod points;
 mod quiet;
 mod random;

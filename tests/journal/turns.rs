@@ -49,6 +49,32 @@ impl World {
         }
     }
 
+    /// Turns with small batches, which leave several records in flight for the next action.
+    pub fn overlap(&mut self) {
+        for logs in &mut self.shards {
+            logs.journal_mut().expect("this kind has one").set_depth(self.random.of(&[2, 5, 5]));
+        }
+        let favourite = self.random.size_below(self.slots.len());
+        for _ in 0..2 + self.random.below(6) {
+            let other = self.random.size_below(self.slots.len());
+            let slot = self.random.of(&[favourite, other]);
+            if self.has_producers {
+                self.transact(slot);
+            } else {
+                let bytes = self.random.of(&[40, 40, 1_200]);
+                let batch = self.batch(1, bytes);
+                self.append(slot, batch);
+            }
+            self.turn();
+            if self.random.one_in(3) {
+                self.reap(true);
+            }
+            if self.disk.is_crashed() {
+                return;
+            }
+        }
+    }
+
     /// The shards' timer.
     pub fn tick(&mut self) {
         for logs in &mut self.shards {
@@ -67,7 +93,7 @@ impl World {
         true
     }
 
-    fn take(&mut self, finished: Finished) {
+    pub fn take(&mut self, finished: Finished) {
         let owner = finished.plan.tag.owner;
         self.tell(|| format!("finished {owner}: {}", told(&finished)));
         if owner == HANDS {

@@ -112,6 +112,8 @@ pub struct Counts {
     pub cut_starts: u64,
     pub acked: u64,
     pub records: u64,
+    /// Records that were written while an earlier one was in flight.
+    pub overlapping: u64,
     pub journaled_plans: u64,
     pub large_plans: u64,
     pub full: u64,
@@ -154,6 +156,7 @@ impl Counts {
         self.cut_starts += other.cut_starts;
         self.acked += other.acked;
         self.records += other.records;
+        self.overlapping += other.overlapping;
         self.journaled_plans += other.journaled_plans;
         self.large_plans += other.large_plans;
         self.full += other.full;

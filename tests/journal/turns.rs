@@ -2,6 +2,7 @@
 //! any order.
 
 use uringlog::disk::{Disk, Finished, Lane, Step};
+use uringlog::format::journal::Record;
 use uringlog::log::LogState;
 use uringlog::log::journal::JournalState;
 use uringlog::units::u64_of;
@@ -98,6 +99,13 @@ impl World {
         self.tell(|| format!("finished {owner}: {}", told(&finished)));
         if owner == HANDS {
             return;
+        }
+        if let [Step::WriteDurable { buffer, .. }] = &finished.plan.steps[..]
+            && let Some(claim) = Record::claim(buffer.bytes())
+        {
+            let header =
+                Record::parse(buffer.bytes(), claim.generation).expect("it is whole").header;
+            assert!(header.confirms(header.tail - 1), "the tail passes a record in flight");
         }
         let is_direct = |step: &&Step| matches!(step, Step::WriteDirect { .. });
         self.counts.direct_writes += u64_of(finished.plan.steps.iter().filter(is_direct).count());

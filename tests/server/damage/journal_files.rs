@@ -330,3 +330,29 @@ fn assert_does_without(broker: &Broker) {
     let output = broker.output();
     assert!(output.contains("each file is synced by itself; no journal: "), "{output}");
 }
+
+/// The sample was killed under load. Its last records have one offset each, up to 999, and each was
+/// written while the two before it were in flight.
+#[test]
+fn version_2_is_replayed_and_tells_a_gap_from_damage() {
+    const NEWEST_AT: usize = 925_696;
+    let sample =
+        concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/samples/journal-2-killed.tar.zst");
+    for (erased, end, is_damage) in
+        [(None, 1_000, false), (Some(2), 997, false), (Some(3), 996, true)]
+    {
+        let launch = Launch::new("auto").set("log.retention.ms=-1");
+        let packed =
+            zstd::Decoder::new(fs::File::open(sample).expect("it is there")).expect("zstd");
+        tar::Archive::new(packed).unpack(launch.place()).expect("a whole archive");
+        if let Some(before_newest) = erased {
+            let path = launch.place().join("shard-0.journal");
+            let mut bytes = fs::read(&path).expect("it is there");
+            bytes[NEWEST_AT - before_newest * BLOCK_BYTES..][..BLOCK_BYTES].fill(0);
+            fs::write(path, bytes).expect("it is ours");
+        }
+        let broker = launch.start();
+        assert_eq!(broker.connect().end("t", 0), end);
+        assert_eq!(broker.output().contains("damaged from record"), is_damage, "{erased:?}");
+    }
+}

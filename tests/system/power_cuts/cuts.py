@@ -12,6 +12,8 @@ from collections import namedtuple
 EVENT = struct.Struct("<dQI")
 SECTOR_BYTES = 512
 PAGE_BYTES = 4096
+RECORD_MAGIC = b"uJRN"
+RECORD_OVERLAP_AT = 12
 
 Write = namedtuple("Write", "at data")
 # The writes between two flushes, and when the second completed.
@@ -34,6 +36,12 @@ def intervals(trace):
 
 def flatten(recorded):
     return [write for interval in recorded for write in interval.writes]
+
+
+def overlapping_records(interval):
+    """The number of journal records that were sealed while an earlier one was in flight."""
+    blocks = (piece.data for piece in pieces(interval.writes, PAGE_BYTES))
+    return sum(block.startswith(RECORD_MAGIC) and block[RECORD_OVERLAP_AT] > 0 for block in blocks)
 
 
 def some(writes, rng):
@@ -70,6 +78,10 @@ def cut(recorded, number, rng):
 
 
 def choose(recorded, count, rng):
-    """Cuts in the order of time, each in an interval of its own."""
-    numbers = rng.sample(range(len(recorded)), min(count, len(recorded)))
+    """Cuts in the order of time, each in an interval of its own. Up to a quarter are chosen for
+    having several journal records in flight."""
+    overlapping = [number for number, it in enumerate(recorded) if overlapping_records(it)]
+    numbers = rng.sample(overlapping, min(count // 4, len(overlapping)))
+    others = sorted(set(range(len(recorded))) - set(numbers))
+    numbers += rng.sample(others, min(count - len(numbers), len(others)))
     return [cut(recorded, number, rng) for number in sorted(numbers)]

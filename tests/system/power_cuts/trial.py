@@ -84,6 +84,7 @@ class Trial:
         intervals = cuts.intervals((work / "trace").read_bytes())
         self.counts["flushes recorded"] += len(intervals)
         self.counts["writes recorded"] += sum(len(it.writes) for it in intervals)
+        self.counts["overlapping records recorded"] += sum(map(cuts.overlapping_records, intervals))
         return Recording(intervals, history, since, before)
 
     def start(self, data, settings):
@@ -153,6 +154,8 @@ class Trial:
             images.copy(flushed, image, cut.survivors)
             case = self.case(recording, cut)
             self.counts["images"] += 1
+            if cuts.overlapping_records(recording.intervals[cut.interval]):
+                self.counts["with several records in flight"] += 1
             if case is recording.before and case.moment:
                 self.counts["with a second cut during recovery"] += 1
             try:

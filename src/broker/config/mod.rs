@@ -268,8 +268,8 @@ pub struct ServerConfig {
     pub has_sync_pool: bool,
     /// `uringlog.pipes.max`.
     pub pipes_max: u32,
-    /// `uringlog.workers.bounded.max`.
-    pub workers_bounded_max: u32,
+    /// `uringlog.workers.bounded.max`, if it is given.
+    pub workers_bounded_max: Option<u32>,
     /// `uringlog.workers.unbounded.max`.
     pub workers_unbounded_max: u32,
     /// `uringlog.partitions.max`.
@@ -583,7 +583,9 @@ impl ServerConfig {
             ring_writes: Writes::named(values.text("uringlog.ring.writes")),
             has_sync_pool: values.text("uringlog.plain.syncs") == "pool",
             pipes_max: values.count("uringlog.pipes.max"),
-            workers_bounded_max: values.count("uringlog.workers.bounded.max"),
+            workers_bounded_max: values
+                .is_given("uringlog.workers.bounded.max")
+                .then(|| values.count("uringlog.workers.bounded.max")),
             workers_unbounded_max: values.count("uringlog.workers.unbounded.max"),
             partitions_max: values.count("uringlog.partitions.max"),
             derived: BTreeMap::new(),
@@ -791,7 +793,11 @@ impl<'a> Values<'a> {
                 _ => JournalMode::Auto,
             },
             bytes: ByteCount(self.unsigned("journal.bytes").next_multiple_of(4096)),
-            plan_bytes_max: self.bytes("journal.plan.bytes.max"),
+            plan_bytes_max: if self.is_given("journal.plan.bytes.max") {
+                self.bytes("journal.plan.bytes.max")
+            } else {
+                JournalOptions::PLAN_BYTES_AUTO
+            },
         }
     }
 

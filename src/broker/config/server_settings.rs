@@ -462,7 +462,8 @@ const BROKER: &[Setting] = &[
         Kind::Long(4096, 1 << 20),
         Some("131072"),
         "Maximum size of an append in the commit journal. A larger append is written only to its \
-         segment file, and synced there.",
+         segment file, and synced there. Unless this is set, appends of up to 1 MiB also use the \
+         journal while the device has bandwidth to spare.",
     ),
     setting(
         "uringlog.memory.bytes.max",
@@ -628,9 +629,9 @@ const BROKER: &[Setting] = &[
     setting(
         "uringlog.workers.bounded.max",
         Kind::Int(1, 1024),
-        Some("6"),
-        "Number of io_uring worker threads for file I/O, per shard. Raise it if many partitions \
-         are busy and the commit journal is disabled.",
+        Some("30"),
+        "Maximum number of io_uring worker threads for file I/O, per shard. Under a low limit on \
+         threads, the default goes down to 6.",
     ),
     setting(
         "uringlog.workers.unbounded.max",

@@ -3,7 +3,7 @@
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
-use super::cgroup::Cgroups;
+use crate::internals::Cgroups;
 use crate::logger;
 use crate::ring::affinity;
 

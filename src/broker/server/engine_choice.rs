@@ -68,14 +68,15 @@ pub(super) fn choose(options: &mut ServerOptions) -> Result<ChosenEngine, StartE
 
 /// The settings of each shard's ring for files.
 pub(super) fn ring_options(config: &ServerConfig) -> RingOptions {
+    let defaults = RingOptions::default();
     RingOptions {
         entries: config.ring_entries,
         cq_entries: CQ_ENTRIES_PER_ENTRY * config.ring_entries,
         files_max: config.ring_files_max,
         pipes_max: usize_of(u64::from(config.pipes_max)),
-        workers_bounded: config.workers_bounded_max,
+        workers_bounded: config.workers_bounded_max.unwrap_or(defaults.workers_bounded),
         workers_unbounded: config.workers_unbounded_max,
         writes: config.ring_writes,
-        ..RingOptions::default()
+        ..defaults
     }
 }

@@ -1,8 +1,8 @@
 //! Fits a configuration, and the allocator, to the memory that the process has.
 
-use super::cgroup::Cgroups;
 use super::cores::default_shards;
 use crate::config::ServerConfig;
+use crate::internals::Cgroups;
 use crate::internals::heap;
 use crate::log::journal::REPLAY_PART_BYTES_MIN;
 use crate::units::{ByteCount, usize_of};

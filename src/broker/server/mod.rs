@@ -8,8 +8,6 @@ mod error;
 
 pub mod ports;
 
-mod cgroup;
-
 pub mod cores;
 
 pub mod memory;

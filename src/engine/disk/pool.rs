@@ -8,11 +8,13 @@ use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
 use std::os::fd::OwnedFd;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 
 use rustc_hash::FxHashMap;
 use rustix::event::{EventfdFlags, eventfd};
 
+use crate::disk::scheduler::depth::CHAINS_MIN;
 use crate::disk::workers::Workers;
 use crate::disk::writeback::{SyncRange, Writeback};
 use crate::disk::{FileId, thread_group};
@@ -21,9 +23,6 @@ use crate::sys::process::Process;
 /// The most threads that any one queue may occupy. It is high because concurrent syncs share the
 /// device's cache flushes.
 const THREADS_MAX: usize = 32;
-/// The most threads for write-outs of the write cache. Write-outs never cease under durable load,
-/// so their threads never exit. The ring runs the same number of write-outs at once.
-const WRITE_OUT_THREADS_MAX: usize = 4;
 /// The most threads for deletions. Further threads would be scheduled on the shards' cores, and
 /// delay appends.
 const DELETION_THREADS_MAX: usize = 1;
@@ -72,6 +71,8 @@ pub(crate) struct Pool<T> {
 struct Backlog {
     state: Mutex<BacklogState>,
     threads_max: usize,
+    /// A further limit on the threads, which may change.
+    limit: AtomicUsize,
 }
 
 #[derive(Default)]
@@ -89,7 +90,8 @@ impl<T: Send + 'static> Pool<T> {
     pub(crate) fn new(files_max: usize, sync_range: SyncRange) -> io::Result<Pool<T>> {
         let affordable_threads = (files_max / FILES_PER_THREAD).clamp(1, THREADS_MAX);
         let awaited = Backlog::new(affordable_threads.max(AWAITED_THREADS_MIN));
-        let write_out = Backlog::new(affordable_threads.min(WRITE_OUT_THREADS_MAX));
+        let write_out = Backlog::new(affordable_threads);
+        write_out.limit.store(CHAINS_MIN, Ordering::Relaxed);
         let housekeeping = Backlog::new(affordable_threads);
         let deletion = Backlog::new(DELETION_THREADS_MAX);
         let backlogs = [&awaited, &write_out, &housekeeping, &deletion];
@@ -126,6 +128,11 @@ impl<T: Send + 'static> Pool<T> {
         };
         self.in_flight += 1;
         self.enqueue(queue, Box::new(run_and_report));
+    }
+
+    /// Limits the threads of [`Queue::WriteOut`].
+    pub(crate) fn limit_write_outs(&self, threads: usize) {
+        self.write_out.limit.store(threads, Ordering::Relaxed);
     }
 
     fn enqueue(&self, queue: Queue, job: Job) {
@@ -211,14 +218,18 @@ impl<T> std::fmt::Debug for Pool<T> {
 
 impl Backlog {
     fn new(threads_max: usize) -> Arc<Backlog> {
-        Arc::new(Backlog { state: Mutex::default(), threads_max })
+        Arc::new(Backlog {
+            state: Mutex::default(),
+            threads_max,
+            limit: AtomicUsize::new(threads_max),
+        })
     }
 
     /// Adds a job. Returns `true` if the caller must have one more thread call [`Backlog::work`].
     fn push(&self, job: Job) -> bool {
         let mut state = self.lock();
         state.jobs.push_back(job);
-        let needs_thread = state.threads < self.threads_max;
+        let needs_thread = state.threads < self.threads_max.min(self.limit.load(Ordering::Relaxed));
         if needs_thread {
             state.threads += 1;
         }
@@ -232,10 +243,11 @@ impl Backlog {
         }
     }
 
-    /// Takes the oldest job. If there is none, the calling thread no longer counts as working here.
+    /// Takes the oldest job. A thread that gets none no longer counts as working here.
     fn next_job(&self) -> Option<Job> {
         let mut state = self.lock();
-        let job = state.jobs.pop_front();
+        let is_surplus = self.limit.load(Ordering::Relaxed) < state.threads;
+        let job = if is_surplus { None } else { state.jobs.pop_front() };
         if job.is_none() {
             state.threads -= 1;
         }
@@ -274,6 +286,6 @@ mod tests {
         assert_eq!(rest.len(), 200);
         let write_outs = rest.into_iter().filter(|(queue, _)| *queue == Queue::WriteOut);
         let threads: HashSet<ThreadId> = write_outs.map(|(_, thread)| thread).collect();
-        assert!(threads.len() <= WRITE_OUT_THREADS_MAX, "{threads:?}");
+        assert!(threads.len() <= CHAINS_MIN, "{threads:?}");
     }
 }

@@ -310,7 +310,8 @@ impl Superblock {
     /// wrap. The generation is therefore empty if that place has zeros or an earlier generation's
     /// record. That does not hold where records overlap, since a later one may have survived alone.
     pub fn is_unwritten(&self, head: &[u8]) -> bool {
-        if self.version == Version::Overlapping {
+        let mut copies = head.chunks(BLOCK_BYTES).take(2).flat_map(Superblock::decode);
+        if copies.any(|copy| copy.version == Version::Overlapping) {
             return false;
         }
         let start = usize_of(RECORDS_START);

@@ -46,7 +46,7 @@ use super::producers::AppendOrigin;
 use super::{AppendError, Appended, PartitionLog};
 use crate::disk::Plan;
 use crate::format::batch::RecordBatch;
-use crate::units::Timestamp;
+use crate::units::{ByteCount, Timestamp};
 
 /// The logs of one shard, and the commit journal that they share. A log is identified by its
 /// [number](PartitionLog::number).
@@ -86,6 +86,14 @@ pub struct Logs {
     space_waits: u64,
     /// Whether the first log in `queue` waits for space.
     is_waiting_for_space: bool,
+    appended: Inflow,
+}
+
+/// The appends to all logs of a shard since its start.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct Inflow {
+    pub count: u64,
+    pub bytes: u64,
 }
 
 impl Logs {
@@ -114,8 +122,12 @@ impl Logs {
     /// transaction marker, a retention pass or new settings.
     pub fn change<T>(&mut self, number: u32, change: impl FnOnce(&mut PartitionLog) -> T) -> T {
         let log = self.log_mut(number);
+        let bytes_before = log.staged_bytes();
         let outcome = change(log);
         if log.has_staged() {
+            let bytes = log.staged_bytes().0.saturating_sub(bytes_before.0);
+            self.appended.count += u64::from(bytes > 0);
+            self.appended.bytes += bytes;
             self.list_for_planning(number);
         }
         outcome
@@ -124,6 +136,30 @@ impl Logs {
     /// Whether the caller has to call [`Logs::end`] in this turn.
     pub fn wants_end(&self) -> bool {
         self.is_end_due
+    }
+
+    /// Whether the end of this turn would write a record, and no other append waits for that end.
+    pub(crate) fn is_only_record_due(&self) -> bool {
+        let can_begin = self.journal.as_ref().is_some_and(|journal| !journal.is_busy());
+        can_begin && !self.queue.is_empty() && self.dirty.is_empty() && !self.is_waiting_for_space
+    }
+
+    /// Sets the most records in flight. A greater depth takes effect at the next completion.
+    pub(crate) fn limit_records(&mut self, depth: usize) {
+        if let Some(journal) = &mut self.journal {
+            journal.set_depth(depth);
+        }
+    }
+
+    /// Sets the largest append that the journal takes from now on.
+    pub(crate) fn limit_journaled_bytes(&mut self, bytes: ByteCount) {
+        if let Some(journal) = &mut self.journal {
+            journal.set_plan_bytes_max(bytes);
+        }
+    }
+
+    pub(crate) fn appended(&self) -> Inflow {
+        self.appended
     }
 
     /// Ends the turn and fills `plans` in the order of submission: first the journal record, which

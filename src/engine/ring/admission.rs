@@ -8,6 +8,7 @@
 
 use std::collections::VecDeque;
 
+use crate::disk::scheduler::depth::CHAINS_MIN;
 use crate::disk::{Lane, Step};
 use crate::ring::slots::Slot;
 
@@ -27,6 +28,8 @@ pub(super) struct Admission {
     /// The number of chains that may run beside the journal. It is `None` if the ring has the
     /// kernel's default number of workers, which is not known here.
     chains_max: Option<usize>,
+    /// The scheduler's limit on chains of [`Class::Background`].
+    background_max: usize,
     has_journal: bool,
     foreground: Queue,
     background: Queue,
@@ -63,6 +66,7 @@ impl Admission {
         let chains_max = if workers == 0 { None } else { Some((workers - 1).max(1)) };
         Admission {
             chains_max,
+            background_max: CHAINS_MIN,
             has_journal: false,
             foreground: Queue::default(),
             background: Queue::default(),
@@ -72,6 +76,10 @@ impl Admission {
     /// Keeps a worker free for the journal from now on.
     pub(super) fn note_journal(&mut self) {
         self.has_journal = true;
+    }
+
+    pub(super) fn limit_background(&mut self, chains: usize) {
+        self.background_max = chains;
     }
 
     /// Whether chains have to pass through [`Admission::enqueue`].
@@ -116,7 +124,9 @@ impl Admission {
         }
         match class {
             Class::Foreground => true,
-            Class::Background => self.background.running < (chains_max - 1).max(1),
+            Class::Background => {
+                self.background.running < (chains_max - 1).clamp(1, self.background_max)
+            }
         }
     }
 

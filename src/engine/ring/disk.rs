@@ -217,6 +217,11 @@ impl RingDisk {
         unsafe { BorrowedFd::borrow_raw(self.ring.as_raw_fd()) }
     }
 
+    /// Limits the chains in flight that no client waits for, if the ring has a journal.
+    pub(crate) fn limit_background_chains(&mut self, chains: usize) {
+        self.admission.limit_background(chains);
+    }
+
     /// The counts of the ring's work so far.
     pub fn counters(&self) -> RingCounters {
         self.counters

@@ -5,7 +5,14 @@ use std::sync::OnceLock;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+use crate::sys::cgroup::Cgroups;
 use crate::units::{u64_of, usize_of};
+
+/// The bounds of [`affordable_workers`]. With its two workers for splices, a ring has at most 32.
+const WORKERS_MIN: u32 = 6;
+const WORKERS_MAX: u32 = 30;
+/// A small host may run more shards than it has cores.
+const SHARDS_ASSUMED_MIN: u32 = 4;
 
 /// The current limits. `None` means that there is no limit, or that the system doesn't report it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -49,6 +56,20 @@ pub fn read() -> Limits {
         pipe_user_pages_soft: read_number("/proc/sys/fs/pipe-user-pages-soft"),
         io_uring_disabled: io_uring_disabled(),
     }
+}
+
+/// The default number of a ring's kernel workers for files. Under a limit on threads, the rings of
+/// all cores together take a quarter, because the kernel cancels the work of a ring that gets none.
+pub(super) fn affordable_workers() -> u32 {
+    static WORKERS: OnceLock<u32> = OnceLock::new();
+    *WORKERS.get_or_init(|| {
+        let limits = [getrlimit(Resource::Nproc).current, Cgroups::of_process().threads()];
+        let threads = limits.into_iter().flatten().min().unwrap_or(u64::MAX);
+        let cores = rustix::thread::sched_getaffinity(Some(rustix::process::getpid()))
+            .map_or(1, |cores| cores.count());
+        let share = u32::try_from(threads).unwrap_or(u32::MAX) / 4 / cores.max(SHARDS_ASSUMED_MIN);
+        share.clamp(WORKERS_MIN, WORKERS_MAX)
+    })
 }
 
 /// Returns the kernel's limit for locked memory, or `None` if there is no limit.

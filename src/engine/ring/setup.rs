@@ -47,7 +47,7 @@ impl Default for RingOptions {
             cq_entries: 4096,
             files_max: 4096,
             pipes_max: 16,
-            workers_bounded: 6,
+            workers_bounded: super::limits::affordable_workers(),
             workers_unbounded: 2,
             worker_affinity: None,
             writes: None,

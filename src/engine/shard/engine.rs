@@ -43,6 +43,7 @@ use crate::shard::partition::{Partition, PartitionCell};
 use crate::shard::pending_writes::PendingWrites;
 use crate::shard::read_ahead::ReadAhead;
 use crate::shard::reader::{Allowance, CHECKS_MAX};
+use crate::shard::records::Records;
 use crate::shard::recovery::{LastStop, Recovered};
 use crate::shard::runtime;
 use crate::shard::scheduling::Scheduling;
@@ -54,7 +55,6 @@ use crate::shard::storage::{Aside, EngineKind, Storage};
 use crate::shard::supervision;
 use crate::shard::truncation::Truncations;
 use crate::shard::turn;
-use crate::shard::turn::RecordSubmission;
 use crate::shard::write_behind::{self, WriteBehind};
 use crate::units::{ByteCount, LeaderEpoch, PartitionId, Position, Timestamp, TopicId};
 
@@ -171,9 +171,7 @@ pub struct Core {
     pub(crate) logs: Rc<SharedLogs>,
     /// Wakes the `flusher` task when a turn gets its first work.
     pub(crate) turn_begun: Notify,
-    /// The submission of the journal record in flight. It is set only if some logs in the record
-    /// have no plan of their own.
-    pub(super) record_submitted: Cell<Option<RecordSubmission>>,
+    pub(super) records: Records,
     /// The state of the background syncs and the durable points.
     pub(super) maintenance: Maintenance,
     /// Notified when the write cache gets its first unwritten bytes.
@@ -262,7 +260,7 @@ impl Engine {
             next_owner: Cell::new(0),
             logs: Rc::default(),
             turn_begun: Notify::new(),
-            record_submitted: Cell::new(None),
+            records: Records::default(),
             maintenance: Maintenance::default(),
             unwritten_begun: Notify::new(),
             awaited_plans: RefCell::default(),

@@ -8,7 +8,7 @@ use crate::log::{Journal, JournalError, Logs};
 use crate::logger;
 use crate::shard::data_directory::CloseError;
 use crate::shard::engine::Core;
-use crate::shard::journals::{JournalFile, nonce};
+use crate::shard::journals::{JournalFile, JournalOptions, nonce};
 use crate::shard::write_behind::check_direct_writes;
 use crate::units::ByteCount;
 
@@ -48,6 +48,10 @@ impl JournalFile {
     /// has already been announced.
     pub fn open(self, disk: &mut dyn Disk, owner: u32) -> Result<Journal, JournalError> {
         let JournalFile { place, superblock, plan_bytes_max } = self;
+        let plan_bytes_max = match plan_bytes_max {
+            JournalOptions::PLAN_BYTES_AUTO => JournalOptions::SMALL_PLAN_BYTES_MAX,
+            given => given,
+        };
         let directory = place.directory.to_path_buf();
         let name = place.name.clone();
         let (mut journal, plan) = Journal::new(owner, place, superblock, plan_bytes_max);
@@ -68,6 +72,7 @@ impl Core {
         assert!(self.cells().is_empty(), "a log would be lost");
         let owner = self.next_number();
         let path = path_of(&file.place);
+        let is_auto = file.plan_bytes_max == JournalOptions::PLAN_BYTES_AUTO;
         let journal = self.blocking(owner, |disk| file.open(disk, owner))?;
         let write_behind_plan = journal.write_behind_plan();
         let mut logs = Logs::new(Some(journal));
@@ -86,6 +91,7 @@ impl Core {
                 ),
             }
         }
+        self.records.chooses_plan_bytes.set(is_auto && logs.cache_stats().is_some());
         *self.logs.borrow_mut() = logs;
         self.apply_unwritten_limit();
         Ok(())

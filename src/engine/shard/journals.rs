@@ -47,7 +47,15 @@ pub struct JournalOptions {
     /// The length of each shard's journal file.
     pub bytes: ByteCount,
     /// The largest append plan that goes through the journal. Larger plans sync their own files.
+    /// The default is [`JournalOptions::PLAN_BYTES_AUTO`].
     pub plan_bytes_max: ByteCount,
+}
+
+impl JournalOptions {
+    /// Lets small plans take the journal, and others while the device has bandwidth to spare.
+    pub const PLAN_BYTES_AUTO: ByteCount = ByteCount(u64::MAX);
+    /// The largest plan that counts as small.
+    pub const SMALL_PLAN_BYTES_MAX: ByteCount = ByteCount(128 << 10);
 }
 
 impl Default for JournalOptions {
@@ -55,7 +63,7 @@ impl Default for JournalOptions {
         JournalOptions {
             mode: JournalMode::Auto,
             bytes: ByteCount(64 << 20),
-            plan_bytes_max: ByteCount(128 << 10),
+            plan_bytes_max: JournalOptions::PLAN_BYTES_AUTO,
         }
     }
 }

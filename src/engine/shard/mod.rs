@@ -40,6 +40,10 @@ mod replica;
 mod retention_log;
 pub mod runtime;
 mod scheduling;
+
+mod alarm;
+
+mod records;
 mod sealed;
 mod shared_logs;
 pub(crate) mod slice;

@@ -38,8 +38,8 @@ const WRITEBACK_BYTES_MIN: u64 = 256 << 10;
 /// A shard's side of the scheduler.
 pub(super) struct Scheduling {
     scheduler: Arc<Scheduler>,
-    meter: Arc<Meter>,
-    /// The one durable append whose latency is being measured, and the time of its submission.
+    pub meter: Arc<Meter>,
+    /// The one synced append whose latency is being measured, and the time of its submission.
     timed: Cell<Option<(PlanTag, u64)>>,
     /// The permits of the plans in flight.
     permits: RefCell<FxHashMap<PlanTag, Permit>>,
@@ -68,11 +68,9 @@ impl Scheduling {
     }
 
     pub fn note_submission(&self, plan: &Plan) {
-        let is_durable =
-            |step: &Step| matches!(step, Step::WriteDurable { .. } | Step::Sync { .. });
         if plan.tag.lane == Lane::Append
             && self.timed.get().is_none()
-            && plan.steps.iter().any(is_durable)
+            && plan.steps.iter().any(|step| matches!(step, Step::Sync { .. }))
         {
             self.timed.set(Some((plan.tag, self.scheduler.now_us())));
         }
@@ -242,7 +240,7 @@ impl Core {
 }
 
 /// The load that a plan's writes put on the device, now or when they are written back.
-fn written_bytes(plan: &Plan) -> u64 {
+pub(super) fn written_bytes(plan: &Plan) -> u64 {
     let bytes_of = |step: &Step| match step {
         Step::Write { parts, .. } => parts_bytes(parts),
         Step::WriteDirect { parts, .. } => parts_bytes(parts),

@@ -74,6 +74,14 @@ impl Storage {
         }
     }
 
+    /// Limits the write-outs and syncs in flight that no append is part of.
+    pub(crate) fn limit_chains(&mut self, chains: usize) {
+        match self {
+            Storage::Ring(ring) => ring.limit_background_chains(chains),
+            Storage::Plain(plain) => plain.limit_write_outs(chains),
+        }
+    }
+
     /// The number of bytes that were written to segments by direct I/O.
     pub fn direct_bytes(&self) -> u64 {
         match self {

@@ -16,16 +16,22 @@ use tokio::io::unix::AsyncFd;
 use crate::disk::{Finished, Lane, Step};
 use crate::log::Logs;
 use crate::logger;
+use crate::shard::alarm::Alarm;
 use crate::shard::engine::{Core, now};
 
 /// Ends every turn that has work: asks the logs for their plans and submits them in one system
 /// call.
 pub async fn flusher(core: Rc<Core>) {
     let mut plans = Vec::new();
+    // A shard that lacks the descriptor for a timer seals each record at once.
+    let alarm = Alarm::new().ok();
     loop {
         core.turn_begun.notified().await;
-        // All tasks that are ready get to append first, so that they share one journal record.
-        tokio::task::yield_now().await;
+        core.take_in_appends().await;
+        if let Some(alarm) = &alarm {
+            core.delay_record(alarm).await;
+        }
+        core.choose_plan_bytes();
 
         let is_dirty = core.logs.borrow().is_dirty();
         core.stats.turns.add(u64::from(is_dirty));
@@ -38,11 +44,8 @@ pub async fn flusher(core: Rc<Core>) {
 
         // A log whose batches go only to the journal record has no plan of its own, but the
         // statistics count one for it.
-        let journal_only_logs = core.logs.borrow().cached();
-        core.stats.plans.add(journal_only_logs);
-        if journal_only_logs > 0 {
-            core.record_submitted.set(Some(RecordSubmission { submitted_at, journal_only_logs }));
-        }
+        core.stats.plans.add(core.logs.borrow().cached());
+        core.note_turn(&plans, submitted_at);
 
         for plan in plans.drain(..) {
             if plan.tag.lane == Lane::Append
@@ -75,14 +78,6 @@ pub async fn reaper(core: Rc<Core>, descriptor: AsyncFd<OwnedFd>) {
     }
 }
 
-/// The submission of a journal record, which the statistics need at its completion.
-#[derive(Clone, Copy)]
-pub(super) struct RecordSubmission {
-    submitted_at: Instant,
-    /// The number of logs in the record that have no plan of their own.
-    journal_only_logs: u64,
-}
-
 impl Core {
     /// Runs `change` on the logs. Wakes the `flusher` if the change has begun a turn, and the
     /// task that writes out the write cache if the cache has got its first unwritten bytes.
@@ -93,6 +88,7 @@ impl Core {
 
         let outcome = change(&mut logs);
 
+        self.records.check_wait(&logs);
         if logs.wants_end() && !had_turn_begun {
             self.turn_begun.notify_one();
         }
@@ -126,11 +122,11 @@ impl Core {
 
     /// Completes the write of a journal record, and wakes the waiters of every log in the record.
     fn complete_record(&self, finished: Finished) {
-        let submission = self.record_submitted.take();
-        if let Some(RecordSubmission { submitted_at, journal_only_logs }) = submission {
-            self.stats.sync.record_many(submitted_at.elapsed(), journal_only_logs);
+        let submission = self.note_record(&finished).filter(|record| record.journal_only_logs > 0);
+        if let Some(record) = submission {
+            self.stats.sync.record_many(record.time.elapsed(), record.journal_only_logs);
         }
-        let submitted_at = submission.map(|submission| submission.submitted_at);
+        let submitted_at = submission.map(|record| record.time);
 
         let partitions = self.partitions.borrow();
         self.in_turn(|logs| {

@@ -1,5 +1,6 @@
-//! Calls to the allocator, the C library and the processor, which need `unsafe`.
+//! Calls to the allocator, the C library and the processor, and the limits of the cgroup.
 
+pub mod cgroup;
 pub mod heap;
 pub mod prefetch;
 pub mod process;

@@ -138,11 +138,11 @@ fn closing_or_dropping_the_store_finishes_the_appends_in_flight() {
 fn a_failed_sync_fails_the_append_and_not_the_process() {
     let directory = directory();
     let (store, faults) = open_with_faults(directory.path());
-    let log = create(&store, "log", LogOptions::new());
+    let log = create(&store, "log", LogOptions::new().max_batch_bytes(4 << 20));
     append_numbers(&log, 0..3);
     // A batch of this size syncs its own file.
     faults.fail_sync(1, libc::EIO);
-    let failed = log.append(Record::new(vec![0; 500_000])).wait();
+    let failed = log.append(Record::new(vec![0; 2_000_000])).wait();
     assert!(matches!(failed, Err(Error::Io(_))), "{failed:?}");
     assert!(matches!(store.close().wait(), Err(Error::Io(_))));
     let store = open(directory.path());

@@ -72,10 +72,10 @@ fn segments_are_written_directly_by_few_threads() {
     for (mount, (partitions, value_bytes, requests)) in mounts.iter().cycle().zip(loads) {
         let launch = launch("uring", mount).set("journal.bytes=67108864");
         let broker = started(&launch, partitions);
-        // Threads of the start end after a few idle seconds. The load adds up to six ring workers.
+        // Threads of the start end after a few idle seconds. The load adds up to 32 ring workers.
         wait::until("the start is over", || threads(&broker) <= 12);
         let bytes = pipeline(&broker, partitions, value_bytes, requests);
-        assert!(threads(&broker) <= 18, "{value_bytes}: {} threads", threads(&broker));
+        assert!(threads(&broker) <= 44, "{value_bytes}: {} threads", threads(&broker));
         broker.await_written();
         let direct = broker.count("direct_bytes");
         assert!(bytes * 9 / 10 <= direct, "{value_bytes}: {direct} of {bytes} bytes");
@@ -100,6 +100,7 @@ fn the_plain_file_engine_writes_directly_only_on_request() {
         let launch = launch("plain-file", &mount).set(&format!("uringlog.plain.writes={writes}"));
         let broker = started(&launch, 1);
         let bytes = pipeline(&broker, 1, 500_000, 8);
+        broker.await_written();
         assert_eq!(bytes * 9 / 10 <= broker.count("direct_bytes"), is_direct, "{writes}");
         assert_eq!(consume(&mut broker.connect(), "topic", 0, 0).len(), 8);
     }
@@ -117,6 +118,7 @@ fn a_fallback_to_plain_files_writes_directly() {
         let launch = Launch::at(engine, &mount.path().join("data")).wrapped(wrapper);
         let broker = started(&launch.journal(true), 1);
         let bytes = pipeline(&broker, 1, 500_000, 8);
+        broker.await_written();
         assert_eq!(bytes * 9 / 10 <= broker.count("direct_bytes"), is_direct, "{engine}");
         assert_eq!(broker.count("ring_sqes"), 0);
     }
@@ -379,6 +381,7 @@ fn a_low_memlock_limit_is_named_once_and_writes_stay_direct() {
     std::os::unix::fs::chown(mount.outside(""), Some(54_340), None).expect("root may");
     let broker = started(&launch, 1);
     let bytes = pipeline(&broker, 1, 500_000, 1);
+    broker.await_written();
     assert!(bytes * 9 / 10 <= broker.count("direct_bytes"));
     assert_eq!(broker.stop().0.output.matches("ulimit -l").count(), 1);
 }

@@ -143,7 +143,7 @@ impl Options {
             format!("turn_bytes_max={}", self.turn_bytes_max),
             format!("variants={}", self.variants.join(",")),
             format!("journal_bytes={}", self.journal_bytes.unwrap_or(product.bytes.0)),
-            format!("plan_max={}", self.plan_max.unwrap_or(product.plan_bytes_max.0)),
+            format!("plan_max={}", self.plan_max.unwrap_or(JournalOptions::SMALL_PLAN_BYTES_MAX.0)),
             format!("sustain={}", self.sustain),
             format!("seconds_max={}", self.seconds_max),
             format!("quiet_wait={}", self.quiet_wait),

@@ -178,7 +178,7 @@ fn measure(
     variant: Variant,
     recorder: &mut Recorder,
 ) -> Result<Appends, ExperimentError> {
-    let plan_bytes_max = JournalOptions::default().plan_bytes_max.0;
+    let plan_bytes_max = JournalOptions::SMALL_PLAN_BYTES_MAX.0;
     let journal = journal_options(context.parameters.number("journal_bytes"), plan_bytes_max);
     let measured =
         run::run(&context.folder, variant, point.cell(), point.limits(context), journal)?;

@@ -155,10 +155,10 @@ fn read_changes(
     let Some(newest) = headers.values().next_back() else { return Ok(changes) };
     // A start replays no older records, even if a copy of the log lacks their batches.
     changes.retain(|change| newest.tail <= change.sequence);
-    // Neither does it replay what follows a record that was in flight at a power cut.
+    // Neither does it replay batches after a record that was in flight at a power cut.
     let in_flight = newest.sequence.saturating_sub(newest.overlap.into())..newest.sequence;
     if let Some(gap) = in_flight.into_iter().find(|sequence| !headers.contains_key(sequence)) {
-        changes.retain(|change| change.sequence < gap);
+        changes.retain(|change| change.sequence < gap || matches!(change.action, Action::Abort));
     }
     // The ring may have wrapped around, and an abort must take back only older entries.
     changes.dyn_sort_by_key(|change| change.sequence);

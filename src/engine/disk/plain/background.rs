@@ -65,6 +65,13 @@ impl PlainDisk {
         }
     }
 
+    /// Limits the threads for write-outs.
+    pub(crate) fn limit_write_outs(&self, threads: usize) {
+        if let Some(background) = &self.background {
+            background.pool.limit_write_outs(threads);
+        }
+    }
+
     /// The pacing of the housekeeping syncs. It is `None` before [`PlainDisk::work_in_background`].
     pub fn writeback(&self) -> Option<&Writeback> {
         let background = self.background.as_ref()?;

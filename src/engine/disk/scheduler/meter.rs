@@ -2,6 +2,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use super::rounds::Tally;
+
 /// The lowest latency counts for one to two periods of this length.
 const PERIOD_US: u64 = 1_000_000;
 
@@ -10,6 +12,7 @@ const PERIOD_US: u64 = 1_000_000;
 #[derive(Default, Debug)]
 #[repr(align(128))]
 pub struct Meter {
+    pub tally: Tally,
     bytes: AtomicU64,
     /// The time of the latest sample of the latency, or 0.
     sampled_us: AtomicU64,

@@ -3,14 +3,26 @@
 //!
 //! Background work asks for a [`Permit`] before each transfer, and its completions teach the
 //! scheduler the device. Appends never ask and take no lock: each shard only counts them in its
-//! [`Meter`]. The decisions are in `window` and `queue`, which are pure. This file adds the clock,
-//! the lock and the wake-ups.
+//! [`Meter`]. From those counts the scheduler also sets how much durable work is in flight.
+//!
+//! The decisions are pure: `window` and `queue` for background work, and `depth`, `burst` and
+//! `bandwidth` for appends. This file adds the clock, the lock and the wake-ups.
 
 mod window;
 
 mod queue;
 
 mod lag;
+
+mod trials;
+
+pub(crate) mod depth;
+
+pub(crate) mod burst;
+
+pub(crate) mod bandwidth;
+
+mod rounds;
 
 mod meter;
 
@@ -43,6 +55,7 @@ const RECHECK_EVERY: Duration = Duration::from_millis(500);
 pub struct Scheduler {
     origin: Instant,
     state: Mutex<State>,
+    published: rounds::Published,
     /// Whether a long transfer waits or is in flight.
     is_busy: AtomicBool,
     /// Whether the appends are another process's, and so must be assumed.
@@ -54,6 +67,7 @@ struct State {
     queue: Queue<oneshot::Sender<Permit>>,
     shards: Vec<Arc<Meter>>,
     background: Meter,
+    depth: depth::Depth,
 }
 
 /// The permission to transfer [`Permit::bytes`]. Dropping it makes room for the next request.
@@ -88,6 +102,7 @@ impl Scheduler {
         Arc::new(Scheduler {
             origin: Instant::now(),
             state: Mutex::default(),
+            published: rounds::Published::default(),
             is_busy: AtomicBool::new(false),
             assumes_appends,
         })

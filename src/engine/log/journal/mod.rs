@@ -383,10 +383,6 @@ impl Journal {
             return PlanDecision::Later;
         }
         let Some(at) = self.place_data(record_bytes) else {
-            // A record in flight may move the tail.
-            if self.is_writing() {
-                return PlanDecision::Later;
-            }
             self.counters.full += 1;
             return plan_without_journal(log, now);
         };

@@ -26,6 +26,10 @@ impl Logs {
         self.space_waits
     }
 
+    pub(crate) fn is_waiting_for_space(&self) -> bool {
+        self.is_waiting_for_space
+    }
+
     /// Whether appends wait, or are about to wait, for a background plan of this log: its own
     /// appends that the journal does not take, or any that need the space which it frees.
     pub(crate) fn is_awaited(&self, number: u32) -> bool {

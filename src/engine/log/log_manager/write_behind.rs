@@ -15,6 +15,7 @@ use std::mem::take;
 
 use super::{Entries, Entry, Logs};
 use crate::disk::mmap::Chunk;
+use crate::disk::scheduler::depth::CHAINS_MIN;
 use crate::log::cache::{CacheLimits, Pool};
 use crate::log::{LogState, PartitionLog};
 use crate::units::{ByteCount, Timestamp};
@@ -24,8 +25,6 @@ use crate::units::{ByteCount, Timestamp};
 const IDLE_MS: u64 = 20;
 /// A written chunk is kept this long, and a log counts as having readers this long after a read.
 const RETAINED_MS: u64 = 4_000;
-/// The most write-outs that this module has in flight. Appends queue behind them in the kernel.
-const IN_FLIGHT_MAX: usize = 4;
 /// An allocation gives up after it has tried to evict this many chunks that were not written yet.
 const SKIPS_MAX: usize = 16;
 
@@ -54,6 +53,8 @@ pub(super) struct WriteBehind {
     waiting: BinaryHeap<Reverse<(Timestamp, u32)>>,
     /// The logs for which this module has a write-out in flight.
     in_flight: Vec<u32>,
+    /// The most such write-outs. Appends queue behind them at the device.
+    in_flight_max: usize,
     last_append: Timestamp,
     /// Whether an allocation has failed since all waiting logs were last written out.
     is_short_of_chunks: bool,
@@ -116,6 +117,7 @@ impl Logs {
             last_serial: 0,
             waiting: BinaryHeap::new(),
             in_flight: Vec::new(),
+            in_flight_max: CHAINS_MIN,
             last_append: Timestamp(0),
             is_short_of_chunks: false,
             unwritten: ByteCount(0),
@@ -131,6 +133,12 @@ impl Logs {
     pub fn limit_unwritten(&mut self, bytes_max: ByteCount) {
         if let Some(cache) = &mut self.write_behind {
             cache.unwritten_max = bytes_max;
+        }
+    }
+
+    pub(crate) fn limit_write_outs(&mut self, in_flight_max: usize) {
+        if let Some(cache) = &mut self.write_behind {
+            cache.in_flight_max = in_flight_max;
         }
     }
 
@@ -260,7 +268,7 @@ impl Logs {
     /// Takes the next log to write out from the waiting logs, unless too many are in flight.
     fn pop_waiting_log(&mut self, selection: Selection, now: Timestamp) -> Option<u32> {
         let cache = self.write_behind.as_mut()?;
-        while cache.in_flight.len() < IN_FLIGHT_MAX {
+        while cache.in_flight.len() < cache.in_flight_max {
             let Some(&Reverse((since, number))) = cache.waiting.peek() else {
                 cache.is_short_of_chunks = false;
                 return None;

@@ -9,6 +9,7 @@ use crate::log::journal::JournalError;
 use crate::log::recovery::OpenError;
 use crate::log::recovery::files::Files;
 use crate::log::recovery::walk::Window;
+use crate::logger;
 use crate::units::{ByteCount, u64_of};
 
 /// Says how to treat a journal whose file is shorter than its superblock says.
@@ -53,6 +54,10 @@ impl ScannedJournal {
         let usable = UsableRecords::find(&records, is_truncated);
         let usable_count = u64_of(usable.records.len());
         let UsableRecords { gap, first_damaged, .. } = usable;
+        if let (Some(gap), None) = (gap, first_damaged) {
+            let path = journal.path.display();
+            logger::info!("{path}: record {gap} was in flight, so the later ones are dropped");
+        }
 
         let mut window = Window::new(journal.file, length);
         let parts = records.split_into_parts(files, &mut window, gap)?;

@@ -6,19 +6,28 @@ use std::path::{Path, PathBuf};
 /// Cgroups v1 writes "no limit" as a number just below 2^63.
 const UNLIMITED_FROM_BYTES: u64 = 1 << 62;
 
-pub(super) struct Cgroups {
+/// The cgroups of a process.
+pub struct Cgroups {
     /// The text of `/proc/self/cgroup`.
     membership: String,
     mount: PathBuf,
 }
 
 impl Cgroups {
+    /// Finds the cgroups of this process.
     pub fn of_process() -> Cgroups {
         let membership = read_to_string("/proc/self/cgroup").unwrap_or_default();
         Cgroups { membership, mount: PathBuf::from("/sys/fs/cgroup") }
     }
 
-    /// The lowest memory limit.
+    /// The lowest limit on threads.
+    pub fn threads(&self) -> Option<u64> {
+        self.directories("pids")
+            .iter()
+            .filter_map(|directory| read_number(&directory.join("pids.max")))
+            .min()
+    }
+
     /// The lowest memory limit.
     pub fn memory_bytes(&self) -> Option<u64> {
         let directories = self.directories("memory");
@@ -32,7 +41,6 @@ impl Cgroups {
         limits.into_iter().min().filter(|&limit| limit < UNLIMITED_FROM_BYTES)
     }
 
-    /// The lowest CPU quota, rounded up as the JVM does, so that all of it can be used.
     /// The lowest CPU quota, rounded up as the JVM does, so that all of it can be used.
     pub fn cpus(&self) -> Option<usize> {
         self.directories("cpu").iter().filter_map(|directory| cpu_quota(directory)).min()

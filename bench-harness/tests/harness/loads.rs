@@ -351,6 +351,26 @@ fn every_small_load_runs_against_the_floor() {
     }
     // The schedule has 400 requests a second for 100 ms.
     assert_eq!(numbers(&out, "produce_count", &[("load", Value::from("spread"))]), [40.0, 40.0]);
+    assert_eq!(numbers(&out, "throughput", &[]).len(), 5 * 2, "no other load runs by default");
+}
+
+#[test]
+fn the_loads_for_slow_disks_run_by_name() {
+    let folder = folder();
+    let out = folder.path().join("out");
+    let set = ["shape=single,java,some,light,medium,large,bulk,myriad", "wide_partitions=3"];
+    succeed(&out, &["floor", "--quick", "--engines", "uring,plain-pool"], &set);
+    let counts = |load: &str| numbers(&out, "produce_count", &[("load", Value::from(load))]);
+    for load in ["single", "java", "medium", "large", "bulk"] {
+        assert_eq!(counts(load).iter().filter(|count| 0.0 < **count).count(), 3, "{load}");
+    }
+    // A turn at a fixed rate lasts 100 ms.
+    assert_eq!(counts("some"), [120.0; 3]);
+    assert_eq!(counts("light"), [500.0; 3]);
+    assert_eq!(counts("myriad"), [40.0; 2], "the floor takes no part");
+    assert!(counts("keyed").is_empty());
+    let page = fs::read_to_string(out.join("figures.md")).expect("a page");
+    assert!(page.contains("| myriad, `produce_p50` | "), "{page}");
 }
 
 #[test]

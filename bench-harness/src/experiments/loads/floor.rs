@@ -1,6 +1,7 @@
 //! How far is each engine from the [floor](crate::floor) when batches are small?
 //!
 //! The floor and all `--engines` take turns on the first core. Every load has new servers.
+//! The loads for disks with a high latency run only if `shape` names them.
 //!
 //! # Figures
 //!
@@ -28,7 +29,7 @@ use crate::experiments::load::{Kind, Pace, Plan, Reach};
 use crate::experiments::warm;
 use crate::failure::{DoingTo, ExperimentError};
 use crate::measure::{f64_of, u64_of};
-use crate::parameters::{Parameter, Scaled, choice, number, same, scaled};
+use crate::parameters::{self, Parameter, Scaled, number, same, scaled};
 use crate::record::{Recorder, Table, unit};
 
 /// See the module.
@@ -44,21 +45,31 @@ pub const EXPERIMENT: Experiment = Experiment {
 };
 
 const PARAMETERS: &[Parameter] = &[
-    choice("shape", SHAPES, "which of the loads"),
+    Parameter {
+        name: "shape",
+        kind: parameters::Kind::Choices { default: "all", of: SHAPES },
+        unit: "",
+        help: "which of the loads; all stands for the first five",
+    },
     number(
         "wide_partitions",
         scaled(24, 1000, 1000),
         1..=10_000,
         "",
-        "of wide and spread; no other load has more",
+        "of wide and spread; myriad has five times as many, and no other load has more",
     ),
     number("turns", scaled(1, 1, 5), 1..=1000, "", "of each server with each load"),
-    number("turn_ms", scaled(40, 2000, 2000), 10..=60_000, "ms", "spread takes 2.5 times that"),
+    number("turn_ms", scaled(40, 2000, 2000), 10..=60_000, "ms", "2.5 times that at a fixed rate"),
     number("memory_cap", same(1 << 30), 128 << 20..=1 << 40, "bytes", "twice Kafka's heap"),
     number("kafka_warm_up_ms", scaled(0, 30_000, 100_000), 0..=600_000, "ms", "for each load"),
 ];
 
-const SHAPES: &[&str] = &["all", "keyed", "tiny", "wide", "spread", "alone"];
+const SHAPES: &[&str] = &[
+    "all", "keyed", "tiny", "wide", "spread", "alone", "single", "java", "some", "light", "medium",
+    "large", "bulk", "myriad",
+];
+/// The loads that `shape=all` stands for.
+const DEFAULT_SHAPES: &[&str] = &["keyed", "tiny", "wide", "spread", "alone"];
 const TOPIC: &str = "load";
 const KEY_BYTES: usize = 16;
 /// A turn ends early after about so many bytes, so that a fast disk is not filled.
@@ -76,9 +87,7 @@ struct Entrant {
 fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     warm::keep_heap();
     let cores = Cores(allowed_cores());
-    let chosen = context.parameters.choice("shape");
-    let loads = SHAPES[1..].iter().copied().filter(|shape| ["all", *shape].contains(&chosen));
-    let loads = Vec::from_iter(loads);
+    let loads = chosen_loads(context.parameters.choice("shape"));
     let progress = context.progress(u64_of(loads.len()), "loads");
     let ratio = "÷ floor";
     let columns =
@@ -86,22 +95,27 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
     let mut table = Table::new("against the floor", &columns);
     for load in loads {
         let plan = plan(context, load);
-        let entrants = measure(context, &cores, &plan)?;
-        let floor = &entrants[0];
+        // The floor keeps four files open for each partition, which many hosts would refuse here.
+        let with_floor = load != "myriad";
+        let entrants = measure(context, &cores, &plan, with_floor)?;
+        let floor = entrants.iter().find(|entrant| entrant.name == FLOOR);
         recorder.vary("load", load);
         for entrant in &entrants {
             entrant.record(recorder, &plan);
             let mut row = vec![load.to_owned(), entrant.name.to_owned()];
-            for (own, least) in entrant.summary().into_iter().zip(floor.summary()) {
-                row.extend([format!("{own:.2}"), format!("{:.2}", own / least)]);
+            for (at, own) in entrant.summary().into_iter().enumerate() {
+                let ratio = floor.map(|floor| format!("{:.2}", own / floor.summary()[at]));
+                row.extend([format!("{own:.2}"), ratio.unwrap_or_default()]);
             }
             row.push(format!("{:.2}", entrant.generator_busy()));
             table.row(row);
         }
-        recorder.as_engine(FLOOR);
-        let acknowledged = floor.warm_up_bytes + floor.spent.moved.bytes;
-        let stored = stored_bytes(context, &floor.server, &plan, acknowledged)?;
-        recorder.expect("stored_bytes", stored, acknowledged, "the floor stores every batch");
+        if let Some(floor) = floor {
+            recorder.as_engine(FLOOR);
+            let acknowledged = floor.warm_up_bytes + floor.spent.moved.bytes;
+            let stored = stored_bytes(context, &floor.server, &plan, acknowledged)?;
+            recorder.expect("stored_bytes", stored, acknowledged, "the floor stores every batch");
+        }
         entrants.into_iter().try_for_each(|entrant| entrant.server.discard())?;
         progress.advance(1);
     }
@@ -110,19 +124,34 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
     run_on(&cores.0)
 }
 
+fn chosen_loads(shapes: &str) -> Vec<&'static str> {
+    let mut chosen = Vec::from_iter(shapes.split(','));
+    if chosen.contains(&"all") {
+        chosen.extend(DEFAULT_SHAPES);
+    }
+    SHAPES[1..].iter().copied().filter(|shape| chosen.contains(shape)).collect()
+}
+
 fn plan(context: &Context, load: &str) -> Plan {
     let wide = context.parameters.small("wide_partitions");
     let (connections, in_flight, partitions, batches, batch_records, record_bytes) = match load {
-        "keyed" => (32, 5, 128, 1, 16, 250),
-        "tiny" => (256, 1, 16, 1, 1, 200),
+        "keyed" => (32, 5, wide.min(128), 1, 16, 250),
+        "tiny" => (256, 1, wide.min(16), 1, 1, 200),
         "wide" => (8, 5, wide, 100, 2, 250),
         "spread" => (8, 5, wide, 20, 2, 250),
         "alone" => (1, 1, 1, 1, 1, 100_usize),
+        "single" => (1, 5, 1, 1, 10, 1000),
+        "java" => (1, 5, 1, 1, 16, 1000),
+        "some" | "light" => (32, 5, wide.min(16), 1, 1, 200),
+        "medium" => (1, 1, 1, 1, 200, 1000),
+        "large" => (1, 5, 1, 1, 1000, 1000),
+        "bulk" => (8, 5, wide.min(12), 12, 16, 1000),
+        "myriad" => (8, 5, 5 * wide, 10, 2, 250),
         _ => unreachable!("{load} is not in SHAPES"),
     };
     let plan = Plan {
         is_direct: true,
-        partitions: wide.min(partitions),
+        partitions,
         connections,
         reach: Reach::Keyed,
         in_flight,
@@ -132,11 +161,15 @@ fn plan(context: &Context, load: &str) -> Plan {
         counted: Duration::from_millis(context.parameters.number("turn_ms")),
         ..Plan::new(Kind::Produce, "", TOPIC)
     };
-    if load == "spread" {
+    let requests_per_second = match load {
         // By default this turn nearly fills the floor's caches, so its end adds no write-out.
-        return Plan { pace: Pace::Rate(400.0), counted: at_rate(plan.counted), ..plan };
-    }
-    Plan { pace: full_speed(&plan), ..plan }
+        "spread" => 400.0,
+        "some" => 1200.0,
+        "light" => 5000.0,
+        "myriad" => 400.0,
+        _ => return Plan { pace: full_speed(&plan), ..plan },
+    };
+    Plan { pace: Pace::Rate(requests_per_second), counted: at_rate(plan.counted), ..plan }
 }
 
 fn full_speed(plan: &Plan) -> Pace {
@@ -144,11 +177,16 @@ fn full_speed(plan: &Plan) -> Pace {
     Pace::Closed { requests_max }
 }
 
-/// Returns the floor first, and then the engines.
-fn measure(context: &Context, cores: &Cores, plan: &Plan) -> Result<Vec<Entrant>, ExperimentError> {
+/// Returns the floor first if it takes part, and then the engines.
+fn measure(
+    context: &Context,
+    cores: &Cores,
+    plan: &Plan,
+    with_floor: bool,
+) -> Result<Vec<Entrant>, ExperimentError> {
     let mut entrants = Vec::new();
     // The server that starts first gets the first blocks of the device for its journal.
-    for at in rounds::order(context.engines.len() + 1, context.round) {
+    for at in rounds::order(context.engines.len() + usize::from(with_floor), context.round) {
         entrants.push(Entrant::start(context, context.engines.get(at).copied(), cores, plan)?);
     }
     entrants.sort_by_key(|entrant| (entrant.name != FLOOR, entrant.name));

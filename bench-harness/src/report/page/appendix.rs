@@ -77,7 +77,8 @@ pub fn add(page: &mut Page, scope: Scope) {
         page.paragraph(&format!("> {warning}"));
     }
     loads(page, scope);
-    by_load(page, scope, "floor", &["cpu_per_request", "produce_p99", "generator_busy"]);
+    let of_floor = ["cpu_per_request", "produce_p50", "produce_p99", "generator_busy"];
+    by_load(page, scope, "floor", &of_floor);
     by_load(page, scope, "loads", &["drain_throughput", "cpu_per_gb", "memory", "client_busy"]);
     if let Some(source) = scope.experiment(library::EXPERIMENT) {
         page.paragraph("## The library");

@@ -374,6 +374,29 @@ fn the_loads_for_slow_disks_run_by_name() {
 }
 
 #[test]
+fn floor_and_catch_up_start_their_servers_with_the_chosen_shards() {
+    let folder = folder();
+    for preset in ["floor", "catch-up"] {
+        let out = folder.path().join(preset);
+        let mut set = vec!["server_shards=8"];
+        set.extend((preset == "floor").then_some("shape=light"));
+        let arguments = until_in_time(&out, || {
+            let mut harness = spawn(&out, &[preset, "--quick", "--engines", "uring"], &set);
+            let mut server = None;
+            while server.is_none() && harness.try_wait().expect("it is ours").is_none() {
+                std::thread::sleep(Duration::from_millis(10));
+                server = server_of(&harness);
+            }
+            let path = server.map(|pid| format!("/proc/{}/cmdline", pid.as_raw_nonzero()));
+            let arguments = path.and_then(|path| fs::read_to_string(path).ok());
+            assert!(harness.wait().expect("it ends").success(), "{preset}");
+            arguments.filter(|arguments| !arguments.is_empty())
+        });
+        assert!(arguments.contains("\0uringlog.shards=8\0"), "{preset}: {arguments:?}");
+    }
+}
+
+#[test]
 fn servers_that_stay_up_take_every_turn_of_every_load() {
     let folder = folder();
     let out = folder.path().join("out");

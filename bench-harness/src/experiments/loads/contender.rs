@@ -16,8 +16,13 @@ use crate::experiments::device::{Meter, Traffic};
 use crate::experiments::page_cache;
 use crate::failure::{Doing, DoingTo, ExperimentError};
 use crate::measure::{f64_of, machine_cpu, process_cpu};
-use crate::parameters::Scale;
+use crate::parameters::{Parameter, Scale, number, same};
 use crate::record::{Latency, Recorder};
+
+/// The name differs from `shards` of `cores` and `scale`, because one `--set` applies to all
+/// experiments of a run, and those two take a list.
+pub const SERVER_SHARDS: Parameter =
+    number("server_shards", same(1), 1..=256, "", "of uringlog, which share the server's core");
 
 /// A server counts as idle if it uses next to no CPU for this long. That is longer than uringlog
 /// waits before it writes out its cache.
@@ -130,6 +135,7 @@ impl<'a> Contender<'a> {
         let mut settings = settings.to_vec();
         let is_kafka = engine == EngineName::Kafka;
         if is_kafka {
+            settings.retain(|(name, _)| *name != SHARDS);
             // The last value of a setting counts.
             settings.splice(..0, KAFKA);
         } else {

@@ -20,10 +20,10 @@ use std::time::{Duration, Instant};
 use uringlog::client::NewTopic;
 use uringlog::ring::affinity::allowed_cores;
 
-use super::contender::{Contender, Cores, Spent, run_on};
+use super::contender::{Contender, Cores, SERVER_SHARDS, Spent, run_on};
 use super::work::{at_rate, create_topic};
 use crate::cell::{Context, EngineName, Experiment, Mode, rounds};
-use crate::engines::server::{FLOOR, Server};
+use crate::engines::server::{FLOOR, SHARDS, Server};
 use crate::experiments::load::drive::drive_whole;
 use crate::experiments::load::{Kind, Pace, Plan, Reach};
 use crate::experiments::warm;
@@ -58,6 +58,7 @@ const PARAMETERS: &[Parameter] = &[
         "",
         "of wide and spread; myriad has five times as many, and no other load has more",
     ),
+    SERVER_SHARDS,
     number("turns", scaled(1, 1, 5), 1..=1000, "", "of each server with each load"),
     number("turn_ms", scaled(40, 2000, 2000), 10..=60_000, "ms", "2.5 times that at a fixed rate"),
     number("memory_cap", same(1 << 30), 128 << 20..=1 << 40, "bytes", "twice Kafka's heap"),
@@ -216,7 +217,10 @@ impl Entrant {
         plan: &Plan,
     ) -> Result<Entrant, ExperimentError> {
         let server = if let Some(engine) = engine {
-            let server = Contender::start_with(context, engine, None, cores, false, &[])?.server;
+            let shards = context.parameters.number(SERVER_SHARDS.name).to_string();
+            let settings = [(SHARDS, shards.as_str())];
+            let server =
+                Contender::start_with(context, engine, None, cores, false, &settings)?.server;
             server.resume()?;
             let name = TOPIC.to_owned();
             let partitions = plan.partitions;

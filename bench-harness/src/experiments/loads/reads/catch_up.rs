@@ -21,8 +21,9 @@ use uringlog::ring::affinity::allowed_cores;
 
 use super::{FETCH_BYTES, FEW_PARTITIONS, Load, MB, Reading, prepare};
 use crate::cell::{Context, Experiment, Mode};
+use crate::engines::server::SHARDS;
 use crate::experiments::load::{Kind, Pace, Plan, Reach};
-use crate::experiments::loads::contender::Cores;
+use crate::experiments::loads::contender::{Cores, SERVER_SHARDS};
 use crate::experiments::loads::steady::{self, Servers};
 use crate::experiments::loads::work::IN_FLIGHT;
 use crate::experiments::warm;
@@ -53,6 +54,7 @@ const PARAMETERS: &[Parameter] = &[
         "that the consumers read",
     ),
     number("request_rate", same(300), 1..=100_000, "requests/s", "of the producer"),
+    SERVER_SHARDS,
     number("turns", scaled(1, 5, 15), 1..=1000, "", "of each contender with each load"),
     // The report quotes a p99 only if it comes from at least 1,000 requests.
     number("turn_ms", scaled(100, 4000, 10_000), 10..=600_000, "ms", "after a lead-in"),
@@ -77,7 +79,8 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
         ("both", both),
     ];
 
-    let servers = Servers::start(context, &cores, &[])?;
+    let shards = context.parameters.number(SERVER_SHARDS.name).to_string();
+    let servers = Servers::start(context, &cores, &[(SHARDS, &shards)])?;
     let entrants = servers.entrants_with_syncing_kafka();
     for entrant in &entrants {
         prepare(context, entrant, &consumers)?;

@@ -173,7 +173,9 @@ impl ReadAhead {
         let continued = known.iter().position(|stream| stream.is_continued_by(read));
         if let Some(index) = continued {
             // Only a stream that has reached warm bytes is tested, since a test loads a cold page.
-            if known[index].progress.borrow().source == Source::Memory && !read.is_cold() {
+            let progress = known[index].progress.borrow();
+            let would_wait = progress.loaded_to() < read.touched_end;
+            if would_wait && progress.source == Source::Memory && !read.is_cold() {
                 return None;
             }
             if !known[index].has_lost_pages(read) {

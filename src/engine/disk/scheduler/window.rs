@@ -12,6 +12,9 @@
 /// cloud volume allows before its bandwidth.
 pub const WINDOW_BYTES_MIN: u64 = 128 << 10;
 const WINDOW_BYTES_MAX: u64 = 32 << 20;
+/// Pieces of this size cost half the CPU of smaller ones. A fast device without appends gets twice
+/// its window, or that cost would keep its rate, and so its window, too low for them.
+const HUGE_PIECE_BYTES: u64 = 2 << 20;
 
 /// The window is adjusted after a *round* of this many completions, or of this duration.
 const ROUND_SAMPLES: usize = 8;
@@ -126,7 +129,9 @@ impl Window {
             self.median(|sample| sample.delivered * target_us / sample.latency_us.max(1));
         // Two fifths of the foreground's queue yield a good quarter of the device.
         let fair_share = self.foreground_queue * 2 / 5;
-        let wanted = within_target.max(fair_share).min(2 * self.bytes);
+        let is_fast = HUGE_PIECE_BYTES <= within_target && !foreground.is_appending;
+        let for_rate = if is_fast { 2 * within_target } else { within_target };
+        let wanted = for_rate.max(fair_share).min(2 * self.bytes);
         self.bytes = wanted.clamp(WINDOW_BYTES_MIN, WINDOW_BYTES_MAX);
 
         self.round.clear();

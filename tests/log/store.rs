@@ -1,7 +1,9 @@
 //! The embedded API as a program uses it: `Store` and `Log`.
 
 mod appends;
+mod cuts;
 mod foreign_files;
+mod limits;
 mod losses;
 mod management;
 mod reads;

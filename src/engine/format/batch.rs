@@ -291,6 +291,12 @@ impl RecordBatch {
         Ok(RecordBatch { header, bytes })
     }
 
+    /// Takes a batch whose checksum this process has just computed.
+    pub(super) fn just_encoded(bytes: BytesMut) -> RecordBatch {
+        let header = BatchHeader::decode(&bytes).expect("it was encoded just now");
+        RecordBatch { header, bytes }
+    }
+
     /// The header, with all changes made so far.
     pub fn header(&self) -> &BatchHeader {
         &self.header

@@ -179,7 +179,12 @@ fn take_checksum<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Checks
 
 /// Puts a line with the version before `lines`, and a line with the CRC after them.
 pub(super) fn with_crc(lines: &str) -> String {
-    let text = format!("{VERSION}\n{lines}");
+    with_version_and_crc(VERSION, lines)
+}
+
+/// Like [`with_crc`], for a file of another version.
+pub(super) fn with_version_and_crc(version: &str, lines: &str) -> String {
+    let text = format!("{version}\n{lines}");
     format!("{text}{:08x}\n", crc32c::crc32c(text.as_bytes()))
 }
 

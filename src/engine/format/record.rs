@@ -350,7 +350,8 @@ pub struct BatchBuilder {
     base_timestamp: Timestamp,
     max_timestamp: Timestamp,
     count: i32,
-    records: Vec<u8>,
+    /// Room for the header, and then the records.
+    bytes: Vec<u8>,
 }
 
 impl BatchBuilder {
@@ -366,7 +367,7 @@ impl BatchBuilder {
             base_timestamp: Timestamp::NONE,
             max_timestamp: Timestamp::NONE,
             count: 0,
-            records: Vec::new(),
+            bytes: Vec::new(),
         }
     }
 
@@ -401,9 +402,17 @@ impl BatchBuilder {
             self.base_timestamp = record.timestamp;
         }
         let delta = record.timestamp.0.wrapping_sub(self.base_timestamp.0);
-        encode(&mut self.records, self.count, delta, record);
+        let content_bytes = record.key.map_or(0, <[u8]>::len) + record.value.map_or(0, <[u8]>::len);
+        self.reserve(content_bytes);
+        encode(&mut self.bytes, self.count, delta, record);
         self.max_timestamp = self.max_timestamp.max(record.timestamp);
         self.count = self.count.checked_add(1).expect("a batch has less than 2^31 records");
+    }
+
+    /// Makes room for records of this size, so that none of them is moved to a larger buffer.
+    pub(crate) fn reserve(&mut self, bytes: usize) {
+        self.bytes.reserve(bytes + 2 * batch::HEADER_BYTES);
+        self.bytes.resize(self.size(), 0);
     }
 
     /// The number of records added so far.
@@ -413,7 +422,7 @@ impl BatchBuilder {
 
     /// Size that the batch has without compression.
     pub fn size(&self) -> usize {
-        batch::HEADER_BYTES + self.records.len()
+        batch::HEADER_BYTES.max(self.bytes.len())
     }
 
     /// Compresses the records and encodes the batch.
@@ -422,16 +431,16 @@ impl BatchBuilder {
     /// If the batch has no record, or exceeds 2^31 bytes.
     pub fn build(self) -> RecordBatch {
         assert!(self.count > 0);
-        let compressed;
-        let payload = match self.codec {
-            Codec::None => &self.records,
-            Codec::Gzip | Codec::Snappy | Codec::Lz4 | Codec::Zstd => {
-                compressed = codec::compress(self.codec, self.levels, &self.records);
-                compressed.as_ref().expect("packing bytes in memory fails for none that are known")
-            }
-        };
-        let bytes: BytesMut = batch::encode(&self.header(), payload);
-        RecordBatch::decode(bytes).expect("it was encoded just now")
+        let header = self.header();
+        if self.codec == Codec::None {
+            let mut bytes = BytesMut::from(bytes::Bytes::from(self.bytes));
+            batch::encode_in_place(&header, &mut bytes);
+            return RecordBatch::just_encoded(bytes);
+        }
+        let compressed =
+            codec::compress(self.codec, self.levels, &self.bytes[batch::HEADER_BYTES..]);
+        let payload = compressed.expect("packing bytes in memory fails for none that are known");
+        RecordBatch::just_encoded(batch::encode(&header, &payload))
     }
 
     fn header(&self) -> BatchHeader {

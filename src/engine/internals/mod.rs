@@ -24,6 +24,7 @@ pub use crate::shard::state_limits::StateLimits;
 pub use crate::shard::stats::Traffic;
 pub use crate::shard::thread::start_shard_thread;
 pub use crate::shard::truncation::RecordCut;
+pub use crate::store::cut::complete_cut;
 pub use crate::sys::cgroup::Cgroups;
 
 // Private modules cannot be re-exported, but their public items can.

@@ -371,6 +371,14 @@ impl PartitionLog {
         }
     }
 
+    /// Seals the active segment, so that retention can delete it once the log start has passed it.
+    pub(crate) fn roll_for_deletion(&mut self, now: Timestamp) {
+        let can_roll = self.state == LogState::Serving && !self.is_truncating();
+        if can_roll && self.active.base < self.cursors().next {
+            self.roll(now);
+        }
+    }
+
     /// Forgets the idempotent producers that have been silent for `producer.id.expiration.ms`.
     pub fn expire_producers(&mut self, now: Timestamp) {
         self.producers.expire(now, self.config.producer_expiration_ms);

@@ -426,6 +426,20 @@ impl PartitionLog {
         self.sealed_with_base(base)?.loaded_bytes()
     }
 
+    /// The base offset of the segment that takes appends.
+    pub(crate) fn active_base(&self) -> Offset {
+        self.active.base
+    }
+
+    /// The segment and the position of an offset that begins a segment or is the high watermark.
+    pub(crate) fn known_place_of(&self, offset: Offset) -> Option<(Offset, Position)> {
+        if offset == self.active.base || self.sealed_with_base(offset).is_some() {
+            return Some((offset, Position(0)));
+        }
+        let readable = self.boundaries.readable();
+        (readable.next == offset).then_some((readable.segment, readable.at))
+    }
+
     fn sealed_with_base(&self, base: Offset) -> Option<&SealedSegment> {
         let index = self.sealed.binary_search_by_key(&base, |segment| segment.base).ok()?;
         Some(&self.sealed[index])

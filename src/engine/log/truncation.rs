@@ -1,4 +1,4 @@
-//! Truncation of a replica: its end is cut off, or all of it is (Kafka's `UnifiedLog#truncateTo`
+//! Truncation of a log: its end is cut off, or all of it is (Kafka's `UnifiedLog#truncateTo`
 //! and `#truncateFullyAndStartAt`).
 //!
 //! The rest of the log relies on bytes that never change and on cursors that only grow. So no state
@@ -84,8 +84,7 @@ impl PartitionLog {
     }
 
     pub(super) fn begin_truncation(&mut self) -> Result<(), AppendError> {
-        assert!(self.is_replica(), "only a replica is truncated");
-        assert!(self.leadership().is_none(), "a leader is never truncated");
+        assert!(!self.is_replica() || self.leadership().is_none(), "a leader is never truncated");
         self.check_serving()?;
         if self.is_truncating() {
             return Err(AppendError::Offline { reason: "a truncation was not ended".to_owned() });
@@ -158,7 +157,14 @@ impl PartitionLog {
     /// Builds the job for a cut. If `kept` is `None`, the job leaves an empty log that begins at
     /// `log_start`.
     fn job_for_cut(&self, log_start: Offset, kept: Option<KeptPart>) -> TruncationJob {
-        TruncationJob { spec: self.spec(), files: self.files, log_start, kept, remote: None }
+        TruncationJob {
+            spec: self.spec(),
+            files: self.files,
+            log_start,
+            kept,
+            remote: None,
+            is_replica: self.is_replica(),
+        }
     }
 
     /// Describes the part of the log that stays after a cut at `offset`.
@@ -181,6 +187,7 @@ impl PartitionLog {
             segment: last_segment.base,
             size: last_segment.size,
             search_from: self.indexed_before(last_segment.base, limit).unwrap_or(Position(0)),
+            known_end: None,
             cursors: self.cursors(),
             first_dirty: self.first_dirty(),
             epochs: self.epochs.clone(),

@@ -5,7 +5,7 @@
 //! deleting an expired one. A log runs one housekeeping plan at a time.
 
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -147,6 +147,8 @@ pub struct BackgroundTasks {
     pub is_opening: Cell<bool>,
     /// Retention and compaction pause until this time.
     pub keep_all_until: Cell<Option<Timestamp>>,
+    /// The logs that were warned of a future timestamp, if each is to be warned only once.
+    pub(crate) warned_of_future: RefCell<Option<BTreeSet<u32>>>,
 }
 
 impl BackgroundTasks {
@@ -224,6 +226,10 @@ impl Core {
         }
         if blocker.timestamp.0 > now.0 + SKEW_MS_MAX {
             self.stats.retention_blocked.add(1);
+            let mut warned = self.background.warned_of_future.borrow_mut();
+            if warned.as_mut().is_some_and(|logs| !logs.insert(cell.number)) {
+                return;
+            }
             logger::warn!(
                 partition = %cell.directory.display(),
                 segment = blocker.segment.0,

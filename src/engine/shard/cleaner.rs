@@ -113,6 +113,12 @@ impl Cleaner {
         self.backoff_end.set(None);
     }
 
+    /// Whether the cleaner has found nothing more to do, or has met an error.
+    pub(crate) fn is_resting(&self) -> bool {
+        let is_backing_off = self.backoff_end.get().is_some_and(|end| Instant::now() < end);
+        is_backing_off && self.round.borrow().is_none()
+    }
+
     /// Notes the end of a turn, whose appends no longer wait for slices.
     pub(crate) fn turn_ends(&self) {
         self.turn_slices.set(0);

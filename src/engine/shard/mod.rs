@@ -44,6 +44,7 @@ mod scheduling;
 mod alarm;
 
 mod records;
+
 mod sealed;
 mod shared_logs;
 pub(crate) mod slice;
@@ -53,6 +54,7 @@ mod storage;
 mod subscriptions;
 pub(crate) mod supervision;
 pub(crate) mod thread;
+mod tidying;
 pub(crate) mod truncation;
 mod turn;
 mod txn_indexes;

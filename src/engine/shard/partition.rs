@@ -298,11 +298,19 @@ pub struct Partition {
     pub(super) number: u32,
     /// Whether acknowledgements wait for the reads through this handle.
     pub(super) are_reads_awaited: bool,
+    /// Whether the reader computes the checksums itself; see [`Partition::read_unchecked`].
+    pub(super) are_reads_unchecked: bool,
 }
 
 impl Partition {
     pub(crate) fn new(core: Rc<Core>, cell: Rc<PartitionCell>) -> Partition {
-        Partition { core, number: cell.number, cell, are_reads_awaited: false }
+        Partition {
+            core,
+            number: cell.number,
+            cell,
+            are_reads_awaited: false,
+            are_reads_unchecked: false,
+        }
     }
 
     /// Loads the cell and the log into the processor's caches. Call it two appends ahead.

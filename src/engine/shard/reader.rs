@@ -193,6 +193,21 @@ impl Partition {
         }
     }
 
+    /// Reads without a check, for a caller that computes the checksums anyway. No checksum covers a
+    /// batch's offset, so this fails if it meets a gap in the offsets on its way.
+    pub(crate) async fn read_unchecked(
+        &self,
+        offset: Offset,
+        bytes_max: ByteCount,
+        at_least_one: bool,
+    ) -> Result<Bytes, ReadError> {
+        let unchecked = Partition { are_reads_unchecked: true, ..self.clone() };
+        match unchecked.locate(offset, bytes_max, at_least_one).await? {
+            Some(slice) => slice.bytes().await,
+            None => Ok(Bytes::new()),
+        }
+    }
+
     /// Finds the batch that holds `offset`, or the next batch if `offset` lies in a gap. The
     /// `bytes_to_serve` bytes from that batch on are checked for damage, unless they are trusted.
     async fn find_batch(
@@ -316,9 +331,15 @@ impl Partition {
         let mut walk = self.begin_walk(slice.segment, slice.file, range, known_start).await?;
         trace.start = walk.at;
         let mut loaded_to = walk.at + ByteCount(2 * WINDOW_BYTES);
+        let mut expected_base = (walk.at == Position(0)).then_some(slice.segment);
 
         while let Some((header, at)) = walk.next().await? {
             let last_offset = header.last_offset().ok_or(ReadError::Corrupt { at })?;
+            let is_gap = expected_base.is_some() && expected_base != header.base();
+            if is_gap && self.are_reads_unchecked {
+                return Err(ReadError::Corrupt { at });
+            }
+            expected_base = Some(last_offset + 1);
             if offset <= last_offset {
                 trace.window = walk.window;
                 return Ok(Some(at));

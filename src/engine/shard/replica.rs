@@ -114,9 +114,9 @@ impl Partition {
     }
 
     /// Makes the stored records durable, in the page-cache mode too. Returns `false` if the log
-    /// stops serving or is truncated first. It polls, so it suits only rare events.
+    /// stops serving or is truncated first.
     pub async fn sync_stored(&self) -> bool {
-        const POLL_INTERVAL: Duration = Duration::from_millis(10);
+        const POLL_INTERVAL: Duration = Duration::from_millis(1);
         let end = self.stored_end();
         while self.cursors().durable_end < end {
             let is_serving = !self.core.is_stopped() && self.state() == LogState::Serving;
@@ -124,7 +124,10 @@ impl Partition {
             if !is_serving || was_truncated {
                 return false;
             }
-            self.core.change(&self.cell, |log| log.sync_segments());
+            if !self.cell.log().is_syncing_segments() {
+                self.core.change(&self.cell, |log| log.sync_segments());
+                self.core.queue_housekeeping(&self.cell);
+            }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         true

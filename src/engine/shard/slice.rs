@@ -135,6 +135,11 @@ impl ReadSlice {
         self.pin().is_some_and(|pin| pin.partition.cell.log().is_complete(pin.segment))
     }
 
+    /// The base offset of the slice's segment, unless another shard has lent the slice.
+    pub(crate) fn segment(&self) -> Option<Offset> {
+        self.pin().map(|pin| pin.segment)
+    }
+
     /// Reads the slice into memory.
     ///
     /// # Errors

@@ -1,5 +1,4 @@
-//! Runs the [truncation](crate::log::truncation) of a replica. This is no part of the library's
-//! interface.
+//! Runs the [truncation](crate::log::truncation) of a replica, or of a store's log.
 //!
 //! The step of a truncation that changes the files is the *cut*. A worker thread shortens and
 //! recovers the files, and the partition's reads wait meanwhile.
@@ -25,7 +24,7 @@ use crate::shard::create::left_open;
 use crate::shard::engine::{now, on};
 use crate::shard::partition::{Partition, PartitionCell};
 use crate::shard::supervision;
-use crate::units::Offset;
+use crate::units::{Offset, Position};
 
 /// The number of partitions whose files one shard cuts at a time.
 const CUTS_MAX: usize = 4;
@@ -58,6 +57,9 @@ pub type RecordCut = Box<dyn Fn(PartitionName) -> Pin<Box<dyn Future<Output = Re
 
 /// The result of a [`RecordCut`]. The error's type belongs to the engine's owner.
 type RecordedCut = Option<Result<(), Box<dyn std::error::Error>>>;
+
+/// Adds to a job what only the caller of a truncation knows.
+type AdjustJob = Box<dyn FnOnce(&mut TruncationJob)>;
 
 /// The resources that a shard's truncations share.
 pub struct Truncations {
@@ -106,7 +108,7 @@ impl Partition {
     /// # Errors
     /// [`TruncateError`].
     pub async fn truncate_to(&self, offset: Offset) -> Result<Offset, TruncateError> {
-        self.truncate(Truncation::To(offset), None).await
+        self.truncate(Truncation::To(offset), Box::new(|_| {})).await
     }
 
     /// Removes all batches, durably. The log begins anew at `offset`.
@@ -114,7 +116,7 @@ impl Partition {
     /// # Errors
     /// [`TruncateError`].
     pub async fn restart_at(&self, offset: Offset) -> Result<Offset, TruncateError> {
-        self.truncate(Truncation::RestartAt(offset), None).await
+        self.truncate(Truncation::RestartAt(offset), Box::new(|_| {})).await
     }
 
     /// Returns the offset at which the first corrupt range begins. A truncation to this offset
@@ -128,20 +130,32 @@ impl Partition {
     /// Removes all batches, durably. The log continues after the segments that `remote` lists in
     /// the bucket.
     pub(crate) async fn restart_after(&self, remote: RemoteStart) -> Result<Offset, TruncateError> {
-        self.truncate(Truncation::RestartAt(remote.catalog.log_start), Some(remote)).await
+        let truncation = Truncation::RestartAt(remote.catalog.log_start);
+        self.truncate(truncation, Box::new(|job| job.continue_after(remote))).await
+    }
+
+    /// Like [`Partition::truncate_to`], for an offset whose place between two batches is known.
+    pub(crate) async fn truncate_at(
+        &self,
+        offset: Offset,
+        segment: Offset,
+        at: Position,
+    ) -> Result<Offset, TruncateError> {
+        self.truncate(Truncation::To(offset), Box::new(move |job| job.end_at(offset, segment, at)))
+            .await
     }
 
     /// Runs a truncation in a separate task, after the partition's earlier truncations.
     async fn truncate(
         &self,
         truncation: Truncation,
-        remote: Option<RemoteStart>,
+        adjust: AdjustJob,
     ) -> Result<Offset, TruncateError> {
         let (sender, receiver) = oneshot::channel();
         let partition = self.clone();
         supervision::spawn(async move {
             let _guard = partition.cell.cuts.lock.lock().await;
-            let result = partition.truncate_locked(truncation, remote).await;
+            let result = partition.truncate_locked(truncation, adjust).await;
             // The caller may have been cancelled.
             let _ = sender.send(result);
         });
@@ -152,10 +166,10 @@ impl Partition {
     async fn truncate_locked(
         &self,
         truncation: Truncation,
-        remote: Option<RemoteStart>,
+        adjust: AdjustJob,
     ) -> Result<Offset, TruncateError> {
         self.check_attached()?;
-        if self.leadership().is_some() {
+        if self.cell.log().is_replica() && self.leadership().is_some() {
             return Err(TruncateError::Leading);
         }
         self.check_accepts_appends()?;
@@ -168,7 +182,7 @@ impl Partition {
             flag.store(true, Ordering::SeqCst);
         }
         self.cell.block_reads();
-        let result = self.replace_log(truncation, remote).await;
+        let result = self.replace_log(truncation, adjust).await;
         self.cell.unblock_reads();
         result?;
 
@@ -189,13 +203,11 @@ impl Partition {
     async fn replace_log(
         &self,
         truncation: Truncation,
-        remote: Option<RemoteStart>,
+        adjust: AdjustJob,
     ) -> Result<(), TruncateError> {
         self.prepare_cut().await?;
         let mut job = self.core.in_turn(|logs| logs.start_cut(self.cell.number, truncation));
-        if let Some(remote) = remote {
-            job.continue_after(remote);
-        }
+        adjust(&mut job);
         let truncated = match self.run_cut(job).await {
             Ok(truncated) => truncated,
             Err(reason) => return Err(self.take_offline(reason)),

@@ -5,39 +5,39 @@ use std::rc::Rc;
 use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
 
-use super::pending::Reply;
-use super::shard::{OpenLog, Shard};
-use super::{Error, Log, LogOptions, Record};
-use crate::format::batch::Codec;
+use super::ledger::Ticket;
+use super::open_log::OpenLog;
+use super::shard::Shard;
+use super::{Error, Log, LogOptions, Pending, Record};
+use crate::format::batch::{Codec, HEADER_BYTES};
 use crate::format::record::BatchBuilder;
+use crate::log::AppendError;
 use crate::shard::runtime;
-use crate::units::{Timestamp, TopicId, u64_of};
+use crate::units::{Offset, Timestamp, TopicId, u64_of};
 
 /// The size limit of a batch that several appends share. It is small because a read fetches whole
 /// batches, and because damage makes a whole batch unreadable.
 const SHARED_BYTES_MAX: u64 = 64 << 10;
+/// In a bounded log it is also at most this part of the bound, since only whole batches make room.
+const SHARED_PARTS_MIN: u64 = 64;
+/// An upper bound on the memory that a waiting append takes beside its records.
+const WAITING_BYTES: usize = 2 * size_of::<Append>() + 128;
 
 /// The records of one call, which are stored together or not at all.
 pub(super) struct Append {
-    log: Log,
     records: SmallVec<[Record; 1]>,
     /// An upper bound on the size of the records in a batch.
     pub bytes_max: usize,
-    pub reply: Reply<u64>,
+    pub ticket: Ticket<u64>,
 }
 
 impl Append {
-    pub fn new(log: Log, records: SmallVec<[Record; 1]>, reply: Reply<u64>) -> Append {
+    pub fn new(log: &Log, records: SmallVec<[Record; 1]>) -> (Append, Pending<u64>) {
         // Even an empty append takes room in the queue.
         let bytes_max = records.iter().map(Record::bytes_max).sum::<usize>().max(1);
-        Append { log, records, bytes_max, reply }
-    }
-
-    /// Returns the open log that this append goes to, if the append is valid for that log.
-    fn find_log_and_check(&self, shard: &Shard) -> Result<Rc<OpenLog>, Error> {
-        let log = shard.find(&self.log)?;
-        self.check(&log.options.borrow())?;
-        Ok(log)
+        let memory_bytes = bytes_max + size_of_val(&records[..]) + WAITING_BYTES;
+        let (ticket, pending) = Ticket::new(log, memory_bytes);
+        (Append { records, bytes_max, ticket }, pending)
     }
 
     /// Checks in advance every rule for which the log would refuse a batch, so that one invalid
@@ -72,22 +72,19 @@ pub(super) struct Batches {
 
 impl Batches {
     /// Adds an append to the batch of its log, or fails the append if it is invalid.
-    pub fn add(&mut self, shard: &Rc<Shard>, append: Append, now: Timestamp) {
-        let log = match append.find_log_and_check(shard) {
-            Ok(log) => log,
-            Err(error) => {
-                shard.queue.release(append.bytes_max);
-                append.reply.send(Err(error));
-                return;
-            }
-        };
-
-        let batch = self.by_log.entry(append.log.id()).or_insert_with(|| Batch::new(log.clone()));
+    pub fn add(&mut self, shard: &Rc<Shard>, log: Rc<OpenLog>, append: Append, now: Timestamp) {
+        let batch = self.by_log.entry(log.handle.id()).or_insert_with(|| Batch::new(log.clone()));
         if !batch.has_room(&append) {
             let full_batch = std::mem::replace(batch, Batch::new(log));
             full_batch.submit(shard);
         }
-        batch.add(append, now);
+        match batch.admit(&append) {
+            Ok(()) => batch.add(append, now),
+            Err(error) => {
+                shard.queue.release(append.bytes_max);
+                append.ticket.refuse(error);
+            }
+        }
     }
 
     /// Hands all batches to their logs.
@@ -108,7 +105,7 @@ struct Batch {
 
 /// The caller of one append in a batch.
 struct Caller {
-    reply: Reply<u64>,
+    ticket: Ticket<u64>,
     /// The number of records in the batch before the first record of this append.
     offset_delta: u32,
 }
@@ -120,15 +117,36 @@ impl Batch {
     }
 
     fn has_room(&self, append: &Append) -> bool {
+        let options = self.log.options.borrow();
         // Compression can make a batch longer, and must not take a shared one beyond the limit.
-        let limit = SHARED_BYTES_MAX.min(self.log.options.borrow().batch_limit() / 2);
-        self.callers.is_empty() || u64_of(self.builder.size() + append.bytes_max) <= limit
+        let limit = SHARED_BYTES_MAX
+            .min(options.batch_limit() / 2)
+            .min(options.bytes_max.unwrap_or(u64::MAX) / SHARED_PARTS_MIN);
+        let fits = u64_of(self.builder.size() + append.bytes_max) <= limit;
+        self.callers.is_empty() || (fits && !options.is_truncatable)
+    }
+
+    /// Checks that the append is valid, follows no failed one, and stays within the log's bound.
+    fn admit(&self, append: &Append) -> Result<(), Error> {
+        let options = self.log.options.borrow();
+        if options.forbids_holes() {
+            self.log.handle.ledger().check(append.ticket.receipt.number)?;
+        }
+        append.check(&options)?;
+
+        let Some(limit) = options.bytes_max else { return Ok(()) };
+        let size = self.log.size.get() + u64_of(self.builder.size() - HEADER_BYTES);
+        if 0 < size && limit < size + u64_of(HEADER_BYTES + append.bytes_max) {
+            return Err(Error::Full { size, limit });
+        }
+        Ok(())
     }
 
     fn add(&mut self, append: Append, now: Timestamp) {
         let offset_delta = self.builder.count().unsigned_abs();
-        self.callers.push(Caller { reply: append.reply, offset_delta });
+        self.callers.push(Caller { ticket: append.ticket, offset_delta });
         self.admitted_bytes += append.bytes_max;
+        self.builder.reserve(append.bytes_max);
         for record in &append.records {
             record.add_to(&mut self.builder, now);
         }
@@ -138,26 +156,35 @@ impl Batch {
     /// each caller its result.
     fn submit(self, shard: &Rc<Shard>) {
         let Batch { log, builder, callers, admitted_bytes } = self;
-        let in_flight = log.partition.append(builder.build()).map(|appended| {
-            let until_stored = log.partition.wait_for_high_watermark(appended.due);
-            (appended.base_offset, until_stored)
-        });
-
+        if callers.is_empty() {
+            return;
+        }
         let shard = shard.clone();
-        runtime::spawn(async move {
-            let result = match in_flight {
-                Ok((base_offset, until_stored)) => until_stored.await.map(|()| base_offset),
-                Err(error) => Err(error),
-            };
-            let result = result.map_err(|error| shard.root_cause(&log, Error::from_append(error)));
-            log.publish_offsets();
-            shard.queue.release(admitted_bytes);
-
-            for caller in callers {
-                let offset_delta = u64::from(caller.offset_delta);
-                let first_offset = result.clone().map(|base_offset| base_offset.0 + offset_delta);
-                caller.reply.send(first_offset);
+        let finished_log = log.clone();
+        let finish = move |result: Result<Offset, AppendError>| {
+            let result =
+                result.map_err(|error| shard.root_cause(&finished_log, Error::from_append(error)));
+            if result.is_err() {
+                finished_log.measure();
             }
+            finished_log.publish_offsets();
+            shard.queue.release(admitted_bytes);
+            for Caller { ticket, offset_delta } in callers {
+                match &result {
+                    Ok(base_offset) => ticket.finish(Ok(base_offset.0 + u64::from(offset_delta))),
+                    Err(error) => ticket.refuse(error.clone()),
+                }
+            }
+        };
+
+        let appended = match log.append(builder.build()) {
+            Ok(appended) => appended,
+            Err(error) => return finish(Err(error)),
+        };
+        let until_stored = log.partition.wait_for_high_watermark(appended.due);
+        runtime::spawn(async move {
+            finish(until_stored.await.map(|()| appended.base_offset));
+            log.note_finished();
         });
     }
 }

@@ -5,11 +5,13 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
 
 use super::control::Control;
-use super::directory::Directory;
+use super::cut::complete_cut;
+use super::directory::{ConfigFile, Directory};
 use super::kept_journals::KeptJournals;
 use super::opening::{self, LastRun};
 use super::shard::{ShardThread, ThreadSetup};
@@ -17,7 +19,7 @@ use super::{Error, Log, LogOptions, StoreOptions};
 use crate::format::clean_shutdown::EPOCH_NONE;
 use crate::format::journal::PartitionName;
 use crate::format::names::{CLUSTER_METADATA, TopicName};
-use crate::format::store::StoredConfig;
+use crate::format::store::{Extras, StoredConfig};
 use crate::log::{JournalReplay, SyncPolicy};
 use crate::logger;
 use crate::shard::EngineError;
@@ -41,8 +43,11 @@ pub(super) struct Catalog {
 
 struct Entry {
     log: Log,
-    config: StoredConfig,
+    config: Arc<ConfigFile>,
+    /// Whether the log was found with a config file.
     has_config_file: bool,
+    /// Whether this opening has completed a cut of the log.
+    was_cut: bool,
 }
 
 impl Catalog {
@@ -120,7 +125,7 @@ impl Catalog {
         for name in self.directory.find_logs(&listing) {
             let entry = self.read_entry(&name);
             if let Ok(entry) = &entry {
-                *folders_by_id.entry(entry.config.topic).or_default() += 1;
+                *folders_by_id.entry(entry.log.id()).or_default() += 1;
             }
             entries.push((name, entry));
         }
@@ -129,11 +134,15 @@ impl Catalog {
         let mut openings = Vec::new();
         for (name, entry) in entries {
             let opening = entry.and_then(|entry| {
-                if folders_by_id[&entry.config.topic] > 1 {
+                if folders_by_id[&entry.log.id()] > 1 {
                     return Err(self.directory.copied_folder_error(entry.log.topic()));
                 }
                 let journaled_end = kept_journals.end_of(partition_of(&entry.log));
-                let last_run = LastRun { stop, points: points.clone(), journaled_end };
+                let mut last_run = LastRun { stop, points: points.clone(), journaled_end };
+                if entry.was_cut {
+                    last_run.stop = LastStop::Unknown;
+                    last_run.journaled_end = None;
+                }
                 let pending = opening::open(&entry.log, &entry.config, last_run);
                 Ok((pending, entry))
             });
@@ -182,7 +191,7 @@ impl Catalog {
         }
         for log in &empty_logs {
             if self.directory.is_new {
-                self.store_config(log, self.config_of(log)?)?;
+                self.directory.write_config(log.topic(), &self.config_of(log)?.get())?;
             } else {
                 self.delete(log.name())?;
             }
@@ -192,18 +201,22 @@ impl Catalog {
 
     /// Builds the entry of an existing log from its config file, or from defaults if it has none.
     fn read_entry(&mut self, name: &TopicName) -> Result<Entry, Error> {
-        let Some(config) = self.directory.read_config(name)? else {
+        let Some(mut config) = self.directory.read_config(name)? else {
             let topic = self.directory.read_topic_id(name)?.unwrap_or_else(TopicId::random);
             let options = LogOptions::new();
             // The log may have been compacted, so a gap in its offsets must not count as damage.
             let config = StoredConfig { was_compacted: true, ..initial_config(topic, &options) };
             return Ok(self.new_entry(name, config, options));
         };
-        let Some(options) = LogOptions::from_topic_configs(&config.configs) else {
+        let Some(options) = LogOptions::as_given(&config) else {
             return Err(self.directory.unusable_config_error(name));
         };
+        let was_cut = config.extras.cut.is_some();
+        let points = self.directory.shared.durable_points();
+        complete_cut(&self.directory.folder_path(name), &mut config, points)
+            .map_err(Error::from_engine)?;
         let entry = self.new_entry(name, config, options);
-        Ok(Entry { has_config_file: true, ..entry })
+        Ok(Entry { has_config_file: true, was_cut, ..entry })
     }
 
     /// Creates the handle of a log, and assigns the log to the next shard.
@@ -212,7 +225,8 @@ impl Catalog {
         let queue = shard.queue.clone();
         self.assigned_logs += 1;
         let log = Log::new(name.clone(), config.topic, options, queue, self.control.clone());
-        Entry { log, config, has_config_file: false }
+        let config = ConfigFile::new(&self.directory, name, config);
+        Entry { log, config, has_config_file: false, was_cut: false }
     }
 
     pub fn names(&self) -> Vec<String> {
@@ -245,9 +259,9 @@ impl Catalog {
         let config = initial_config(TopicId::random(), &options);
         let entry = self.new_entry(&name, config.clone(), options);
         let log = entry.log.clone();
-        opening::create(&log, &config).wait()?;
+        opening::create(&log, &entry.config).wait()?;
         self.logs.insert(name.clone(), Ok(entry));
-        if let Err(error) = self.store_config(&log, config) {
+        if let Err(error) = self.directory.write_config(&name, &config) {
             // The caller needs the original error, even if this cleanup fails too.
             let _ = self.delete(name.as_str());
             return Err(error);
@@ -265,28 +279,20 @@ impl Catalog {
 
     pub fn configure(&mut self, log: &Log, options: LogOptions) -> Result<(), Error> {
         options.check()?;
-        let mut config = self.config_of(log)?;
-        config.was_compacted |= options.is_compacted;
-        config.configs = options.to_topic_configs();
-        self.store_config(log, config)?;
-        log.set_options(options.clone());
+        let config = self.config_of(log)?;
+        if options.is_truncatable != log.options().is_truncatable {
+            return Err(Error::InvalidOption(
+                "truncatable is fixed when a log is created".to_owned(),
+            ));
+        }
+        config.update(|config| options.store_in(config))?;
+        log.set_options(options);
+        let options = config.options();
         let pending = log.call(async move |open_log| {
             open_log.configure(options);
             Ok(())
         });
         pending.wait()
-    }
-
-    pub fn delete_before(&mut self, log: &Log, offset: u64) -> Result<(), Error> {
-        let config = self.config_of(log)?;
-        let end = log.end();
-        if offset > end {
-            return Err(Error::BeyondEnd { offset, end });
-        }
-        if offset > config.log_start.0 {
-            self.store_config(log, StoredConfig { log_start: Offset(offset), ..config })?;
-        }
-        log.call(async move |open_log| open_log.delete_before(Offset(offset))).wait()
     }
 
     pub fn delete(&mut self, name: &str) -> Result<(), Error> {
@@ -362,18 +368,11 @@ impl Catalog {
         }
     }
 
-    /// Returns a copy of a log's config. It fails for the handle of a deleted log, even if another
-    /// log has taken the name.
-    fn config_of(&self, log: &Log) -> Result<StoredConfig, Error> {
-        let config = &self.entry(log.topic())?.config;
-        if config.topic == log.id() { Ok(config.clone()) } else { Err(log.not_found()) }
-    }
-
-    fn store_config(&mut self, log: &Log, config: StoredConfig) -> Result<(), Error> {
-        self.directory.write_config(log.topic(), &config)?;
-        let entry = Entry { log: log.clone(), config, has_config_file: true };
-        self.logs.insert(log.topic().clone(), Ok(entry));
-        Ok(())
+    /// Returns a log's config. It fails for the handle of a deleted log, even if another log has
+    /// taken the name.
+    fn config_of(&self, log: &Log) -> Result<&ConfigFile, Error> {
+        let entry = self.entry(log.topic())?;
+        if entry.log.id() == log.id() { Ok(&entry.config) } else { Err(log.not_found()) }
     }
 }
 
@@ -390,9 +389,15 @@ fn partition_of(log: &Log) -> PartitionName {
 }
 
 fn initial_config(topic: TopicId, options: &LogOptions) -> StoredConfig {
-    let was_compacted = options.is_compacted;
-    let configs = options.to_topic_configs();
-    StoredConfig { topic, log_start: Offset(0), was_compacted, configs }
+    let mut config = StoredConfig {
+        topic,
+        log_start: Offset(0),
+        was_compacted: false,
+        configs: BTreeMap::new(),
+        extras: Extras::default(),
+    };
+    options.store_in(&mut config);
+    config
 }
 
 /// Validates the name of a log. The names of Kafka's internal topics are refused, because a server

@@ -1,6 +1,8 @@
 //! The control thread's loop. It changes the catalog one job at a time, with blocking calls, so
 //! that no shard waits for a file of the store itself.
 
+use std::sync::Arc;
+use std::sync::atomic::AtomicIsize;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
@@ -22,6 +24,9 @@ enum Job {
 pub(super) struct Control {
     sender: mpsc::Sender<Job>,
     pub liveness: Liveness,
+    /// The memory of the store's unfinished appends whose results were dropped. A shard may
+    /// subtract an append just before its caller has added it.
+    pub dropped_bytes: Arc<AtomicIsize>,
 }
 
 /// The control thread's end of the channel of jobs.
@@ -32,7 +37,10 @@ pub(super) struct Jobs {
 impl Control {
     pub fn new() -> (Control, Jobs) {
         let (sender, receiver) = mpsc::channel();
-        (Control { sender, liveness: Liveness::new() }, Jobs { receiver })
+        (
+            Control { sender, liveness: Liveness::new(), dropped_bytes: Arc::default() },
+            Jobs { receiver },
+        )
     }
 
     /// Runs `work` on the control thread.

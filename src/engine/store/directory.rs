@@ -5,9 +5,9 @@
 
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
-use super::Error;
+use super::{Error, LogOptions};
 use crate::disk::plain::list_directory;
 use crate::disk::reserve::Need;
 use crate::disk::thread_group::ThreadGroup;
@@ -30,7 +30,46 @@ const RESERVE_BYTES: ByteCount = ByteCount(4 << 20);
 const SERVER_FILES: [&str; 3] =
     [properties::FILE_NAME, "__cluster_metadata-0", checkpoint::LOG_STARTS];
 
+/// A log's config file, which both the control thread and the log's shard change.
+pub(super) struct ConfigFile {
+    directory: Directory,
+    name: TopicName,
+    content: Mutex<StoredConfig>,
+}
+
+impl ConfigFile {
+    pub fn new(directory: &Directory, name: &TopicName, content: StoredConfig) -> Arc<ConfigFile> {
+        Arc::new(ConfigFile {
+            directory: directory.clone(),
+            name: name.clone(),
+            content: Mutex::new(content),
+        })
+    }
+
+    pub fn get(&self) -> StoredConfig {
+        self.content.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// The log's options, with the derived ones.
+    pub fn options(&self) -> LogOptions {
+        LogOptions::in_force(&self.get()).expect("the config was checked")
+    }
+
+    /// Writes the file if `change` alters its content.
+    pub fn update(&self, change: impl FnOnce(&mut StoredConfig)) -> Result<(), Error> {
+        let mut content = self.content.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut changed = content.clone();
+        change(&mut changed);
+        if changed != *content {
+            self.directory.write_config(&self.name, &changed)?;
+            *content = changed;
+        }
+        Ok(())
+    }
+}
+
 /// A store's directory, locked.
+#[derive(Clone)]
 pub(super) struct Directory {
     pub path: PathBuf,
     pub shared: Arc<DataDirectory>,

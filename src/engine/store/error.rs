@@ -61,7 +61,7 @@ pub enum Error {
     /// A log with this name exists.
     #[error("the log {0:?} exists already")]
     AlreadyExists(String),
-    /// An option is out of its range.
+    /// An option is out of its range, or does not allow the call.
     #[error("invalid option: {0}")]
     InvalidOption(String),
     /// The append breaks a rule of its log. Nothing of it was stored.
@@ -84,6 +84,37 @@ pub enum Error {
     /// append that was being written when the disk filled up may be found afterwards, whole.
     #[error("the disk is full: {0}")]
     DiskFull(String),
+    /// The log has reached its [`max_bytes`](crate::LogOptions::max_bytes). Nothing was stored.
+    #[error("the log is full: it has {size} of {limit} bytes; make room with delete_before")]
+    Full {
+        /// The size of the log.
+        size: u64,
+        /// The log's limit.
+        limit: u64,
+    },
+    /// Appends whose results were dropped hold 64 MiB. Nothing was stored.
+    #[error("appends whose results were dropped hold 64 MiB; await a flush before the next")]
+    Backlog,
+    /// An append or a cut before this append has failed, in a log that is bounded or truncatable.
+    /// Nothing was stored.
+    #[error("the append is not stored, because a call before it has failed: {0}")]
+    AfterFailure(String),
+    /// A cut has removed records that the reader has got already, or that its range has.
+    #[error("the log was cut at offset {end}, and the reader was at {offset}")]
+    Truncated {
+        /// The offset that the reader would have got next.
+        offset: u64,
+        /// The end of the log after the cut.
+        end: u64,
+    },
+    /// A cut would divide the records of one append. Nothing was changed.
+    #[error("offset {offset} is inside one append_batch, which has the offsets {batch:?}")]
+    InsideBatch {
+        /// The offset that was asked for.
+        offset: u64,
+        /// The offsets of the append.
+        batch: Range<u64>,
+    },
     /// Retention or [`Log::delete_before`](crate::Log::delete_before) has deleted the offset.
     #[error("offset {offset} is deleted: the log starts at {start}")]
     Overtaken {

@@ -1,19 +1,27 @@
 //! The handle to one log of a store.
 
 use std::fmt;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::ops::{Bound, RangeBounds};
+use std::sync::atomic::{AtomicIsize, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::append::Append;
 use super::control::Control;
-use super::queue::Queue;
+use super::cut::CutHistory;
+use super::ledger::{Ledger, Ticket};
+use super::open_log::OpenLog;
+use super::queue::{ADMITTED_BYTES_MAX, Queue};
 use super::record::to_timestamp;
-use super::shard::OpenLog;
-use super::{Error, LogOptions, Pending, Record, StoredRecord, Tail, read};
+use super::write::{Change, Write};
+use super::{Error, LogOptions, Pending, Record, StoredRecord, Tail};
 use crate::format::names::TopicName;
+use crate::format::store::Cut;
 use crate::log::Cursors;
-use crate::units::{Timestamp, TopicId};
+use crate::units::{Offset, Timestamp, TopicId};
+
+/// The memory that a store's appends may hold after their results were dropped.
+const DROPPED_BYTES_MAX: isize = 64 << 20;
 
 /// A sequence of records, numbered by their offsets.
 ///
@@ -31,7 +39,10 @@ struct Shared {
     start: AtomicU64,
     /// The log's high watermark, as its shard has last published it.
     end: AtomicU64,
+    size: AtomicU64,
     options: Mutex<LogOptions>,
+    ledger: Ledger,
+    cuts: CutHistory,
 }
 
 impl Log {
@@ -50,6 +61,12 @@ impl Log {
         self.0.end.load(Ordering::Acquire)
     }
 
+    /// The bytes that the batches from [`Log::start`] on take in their files. It reflects retention
+    /// and compaction within about a second.
+    pub fn size(&self) -> u64 {
+        self.0.size.load(Ordering::Acquire)
+    }
+
     /// The log's options.
     pub fn options(&self) -> LogOptions {
         self.0.options.lock().unwrap_or_else(PoisonError::into_inner).clone()
@@ -58,11 +75,15 @@ impl Log {
     /// Appends a record, and returns its offset once the record is durable.
     ///
     /// Appends are stored in the order of the calls, and those in flight together share a sync.
-    /// While 8 MiB are unacknowledged, further appends wait. If the result of an append is dropped
-    /// during that wait, the append is not stored.
+    /// While 8 MiB are unacknowledged, further appends wait. Dropping the result does not withdraw
+    /// an append, and only [`Log::flush`] then tells whether it was stored.
+    ///
+    /// In a log that is bounded or truncatable, a failed append also fails those that were called
+    /// before its result was taken.
     ///
     /// # Errors
-    /// [`Error::TooLarge`] and [`Error::InvalidRecord`] store nothing. Neither does
+    /// [`Error::TooLarge`], [`Error::InvalidRecord`], [`Error::Full`], [`Error::Backlog`] and
+    /// [`Error::AfterFailure`] store nothing. Neither does
     /// [`Error::DiskFull`], unless a crash follows before the log has room again.
     pub fn append(&self, record: Record) -> Pending<u64> {
         self.append_batch([record])
@@ -73,29 +94,67 @@ impl Log {
     /// # Errors
     /// As [`Log::append`]. The size limit applies to all the records together.
     pub fn append_batch(&self, records: impl IntoIterator<Item = Record>) -> Pending<u64> {
-        let (reply, pending) = Pending::new();
-        let append = Append::new(self.clone(), records.into_iter().collect(), reply);
-        match self.0.queue.append(append) {
-            Some(ticket) => pending.with_guard(ticket),
-            None => pending,
+        if let Err(error) = self.0.control.liveness.check() {
+            return Pending::failed(error);
         }
+        let (append, pending) = Append::new(self, records.into_iter().collect());
+        // An append may be larger than the whole limit, and must not be refused for that.
+        let own_bytes = append.bytes_max.min(ADMITTED_BYTES_MAX).cast_signed();
+        if DROPPED_BYTES_MAX < self.dropped_bytes().load(Ordering::Relaxed) + own_bytes {
+            append.ticket.refuse(Error::Backlog);
+        } else {
+            self.0.queue.write(Write::Append(append));
+        }
+        pending
+    }
+
+    /// Waits until all earlier appends are durable, with [`PageCache`](crate::Durability) too.
+    ///
+    /// # Errors
+    /// The error of an earlier append, cut or deletion whose result was dropped, unless a finished
+    /// flush has reported it. [`Error::Io`] if the sync fails.
+    pub fn flush(&self) -> Pending<()> {
+        self.change(Change::Flush)
     }
 
     /// Reads `count` records from the offset `from` on. It returns fewer if it reaches the end of
     /// the log, or runs into an error after some records. The next read reports that error.
     ///
+    /// All these records are in memory at once. [`Log::range`] reads any number in bounded memory.
+    ///
     /// # Errors
     /// [`Error::Overtaken`], [`Error::BeyondEnd`], [`Error::Damaged`].
     pub fn read(&self, from: u64, count: usize) -> Pending<Vec<StoredRecord>> {
-        self.call(async move |log| {
-            let chunk = read::records(log, from, count).await?;
-            Ok(chunk.records)
-        })
+        self.call(async move |log| log.read(from, count).await)
+    }
+
+    /// Reads the newest record, unless the log is empty.
+    ///
+    /// # Errors
+    /// [`Error::Damaged`].
+    pub fn last(&self) -> Pending<Option<StoredRecord>> {
+        self.call(async move |log| log.last().await)
+    }
+
+    /// Streams the records with these offsets, up to the log's present end at most. `..` begins at
+    /// [`Log::start`].
+    pub fn range(&self, offsets: impl RangeBounds<u64>) -> Tail {
+        let from = match offsets.start_bound() {
+            Bound::Included(first) => *first,
+            Bound::Excluded(before) => before.saturating_add(1),
+            Bound::Unbounded => self.start(),
+        };
+        let end = match offsets.end_bound() {
+            Bound::Included(last) => last.saturating_add(1),
+            Bound::Excluded(end) => *end,
+            Bound::Unbounded => u64::MAX,
+        };
+        Tail::new(self.clone(), from, |log| Some(end.min(log.end())))
     }
 
     /// Streams the records from the offset `from` on, and waits at the end for more.
     pub fn follow(&self, from: u64) -> Tail {
-        Tail::new(self.clone(), from)
+        Tail::new(self.clone(), from, |_| None)
     }
 
     /// Finds the first record whose time is `time` or later.
@@ -115,13 +174,33 @@ impl Log {
         })
     }
 
-    /// Deletes the records before an offset, durably. Space is freed in whole segments.
+    /// Deletes the records before an offset, durably. Space is freed in whole segments, and a
+    /// segment that is mostly deleted takes no further records.
     ///
     /// # Errors
     /// [`Error::BeyondEnd`].
     pub fn delete_before(&self, offset: u64) -> Pending<()> {
-        let log = self.clone();
-        self.0.control.run(move |catalog| catalog.delete_before(&log, offset))
+        self.change(Change::DeleteBefore(Offset(offset)))
+    }
+
+    /// Removes the records from `offset` on, in a [truncatable](LogOptions::truncatable) log. The
+    /// cut is ordered with appends, durable on return, and atomic in a crash.
+    ///
+    /// # Errors
+    /// [`Error::InsideBatch`], [`Error::Overtaken`], [`Error::BeyondEnd`], and [`Error::Damaged`]
+    /// for the record before the cut change nothing. After [`Error::Io`], the next opening has the
+    /// whole cut or none of it.
+    pub fn truncate(&self, offset: u64) -> Pending<()> {
+        self.change(Change::Cut(Cut::Truncate(Offset(offset))))
+    }
+
+    /// Removes all records like [`Log::truncate`]. The next one gets `offset`, which is at most
+    /// 2^62.
+    ///
+    /// # Errors
+    /// [`Error::InvalidOption`], [`Error::Io`].
+    pub fn restart_at(&self, offset: u64) -> Pending<()> {
+        self.change(Change::Cut(Cut::Restart(Offset(offset))))
     }
 
     /// Replaces all of the log's options, durably. To change one, start from [`Log::options`].
@@ -150,7 +229,10 @@ impl Log {
             control,
             start: AtomicU64::new(0),
             end: AtomicU64::new(0),
+            size: AtomicU64::new(0),
             options: Mutex::new(options),
+            ledger: Ledger::default(),
+            cuts: CutHistory::default(),
         }))
     }
 
@@ -170,9 +252,35 @@ impl Log {
         Error::NotFound(self.name().to_owned())
     }
 
-    pub(super) fn set_offsets(&self, cursors: Cursors) {
+    pub(super) fn ledger(&self) -> &Ledger {
+        &self.0.ledger
+    }
+
+    pub(super) fn cuts(&self) -> &CutHistory {
+        &self.0.cuts
+    }
+
+    pub(super) fn dropped_bytes(&self) -> &AtomicIsize {
+        &self.0.control.dropped_bytes
+    }
+
+    fn change(&self, change: Change) -> Pending<()> {
+        if let Err(error) = self.0.control.liveness.check() {
+            return Pending::failed(error);
+        }
+        let (ticket, pending) = Ticket::new(self, 0);
+        self.0.queue.write(Write::Change(change, ticket));
+        pending
+    }
+
+    pub(super) fn publish(&self, cursors: Cursors, size: u64) {
+        self.0.size.store(size, Ordering::Release);
         self.0.start.store(cursors.log_start.0, Ordering::Release);
         self.0.end.store(cursors.high_watermark.0, Ordering::Release);
+    }
+
+    pub(super) fn lower_end(&self, end: u64) {
+        self.0.end.fetch_min(end.max(self.start()), Ordering::SeqCst);
     }
 
     pub(super) fn set_options(&self, options: LogOptions) {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::Error;
 use crate::format::batch::Codec;
+use crate::format::store::StoredConfig;
 use crate::log::{CleanupPolicy, Durability, LogConfig};
 use crate::units::ByteCount;
 
@@ -13,6 +14,12 @@ use crate::units::ByteCount;
 const LONG_MAX: u64 = i64::MAX.unsigned_abs();
 const SEGMENT_BYTES: RangeInclusive<u64> = (1 << 20)..=((1 << 31) - 1);
 const BATCH_BYTES: RangeInclusive<u64> = (1 << 10)..=(128 << 20);
+/// Segments have this size and age unless they are set or derived.
+const SEGMENT_BYTES_DEFAULT: u64 = 1 << 30;
+const SEGMENT_MS_DEFAULT: u64 = 7 * 86_400_000;
+/// A derived segment is this part of the log's limit, which the log exceeds by about one segment.
+const SEGMENTS_PER_LIMIT: u64 = 4;
+const DERIVED_MS_MIN: u64 = 1_000;
 
 /// The value of `compression.type` for each codec.
 const CODECS: [(Codec, &str); 5] = [
@@ -33,8 +40,10 @@ pub struct LogOptions {
     retention_ms: Option<u64>,
     retention_bytes: Option<u64>,
     pub(super) is_compacted: bool,
-    segment_bytes: u64,
-    segment_ms: u64,
+    pub(super) bytes_max: Option<u64>,
+    pub(super) is_truncatable: bool,
+    segment_bytes: Option<u64>,
+    segment_ms: Option<u64>,
     batch_bytes_max: u64,
     codec: Codec,
     durability: Durability,
@@ -47,8 +56,10 @@ impl Default for LogOptions {
             retention_ms: None,
             retention_bytes: None,
             is_compacted: false,
-            segment_bytes: kafka.segment_bytes.0,
-            segment_ms: kafka.segment_ms,
+            bytes_max: None,
+            is_truncatable: false,
+            segment_bytes: None,
+            segment_ms: None,
             batch_bytes_max: kafka.batch_bytes_max.0,
             codec: Codec::None,
             durability: Durability::Device,
@@ -80,15 +91,29 @@ impl LogOptions {
         LogOptions { is_compacted, ..self }
     }
 
-    /// Starts a new segment at this size: at least 1 MiB, below 2 GiB, and 1 GiB by default.
+    /// Refuses appends with [`Error::Full`] that would take the log's [size](crate::Log::size)
+    /// beyond this. An empty log accepts any valid append. `None` has no limit.
+    pub fn max_bytes(self, bytes: impl Into<Option<u64>>) -> LogOptions {
+        LogOptions { bytes_max: bytes.into(), ..self }
+    }
+
+    /// Allows [`truncate`](crate::Log::truncate) and [`restart_at`](crate::Log::restart_at). Each
+    /// append is then a batch of its own, which costs 61 bytes. This option is fixed when the log
+    /// is created, and excludes compaction.
+    pub fn truncatable(self, is_truncatable: bool) -> LogOptions {
+        LogOptions { is_truncatable, ..self }
+    }
+
+    /// Starts a new segment at this size: at least 1 MiB, and below 2 GiB. The default is a quarter
+    /// of `retention_bytes` or `max_bytes`, but at least `max_batch_bytes` and at most 1 GiB.
     pub fn segment_bytes(self, segment_bytes: u64) -> LogOptions {
-        LogOptions { segment_bytes, ..self }
+        LogOptions { segment_bytes: Some(segment_bytes), ..self }
     }
 
     /// Starts a new segment for a record that is this much newer than the segment's first. The
-    /// default is 7 days.
+    /// default is a quarter of the `retention`, from one second to 7 days.
     pub fn segment_age(self, age: Duration) -> LogOptions {
-        LogOptions { segment_ms: millis(age), ..self }
+        LogOptions { segment_ms: Some(millis(age)), ..self }
     }
 
     /// Limits the uncompressed size of one append: 1 KiB to 128 MiB, and about 1 MiB by default.
@@ -109,13 +134,81 @@ impl LogOptions {
 
     /// The size limit of one batch, which must also fit a segment.
     pub(super) fn batch_limit(&self) -> u64 {
-        self.batch_bytes_max.min(self.segment_bytes)
+        self.batch_bytes_max.min(self.segment_size())
+    }
+
+    /// Whether a failed append also fails those behind it.
+    pub(super) fn forbids_holes(&self) -> bool {
+        self.is_truncatable || self.bytes_max.is_some()
+    }
+
+    fn segment_size(&self) -> u64 {
+        self.segment_bytes.unwrap_or(SEGMENT_BYTES_DEFAULT)
+    }
+
+    fn segment_span_ms(&self) -> u64 {
+        self.segment_ms.unwrap_or(SEGMENT_MS_DEFAULT)
+    }
+
+    fn has_retention(&self) -> bool {
+        self.retention_ms.is_some() || self.retention_bytes.is_some()
+    }
+
+    /// Writes these options into a log's config, and derives those that are not set.
+    pub(super) fn store_in(&self, config: &mut StoredConfig) {
+        // Smaller segments would make an older log's retention delete more than it did.
+        let keeps_segments = config.extras.derived.is_none()
+            && LogOptions::in_force(config).is_some_and(|old| old.has_retention());
+        let derives = self.bytes_max.is_some() || (self.has_retention() && !keeps_segments);
+        let in_force = if derives { self.with_derived_segments() } else { self.clone() };
+        config.configs = in_force.to_topic_configs();
+        config.was_compacted |= self.is_compacted;
+        config.extras.derived =
+            derives.then_some((self.segment_bytes.is_none(), self.segment_ms.is_none()));
+        config.extras.bytes_max = self.bytes_max;
+        config.extras.is_truncatable = self.is_truncatable;
+    }
+
+    fn with_derived_segments(&self) -> LogOptions {
+        let bytes_min = self.batch_bytes_max.max(*SEGMENT_BYTES.start());
+        let bytes_limit = self.retention_bytes.into_iter().chain(self.bytes_max).min();
+        let bytes = bytes_limit
+            .map(|limit| (limit / SEGMENTS_PER_LIMIT).clamp(bytes_min, SEGMENT_BYTES_DEFAULT));
+        let ms = self
+            .retention_ms
+            .map(|limit| (limit / SEGMENTS_PER_LIMIT).clamp(DERIVED_MS_MIN, SEGMENT_MS_DEFAULT));
+        LogOptions {
+            segment_bytes: self.segment_bytes.or(bytes),
+            segment_ms: self.segment_ms.or(ms),
+            ..self.clone()
+        }
+    }
+
+    /// The options of a config as the program gave them, without the derived values.
+    pub(super) fn as_given(config: &StoredConfig) -> Option<LogOptions> {
+        let mut options = LogOptions::in_force(config)?;
+        let are_defaults = (
+            options.segment_size() == SEGMENT_BYTES_DEFAULT,
+            options.segment_span_ms() == SEGMENT_MS_DEFAULT,
+        );
+        let (is_size_unset, is_age_unset) = config.extras.derived.unwrap_or(are_defaults);
+        if is_size_unset {
+            options.segment_bytes = None;
+        }
+        if is_age_unset {
+            options.segment_ms = None;
+        }
+        Some(options)
     }
 
     pub(super) fn check(&self) -> Result<(), Error> {
-        check_range("segment_bytes", self.segment_bytes, SEGMENT_BYTES)?;
+        if self.is_truncatable && self.is_compacted {
+            let reason = "a truncatable log cannot be compacted, since a cut would then lose keys";
+            return Err(Error::InvalidOption(reason.to_owned()));
+        }
+        check_range("segment_bytes", self.segment_size(), SEGMENT_BYTES)?;
         check_range("max_batch_bytes", self.batch_bytes_max, BATCH_BYTES)?;
-        check_range("segment_age in ms", self.segment_ms, 1..=LONG_MAX)
+        check_range("segment_age in ms", self.segment_span_ms(), 1..=LONG_MAX)
     }
 
     pub(super) fn to_log_config(&self) -> LogConfig {
@@ -126,8 +219,8 @@ impl LogOptions {
                 delete: self.has_delete_policy(),
                 compact: self.is_compacted,
             },
-            segment_bytes: ByteCount(self.segment_bytes),
-            segment_ms: self.segment_ms,
+            segment_bytes: ByteCount(self.segment_size()),
+            segment_ms: self.segment_span_ms(),
             batch_bytes_max: ByteCount(self.batch_bytes_max),
             compression: if self.codec == Codec::None { None } else { Some(self.codec) },
             // Readers pin their files, so a deletion need not wait for them.
@@ -140,7 +233,7 @@ impl LogOptions {
 
     /// Lists every option explicitly, so that a server that takes the store over applies none of
     /// its own defaults.
-    pub(super) fn to_topic_configs(&self) -> BTreeMap<String, String> {
+    fn to_topic_configs(&self) -> BTreeMap<String, String> {
         let policy = match (self.is_compacted, self.has_delete_policy()) {
             (false, _) => "delete",
             (true, false) => "compact",
@@ -154,23 +247,26 @@ impl LogOptions {
             ("max.message.bytes", self.batch_bytes_max.to_string()),
             ("retention.bytes", format_limit(self.retention_bytes)),
             ("retention.ms", format_limit(self.retention_ms)),
-            ("segment.bytes", self.segment_bytes.to_string()),
-            ("segment.ms", self.segment_ms.to_string()),
+            ("segment.bytes", self.segment_size().to_string()),
+            ("segment.ms", self.segment_span_ms().to_string()),
         ];
         configs.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
     }
 
-    /// Parses stored configs. Returns `None` unless [`LogOptions::to_topic_configs`] could have
-    /// written them.
-    pub(super) fn from_topic_configs(configs: &BTreeMap<String, String>) -> Option<LogOptions> {
+    /// The options of a config, with the derived values. Returns `None` unless
+    /// [`LogOptions::store_in`] could have written the config.
+    pub(super) fn in_force(config: &StoredConfig) -> Option<LogOptions> {
+        let configs = &config.configs;
         let number = |name: &str| configs.get(name)?.parse::<u64>().ok();
         let options = LogOptions {
             // The value -1, for no limit, does not parse and so becomes `None`.
             retention_ms: number("retention.ms"),
             retention_bytes: number("retention.bytes"),
             is_compacted: configs.get("cleanup.policy")?.starts_with("compact"),
-            segment_bytes: number("segment.bytes")?,
-            segment_ms: number("segment.ms")?,
+            bytes_max: config.extras.bytes_max,
+            is_truncatable: config.extras.is_truncatable,
+            segment_bytes: number("segment.bytes"),
+            segment_ms: number("segment.ms"),
             batch_bytes_max: number("max.message.bytes")?,
             codec: parse_codec(configs.get("compression.type")?)?,
             durability: match number("flush.messages")? {
@@ -187,7 +283,7 @@ impl LogOptions {
     /// Whether the cleanup policy includes `delete`. A log needs some policy, so one that is not
     /// compacted always has `delete`, which deletes nothing without a retention limit.
     fn has_delete_policy(&self) -> bool {
-        !self.is_compacted || self.retention_ms.is_some() || self.retention_bytes.is_some()
+        !self.is_compacted || self.has_retention()
     }
 }
 

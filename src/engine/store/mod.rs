@@ -1,9 +1,9 @@
 //! The embedded API: a [`Store`] of named [`Log`]s, with the engine's threads inside.
 //!
 //! ```text
-//! Store --- jobs --------> control thread: the lock, the catalog of logs, their config files
+//! Store --- jobs --------> control thread: the lock, the catalog of logs, their options
 //!                             | calls
-//! Log ----- appends, calls -> queue -> shard thread: an Engine and its Partitions
+//! Log ----- writes, reads --> queue -> shard thread: an Engine and its Partitions
 //! ```
 //!
 //! Every call hands its work to one of these threads at once, and returns a [`Pending`] result. So
@@ -12,13 +12,17 @@
 mod append;
 mod catalog;
 mod control;
+pub(crate) mod cut;
+mod decode;
 mod directory;
 mod error;
 mod handle;
 mod kept_journals;
+mod ledger;
 mod liveness;
 mod log_handle;
 mod log_options;
+mod open_log;
 mod opening;
 mod options;
 mod pending;
@@ -27,6 +31,7 @@ mod read;
 mod record;
 mod shard;
 mod tail;
+mod write;
 
 pub use error::Error;
 pub use handle::Store;

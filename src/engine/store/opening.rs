@@ -8,13 +8,14 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
+use super::directory::ConfigFile;
+use super::open_log::OpenLog;
 use super::{Error, Log, Pending};
 use crate::disk::plain::PlainDisk;
 use crate::disk::{Disk, fs};
 use crate::format::journal::PartitionName;
 use crate::format::loss_report;
 use crate::format::names::{FileKind, SegmentFile};
-use crate::format::store::StoredConfig;
 use crate::log::recovery::Gap;
 use crate::log::{LogSpec, OpenOptions, Opening, PartitionLog};
 use crate::logger;
@@ -33,36 +34,38 @@ pub(super) struct LastRun {
 }
 
 /// Asks the log's shard to create the log.
-pub(super) fn create(log: &Log, config: &StoredConfig) -> Pending<()> {
+pub(super) fn create(log: &Log, config: &Arc<ConfigFile>) -> Pending<()> {
     let handle = log.clone();
-    let was_compacted = config.was_compacted;
+    let config = config.clone();
     log.queue().call(move |shard| async move {
-        let partition = shard.engine.create(spec_of(&handle)).await.map_err(Error::from_engine)?;
-        shard.add(handle, partition, was_compacted, Vec::new());
+        let partition =
+            shard.engine.create(spec_of(&handle, &config)).await.map_err(Error::from_engine)?;
+        shard.add(OpenLog::new(handle, partition, config, Vec::new())).await;
         Ok(())
     })
 }
 
 /// Asks the log's shard to open the log.
-pub(super) fn open(log: &Log, config: &StoredConfig, last_run: LastRun) -> Pending<()> {
+pub(super) fn open(log: &Log, config: &Arc<ConfigFile>, last_run: LastRun) -> Pending<()> {
     let handle = log.clone();
-    let was_compacted = config.was_compacted;
-    let log_start = (config.log_start > Offset(0)).then_some(config.log_start);
+    let config = config.clone();
+    let log_start = Some(config.get().log_start).filter(|start| *start > Offset(0));
     log.queue().call(move |shard| async move {
         let work = move |disk: &mut PlainDisk, spec| recover(disk, spec, log_start, &last_run);
-        let opened = shard.engine.open_on_worker(spec_of(&handle), &shard.openers, work).await;
+        let opened =
+            shard.engine.open_on_worker(spec_of(&handle, &config), &shard.openers, work).await;
         let (partition, holes) = opened.map_err(Error::from_engine)?;
-        shard.add(handle, partition, was_compacted, holes);
+        shard.add(OpenLog::new(handle, partition, config, holes)).await;
         Ok(())
     })
 }
 
-fn spec_of(log: &Log) -> PartitionSpec {
+fn spec_of(log: &Log, config: &ConfigFile) -> PartitionSpec {
     PartitionSpec {
         topic: log.topic().clone(),
         partition: PartitionId(0),
         topic_id: log.id(),
-        config: log.options().to_log_config(),
+        config: config.options().to_log_config(),
         leader_epoch: LeaderEpoch(0),
     }
 }

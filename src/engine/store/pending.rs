@@ -8,6 +8,7 @@ use std::thread;
 use tokio::sync::oneshot;
 
 use super::Error;
+use super::ledger::Receipt;
 use crate::disk::thread_group;
 use crate::sys::process::Process;
 use crate::tasks;
@@ -22,8 +23,8 @@ pub(super) struct Reply<T> {
 /// The result of a call that is under way. Await it on any executor, or block with
 /// [`wait`](Pending::wait).
 ///
-/// The work starts with the call, not with the first poll. If the `Pending` is dropped, the work is
-/// done either completely or not at all.
+/// The work starts with the call, not with the first poll. Dropping the `Pending` ends a read. Any
+/// other call goes on, so a timeout is no cancellation.
 #[must_use = "only the result says whether the call has succeeded"]
 pub struct Pending<T> {
     /// Only the destructor takes the receiver out.
@@ -31,12 +32,19 @@ pub struct Pending<T> {
     caller: Process,
     /// A value that is dropped when the caller receives the result, or drops the `Pending`.
     guard: Option<Box<dyn Send + Sync>>,
+    /// A write has this until the caller has received its result.
+    receipt: Option<Receipt>,
 }
 
 impl<T> Pending<T> {
     pub(super) fn new() -> (Reply<T>, Pending<T>) {
         let (sender, receiver) = oneshot::channel();
-        let pending = Pending { result: Some(receiver), caller: Process::current(), guard: None };
+        let pending = Pending {
+            result: Some(receiver),
+            caller: Process::current(),
+            guard: None,
+            receipt: None,
+        };
         (Reply { sender: Some(sender) }, pending)
     }
 
@@ -48,6 +56,11 @@ impl<T> Pending<T> {
 
     pub(super) fn with_guard(mut self, guard: impl Send + Sync + 'static) -> Pending<T> {
         self.guard = Some(Box::new(guard));
+        self
+    }
+
+    pub(super) fn with_receipt(mut self, receipt: Receipt) -> Pending<T> {
+        self.receipt = Some(receipt);
         self
     }
 
@@ -68,9 +81,15 @@ impl<T> Future for Pending<T> {
             return Poll::Ready(Err(Error::Forked));
         }
         let receiver = self.result.as_mut().expect("it is not dropped");
-        let result = ready!(Pin::new(receiver).poll(context));
+        let result =
+            ready!(Pin::new(receiver).poll(context)).expect("a reply always sends a result");
         self.guard = None;
-        Poll::Ready(result.expect("a reply always sends a result"))
+        if let Some(receipt) = self.receipt.take()
+            && result.is_err()
+        {
+            receipt.note_seen();
+        }
+        Poll::Ready(result)
     }
 }
 
@@ -86,6 +105,15 @@ impl<T> Drop for Pending<T> {
         if !self.caller.is_current() {
             std::mem::forget(self.result.take());
             std::mem::forget(self.guard.take());
+            std::mem::forget(self.receipt.take());
+        }
+        if let (Some(receipt), Some(receiver)) = (&self.receipt, &mut self.result) {
+            receiver.close();
+            match receiver.try_recv() {
+                Ok(Ok(_)) => {}
+                Ok(Err(error)) => receipt.note_unseen(error),
+                Err(_) => receipt.note_dropped(),
+            }
         }
     }
 }
@@ -101,11 +129,15 @@ impl<T> Reply<T> {
         self.sender.as_mut().expect("sending consumes the reply").closed().await;
     }
 
-    fn send_once(&mut self, result: Result<T, Error>) {
-        if let Some(sender) = self.sender.take() {
-            // Sending runs the caller's waker, which may panic, even while this thread unwinds.
-            thread_group::contain_panic(|| drop(sender.send(result)));
-        }
+    /// Sends the result, or returns it if the caller has dropped its [`Pending`].
+    pub fn send_or_return(mut self, result: Result<T, Error>) -> Option<Result<T, Error>> {
+        self.send_once(result)
+    }
+
+    fn send_once(&mut self, result: Result<T, Error>) -> Option<Result<T, Error>> {
+        let sender = self.sender.take()?;
+        // Sending runs the caller's waker, which may panic, even while this thread unwinds.
+        thread_group::contain_panic(|| sender.send(result))?.err()
     }
 }
 

@@ -2,28 +2,27 @@
 //!
 //! An append that is within the bound is *admitted*: the shard will carry it out. Any other append
 //! waits in line until earlier ones are acknowledged. The shard itself admits it then, so no append
-//! depends on being polled by its caller. A caller who drops the result takes the append out of the
-//! line, so the line holds memory only for callers who still wait.
+//! depends on being polled by its caller. Other writes wait in the same line, and reads pass it.
 
-use std::collections::BTreeMap;
+use std::collections::VecDeque;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Notify;
 
 use super::Error;
-use super::append::Append;
 use super::liveness::Liveness;
 use super::pending::Pending;
 use super::shard::Shard;
+use super::write::Write;
 use crate::shard::runtime;
 
 /// The bound on the bytes of admitted appends. A larger append is admitted when it is the only one.
-const ADMITTED_BYTES_MAX: usize = 8 << 20;
+pub(super) const ADMITTED_BYTES_MAX: usize = 8 << 20;
 
 pub(super) enum Command {
-    Append(Append),
-    /// Any work other than an append. The closure spawns it as a task on the shard.
+    Write(Write),
+    /// Any other work. The closure spawns it as a task on the shard.
     Call(Box<dyn FnOnce(Rc<Shard>) + Send>),
 }
 
@@ -38,18 +37,11 @@ pub(super) struct Queue {
 struct State {
     /// The commands that the shard receives next.
     ready: Vec<Command>,
-    /// The appends that are not admitted yet, by the numbers of their tickets.
-    waiting: BTreeMap<u64, Append>,
-    next_ticket: u64,
+    /// The writes that are not admitted yet.
+    waiting: VecDeque<Write>,
     /// The size of the appends that are admitted and have no result yet.
     admitted_bytes: usize,
     is_closed: bool,
-}
-
-/// An append's place in the line. Dropping the ticket withdraws the append if it still waits.
-pub(super) struct Ticket {
-    queue: Arc<Queue>,
-    number: u64,
 }
 
 impl Queue {
@@ -57,24 +49,18 @@ impl Queue {
         Queue { liveness, state: Mutex::default(), changed: Notify::new() }
     }
 
-    /// Queues an append, and returns a ticket if the append has to wait.
-    pub fn append(self: &Arc<Self>, append: Append) -> Option<Ticket> {
+    /// Queues a write behind all earlier ones.
+    pub fn write(&self, write: Write) {
         let mut state = match self.lock_if_open() {
             Ok(state) => state,
-            Err(error) => {
-                append.reply.send(Err(error));
-                return None;
-            }
+            Err(error) => return write.fail(error),
         };
-        if state.waiting.is_empty() && has_room(state.admitted_bytes, &append) {
-            state.admitted_bytes += append.bytes_max;
-            self.push(state, Command::Append(append));
-            return None;
+        if state.waiting.is_empty() && has_room(state.admitted_bytes, &write) {
+            state.admitted_bytes += write.bytes();
+            self.push(state, Command::Write(write));
+        } else {
+            state.waiting.push_back(write);
         }
-        let number = state.next_ticket;
-        state.next_ticket += 1;
-        state.waiting.insert(number, append);
-        Some(Ticket { queue: self.clone(), number })
     }
 
     /// Runs `work` as a task on the shard. The task is cancelled if the result is dropped.
@@ -168,26 +154,15 @@ impl Queue {
 impl State {
     /// Admits waiting appends, in their order, as long as there is room.
     fn admit_waiting(&mut self) {
-        while let Some(oldest) = self.waiting.first_entry()
-            && has_room(self.admitted_bytes, oldest.get())
+        while let Some(write) =
+            self.waiting.pop_front_if(|write| has_room(self.admitted_bytes, write))
         {
-            let append = oldest.remove();
-            self.admitted_bytes += append.bytes_max;
-            self.ready.push(Command::Append(append));
+            self.admitted_bytes += write.bytes();
+            self.ready.push(Command::Write(write));
         }
     }
 }
 
-fn has_room(admitted_bytes: usize, append: &Append) -> bool {
-    admitted_bytes == 0 || admitted_bytes + append.bytes_max <= ADMITTED_BYTES_MAX
-}
-
-impl Drop for Ticket {
-    fn drop(&mut self) {
-        let withdrawn = self.queue.lock().waiting.remove(&self.number);
-        // The next append in line may be small enough to be admitted now.
-        if withdrawn.is_some() {
-            self.queue.changed.notify_one();
-        }
-    }
+fn has_room(admitted_bytes: usize, write: &Write) -> bool {
+    admitted_bytes == 0 || admitted_bytes + write.bytes() <= ADMITTED_BYTES_MAX
 }

@@ -1,14 +1,14 @@
-//! Reads on a shard. They turn stored batches into records, and report an error for each gap in the
-//! offsets that is due to damage.
-
-use std::borrow::Cow;
+//! Reads on a shard. They fetch batches, and report an error for each gap in the offsets that is
+//! due to damage.
+//!
+//! The decoder computes the checksums, so a first attempt skips the engine's own check. If anything
+//! is amiss, a second one has the engine check the file, and so find the offsets that are affected.
 
 use bytes::Bytes;
 
-use super::shard::OpenLog;
+use super::decode::{Chunk, Undecodable};
+use super::open_log::OpenLog;
 use super::{Error, StoredRecord};
-use crate::format::batch::BatchHeader;
-use crate::format::record::RecordsIter;
 use crate::format::stored;
 use crate::units::{ByteCount, Offset, u64_of, usize_of};
 
@@ -18,154 +18,193 @@ const STEP_BYTES_MAX: u64 = 1 << 20;
 /// The first step assumes records of this size, so that a read of a few records stays small.
 const RECORD_BYTES_GUESS: u64 = 512;
 
-/// The records that a read has collected, in the order of their offsets.
-pub(super) struct Chunk {
-    pub records: Vec<StoredRecord>,
-    /// The first offset that was not read.
-    pub next_offset: u64,
-    records_max: usize,
+/// The request for one chunk.
+#[derive(Clone, Copy)]
+pub(super) struct Fetch {
+    pub from: u64,
+    pub bytes_max: u64,
+    /// Whether a first batch above `bytes_max` is read. Otherwise the chunk is then empty.
+    pub at_least_one: bool,
+    /// Whether the batch at `from` has just failed to decode.
+    pub is_suspect: bool,
 }
 
-/// Reads up to `count` records. An error that follows some records is left to the next read.
-pub(super) async fn records(log: &OpenLog, from: u64, count: usize) -> Result<Chunk, Error> {
-    let log_end = log.check_offset(from)?;
-    let mut chunk = Chunk::new(from, count);
-    let mut step_bytes = u64_of(count).saturating_mul(RECORD_BYTES_GUESS);
-    while chunk.next_offset < log_end && !chunk.is_full() {
-        match chunk.read_step(log, ByteCount(step_bytes.min(STEP_BYTES_MAX))).await {
-            Ok(()) => step_bytes = step_bytes.saturating_mul(2),
-            Err(error) if chunk.records.is_empty() => return Err(error),
-            Err(_) => break,
+impl OpenLog {
+    /// Reads up to `count` records. An error that follows some records is left to the next read.
+    pub async fn read(&self, from: u64, count: usize) -> Result<Vec<StoredRecord>, Error> {
+        self.without_cut(async || {
+            let mut records = Vec::new();
+            match self.visit(from, count, |record| records.push(record)).await {
+                Err(error) if records.is_empty() => Err(error),
+                _ => Ok(records),
+            }
+        })
+        .await
+    }
+
+    /// Reads the newest record. Compaction may have removed those just before the end.
+    pub async fn last(&self) -> Result<Option<StoredRecord>, Error> {
+        self.without_cut(async || {
+            let mut distance = 1_u64;
+            loop {
+                let cursors = self.partition.cursors();
+                let from =
+                    cursors.high_watermark.0.saturating_sub(distance).max(cursors.log_start.0);
+                let mut last = None;
+                match self.visit(from, usize::MAX, |record| last = Some(record)).await {
+                    Ok(()) if last.is_some() || from == cursors.log_start.0 => return Ok(last),
+                    Ok(()) | Err(Error::Overtaken { .. }) => distance = distance.saturating_mul(2),
+                    Err(error) => return Err(error),
+                }
+            }
+        })
+        .await
+    }
+
+    /// Waits until the log has grown beyond the offset, and fetches a chunk. The follower has seen
+    /// `cuts` cuts, and discards the result if there were more.
+    pub async fn next_chunk(&self, fetch: Fetch, cuts: u64) -> Result<Chunk, Error> {
+        if self.between_cuts().await? != cuts {
+            return Ok(Chunk::empty(fetch.from));
         }
-        // A read from the cache never waits, so it would otherwise starve the appends.
-        tokio::task::yield_now().await;
-    }
-    Ok(chunk)
-}
-
-/// Waits until the log has grown beyond `from`, and reads one step. An error that follows some
-/// progress is left to the next read.
-pub(super) async fn next_chunk(log: &OpenLog, from: u64) -> Result<Chunk, Error> {
-    log.check_offset(from)?;
-    log.partition.changed(Offset(from)).await;
-    let mut chunk = Chunk::new(from, usize::MAX);
-    match chunk.read_step(log, ByteCount(STEP_BYTES_MAX)).await {
-        Err(error) if chunk.next_offset == from => Err(error),
-        _ => Ok(chunk),
-    }
-}
-
-/// The outcome of one attempt at a step.
-#[derive(PartialEq, Eq)]
-enum Attempt {
-    Complete,
-    /// The engine has run into damage, or has served a batch that does not decode.
-    Undecodable,
-}
-
-impl Chunk {
-    fn new(from: u64, records_max: usize) -> Chunk {
-        Chunk { records: Vec::new(), next_offset: from, records_max }
-    }
-
-    fn is_full(&self) -> bool {
-        self.records.len() >= self.records_max
-    }
-
-    /// Adds the records of the next `bytes` of the log.
-    async fn read_step(&mut self, log: &OpenLog, bytes: ByteCount) -> Result<(), Error> {
-        if self.attempt_step(log, bytes).await? == Attempt::Complete {
-            return Ok(());
+        self.check_offset(fetch.from)?;
+        tokio::select! {
+            biased;
+            () = self.cut_changed.notified() => Ok(Chunk::empty(fetch.from)),
+            () = self.partition.changed(Offset(fetch.from)) => self.fetch(fetch).await,
         }
-        // The damage is newer than the engine's last check of the file. Make the engine check
-        // again, so that it finds out which offsets are affected.
-        log.partition.distrust();
-        match self.attempt_step(log, bytes).await? {
-            Attempt::Complete => Ok(()),
-            Attempt::Undecodable => {
-                Err(Error::Damaged { offsets: self.next_offset..self.next_offset + 1 })
+    }
+
+    /// Repeats a read that a cut has interrupted.
+    async fn without_cut<T>(&self, read: impl AsyncFn() -> Result<T, Error>) -> Result<T, Error> {
+        loop {
+            let cuts = self.between_cuts().await?;
+            let result = read().await;
+            if self.handle.cuts().count() == cuts {
+                return result;
             }
         }
     }
 
-    async fn attempt_step(&mut self, log: &OpenLog, bytes: ByteCount) -> Result<Attempt, Error> {
-        let log_end = log.partition.cursors().high_watermark;
-        let mut batches = match log.partition.read(Offset(self.next_offset), bytes).await {
-            Ok(batches) => batches,
-            Err(error) if error.shows_damage() => return Ok(Attempt::Undecodable),
-            Err(error) => return Err(Error::from_read(error)),
-        };
-        if batches.is_empty() {
-            self.skip_to(log, log_end.0)?;
-        }
-
-        let mut unpacked_bytes = 0;
-        while !batches.is_empty() && !self.is_full() && unpacked_bytes < STEP_BYTES_MAX {
-            let Some((header, payload)) = take_batch(log, &mut batches) else {
-                return Ok(Attempt::Undecodable);
+    async fn visit(
+        &self,
+        from: u64,
+        mut count: usize,
+        mut visit: impl FnMut(StoredRecord),
+    ) -> Result<(), Error> {
+        let log_end = self.check_offset(from)?;
+        let bytes_max = u64_of(count).saturating_mul(RECORD_BYTES_GUESS).min(STEP_BYTES_MAX);
+        let mut fetch = Fetch { from, bytes_max, at_least_one: true, is_suspect: false };
+        while fetch.from < log_end.min(self.partition.cursors().high_watermark.0) && 0 < count {
+            let mut chunk = self.fetch(fetch).await?;
+            let is_suspect = loop {
+                match chunk.next() {
+                    Ok(Some(record)) => visit(record),
+                    Ok(None) => break false,
+                    Err(Undecodable) => break true,
+                }
+                count -= 1;
+                if count == 0 {
+                    return Ok(());
+                }
             };
-            unpacked_bytes += u64_of(payload.len());
-            self.skip_to(log, header.base_offset.unsigned_abs())?;
-            if self.add_batch(&header, &payload).is_none() {
-                return Ok(Attempt::Undecodable);
+            if is_suspect && fetch.is_suspect && chunk.next_offset == fetch.from {
+                return Err(undecodable(fetch.from));
             }
+            let bytes_max = (2 * fetch.bytes_max).min(STEP_BYTES_MAX);
+            fetch = Fetch { from: chunk.next_offset, bytes_max, is_suspect, ..fetch };
+            // A read from the cache never waits, so it would otherwise starve the appends.
+            tokio::task::yield_now().await;
         }
-        Ok(Attempt::Complete)
-    }
-
-    /// Skips the gap before `offset`. Fails if records in the gap were lost to damage, or if the
-    /// log's start has moved past the read.
-    fn skip_to(&mut self, log: &OpenLog, offset: u64) -> Result<(), Error> {
-        if offset <= self.next_offset {
-            return Ok(());
-        }
-        log.check_offset(self.next_offset)?;
-        if let Some(offsets) = log.lost_in_gap(self.next_offset..offset) {
-            return Err(Error::Damaged { offsets });
-        }
-        self.next_offset = offset;
         Ok(())
     }
 
-    /// Adds the batch's records from `next_offset` on, until the chunk is full. Returns `None` if
-    /// the batch is malformed.
-    fn add_batch(&mut self, header: &BatchHeader, payload: &Bytes) -> Option<()> {
-        let base_offset = u64::try_from(header.base_offset).ok()?;
-        if !header.is_control() {
-            for record in RecordsIter::new(header, payload) {
-                let record = record.ok()?;
-                let offset = base_offset.checked_add_signed(record.offset_delta.into())?;
-                if self.is_full() {
-                    return Some(());
-                }
-                if offset >= self.next_offset {
-                    self.records.push(StoredRecord::new(offset, record, payload));
-                    self.next_offset = offset + 1;
-                }
+    async fn fetch(&self, fetch: Fetch) -> Result<Chunk, Error> {
+        let Fetch { from, at_least_one, mut is_suspect, .. } = fetch;
+        let bytes_max = ByteCount(fetch.bytes_max);
+        // Only in a log without gaps does a batch with a damaged offset stand out.
+        if !is_suspect && !self.was_compacted.get() {
+            let batches =
+                self.partition.read_unchecked(Offset(from), bytes_max, at_least_one).await;
+            match batches.map(|batches| self.chunk_of(batches, from)) {
+                Ok(Ok(chunk)) if from < chunk.end || !at_least_one => return Ok(chunk),
+                Err(error) if !error.shows_damage() => return Err(Error::from_read(error)),
+                Ok(_) | Err(_) => is_suspect = true,
             }
         }
-        let batch_end = header.last_offset()?.0 + 1;
-        self.next_offset = self.next_offset.max(batch_end);
-        Some(())
+        if is_suspect {
+            self.partition.distrust();
+        }
+
+        let log_end = self.partition.cursors().high_watermark.0;
+        let read = match self.partition.locate(Offset(from), bytes_max, at_least_one).await {
+            Ok(Some(slice)) => slice.bytes().await,
+            Ok(None) if at_least_one => {
+                self.check_gap(from, log_end)?;
+                return Ok(Chunk::new(Bytes::new(), from, log_end.max(from), ByteCount(0)));
+            }
+            Ok(None) => return Ok(Chunk::empty(from)),
+            Err(error) => Err(error),
+        };
+        let result = match read {
+            Ok(batches) => self.chunk_of(batches, from),
+            Err(error) if error.shows_damage() => Err(undecodable(from)),
+            Err(error) => Err(Error::from_read(error)),
+        };
+        if !is_suspect && matches!(result, Err(Error::Damaged { .. })) {
+            return Box::pin(self.fetch(Fetch { is_suspect: true, ..fetch })).await;
+        }
+        result
+    }
+
+    /// Takes the batches up to the first that is malformed or follows a loss. Fails if that is the
+    /// first of all.
+    fn chunk_of(&self, mut batches: Bytes, from: u64) -> Result<Chunk, Error> {
+        let mut length = 0;
+        let mut end = from;
+        while length < batches.len() {
+            match self.check_header(&batches[length..], end, length == 0) {
+                Ok((bytes, batch_end)) => {
+                    length += bytes;
+                    end = batch_end;
+                }
+                Err(error) if length == 0 => return Err(error),
+                Err(_) => break,
+            }
+        }
+        batches.truncate(length);
+        Ok(Chunk::new(
+            batches,
+            from,
+            end,
+            self.partition.cell.log().config().decompressed_bytes_max,
+        ))
+    }
+
+    /// Returns the length and the end of the batch that should have the offset `next`.
+    fn check_header(&self, bytes: &[u8], next: u64, is_first: bool) -> Result<(usize, u64), Error> {
+        let header = stored::header(bytes).map_err(|_| undecodable(next))?;
+        let length = usize_of(header.size.0);
+        let (base, last) =
+            header.base().zip(header.last_offset()).ok_or_else(|| undecodable(next))?;
+        if bytes.len() < length || last.0 < next || (base.0 < next && !is_first) {
+            return Err(undecodable(next));
+        }
+        self.check_gap(next, base.0)?;
+        Ok((length, last.0 + 1))
+    }
+
+    /// Fails if records in the gap were lost to damage, or if the log's start has passed the read.
+    fn check_gap(&self, from: u64, to: u64) -> Result<(), Error> {
+        if to <= from {
+            return Ok(());
+        }
+        self.check_offset(from)?;
+        self.lost_in_gap(from..to).map_or(Ok(()), |offsets| Err(Error::Damaged { offsets }))
     }
 }
 
-/// Splits the first batch off, and returns its header and its decompressed records. Returns `None`
-/// if the batch is damaged.
-fn take_batch(log: &OpenLog, batches: &mut Bytes) -> Option<(BatchHeader, Bytes)> {
-    let stored_header = stored::header(batches).ok()?;
-    let length = usize_of(stored_header.size.0);
-    if length > batches.len() {
-        return None;
-    }
-    let batch = batches.split_to(length);
-    stored::check_crc(&stored_header, &batch).ok()?;
-
-    let unpacked_max = log.partition.cell.log().config().decompressed_bytes_max;
-    let (header, payload) = stored::unpack(&stored_header, &batch, unpacked_max).ok()?;
-    let payload = match payload {
-        Cow::Borrowed(uncompressed) => batch.slice_ref(uncompressed),
-        Cow::Owned(decompressed) => decompressed.into(),
-    };
-    Some((header, payload))
+/// The error for a record that cannot be decoded, although the engine finds no damage.
+pub(super) fn undecodable(offset: u64) -> Error {
+    Error::Damaged { offsets: offset..offset + 1 }
 }

@@ -13,16 +13,16 @@ const FRAMING_BYTES_MAX: usize = 36;
 /// A record to append: a value, and optionally a key, headers and a time.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Record {
-    key: Option<Box<[u8]>>,
-    value: Option<Box<[u8]>>,
-    headers: Vec<(String, Box<[u8]>)>,
+    key: Option<Bytes>,
+    value: Option<Bytes>,
+    headers: Vec<(String, Bytes)>,
     time: Option<SystemTime>,
 }
 
 impl Record {
-    /// A record with this value.
+    /// A record with a copy of this value. `Record::from` takes [`Bytes`] or a `Vec` without one.
     pub fn new(value: impl AsRef<[u8]>) -> Record {
-        Record { value: Some(value.as_ref().into()), ..Record::default() }
+        Record { value: Some(Bytes::copy_from_slice(value.as_ref())), ..Record::default() }
     }
 
     /// A record without a value. In a compacted log it deletes the earlier records of its key.
@@ -33,13 +33,13 @@ impl Record {
     /// Sets the key.
     #[must_use]
     pub fn with_key(self, key: impl AsRef<[u8]>) -> Record {
-        Record { key: Some(key.as_ref().into()), ..self }
+        Record { key: Some(Bytes::copy_from_slice(key.as_ref())), ..self }
     }
 
     /// Adds a header. Names may repeat.
     #[must_use]
     pub fn with_header(mut self, name: impl Into<String>, value: impl AsRef<[u8]>) -> Record {
-        self.headers.push((name.into(), value.as_ref().into()));
+        self.headers.push((name.into(), Bytes::copy_from_slice(value.as_ref())));
         self
     }
 
@@ -84,9 +84,28 @@ impl Record {
     }
 }
 
+impl From<Bytes> for Record {
+    fn from(value: Bytes) -> Record {
+        Record { value: Some(value), ..Record::default() }
+    }
+}
+
+impl From<Vec<u8>> for Record {
+    fn from(value: Vec<u8>) -> Record {
+        Bytes::from(value).into()
+    }
+}
+
+/// Keeps everything but the offset, without a copy.
+impl From<StoredRecord> for Record {
+    fn from(StoredRecord { key, value, headers, time, .. }: StoredRecord) -> Record {
+        Record { key, value, headers, time: Some(time) }
+    }
+}
+
 /// A record that was read from a log.
 ///
-/// Its bytes share a buffer of about 1 MiB with the records around it. Copy any bytes that you
+/// Its bytes share a buffer of up to 1 MiB with the records around it. Copy any bytes that you
 /// keep for long, so that the buffer can be freed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]

@@ -1,20 +1,21 @@
 //! A thread of a store: one engine, the logs that it holds, and the loop over its queue.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::io;
-use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustc_hash::FxHashMap;
 
 use super::append::Batches;
 use super::liveness::Liveness;
+use super::open_log::OpenLog;
 use super::pending::Reply;
 use super::queue::{Command, Queue};
-use super::{Error, Log, LogOptions, Pending};
+use super::{Error, Log, Pending};
 use crate::disk::Place;
 use crate::disk::thread_group;
 use crate::disk::workers::Workers;
@@ -22,10 +23,12 @@ use crate::shard::data_directory::DataDirectory;
 use crate::shard::hosting::ShardSetup;
 use crate::shard::opening::OPENINGS_MAX;
 use crate::shard::thread::start_shard_thread;
-use crate::shard::{Engine, EngineError, EngineOptions, Partition, ThreadOptions, now, runtime};
-use crate::units::{Offset, TopicId};
+use crate::shard::{Engine, EngineError, EngineOptions, ThreadOptions, now, runtime};
+use crate::units::TopicId;
 
 const PUBLISH_EVERY: Duration = Duration::from_secs(1);
+/// A store that was open for longer has had the time to compact, so its close does not wait.
+const SHORT_RUN: Duration = Duration::from_secs(60);
 /// A shard recovers one log at a time for this many files that its engine may have open.
 const FILES_PER_OPENER: usize = 16;
 
@@ -124,13 +127,17 @@ async fn run(setup: ThreadSetup, receiver: Receiver, started: Reply<()>) -> Resu
         shares_heap: true,
     };
     let engine = shard_setup.start(setup.engine).map_err(Error::from_engine)?;
+    // Retention runs every second here, and a program cannot mend the times of outside events.
+    engine.core.background.warned_of_future.replace(Some(BTreeSet::new()));
 
     let queue = receiver.queue.clone();
     let shard = Rc::new(Shard { engine, queue, openers, logs: RefCell::default() });
     runtime::spawn(shard.clone().publish_offsets());
     started.send(Ok(()));
 
+    let opened_at = Instant::now();
     shard.serve().await;
+    shard.tidy(opened_at.elapsed() < SHORT_RUN).await;
     shard.close().await
 }
 
@@ -138,25 +145,20 @@ async fn run(setup: ThreadSetup, receiver: Receiver, started: Reply<()>) -> Resu
 pub(super) struct Shard {
     pub engine: Engine,
     pub queue: Arc<Queue>,
-    /// The threads that recover logs. Each has files open beside those of the engine.
+    /// The threads that recover logs and write configs. Each has files open beside the engine's.
     pub openers: Workers,
     logs: RefCell<FxHashMap<TopicId, Rc<OpenLog>>>,
 }
 
 impl Shard {
     /// Registers a log whose partition was just opened or created.
-    pub fn add(
-        &self,
-        handle: Log,
-        partition: Partition,
-        was_compacted: bool,
-        holes: Vec<Range<Offset>>,
-    ) {
-        let options = RefCell::new(handle.options());
-        let was_compacted = Cell::new(was_compacted);
-        let log = OpenLog { handle, partition, options, was_compacted, holes };
-        log.publish_offsets();
+    pub async fn add(&self, log: OpenLog) {
+        log.refresh().await;
         self.logs.borrow_mut().insert(log.handle.id(), Rc::new(log));
+    }
+
+    fn open_logs(&self) -> Vec<Rc<OpenLog>> {
+        self.logs.borrow().values().cloned().collect()
     }
 
     pub fn find(&self, handle: &Log) -> Result<Rc<OpenLog>, Error> {
@@ -166,6 +168,7 @@ impl Shard {
     /// Closes a log and renames its folder, durably.
     pub async fn retire(&self, handle: &Log, deleted_place: Place) -> Result<(), Error> {
         let log = self.find(handle)?;
+        let _alone = log.changing.lock().await;
         self.logs.borrow_mut().remove(&handle.id());
         log.partition.retire(deleted_place).await.map_err(Error::from_engine)
     }
@@ -189,13 +192,30 @@ impl Shard {
             let now = now();
             for command in commands.drain(..) {
                 match command {
-                    Command::Append(append) => batches.add(self, append, now),
+                    Command::Write(write) => self.begin(write, &mut batches, now),
                     Command::Call(spawn_task) => spawn_task(self.clone()),
                 }
             }
             batches.submit(self);
             // Busy callers may never let the queue run empty, which would starve the engine.
             tokio::task::yield_now().await;
+        }
+    }
+
+    /// Applies retention before the close, and notes how far each log is compacted.
+    async fn tidy(&self, compacts: bool) {
+        self.engine.core.finish_retention().await;
+        if compacts {
+            self.engine.core.finish_compaction().await;
+        }
+        for log in self.open_logs() {
+            if let Some(offset) = log.partition.first_dirty()
+                && log.was_compacted.get()
+            {
+                // A failure only makes the next run compact more.
+                let _ =
+                    log.store(self, move |config| config.extras.first_dirty = Some(offset)).await;
+            }
         }
     }
 
@@ -214,76 +234,10 @@ impl Shard {
     /// without any call from a handle.
     async fn publish_offsets(self: Rc<Self>) {
         while !self.engine.core.is_stopped() {
-            for log in self.logs.borrow().values() {
-                log.publish_offsets();
+            for log in self.open_logs() {
+                log.refresh().await;
             }
             tokio::time::sleep(PUBLISH_EVERY).await;
         }
-    }
-}
-
-/// A log as its shard sees it.
-pub(super) struct OpenLog {
-    handle: Log,
-    pub partition: Partition,
-    /// The options that the partition has now. Those of the handle change a moment earlier.
-    pub options: RefCell<LogOptions>,
-    /// Whether the log may ever have been compacted, in which case gaps in its offsets are normal.
-    was_compacted: Cell<bool>,
-    /// The lost offsets that recoveries have found to be in no segment.
-    holes: Vec<Range<Offset>>,
-}
-
-impl OpenLog {
-    /// Lets the handles see where the log starts and ends.
-    pub fn publish_offsets(&self) {
-        self.handle.set_offsets(self.partition.cursors());
-    }
-
-    /// Checks that a read may start at an offset, and returns the end of the log.
-    pub fn check_offset(&self, offset: u64) -> Result<u64, Error> {
-        let cursors = self.partition.cursors();
-        let start = cursors.log_start.0;
-        let end = cursors.high_watermark.0;
-        if offset < start {
-            return Err(Error::Overtaken { offset, start });
-        }
-        if offset > end {
-            return Err(Error::BeyondEnd { offset, end });
-        }
-        Ok(end)
-    }
-
-    /// Returns the first range of offsets in a gap whose records were lost to damage. Only
-    /// compaction leaves harmless gaps, so in a log that was never compacted the whole gap is lost.
-    pub fn lost_in_gap(&self, gap: Range<u64>) -> Option<Range<u64>> {
-        if !self.was_compacted.get() {
-            return Some(gap);
-        }
-        let log = self.partition.cell.log();
-        let damaged_ranges = log.corrupt_offsets().chain(self.holes.iter().cloned());
-        damaged_ranges
-            .map(|damaged| {
-                let start = damaged.start.0.max(gap.start);
-                let end = damaged.end.0.min(gap.end);
-                start..end
-            })
-            .filter(|overlap| !overlap.is_empty())
-            .min_by_key(|overlap| overlap.start)
-    }
-
-    pub fn configure(&self, options: LogOptions) {
-        self.partition.reconfigure(options.to_log_config());
-        if options.is_compacted {
-            self.was_compacted.set(true);
-        }
-        *self.options.borrow_mut() = options;
-    }
-
-    pub fn delete_before(&self, offset: Offset) -> Result<(), Error> {
-        self.partition.advance_log_start(offset).map_err(|error| Error::Io(error.to_string()))?;
-        // Run retention at once, which deletes the segments before the new start.
-        self.partition.core.retain_one(&self.partition.cell, now());
-        Ok(())
     }
 }

@@ -1,16 +1,22 @@
-//! Following a log: a stream of its records that waits at the end for more.
+//! Following a log: a stream of its records that waits at the end for more, or ends with a range.
 
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 
 use futures_core::Stream;
 
+use super::decode::{Chunk, Undecodable};
 use super::pending::block_on;
-use super::read::{self, Chunk};
+use super::read::{Fetch, undecodable};
 use super::{Error, Log, Pending, StoredRecord};
+use crate::units::u64_of;
 
-/// The records of a log from some offset on, as they become durable; made by [`Log::follow`].
+/// A follower holds two chunks of at most this size, or one larger batch.
+const CHUNK_BYTES_MAX: u64 = 256 << 10;
+
+/// The records of a log from some offset on; made by [`Log::follow`] and [`Log::range`]. It holds
+/// at most 1 MiB, or one batch.
 ///
 /// After [`Error::Damaged`] the stream continues past the damage. Any other error is its last item.
 /// When the store closes, the stream ends, with [`Error::Closed`] if records remain unread.
@@ -19,19 +25,24 @@ use super::{Error, Log, Pending, StoredRecord};
 pub struct Tail {
     log: Log,
     /// The records that were read but not yet returned.
-    records: std::vec::IntoIter<StoredRecord>,
-    /// The offset after those records.
-    next_offset: u64,
-    /// The read from `next_offset` on, which runs while the caller works on `records`. It is `None`
-    /// once the stream has ended.
+    chunk: Chunk,
+    /// The read of the next chunk, which may run while the caller works on this one.
     pending_read: Option<Pending<Chunk>>,
+    /// The offset at which the stream ends. An error sets it to 0.
+    end: Option<u64>,
+    /// The offset of the last batch that did not decode.
+    suspect: Option<u64>,
+    /// The number of the log's cuts that the stream has taken into account.
+    cuts: u64,
 }
 
 impl Tail {
-    pub(super) fn new(log: Log, from: u64) -> Tail {
+    pub(super) fn new(log: Log, from: u64, end: impl FnOnce(&Log) -> Option<u64>) -> Tail {
+        let cuts = log.cuts().count();
+        let end = end(&log);
         let mut tail =
-            Tail { log, records: Default::default(), next_offset: from, pending_read: None };
-        tail.read_from(from);
+            Tail { log, chunk: Chunk::empty(from), pending_read: None, end, suspect: None, cuts };
+        tail.begin_read();
         tail
     }
 
@@ -42,16 +53,88 @@ impl Tail {
 
     /// Turns the stream into an iterator that blocks while it waits.
     pub fn blocking(mut self) -> impl Iterator<Item = Result<StoredRecord, Error>> + Send {
-        std::iter::from_fn(move || match self.records.next() {
-            Some(record) => Some(Ok(record)),
-            None => block_on(self.next()),
+        // Most records are ready, and need no waker.
+        std::iter::from_fn(move || {
+            match Pin::new(&mut self).poll_next(&mut Context::from_waker(Waker::noop())) {
+                Poll::Ready(item) => item,
+                Poll::Pending => block_on(self.next()),
+            }
         })
     }
 
-    fn read_from(&mut self, offset: u64) {
-        self.next_offset = offset;
-        let pending_read = self.log.call(async move |log| read::next_chunk(log, offset).await);
-        self.pending_read = Some(pending_read);
+    fn is_beyond_end(&self, offset: u64) -> bool {
+        self.end.is_some_and(|end| end <= offset)
+    }
+
+    /// Asks for the chunk after the current one, if there is room for it.
+    fn begin_read(&mut self) {
+        let from = self.chunk.end;
+        let held_bytes = u64_of(self.chunk.batches.len());
+        if self.is_beyond_end(from) || CHUNK_BYTES_MAX < held_bytes {
+            return;
+        }
+        let is_suspect = self.suspect == Some(from);
+        let fetch =
+            Fetch { from, bytes_max: CHUNK_BYTES_MAX, at_least_one: held_bytes == 0, is_suspect };
+        let cuts = self.cuts;
+        self.pending_read = Some(self.log.call(async move |log| log.next_chunk(fetch, cuts).await));
+    }
+
+    /// Drops what was read ahead, and goes on at this offset.
+    fn move_to(&mut self, offset: u64) {
+        self.chunk = Chunk::empty(offset);
+        self.pending_read = None;
+    }
+
+    /// Takes new cuts into account, and returns whether there were any.
+    fn follow_cuts(&mut self) -> Result<bool, Error> {
+        let count = self.log.cuts().count();
+        if count == self.cuts {
+            return Ok(false);
+        }
+        let offset = self.chunk.next_offset;
+        // A range must not go on with other records than those that it was made for.
+        if let Some(end) = self.log.cuts().lowest_since(self.cuts)
+            && end < self.end.unwrap_or(offset)
+        {
+            return Err(Error::Truncated { offset, end });
+        }
+        self.cuts = count;
+        self.move_to(offset);
+        Ok(true)
+    }
+
+    fn poll_record(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Poll<Result<Option<StoredRecord>, Error>> {
+        while !self.is_beyond_end(self.chunk.next_offset) {
+            self.follow_cuts()?;
+            match self.chunk.next() {
+                Ok(Some(record)) if self.is_beyond_end(record.offset) => break,
+                Ok(Some(record)) => return Poll::Ready(Ok(Some(record))),
+                Ok(None) => {}
+                Err(Undecodable) => {
+                    let offset = self.chunk.next_offset;
+                    self.move_to(offset);
+                    if self.suspect.replace(offset) == Some(offset) {
+                        return Poll::Ready(Err(undecodable(offset)));
+                    }
+                }
+            }
+
+            if self.pending_read.is_none() {
+                self.begin_read();
+            }
+            let Some(pending_read) = &mut self.pending_read else { break };
+            let result = ready!(Pin::new(pending_read).poll(context));
+            self.pending_read = None;
+            if !self.follow_cuts()? {
+                self.chunk = result?;
+                self.begin_read();
+            }
+        }
+        Poll::Ready(Ok(None))
     }
 }
 
@@ -59,28 +142,18 @@ impl Stream for Tail {
     type Item = Result<StoredRecord, Error>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        loop {
-            if let Some(record) = self.records.next() {
-                return Poll::Ready(Some(Ok(record)));
-            }
-            let Some(pending_read) = &mut self.pending_read else { return Poll::Ready(None) };
-            let result = ready!(Pin::new(pending_read).poll(context));
-            self.pending_read = None;
-
-            match result {
-                Ok(chunk) => {
-                    self.records = chunk.records.into_iter();
-                    self.read_from(chunk.next_offset);
-                }
-                // The caller has had every record, so the stream ends without an error.
-                Err(Error::Closed) if self.next_offset == self.log.end() => {}
-                Err(error) => {
-                    if let Error::Damaged { offsets } = &error {
-                        self.read_from(offsets.end);
-                    }
-                    return Poll::Ready(Some(Err(error)));
-                }
-            }
+        let error = match ready!(self.poll_record(context)) {
+            Ok(record) => return Poll::Ready(record.map(Ok)),
+            Err(error) => error,
+        };
+        let has_had_all = self.chunk.next_offset == self.log.end();
+        if let Error::Damaged { offsets } = &error {
+            self.move_to(offsets.end);
+        } else {
+            self.move_to(0);
+            self.end = Some(0);
         }
+        let is_orderly_end = error == Error::Closed && has_had_all;
+        Poll::Ready((!is_orderly_end).then_some(Err(error)))
     }
 }

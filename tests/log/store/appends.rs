@@ -15,7 +15,7 @@ fn open_with_faults(directory: &Path) -> (Store, FaultHook) {
     (Store::open_with(directory, options).wait().expect("the store opens"), faults)
 }
 
-fn is_pending(append: &mut Pending<u64>) -> bool {
+fn is_pending<T>(append: &mut Pending<T>) -> bool {
     Pin::new(append).poll(&mut Context::from_waker(Waker::noop())).is_pending()
 }
 
@@ -76,21 +76,41 @@ fn an_append_returns_only_after_a_sync_which_later_appends_share() {
 }
 
 #[test]
-fn dropped_appends_beyond_the_bound_are_not_kept_and_block_nobody() {
+fn dropped_appends_are_stored_up_to_their_limit_and_a_flush_tells_of_the_others() {
     let directory = directory();
     let (store, faults) = open_with_faults(directory.path());
     let log = create(&store, "log", LogOptions::new());
     faults.hold_syncs();
-    let half = Record::new(vec![7; 500_000]);
+    let record = Record::from(vec![7; 1_000_000]);
     for _ in 0..100 {
-        drop(log.append_batch([half.clone(), half.clone()]));
+        drop(log.append(record.clone()));
     }
-    let never_polled = log.append(half.clone());
-    let last = log.append(Record::new("last"));
+    assert_eq!(log.append(record.clone()).wait(), Err(Error::Backlog));
+    let flushes = [log.flush(), log.flush()];
     faults.release_syncs();
-    // Eight batches of two records fit into 8 MiB.
-    assert_eq!(last.wait(), Ok(17));
-    assert_eq!(never_polled.wait(), Ok(16));
+    assert_eq!(flushes.map(Pending::wait), [Err(Error::Backlog), Err(Error::Backlog)]);
+    assert_eq!(log.end(), 67);
+    assert_eq!(log.append(record).wait(), Ok(67));
+    assert_eq!(log.flush().wait(), Ok(()));
+}
+
+#[test]
+fn a_flush_syncs_the_page_cache_and_reports_only_unread_failures() {
+    let directory = directory();
+    let (store, faults) = open_with_faults(directory.path());
+    let log = create(&store, "log", LogOptions::new().durability(uringlog::Durability::PageCache));
+    faults.hold_syncs();
+    assert!(log.append_batch([]).wait().is_err());
+    let unread = log.append_batch([]);
+    append_numbers(&log, 0..3);
+    let mut flush = log.flush();
+    eventually("a sync waits", || 0 < faults.syncs_waiting());
+    assert!(is_pending(&mut flush));
+    faults.release_syncs();
+    assert_eq!(flush.wait(), Ok(()));
+
+    drop(unread);
+    assert!(matches!(log.flush().wait(), Err(Error::InvalidRecord(_))));
 }
 
 #[test]

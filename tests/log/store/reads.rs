@@ -129,3 +129,50 @@ fn the_gaps_of_compaction_are_no_damage_even_after_it_is_turned_off() {
     let log = store.log("log").wait().expect("the log opens");
     assert_eq!(log.read(0, 10).wait().map(|records| offsets(&records)), Ok(vec![2, 3]));
 }
+
+#[test]
+fn a_range_ends_by_itself_and_the_last_record_can_be_appended_again() {
+    let directory = directory();
+    let store = open(directory.path());
+    let log = create(&store, "log", LogOptions::new());
+    assert_eq!(log.last().wait(), Ok(None));
+    for bytes in [1, 600_000, 1, 200_000, 200_000, 1] {
+        log.append(Record::from(vec![1; bytes]).with_header("a", "b")).wait().expect("stored");
+    }
+    log.delete_before(1).wait().expect("it is deleted");
+    let ranges = [log.range(..), log.range(2..=3), log.range(4..99), log.range(6..)];
+
+    let mut last = log.last().wait().expect("it is readable").expect("there is one");
+    last.offset = log.append(last.clone().into()).wait().expect("it is stored");
+    assert_eq!(log.last().wait(), Ok(Some(last)));
+    for (range, expected) in ranges.into_iter().zip([1..6, 2..4, 4..6, 6..6]) {
+        let records = range.blocking().collect::<Result<Vec<_>, _>>().expect("they are readable");
+        assert_eq!(offsets(&records), Vec::from_iter(expected));
+    }
+}
+
+/// No checksum covers the offset of a batch.
+#[test]
+fn a_flipped_offset_never_gives_a_record_another_number() {
+    for (batch, bit) in [(0, 1), (1, 2), (3, 1), (2, 4)] {
+        let directory = directory();
+        let store = open(directory.path());
+        append_numbers(&create(&store, "log", LogOptions::new()), 0..8);
+        drop(store);
+        let path = directory.path().join("log-0/00000000000000000000.log");
+        let mut bytes = std::fs::read(&path).expect("it is there");
+        let store = open(directory.path());
+        let at = batch * bytes.len() / 8 + 7;
+        bytes[at] ^= bit;
+        std::fs::write(path, bytes).expect("it is ours");
+
+        let log = store.log("log").wait().expect("it is there");
+        let false_offset = u64::try_from(batch).expect("it is small") ^ u64::from(bit);
+        let mut records = log.read(false_offset, 1).wait().unwrap_or_default();
+        records.extend(log.range(..).blocking().flatten());
+        assert!(6 <= records.len(), "{records:?}");
+        for record in records {
+            assert_eq!(record.value, Some(format!("number {}", record.offset).into()));
+        }
+    }
+}

@@ -4,7 +4,7 @@
 //! | step | a kill after it leaves |
 //! |---|---|
 //! | 1. All logs are checked. | the store, unchanged |
-//! | 2. The store's journals are replayed and removed. | a store |
+//! | 2. The store's journals are replayed and removed, and its cuts completed. | a store |
 //! | 3. `meta.properties` is written. | an unfinished takeover, which the library refuses |
 //! | 4. The log starts go into the checkpoints. | the same |
 //! | 5. The controller writes the topics into a new metadata log. | the same |
@@ -30,11 +30,11 @@ use crate::format::kraft::{MetadataRecord, PartitionRecord};
 use crate::format::names::{DirectoryState, PartitionDirectory, TopicName};
 use crate::format::properties::DirectoryId;
 use crate::format::store::{CONFIG_NAME, MARKER_NAME, StoredConfig};
-use crate::internals::fs;
+use crate::internals::{DurablePoints, complete_cut, fs};
 use crate::log::JournalError;
 use crate::logger;
 use crate::shard::journals::replay_journals;
-use crate::shard::now;
+use crate::shard::{EngineError, now};
 use crate::units::{Offset, PartitionId, TopicId};
 
 /// The id in a store's journals, because a store has no `meta.properties`.
@@ -70,6 +70,9 @@ pub enum TakeoverError {
     /// The store's journals can't be replayed.
     #[error(transparent)]
     Journal(#[from] JournalError),
+    /// A cut that the library had begun can't be completed.
+    #[error("the store is not taken over: {0}")]
+    Cut(Box<EngineError>),
 }
 
 /// A log of the store, as the topic that it becomes.
@@ -93,11 +96,12 @@ pub fn begin(root: &Path, config: &ServerConfig) -> Result<DataDirectory, Takeov
         return Err(DirectoryError::Member(root.to_owned()).into());
     }
     store::check_marker(root)?;
-    let logs = logs(root)?;
+    let mut logs = logs(root)?;
     // After step 3 the journals are the server's own.
     if store::is_store(root) {
         check_topics(root, &logs, config)?;
         empty_journals(root)?;
+        complete_cuts(root, &mut logs)?;
     }
     let cluster_id = config.cluster_id.as_deref();
     let directory = DataDirectory::open_locked(root, lock, config.node_id, cluster_id, now())?;
@@ -183,6 +187,21 @@ fn empty_journals(root: &Path) -> Result<(), TakeoverError> {
         UncleanShutdown::of(root, was_clean, &replayed);
     }
     Ok(sync_directory(root)?)
+}
+
+/// Completes the cuts that a crash has interrupted, so that no cut record comes back.
+fn complete_cuts(root: &Path, logs: &mut [StoredLog]) -> Result<(), TakeoverError> {
+    for log in logs {
+        let folder = folder_of(root, log);
+        if let Some(mut config) = store::config_in(&folder)?
+            && config.extras.cut.is_some()
+        {
+            let completed = complete_cut(&folder, &mut config, &DurablePoints::load(root));
+            completed.map_err(|error| TakeoverError::Cut(error.into()))?;
+            log.log_start = config.log_start;
+        }
+    }
+    Ok(())
 }
 
 fn write_checkpoints(directory: &DataDirectory, logs: &[StoredLog]) -> Result<(), DirectoryError> {

@@ -14,7 +14,7 @@ impl Logs {
     /// The log does not serve, or is being truncated already.
     ///
     /// # Panics
-    /// If the log is not a replica, or is the leader.
+    /// If the log is a replica that leads.
     pub fn begin_truncation(&mut self, number: u32) -> Result<(), AppendError> {
         self.log_mut(number).begin_truncation()
     }

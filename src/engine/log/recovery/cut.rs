@@ -1,4 +1,4 @@
-//! Truncates the files of a replica, so that a crash at any step leaves a log without a gap.
+//! Truncates the files of a log, so that a crash at any step leaves a log without a gap.
 //!
 //! Segments are removed newest first, and each removal is durable before the next. The last
 //! remaining segment is shortened in place if its removed part was never readable. Otherwise a copy
@@ -68,6 +68,16 @@ pub(super) fn remove_all(files: &mut Files<'_>) -> Result<(), OpenError> {
     let mut listing = Listing::read(files)?;
     listing.remove_segments_after(files, None)?;
     listing.remove_files_from(files, Offset(0))
+}
+
+/// Returns the base offset and the size of the last segment that begins before `offset`.
+pub(super) fn last_segment_before(
+    files: &mut Files<'_>,
+    offset: Offset,
+) -> Result<Option<(Offset, ByteCount)>, OpenError> {
+    let mut listing = Listing::read(files)?;
+    listing.split_off(offset);
+    Ok(listing.last_log().map(|log| (log.name.base, log.length)))
 }
 
 impl Listing {

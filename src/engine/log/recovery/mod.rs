@@ -93,6 +93,7 @@ pub use transactions::{
     OpenTransactions, Question, ReportDoubts, Tracker, TxnIndexCheck,
 };
 pub(super) use truncation::KeptPart;
+pub(crate) use truncation::truncate_files;
 pub use truncation::{CutError, TruncatedLog, TruncationJob};
 
 use super::boundaries::Boundaries;

@@ -1,6 +1,7 @@
 //! The blocking part of a [truncation](crate::log::truncation): it cuts the files, and recovers a
 //! log from them.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use super::cut::{self, Cut};
@@ -9,11 +10,12 @@ use super::replica::ReplicaOpening;
 use super::report::OpenError;
 use super::walk::{WINDOW_BYTES, Window};
 use super::{Opening, Parameters, Recovery};
-use crate::disk::{Disk, errors};
+use crate::disk::{Disk, Step, errors};
 use crate::format::checkpoint::{EPOCHS_NAME, print_epochs};
 use crate::format::durable_points::RecoveryCheckpoint;
 use crate::format::names::{FileKind, SegmentFile};
 use crate::format::remote::CATALOG_NAME;
+use crate::log::Truncation;
 use crate::log::corrupt_ranges::Boundary;
 use crate::log::cursors::Cursors;
 use crate::log::epochs::LeaderEpochs;
@@ -33,6 +35,8 @@ pub struct TruncationJob {
     pub(in crate::log) kept: Option<KeptPart>,
     /// The segments in the bucket after which the emptied log continues.
     pub(in crate::log) remote: Option<RemoteStart>,
+    /// Whether the log is a replica. Otherwise it is a store's, whose readers never splice.
+    pub(in crate::log) is_replica: bool,
 }
 
 /// The part of a log that a truncation keeps, and the log's state before the truncation.
@@ -46,6 +50,8 @@ pub(in crate::log) struct KeptPart {
     pub size: ByteCount,
     /// The position in that segment at which the search for the cut begins.
     pub search_from: Position,
+    /// The position of the cut, if the caller has found it already.
+    pub known_end: Option<Position>,
     pub cursors: Cursors,
     /// The offset up to which the cleaner has compacted the log.
     pub first_dirty: Option<Offset>,
@@ -93,6 +99,15 @@ impl TruncationJob {
         self.remote = Some(remote);
     }
 
+    /// Names the end of the last batch that stays, so that damage before it does not move the cut.
+    pub(crate) fn end_at(&mut self, offset: Offset, segment: Offset, at: Position) {
+        if let Some(kept) = &mut self.kept {
+            kept.limit = offset;
+            kept.segment = segment;
+            kept.known_end = Some(at);
+        }
+    }
+
     /// Truncates the files and recovers the log, blocking for several syncs. Without a durable
     /// point before the cut, the job reads the batch headers of the segment that is cut. For a cut
     /// below the high watermark, the job copies the part of that segment that is kept.
@@ -119,7 +134,7 @@ impl TruncationJob {
         now: Timestamp,
     ) -> Result<PartitionLog, OpenError> {
         let log_end = match (&self.kept, &self.remote) {
-            (Some(kept), _) => kept.cut(files)?,
+            (Some(kept), _) => kept.cut(files, self.is_replica)?,
             (None, Some(remote)) => {
                 restart_after(files, remote)?;
                 remote.catalog.end
@@ -150,7 +165,9 @@ impl TruncationJob {
         let parameters = Parameters {
             file_count: files.count,
             synced: log_end,
-            replica: Some(ReplicaOpening::in_service(high_watermark, first_dirty)),
+            replica: self
+                .is_replica
+                .then(|| ReplicaOpening::in_service(high_watermark, first_dirty)),
             ..Parameters::DEFAULT
         };
         let spec = self.spec.clone();
@@ -162,25 +179,19 @@ impl TruncationJob {
 
 impl KeptPart {
     /// Truncates the segments and the leader epochs. Returns the offset after the last kept batch.
-    fn cut(&self, files: &mut Files<'_>) -> Result<Offset, OpenError> {
+    fn cut(&self, files: &mut Files<'_>, is_spliced: bool) -> Result<Offset, OpenError> {
         let name = SegmentFile::new(self.segment, FileKind::Log).to_string();
-        let file_length = files
-            .disk
-            .length(&files.directory, &name)
-            .map_err(|error| OpenError::Disk { what: format!("find {name}"), error })?;
-        let file = files.open(&name)?;
-        let mut window = Window::new(file, file_length.min(self.size));
-        let mut place = self.find_cut(files, &mut window, self.search_from)?;
-        if place.end.at == self.search_from {
-            // The search has passed no batch, so the offset at the cut is unknown. That happens if
-            // the indexed batch is damaged. The search then starts over at the segment's start.
-            place = self.find_cut(files, &mut window, Position(0))?;
-        }
-        files.close(file)?;
+        let place = match self.known_end {
+            Some(at) => CutPlace { end: Boundary { at, offset: self.limit }, is_at_damage: false },
+            None => {
+                let search = Search { limit: self.limit, segment: self.segment, size: self.size };
+                search.run(files, self.search_from)?
+            }
+        };
 
         let end = place.end;
         let was_readable = end.offset < self.cursors.high_watermark;
-        Cut { segment: self.segment, end }.apply(files, was_readable)?;
+        Cut { segment: self.segment, end }.apply(files, was_readable && is_spliced)?;
 
         // The epochs are truncated last: a crash must not leave a batch whose epoch the file lacks.
         let mut epochs = self.epochs.clone();
@@ -192,6 +203,33 @@ impl KeptPart {
             return Err(OpenError::Unusable { name, why });
         }
         Ok(end.offset)
+    }
+}
+
+/// The search of a segment for the end of the last batch before `limit`.
+struct Search {
+    limit: Offset,
+    segment: Offset,
+    size: ByteCount,
+}
+
+impl Search {
+    fn run(&self, files: &mut Files<'_>, from: Position) -> Result<CutPlace, OpenError> {
+        let name = SegmentFile::new(self.segment, FileKind::Log).to_string();
+        let file_length = files
+            .disk
+            .length(&files.directory, &name)
+            .map_err(|error| OpenError::Disk { what: format!("find {name}"), error })?;
+        let file = files.open(&name)?;
+        let mut window = Window::new(file, file_length.min(self.size));
+        let mut place = self.find_cut(files, &mut window, from)?;
+        if place.end.at == from {
+            // The search has passed no batch, so the offset at the cut is unknown. That happens if
+            // the indexed batch is damaged. The search then starts over at the segment's start.
+            place = self.find_cut(files, &mut window, Position(0))?;
+        }
+        files.close(file)?;
+        Ok(place)
     }
 
     /// Reads the batch headers at and after `from`, up to the last batch to keep.
@@ -223,6 +261,40 @@ impl KeptPart {
         }
         Ok(CutPlace { end, is_at_damage: false })
     }
+}
+
+/// Carries out a truncation in the folder of a log that is not open, however far an earlier attempt
+/// has come. The log then needs a recovery.
+pub(crate) fn truncate_files(
+    disk: &mut dyn Disk,
+    directory: Arc<Path>,
+    truncation: Truncation,
+) -> Result<(), OpenError> {
+    let files = &mut Files::new(disk, directory, 0);
+    let (limit, last_kept) = match truncation {
+        Truncation::To(limit) => (limit, cut::last_segment_before(files, limit)?),
+        Truncation::RestartAt(start) => (start, None),
+    };
+    let Some((segment, size)) = last_kept else {
+        remove_everything(files)?;
+        let file = files.create(&SegmentFile::new(limit, FileKind::Log).to_string())?;
+        files.close(file)?;
+        return files.sync_directory();
+    };
+
+    let name = SegmentFile::new(segment, FileKind::Log).to_string();
+    let place = Search { limit, segment, size }.run(files, Position(0))?;
+    if place.end.offset != limit && place.end.at.0 < size.0 {
+        let why = "is damaged before the place of an unfinished cut; run `uringlog repair`";
+        return Err(OpenError::Unusable { name, why });
+    }
+    let has_readers = false;
+    Cut { segment, end: place.end }.apply(files, has_readers)?;
+    // The earlier attempt may have been killed between a change and its sync.
+    let file = files.open(&name)?;
+    files.step(Step::Sync { file })?;
+    files.close(file)?;
+    files.sync_directory()
 }
 
 /// Removes all segments, the catalog and all epochs. Recovery creates the segment at the new log

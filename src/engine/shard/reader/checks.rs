@@ -182,7 +182,10 @@ impl Partition {
         let is_freshly_written = trust.is_freshly_written((segment, start));
         // After `refuse_damage`, reads fail at damage, so they need no check that finds damage to
         // skip. Fresh bytes at the tail, where consumers keep up with producers, are never checked.
-        if trust.is_strict || (is_freshly_written && trust.is_tail((segment, start))) {
+        if trust.is_strict
+            || self.are_reads_unchecked
+            || (is_freshly_written && trust.is_tail((segment, start)))
+        {
             return None;
         }
 

@@ -1,0 +1,197 @@
+//! Cuts of a log. The engine's [truncation](crate::log::truncation) takes many steps, and a crash
+//! may leave any of them. So a cut is first noted in the log's config, and whoever opens a log with
+//! such a note completes the cut. No append is stored before the note is gone.
+
+use std::io;
+use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
+
+use super::Error;
+use super::open_log::OpenLog;
+use super::shard::Shard;
+use crate::disk::fs;
+use crate::disk::plain::PlainDisk;
+use crate::format::journal::PartitionName;
+use crate::format::store::{CONFIG_NAME, Cut, StoredConfig};
+use crate::format::{clean_shutdown, loss_report, stored};
+use crate::log::Truncation;
+use crate::log::recovery::truncate_files;
+use crate::shard::durable_points::DurablePoints;
+use crate::shard::engine::on;
+use crate::shard::losses::LossReport;
+use crate::shard::{EngineError, now};
+use crate::units::{ByteCount, Offset, PartitionId, Position};
+
+/// Offsets are signed on disk, and a log needs room to grow.
+const RESTART_OFFSET_MAX: u64 = 1 << 62;
+
+/// The cuts of a log since its opening, by which followers learn that their records are gone.
+#[derive(Default)]
+pub(super) struct CutHistory {
+    count: AtomicU64,
+    /// The number and the offset of each cut that no later one has undercut.
+    lowest: Mutex<Vec<(u64, u64)>>,
+}
+
+impl CutHistory {
+    pub fn count(&self) -> u64 {
+        self.count.load(Ordering::SeqCst)
+    }
+
+    /// The lowest offset of the cuts after the first `count`.
+    pub fn lowest_since(&self, count: u64) -> Option<u64> {
+        let lowest = self.lowest.lock().unwrap_or_else(PoisonError::into_inner);
+        let (_, offset) = lowest.get(lowest.partition_point(|(number, _)| *number < count))?;
+        Some(*offset)
+    }
+
+    fn add(&self, offset: u64) {
+        let mut lowest = self.lowest.lock().unwrap_or_else(PoisonError::into_inner);
+        let lower_count = lowest.partition_point(|(_, other)| *other < offset);
+        lowest.truncate(lower_count);
+        lowest.push((self.count.fetch_add(1, Ordering::SeqCst), offset));
+    }
+}
+
+impl OpenLog {
+    /// Carries out a cut. All earlier appends have their results, and all later ones wait.
+    pub async fn cut(&self, shard: &Shard, mut cut: Cut) -> Result<(), Error> {
+        if !self.options.borrow().is_truncatable {
+            return Err(Error::InvalidOption(
+                "only a log created as truncatable can be cut".to_owned(),
+            ));
+        }
+        // The records that stay must be durable before the note says where they end.
+        self.sync().await?;
+        let mut place = None;
+        match cut {
+            Cut::Truncate(offset) if offset.0 == self.check_offset(offset.0)? => {
+                return self.check_serving();
+            }
+            Cut::Truncate(offset) if offset == self.partition.cursors().log_start => {
+                cut = Cut::Restart(offset)
+            }
+            Cut::Truncate(offset) => place = Some(self.end_of_append_before(offset).await?),
+            Cut::Restart(offset) if RESTART_OFFSET_MAX < offset.0 => {
+                return Err(Error::InvalidOption(format!("the offset {offset} is above 2^62")));
+            }
+            Cut::Restart(_) => {}
+        }
+        self.check_serving()?;
+
+        // A range that is made from now on must not reach beyond the cut.
+        self.handle.lower_end(cut.end().0);
+        self.handle.cuts().add(cut.end().0);
+        self.is_being_cut.set(true);
+        self.cut_changed.notify_waiters();
+        let result = self.note_and_cut(shard, cut, place).await.map_err(|error| {
+            Error::Io(format!("the log is offline until the store is opened again: {error}"))
+        });
+        self.failure.replace(result.clone().err());
+        self.start.set(None);
+        self.refresh().await;
+        self.is_being_cut.set(false);
+        self.cut_changed.notify_waiters();
+        result
+    }
+
+    /// Waits while a cut changes the files, and returns the number of cuts so far.
+    pub async fn between_cuts(&self) -> Result<u64, Error> {
+        while self.is_being_cut.get() {
+            self.cut_changed.notified().await;
+        }
+        self.failure.borrow().clone().map_or(Ok(self.handle.cuts().count()), Err)
+    }
+
+    fn check_serving(&self) -> Result<(), Error> {
+        self.partition.cell.log().append_refusal().map(Error::from_append).map_or(Ok(()), Err)
+    }
+
+    /// Returns the segment and the position at which an append ends with this offset.
+    async fn end_of_append_before(&self, offset: Offset) -> Result<(Offset, Position), Error> {
+        let last = offset.0 - 1;
+        let damaged = || Error::Damaged { offsets: last..offset.0 };
+        let located = self.partition.locate(Offset(last), ByteCount(1), true).await;
+        let slice = located.map_err(Error::from_read)?.ok_or_else(damaged)?;
+        let bytes = slice.bytes().await.map_err(Error::from_read)?;
+        let header = stored::header(&bytes).map_err(|_| damaged())?;
+        let batch =
+            header.base_offset.unsigned_abs()..header.last_offset().ok_or_else(damaged)?.0 + 1;
+        if !batch.contains(&last) {
+            return Err(damaged());
+        }
+        if batch.end != offset.0 {
+            return Err(Error::InsideBatch { offset: offset.0, batch });
+        }
+        Ok((slice.segment().expect("the slice is this shard's"), slice.at + header.size))
+    }
+
+    async fn note_and_cut(
+        &self,
+        shard: &Shard,
+        cut: Cut,
+        place: Option<(Offset, Position)>,
+    ) -> Result<(), Error> {
+        self.store(shard, move |config| config.extras.cut = Some(cut)).await?;
+        let truncated = match place {
+            Some((segment, at)) => self.partition.truncate_at(cut.end(), segment, at).await,
+            None => self.partition.restart_at(cut.end()).await,
+        };
+        let end = truncated.map_err(|error| Error::Io(error.to_string()))?;
+        if end != cut.end() {
+            return Err(Error::Damaged { offsets: end.0..cut.end().0 });
+        }
+        let cell = &self.partition.cell;
+        self.partition.core.change(cell, |log| log.become_leader(log.leader_epoch(), now()));
+
+        let folder = cell.directory.clone();
+        let forgotten = on(&shard.openers, move || forget_losses(&folder, cut)).await;
+        forgotten.map_err(|error| Error::from_file(&cell.directory, &error))?;
+        self.store(shard, StoredConfig::end_cut).await
+    }
+}
+
+/// Completes the cut that is noted in a log's config, if there is one, and removes the note. The
+/// journals must have been replayed, and the log must not be open. This blocks.
+///
+/// # Errors
+/// A file cannot be changed, or the log is damaged before the cut.
+pub fn complete_cut(
+    folder: &Path,
+    config: &mut StoredConfig,
+    points: &DurablePoints,
+) -> Result<(), EngineError> {
+    let Some(cut) = config.extras.cut else { return Ok(()) };
+    let failed = |error| EngineError::Directory { path: folder.to_owned(), error };
+    // The indexes need a recovery, even if the store was closed in order after the cut had failed.
+    remove(folder.parent().expect("a log is in a store"), clean_shutdown::FILE_NAME)
+        .map_err(failed)?;
+    let is_short = true;
+    points.opened(PartitionName { topic: config.topic, partition: PartitionId(0) }, is_short)?;
+
+    let truncation = match cut {
+        Cut::Truncate(offset) => Truncation::To(offset),
+        Cut::Restart(offset) => Truncation::RestartAt(offset),
+    };
+    truncate_files(&mut PlainDisk::new(usize::MAX, None), folder.into(), truncation)?;
+    forget_losses(folder, cut).map_err(failed)?;
+    config.end_cut();
+    fs::replace(&folder.join(CONFIG_NAME), ".tmp", config.print().as_bytes()).map_err(failed)
+}
+
+/// Removes a report of losses beyond the cut, for which the next opening would skip offsets.
+/// Earlier losses are found again, because every gap in such a log is one.
+fn forget_losses(folder: &Path, cut: Cut) -> io::Result<()> {
+    if Some(cut.end()) < LossReport::load(folder).furthest_offset() {
+        remove(folder, loss_report::FILE_NAME)?;
+    }
+    Ok(())
+}
+
+fn remove(folder: &Path, name: &str) -> io::Result<()> {
+    match fs::remove_file(folder.join(name)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed.and_then(|()| fs::sync_directory(folder)),
+    }
+}

@@ -3,7 +3,8 @@
 //! Where io_uring works, a shard runs on tokio-uring, and accept, receive and send are operations
 //! of tokio-uring's ring. This *network ring* is separate from the ring for files. Where io_uring
 //! is refused, tokio-uring cannot start, and the same calls go to plain tokio. Nothing outside this
-//! module depends on the choice.
+//! module depends on the choice. A build without the feature `tokio-uring` always uses plain
+//! tokio.
 //!
 //! Both runtimes mostly use epoll to wait for data on an empty socket. The thread sleeps in epoll
 //! anyway, so a receive through the ring would be a detour.
@@ -28,12 +29,14 @@ use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 use rustix::net::{RecvFlags, SendFlags};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
+#[cfg(feature = "tokio-uring")]
 use tokio_uring::buf::BoundedBuf;
 
 use crate::disk::errors::without_restart_code;
 use crate::disk::thread_group;
+#[cfg(feature = "tokio-uring")]
 use crate::logger;
-use crate::ring::memlock::{self, Charge};
+use crate::ring::memlock;
 use crate::ring::{SharedDescriptor, set_receive_low_water, undelivered_bytes};
 use crate::shard::supervision::{self, Task};
 
@@ -43,7 +46,7 @@ pub use self::{RuntimeKind as EdgeKind, yield_to_reactor as give_way};
 /// The library on which a shard's runtime is built.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RuntimeKind {
-    /// tokio-uring.
+    /// tokio-uring, or plain tokio in a build without the feature `tokio-uring`.
     Uring,
     /// Plain tokio, for hosts that refuse io_uring.
     Tokio,
@@ -85,6 +88,7 @@ thread_local! {
     static SUBMISSIONS: Cell<Submissions> =
         const { Cell::new(Submissions { started: 0, submitted: 0, epoll_waits: 0 }) };
     /// The kind of runtime that this thread is running.
+    #[cfg(feature = "tokio-uring")]
     static CURRENT_KIND: Cell<RuntimeKind> = const { Cell::new(RuntimeKind::Tokio) };
 }
 
@@ -107,11 +111,13 @@ pub fn run<F: Future>(kind: RuntimeKind, main: F) -> io::Result<F::Output> {
     outcome
 }
 
+#[cfg_attr(not(feature = "tokio-uring"), expect(unused_variables, reason = "one kind is left"))]
 fn block_on<T>(kind: RuntimeKind, main: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    #[cfg(feature = "tokio-uring")]
     if kind == RuntimeKind::Uring {
         match uring_runtime() {
             Ok(runtime) => {
-                let _charge = Charge::for_ring(network_ring_bytes());
+                let _charge = memlock::Charge::for_ring(network_ring_bytes());
                 CURRENT_KIND.set(RuntimeKind::Uring);
                 let outcome = runtime.block_on(main);
                 CURRENT_KIND.set(RuntimeKind::Tokio);
@@ -127,6 +133,7 @@ fn block_on<T>(kind: RuntimeKind, main: impl Future<Output = io::Result<T>>) -> 
     tokio::task::LocalSet::new().block_on(&runtime, main)
 }
 
+#[cfg(feature = "tokio-uring")]
 fn uring_runtime() -> io::Result<tokio_uring::Runtime> {
     let mut ring = tokio_uring::uring_builder();
     ring.setup_single_issuer().setup_coop_taskrun().setup_cqsize(NETWORK_CQ_ENTRIES);
@@ -158,6 +165,7 @@ pub fn spawn<F: Future<Output = ()> + 'static>(task: F) {
 /// function awaits a no-op of the ring instead, which completes only after the earlier entries were
 /// submitted.
 pub async fn yield_to_reactor() {
+    #[cfg(feature = "tokio-uring")]
     if CURRENT_KIND.get() == RuntimeKind::Uring {
         let result = on_ring(tokio_uring::no_op()).await;
         if result.is_ok() {
@@ -170,6 +178,7 @@ pub async fn yield_to_reactor() {
 /// A listening socket.
 pub enum Listener {
     /// A listener of tokio-uring.
+    #[cfg(feature = "tokio-uring")]
     Uring(tokio_uring::net::TcpListener),
     /// A listener of plain tokio.
     Tokio(tokio::net::TcpListener),
@@ -182,6 +191,7 @@ impl Listener {
     /// When the socket can't be registered.
     pub fn from_std(kind: RuntimeKind, socket: std::net::TcpListener) -> io::Result<Listener> {
         match kind {
+            #[cfg(feature = "tokio-uring")]
             RuntimeKind::Uring if CURRENT_KIND.get() == kind => {
                 socket.set_nonblocking(false)?;
                 Ok(Listener::Uring(tokio_uring::net::TcpListener::from_std(socket)))
@@ -199,6 +209,7 @@ impl Listener {
     /// As accept(2). Errors such as `EMFILE` are temporary: they end when descriptors become free.
     pub async fn accept(&self) -> io::Result<(Socket, SocketAddr)> {
         let (stream, peer) = match self {
+            #[cfg(feature = "tokio-uring")]
             Listener::Uring(listener) => {
                 let (stream, peer) = on_ring(listener.accept()).await?;
                 (Stream::from_uring(stream)?, peer)
@@ -213,11 +224,13 @@ impl Listener {
 }
 
 enum Stream {
+    #[cfg(feature = "tokio-uring")]
     Uring(AsyncFd<SharedDescriptor<tokio_uring::net::TcpStream>>),
     Tokio(SharedDescriptor<tokio::net::TcpStream>),
 }
 
 impl Stream {
+    #[cfg(feature = "tokio-uring")]
     fn from_uring(stream: tokio_uring::net::TcpStream) -> io::Result<Stream> {
         watch(SharedDescriptor::new(stream)).map(Stream::Uring)
     }
@@ -225,6 +238,7 @@ impl Stream {
     /// The descriptor for the calls that bypass the runtime, such as splices.
     fn descriptor(&self) -> &Rc<OwnedFd> {
         match self {
+            #[cfg(feature = "tokio-uring")]
             Stream::Uring(stream) => stream.get_ref().handle(),
             Stream::Tokio(stream) => stream.handle(),
         }
@@ -237,6 +251,7 @@ impl Stream {
         // tokio clears the readiness when the closure of `try_io` reports `WouldBlock`.
         let would_block = || Err::<(), _>(io::ErrorKind::WouldBlock.into());
         let _ = match self {
+            #[cfg(feature = "tokio-uring")]
             Stream::Uring(stream) => stream.try_io(interest, |_| would_block()),
             Stream::Tokio(stream) => stream.stream().try_io(interest, would_block),
         };
@@ -244,6 +259,7 @@ impl Stream {
 
     fn poll_readable(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
+            #[cfg(feature = "tokio-uring")]
             Stream::Uring(stream) => {
                 stream.poll_read_ready(context).map_ok(|mut guard| guard.retain_ready())
             }
@@ -266,16 +282,13 @@ impl Socket {
     /// When the socket can't be registered.
     pub fn from_std(stream: std::net::TcpStream) -> io::Result<Socket> {
         stream.set_nonblocking(true)?;
-        let stream = match CURRENT_KIND.get() {
-            RuntimeKind::Uring => {
-                Stream::from_uring(tokio_uring::net::TcpStream::from_std(stream))?
-            }
-            RuntimeKind::Tokio => {
-                let stream = tokio::net::TcpStream::from_std(stream)?;
-                Stream::Tokio(SharedDescriptor::new(stream))
-            }
-        };
-        Socket::new(stream)
+        #[cfg(feature = "tokio-uring")]
+        if CURRENT_KIND.get() == RuntimeKind::Uring {
+            let stream = tokio_uring::net::TcpStream::from_std(stream);
+            return Socket::new(Stream::from_uring(stream)?);
+        }
+        let stream = tokio::net::TcpStream::from_std(stream)?;
+        Socket::new(Stream::Tokio(SharedDescriptor::new(stream)))
     }
 
     fn new(stream: Stream) -> io::Result<Socket> {
@@ -302,6 +315,7 @@ impl Socket {
     pub async fn receive(&self, buffer: Vec<u8>) -> (io::Result<usize>, Vec<u8>) {
         assert!(buffer.len() < buffer.capacity());
         match &*self.stream {
+            #[cfg(feature = "tokio-uring")]
             Stream::Uring(stream) => self.receive_by_ring(stream.get_ref().stream(), buffer).await,
             Stream::Tokio(stream) => receive_by_tokio(stream.stream(), buffer).await,
         }
@@ -387,6 +401,7 @@ impl Socket {
         }
         while !bytes.is_empty() {
             let (sent, rest) = match &*self.stream {
+                #[cfg(feature = "tokio-uring")]
                 Stream::Uring(stream) => {
                     on_ring(stream.get_ref().stream().write(bytes).submit()).await
                 }
@@ -457,11 +472,13 @@ impl Socket {
             return Ok(());
         }
         match &*self.stream {
+            #[cfg(feature = "tokio-uring")]
             Stream::Uring(stream) => stream.ready(interest).await.map(drop),
             Stream::Tokio(stream) => stream.stream().ready(interest).await.map(drop),
         }
     }
 
+    #[cfg(feature = "tokio-uring")]
     async fn receive_by_ring(
         &self,
         stream: &tokio_uring::net::TcpStream,
@@ -505,6 +522,7 @@ fn is_would_block(error: &io::Error) -> bool {
 }
 
 /// Runs an operation of the network ring, and records its start and its end in [`Submissions`].
+#[cfg(feature = "tokio-uring")]
 async fn on_ring<F: Future>(operation: F) -> F::Output {
     let number = SUBMISSIONS.get().started + 1;
     SUBMISSIONS.set(Submissions { started: number, ..SUBMISSIONS.get() });

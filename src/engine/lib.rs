@@ -1,4 +1,11 @@
 #![doc = include_str!("README.md")]
+// On other systems the crate is empty, so that no further errors bury this one. An empty crate
+// keeps only the attributes before its `cfg`, which is why the error stands in an attribute.
+#![cfg_attr(
+    not(target_os = "linux"),
+    doc = compile_error!("uringlog builds only for Linux, because it needs Linux's system calls.")
+)]
+#![cfg(target_os = "linux")]
 
 // The layers, lowest first. A layer uses only the layers before it; the `tidy` test enforces that.
 

@@ -103,6 +103,10 @@ pub use uringlog_engine::{
     Error, Log, LogOptions, Pending, Record, Store, StoreOptions, StoredRecord, Tail,
 };
 
+// The types of other crates that the interface uses.
+#[doc(no_inline)]
+pub use uringlog_engine::{Bytes, Stream};
+
 // The names of release 0.1.0, which stay usable.
 #[doc(no_inline)]
 pub use {

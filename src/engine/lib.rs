@@ -54,3 +54,7 @@ pub use shard::{
 pub use store::{Error, Log, LogOptions, Pending, Record, Store, StoreOptions, StoredRecord, Tail};
 #[doc(inline)]
 pub use units::{ByteCount, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId};
+
+// The types of other crates that the interface uses.
+#[doc(no_inline)]
+pub use {bytes::Bytes, futures_core::Stream};

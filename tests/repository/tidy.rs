@@ -46,6 +46,7 @@ const LAYERS: &[&str] = &[
     "ingest",
     "rest",
     "cli",
+    "benches",
 ];
 /// The modules of `broker`, lowest layer first. Each may use those before it, and nothing after.
 const BROKER_MODULES: &[&str] = &[

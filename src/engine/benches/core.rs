@@ -1,31 +1,22 @@
-//! Micro-benchmarks of what every batch goes through: `cargo bench -p bench-harness`. No I/O but in
-//! the recovery scan, whose files are in the page cache.
+//! Micro-benchmarks of what every batch goes through: `cargo bench`. No I/O but in the recovery
+//! scan, whose files are in the page cache.
 
 use std::hint::black_box;
 use std::path::Path;
 use std::sync::Arc;
 
-use bytes::BytesMut;
 use criterion::{BatchSize, BenchmarkId, Criterion, Throughput};
-use uringlog::disk::plain::PlainDisk;
-use uringlog::disk::{Disk, Finished};
-use uringlog::format::batch::{self, BatchHeader, Codec, RecordBatch};
-use uringlog::format::index::{self, OffsetEntry};
-use uringlog::format::record::{BatchBuilder, NewRecord, RecordsIter};
-use uringlog::log::{
+use uringlog_engine::disk::plain::PlainDisk;
+use uringlog_engine::disk::{Disk, Finished};
+use uringlog_engine::format::batch::{self, BatchHeader, Codec, RecordBatch};
+use uringlog_engine::format::index::{self, OffsetEntry};
+use uringlog_engine::format::record::{BatchBuilder, NewRecord, RecordsIter};
+use uringlog_engine::log::{
     AppendOrigin, Durability, LogConfig, LogSpec, OpenOptions, Opening, PartitionLog,
 };
-use uringlog::units::{ByteCount, LeaderEpoch, Timestamp, TopicId, byte_count, u64_of};
-use uringlog::wire::error::ErrorCode;
-use uringlog::wire::fetch::FetchRequest;
-use uringlog::wire::produce::{PartitionResponse, ProduceFrame, ProduceResponse};
-use uringlog::wire::text::InvalidIds;
-use uringlog::wire::write::Writer;
+use uringlog_engine::units::{ByteCount, LeaderEpoch, Timestamp, TopicId, u64_of};
 
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
-/// The newest versions that name topics by name.
-const PRODUCE_VERSION: i16 = 12;
-const FETCH_VERSION: i16 = 12;
 /// Bytes of a batch's records.
 const SIZES: [usize; 3] = [100, 10_000, 1_000_000];
 
@@ -168,106 +159,11 @@ fn recovery_scan(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// The body of a Produce request for so many partitions of one topic.
-fn produce_body(partitions: usize, bytes: usize) -> BytesMut {
-    let batch = batch_of(bytes);
-    let mut writer = Writer::new(true, partitions * (bytes + 200) + 100);
-    writer.text(None);
-    writer.i16(-1);
-    writer.i32(30_000);
-    writer.array(Some(1));
-    writer.text(Some("flights"));
-    writer.array(Some(partitions));
-    for index in 0..partitions {
-        writer.i32(i32::try_from(index).expect("few"));
-        let length = byte_count(batch.as_bytes().len());
-        writer.records_length(length).expect("below 2 GiB");
-        writer.raw(batch.as_bytes());
-        writer.no_tags();
-    }
-    writer.no_tags();
-    writer.no_tags();
-    writer.into_bytes()
-}
-
-fn fetch_body(partitions: usize) -> BytesMut {
-    let mut writer = Writer::new(true, partitions * 40 + 100);
-    // Replica, wait, least and most bytes, isolation, session and its epoch.
-    for value in [-1, 500, 1, 50 << 20] {
-        writer.i32(value);
-    }
-    writer.i8(0);
-    writer.i32(0);
-    writer.i32(-1);
-    writer.array(Some(1));
-    writer.text(Some("flights"));
-    writer.array(Some(partitions));
-    for index in 0..partitions {
-        writer.i32(i32::try_from(index).expect("few"));
-        writer.i32(-1);
-        writer.i64(1_000_000);
-        writer.i32(-1);
-        writer.i64(-1);
-        writer.i32(1 << 20);
-        writer.no_tags();
-    }
-    writer.no_tags();
-    writer.array(Some(0));
-    writer.text(Some(""));
-    writer.no_tags();
-    writer.into_bytes()
-}
-
-fn frames(criterion: &mut Criterion) {
-    let mut group = criterion.benchmark_group("frames");
-    for partitions in [1_usize, 100] {
-        group.throughput(Throughput::Elements(u64_of(partitions)));
-        let produce = produce_body(partitions, 10_000);
-        group.bench_function(BenchmarkId::new("Produce walk", partitions), |bencher| {
-            bencher.iter_batched(
-                || produce.clone(),
-                |body| {
-                    ProduceFrame::walk(body, PRODUCE_VERSION, InvalidIds::Replace)
-                        .expect("well-formed")
-                },
-                BatchSize::SmallInput,
-            );
-        });
-        let frame =
-            ProduceFrame::walk(produce, PRODUCE_VERSION, InvalidIds::Replace).expect("well-formed");
-        let index = |number| i32::try_from(number).expect("few");
-        let responses: Vec<PartitionResponse> = (0..partitions)
-            .map(|number| PartitionResponse::refused(index(number), ErrorCode::None))
-            .collect();
-        group.bench_function(BenchmarkId::new("Produce answer", partitions), |bencher| {
-            let response = ProduceResponse {
-                version: PRODUCE_VERSION,
-                correlation_id: 7,
-                topics: &frame.topics,
-                partitions: &responses,
-                nodes: &[],
-                throttle_ms: 0,
-            };
-            bencher.iter(|| black_box(&response).encode().expect("it is short"));
-        });
-        let fetch = fetch_body(partitions);
-        group.bench_function(BenchmarkId::new("Fetch decode", partitions), |bencher| {
-            bencher.iter_batched(
-                || fetch.clone(),
-                |body| FetchRequest::decode(body, FETCH_VERSION).expect("well-formed"),
-                BatchSize::SmallInput,
-            );
-        });
-    }
-    group.finish();
-}
-
 fn main() {
     let mut criterion = Criterion::default().configure_from_args();
     validation(&mut criterion);
     index_lookup(&mut criterion);
     append_planning(&mut criterion);
     recovery_scan(&mut criterion);
-    frames(&mut criterion);
     criterion.final_summary();
 }

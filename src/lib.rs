@@ -21,51 +21,67 @@
 //! }
 //! ```
 //!
+//! | type | purpose |
+//! |---|---|
+//! | [`Store`] | a directory of named logs, with the engine's threads inside |
+//! | [`Log`] | appends, reads, follows and deletes records |
+//! | [`Record`], [`StoredRecord`] | a record to append, and a record that was read |
+//! | [`Tail`] | a stream of a log's records |
+//! | [`Pending`] | the result of a call, to await or to block on |
+//! | [`LogOptions`] | retention, compaction, size limits, compression and durability |
+//! | [`StoreOptions`] | threads, their cores, and io_uring or plain system calls |
+//! | [`Error`] | every reason why a call can fail |
+//!
 //! `docs/library.md` has the manual, with a tokio service. [`Engine`] and [`Partition`] are the
 //! low-level API on which the store and the server are built; `examples/embed.rs` uses them.
 //!
 //! # What is stable
 //!
 //! The stable interface is the types and functions on this page, [`runtime`], [`ring::probe`] and
-//! `client`. The other modules are public only so that the tests and benchmarks can use them, and
-//! may change in any release.
+//! `client`. The other modules are public only so that the tests and benchmarks can use them. They
+//! are hidden here, and may change in any release.
 //!
 //! The default feature `server` adds the broker, the client and the command line.
 //! `default-features = false` leaves them and their dependencies out. What remains is the crate
 //! `uringlog-engine`, which a program can also depend on directly.
 
 #[doc(inline)]
-pub use uringlog_engine::{disk, log, ring, shard, units};
+pub use uringlog_engine::ring;
+#[doc(hidden)]
+pub use uringlog_engine::{disk, log, shard, units};
 
 #[cfg(not(feature = "server"))]
-#[doc(inline)]
+#[doc(hidden)]
 pub use uringlog_engine::format;
 #[cfg(feature = "server")]
-#[doc(inline)]
+#[doc(hidden)]
 pub use uringlog_metadata::format;
 
 #[cfg(feature = "server")]
 #[doc(inline)]
-pub use uringlog_protocol::{bucket, client, security, wire};
+pub use uringlog_protocol::client;
+#[cfg(feature = "server")]
+#[doc(hidden)]
+pub use uringlog_protocol::{bucket, security, wire};
 
 #[cfg(feature = "server")]
-#[doc(inline)]
+#[doc(hidden)]
 pub use uringlog_coordinator::{coordinator, replica};
 
 #[cfg(feature = "server")]
-#[doc(inline)]
+#[doc(hidden)]
 pub use uringlog_broker::{config, monitor, net, server, tiered};
 
 #[cfg(feature = "server")]
-#[doc(inline)]
+#[doc(hidden)]
 pub use uringlog_cli::{backup, cli, ingest, inspect, query, rest};
 
 /// The Kafka broker: topics, partitions and the protocol's APIs on top of the shards.
 ///
 /// This module is not a stable interface.
 #[cfg(feature = "server")]
+#[doc(hidden)]
 pub mod broker {
-    #[doc(inline)]
     pub use uringlog_broker::broker::*;
 
     // The paths that earlier releases have.
@@ -108,7 +124,7 @@ pub use uringlog_engine::{
 pub use uringlog_engine::{Bytes, Stream};
 
 // The names of release 0.1.0, which stay usable.
-#[doc(no_inline)]
+#[doc(hidden)]
 pub use {
     AppendOrigin as Guard, HighWatermarkWait as Reached, RuntimeKind as EdgeKind, runtime as edge,
 };

@@ -1,3 +1,14 @@
+// The README links to source files. These definitions come first, so rustdoc links to the items.
+//! [`Store`]: crate::Store
+//! [`Log`]: crate::Log
+//! [`Record`]: crate::Record
+//! [`StoredRecord`]: crate::StoredRecord
+//! [`Tail`]: crate::Tail
+//! [`Pending`]: crate::Pending
+//! [`LogOptions`]: crate::LogOptions
+//! [`StoreOptions`]: crate::StoreOptions
+//! [`Error`]: crate::Error
+//!
 #![doc = include_str!("README.md")]
 // On other systems the crate is empty, so that no further errors bury this one. An empty crate
 // keeps only the attributes before its `cfg`, which is why the error stands in an attribute.
@@ -8,7 +19,9 @@
 #![cfg(target_os = "linux")]
 
 // The layers, lowest first. A layer uses only the layers before it; the `tidy` test enforces that.
+// Unstable modules are hidden only while rustdoc runs, so that `missing_docs` still checks them.
 
+#[cfg_attr(doc, doc(hidden))]
 pub mod units;
 
 mod backoff;
@@ -21,14 +34,18 @@ mod logger;
 
 mod sys;
 
+#[cfg_attr(doc, doc(hidden))]
 pub mod format;
 
+#[cfg_attr(doc, doc(hidden))]
 pub mod disk;
 
+#[cfg_attr(doc, doc(hidden))]
 pub mod log;
 
 pub mod ring;
 
+#[cfg_attr(doc, doc(hidden))]
 pub mod shard;
 
 mod store;

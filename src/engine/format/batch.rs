@@ -156,7 +156,7 @@ impl BatchHeader {
     /// Reads the header at the start of `bytes`, which need not hold the whole batch.
     ///
     /// # Errors
-    /// [`BatchError::Truncated`] below 61 bytes, [`BatchError::Length`], [`BatchError::Magic`].
+    /// `BatchError::Truncated` below 61 bytes, [`BatchError::Length`], [`BatchError::Magic`].
     pub fn decode(bytes: &[u8]) -> Result<BatchHeader, BatchError> {
         let Some(head) = bytes.first_chunk::<HEADER_BYTES>() else {
             let needed = u64_of(HEADER_BYTES);
@@ -278,7 +278,7 @@ impl RecordBatch {
     /// Checks that `bytes` hold exactly one batch, and takes ownership of them.
     ///
     /// # Errors
-    /// Every [`BatchError`]: [`BatchError::Truncated`] also when bytes are left over.
+    /// Every `BatchError`: `BatchError::Truncated` also when bytes are left over.
     pub fn decode(bytes: BytesMut) -> Result<RecordBatch, BatchError> {
         let header = BatchHeader::decode(&bytes)?;
         if header.size.0 != u64_of(bytes.len()) {
@@ -368,7 +368,7 @@ impl RecordBatch {
 /// Checks the CRC of a whole batch.
 ///
 /// # Errors
-/// [`BatchError::Truncated`] when `bytes` are fewer than the header says, [`BatchError::Crc`].
+/// `BatchError::Truncated` when `bytes` are fewer than the header says, [`BatchError::Crc`].
 pub fn check_crc(header: &BatchHeader, bytes: &[u8]) -> Result<(), BatchError> {
     let Some(batch) = bytes.get(..usize_of(header.size.0)) else {
         let needed = header.size.0;

@@ -114,7 +114,7 @@ pub enum AppendError {
          or lower producer.id.expiration.ms"
     )]
     TooManyProducers {
-        /// [`PRODUCERS_MAX`](super::producers::PRODUCERS_MAX), or the limit that the shard's share
+        /// `PRODUCERS_MAX`, or the limit that the shard's share
         /// of memory sets.
         limit: usize,
     },

@@ -1,7 +1,9 @@
 //! The io_uring engine: a disk that runs plans as linked entries and splices files to sockets.
 //!
+//! Only [`probe`] belongs to the library's stable interface.
+//!
 //! A *plan* is an ordered list of file operations (*steps*) that stops at the first failure.
-//! [`RingDisk`] turns a plan into a *chain*: submission queue entries joined by `IOSQE_IO_LINK`.
+//! `RingDisk` turns a plan into a *chain*: submission queue entries joined by `IOSQE_IO_LINK`.
 //! The kernel runs the entries in order and cancels those after a failure, as a plan requires. A
 //! durable append is one chain, submitted with one system call:
 //!
@@ -20,24 +22,20 @@
 //!   the next step on a harmless error, and a hard link would run it after a real one.
 //! - After a short read or write. The kernel cancels the rest of the chain, and the next chain
 //!   resumes the step. Resuming also reveals the errno, which a short count hides.
-//! - After a read or write that one entry cannot carry: more than [`WRITE_PARTS_MAX`] buffers, or
+//! - After a read or write that one entry cannot carry: more than `WRITE_PARTS_MAX` buffers, or
 //!   more than 1 GiB.
-//! - After a journal write ([`Step::WriteDurable`](crate::disk::Step::WriteDurable)).
+//! - After a journal write (`Step::WriteDurable`).
 //! - Where the submission queue ends. A chain is never split over two submissions.
 //! - Before a step that runs as a system call because io_uring has no operation for it.
 //! - Before a step that a test's fault hook intercepts.
 //!
-//! Buffered I/O gains nothing from a ring, so three kinds of it bypass the ring ([`Writes`]):
+//! Buffered I/O gains nothing from a ring, so three kinds of it bypass the ring (`Writes`):
 //!
 //! - Appends without a sync are written by `pwritev`.
 //! - Small reads of cached pages are done by `preadv2`.
 //! - Background syncs of many dirty pages run on a thread pool.
 //!
-//! [`RingDisk::send_slice`] splices a range of a file through a pipe to a socket.
-//!
-//! Only [`probe`] belongs to the library's stable interface.
-//!
-//! [`WRITE_PARTS_MAX`]: crate::disk::plain::WRITE_PARTS_MAX
+//! `RingDisk::send_slice` splices a range of a file through a pipe to a socket.
 
 mod admission;
 mod buffers;
@@ -66,19 +64,24 @@ mod splice;
 mod syscall_fallback;
 mod writeback;
 
+#[doc(hidden)]
 pub mod affinity;
 pub mod limits;
 pub mod probe;
 
 pub(crate) use descriptor::{set_receive_low_water, undelivered_bytes};
+#[doc(hidden)]
 pub use disk::{RingCounters, RingDisk};
 pub use error::{Cause, RingError};
 pub(crate) use extents::{is_unwritten, stays_unwritten};
+#[doc(hidden)]
 pub use inline::Writes;
 pub use links::Links;
 pub use setup::{RingOptions, SetupFlags};
 pub(crate) use shared_descriptor::SharedDescriptor;
 pub(crate) use socket_set::SocketSet;
+#[doc(hidden)]
 pub use splice::{SendError, SendFinished, SpliceFile, TRANSFERS_MAX};
+#[doc(hidden)]
 pub use writeback::sync_range;
 pub(crate) use writeback::take_writeback_error;

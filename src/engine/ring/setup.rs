@@ -33,7 +33,7 @@ pub struct RingOptions {
     /// The cores that the kernel's workers run on. With `None` they run on the cores of the thread
     /// that creates the ring.
     pub worker_affinity: Option<Vec<usize>>,
-    /// The way in which an engine writes appends. With `None`, [`Writes::best_in`] chooses for the
+    /// The way in which an engine writes appends. With `None`, `Writes::best_in` chooses for the
     /// engine's directory.
     pub writes: Option<Writes>,
     /// The hook through which tests inject faults.

@@ -615,7 +615,7 @@ impl Partition {
     /// have only such records.
     ///
     /// # Errors
-    /// [`AdvanceError`] if `to` is beyond the high watermark.
+    /// `AdvanceError` if `to` is beyond the high watermark.
     pub fn advance_log_start(&self, to: Offset) -> Result<(), AdvanceError> {
         self.cell.log_mut().advance_log_start(to)
     }

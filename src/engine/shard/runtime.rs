@@ -98,7 +98,7 @@ thread_local! {
 /// # Errors
 /// The runtime could not be built. For tokio-uring, this is the error of `io_uring_setup`. If a
 /// task or a thread of an engine panics, `main` is dropped, and the error wraps
-/// [`Poisoned`](super::Poisoned).
+/// `Poisoned`.
 pub fn run<F: Future>(kind: RuntimeKind, main: F) -> io::Result<F::Output> {
     let inherited_group = thread_group::current();
     let group = inherited_group.clone().unwrap_or_default();

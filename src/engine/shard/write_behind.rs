@@ -35,7 +35,7 @@ pub struct WriteBehind {
     pub cache_bytes_max: ByteCount,
     /// Whether the plain-file engine also bypasses the page cache. The ring always does.
     pub is_direct_on_plain_files: bool,
-    /// See [`CacheLimits::unwritten_ms_max`]. Only a server raises it.
+    /// See `CacheLimits::unwritten_ms_max`. Only a server raises it.
     pub unwritten_ms_max: u64,
 }
 

@@ -19,7 +19,7 @@
 //! durable, and the logs learn of it only then.
 //!
 //! Each record carries a *tail*, the number of the oldest record that is still needed. These
-//! invariants let [`replay`] find every acknowledged batch:
+//! invariants let [`replay()`] find every acknowledged batch:
 //! - Records are numbered without gaps, and each says how many before it were unconfirmed. All
 //!   other records from the newest record's tail on are present.
 //! - The tail passes a record only after all files with data in that record have been synced. Space

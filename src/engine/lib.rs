@@ -10,68 +10,78 @@
 //! [`Error`]: crate::Error
 //!
 #![doc = include_str!("README.md")]
-// On other systems the crate is empty, so that no further errors bury this one. An empty crate
-// keeps only the attributes before its `cfg`, which is why the error stands in an attribute.
-#![cfg_attr(
-    not(target_os = "linux"),
-    doc = compile_error!("uringlog builds only for Linux, because it needs Linux's system calls.")
-)]
-#![cfg(target_os = "linux")]
+
+// Every item below is for Linux only, so that no further errors bury this one.
+#[cfg(not(target_os = "linux"))]
+compile_error!("uringlog builds only for Linux, because it needs Linux's system calls.");
 
 // The layers, lowest first. A layer uses only the layers before it; the `tidy` test enforces that.
 // Unstable modules are hidden only while rustdoc runs, so that `missing_docs` still checks them.
 
+#[cfg(target_os = "linux")]
 #[cfg_attr(doc, doc(hidden))]
 pub mod units;
 
+#[cfg(target_os = "linux")]
 mod backoff;
 
+#[cfg(target_os = "linux")]
 mod sorting;
 
+#[cfg(target_os = "linux")]
 mod tasks;
 
+#[cfg(target_os = "linux")]
 mod logger;
 
+#[cfg(target_os = "linux")]
 mod sys;
 
+#[cfg(target_os = "linux")]
 #[cfg_attr(doc, doc(hidden))]
 pub mod format;
 
+#[cfg(target_os = "linux")]
 #[cfg_attr(doc, doc(hidden))]
 pub mod disk;
 
+#[cfg(target_os = "linux")]
 #[cfg_attr(doc, doc(hidden))]
 pub mod log;
 
+#[cfg(target_os = "linux")]
 pub mod ring;
 
+#[cfg(target_os = "linux")]
 #[cfg_attr(doc, doc(hidden))]
 pub mod shard;
 
+#[cfg(target_os = "linux")]
 mod store;
 
+#[cfg(target_os = "linux")]
 #[doc(hidden)]
 pub mod internals;
 
-#[doc(inline)]
-pub use format::batch::{Codec, RecordBatch};
-#[doc(inline)]
-pub use format::names::TopicName;
-#[doc(inline)]
-pub use format::record::{BatchBuilder, NewRecord, RecordView, RecordsIter};
-#[doc(inline)]
-pub use log::{AppendError, AppendOrigin, Appended, Cursors, Durability, LogConfig};
-#[doc(inline)]
-pub use shard::runtime::{self, RuntimeKind};
-#[doc(inline)]
-pub use shard::{
-    Engine, EngineError, EngineKind, EngineOptions, Follow, HighWatermarkWait, Partition,
-    PartitionSpec, ReadError, WriteBehind, now,
-};
+#[cfg(target_os = "linux")]
 pub use store::{Error, Log, LogOptions, Pending, Record, Store, StoreOptions, StoredRecord, Tail};
+
+#[cfg(target_os = "linux")]
 #[doc(inline)]
-pub use units::{ByteCount, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId};
+pub use self::{
+    format::batch::{Codec, RecordBatch},
+    format::names::TopicName,
+    format::record::{BatchBuilder, NewRecord, RecordView, RecordsIter},
+    log::{AppendError, AppendOrigin, Appended, Cursors, Durability, LogConfig},
+    shard::runtime::{self, RuntimeKind},
+    shard::{
+        Engine, EngineError, EngineKind, EngineOptions, Follow, HighWatermarkWait, Partition,
+        PartitionSpec, ReadError, WriteBehind, now,
+    },
+    units::{ByteCount, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId},
+};
 
 // The types of other crates that the interface uses.
+#[cfg(target_os = "linux")]
 #[doc(no_inline)]
 pub use {bytes::Bytes, futures_core::Stream};

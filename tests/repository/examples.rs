@@ -11,7 +11,9 @@ fn examples_hide_no_line_and_need_no_other_crate() {
     let root = read(Path::new("src/lib.rs"));
     let mut texts: Vec<_> = root.split("```").skip(1).step_by(2).map(str::to_owned).collect();
     let files = fs::read_dir(top.join("examples")).expect("it is there");
-    texts.extend(files.map(|file| read(&file.expect("readable").path())));
+    let paths = files.map(|file| file.expect("readable").path());
+    // A folder is a package, which names its own dependencies.
+    texts.extend(paths.filter(|path| path.is_file()).map(|path| read(&path)));
     let lock = read(Path::new("Cargo.lock")).replace('-', "_");
     for text in texts {
         assert!(!text.contains("//! # "), "a hidden line in {text}");

@@ -37,8 +37,12 @@ impl Place {
     /// The samples are stores of format 1 that [`fill`] has left: `closed` and `killed`. The
     /// segments of `killed` were emptied, so that only its journal has the records.
     fn with_sample(name: &str) -> Place {
+        Place::unpack(&format!("store-1-{name}"))
+    }
+
+    fn unpack(name: &str) -> Place {
         let samples = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/samples");
-        let file = fs::File::open(samples.join(format!("store-1-{name}.tar.zst"))).expect("there");
+        let file = fs::File::open(samples.join(format!("{name}.tar.zst"))).expect("there");
         let place = Place::new();
         let mut archive = tar::Archive::new(zstd::Decoder::new(file).expect("zstd"));
         archive.unpack(place.0.path()).expect("a whole archive");

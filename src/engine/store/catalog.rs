@@ -282,7 +282,7 @@ impl Catalog {
         let config = self.config_of(log)?;
         if options.is_truncatable != log.options().is_truncatable {
             return Err(Error::InvalidOption(
-                "truncatable is fixed when a log is created".to_owned(),
+                "truncatable is fixed at the creation; start from Log::options".to_owned(),
             ));
         }
         config.update(|config| options.store_in(config))?;

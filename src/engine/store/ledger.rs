@@ -1,7 +1,8 @@
 //! The failures of a log's appends that matter beyond their own results.
 //!
 //! Calls are numbered. A failure whose result was dropped is kept for the next flush. In a log that
-//! forbids holes, a failure also fails every append that was called before its result was taken.
+//! forbids holes, a failure also fails every later append, until the caller has taken one of these
+//! errors or has called for a flush or a cut.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -62,6 +63,15 @@ impl Ledger {
         self.lock().barred.retain(|failure| number < failure.calls.start);
     }
 
+    /// Lets the appends pass that are called from now on, if only a lack of room has barred them.
+    pub fn note_room(&self) {
+        for failure in &mut self.lock().barred {
+            if matches!(failure.error, Error::Full { .. } | Error::DiskFull(_)) {
+                failure.calls.end = failure.calls.end.min(self.next_number.load(Ordering::SeqCst));
+            }
+        }
+    }
+
     /// Reports to a flush whether an earlier call has failed whose result was dropped.
     pub fn take_unseen(&self, number: u64) -> Result<(), Error> {
         let mut state = self.lock();
@@ -106,8 +116,9 @@ impl Receipt {
     pub fn note_seen(&self) {
         let ledger = self.log.ledger();
         ledger.lock().barred.retain_mut(|failure| {
-            if failure.calls.start == self.number + 1 {
-                failure.calls.end = ledger.next_number.load(Ordering::SeqCst);
+            if failure.calls.start <= self.number + 1 {
+                failure.calls.end =
+                    failure.calls.end.min(ledger.next_number.load(Ordering::SeqCst));
             }
             !failure.calls.is_empty()
         });
@@ -115,7 +126,6 @@ impl Receipt {
 
     /// Notes that the call has failed, and that its result was dropped.
     pub fn note_unseen(&self, error: Error) {
-        self.note_seen();
         let own = self.number..self.number + 1;
         let mut state = self.log.ledger().lock();
         let calls = &mut state.unseen.get_or_insert(Failure { calls: own.clone(), error }).calls;

@@ -78,8 +78,8 @@ impl Log {
     /// While 8 MiB are unacknowledged, further appends wait. Dropping the result does not withdraw
     /// an append, and only [`Log::flush`] then tells whether it was stored.
     ///
-    /// In a log that is bounded or truncatable, a failed append also fails those that were called
-    /// before its result was taken.
+    /// In a log that is bounded or truncatable, a failed append also fails the later ones, until
+    /// the caller has taken one of these errors or has flushed.
     ///
     /// # Errors
     /// [`Error::TooLarge`], [`Error::InvalidRecord`], [`Error::Full`], [`Error::Backlog`] and
@@ -137,7 +137,7 @@ impl Log {
     }
 
     /// Streams the records with these offsets, up to the log's present end at most. `..` begins at
-    /// [`Log::start`].
+    /// [`Log::start`]. The errors are those of [`Log::read`].
     pub fn range(&self, offsets: impl RangeBounds<u64>) -> Tail {
         let from = match offsets.start_bound() {
             Bound::Included(first) => *first,
@@ -149,7 +149,9 @@ impl Log {
             Bound::Excluded(end) => *end,
             Bound::Unbounded => u64::MAX,
         };
-        Tail::new(self.clone(), from, |log| Some(end.min(log.end())))
+        // A range that begins beyond the log's end keeps one offset, whose read fails.
+        let last_end = |log_end| if log_end < from { from.saturating_add(1) } else { log_end };
+        Tail::new(self.clone(), from, |log| Some(end.min(last_end(log.end()))))
     }
 
     /// Streams the records from the offset `from` on, and waits at the end for more.
@@ -275,6 +277,8 @@ impl Log {
 
     pub(super) fn publish(&self, cursors: Cursors, size: u64) {
         self.0.size.store(size, Ordering::Release);
+        // A restart moves both offsets, and the start must never be seen beyond the end.
+        self.0.end.fetch_max(cursors.high_watermark.0, Ordering::Release);
         self.0.start.store(cursors.log_start.0, Ordering::Release);
         self.0.end.store(cursors.high_watermark.0, Ordering::Release);
     }

@@ -195,6 +195,10 @@ impl OpenLog {
         self.partition.advance_log_start(offset).map_err(|error| Error::Io(error.to_string()))?;
         self.refresh().await;
         self.free_deleted();
+        // The offsets of a truncatable log have a meaning, which a hole would shift.
+        if !self.options.borrow().is_truncatable {
+            self.handle.ledger().note_room();
+        }
         Ok(())
     }
 

@@ -203,9 +203,10 @@ impl Shard {
     }
 
     /// Applies retention before the close, and notes how far each log is compacted.
-    async fn tidy(&self, compacts: bool) {
+    async fn tidy(&self, was_short: bool) {
         self.engine.core.finish_retention().await;
-        if compacts {
+        let has_appended = self.open_logs().iter().any(|log| 0 < log.begun_batches.get());
+        if was_short && has_appended {
             self.engine.core.finish_compaction().await;
         }
         for log in self.open_logs() {

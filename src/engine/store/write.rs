@@ -89,6 +89,8 @@ impl Shard {
             // A deletion of acknowledged records may be what the earlier appends wait for.
             if !matches!(change, Change::DeleteBefore(offset) if offset.0 <= log.handle.end()) {
                 log.until_finished(earlier_batches).await;
+            }
+            if !matches!(change, Change::DeleteBefore(_)) {
                 log.handle.ledger().lift_bars(number);
             }
             match change {

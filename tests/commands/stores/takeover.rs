@@ -118,3 +118,20 @@ fn an_unusable_file_is_named_by_serve_verify_and_backup() {
     fs::write(place.path(CONFIG), own).expect("it is ours");
     place.assert_opens_whole("store");
 }
+
+/// The sample has a config of version 2. Its program appended "a" to "e", and was killed just after
+/// it had begun to cut the log at offset 2. The journal still has all five records.
+#[test]
+fn a_cut_that_had_begun_is_completed_by_the_library_and_by_a_server() {
+    let place = Place::unpack("store-2-cutting");
+    let store = place.open("store");
+    let log = store.log("raft").wait().expect("it is there");
+    assert_eq!(log.end(), 2);
+    assert_eq!(log.options(), LogOptions::new().truncatable(true).max_bytes(1 << 20));
+
+    let place = Place::unpack("store-2-cutting");
+    let server = place.serve("store");
+    server.feed("produce raft", b"next\n");
+    assert_eq!(server.fine("consume raft"), "a\nb\nnext\n");
+    assert!(!place.path("store/raft-0/lost.jsonl").exists());
+}

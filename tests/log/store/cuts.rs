@@ -77,6 +77,18 @@ fn a_cut_that_cannot_be_exact_changes_nothing_and_fails_the_appends_behind_it() 
 }
 
 #[test]
+fn a_failure_that_nobody_has_seen_leaves_no_hole() {
+    let directory = directory();
+    let store = open(directory.path());
+    let log = create(&store, "log", truncatable());
+    drop(log.append_batch([]));
+    assert_eq!(log.last().wait(), Ok(None));
+    drop(log.append(Record::new("long after the failure")));
+    assert!(matches!(log.flush().wait(), Err(Error::InvalidRecord(_))));
+    append_numbers(&log, 0..1);
+}
+
+#[test]
 fn a_follower_beyond_the_cut_fails_and_another_gets_the_new_records() {
     let directory = directory();
     let store = open(directory.path());

@@ -194,7 +194,7 @@ impl Partition {
     }
 
     /// Reads without a check, for a caller that computes the checksums anyway. No checksum covers a
-    /// batch's offset, so this fails if it meets a gap in the offsets on its way.
+    /// batch's offset, so this fails unless the batches before it, or the index, confirm its place.
     pub(crate) async fn read_unchecked(
         &self,
         offset: Offset,
@@ -335,8 +335,11 @@ impl Partition {
 
         while let Some((header, at)) = walk.next().await? {
             let last_offset = header.last_offset().ok_or(ReadError::Corrupt { at })?;
-            let is_gap = expected_base.is_some() && expected_base != header.base();
-            if is_gap && self.are_reads_unchecked {
+            let is_doubtful = match expected_base {
+                Some(base) => header.base() != Some(base),
+                None => offset <= last_offset && !slice.exact,
+            };
+            if is_doubtful && self.are_reads_unchecked {
                 return Err(ReadError::Corrupt { at });
             }
             expected_base = Some(last_offset + 1);

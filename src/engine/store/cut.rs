@@ -79,13 +79,19 @@ impl OpenLog {
             Cut::Restart(_) => {}
         }
         self.check_serving()?;
+        let noted = self.store(shard, move |config| config.extras.cut = Some(cut)).await;
+        let config = self.config.clone();
+        if noted.is_err() && on(&shard.openers, move || config.is_as_on_disk()).await {
+            return noted;
+        }
 
         // A range that is made from now on must not reach beyond the cut.
         self.handle.lower_end(cut.end().0);
         self.handle.cuts().add(cut.end().0);
         self.is_being_cut.set(true);
         self.cut_changed.notify_waiters();
-        let result = self.note_and_cut(shard, cut, place).await.map_err(|error| {
+        let result = if noted.is_ok() { self.cut_files(shard, cut, place).await } else { noted };
+        let result = result.map_err(|error| {
             Error::Io(format!("the log is offline until the store is opened again: {error}"))
         });
         self.failure.replace(result.clone().err());
@@ -127,13 +133,12 @@ impl OpenLog {
         Ok((slice.segment().expect("the slice is this shard's"), slice.at + header.size))
     }
 
-    async fn note_and_cut(
+    async fn cut_files(
         &self,
         shard: &Shard,
         cut: Cut,
         place: Option<(Offset, Position)>,
     ) -> Result<(), Error> {
-        self.store(shard, move |config| config.extras.cut = Some(cut)).await?;
         let truncated = match place {
             Some((segment, at)) => self.partition.truncate_at(cut.end(), segment, at).await,
             None => self.partition.restart_at(cut.end()).await,
@@ -162,8 +167,12 @@ pub fn complete_cut(
     config: &mut StoredConfig,
     points: &DurablePoints,
 ) -> Result<(), EngineError> {
-    let Some(cut) = config.extras.cut else { return Ok(()) };
     let failed = |error| EngineError::Directory { path: folder.to_owned(), error };
+    // After a kill, the note or its removal may not be durable yet.
+    if config.extras.is_truncatable {
+        fs::sync_directory(folder).map_err(failed)?;
+    }
+    let Some(cut) = config.extras.cut else { return Ok(()) };
     // The indexes need a recovery, even if the store was closed in order after the cut had failed.
     remove(folder.parent().expect("a log is in a store"), clean_shutdown::FILE_NAME)
         .map_err(failed)?;

@@ -55,6 +55,11 @@ impl ConfigFile {
         LogOptions::in_force(&self.get()).expect("the config was checked")
     }
 
+    /// Whether a failed [`ConfigFile::update`] has left the file as it was.
+    pub fn is_as_on_disk(&self) -> bool {
+        self.directory.read_config(&self.name) == Ok(Some(self.get()))
+    }
+
     /// Writes the file if `change` alters its content.
     pub fn update(&self, change: impl FnOnce(&mut StoredConfig)) -> Result<(), Error> {
         let mut content = self.content.lock().unwrap_or_else(PoisonError::into_inner);

@@ -2,7 +2,7 @@
 //!
 //! Calls are numbered. A failure whose result was dropped is kept for the next flush. In a log that
 //! forbids holes, a failure also fails every later append, until the caller has taken one of these
-//! errors or has called for a flush or a cut.
+//! errors, which may be that of a flush.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -56,11 +56,6 @@ impl Ledger {
             Some(failure) => Err(failure.error.clone()),
             None => Ok(()),
         }
-    }
-
-    /// Lets the appends from now on pass, whatever has failed before the call with this number.
-    pub fn lift_bars(&self, number: u64) {
-        self.lock().barred.retain(|failure| number < failure.calls.start);
     }
 
     /// Lets the appends pass that are called from now on, if only a lack of room has barred them.

@@ -79,7 +79,7 @@ impl Log {
     /// an append, and only [`Log::flush`] then tells whether it was stored.
     ///
     /// In a log that is bounded or truncatable, a failed append also fails the later ones, until
-    /// the caller has taken one of these errors or has flushed.
+    /// the caller has taken one of these errors, or that of a flush.
     ///
     /// # Errors
     /// [`Error::TooLarge`], [`Error::InvalidRecord`], [`Error::Full`], [`Error::Backlog`] and

@@ -27,6 +27,17 @@ pub(super) struct Fetch {
     pub at_least_one: bool,
     /// Whether the batch at `from` has just failed to decode.
     pub is_suspect: bool,
+    /// Whether a batch is known to end just before `from`.
+    pub follows_batch: bool,
+}
+
+impl Fetch {
+    /// Whether the first of these unchecked batches is certain to have the offset that it claims.
+    fn confirms(self, batches: &[u8]) -> bool {
+        let Ok(header) = stored::header(batches) else { return !self.at_least_one };
+        let must_begin_here = self.follows_batch || header.last_offset_delta == 0;
+        must_begin_here && header.base() == Some(Offset(self.from))
+    }
 }
 
 impl OpenLog {
@@ -94,7 +105,8 @@ impl OpenLog {
     ) -> Result<(), Error> {
         let log_end = self.check_offset(from)?;
         let bytes_max = u64_of(count).saturating_mul(RECORD_BYTES_GUESS).min(STEP_BYTES_MAX);
-        let mut fetch = Fetch { from, bytes_max, at_least_one: true, is_suspect: false };
+        let mut fetch =
+            Fetch { from, bytes_max, at_least_one: true, is_suspect: false, follows_batch: false };
         while fetch.from < log_end.min(self.partition.cursors().high_watermark.0) && 0 < count {
             let mut chunk = self.fetch(fetch).await?;
             let is_suspect = loop {
@@ -112,7 +124,13 @@ impl OpenLog {
                 return Err(undecodable(fetch.from));
             }
             let bytes_max = (2 * fetch.bytes_max).min(STEP_BYTES_MAX);
-            fetch = Fetch { from: chunk.next_offset, bytes_max, is_suspect, ..fetch };
+            fetch = Fetch {
+                from: chunk.next_offset,
+                bytes_max,
+                is_suspect,
+                follows_batch: true,
+                ..fetch
+            };
             // A read from the cache never waits, so it would otherwise starve the appends.
             tokio::task::yield_now().await;
         }
@@ -127,9 +145,10 @@ impl OpenLog {
             let batches =
                 self.partition.read_unchecked(Offset(from), bytes_max, at_least_one).await;
             match batches.map(|batches| self.chunk_of(batches, from)) {
-                Ok(Ok(chunk)) if from < chunk.end || !at_least_one => return Ok(chunk),
+                Ok(Ok(chunk)) if fetch.confirms(&chunk.batches) => return Ok(chunk),
+                Ok(Ok(_)) => {}
                 Err(error) if !error.shows_damage() => return Err(Error::from_read(error)),
-                Ok(_) | Err(_) => is_suspect = true,
+                Ok(Err(_)) | Err(_) => is_suspect = true,
             }
         }
         if is_suspect {

@@ -155,6 +155,7 @@ impl Shard {
     pub async fn add(&self, log: OpenLog) {
         log.refresh().await;
         self.logs.borrow_mut().insert(log.handle.id(), Rc::new(log));
+        self.engine.core.cleaner.look_soon();
     }
 
     fn open_logs(&self) -> Vec<Rc<OpenLog>> {

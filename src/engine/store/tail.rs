@@ -32,6 +32,8 @@ pub struct Tail {
     end: Option<u64>,
     /// The offset of the last batch that did not decode.
     suspect: Option<u64>,
+    /// Whether the current chunk ends with a batch.
+    follows_batch: bool,
     /// The number of the log's cuts that the stream has taken into account.
     cuts: u64,
 }
@@ -40,8 +42,15 @@ impl Tail {
     pub(super) fn new(log: Log, from: u64, end: impl FnOnce(&Log) -> Option<u64>) -> Tail {
         let cuts = log.cuts().count();
         let end = end(&log);
-        let mut tail =
-            Tail { log, chunk: Chunk::empty(from), pending_read: None, end, suspect: None, cuts };
+        let mut tail = Tail {
+            log,
+            chunk: Chunk::empty(from),
+            pending_read: None,
+            end,
+            suspect: None,
+            follows_batch: false,
+            cuts,
+        };
         tail.begin_read();
         tail
     }
@@ -74,8 +83,13 @@ impl Tail {
             return;
         }
         let is_suspect = self.suspect == Some(from);
-        let fetch =
-            Fetch { from, bytes_max: CHUNK_BYTES_MAX, at_least_one: held_bytes == 0, is_suspect };
+        let fetch = Fetch {
+            from,
+            bytes_max: CHUNK_BYTES_MAX,
+            at_least_one: held_bytes == 0,
+            is_suspect,
+            follows_batch: self.follows_batch,
+        };
         let cuts = self.cuts;
         self.pending_read = Some(self.log.call(async move |log| log.next_chunk(fetch, cuts).await));
     }
@@ -83,6 +97,7 @@ impl Tail {
     /// Drops what was read ahead, and goes on at this offset.
     fn move_to(&mut self, offset: u64) {
         self.chunk = Chunk::empty(offset);
+        self.follows_batch = false;
         self.pending_read = None;
     }
 
@@ -131,6 +146,7 @@ impl Tail {
             self.pending_read = None;
             if !self.follow_cuts()? {
                 self.chunk = result?;
+                self.follows_batch |= !self.chunk.batches.is_empty();
                 self.begin_read();
             }
         }

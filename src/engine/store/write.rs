@@ -90,9 +90,6 @@ impl Shard {
             if !matches!(change, Change::DeleteBefore(offset) if offset.0 <= log.handle.end()) {
                 log.until_finished(earlier_batches).await;
             }
-            if !matches!(change, Change::DeleteBefore(_)) {
-                log.handle.ledger().lift_bars(number);
-            }
             match change {
                 Change::Flush => log.sync().await.and(log.handle.ledger().take_unseen(number)),
                 Change::DeleteBefore(offset) => log.delete_before(&self, offset).await,

@@ -154,10 +154,16 @@ fn a_range_ends_by_itself_and_the_last_record_can_be_appended_again() {
 /// No checksum covers the offset of a batch.
 #[test]
 fn a_flipped_offset_never_gives_a_record_another_number() {
-    for (batch, bit) in [(0, 1), (1, 2), (3, 1), (2, 4)] {
+    for (batch, bit) in (0..7).flat_map(|batch| [(batch, 1), (batch, 2), (batch, 4)]) {
         let directory = directory();
         let store = open(directory.path());
-        append_numbers(&create(&store, "log", LogOptions::new()), 0..8);
+        let log = create(&store, "log", LogOptions::new());
+        // Every second batch gets an index entry.
+        for first in (0..16).step_by(2) {
+            log.append_batch([first, first + 1].map(|number| Record::new([number; 1_500])))
+                .wait()
+                .expect("they are stored");
+        }
         drop(store);
         let path = directory.path().join("log-0/00000000000000000000.log");
         let mut bytes = std::fs::read(&path).expect("it is there");
@@ -167,12 +173,16 @@ fn a_flipped_offset_never_gives_a_record_another_number() {
         std::fs::write(path, bytes).expect("it is ours");
 
         let log = store.log("log").wait().expect("it is there");
-        let false_offset = u64::try_from(batch).expect("it is small") ^ u64::from(bit);
+        let false_offset = u64::try_from(2 * batch).expect("it is small") ^ u64::from(bit);
         let mut records = log.read(false_offset, 1).wait().unwrap_or_default();
         records.extend(log.range(..).blocking().flatten());
-        assert!(6 <= records.len(), "{records:?}");
+        assert!(12 <= records.len(), "{batch} {bit}: {:?}", offsets(&records));
         for record in records {
-            assert_eq!(record.value, Some(format!("number {}", record.offset).into()));
+            assert_eq!(
+                u64::from(record.value.expect("a value")[0]),
+                record.offset,
+                "{batch} {bit}"
+            );
         }
     }
 }

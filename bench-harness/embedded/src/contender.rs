@@ -1,7 +1,6 @@
 //! What the comparison needs from a log library.
 
 use std::path::Path;
-use std::time::Duration;
 
 use crate::load::{Load, Until};
 
@@ -11,8 +10,8 @@ pub type AnyError = Box<dyn std::error::Error + Send + Sync>;
 /// The purpose for which an instance is opened. A peer's best settings depend on it.
 #[derive(Clone, Copy)]
 pub enum Purpose {
-    /// The instance appends for this long, and may discard its records.
-    Append(Duration),
+    /// The instance may discard its records.
+    Append,
     /// The instance keeps every record.
     Keep,
 }

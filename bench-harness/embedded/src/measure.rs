@@ -57,7 +57,7 @@ fn append_rate<C: Contender>(
     duration: Duration,
 ) -> Result<f64, AnyError> {
     let directory = TempDir::new_in(parent)?;
-    let contender = C::open(directory.path(), load, Purpose::Append(WARM_UP + duration))?;
+    let contender = C::open(directory.path(), load, Purpose::Append)?;
     sync_file_system(parent)?;
     contender.append(Until::Time(Instant::now() + WARM_UP))?;
 

@@ -1,4 +1,7 @@
 //! okaywal. It has only one log, which all writers share.
+//!
+//! It keeps nothing of the timed appends: each checkpoint discards the records and recycles
+//! the file.
 
 use std::io;
 use std::path::Path;
@@ -30,18 +33,13 @@ impl Contender for OkaywalLog {
     fn open(directory: &Path, load: Load, purpose: Purpose) -> Result<Self, AnyError> {
         let common = Configuration::default_for(directory).buffer_bytes(BUFFER_BYTES);
         let configuration = match purpose {
-            Purpose::Append(_) => {
+            Purpose::Append => {
                 common.preallocate_bytes(PREALLOCATE_BYTES).checkpoint_after_bytes(CHECKPOINT_BYTES)
             }
             // A checkpoint would discard records, and more preallocation would slow the reopening.
             Purpose::Keep => common.checkpoint_after_bytes(u64::MAX),
         };
         let wal = configuration.clone().open(Recovery::default())?;
-        if let Purpose::Append(_) = purpose {
-            // This checkpoint creates the second file before the clock starts.
-            append_one(&wal, &[0])?;
-            wal.checkpoint_active()?;
-        }
         Ok(OkaywalLog { wal, configuration, load })
     }
 

@@ -4,7 +4,6 @@
 //! would need a lock around the whole write, and could not share a sync.
 
 use std::path::Path;
-use std::time::Duration;
 
 use protobuf::well_known_types::BytesValue;
 use raft_engine::{Config, Engine, LogBatch, MessageExt, ReadableSize};
@@ -14,11 +13,6 @@ use crate::load::{Load, Until};
 use crate::threads::run_writers;
 
 const FILE_BYTES: u64 = 32 << 20;
-/// The rates that the prefilled files are sized for. Beyond them, raft-engine creates new files.
-const RECORDS_PER_SECOND_MAX: u64 = 200_000;
-const BYTES_PER_SECOND_MAX: u64 = 500_000_000;
-/// No writer has this group.
-const FILLER_GROUP: u64 = u64::MAX;
 
 pub struct RaftEngineLog {
     engine: Engine,
@@ -28,8 +22,8 @@ pub struct RaftEngineLog {
 impl Contender for RaftEngineLog {
     const NAME: &'static str = "raft-engine";
 
-    fn open(directory: &Path, load: Load, purpose: Purpose) -> Result<Self, AnyError> {
-        let mut config = Config {
+    fn open(directory: &Path, load: Load, _: Purpose) -> Result<Self, AnyError> {
+        let config = Config {
             dir: directory.to_str().ok_or("raft-engine needs a path in UTF-8")?.to_owned(),
             batch_compression_threshold: ReadableSize(0),
             target_file_size: ReadableSize(FILE_BYTES),
@@ -37,16 +31,7 @@ impl Contender for RaftEngineLog {
             enable_log_recycle: true,
             ..Config::default()
         };
-        if let Purpose::Append(duration) = purpose {
-            // A sync of a prefilled file need not write its metadata.
-            config.prefill_for_recycle = true;
-            config.prefill_limit = Some(prefill_size(load, duration));
-        }
         let engine = Engine::open(config)?;
-        if let Purpose::Append(_) = purpose {
-            // The first file is never a prefilled one, so one large entry uses it up.
-            append_one(&engine, FILLER_GROUP, vec![0; FILE_BYTES as usize])?;
-        }
         Ok(RaftEngineLog { engine, load })
     }
 
@@ -75,12 +60,6 @@ impl Contender for RaftEngineLog {
         drop(self.engine);
         Ok(())
     }
-}
-
-fn prefill_size(load: Load, duration: Duration) -> ReadableSize {
-    let rate = BYTES_PER_SECOND_MAX.min(RECORDS_PER_SECOND_MAX * load.record_bytes as u64);
-    let bytes = (duration.as_secs_f64() * rate as f64) as u64;
-    ReadableSize(bytes.next_multiple_of(FILE_BYTES))
 }
 
 fn next_index(engine: &Engine, group: u64) -> u64 {

@@ -19,12 +19,19 @@ pub enum Purpose {
 /// One instance of a library, with all logs of a load.
 pub trait Contender: Sized {
     const NAME: &'static str;
+    /// Whether the contender runs loads in which a writer has several appends in flight.
+    const CAN_PIPELINE: bool = false;
 
     /// Creates or reopens the instance. Every log accepts appends on return.
     fn open(directory: &Path, load: Load, purpose: Purpose) -> Result<Self, AnyError>;
 
     /// Runs the load's writers, and returns the number of acknowledged records.
     fn append(&self, until: Until) -> Result<u64, AnyError>;
+
+    /// Does the work that must precede `read_all` and is no part of reading.
+    fn prepare_read(&self) -> Result<(), AnyError> {
+        Ok(())
+    }
 
     /// Reads every record, and returns the bytes of all values together.
     fn read_all(&mut self) -> Result<usize, AnyError>;

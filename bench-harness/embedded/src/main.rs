@@ -3,9 +3,11 @@
 mod load;
 
 mod contender;
+mod page_cache;
 mod threads;
 
 mod okaywal_log;
+mod plain_files;
 mod raft_engine_log;
 mod uringlog_store;
 
@@ -18,12 +20,13 @@ use std::time::Duration;
 
 use clap::Parser;
 
-use crate::contender::{AnyError, Contender};
-use crate::load::{LOADS, Load};
-use crate::measure::{Sample, measure};
+use crate::contender::AnyError;
+use crate::load::{DEFAULT_LOADS, LOADS, Load};
+use crate::measure::{Sample, Trial, appends, reads};
 use crate::okaywal_log::OkaywalLog;
+use crate::plain_files::PlainFiles;
 use crate::raft_engine_log::RaftEngineLog;
-use crate::uringlog_store::UringlogStore;
+use crate::uringlog_store::{UringlogStore, UringlogTasks};
 
 /// Compares uringlog's store with okaywal and raft-engine: durable appends, reopening and reading.
 #[derive(Parser)]
@@ -34,15 +37,19 @@ struct Options {
     /// Where results.json goes
     #[arg(long, default_value = "results/run-embedded")]
     out: PathBuf,
-    /// How long each contender appends, for each load and round
-    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..=60))]
-    seconds: u64,
+    /// How long each contender appends, for each load and round: 0.1 to 60
+    #[arg(long, default_value = "2", value_parser = parse_seconds)]
+    seconds: Duration,
     /// Repetitions
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
-    /// Run only this load; may be repeated
-    #[arg(long, value_parser = LOADS.map(|load| load.name))]
+    /// The loads to run, with commas; may be repeated
+    #[arg(long, value_delimiter = ',', value_parser = LOADS.map(|load| load.name))]
+    #[arg(default_values = DEFAULT_LOADS)]
     load: Vec<String>,
+    /// The loads whose records are reopened and read [default: those of --load]
+    #[arg(long, value_delimiter = ',', value_parser = LOADS.map(|load| load.name))]
+    read: Vec<String>,
 }
 
 fn main() -> Result<(), AnyError> {
@@ -58,31 +65,54 @@ fn main() -> Result<(), AnyError> {
     fs::create_dir_all(&options.out)?;
     fs::create_dir_all(directory)?;
 
-    let duration = Duration::from_secs(options.seconds);
-    let mut contenders =
-        [measure::<UringlogStore>, measure::<OkaywalLog>, measure::<RaftEngineLog>];
+    let duration = options.seconds;
+    let mut appenders = [
+        appends::<UringlogStore>,
+        appends::<OkaywalLog>,
+        appends::<UringlogTasks>,
+        appends::<RaftEngineLog>,
+        appends::<PlainFiles>,
+    ];
+    let mut readers =
+        [reads::<UringlogStore>, reads::<OkaywalLog>, reads::<RaftEngineLog>, reads::<PlainFiles>];
+    let read_loads = if options.read.is_empty() { &options.load } else { &options.read };
     let mut samples: Vec<Sample> = Vec::new();
     for round in 0..options.rounds {
-        for load in options.loads() {
+        for load in LOADS {
+            let mut measurements = Vec::new();
+            if is_named(load, &options.load) {
+                measurements.extend(appenders);
+            }
+            if is_named(load, read_loads) {
+                measurements.extend(readers);
+            }
+            if measurements.is_empty() {
+                continue;
+            }
             eprintln!("round {} of {}: {}", round + 1, options.rounds, load.name);
-            for measure in contenders {
-                samples.push(measure(directory, load, duration, round)?);
+            for measure in measurements {
+                samples.extend(measure(Trial { parent: directory, load, round, duration })?);
             }
             // An interrupted run keeps the figures that it has.
             fs::write(&results, report::json(&samples, directory, duration))?;
         }
         // The order changes, so that no contender always runs first.
-        contenders.rotate_left(1);
+        appenders.rotate_left(1);
+        readers.rotate_left(1);
     }
-    let peers = [OkaywalLog::NAME, RaftEngineLog::NAME];
-    report::print_tables(&samples, UringlogStore::NAME, peers);
+    report::print_tables(&samples);
     println!("All rounds are in {}.", results.display());
     Ok(())
 }
 
-impl Options {
-    fn loads(&self) -> impl Iterator<Item = Load> {
-        let is_named = |load: &Load| self.load.iter().any(|name| name == load.name);
-        LOADS.into_iter().filter(move |load| self.load.is_empty() || is_named(load))
+fn is_named(load: Load, names: &[String]) -> bool {
+    names.iter().any(|name| name == load.name)
+}
+
+fn parse_seconds(text: &str) -> Result<Duration, AnyError> {
+    let seconds: f64 = text.parse()?;
+    if !(0.1..=60.0).contains(&seconds) {
+        return Err("it must be between 0.1 and 60".into());
     }
+    Ok(Duration::from_secs_f64(seconds))
 }

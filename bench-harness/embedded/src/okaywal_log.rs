@@ -48,9 +48,12 @@ impl Contender for OkaywalLog {
         run_writers(self.load.writers, until, |_| append_one(&self.wal, &value))
     }
 
+    fn prepare_read(&self) -> Result<(), AnyError> {
+        Ok(self.wal.clone().shutdown()?)
+    }
+
     /// okaywal hands out its records in order only while it opens.
     fn read_all(&mut self) -> Result<usize, AnyError> {
-        self.wal.clone().shutdown()?;
         let bytes = Arc::new(AtomicUsize::new(0));
         self.wal = self.configuration.clone().open(Recovery { bytes: bytes.clone() })?;
         Ok(bytes.load(Ordering::Relaxed))

@@ -5,104 +5,149 @@ use std::time::Duration;
 
 use serde_json::json;
 
+use crate::contender::Contender;
 use crate::load::{LOADS, Load};
-use crate::measure::Sample;
+use crate::measure::{Figure, Sample};
+use crate::okaywal_log::OkaywalLog;
+use crate::page_cache::Cache;
+use crate::plain_files::PlainFiles;
+use crate::raft_engine_log::RaftEngineLog;
+use crate::uringlog_store::{UringlogStore, UringlogTasks};
 
-struct Figure {
-    name: &'static str,
-    unit: &'static str,
-    is_higher_better: bool,
-    decimals: usize,
-    value: fn(&Sample) -> f64,
-}
+const COLUMNS: [&str; 5] = [
+    UringlogStore::NAME,
+    UringlogTasks::NAME,
+    OkaywalLog::NAME,
+    RaftEngineLog::NAME,
+    PlainFiles::NAME,
+];
+const PEERS: [&str; 2] = [OkaywalLog::NAME, RaftEngineLog::NAME];
 
-const FIGURES: [Figure; 3] = [
-    Figure {
-        name: "append_rate",
-        unit: "records/s",
-        is_higher_better: true,
-        decimals: 0,
-        value: |sample| sample.appends_per_second,
-    },
-    Figure {
-        name: "reopen_time",
-        unit: "s",
-        is_higher_better: false,
-        decimals: 4,
-        value: |sample| sample.reopen_seconds,
-    },
-    Figure {
-        name: "read_rate",
-        unit: "records/s",
-        is_higher_better: true,
-        decimals: 0,
-        value: |sample| sample.reads_per_second,
-    },
+const FIGURES: [Figure; 7] = [
+    Figure::AppendRate,
+    Figure::OverallRate,
+    Figure::AppendCpu,
+    Figure::ReopenTime(Cache::Warm),
+    Figure::ReopenTime(Cache::Cold),
+    Figure::ReadRate(Cache::Warm),
+    Figure::ReadRate(Cache::Cold),
 ];
 
+const NOTES: &str = "\
+The ratio compares uringlog's threads with the better of okaywal and raft-engine.
+okaywal keeps nothing of the timed appends: it overwrites its files. The others keep all records.
+overall_rate includes the opening, with any prefilling, and the closing.
+reopen_time and read_rate start with all files in the page cache, and the cold figures with none.";
+
 /// Prints a Markdown table for each figure.
-pub fn print_tables(samples: &[Sample], ours: &str, peers: [&str; 2]) {
-    let is_measured = |load: &Load| samples.iter().any(|sample| sample.load == *load);
-    for figure in &FIGURES {
-        println!("{} in {}, medians; {} is better\n", figure.name, figure.unit, figure.better());
-        print_row("writers, logs, record", [ours, peers[0], peers[1], "to better peer"]);
-        print_row("---", ["--:"; 4]);
-        for load in LOADS.into_iter().filter(is_measured) {
-            let own = figure.median(samples, load, ours);
-            let [first, second] = peers.map(|peer| figure.median(samples, load, peer));
-            let best = if figure.is_higher_better { first.max(second) } else { first.min(second) };
-            let ratio = format!("{:.2} x", own / best);
-            let shown = [own, first, second].map(|value| format!("{value:.0$}", figure.decimals));
-            let label = format!("{}, {}, {} B", load.writers, load.logs, load.record_bytes);
-            print_row(&label, [&shown[0], &shown[1], &shown[2], &ratio]);
+pub fn print_tables(samples: &[Sample]) {
+    for figure in FIGURES {
+        let unit = if figure == Figure::AppendCpu { "us a record" } else { figure.unit() };
+        println!("{} in {unit}, medians; {} is better\n", figure.name(), figure.better());
+        print_row("writers, logs, record", &COLUMNS, "to better peer");
+        print_row("---", &["--:"; COLUMNS.len()], "--:");
+        for load in LOADS {
+            print_load(samples, figure, load);
         }
         println!();
     }
+    println!("{NOTES}");
 }
 
 /// Returns a JSON list with one figure a line.
 pub fn json(samples: &[Sample], directory: &Path, duration: Duration) -> String {
+    let is_whole = duration.subsec_nanos() == 0;
+    let seconds = if is_whole { json!(duration.as_secs()) } else { json!(duration.as_secs_f64()) };
     let mut lines = Vec::new();
     for sample in samples {
-        for figure in &FIGURES {
-            let line = json!({
-                "experiment": "embedded",
-                "engine": sample.contender,
-                "tier": "device",
-                "file_system": directory.to_string_lossy(),
-                "round": sample.round,
-                "parameters": {
-                    "writers": sample.load.writers,
-                    "logs": sample.load.logs,
-                    "record_size": sample.load.record_bytes,
-                    "kept_per_writer": sample.load.kept_per_writer,
-                    "seconds": duration.as_secs(),
-                },
-                "figure": figure.name,
-                "value": (figure.value)(sample),
-                "unit": figure.unit,
-                "better": figure.better(),
-            });
-            lines.push(line.to_string());
-        }
+        let line = json!({
+            "experiment": "embedded",
+            "engine": sample.contender,
+            "tier": "device",
+            "file_system": directory.to_string_lossy(),
+            "round": sample.round,
+            "parameters": {
+                "writers": sample.load.writers,
+                "logs": sample.load.logs,
+                "record_size": sample.load.record_bytes,
+                "in_flight": sample.load.in_flight,
+                "kept_per_writer": sample.load.kept_per_writer,
+                "seconds": seconds,
+            },
+            "figure": sample.figure.name(),
+            "value": sample.value,
+            "unit": sample.figure.unit(),
+            "better": sample.figure.better(),
+        });
+        lines.push(line.to_string());
     }
     format!("[\n{}\n]\n", lines.join(",\n"))
 }
 
 impl Figure {
-    fn better(&self) -> &'static str {
-        if self.is_higher_better { "higher" } else { "lower" }
+    fn name(self) -> &'static str {
+        match self {
+            Figure::AppendRate => "append_rate",
+            Figure::OverallRate => "overall_rate",
+            Figure::AppendCpu => "append_cpu",
+            Figure::ReopenTime(Cache::Warm) => "reopen_time",
+            Figure::ReopenTime(Cache::Cold) => "cold_reopen_time",
+            Figure::ReadRate(Cache::Warm) => "read_rate",
+            Figure::ReadRate(Cache::Cold) => "cold_read_rate",
+        }
     }
 
-    fn median(&self, samples: &[Sample], load: Load, contender: &str) -> f64 {
-        let is_wanted = |sample: &&Sample| sample.load == load && sample.contender == contender;
-        let mut values: Vec<f64> = samples.iter().filter(is_wanted).map(self.value).collect();
+    fn is_time(self) -> bool {
+        matches!(self, Figure::AppendCpu | Figure::ReopenTime(_))
+    }
+
+    fn unit(self) -> &'static str {
+        if self.is_time() { "s" } else { "records/s" }
+    }
+
+    fn better(self) -> &'static str {
+        if self.is_time() { "lower" } else { "higher" }
+    }
+
+    fn shown(self, value: f64) -> String {
+        match self {
+            Figure::AppendRate | Figure::OverallRate | Figure::ReadRate(_) => format!("{value:.0}"),
+            Figure::AppendCpu => format!("{:.2}", value * 1e6),
+            Figure::ReopenTime(_) => format!("{value:.4}"),
+        }
+    }
+
+    fn median(self, samples: &[Sample], load: Load, contender: &str) -> Option<f64> {
+        let wanted = samples.iter().filter(|sample| {
+            sample.figure == self && sample.load == load && sample.contender == contender
+        });
+        let mut values: Vec<f64> = wanted.map(|sample| sample.value).collect();
         values.sort_by(f64::total_cmp);
-        values[(values.len() - 1) / 2].midpoint(values[values.len() / 2])
+        let last = values.len().checked_sub(1)?;
+        Some(values[last / 2].midpoint(values[values.len() / 2]))
     }
 }
 
-fn print_row(label: &str, cells: [&str; 4]) {
-    let cells = cells.map(|cell| format!("{cell:>14}"));
-    println!("| {label:<21} | {} |", cells.join(" | "));
+/// Prints the row of a load, if the figure was measured under that load.
+fn print_load(samples: &[Sample], figure: Figure, load: Load) {
+    let median = |contender: &str| figure.median(samples, load, contender);
+    let Some(own) = median(UringlogStore::NAME) else { return };
+    let better = if figure.is_time() { f64::min } else { f64::max };
+    let best = PEERS.into_iter().filter_map(median).reduce(better);
+    let ratio = best.map(|best| format!("{:.2} x", own / best)).unwrap_or_default();
+    let cells =
+        COLUMNS.map(|name| median(name).map(|value| figure.shown(value)).unwrap_or_default());
+    let mut label = format!("{}, {}, {} B", load.writers, load.logs, load.record_bytes);
+    if 1 < load.in_flight {
+        label += &format!(", {} in flight", load.in_flight);
+    }
+    print_row(&label, &cells, &ratio);
+}
+
+fn print_row(label: &str, cells: &[impl AsRef<str>], ratio: &str) {
+    print!("| {label:<28} |");
+    for (cell, heading) in cells.iter().zip(COLUMNS) {
+        print!(" {:>width$} |", cell.as_ref(), width = heading.len());
+    }
+    println!(" {ratio:>14} |");
 }

@@ -11,14 +11,22 @@ pub fn run_writers(
     until: Until,
     append: impl Fn(usize) -> Result<(), AnyError> + Sync,
 ) -> Result<u64, AnyError> {
-    let write = &|writer| -> Result<u64, AnyError> {
+    run_threads(writers, |writer| {
         let mut appended = 0;
         while !until.is_reached(appended) {
             append(writer)?;
             appended += 1;
         }
         Ok(appended)
-    };
+    })
+}
+
+/// Calls `write` once with each writer's number, and returns the sum of the results.
+pub fn run_threads(
+    writers: usize,
+    write: impl Fn(usize) -> Result<u64, AnyError> + Sync,
+) -> Result<u64, AnyError> {
+    let write = &write;
     thread::scope(|scope| {
         let spawn = |writer| scope.spawn(move || write(writer));
         let threads: Vec<_> = (0..writers).map(spawn).collect();

@@ -66,9 +66,10 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
         recorder.figure(&figure.figure, figure.value, unit);
     }
     recorder.note(&format!(
-        "Each writer waits until its own append is durable. The contenders alternate, in {turns} \
-         rounds of {seconds} s. A second set of records is then reopened and read by one reader. \
-         The page cache is not dropped, so a contender that writes through it also reads from it."
+        "Each writer is a thread that waits until its own append is durable. The contenders \
+         alternate, in {turns} rounds of {seconds} s. okaywal keeps nothing of these appends. A \
+         second set of records is then reopened and read by one reader. All files are in the page \
+         cache, except for the cold figures."
     ));
     Ok(())
 }

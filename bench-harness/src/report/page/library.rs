@@ -21,6 +21,7 @@ pub fn section(page: &mut Page, scope: Scope) {
         return;
     }
     rows.extend(self::rows(scope, "reads", "read_rate"));
+    rows.extend(self::rows(scope, "cold reads", "cold_read_rate"));
     page.heading("The library against its peers");
     page.paragraph(
         "These logs run inside the program, without a server. Each writer waits until its append \

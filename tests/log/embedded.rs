@@ -14,9 +14,9 @@ mod kills;
 #[path = "../server/support/mount.rs"]
 mod mount;
 mod panics;
-#[expect(dead_code, reason = "the journal's tests use the other methods")]
 #[path = "../journal/random.rs"]
 mod random;
+mod removals;
 mod shortages;
 mod subject;
 mod workload;

@@ -9,11 +9,11 @@ use std::{env, panic, thread};
 
 use rustix::process::{Signal, getpid, kill_process};
 use serde::{Deserialize, Serialize};
-use uringlog::{Durability, EngineKind};
+use uringlog::{Durability, EngineKind, Store, StoreOptions};
 
 use super::history::{Event, History, State};
 use super::subject::Subject;
-use super::{forks, full_disk, guest, panics, shortages, workload};
+use super::{forks, full_disk, guest, panics, removals, shortages, workload};
 
 const ENTRY: &str = "embedded::child::a_child_reports_a_broken_promise";
 const TASK_VARIABLE: &str = "STORE_TASK";
@@ -24,6 +24,8 @@ const PATIENCE: Duration = Duration::from_secs(300);
 pub enum Role {
     Work,
     Check,
+    Remove,
+    CheckRemovals,
     FillDisk,
     FreeDisk,
     Guest,
@@ -70,6 +72,13 @@ impl Task {
         if self.syncs { Durability::Device } else { Durability::PageCache }
     }
 
+    pub fn open_store(&self) -> Store {
+        let options = StoreOptions::new().threads(self.threads);
+        let store = Store::open_with(&self.directory, options).wait().expect("the store opens");
+        self.check_engine();
+        store
+    }
+
     /// Call this after the first opening, so that the store is the one that probes the kernel.
     pub fn check_engine(&self) {
         assert_eq!(EngineKind::fastest() == EngineKind::Ring, self.has_io_uring);
@@ -79,7 +88,9 @@ impl Task {
     pub fn run(&self, wrapper: &[OsString]) -> Output {
         let output = self.output(wrapper);
         let is_expected = match self.role {
-            Role::Work | Role::FillDisk => output.status.signal() == Some(libc::SIGKILL),
+            Role::Work | Role::Remove | Role::FillDisk => {
+                output.status.signal() == Some(libc::SIGKILL)
+            }
             _ => output.status.success(),
         };
         let said = String::from_utf8_lossy(&output.stderr);
@@ -159,6 +170,8 @@ fn carry_out(task: Task) {
     match task.role {
         Role::Work => workload::run(&task),
         Role::Check => Subject::open(&task).store.close().wait().expect("the store closes"),
+        Role::Remove => removals::workload::run(&task),
+        Role::CheckRemovals => removals::judge::run(&task),
         Role::FillDisk => full_disk::fill(&task),
         Role::FreeDisk => full_disk::free(&task),
         Role::Guest => guest::visit(&task),

@@ -8,6 +8,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use rustix::time::{ClockId, clock_gettime};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::appends::AppendId;
@@ -40,12 +41,12 @@ pub enum Event {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Line {
+pub struct Line<E> {
     /// The recorder of the power cuts reads the same monotonic clock.
     time_ns: i64,
-    /// The index into `NAMES`.
-    log: usize,
-    event: Event,
+    /// The index into the workload's list of logs, such as `NAMES`.
+    pub log: usize,
+    pub event: E,
 }
 
 pub struct History {
@@ -69,7 +70,7 @@ impl History {
         History { file: Mutex::new(file), written: AtomicU64::new(0) }
     }
 
-    pub fn note(&self, log: usize, event: Event) {
+    pub fn note(&self, log: usize, event: impl Serialize) {
         let mut file = self.file.lock().expect("a panic ends the process");
         let now = clock_gettime(ClockId::Monotonic);
         let line = Line { time_ns: now.tv_sec * 1_000_000_000 + now.tv_nsec, log, event };
@@ -92,11 +93,8 @@ impl Promises {
             offsets: BTreeMap::new(),
             refused: Vec::new(),
         });
-        for text in whole_lines(path).lines() {
-            let line: Line = serde_json::from_str(text).expect("a whole line");
-            if line.time_ns < moment_ns {
-                all[line.log].apply(line.event);
-            }
+        for line in read(path, moment_ns) {
+            all[line.log].apply(line.event);
         }
         all
     }
@@ -118,6 +116,13 @@ impl Promises {
             }
         }
     }
+}
+
+/// Returns the lines that were noted before a moment.
+pub fn read<E: DeserializeOwned>(path: &Path, moment_ns: i64) -> Vec<Line<E>> {
+    let parse = |text| serde_json::from_str::<Line<E>>(text).expect("a whole line");
+    let text = whole_lines(path);
+    text.lines().map(parse).filter(|line| line.time_ns < moment_ns).collect()
 }
 
 /// A kill can leave a part of the last line.

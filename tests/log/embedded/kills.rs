@@ -14,6 +14,17 @@ fn what_has_returned_survives_kills_without_io_uring() {
     kill_repeatedly(false);
 }
 
+#[test]
+fn removals_of_records_are_atomic_in_kills() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let task = Task::new(Role::Remove, folder.path(), true);
+    for run in 0..sized(5, 40) {
+        let threads = if run % 4 < 2 { 1 } else { 2 };
+        Task { run, threads, has_io_uring: run % 3 < 2, ..task.clone() }.run(&[]);
+    }
+    Task { role: Role::CheckRemovals, ..task }.run(&[]);
+}
+
 fn kill_repeatedly(has_io_uring: bool) {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let task = Task::new(Role::Work, folder.path(), has_io_uring);

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
-use uringlog::{Error, LogOptions, Pending, Store, StoreOptions};
+use uringlog::{Error, LogOptions, Pending, Store};
 
 use super::appends::AppendId;
 use super::check::{self, RecoveredLog, options_of};
@@ -28,11 +28,8 @@ pub struct InFlight {
 impl Subject {
     /// Opens the store, and checks it against the history.
     pub fn open(task: &Task) -> Subject {
-        let options = StoreOptions::new().threads(task.threads);
-        let store = Store::open_with(&task.directory, options).wait().expect("the store opens");
-        task.check_engine();
         let subject = Subject {
-            store,
+            store: task.open_store(),
             history: History::open(&task.history),
             task: task.clone(),
             logs: Default::default(),

@@ -40,7 +40,7 @@ pub fn run(task: &Task) {
     child::kill_self();
 }
 
-fn kill_after(delay: Duration) {
+pub fn kill_after(delay: Duration) {
     thread::spawn(move || {
         thread::sleep(delay);
         child::kill_self();

@@ -5,18 +5,21 @@ import argparse
 import json
 import os
 import random
+import re
 import signal
 import subprocess
 import sys
-from collections import namedtuple
+from collections import Counter, namedtuple
 from pathlib import Path
 
 from system.power_cuts import cuts, images, xfs
 from system.power_cuts.main import can_mount, leave, on_signals, scratch
 from system.support import lib
 
-Plan = namedtuple("Plan", "seed file_system has_io_uring syncs")
+Plan = namedtuple("Plan", "workload seed file_system has_io_uring syncs")
 
+# The role of the child that writes, and of the one that judges.
+JUDGES = {"Work": "Check", "Remove": "CheckRemovals"}
 CHILD = ["embedded::child::a_child_reports_a_broken_promise", "--exact", "--nocapture"]
 WITHOUT_IO_URING = ["python3", "-S", lib.ROOT / "tests/server/support/without_io_uring.py"]
 LOSS = "has lost an acknowledged append"
@@ -33,6 +36,7 @@ class Trial:
         self.program = program
         self.work = work
         self.rng = random.Random(plan.seed)
+        self.covered = Counter()
 
     def child(self, role, top, **fields):
         task = {
@@ -60,7 +64,7 @@ class Trial:
             images.mounted(disk, self.plan.file_system, work / "mount") as top,
         ):
             for run in range(runs):
-                done = self.child("Work", top, run=run)
+                done = self.child(self.plan.workload, top, run=run)
                 if done.returncode != -signal.SIGKILL:
                     raise Broken(f"run {run} ends with {done.returncode}: {done.stderr}")
         return cuts.intervals((work / "trace").read_bytes())
@@ -79,7 +83,10 @@ class Trial:
                 # XFS may refuse a torn metadata block; the server's trials cover those.
                 images.apply(image, xfs.torn_blocks(writes, cut.survivors))
             with images.mounted(image, self.plan.file_system, self.work / "mount") as top:
-                done = self.child("Check", top, moment_ns=int(moment * 1e9))
+                if any(path.suffix in (".cleaned", ".swap") for path in top.rglob("*")):
+                    self.covered["compacting"] += 1
+                done = self.child(JUDGES[self.plan.workload], top, moment_ns=int(moment * 1e9))
+            self.covered.update(set(re.findall(r"covered: (.+)", done.stdout)))
             if done.returncode:
                 yield f"flush {cut.interval}, {cut.kind}: {done.stderr.strip()}"
 
@@ -92,7 +99,9 @@ def play(plan, options):
         if plan.syncs:
             for failure in trial.failures(intervals, options.images):
                 raise Broken(failure)
-            return f"{min(options.images, len(intervals))} images of {len(intervals)} flushes"
+            cases = "".join(f", {count} {case}" for case, count in sorted(trial.covered.items()))
+            count = min(options.images, len(intervals))
+            return f"{count} images of {len(intervals)} flushes{cases}"
         for failure in trial.failures(intervals, CONTROL_IMAGES):
             if LOSS in failure:
                 return f"the control is noticed: {failure.splitlines()[1]}"
@@ -102,9 +111,10 @@ def play(plan, options):
 def plans(seed, file_systems):
     """Each file system gets the other engine from the next seed."""
     for number, file_system in enumerate(file_systems, seed):
-        yield Plan(number, file_system, has_io_uring=number % 2 == 1, syncs=True)
+        yield Plan("Work", number, file_system, has_io_uring=number % 2 == 1, syncs=True)
+        yield Plan("Remove", number, file_system, has_io_uring=number % 2 == 0, syncs=True)
     if file_systems:
-        yield Plan(seed, file_systems[0], has_io_uring=True, syncs=False)
+        yield Plan("Work", seed, file_systems[0], has_io_uring=True, syncs=False)
 
 
 def arguments():
@@ -116,6 +126,7 @@ def arguments():
     add("--runs", type=int, default=3, help="kills in a recording (default: %(default)s)")
     add("--seed", type=int, default=1, help="the first (default: %(default)s)")
     add("--seeds", type=int, default=1, help="how many (default: %(default)s)")
+    add("--workload", choices=JUDGES, help="only this one")
     return parser.parse_args()
 
 
@@ -129,6 +140,8 @@ def main():
     failed = 0
     for seed in range(options.seed, options.seed + options.seeds):
         for plan in plans(seed, file_systems):
+            if options.workload not in (None, plan.workload):
+                continue
             try:
                 print(f"{plan}: {play(plan, options)}", flush=True)
                 passed += 1

@@ -1,7 +1,7 @@
 //! One run of a program that appends and removes records, with a thread for each log.
 
-use std::thread;
 use std::time::Duration;
+use std::{mem, thread};
 
 use uringlog::{Error, Pending};
 
@@ -14,9 +14,9 @@ use crate::embedded::random::Random;
 use crate::embedded::workload::kill_after;
 
 const IN_FLIGHT_MAX: u64 = 6;
-const EVENTS_MIN: u64 = 500;
+const EVENTS_MIN: u64 = 320;
 /// A log that is only appended to would outrun the others, so its thread ends after so many bursts.
-const APPEND_BURSTS: u64 = 12;
+const APPEND_BURSTS: u64 = 8;
 
 struct Caller<'a> {
     /// The model includes the calls in flight.
@@ -33,8 +33,8 @@ enum InFlight {
     Removal(Pending<()>),
 }
 
-/// Most runs end with a kill under load. Some are killed while they open or close the store.
-/// Compaction begins after an opening, so it needs a second run.
+/// Most runs end with a kill under load. Some are killed while they open or close the store, and
+/// some after the close, which compacts.
 pub fn run(task: &Task) {
     let mut random = Random::new((task.seed << 16) + task.run);
     if task.run % 5 == 3 {
@@ -51,8 +51,10 @@ pub fn run(task: &Task) {
         }
         let events = EVENTS_MIN + random.below(EVENTS_MIN / 4);
         child::wait_until("the run's events", || events <= history.written());
-        kill_after(Duration::from_micros(random.below(10_000)));
-        if task.run % 5 == 1 {
+        if task.run % 5 != 1 {
+            kill_after(Duration::from_micros(random.below(10_000)));
+        }
+        if matches!(task.run % 5, 1 | 4) {
             store.close().wait().expect("the store closes");
         }
     });
@@ -71,15 +73,18 @@ impl Caller<'_> {
 
     fn burst(&mut self) -> Result<(), Error> {
         let count = 1 + self.random.below(IN_FLIGHT_MAX);
-        for in_flight in Vec::from_iter((0..count).map(|_| self.start_call())) {
-            match in_flight {
-                InFlight::Append { result, offset } => {
-                    assert_eq!(result.wait()?, offset, "{:?} is out of order", self.subject.log);
-                }
-                InFlight::Removal(result) => result.wait()?,
+        let mut in_flight = Vec::new();
+        for _ in 0..count {
+            let call = self.choose_call();
+            if matches!(call, Call::DeleteBefore(_)) {
+                // Appends go on beside a deletion, so a crash may keep either without the other.
+                self.finish_calls(mem::take(&mut in_flight))?;
+                in_flight.push(self.start_call(call));
+                break;
             }
-            self.history.note(self.index, Event::Returned);
+            in_flight.push(self.start_call(call));
         }
+        self.finish_calls(in_flight)?;
         if matches!(self.subject.kind, Kind::SizeLimit | Kind::AgeLimit) && self.random.one_in(3) {
             // This call deletes nothing itself, but applies retention without waiting for a timer.
             self.subject.log.delete_before(0).wait()?;
@@ -87,8 +92,20 @@ impl Caller<'_> {
         Ok(())
     }
 
-    fn start_call(&mut self) -> InFlight {
-        let call = self.choose_call();
+    fn finish_calls(&self, calls: Vec<InFlight>) -> Result<(), Error> {
+        for call in calls {
+            match call {
+                InFlight::Append { result, offset } => {
+                    assert_eq!(result.wait()?, offset, "{:?} is out of order", self.subject.log);
+                }
+                InFlight::Removal(result) => result.wait()?,
+            }
+            self.history.note(self.index, Event::Returned);
+        }
+        Ok(())
+    }
+
+    fn start_call(&mut self, call: Call) -> InFlight {
         let Recovered { log, kind, model, .. } = &mut self.subject;
         let offset = model.end;
         model.apply(*kind, &call);

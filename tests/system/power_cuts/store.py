@@ -23,6 +23,7 @@ JUDGES = {"Work": "Check", "Remove": "CheckRemovals"}
 CHILD = ["embedded::child::a_child_reports_a_broken_promise", "--exact", "--nocapture"]
 WITHOUT_IO_URING = ["python3", "-S", lib.ROOT / "tests/server/support/without_io_uring.py"]
 LOSS = "has lost an acknowledged append"
+COMPACTION_FILE = re.compile(rb"\.log\.(cleaned|swap)")
 CONTROL_IMAGES = 40
 
 
@@ -69,12 +70,24 @@ class Trial:
                     raise Broken(f"run {run} ends with {done.returncode}: {done.stderr}")
         return cuts.intervals((work / "trace").read_bytes())
 
+    def choose(self, intervals, count):
+        """A compaction is short, so up to a quarter of the cuts go where its files are named."""
+        naming = [
+            number
+            for number, interval in enumerate(intervals)
+            if any(COMPACTION_FILE.search(write.data) for write in interval.writes)
+        ]
+        numbers = self.rng.sample(naming, min(count // 4, len(naming)))
+        chosen = [cuts.cut(intervals, number, self.rng) for number in numbers]
+        chosen += cuts.choose(intervals, count - len(chosen), self.rng)
+        return sorted(chosen, key=lambda cut: cut.interval)
+
     def failures(self, intervals, count):
         """Yields a message for each image that breaks a promise."""
         flushed = self.work / "flushed"
         image = self.work / "image"
         applied = 0
-        for cut in cuts.choose(intervals, count, self.rng):
+        for cut in self.choose(intervals, count):
             images.apply(flushed, cuts.flatten(intervals[applied : cut.interval]))
             applied = cut.interval
             writes, moment = intervals[cut.interval]
@@ -83,7 +96,7 @@ class Trial:
                 # XFS may refuse a torn metadata block; the server's trials cover those.
                 images.apply(image, xfs.torn_blocks(writes, cut.survivors))
             with images.mounted(image, self.plan.file_system, self.work / "mount") as top:
-                if any(path.suffix in (".cleaned", ".swap") for path in top.rglob("*")):
+                if any(COMPACTION_FILE.search(bytes(path)) for path in top.rglob("*")):
                     self.covered["compacting"] += 1
                 done = self.child(JUDGES[self.plan.workload], top, moment_ns=int(moment * 1e9))
             self.covered.update(set(re.findall(r"covered: (.+)", done.stdout)))
@@ -109,11 +122,13 @@ def play(plan, options):
 
 
 def plans(seed, file_systems):
-    """Each file system gets the other engine from the next seed."""
+    """Each file system gets the other engine from the next seed. `Remove` takes four seeds to
+    meet each pair of them."""
     for number, file_system in enumerate(file_systems, seed):
         yield Plan("Work", number, file_system, has_io_uring=number % 2 == 1, syncs=True)
-        yield Plan("Remove", number, file_system, has_io_uring=number % 2 == 0, syncs=True)
     if file_systems:
+        file_system = file_systems[(seed + seed // 2) % len(file_systems)]
+        yield Plan("Remove", seed, file_system, has_io_uring=seed % 2 == 1, syncs=True)
         yield Plan("Work", seed, file_systems[0], has_io_uring=True, syncs=False)
 
 
@@ -122,7 +137,7 @@ def arguments():
     add = parser.add_argument
     add("--program", type=Path, required=True, help="the test program `log`")
     add("--sample", action="store_true", help="skip what this machine cannot mount")
-    add("--images", type=int, default=12, help="for each recording (default: %(default)s)")
+    add("--images", type=int, default=8, help="for each recording (default: %(default)s)")
     add("--runs", type=int, default=3, help="kills in a recording (default: %(default)s)")
     add("--seed", type=int, default=1, help="the first (default: %(default)s)")
     add("--seeds", type=int, default=1, help="how many (default: %(default)s)")

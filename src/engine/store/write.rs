@@ -1,4 +1,4 @@
-//! The *writes* of a log: the calls that take effect in the order in which they were made.
+//! The *writes* of a log: the calls that begin in the order in which they were made.
 //!
 //! Appends go on beside a flush or a deletion, but all writes behind a cut wait for its end.
 

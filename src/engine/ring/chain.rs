@@ -606,6 +606,13 @@ mod tests {
     }
 
     #[test]
+    fn work_that_got_no_worker_is_submitted_again() {
+        let steps = || vec![write(), Step::Sync { file: FILE }];
+        assert_eq!(run_first_chain(steps(), &[CANCELED, CANCELED]), (ChainOutcome::Again, 0, 0));
+        assert_eq!(run_first_chain(steps(), &[10, CANCELED]), (ChainOutcome::Again, 1, 0));
+    }
+
+    #[test]
     fn the_culprit_is_found_behind_canceled_entries() {
         let steps = vec![write(), rename()];
         let outcome = run_first_chain(steps, &[CANCELED, -libc::EINVAL]).0;

@@ -78,6 +78,11 @@ fn evaluate_member(slot: &mut Slot, index: usize) -> Option<ChainOutcome> {
 fn evaluate_error(slot: &mut Slot, index: usize, errno: i32) -> Option<ChainOutcome> {
     let member = slot.members[index];
     let step = &slot.plan.steps[member.step];
+    // The kernel cancels work for which it can start no worker, as under a limit on threads. That
+    // work has not begun, so even a sync may be submitted again.
+    if slot.members[index..].iter().all(|member| member.result == Some(CANCELED)) {
+        return Some(ChainOutcome::Again);
+    }
     if is_direct_refused(step, &member, errno) {
         assert_rest_is_canceled(slot, index);
         slot.buffered_step = Some(member.step);

@@ -172,6 +172,10 @@ impl Transfer {
     }
 
     fn after_fill_failure(&mut self, errno: i32) -> Action {
+        // The kernel could start no worker for the fill.
+        if errno == Errno::CANCELED.raw_os_error() {
+            return self.next_action();
+        }
         let error = errors::classify(errno);
         if matches!(error, DiskError::Transient(_)) {
             self.retries += 1;

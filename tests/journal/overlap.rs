@@ -99,11 +99,12 @@ fn a_failed_record_takes_the_later_ones_with_it_and_leaves_no_hole() {
     }
 }
 
-/// Each digit of `fates`, in base 3, says whether a record is whole, torn or absent.
+/// Each digit of `fates`, in base 3, says whether a record is whole, torn or absent. A fourth
+/// record is whole. The smaller parts of the replay have two records.
 #[test]
 fn a_gap_is_no_damage_and_what_follows_it_never_returns() {
-    for (fates, part_bytes_max) in (0..27).flat_map(|fates| [(fates, 1), (fates, 1 << 20)]) {
-        let fates = [fates % 3, fates / 3 % 3, fates / 9];
+    for (fates, part_bytes_max) in (0..27).flat_map(|fates| [(fates, 2_000), (fates, 1 << 20)]) {
+        let fates = [fates % 3, fates / 3 % 3, fates / 9, 0];
         let mut world = world();
         for fate in fates {
             let mut plan = record(&mut world);

@@ -101,7 +101,7 @@ impl Candidates {
     /// An absent log counts as an empty one.
     fn check(&self, store: &Store) -> Recovered {
         let kind = self.kind;
-        let log = store.open_or_create(&format!("{kind:?}"), kind.options()).wait();
+        let log = store.open_or_create(format!("{kind:?}"), kind.options()).wait();
         let log = log.unwrap_or_else(|error| panic!("{kind:?} cannot be opened: {error}"));
         let content = read(&log);
         let mut differences = Vec::new();

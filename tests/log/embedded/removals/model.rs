@@ -1,4 +1,4 @@
-//! What a log must hold after a sequence of calls.
+//! The records that a log must hold after a sequence of calls.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

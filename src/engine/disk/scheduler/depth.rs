@@ -34,7 +34,7 @@ const PACING_PERCENT: u64 = 107;
 /// Fewer shards have too few records in flight to form a queue of their own.
 const PACED_SHARDS_MIN: u64 = 3;
 
-/// What all shards together have measured in a round.
+/// The measurements of all shards in a round.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Round {
     pub duration_us: u64,

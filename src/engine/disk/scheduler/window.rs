@@ -125,8 +125,11 @@ impl Window {
         self.foreground_queue = foreground_bytes.saturating_mul(trip_us) / round_us;
 
         let target_us = target_us(self.latency_us(), foreground);
-        let within_target =
-            self.median(|sample| sample.delivered * target_us / sample.latency_us.max(1));
+        let bytes_of = |sample: &Sample| sample.delivered * target_us / sample.latency_us.max(1);
+        // A slow device delays every request, and a busy processor only some. So the window grows
+        // with the median, but shrinks only as far as the best sample demands.
+        let best = self.round.iter().map(bytes_of).max().unwrap_or(0);
+        let within_target = self.median(bytes_of).max(best.min(self.bytes));
         // Two fifths of the foreground's queue yield a good quarter of the device.
         let fair_share = self.foreground_queue * 2 / 5;
         let is_fast = HUGE_PIECE_BYTES <= within_target && !foreground.is_appending;

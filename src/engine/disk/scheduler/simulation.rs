@@ -192,7 +192,7 @@ impl World {
         let device = self.device;
         let percent = outcome.read_mb.iter().sum::<u64>() * 100 / device.mb_per_second;
         let trip_us = device.latency_us + (128 << 10) / device.mb_per_second;
-        let floor_us = if self.producers == Producers::Unseen { 9_000 } else { 1_500 };
+        let floor_us = if self.producers == Producers::Unseen { 5_000 } else { 1_500 };
         assert!(percent_min <= percent, "{device:?}: {outcome:?}");
         assert!(outcome.append_p99_us <= floor_us.max(3 * trip_us), "{device:?}: {outcome:?}");
     }
@@ -272,7 +272,7 @@ fn a_busy_processor_leaves_most_of_the_window() {
         let outcome = world.measure();
         // A prompt piece beside a late one is alone at the device, and shows a little less rate.
         assert!(
-            undisturbed.mean_piece_bytes * 3 / 5 <= outcome.mean_piece_bytes,
+            undisturbed.mean_piece_bytes / 2 <= outcome.mean_piece_bytes,
             "{:?}: {outcome:?}",
             world.delays_us
         );

@@ -6,15 +6,12 @@
 //!
 //! The window's own queue would inflate the latency. So the latency comes from *probes*, small
 //! requests that run without other background work. A busy processor delays probes as it delays
-//! other requests, and so does not shrink the window.
+//! other requests, and so leaves most of the window.
 
 /// The smallest window, and the size of a probe. Smaller reads would use up the requests that a
 /// cloud volume allows before its bandwidth.
 pub const WINDOW_BYTES_MIN: u64 = 128 << 10;
 const WINDOW_BYTES_MAX: u64 = 32 << 20;
-/// Pieces of this size cost half the CPU of smaller ones. A fast device without appends gets twice
-/// its window, or that cost would keep its rate, and so its window, too low for them.
-const HUGE_PIECE_BYTES: u64 = 2 << 20;
 
 /// The window is adjusted after a *round* of this many completions, or of this duration.
 const ROUND_SAMPLES: usize = 8;
@@ -125,16 +122,11 @@ impl Window {
         self.foreground_queue = foreground_bytes.saturating_mul(trip_us) / round_us;
 
         let target_us = target_us(self.latency_us(), foreground);
-        let bytes_of = |sample: &Sample| sample.delivered * target_us / sample.latency_us.max(1);
-        // A slow device delays every request, and a busy processor only some. So the window grows
-        // with the median, but shrinks only as far as the best sample demands.
-        let best = self.round.iter().map(bytes_of).max().unwrap_or(0);
-        let within_target = self.median(bytes_of).max(best.min(self.bytes));
+        let within_target =
+            self.median(|sample| sample.delivered * target_us / sample.latency_us.max(1));
         // Two fifths of the foreground's queue yield a good quarter of the device.
         let fair_share = self.foreground_queue * 2 / 5;
-        let is_fast = HUGE_PIECE_BYTES <= within_target && !foreground.is_appending;
-        let for_rate = if is_fast { 2 * within_target } else { within_target };
-        let wanted = for_rate.max(fair_share).min(2 * self.bytes);
+        let wanted = within_target.max(fair_share).min(2 * self.bytes);
         self.bytes = wanted.clamp(WINDOW_BYTES_MIN, WINDOW_BYTES_MAX);
 
         self.round.clear();

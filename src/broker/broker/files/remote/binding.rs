@@ -21,7 +21,7 @@ use crate::tiered::owner::Owner;
 const TOKENS_MAX: usize = 144;
 
 /// The file's content. The device number is left out, because it can change with each mount.
-#[derive(Serialize, Deserialize, Clone)]
+#[derive(Serialize, Deserialize)]
 pub(super) struct Binding {
     inode: u64,
     /// The directory's birth time, unless the file system or the container hides it.
@@ -85,8 +85,15 @@ impl Binding {
         }
     }
 
-    pub fn write(&self, root: Root<'_>) -> Result<(), FileError> {
-        root.write(REMOTE_OWNER, &document::encode(self))
+    /// Changes the file, and binds it to this directory if it is not bound yet.
+    pub fn update(root: Root<'_>, change: impl FnOnce(&mut Binding)) -> Result<(), FileError> {
+        let _lock = root.lock();
+        let mut binding = match Standing::read(root)? {
+            Standing::Bound(binding) => binding,
+            Standing::Fresh | Standing::Unbound(_) => Binding::new(root)?,
+        };
+        change(&mut binding);
+        root.write(REMOTE_OWNER, &document::encode(&binding))
     }
 
     /// Whether both bindings name the same directory. Birth times count only if both are known.
@@ -121,6 +128,25 @@ mod tests {
         let found =
             directories.map(|(inode, birth)| binding(2, Some(7)).is_of(&binding(inode, birth)));
         assert_eq!(found, [true, true, false, false, false]);
+    }
+
+    #[test]
+    fn a_claim_and_a_renewal_at_the_same_time_keep_both_tokens() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        fs::create(directory.path().join("meta.properties")).expect("it is writable");
+        let root = Root { path: directory.path(), reserve: None };
+        let add_tokens = || {
+            for _ in 0..20 {
+                Binding::update(root, |binding| binding.tokens.push("token".into()))
+                    .expect("it is written");
+            }
+        };
+        std::thread::scope(|scope| {
+            scope.spawn(add_tokens);
+            add_tokens();
+        });
+        let Ok(Standing::Bound(binding)) = Standing::read(root) else { panic!("it is not bound") };
+        assert_eq!(binding.tokens.len(), 40);
     }
 
     #[test]

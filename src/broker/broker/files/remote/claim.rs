@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use super::binding::{Binding, Standing};
+use super::binding::Binding;
 use super::ownership::{Claimant, OwnershipError};
 use super::{FileError, Root, location};
 use crate::broker::files::directory::{DirectoryError, read_identity};
@@ -76,13 +76,8 @@ fn take_prefix(path: &Path, bucket: &Bucket) -> Result<String, Cause> {
     };
 
     // The new token is durable in the directory before it goes into the bucket.
-    let mut binding = match Standing::read(root)? {
-        Standing::Bound(binding) => binding,
-        Standing::Fresh | Standing::Unbound(_) => Binding::new(root)?,
-    };
     let new_owner = claimant.new_owner();
-    binding.add(&new_owner, old_owner.as_ref());
-    binding.write(root)?;
+    Binding::update(root, |binding| binding.add(&new_owner, old_owner.as_ref()))?;
     let current_owner = old_owner.as_ref().unwrap_or(&new_owner);
     root.note_owned(bucket, &current_owner.cluster_id)?;
     new_owner.write(bucket)?;

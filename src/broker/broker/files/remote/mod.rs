@@ -38,6 +38,7 @@ use crate::bucket::{Bucket, Location};
 use crate::disk::DiskError;
 use crate::disk::reserve::{Need, Reserve};
 use crate::format::names::{DirectoryState, PartitionDirectory};
+use crate::format::properties;
 use crate::format::remote::CATALOG_NAME;
 use crate::format::root_files::REMOTE_LOCATION;
 use crate::internals::fs;
@@ -115,6 +116,15 @@ impl FileError {
 }
 
 impl Root<'_> {
+    /// Keeps a claim and a running server from changing a file at the same time, until the result
+    /// is dropped. The lock is on `meta.properties`, because the other files are replaced. Where no
+    /// lock can be had, the change goes ahead without one.
+    fn lock(self) -> Option<fs::File> {
+        let file = fs::open(self.path.join(properties::FILE_NAME)).ok()?;
+        file.lock().ok()?;
+        Some(file)
+    }
+
     /// The content of `uringlog-remote.json`, unless that file is missing or unreadable.
     fn last_owned(self) -> Option<LastOwned> {
         match self.read(REMOTE_LOCATION) {
@@ -133,6 +143,7 @@ impl Root<'_> {
         if self.last_owned().as_ref() == Some(&owned) {
             return Ok(());
         }
+        let _lock = self.lock();
         self.write(REMOTE_LOCATION, &document::encode(&owned))
     }
 

@@ -126,7 +126,7 @@ impl Ownership {
         // The file is written first, so that a copy of the directory is recognised even if it is
         // made before the store has ever responded.
         if matches!(Standing::read(root)?, Standing::Fresh) {
-            Binding::new(root)?.write(root)?;
+            Binding::update(root, |_| ())?;
         }
         let admission = claimant.admit()?;
         if let Some(owner) = &admission.owner {
@@ -146,9 +146,7 @@ impl Ownership {
     ) -> Result<Owner, FileError> {
         let next = self.pending.get_or_insert_with(|| claimant.new_owner());
         if next.token.is_some() && !admission.binding.has_token_of(next) {
-            let mut binding = admission.binding.clone();
-            binding.add(next, admission.owner.as_ref());
-            binding.write(claimant.root)?;
+            Binding::update(claimant.root, |binding| binding.add(next, admission.owner.as_ref()))?;
         }
         Ok(next.clone())
     }

@@ -15,6 +15,7 @@ use memmap2::MmapOptions;
 use rustix::fs::{Advice, fadvise};
 use rustix::io::{Errno, ReadWriteFlags, pread, preadv2};
 
+use crate::disk::fs;
 use crate::units::{Position, u64_of, usize_of};
 
 /// The size and the alignment of the ranges that load at the least cost.
@@ -99,7 +100,11 @@ pub(crate) fn load(file: BorrowedFd<'_>, range: Range<u64>) -> io::Result<Source
 /// Faults in the first page of an aligned range, for which the kernel reads the whole huge page.
 fn load_huge_page(file: BorrowedFd<'_>, at: u64) -> io::Result<()> {
     let length = usize_of(HUGE_PAGE_BYTES);
-    let mapping = MmapOptions::new().offset(at).len(length).map_raw_read_only(file.as_raw_fd())?;
+    // After a hundred such faults on one open file, newer kernels read only the page that faults.
+    let reopened = fs::open(format!("/proc/self/fd/{}", file.as_raw_fd()));
+    let descriptor = reopened.as_ref().map_or(file.as_raw_fd(), AsRawFd::as_raw_fd);
+    let mapping = MmapOptions::new().offset(at).len(length).map_raw_read_only(descriptor)?;
+    drop(reopened);
     // Without this advice the kernel would read a second huge page.
     mapping.advise(memmap2::Advice::Random)?;
     mapping.advise(memmap2::Advice::HugePage)?;
@@ -112,9 +117,28 @@ fn read_without_waiting(file: BorrowedFd<'_>, at: u64) -> rustix::io::Result<usi
 
 #[cfg(test)]
 mod tests {
+    use std::io::Write;
     use std::os::fd::AsFd;
 
     use super::*;
+
+    #[test]
+    fn huge_pages_still_load_whole_after_many_loads() {
+        let mut file = tempfile::tempfile().expect("a temporary file");
+        file.write_all(&vec![1; usize_of(HUGE_PAGE_BYTES)]).expect("it is written");
+        file.sync_all().expect("it is synced");
+        stop_read_ahead(file.as_fd());
+        let loads_whole = |_| {
+            fadvise(&file, 0, None, Advice::DontNeed).expect("its pages are evicted");
+            load_huge_page(file.as_fd(), 0).is_ok()
+                && !lacks(file.as_fd(), Position(0)..Position(HUGE_PAGE_BYTES))
+        };
+        let outcomes = Vec::from_iter((0..160).map(loads_whole));
+        // A kernel without huge pages loads none whole.
+        let mostly_whole =
+            |part: &[bool]| part.len() < 2 * part.iter().filter(|&&whole| whole).count();
+        assert_eq!(mostly_whole(&outcomes[140..]), mostly_whole(&outcomes[..20]), "{outcomes:?}");
+    }
 
     #[test]
     fn a_file_that_has_shrunk_is_an_error_and_no_signal() {

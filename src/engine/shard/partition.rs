@@ -104,6 +104,8 @@ pub struct PartitionCell {
     pub(crate) has_wrong_index: Cell<bool>,
     /// The parts of the log that readers get without a check.
     pub(super) trust: RefCell<Trust>,
+    /// The file for which a read has last turned the kernel's read-ahead off.
+    pub(super) prepared_file: Cell<Option<FileId>>,
     /// Notified when the load or check of a sealed segment's index ends, when compaction has
     /// swapped segments, when the log stops, and when its creation ends.
     pub(crate) loaded: Notify,
@@ -139,6 +141,7 @@ impl PartitionCell {
             unsynced: OnceCell::new(),
             damaged_from: Cell::new(None),
             trust: RefCell::default(),
+            prepared_file: Cell::new(None),
             loaded: Notify::new(),
             confirming: Arc::default(),
             cuts: Cuts::default(),

@@ -60,9 +60,6 @@ pub(super) struct ReadAhead {
     awaited_loaders: Workers,
 }
 
-/// Returns a descriptor of a stream's file, if one can be had.
-pub(super) type Reopen = Box<dyn Fn() -> Option<Arc<OwnedFd>>>;
-
 /// A read that is about to be made.
 pub(super) struct PlannedRead {
     pub file: FileId,
@@ -111,11 +108,11 @@ impl Core {
     /// Starts to load what the read lacks and what may follow it. If the read has to wait, returns
     /// the future for that. `reopen` gives a descriptor for each piece, because thousands of
     /// streams may wait for their permits.
-    pub(super) fn begin_load(
+    pub(super) fn begin_load<Reopen: Fn() -> Option<Arc<OwnedFd>> + 'static>(
         self: &Rc<Self>,
         read: PlannedRead,
         reopen: Reopen,
-    ) -> Option<impl Future<Output = ()> + use<>> {
+    ) -> Option<impl Future<Output = ()> + use<Reopen>> {
         let stream = self.read_ahead.stream_for(&read)?;
         let mut progress = stream.progress.borrow_mut();
         if progress.consumed == 0 && progress.last_read.start < read.range.start {
@@ -306,7 +303,11 @@ impl Progress {
 }
 
 /// Starts one piece after the other, as the scheduler permits, until the stream is at its goal.
-async fn start_pieces(core: Rc<Core>, stream: Rc<Stream>, reopen: Reopen) {
+async fn start_pieces(
+    core: Rc<Core>,
+    stream: Rc<Stream>,
+    reopen: impl Fn() -> Option<Arc<OwnedFd>>,
+) {
     loop {
         let Some(request) = stream.progress.borrow().next_request() else { break };
         let permit =

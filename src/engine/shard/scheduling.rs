@@ -151,7 +151,7 @@ impl Core {
     fn schedule_housekeeping(self: &Rc<Self>, plan: Plan) {
         let loaded = self.planned_read(&plan).and_then(|read| {
             let descriptor = read.descriptor.clone();
-            self.begin_load(read, Box::new(move || Some(descriptor.clone())))
+            self.begin_load(read, move || Some(descriptor.clone()))
         });
         let output = self.scheduling.output_of(&plan);
         let dirty = output.filter(|(output, end)| {

@@ -21,18 +21,14 @@ impl Partition {
         Partition { are_reads_awaited: true, ..self.clone() }
     }
 
-    /// Turns off the kernel's read-ahead before a file is read from `at` on. Returns the file's
-    /// descriptor, unless the write cache has those bytes or no descriptor can be had.
-    pub(super) fn prepare_file(
-        &self,
-        segment: Offset,
-        file: FileId,
-        at: Position,
-    ) -> Option<Arc<OwnedFd>> {
-        if self.uncached_end(segment, file, at) <= at {
-            return None;
+    /// Turns off the kernel's read-ahead before a file is read from `at` on. If the disk parks the
+    /// file and opens it again, the next cold read turns it off.
+    pub(super) fn prepare_file(&self, segment: Offset, file: FileId, at: Position) {
+        if self.cell.prepared_file.get() != Some(file) && at < self.uncached_end(segment, file, at)
+        {
+            self.cell.prepared_file.set(Some(file));
+            self.descriptor(segment, file);
         }
-        self.descriptor(segment, file)
     }
 
     /// A descriptor without read-ahead. A file that the disk has parked is opened by its name.
@@ -53,8 +49,13 @@ impl Partition {
         range: Range<Position>,
         until: Position,
     ) {
-        let Some(descriptor) = self.prepare_file(segment, file, range.start) else { return };
         let stored_end = self.uncached_end(segment, file, range.start);
+        if stored_end <= range.start {
+            return;
+        }
+        self.prepare_file(segment, file, range.start);
+        let descriptor = self.core.descriptor(file).or_else(|| self.descriptor(segment, file));
+        let Some(descriptor) = descriptor else { return };
         let next_batch = self.cell.log().position_bound(segment, file, until).unwrap_or(stored_end);
         let touched_end =
             next_batch.clamp(until, until + LAST_BATCH_BYTES_MAX) + ByteCount(WINDOW_BYTES);
@@ -68,7 +69,7 @@ impl Partition {
             is_awaited: self.are_reads_awaited,
         };
         let partition = self.clone();
-        let reopen = Box::new(move || partition.descriptor(segment, file));
+        let reopen = move || partition.descriptor(segment, file);
         if let Some(loaded) = self.core.begin_load(read, reopen) {
             loaded.await;
         }

@@ -604,6 +604,10 @@ impl ServerConfig {
         self.given.iter().map(|(name, value)| (&value.origin, *name, value.shown(name)))
     }
 
+    pub(crate) fn is_given(&self, name: &str) -> bool {
+        self.given.contains_key(name)
+    }
+
     /// The durability mode of the topics that don't choose their own.
     pub fn durability(&self) -> Durability {
         TopicConfigs::new(self).resolve(&BTreeMap::new()).durability()

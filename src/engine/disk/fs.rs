@@ -7,10 +7,11 @@
 
 use std::fs::{self, OpenOptions, ReadDir};
 pub use std::fs::{File, Metadata};
-use std::io::{Result, Write};
+use std::io::{Read, Result, Write};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{Mode, OFlags, StatVfs};
+use rustix::io::Errno;
 
 use super::dirfd::resolve;
 use super::plain::FILE_MODE;
@@ -33,8 +34,13 @@ pub fn open_with(path: impl AsRef<Path>, options: &OpenOptions) -> Result<File> 
     with_path(path, |resolved| options.open(resolved))
 }
 
+/// Opens a file for reading. Its access time stays, because an update would be a write.
 pub fn open(path: impl AsRef<Path>) -> Result<File> {
-    with_path(path, File::open)
+    match open_flags(&path, OFlags::RDONLY | OFlags::NOATIME) {
+        // Only the file's owner may use that flag.
+        Err(Errno::PERM) => Ok(open_flags(&path, OFlags::RDONLY)?),
+        result => Ok(result?),
+    }
 }
 
 pub fn create(path: impl AsRef<Path>) -> Result<File> {
@@ -46,7 +52,9 @@ pub fn create_new(path: impl AsRef<Path>) -> Result<File> {
 }
 
 pub fn read(path: impl AsRef<Path>) -> Result<Vec<u8>> {
-    with_path(path, fs::read)
+    let mut bytes = Vec::new();
+    open(path)?.read_to_end(&mut bytes)?;
+    Ok(bytes)
 }
 
 /// Lists a directory. The entries' paths may lead through `/proc`, so callers should join the

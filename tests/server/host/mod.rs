@@ -5,6 +5,7 @@ mod clock_jumps;
 mod cold_reads;
 mod freeing;
 mod full_disk;
+mod idle;
 mod no_io_uring;
 mod pitfalls;
 pub mod places;

@@ -2,6 +2,7 @@
 
 use tokio::sync::oneshot;
 
+use crate::broker::files::checkpoints::Compared;
 use crate::broker::files::directory::{DirectoryError, PartitionReport};
 use crate::broker::state::Shared;
 use crate::broker::state::commands::ShardCommand;
@@ -10,13 +11,13 @@ use crate::disk::reserve::Need;
 use crate::shard::Mailbox;
 use crate::sorting::DynSort;
 
-/// Whether files that already hold the reports are written again.
+/// The way to tell whether the checkpoint files need a write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Rewrite {
-    /// The write also repairs a file that was damaged or removed.
-    Always,
-    /// An idle server saves the write and its syncs.
-    IfChanged,
+pub(super) enum Check {
+    /// The files are read, so that one which was damaged or removed is repaired.
+    Files,
+    /// The reports are compared with those of the last write.
+    Reports(Compared),
 }
 
 /// Writes the offsets of all partitions. Writes nothing and returns `None` if a shard has stopped,
@@ -25,24 +26,24 @@ pub fn write(
     shared: &Shared,
     shards: &[Mailbox<ShardCommand>],
 ) -> Option<Result<(), DirectoryError>> {
-    update(shared, shards, Rewrite::Always)
+    update(shared, shards, Check::Files)
 }
 
-/// Like [`write()`], but may skip files that are up to date.
+/// Like [`write()`], but may leave the files unread.
 pub(super) fn update(
     shared: &Shared,
     shards: &[Mailbox<ShardCommand>],
-    rewrite: Rewrite,
+    check: Check,
 ) -> Option<Result<(), DirectoryError>> {
     let log_dir = shared.log_dir();
     let _checkpointing = log_dir.root.checkpointing.lock();
-    log_dir.startup_state().checkpoints.covering_cuts(|| write_reports(shared, shards, rewrite))
+    log_dir.startup_state().checkpoints.covering_cuts(|| write_reports(shared, shards, check))
 }
 
 fn write_reports(
     shared: &Shared,
     shards: &[Mailbox<ShardCommand>],
-    rewrite: Rewrite,
+    check: Check,
 ) -> Option<Result<(), DirectoryError>> {
     let mut reports: Vec<PartitionReport> = Vec::new();
     for shard in shards {
@@ -54,7 +55,9 @@ fn write_reports(
     reports.dyn_sort_by(|left, right| left.key.cmp(&right.key));
 
     let root = &shared.log_dir().root;
-    if rewrite == Rewrite::IfChanged && root.has_checkpoints_of(&reports) {
+    if let Check::Reports(compared) = check
+        && root.has_checkpoints_of(&reports, compared)
+    {
         return Some(Ok(()));
     }
     Some(root.write_checkpoints(&reports))

@@ -9,9 +9,10 @@ use std::sync::mpsc::{self, RecvTimeoutError, TryRecvError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use crate::broker::background::checkpoint_files::{self, Rewrite};
+use crate::broker::background::checkpoint_files::{self, Check};
 use crate::broker::background::scrubber;
 use crate::broker::files::cache;
+use crate::broker::files::checkpoints::Compared;
 use crate::broker::files::directory::DirectoryError;
 use crate::broker::files::sweep::Sweep;
 use crate::broker::metadata::image::Overrides;
@@ -77,9 +78,14 @@ pub fn start(
     let config = &shared.config;
     // All checkpoint files are written together, at the shortest of their intervals. They are
     // small, and this way they agree with each other.
-    let rewrite_interval_ms =
+    let reading_interval_ms =
         config.recovery_point_checkpoint_ms.min(config.log_start_checkpoint_ms);
-    let checkpoint_interval_ms = rewrite_interval_ms.min(config.high_watermark_checkpoint_ms);
+    let checkpoint_interval_ms = reading_interval_ms.min(config.high_watermark_checkpoint_ms);
+    // A standalone server never reads its high watermarks, and they change with every record.
+    let needs_high_watermarks = config.cluster.is_some()
+        || config.is_given("replica.high.watermark.checkpoint.interval.ms");
+    let compared =
+        if needs_high_watermarks { Compared::All } else { Compared::AllButHighWatermarks };
     let topic_defaults = TopicConfigs::new(config).resolve(&Overrides::new());
     let (stop, stopped) = mpsc::channel();
     let mut control = ControlThread {
@@ -87,8 +93,9 @@ pub fn start(
         shards: shards.clone(),
         checkpoint_interval_ms,
         last_checkpoint_ms: 0,
-        rewrite_interval_ms,
-        last_rewrite_ms: 0,
+        compared,
+        reading_interval_ms,
+        last_reading_ms: 0,
         unwritten_max,
         delete_delay_ms: topic_defaults.file_delete_delay_ms,
         sweep: Sweep::default(),
@@ -121,9 +128,10 @@ struct ControlThread {
     /// The interval at which the checkpoint files are written if their content has changed.
     checkpoint_interval_ms: u64,
     last_checkpoint_ms: u64,
-    /// The interval at which the checkpoint files are written even if nothing has changed.
-    rewrite_interval_ms: u64,
-    last_rewrite_ms: u64,
+    compared: Compared,
+    /// The interval at which the checkpoint files are read, and written if they differ.
+    reading_interval_ms: u64,
+    last_reading_ms: u64,
     /// The bytes of the write caches that the reserve should cover.
     unwritten_max: ByteCount,
     delete_delay_ms: u64,
@@ -140,7 +148,7 @@ impl ControlThread {
         self.shared.log_dir().storage.maintain_reserve(self.unwritten_max);
         // Only confirmed checkpoints let a start tell a tiered log's retention from a lost catalog.
         if self.shared.tier.is_some() {
-            self.write_checkpoints(Rewrite::Always);
+            self.write_checkpoints(Check::Files);
         }
 
         let pause = check_interval.min(FULL_DISK_INTERVAL);
@@ -166,16 +174,16 @@ impl ControlThread {
             return;
         }
         self.last_checkpoint_ms = uptime_ms;
-        if self.rewrite_interval_ms <= uptime_ms - self.last_rewrite_ms {
-            self.last_rewrite_ms = uptime_ms;
-            self.write_checkpoints(Rewrite::Always);
+        if self.reading_interval_ms <= uptime_ms - self.last_reading_ms {
+            self.last_reading_ms = uptime_ms;
+            self.write_checkpoints(Check::Files);
         } else {
-            self.write_checkpoints(Rewrite::IfChanged);
+            self.write_checkpoints(Check::Reports(self.compared));
         }
     }
 
-    fn write_checkpoints(&self, rewrite: Rewrite) {
-        if let Some(Err(error)) = checkpoint_files::update(&self.shared, &self.shards, rewrite) {
+    fn write_checkpoints(&self, check: Check) {
+        if let Some(Err(error)) = checkpoint_files::update(&self.shared, &self.shards, check) {
             logger::warn!("writing checkpoints: {error}");
         }
     }

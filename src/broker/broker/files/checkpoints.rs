@@ -5,7 +5,7 @@
 //! [`offset_copies`](super::offset_copies).
 
 use std::collections::{HashMap, HashSet};
-use std::hash::{BuildHasher, RandomState};
+use std::hash::{BuildHasher, Hash, Hasher, RandomState};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::format::checksums::OffsetCopy;
@@ -160,29 +160,76 @@ pub enum Folder {
     Tiered(Lines),
 }
 
-/// Remembers the reports that the checkpoint files hold. A hash stands for the reports, because a
+/// The parts of the reports whose change calls for a write.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Compared {
+    All,
+    AllButHighWatermarks,
+}
+
+/// The state in which a writer finds the checkpoint files.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum FoundFiles {
+    Durable,
+    /// Another process or a failed write may have left them only in the page cache.
+    Unknown,
+}
+
+/// Remembers the reports that the checkpoint files hold. Hashes stand for the reports, because a
 /// copy would take memory for each partition.
 #[derive(Default, Debug)]
 pub(super) struct WrittenReports {
     hasher: RandomState,
-    hash: Mutex<Option<u64>>,
+    hashes: Mutex<Option<Hashes>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Hashes {
+    high_watermarks: u64,
+    others: u64,
 }
 
 impl WrittenReports {
-    pub fn matches(&self, reports: &[PartitionReport]) -> bool {
-        *self.lock() == Some(self.hasher.hash_one(reports))
+    pub fn matches(&self, reports: &[PartitionReport], compared: Compared) -> bool {
+        let Some(written) = *self.lock() else { return false };
+        let current = self.hash(reports);
+        match compared {
+            Compared::All => written == current,
+            Compared::AllButHighWatermarks => written.others == current.others,
+        }
     }
 
     pub fn remember(&self, reports: &[PartitionReport]) {
-        *self.lock() = Some(self.hasher.hash_one(reports));
+        *self.lock() = Some(self.hash(reports));
     }
 
     /// A writer calls this first, because a failure may leave only some of the files replaced.
-    pub fn forget(&self) {
-        *self.lock() = None;
+    pub fn forget(&self) -> FoundFiles {
+        match self.lock().take() {
+            Some(_) => FoundFiles::Durable,
+            None => FoundFiles::Unknown,
+        }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Option<u64>> {
-        self.hash.lock().unwrap_or_else(PoisonError::into_inner)
+    fn hash(&self, reports: &[PartitionReport]) -> Hashes {
+        let mut high_watermarks = self.hasher.build_hasher();
+        let mut others = self.hasher.build_hasher();
+        for report in reports {
+            let PartitionReport {
+                key,
+                recovery_point,
+                log_start,
+                first_dirty,
+                high_watermark,
+                folder,
+            } = report;
+            high_watermark.hash(&mut high_watermarks);
+            (key, recovery_point, log_start, first_dirty, folder).hash(&mut others);
+        }
+        Hashes { high_watermarks: high_watermarks.finish(), others: others.finish() }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<Hashes>> {
+        self.hashes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

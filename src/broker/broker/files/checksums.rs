@@ -177,6 +177,11 @@ impl<'a> Known<'a> {
                 new: Checksum::of(file.text.as_bytes()),
                 old: Checksum::of(&old_bytes),
             };
+            // The entry of an unchanged file stays, so that the checksums need no write either.
+            let noted = entries.get(file.name).map(|noted| Versions { old: noted.new, ..*noted });
+            if noted == Some(versions) {
+                continue;
+            }
             entries.insert(file.name.to_owned(), versions);
         }
 

@@ -15,8 +15,8 @@ use std::time::SystemTime;
 
 use rustix::io::Errno;
 
-use crate::broker::files::checkpoints::WrittenReports;
 pub use crate::broker::files::checkpoints::{Checkpoints, PartitionKey, PartitionReport};
+use crate::broker::files::checkpoints::{Compared, FoundFiles, WrittenReports};
 use crate::broker::files::checksums::{Known, Replacement};
 use crate::broker::files::member;
 use crate::broker::files::offset_copies::OffsetCopies;
@@ -36,7 +36,7 @@ use crate::log::Mismatch;
 use crate::log::recovery::has_records;
 use crate::logger;
 use crate::sorting::DynSort;
-use crate::units::{BrokerId, Offset, Timestamp, TopicId};
+use crate::units::{BrokerId, Offset, Timestamp, TopicId, u64_of};
 
 /// The folders at the root that are expected although they belong to no partition.
 const EXPECTED_FOLDERS: [&str; 3] =
@@ -358,12 +358,12 @@ impl DataDirectory {
         }
     }
 
-    /// Writes the four checkpoint files for all partitions of the broker.
+    /// Brings the four checkpoint files up to date for all partitions of the broker.
     ///
     /// # Errors
     /// A file can't be replaced. Its old version is still there.
     pub fn write_checkpoints(&self, reports: &[PartitionReport]) -> Result<(), DirectoryError> {
-        self.written.forget();
+        let found = self.written.forget();
         let lacking_copies = self.copies.write_all(reports);
 
         let file = |name, text| Replacement { name, text, is_confirmed: true };
@@ -375,17 +375,21 @@ impl DataDirectory {
             file(FIRST_DIRTY, print_reports(reports, |report| report.first_dirty)),
         ];
         Known::load(&self.path).announce_lacking(&files, &lacking_copies)?;
-        self.replace_checkpoints(&files)?;
+        self.update_checkpoints(&files, found)?;
 
         let high_watermarks = print_reports(reports, |report| Some(report.high_watermark));
-        replace(&self.path.join(HIGH_WATERMARKS), high_watermarks.as_bytes())?;
+        self.update_checkpoint(HIGH_WATERMARKS, &high_watermarks, found)?;
         self.written.remember(reports);
         Ok(())
     }
 
     /// Whether the checkpoint files were last written from these reports, without any failure.
-    pub(crate) fn has_checkpoints_of(&self, reports: &[PartitionReport]) -> bool {
-        self.written.matches(reports) && !self.copies.has_failed_write()
+    pub(crate) fn has_checkpoints_of(
+        &self,
+        reports: &[PartitionReport],
+        compared: Compared,
+    ) -> bool {
+        self.written.matches(reports, compared) && !self.copies.has_failed_write()
     }
 
     /// Lowers or removes the offsets in the checkpoint files that lie beyond these log ends.
@@ -417,9 +421,9 @@ impl DataDirectory {
     }
 
     fn rewrite_checkpoints(&self, checkpoints: Checkpoints) -> Result<(), DirectoryError> {
-        self.written.forget();
+        let found = self.written.forget();
         if let Some(lines) = checkpoints.high_watermarks {
-            replace(&self.path.join(HIGH_WATERMARKS), print_lines(lines).as_bytes())?;
+            self.update_checkpoint(HIGH_WATERMARKS, &print_lines(lines), found)?;
         }
 
         // The log starts come last, because a later start trusts the other files by the
@@ -442,14 +446,37 @@ impl DataDirectory {
             },
         ];
         Known::load(&self.path).announce(&files)?;
-        self.replace_checkpoints(&files)
+        self.update_checkpoints(&files, found)
     }
 
-    fn replace_checkpoints(&self, files: &[Replacement]) -> Result<(), DirectoryError> {
+    fn update_checkpoints(
+        &self,
+        files: &[Replacement],
+        found: FoundFiles,
+    ) -> Result<(), DirectoryError> {
         for file in files {
-            replace(&self.path.join(file.name), file.text.as_bytes())?;
+            self.update_checkpoint(file.name, &file.text, found)?;
         }
         Ok(())
+    }
+
+    /// Makes `text` the durable content of a file. A file that has this content is not written.
+    fn update_checkpoint(
+        &self,
+        name: &str,
+        text: &str,
+        found: FoundFiles,
+    ) -> Result<(), DirectoryError> {
+        let path = self.path.join(name);
+        if !has_content(&path, text.as_bytes()) {
+            return replace(&path, text.as_bytes());
+        }
+        if found == FoundFiles::Durable {
+            return Ok(());
+        }
+        let synced = fs::open(&path).and_then(|file| file.sync_all());
+        synced.map_err(|error| DirectoryError::File { path, error })?;
+        sync_directory(&self.path)
     }
 
     /// The modification time of the file of log starts.
@@ -767,6 +794,13 @@ pub fn replace(path: &Path, bytes: &[u8]) -> Result<(), DirectoryError> {
     let suffix = if path.ends_with(LOG_STARTS) { ".new" } else { ".tmp" };
     fs::replace(path, suffix, bytes)
         .map_err(|error| DirectoryError::File { path: path.to_owned(), error })
+}
+
+/// Whether `path` is a regular file with these bytes.
+fn has_content(path: &Path, bytes: &[u8]) -> bool {
+    let Ok(metadata) = fs::symlink_metadata(path) else { return false };
+    let has_length = metadata.is_file() && metadata.len() == u64_of(bytes.len());
+    has_length && fs::read(path).is_ok_and(|found| found == bytes)
 }
 
 /// Makes the names in a directory durable.

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use crate::broker::files::checkpoints::PartitionKey;
 use crate::broker::files::directory::replace;
+use crate::format::checkpoint::HIGH_WATERMARKS;
 use crate::format::names::TopicName;
 use crate::format::root_files;
 use crate::internals::fs;
@@ -42,12 +43,19 @@ impl Bookmark {
         self.place.as_ref()
     }
 
-    /// Moves the bookmark, and saves it if a save is due.
+    /// Moves the bookmark, and saves it if a save is due. An idle server saves it only at its stop.
     pub fn set(&mut self, place: Option<Place>) {
         self.place = place;
-        if SAVE_EVERY <= self.last_save.elapsed() {
+        if SAVE_EVERY <= self.last_save.elapsed() && !self.is_server_idle() {
             self.save();
         }
+    }
+
+    /// Whether the high watermarks have stood still for a whole interval.
+    fn is_server_idle(&self) -> bool {
+        let path = self.path.with_file_name(HIGH_WATERMARKS);
+        let written = fs::metadata(path).and_then(|metadata| metadata.modified());
+        written.is_ok_and(|time| time.elapsed().is_ok_and(|age| SAVE_EVERY < age))
     }
 
     /// Brings the file up to date. A failure is ignored, because it only makes the next run read

@@ -18,7 +18,7 @@
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rustix::fs::{FallocateFlags, OFlags, StatVfs, fallocate};
@@ -71,6 +71,7 @@ pub struct Reserve {
     is_given_up: AtomicBool,
     is_disk_full: AtomicBool,
     is_disk_nearly_full: AtomicBool,
+    free_bytes: AtomicU64,
     /// Whether a write has found no space since the last [`Reserve::look`].
     has_run_out: AtomicBool,
 }
@@ -86,6 +87,11 @@ struct State {
     /// The number of live loans that have freed a piece of the file. The reserve takes no space
     /// back while there is such a loan.
     loans: usize,
+}
+
+struct DiskSpace {
+    free_bytes: u64,
+    disk_bytes: u64,
 }
 
 /// One operation's use of the reserve. When the loan is dropped, the reserve takes back the space
@@ -108,6 +114,7 @@ impl Reserve {
             is_given_up: AtomicBool::new(false),
             is_disk_full: AtomicBool::new(false),
             is_disk_nearly_full: AtomicBool::new(false),
+            free_bytes: AtomicU64::new(DiskSpace::of(root).free_bytes),
             has_run_out: AtomicBool::new(false),
         })
     }
@@ -210,15 +217,8 @@ impl Reserve {
     /// Checks whether the disk is full, and returns `true` if so. The check asks the file system
     /// and may block, so no shard calls it.
     pub fn look(&self) -> bool {
-        let mut free_bytes = u64::MAX;
-        let mut disk_bytes = 0;
-        if let Ok(stats) = fs::statvfs(&self.root)
-            && 0 < stats.f_blocks
-        {
-            free_bytes = available_bytes(&stats);
-            disk_bytes = stats.f_blocks.saturating_mul(stats.f_frsize);
-        }
-
+        let DiskSpace { free_bytes, disk_bytes } = DiskSpace::of(&self.root);
+        self.free_bytes.store(free_bytes, Ordering::Relaxed);
         let has_run_out = self.has_run_out.swap(false, Ordering::Relaxed);
         let is_full = if has_run_out || free_bytes < FREE_BYTES_MIN {
             true
@@ -232,13 +232,18 @@ impl Reserve {
         is_full
     }
 
+    /// The free space at the last [`Reserve::look`], or else at the start.
+    pub fn free_space(&self) -> ByteCount {
+        ByteCount(self.free_bytes.load(Ordering::Relaxed))
+    }
+
     /// Whether the last [`Reserve::look`] found the disk full.
     pub fn is_disk_full(&self) -> bool {
         self.is_disk_full.load(Ordering::Relaxed)
     }
 
-    /// Whether the last [`Reserve::look`] found the disk full, or so nearly full that tiered topics
-    /// should make room.
+    /// Whether the last [`Reserve::look`] found the disk full, or so nearly full that logs should
+    /// make room.
     pub fn is_disk_nearly_full(&self) -> bool {
         self.is_disk_nearly_full.load(Ordering::Relaxed)
     }
@@ -290,6 +295,19 @@ impl Reserve {
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl DiskSpace {
+    /// A file system that tells no size counts as endless.
+    fn of(root: &Path) -> DiskSpace {
+        match fs::statvfs(root) {
+            Ok(stats) if 0 < stats.f_blocks => DiskSpace {
+                free_bytes: available_bytes(&stats),
+                disk_bytes: stats.f_blocks.saturating_mul(stats.f_frsize),
+            },
+            _ => DiskSpace { free_bytes: u64::MAX, disk_bytes: 0 },
+        }
     }
 }
 

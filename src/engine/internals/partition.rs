@@ -61,6 +61,7 @@ pub trait PartitionInternals {
         bytes_max: ByteCount,
     ) -> impl Future<Output = Option<ReadSlice>>;
     fn change_remote<T>(&self, change: impl FnOnce(&mut PartitionLog) -> T) -> T;
+    fn set_local_limit(&self, limit: Option<ByteCount>);
     fn evict(&self, limit: Offset) -> usize;
     fn restore_snapshot(&self, base: Offset, bytes: Vec<u8>) -> Result<(), OpenError>;
     fn admit_producer(&self, id: ProducerId) -> Result<(), AppendError>;
@@ -208,6 +209,11 @@ impl PartitionInternals for Partition {
     #[inline]
     fn change_remote<T>(&self, change: impl FnOnce(&mut PartitionLog) -> T) -> T {
         Partition::change_remote(self, change)
+    }
+
+    #[inline]
+    fn set_local_limit(&self, limit: Option<ByteCount>) {
+        Partition::set_local_limit(self, limit)
     }
 
     #[inline]

@@ -119,7 +119,7 @@ impl PartitionLog {
     /// Rolls the active segment if the batch needs a new one (Kafka's `maybeRoll`). Kafka creates
     /// the index files when it first checks whether they are full, so this check creates them too.
     pub(super) fn make_room(&mut self, batch: &RecordBatch, now: Timestamp) {
-        match roll::reason(&self.active, batch.header(), &self.config, now) {
+        match roll::reason(self, batch.header(), now) {
             Some(_) => self.roll(now),
             None => self.active.touch_indexes(),
         }

@@ -354,7 +354,9 @@ impl PartitionLog {
 
         let mut inputs = segments.into_iter().map(SealedSegment::to_input);
         round.remaining_groups.clear();
-        for group in groups(&sizes, &self.config) {
+        // Merged segments must stay small enough for retention to free a small disk.
+        let config = LogConfig { segment_bytes: self.segment_bytes(), ..self.config.clone() };
+        for group in groups(&sizes, &config) {
             let group_inputs = inputs.by_ref().take(group.len()).collect();
             round.remaining_groups.push_back(group_inputs);
         }

@@ -176,8 +176,9 @@ pub enum AppendError {
     },
     /// KAFKA_STORAGE_ERROR (56): the partition serves reads, but has no room for writes.
     #[error(
-        "no space left for the partition: {reason}; free space or lower its retention, which \
-         deletes records"
+        "no space left for the partition: {reason}; add space, or give up records: delete a topic, \
+         or trim one to its end. A lower retention or a smaller trim frees only whole segments \
+         (segment.bytes), and a partition may have just one"
     )]
     NoSpace {
         /// The file that could not grow, and the disk's error.

@@ -201,11 +201,6 @@ impl Housekeeping {
         self.deleted.front().is_some_and(|segment| segment.is_seal_complete)
     }
 
-    fn next_unlink_time(&self) -> Option<Timestamp> {
-        let oldest = self.to_unlink.front()?;
-        Some(if self.skips_delay { AT_ONCE } else { oldest.unlink_at })
-    }
-
     /// Queues the files of segments that are unlinked already, so that they get closed. Unlike the
     /// files given to [`Housekeeping::close_later`], these stay open for responses that are being
     /// sent.
@@ -538,13 +533,19 @@ impl PartitionLog {
         let has_header_to_read = self.unknown_first().is_some();
         let due_times = [
             has_waiting_job.then_some(earliest_start),
-            housekeeping.next_unlink_time(),
+            self.next_unlink_time(),
             self.flush_ms_due_at(),
             has_header_to_read.then_some(AT_ONCE),
             self.idle_roll_due(),
             self.cleaning.due(),
         ];
         due_times.into_iter().flatten().min()
+    }
+
+    fn next_unlink_time(&self) -> Option<Timestamp> {
+        let oldest = self.housekeeping.to_unlink.front()?;
+        let lacks_space = self.housekeeping.skips_delay || self.short_segment_bytes.is_some();
+        Some(if lacks_space { AT_ONCE } else { oldest.unlink_at })
     }
 
     /// The time at which `flush.ms` calls for a sync, if the log has records that are not durable.
@@ -727,7 +728,7 @@ impl PartitionLog {
             return Some((Job::Rename(pending_delete), steps));
         }
 
-        if self.housekeeping.next_unlink_time().is_some_and(|unlink_at| unlink_at <= now) {
+        if self.next_unlink_time().is_some_and(|unlink_at| unlink_at <= now) {
             let pending_delete = self.housekeeping.to_unlink.pop_front().expect("it was just seen");
             let steps = self.unlink_steps(&pending_delete);
             return Some((Job::Unlink(pending_delete), steps));

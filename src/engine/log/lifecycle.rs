@@ -309,6 +309,7 @@ impl PartitionLog {
             truncation: None,
             last_sync: parts.now,
             has_unsynced_name: false,
+            short_segment_bytes: None,
             in_flight: None,
             not_open: Vec::new(),
             is_closed_after_failure: false,

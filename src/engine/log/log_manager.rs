@@ -22,6 +22,7 @@ mod backlog;
 mod completion;
 mod entries;
 mod members;
+mod size_limits;
 mod space;
 mod sync_queues;
 mod sync_scheduler;
@@ -37,6 +38,7 @@ use std::mem::take;
 pub use self::completion::Moved;
 pub use self::entries::{DroppedSummary, Summary};
 use self::entries::{Entries, Entry, Listed};
+pub(crate) use self::size_limits::SpaceClaim;
 pub use self::sync_scheduler::SyncPolicy;
 use self::throttle::Admission;
 pub use self::usage::Usage;
@@ -74,6 +76,12 @@ pub struct Logs {
     throttle: throttle::Throttle,
     /// The sum of all [`Entry::usage`].
     usage: Usage,
+    /// The sum of the claims in [`Entry::size`].
+    space_claim: SpaceClaim,
+    /// The logs that had a whole segment beyond their size limit when a timer last visited them.
+    oversized: BTreeSet<u32>,
+    /// See [`Logs::set_free_space`].
+    free_space: Option<ByteCount>,
     /// The write cache, if the shard has one.
     write_behind: Option<write_behind::WriteBehind>,
     /// The logs that have work at a later time, as pairs of that time and the log's number.
@@ -121,7 +129,9 @@ impl Logs {
     /// Runs an operation other than an append that may give a log something to write, such as a
     /// transaction marker, a retention pass or new settings.
     pub fn change<T>(&mut self, number: u32, change: impl FnOnce(&mut PartitionLog) -> T) -> T {
-        let log = self.log_mut(number);
+        let entry = self.entries.expect_mut(number);
+        entry.log.short_segment_bytes = entry.short_segment_bytes(self.free_space);
+        let log = &mut entry.log;
         let bytes_before = log.staged_bytes();
         let outcome = change(log);
         if log.has_staged() {

@@ -185,6 +185,8 @@ pub struct PartitionLog {
     pub(super) block_syncs: BlockSyncs,
     pub(super) active: ActiveSegment,
     pub(super) config: LogConfig,
+    /// The size of a segment while the disk is short of space for a log with a size limit.
+    pub(super) short_segment_bytes: Option<ByteCount>,
     pub(super) epochs: LeaderEpochs,
     pub(super) producers: Producers,
     pub(super) notes: Notes,

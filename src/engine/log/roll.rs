@@ -12,7 +12,7 @@ use crate::units::{ByteCount, Offset, Timestamp, byte_count};
 /// The condition that makes a segment roll.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum RollReason {
-    /// The batch doesn't fit `segment.bytes`.
+    /// The batch doesn't fit the segment.
     Size,
     /// `segment.ms` has passed, measured by the records' timestamps.
     Time,
@@ -30,17 +30,23 @@ impl PartitionLog {
         }
     }
 
+    /// The size at which the log rolls. It is `segment.bytes` unless the disk is short of space.
+    pub(super) fn segment_bytes(&self) -> ByteCount {
+        self.short_segment_bytes.unwrap_or(self.config.segment_bytes)
+    }
+
     /// The number of local segments.
     pub(crate) fn segment_count(&self) -> usize {
         self.sealed.len() + 1
     }
 
     /// Whether this batch of a producer would seal the active segment for its size or its age.
-    pub(crate) fn would_roll(&self, batch: &BatchHeader, now: Timestamp) -> bool {
+    #[doc(hidden)]
+    pub fn would_roll(&self, batch: &BatchHeader, now: Timestamp) -> bool {
         if self.active.size == ByteCount(0) {
             return false;
         }
-        let is_full = self.active.size + batch.size > self.config.segment_bytes;
+        let is_full = self.active.size + batch.size > self.segment_bytes();
         is_full || is_old(&self.active, batch, &self.config, now)
     }
 
@@ -63,16 +69,16 @@ impl PartitionLog {
 /// Returns the reason why `batch` needs a new segment, if it does. The batch's offsets must be
 /// assigned.
 pub(super) fn reason(
-    active: &ActiveSegment,
+    log: &PartitionLog,
     batch: &BatchHeader,
-    config: &LogConfig,
     now: Timestamp,
 ) -> Option<RollReason> {
+    let PartitionLog { active, config, .. } = log;
     if active.size == ByteCount(0) {
         // A new segment takes any batch that is not larger than segment.bytes.
         return None;
     }
-    if active.size + batch.size > config.segment_bytes {
+    if active.size + batch.size > log.segment_bytes() {
         return Some(RollReason::Size);
     }
     if is_old(active, batch, config, now) {

@@ -81,7 +81,7 @@ impl PartitionLog {
             return;
         }
         let unwritten = end.at - planned.at;
-        let room = ByteCount(self.config.segment_bytes.0.saturating_sub(end.at.0));
+        let room = ByteCount(self.segment_bytes().0.saturating_sub(end.at.0));
         if unwritten >= room && unwritten >= EARLY_TAIL_BYTES_MIN {
             self.housekeeping.wants_write_out = true;
         }

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
 use crate::disk::{Disk, DiskError};
+use crate::log::log_manager::SpaceClaim;
 use crate::log::{Completed, OpenError, Retained, SegmentInfo};
 use crate::logger;
 use crate::shard::engine::{Core, now};
@@ -51,6 +52,7 @@ pub async fn run(core: Rc<Core>) {
     let mut resumption = Interval { since: Instant::now(), wait: RESUME_INTERVAL };
     let mut previous_tick = now();
     loop {
+        core.follow_free_space();
         tokio::time::sleep(TICK_INTERVAL).await;
         if core.is_stopped() {
             return;
@@ -80,6 +82,7 @@ pub async fn run(core: Rc<Core>) {
         start_in_groups(&core).await;
         if !core.is_stopped() {
             core.start_due_housekeeping(now());
+            core.retain_oversized(now());
         }
     }
 }
@@ -143,6 +146,8 @@ pub struct BackgroundTasks {
     pub(super) retention_log: RefCell<RetentionLog>,
     /// The number of consecutive checks that have found the disk full.
     pub(super) full_disk_checks: Cell<u32>,
+    /// The shard's part of the directory's claims on disk space.
+    pub(super) space_claim: Cell<SpaceClaim>,
     /// Whether logs are being opened. The cleaner waits, since one of them may be the dirtiest.
     pub is_opening: Cell<bool>,
     /// Retention and compaction pause until this time.

@@ -24,6 +24,7 @@ use crate::format::clean_shutdown;
 use crate::format::properties::DirectoryId;
 use crate::log::JournalError;
 use crate::logger;
+use crate::shard::disk_space::SpaceClaims;
 use crate::shard::durable_points::DurablePoints;
 use crate::shard::journals::{self, JournalOptions, Journals, ReplayLimits};
 use crate::shard::{EngineError, Poisoned};
@@ -37,6 +38,7 @@ pub struct DataDirectory {
     pub scheduler: Arc<Scheduler>,
     /// The shards and their workers.
     pub threads: ThreadGroup,
+    pub(super) space_claims: SpaceClaims,
     shards: u32,
     opened_at: Instant,
     /// The file is read at the first use, because a bare engine leaves it alone.
@@ -106,6 +108,7 @@ impl DataDirectory {
             reserve,
             scheduler: Scheduler::new(),
             threads: options.threads,
+            space_claims: SpaceClaims::default(),
             shards: options.shards,
             opened_at: Instant::now(),
             durable_points: OnceLock::new(),

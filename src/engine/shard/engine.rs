@@ -629,6 +629,8 @@ impl Core {
         log: PartitionLog,
         directory: Arc<Path>,
     ) -> Rc<PartitionCell> {
+        // The log may get records before the shard's first tick.
+        self.follow_free_space();
         self.in_turn(|logs| logs.insert(log));
         self.by_directory.borrow_mut().insert(directory.clone(), number);
         let cell = Rc::new(PartitionCell::new(number, self.logs.clone(), directory));

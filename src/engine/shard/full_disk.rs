@@ -45,12 +45,12 @@ pub(crate) struct Headroom {
 }
 
 impl Core {
-    /// Checks whether the disk is full, and frees space if it is. This runs about once a second.
     /// The space that a host sets aside for the time when the disk is full.
     fn reserve(&self) -> Option<Arc<Reserve>> {
         self.setup().map(|setup| setup.directory.reserve.clone())
     }
 
+    /// Checks whether the disk is full, and frees space if it is. This runs about once a second.
     /// While the disk is full, retention does not wait for its interval, and deleted files do not
     /// wait for their delay.
     pub(super) fn relieve_full_disk(&self, now: Timestamp) {

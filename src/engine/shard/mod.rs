@@ -14,6 +14,7 @@ pub(crate) mod coordinator_log;
 mod create;
 pub(crate) mod damage;
 pub(crate) mod data_directory;
+mod disk_space;
 pub(crate) mod durable_points;
 mod embed;
 pub(crate) mod engine;

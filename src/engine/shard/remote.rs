@@ -2,7 +2,7 @@
 
 use super::partition::Partition;
 use crate::log::{OpenError, PartitionLog};
-use crate::units::Offset;
+use crate::units::{ByteCount, Offset};
 
 impl Partition {
     /// Changes the log's segments, or its catalog of the segments in the bucket. The work that
@@ -11,6 +11,11 @@ impl Partition {
         let outcome = self.core.change(&self.cell, change);
         self.core.queue_housekeeping(&self.cell);
         outcome
+    }
+
+    /// Sets the limit on the local segments, which makes the log roll early on a small disk.
+    pub(crate) fn set_local_limit(&self, limit: Option<ByteCount>) {
+        self.core.in_turn(|logs| logs.set_local_limit(self.cell.number, limit));
     }
 
     /// Removes the local copies of segments before `limit` that the bucket has, and returns their

@@ -51,7 +51,7 @@ fn create_filled(client: &mut Client, topic: &str, configs: &[(&str, &str)]) {
     }
 }
 
-fn set_config(client: &mut Client, topic: &str, name: &str, value: &str) {
+pub fn set_config(client: &mut Client, topic: &str, name: &str, value: &str) {
     let config = AlterableConfig::default().with_name(text(name)).with_value(Some(text(value)));
     let resource = AlterConfigsResource::default()
         .with_resource_type(TOPIC)
@@ -63,7 +63,7 @@ fn set_config(client: &mut Client, topic: &str, name: &str, value: &str) {
 }
 
 /// Bytes of the segments in all folders of a topic, whatever suffix they have.
-fn segment_bytes(mount: &Mount, topic: &str) -> u64 {
+pub fn segment_bytes(mount: &Mount, topic: &str) -> u64 {
     let entries = |path| fs::read_dir(path).into_iter().flatten().flatten();
     let name = |entry: &fs::DirEntry| entry.file_name().to_string_lossy().into_owned();
     let folders = entries(mount.outside("data")).filter(|entry| name(entry).starts_with(topic));

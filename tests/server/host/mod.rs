@@ -12,5 +12,6 @@ pub mod places;
 mod readers;
 mod renamed;
 mod scarce;
+mod small_disk;
 mod small_memory;
 mod unread_log;

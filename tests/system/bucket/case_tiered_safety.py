@@ -62,4 +62,4 @@ def a_full_disk_is_blamed_on_the_stalled_upload(trial):
             if number % 50 == 0 and "no space left for" in server.said(0):
                 break
         server.wait_to_say("the upload to the bucket is stalled")
-        assert "lower its retention" not in server.said(0)
+        assert "trim one to its end" not in server.said(0)

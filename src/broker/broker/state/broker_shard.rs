@@ -261,6 +261,11 @@ impl BrokerShard {
         if partition.cell().log().remote_use() != usage {
             partition.change_remote(|log| log.set_remote_use(usage));
         }
+        let local_limit = match tiering {
+            Tiering::On(retention) if usage == RemoteUse::Uploading => retention.bytes,
+            _ => None,
+        };
+        partition.set_local_limit(local_limit);
     }
 
     /// The config of a topic's logs: the broker's defaults with the topic's overrides.

@@ -12,11 +12,12 @@ use std::collections::VecDeque;
 use rustc_hash::FxHashMap;
 
 use super::backlog::Contribution;
+use super::size_limits::SizeAccount;
 use super::sync_scheduler::SyncState;
 use super::usage::Usage;
 use super::write_behind::CacheAccount;
 use crate::log::PartitionLog;
-use crate::units::{LeaderEpoch, Offset, Timestamp};
+use crate::units::{ByteCount, LeaderEpoch, Offset, Timestamp};
 
 /// A visit with [`Scope::Surplus`] skips this many of the newest active logs, and visits at most
 /// this many of the others.
@@ -32,12 +33,15 @@ pub(super) struct Entry {
     /// For each timer, whether the log is in its list in [`Entries::active`].
     is_active: [bool; Timer::COUNT],
     pub account: CacheAccount,
+    /// `local.retention.bytes`, if the log is tiered.
+    pub local_limit: Option<ByteCount>,
     pub log: PartitionLog,
     pub sync: SyncState,
     /// The log's part of the shard's backlog, as of the last visit.
     pub contribution: Contribution,
     /// The log's part of the shard's usage, as of the last visit.
     pub usage: Usage,
+    pub size: SizeAccount,
     /// The time at which the log next has work, if it is in `Logs::alarms` under that time.
     pub alarm: Option<Timestamp>,
 }
@@ -135,10 +139,12 @@ impl Entries {
             has_priority: false,
             is_active: [true; Timer::COUNT],
             account: CacheAccount::default(),
+            local_limit: None,
             log,
             sync: SyncState::default(),
             contribution: Contribution::default(),
             usage: Usage::default(),
+            size: SizeAccount::default(),
             alarm: None,
         };
         let row = Row { entry: Box::new(entry), summary: OnceCell::new() };

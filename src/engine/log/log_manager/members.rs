@@ -2,6 +2,7 @@
 
 use std::mem::offset_of;
 
+use super::SpaceClaim;
 use super::{DroppedSummary, Entry, Logs, Summary, Usage};
 use crate::log::{Journal, PartitionLog};
 use crate::sys::prefetch::prefetch;
@@ -27,6 +28,8 @@ impl Logs {
         self.compacted.remove(&number);
         self.backlog.forget(&mut entry);
         self.usage.replace_part(entry.usage, Usage::default());
+        self.space_claim.replace_part(entry.size.claim, SpaceClaim::default());
+        self.oversized.remove(&number);
         if let Some(cache) = &mut self.write_behind {
             cache.forget(&mut entry);
         }

@@ -64,17 +64,23 @@ impl Logs {
         self.visit_for_housekeeping(Scope::All, now);
     }
 
-    /// Brings the usage, the set of compacted logs and the alarms up to date with the active logs.
+    /// Brings the sums, the sets of logs and the alarms up to date with the active logs.
     /// Logs with nothing to do now become quiet.
     fn visit_for_housekeeping(&mut self, scope: Scope, now: Timestamp) {
         self.entries.visit(Timer::Housekeeping, scope, |entry| {
             self.usage.recount(entry);
+            self.space_claim.recount(entry);
             let log = &entry.log;
             let number = log.number();
             if log.config.cleanup_policy.compact {
                 self.compacted.insert(number);
             } else {
                 self.compacted.remove(&number);
+            }
+            if entry.is_oversized() {
+                self.oversized.insert(number);
+            } else {
+                self.oversized.remove(&number);
             }
 
             let next_due = log.next_due();

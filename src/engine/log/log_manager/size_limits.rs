@@ -1,0 +1,145 @@
+//! Makes the size limits of a shard's logs protect a small disk.
+//!
+//! Retention deletes whole segments, so a limit is useless while one segment can fill the disk.
+//! When space is *short* for a log with a limit, the log rolls at a quarter of that limit, and its
+//! deleted files are unlinked at once. With enough space it behaves as in Kafka.
+
+use super::Logs;
+use super::entries::Entry;
+use crate::log::PartitionLog;
+use crate::units::{ByteCount, Offset};
+
+/// Space is short for a log if the disk has room for fewer than this many of its segments.
+const FREE_SEGMENTS_MIN: u64 = 2;
+/// While space is short, a log's limit is spread over this many segments.
+const SEGMENTS_PER_LIMIT: u64 = 4;
+/// Smaller segments would cost more files and syncs than their space is worth.
+const SEGMENT_BYTES_MIN: u64 = 1 << 20;
+/// A larger limit is a way to write "no limit".
+const LIMIT_MAX: ByteCount = ByteCount(1 << 56);
+
+/// The disk space that logs with a size limit take. Sums are wide, because limits may be huge.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct SpaceClaim {
+    /// The present size of the logs.
+    pub used_bytes: u128,
+    /// The size that the logs may reach while space is short: their limits and a segment each.
+    pub bytes_max: u128,
+    /// The part of `bytes_max` for logs that roll early. Each of them has to write its limit once
+    /// more before its large segment can be deleted, so the early rolls must begin in time for
+    /// that.
+    pub transition_bytes: u128,
+}
+
+/// What the shard knows of one log's size.
+#[derive(Debug, Default)]
+pub(super) struct SizeAccount {
+    /// The log's part of the shard's claim, as of the last visit.
+    pub claim: SpaceClaim,
+    sealed: SealedSize,
+}
+
+/// The size of a log's sealed segments. It is summed again only when they have changed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+struct SealedSize {
+    count: usize,
+    end: Offset,
+    first_dirty: Option<Offset>,
+    bytes: ByteCount,
+}
+
+impl Logs {
+    /// Tells the logs the free space of their disk. Until the first call, space is never short.
+    pub(crate) fn set_free_space(&mut self, bytes: ByteCount) {
+        self.free_space = Some(bytes);
+    }
+
+    /// Sets the limit on the local segments of a tiered log.
+    pub(crate) fn set_local_limit(&mut self, number: u32, limit: Option<ByteCount>) {
+        if let Some(entry) = self.entries.get_mut(number) {
+            entry.local_limit = limit;
+        }
+    }
+
+    /// The claim of all logs, as of the last tick.
+    pub(crate) fn space_claim(&self) -> SpaceClaim {
+        self.space_claim
+    }
+
+    /// The logs that are short of space, and had a whole segment beyond their limit at the last
+    /// tick.
+    pub(crate) fn oversized(&self) -> impl Iterator<Item = u32> {
+        let entries = self.oversized.iter().filter_map(|number| self.entries.get(*number));
+        let short = entries.filter(|entry| entry.short_segment_bytes(self.free_space).is_some());
+        short.map(|entry| entry.log.number())
+    }
+}
+
+impl Entry {
+    /// The size of the log's segments if this free space is short for it.
+    pub(super) fn short_segment_bytes(&self, free: Option<ByteCount>) -> Option<ByteCount> {
+        let limit = self.size_limit()?;
+        let is_short = free?.0 / FREE_SEGMENTS_MIN < self.log.config.segment_bytes.0;
+        is_short.then(|| self.segment_bytes_for(limit))
+    }
+
+    /// Whether `retention.bytes` lets the oldest segment go. The claim must be up to date.
+    pub(super) fn is_oversized(&self) -> bool {
+        let Some(limit) = self.log.config.retention_bytes else { return false };
+        let Some(oldest) = self.log.sealed.front() else { return false };
+        u128::from(limit.0) + u128::from(oldest.size.0) <= self.size.claim.used_bytes
+    }
+
+    fn size_limit(&self) -> Option<ByteCount> {
+        let config = &self.log.config;
+        let limit = self.local_limit.or(config.retention_bytes)?;
+        (config.cleanup_policy.delete && limit <= LIMIT_MAX).then_some(limit)
+    }
+
+    fn segment_bytes_for(&self, limit: ByteCount) -> ByteCount {
+        let bytes = (limit.0 / SEGMENTS_PER_LIMIT).max(SEGMENT_BYTES_MIN);
+        ByteCount(bytes).min(self.log.config.segment_bytes)
+    }
+
+    fn measure_claim(&mut self) -> SpaceClaim {
+        let Some(limit) = self.size_limit() else { return SpaceClaim::default() };
+        self.size.sealed.update(&self.log);
+        let used = self.size.sealed.bytes + self.log.active.size;
+        let segment_bytes = self.segment_bytes_for(limit);
+        let bytes_max = u128::from(limit.0 + segment_bytes.0);
+        let rolls_early = segment_bytes < self.log.config.segment_bytes;
+        let transition_bytes = if rolls_early { bytes_max } else { 0 };
+        SpaceClaim { used_bytes: used.0.into(), bytes_max, transition_bytes }
+    }
+}
+
+impl SpaceClaim {
+    /// Replaces a part of this sum.
+    pub fn replace_part(&mut self, old: SpaceClaim, new: SpaceClaim) {
+        self.used_bytes = self.used_bytes - old.used_bytes + new.used_bytes;
+        self.bytes_max = self.bytes_max - old.bytes_max + new.bytes_max;
+        self.transition_bytes = self.transition_bytes - old.transition_bytes + new.transition_bytes;
+    }
+
+    /// Brings this sum up to date with a log that may have changed.
+    pub(super) fn recount(&mut self, entry: &mut Entry) {
+        let new = entry.measure_claim();
+        self.replace_part(entry.size.claim, new);
+        entry.size.claim = new;
+    }
+}
+
+impl SealedSize {
+    fn update(&mut self, log: &PartitionLog) {
+        let current = SealedSize {
+            count: log.sealed.len(),
+            end: log.active.base,
+            first_dirty: log.first_dirty(),
+            bytes: self.bytes,
+        };
+        if current != *self {
+            let bytes = ByteCount(log.sealed.iter().map(|segment| segment.size.0).sum());
+            *self = SealedSize { bytes, ..current };
+        }
+    }
+}

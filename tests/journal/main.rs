@@ -26,6 +26,7 @@ mod known;
 mod leader;
 mod overlap;
 mod points;
+mod postponed;
 mod quiet;
 mod random;
 mod riding;

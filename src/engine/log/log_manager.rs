@@ -22,6 +22,7 @@ mod backlog;
 mod completion;
 mod entries;
 mod members;
+mod postponement;
 mod size_limits;
 mod space;
 mod sync_queues;

@@ -52,7 +52,7 @@ struct Baseline {
 }
 
 /// A position in the `.log` of the segment with the base offset `segment`.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct LogPosition {
     segment: Offset,
     at: Position,
@@ -96,6 +96,8 @@ pub(super) struct Lag {
     pub has_changed: bool,
     /// Whether the `.log` files have records that are not synced.
     pub needs_sync: bool,
+    /// Whether that point has synced indexes, and all changes since are appends to the journal.
+    pub is_all_journaled: bool,
 }
 
 /// The progress of a noted point.
@@ -171,14 +173,24 @@ impl PartitionLog {
 
         let needs_sync = self.files_synced_end() < self.cursors().log_end;
         let Some(baseline) = self.durable_points.baseline else {
-            return Some(Lag { bytes: self.active.size, has_changed: true, needs_sync });
+            return Some(Lag {
+                bytes: self.active.size,
+                has_changed: true,
+                needs_sync,
+                is_all_journaled: false,
+            });
         };
         let bytes = self.bytes_after_position(baseline.end);
-        let has_changed = bytes.0 > 0 || baseline.layout != self.sealed_layout();
+        let has_same_segments = baseline.layout == self.sealed_layout();
+        let has_changed = bytes.0 > 0 || !has_same_segments;
         if !has_changed && baseline.is_indexed {
             return None;
         }
-        Some(Lag { bytes, has_changed, needs_sync })
+        // In the device mode an append that bypasses the journal syncs the file.
+        let is_synced_since = LogPosition::of_target(self.file_target()) != baseline.end;
+        let is_all_journaled =
+            self.is_device_mode() && baseline.is_indexed && has_same_segments && !is_synced_since;
+        Some(Lag { bytes, has_changed, needs_sync, is_all_journaled })
     }
 
     /// The bytes after the newest point, which are about what recovery would have to read.

@@ -44,6 +44,11 @@ impl Journal {
         is_full || is_behind
     }
 
+    /// The number of logs that need a record.
+    pub(in crate::log) fn holder_count(&self) -> usize {
+        self.holders.len()
+    }
+
     /// Returns a log that needs the oldest record.
     pub fn oldest_holder(&self) -> Option<u32> {
         self.holders.oldest_holder()

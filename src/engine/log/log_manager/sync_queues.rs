@@ -24,23 +24,27 @@ pub(super) enum Queue {
     /// The point needs a small sync of records that are durable in the journal. In a busy shard
     /// these logs wait longer.
     Journaled,
+    /// Like [`Queue::Journaled`], but the journal has all changes since a point with synced
+    /// indexes. These points may be postponed.
+    OnlyJournaled,
     /// Only the log's indexes are not synced.
     Indexes,
 }
 
 impl Queue {
-    const ALL: [Queue; 6] = [
+    const ALL: [Queue; 7] = [
         Queue::Ready,
         Queue::Unlimited,
         Queue::Piggybacking,
         Queue::Small,
         Queue::Journaled,
+        Queue::OnlyJournaled,
         Queue::Indexes,
     ];
 
     /// Whether the logs of this queue need a small sync of their records.
     pub fn needs_small_sync(self) -> bool {
-        matches!(self, Queue::Small | Queue::Journaled)
+        matches!(self, Queue::Small | Queue::Journaled | Queue::OnlyJournaled)
     }
 
     /// Whether the logs of this queue are subject to the rate limit on small syncs.
@@ -68,6 +72,8 @@ pub(super) struct Pass {
     pub uptime_ms: u64,
     /// Whether nobody has appended for a sync interval.
     pub is_idle: bool,
+    /// Whether the shard [postpones](super::postponement) points.
+    pub postpones: bool,
     /// Whether the tails of all logs together are so long that syncs are due early.
     pub is_over_limit: bool,
 }
@@ -91,6 +97,10 @@ impl Pass {
             Queue::Piggybacking | Queue::Small => self.is_interval_over(since_ms),
             Queue::Journaled if self.is_idle => self.is_interval_over(since_ms),
             Queue::Journaled => self.uptime_ms - since_ms >= self.policy.journaled_interval_ms,
+            Queue::OnlyJournaled if self.postpones => {
+                self.uptime_ms - since_ms >= self.policy.postponed_interval_ms()
+            }
+            Queue::OnlyJournaled => self.is_due(QueuePlace { queue: Queue::Journaled, since_ms }),
             Queue::Indexes => self.is_idle || self.are_indexes_late(since_ms),
         }
     }

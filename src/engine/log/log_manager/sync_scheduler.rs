@@ -15,7 +15,8 @@
 //! A busy log of the device mode is synced anyway, by its own plans or to free the journal's space.
 //! Its point *piggybacks* on that sync: the point is noted, and asks for no sync until the interval
 //! is over. The point of a log with little in the journal is *deferred*: it is noted when the
-//! journal syncs the log, and gets a sync of its own only after a longer interval.
+//! journal syncs the log, and gets a sync of its own only after a longer interval. Under a light
+//! load it is [postponed](super::postponement) for minutes.
 //!
 //! When the load is spread over many logs, each append plan has a single batch, and two of its
 //! three writes would go to the index files. In such a *crowded* shard the index entries are held
@@ -24,6 +25,7 @@
 use std::mem::{replace, take};
 
 use super::entries::{Activity, Scope, Timer};
+use super::postponement::Postponement;
 use super::sync_queues::{Pass, Queue, QueuePlace, SyncQueues};
 use super::{Entry, Logs};
 use crate::format::durable_points::Frame;
@@ -38,6 +40,8 @@ const IN_FLIGHT_MAX: usize = 4;
 pub(super) const LARGE_BYTES: u64 = 256 << 10;
 /// Indexes wait this many intervals for their sync, because only a power cut can lose them.
 const INDEX_INTERVALS: u64 = 15;
+/// A postponed point waits this many times [`SyncPolicy::journaled_interval_ms`].
+const POSTPONED_INTERVALS: u64 = 32;
 /// A log's indexes take one sync for `.index` and one for `.timeindex`.
 const INDEX_SYNCS: u64 = 2;
 /// The rate limit is this many times higher while nobody has appended for an interval.
@@ -53,6 +57,7 @@ pub struct SyncPolicy {
     /// A log is synced this long after it grew.
     pub interval_ms: u64,
     /// Replaces `interval_ms` in a busy shard, for a small tail that is durable in the journal.
+    /// If it is longer than `interval_ms`, a light load lengthens it further.
     pub journaled_interval_ms: u64,
     /// Logs are synced earlier when all of them together have grown by this much.
     pub bytes: ByteCount,
@@ -85,6 +90,11 @@ impl SyncPolicy {
     pub(super) fn index_interval_ms(&self) -> u64 {
         self.interval_ms * INDEX_INTERVALS
     }
+
+    /// The longest time for which a point is postponed.
+    pub(super) fn postponed_interval_ms(&self) -> u64 {
+        self.journaled_interval_ms.saturating_mul(POSTPONED_INTERVALS)
+    }
 }
 
 /// The scheduler of one shard. Its times are the caller's uptime, because the wall clock may be
@@ -106,6 +116,7 @@ pub(super) struct SyncScheduler {
     spent: u64,
     /// The last time that a pass found that a log had grown.
     last_append_ms: u64,
+    postponement: Postponement,
 }
 
 /// The scheduler's state for one log.
@@ -129,13 +140,17 @@ impl Logs {
     pub fn schedule_syncs(&mut self, policy: SyncPolicy, uptime_ms: u64, now: Timestamp) {
         self.requeue_changed_logs(Scope::All, policy, uptime_ms);
 
-        let is_idle = uptime_ms - self.scheduler.last_append_ms >= policy.interval_ms;
+        let pause_ms = uptime_ms - self.scheduler.last_append_ms;
+        let is_idle = pause_ms >= policy.interval_ms;
+        let postponement = &self.scheduler.postponement;
+        let postpones =
+            self.journal().is_some_and(|journal| postponement.applies(journal, pause_ms, policy));
         let is_throttled = self.renew_throttle(policy.unsynced_max);
         let is_over_limit = is_throttled || self.backlog.tail_bytes >= policy.bytes.0;
-        self.scheduler.begin_pass(Pass { policy, uptime_ms, is_idle, is_over_limit });
+        self.scheduler.begin_pass(Pass { policy, uptime_ms, is_idle, postpones, is_over_limit });
         self.advance_durable_points(now);
 
-        if is_idle && self.scheduler.in_flight.is_empty() {
+        if is_idle && !postpones && self.scheduler.in_flight.is_empty() {
             self.release_journal();
         }
     }
@@ -210,6 +225,7 @@ impl Logs {
             let next_offset = entry.log.cursors().next;
             if entry.sync.next_offset != next_offset {
                 entry.sync.next_offset = next_offset;
+                scheduler.postponement.note_pause(uptime_ms - scheduler.last_append_ms, policy);
                 scheduler.last_append_ms = uptime_ms;
             }
 
@@ -333,6 +349,8 @@ impl Entry {
         let has_small_tail = self.contribution.tail_bytes < LARGE_BYTES;
         let queue = if !lag.needs_sync || lag.bytes.0 >= LARGE_BYTES {
             Queue::Unlimited
+        } else if lag.is_all_journaled {
+            Queue::OnlyJournaled
         } else if self.log.is_device_mode() && has_small_tail && !are_indexes_late {
             Queue::Journaled
         } else {

@@ -38,6 +38,10 @@ const SHARD_BYTES: u64 = 4 * MIB;
 /// Unless `uringlog.shards` is given, each shard needs this much of the budget.
 const BUDGET_BYTES_PER_SHARD: u64 = 64 * MIB;
 
+/// The minimums of the buffers may exceed a smaller budget than this. Such a budget therefore
+/// refuses no client for the process's size, unless a cgroup would have the server killed.
+const ENFORCED_BYTES_MIN: ByteCount = ByteCount(128 * MIB);
+
 /// The amount of memory that the server may use.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct MemoryBudget {
@@ -166,6 +170,11 @@ impl MemoryUse {
         MemoryUse::FetchPartitions,
     ];
 
+    /// The memory that one unit of the portion takes.
+    pub(crate) fn unit_bytes(self) -> usize {
+        usize_of(self.portion().unit_bytes)
+    }
+
     fn is_buffer(self) -> bool {
         let optional =
             [MemoryUse::Cleaner, MemoryUse::Rest, MemoryUse::Remote, MemoryUse::Replication];
@@ -277,12 +286,11 @@ impl MemoryBudget {
         total
     }
 
-    /// The memory use of the process at which all state stops growing, even state that is below its
-    /// portion. The rest of the limit is for the kernel's memory for files and sockets, and for
-    /// buffers that fill later. `None` without a budget, or without a cgroup that can have the
-    /// server killed.
+    /// The memory use of the process, with the kernel's share, at which new state is refused even
+    /// if it is below its portion. `None` without a budget.
     pub fn growth_ends_at_bytes(&self) -> Option<u64> {
-        let ByteCount(limit) = self.bytes?.max(self.cgroup_bytes?);
+        let least = ENFORCED_BYTES_MIN.min(self.cgroup_bytes.unwrap_or(ENFORCED_BYTES_MIN));
+        let ByteCount(limit) = self.bytes?.max(least);
         Some(limit / PARTS * (PARTS - STATE_PARTS))
     }
 

@@ -20,8 +20,8 @@ pub struct Host {
     pub disk_used_bytes: Option<u64>,
     pub cpu: Option<Duration>,
     pub resident_bytes: Option<u64>,
-    /// The resident memory that no file backs, which the kernel can't reclaim.
-    pub anonymous_bytes: Option<u64>,
+    /// See [`Resident::unreclaimable_bytes`].
+    pub unreclaimable_bytes: Option<u64>,
     pub descriptors: Option<u64>,
     pub descriptors_max: Option<u64>,
 }
@@ -40,7 +40,7 @@ impl Host {
             }),
             cpu: clock_gettime(ClockId::ProcessCPUTime).try_into().ok(),
             resident_bytes: resident.map(|resident| resident.bytes),
-            anonymous_bytes: resident.map(|resident| resident.anonymous_bytes),
+            unreclaimable_bytes: resident.map(|resident| resident.unreclaimable_bytes()),
             descriptors: descriptors(),
             descriptors_max: getrlimit(Resource::Nofile).current,
         }

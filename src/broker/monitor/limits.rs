@@ -146,7 +146,7 @@ const TRANSACTION_BYTES: Limit = Limit {
 };
 const PROCESS_BYTES: Limit = Limit {
     name: "process_bytes",
-    things: "bytes of memory in use for buffers and for groups, ids, topics and ACLs",
+    things: "bytes of memory in use for buffers, connections and all state",
     remedy: "Give the server more memory",
 };
 
@@ -327,7 +327,7 @@ impl Usages {
             });
         }
         let max = survey.shared.config.memory.growth_ends_at_bytes();
-        if let Some((used, max)) = survey.host.anonymous_bytes.zip(max) {
+        if let Some((used, max)) = survey.host.unreclaimable_bytes.zip(max) {
             self.add(PROCESS_BYTES, used, max, || Place::Broker);
         }
     }

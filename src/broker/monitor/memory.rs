@@ -71,7 +71,7 @@ impl Shortages {
             )
         });
 
-        let used = survey.host.anonymous_bytes.unwrap_or(0);
+        let used = survey.host.unreclaimable_bytes.unwrap_or(0);
         let budget = config.memory.bytes.map_or(u64::MAX, |bytes| bytes.0);
         let is_near_budget = budget / 100 * NEAR_PERCENT <= used;
         let process = self.process.report(is_near_budget, || {

@@ -6,6 +6,9 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use crate::internals::KernelMemory;
+use crate::net::spare_connections::SpareConnections;
+
 /// The connections that a rate allows in this time may come at once.
 const BURST: Duration = Duration::from_secs(1);
 
@@ -71,12 +74,19 @@ struct Ledger {
     paid_at: HashMap<Scope, Instant>,
     swept: Option<Instant>,
     is_held: bool,
+    is_memory_full: Option<Box<dyn Fn() -> bool + Send>>,
+    /// Clients on other hosts cannot take the spare connections of this host's operator.
+    spare_for_loopback: SpareConnections,
+    spare_for_others: SpareConnections,
 }
 
 /// Counts one connection in its scopes until it is dropped.
 pub(super) struct Permit {
     limits: ConnectionLimits,
     scopes: [Scope; 3],
+    /// The peer, if this is a spare connection.
+    spare_of: Option<IpAddr>,
+    _kernel_memory: KernelMemory,
 }
 
 /// The limit that a new connection would exceed.
@@ -90,6 +100,9 @@ pub enum Excess {
         "the limit on open files allows only {0} connections; raise LimitNOFILE= or ulimit -Hn"
     )]
     Descriptors(u32),
+    /// The server has no memory for further connections.
+    #[error("the server has nearly used up its memory budget; give it more memory")]
+    Memory,
     /// The address connects too often. Its next connection may come after so long.
     #[error("its address is beyond the quota connection_creation_rate")]
     Rate(Duration),
@@ -99,6 +112,11 @@ impl ConnectionLimits {
     /// Replaces the rules for new connections. Open connections stay.
     pub fn enforce(&self, rules: LimitRules) {
         self.ledger().rules = rules;
+    }
+
+    /// Accepts only a few further connections while `is_full` returns true.
+    pub(crate) fn watch_memory(&self, is_full: impl Fn() -> bool + Send + 'static) {
+        self.ledger().is_memory_full = Some(Box::new(is_full));
     }
 
     /// New connections wait in the kernel's queue until [`ConnectionLimits::release`].
@@ -160,11 +178,22 @@ impl ConnectionLimits {
         if !wait.is_zero() {
             return Err(Excess::Rate(wait));
         }
+        let is_client = ledger.widest(listener) == Scope::Broker;
+        let is_spare = is_client && ledger.is_memory_full.as_ref().is_some_and(|is_full| is_full());
+        if is_spare && !ledger.spare_for(peer).take(now) {
+            return Err(Excess::Memory);
+        }
+
         ledger.sweep(now);
         for scope in scopes {
             ledger.enter(scope, now);
         }
-        Ok(Permit { limits: self.clone(), scopes })
+        Ok(Permit {
+            limits: self.clone(),
+            scopes,
+            spare_of: is_spare.then_some(peer),
+            _kernel_memory: KernelMemory::of_socket(),
+        })
     }
 
     fn ledger(&self) -> MutexGuard<'_, Ledger> {
@@ -186,6 +215,14 @@ impl Ledger {
     /// The scope in which the broker-wide limits count a connection of this listener.
     fn widest(&self, listener: usize) -> Scope {
         if self.rules.inter_broker == Some(listener) { Scope::InterBroker } else { Scope::Broker }
+    }
+
+    fn spare_for(&mut self, peer: IpAddr) -> &mut SpareConnections {
+        if peer.to_canonical().is_loopback() {
+            &mut self.spare_for_loopback
+        } else {
+            &mut self.spare_for_others
+        }
     }
 
     /// The scope's virtual time after one more connection, or `None` if it has no rate.
@@ -217,7 +254,11 @@ impl Ledger {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        let open = &mut self.limits.ledger().open;
+        let mut ledger = self.limits.ledger();
+        if let Some(peer) = self.spare_of {
+            ledger.spare_for(peer).give_back();
+        }
+        let open = &mut ledger.open;
         for scope in self.scopes {
             let others = open.remove(&scope).expect("it was counted") - 1;
             if others != 0 {

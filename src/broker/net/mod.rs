@@ -6,6 +6,7 @@
 mod listener_policy;
 
 mod limits;
+mod spare_connections;
 
 mod memory;
 

@@ -19,9 +19,11 @@ use super::gateway::{COMPUTE_THREADS_MAX, Gateway, ServerPhase};
 use super::login::Login;
 use super::{connection, router};
 use crate::broker::listeners::Bound;
+use crate::broker::process_memory;
 use crate::client::Security;
 use crate::config::MemoryUse;
 use crate::logger;
+use crate::net::Excess;
 use crate::net::{STOP_GRACE, SocketBuffers};
 use crate::security::principal::ANONYMOUS;
 use crate::server::in_process::InProcess;
@@ -37,6 +39,8 @@ const STOP_LOOK_EVERY: Duration = Duration::from_millis(2);
 
 /// The number of connections above the limit that get a 503. Further ones are just closed.
 const REFUSED_CONNECTIONS_MAX: usize = 128;
+/// A server whose memory is full still serves this many connections.
+const CONNECTIONS_MIN: usize = 16;
 
 /// The least idle time before a connection is closed to make room for a new one. Without it, new
 /// connections would evict one another.
@@ -183,18 +187,17 @@ impl Connections {
     /// make room, or else the new one is refused.
     fn admit(&mut self, stream: TcpStream, peer: SocketAddr) {
         let refused_count = self.open.iter().filter(|connection| connection.is_refused).count();
-        let limit = self.gateway.limits.connections_max;
-        let is_full = limit <= self.open.len() - refused_count;
-        let has_room = if is_full { self.evict_idle() } else { true };
-        let login = if has_room {
-            Ok(Login::lasting(ANONYMOUS))
-        } else {
-            let why = format!("uringlog.rest.connections.max is reached ({limit})");
+        let excess = self.excess(self.open.len() - refused_count);
+        let login = if let Some(why) = excess
+            && !self.evict_idle()
+        {
             self.gateway.shared.logins.warn_rate_limited(|| format!("{peer}: refused: {why}"));
             if REFUSED_CONNECTIONS_MAX <= refused_count {
                 return;
             }
             Err(RestError::unavailable(why))
+        } else {
+            Ok(Login::lasting(ANONYMOUS))
         };
 
         let socket_memory = self.gateway.shared.broker.config().memory.portion(MemoryUse::Sockets);
@@ -215,6 +218,17 @@ impl Connections {
         };
         let task = self.tasks.spawn(connection::serve(stream, state));
         self.open.push(OpenConnection { task, activity, peer, is_refused });
+    }
+
+    /// The reason why no connection may be added to so many.
+    fn excess(&self, open_count: usize) -> Option<String> {
+        let limit = self.gateway.limits.connections_max;
+        if limit <= open_count {
+            return Some(format!("uringlog.rest.connections.max is reached ({limit})"));
+        }
+        let budget = self.gateway.shared.broker.config().memory;
+        let lacks_memory = CONNECTIONS_MIN <= open_count && process_memory::is_full(&budget);
+        lacks_memory.then(|| Excess::Memory.to_string())
     }
 
     /// Closes the connection that has been idle the longest. Returns `false` if none qualifies.

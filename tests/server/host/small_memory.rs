@@ -6,6 +6,7 @@ mod coordinators;
 mod metadata;
 mod settings;
 mod storage;
+mod together;
 
 use serde_json::Value;
 

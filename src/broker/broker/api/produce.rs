@@ -19,6 +19,7 @@ mod acks;
 mod advice;
 mod append;
 mod gaps;
+mod memory;
 mod pending;
 mod responses;
 mod shard_batches;

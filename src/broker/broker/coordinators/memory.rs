@@ -126,16 +126,14 @@ impl Pool {
 
         let writes_max = self.budget.limit(MemoryUse::CoordinatorWrites, usize::MAX);
         let is_backlogged = writes_max < self.unwritten.get();
-        if process_memory::is_full(&self.budget) {
-            return Room { new_bytes: 0, existing_bytes: 0, is_backlogged };
-        }
-
         // The members of loaded groups must be able to join, also in a budget that was lowered.
         let is_overfull = self.is_overfull.load(Ordering::Relaxed);
         let existing_max = if is_overfull { portion + new_max } else { portion };
+        let is_process_full = process_memory::is_full(&self.budget);
+        let existing_bytes = existing_max.saturating_sub(self.used.get());
         Room {
-            new_bytes: new_max.saturating_sub(self.used.get()),
-            existing_bytes: existing_max.saturating_sub(self.used.get()),
+            new_bytes: if is_process_full { 0 } else { new_max.saturating_sub(self.used.get()) },
+            existing_bytes: existing_bytes.min(process_memory::room_for_existing(&self.budget)),
             is_backlogged,
         }
     }

@@ -19,6 +19,7 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 
 use crate::broker::metadata::settings::Settings;
+use crate::broker::process_memory;
 use crate::config::{ConfigFault, ListenerConfig, MemoryUse, ServerConfig};
 use crate::format::kraft_users::ScramRecord;
 use crate::logger;
@@ -99,6 +100,8 @@ impl Listeners {
 
         let limits = ConnectionLimits::default();
         limits.enforce(limits::rules(config, &Settings::default())?);
+        let budget = config.memory;
+        limits.watch_memory(move || process_memory::is_full(&budget));
 
         let mut warnings = all.iter().flat_map(Listener::warnings).collect();
         let first_user = first_user::credentials(config, &mut warnings)?;

@@ -4,7 +4,7 @@
 
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::image::{Image, Topic};
-use crate::broker::process_memory;
+use crate::broker::process_memory::{self, Growth};
 use crate::config::{Mebibytes, MemoryBudget, MemoryUse};
 use crate::format::kraft::{ConfigResource, MetadataRecord};
 use crate::format::kraft_users::QuotaEntity;
@@ -163,7 +163,11 @@ pub fn check_growth(image: &Image, bytes: usize, budget: &MemoryBudget) -> Resul
         );
         return Err(Refusal::new(ErrorCode::PolicyViolation, message));
     }
-    check_process(budget)
+    if process_memory::admits(budget, Growth::Metadata, bytes) {
+        Ok(())
+    } else {
+        Err(full_process())
+    }
 }
 
 /// Checks whether the process has memory for any more state.
@@ -171,11 +175,12 @@ pub fn check_growth(image: &Image, bytes: usize, budget: &MemoryBudget) -> Resul
 /// # Errors
 /// POLICY_VIOLATION.
 pub fn check_process(budget: &MemoryBudget) -> Result<(), Refusal> {
-    if process_memory::is_full(budget) {
-        let message = "the server has nearly used up its memory budget; give it more memory";
-        return Err(Refusal::new(ErrorCode::PolicyViolation, message));
-    }
-    Ok(())
+    if process_memory::is_full(budget) { Err(full_process()) } else { Ok(()) }
+}
+
+fn full_process() -> Refusal {
+    let message = "the server has nearly used up its memory budget; give it more memory";
+    Refusal::new(ErrorCode::PolicyViolation, message)
 }
 
 fn topic_bytes(topic: &Topic) -> usize {

@@ -15,7 +15,8 @@ use tokio::time::Instant;
 
 use super::BrokerShard;
 use super::given_up::GivenUpRecords;
-use crate::config::{MemoryUse, ServerConfig};
+use crate::broker::process_memory::{self, Growth};
+use crate::config::{MemoryBudget, MemoryUse, ServerConfig};
 use crate::coordinator::share::{
     RANGES_PER_STATE, SPAN_MAX, ShareGroupConfig, ShareKey, SharePartition,
 };
@@ -46,6 +47,7 @@ pub struct SharePartitions {
     /// The sum of the spans of all share-partitions.
     in_flight: Cell<u64>,
     in_flight_max: u64,
+    budget: MemoryBudget,
     last_sweep: Cell<Instant>,
 }
 
@@ -152,6 +154,7 @@ impl SharePartitions {
             places_left: Cell::new(places_max),
             in_flight: Cell::new(0),
             in_flight_max: u64_of(config.memory.limit(MemoryUse::ShareLocks, SHARE_OFFSETS_MAX)),
+            budget: config.memory,
             last_sweep: Cell::new(Instant::now()),
         }
     }
@@ -193,6 +196,10 @@ impl SharePartitions {
             self.unload_all_at_rest();
         }
         let places_left = self.places_left.get().checked_sub(needed_places)?;
+        let bytes = needed_places * MemoryUse::SharePartitions.unit_bytes();
+        if !process_memory::admits(&self.budget, Growth::SharePartitions, bytes) {
+            return None;
+        }
         self.places_left.set(places_left);
 
         let loaded = Rc::new(Loaded {
@@ -282,7 +289,8 @@ impl SharePartitions {
             return u64_of(RANGES_PER_STATE / 2);
         }
         let unused = self.in_flight_max.saturating_sub(self.in_flight.get());
-        (span(state) + unused).clamp(SPAN_MIN, SPAN_MAX)
+        let growth = if process_memory::is_full(&self.budget) { 0 } else { unused };
+        (span(state) + growth).clamp(SPAN_MIN, SPAN_MAX)
     }
 
     /// Updates the counters and the times after an event, and wakes the tasks that it concerns.

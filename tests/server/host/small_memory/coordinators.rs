@@ -33,14 +33,14 @@ const GROUPS_WARNING: &str = "of a limit: groups, members and offsets have used"
 
 /// What each group commits.
 #[derive(Clone, Copy, Debug)]
-struct Commits {
+pub struct Commits {
     name_bytes: usize,
     partitions: i32,
     metadata_bytes: usize,
 }
 
 const PLAIN: Commits = Commits { name_bytes: 10, partitions: PARTITIONS, metadata_bytes: 0 };
-const WITH_METADATA: Commits = Commits { metadata_bytes: 4000, ..PLAIN };
+pub const WITH_METADATA: Commits = Commits { metadata_bytes: 4000, ..PLAIN };
 const WITH_LONG_NAMES: Commits = Commits { name_bytes: 30_000, partitions: 30, ..PLAIN };
 
 impl Commits {
@@ -58,7 +58,7 @@ impl Commits {
         OffsetCommitRequest::default().with_group_id(self.group(number)).with_topics(vec![topic])
     }
 
-    fn commit(self, client: &mut Client, number: usize) -> i16 {
+    pub fn commit(self, client: &mut Client, number: usize) -> i16 {
         client.call(&self.request(number), COMMIT).topics[0].partitions[0].error_code
     }
 

@@ -3,8 +3,9 @@
 use super::acks::{self, Acks};
 use super::advice;
 use super::gaps;
+use super::memory;
 use super::pending::{Due, Pending};
-use super::responses::{accepted, failed, out_of_segments, timed_out, with_log_start};
+use super::responses::{accepted, failed, out_of_memory, timed_out, with_log_start};
 use crate::broker::api::transactions::VerificationGuard;
 use crate::broker::clients::sequence_gaps::Sequenced;
 use crate::broker::state::BrokerShard;
@@ -74,8 +75,9 @@ impl PartitionAppend {
             if is_after_gap && gaps::accepts_any_sequence(&partition, batch.header()) {
                 return timed_out(index).into();
             }
-            if partition.lacks_segment_for(batch.header()) {
-                return with_log_start(&partition, out_of_segments(index)).into();
+            let budget = &broker.shared.config.memory;
+            if let Some(message) = memory::refusal(budget, &partition, batch.header()) {
+                return with_log_start(&partition, out_of_memory(index, message)).into();
             }
         }
 
@@ -124,6 +126,8 @@ fn log_failure(broker: &BrokerShard, partition: &Partition, error: &AppendError)
         AppendError::OutOfOrderSequence { .. } if broker.is_member() => {
             broker.log_once_a_minute(line);
         }
+        // Producers retry several times a second until there is space.
+        AppendError::NoSpace { .. } => broker.log_once_a_minute(line),
         _ => broker.log_client_fault(line),
     }
 }

@@ -55,11 +55,9 @@ pub fn with_log_start(partition: &Partition, response: PartitionResponse) -> Par
     PartitionResponse { log_start: partition.cursors().log_start.to_wire(), ..response }
 }
 
-/// The response to a batch that needs a new segment beyond the memory budget. Producers retry after
+/// The response to a batch that needs more memory than the budget allows. Producers retry after
 /// this error, and retention may make room meanwhile.
-pub fn out_of_segments(index: i32) -> PartitionResponse {
-    let message = "the batch needs a new segment, and the memory budget allows no more; raise \
-                   segment.ms or segment.bytes, or give the server more memory";
+pub fn out_of_memory(index: i32, message: &str) -> PartitionResponse {
     PartitionResponse {
         message: Some(message.to_owned()),
         ..PartitionResponse::refused(index, ErrorCode::KafkaStorageError)

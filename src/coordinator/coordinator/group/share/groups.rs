@@ -225,6 +225,7 @@ impl GroupCoordinator {
     ) -> T {
         let group = self.shares.by_id.get_mut(id).expect("a group outlives its timers");
         let mut transition = Transition {
+            room_bytes: self.room.existing_bytes,
             old_epoch: group.epoch,
             group,
             timers: &mut self.timers,

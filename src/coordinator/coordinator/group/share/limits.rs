@@ -83,7 +83,12 @@ pub struct Headroom<'a> {
 }
 
 impl<'a> Headroom<'a> {
-    pub fn of(group: &'a ShareGroup, settings: &GroupSettings, limits: &ShareLimits) -> Self {
+    pub fn of(
+        group: &'a ShareGroup,
+        settings: &GroupSettings,
+        limits: &ShareLimits,
+        room_bytes: usize,
+    ) -> Self {
         let mut record_bytes = BATCH_OVERHEAD_BYTES + group.id.len();
         let mut partitions = 0;
         for topic in group.topics.values() {
@@ -93,7 +98,7 @@ impl<'a> Headroom<'a> {
         let used_bytes = limits.used_bytes.load(Ordering::Relaxed);
         Headroom {
             group,
-            memory_bytes: limits.bytes_max.saturating_sub(used_bytes),
+            memory_bytes: limits.bytes_max.saturating_sub(used_bytes).min(room_bytes),
             record_bytes: settings.write_bytes_max.saturating_sub(record_bytes),
             partitions: settings.offsets_max.saturating_sub(partitions),
         }

@@ -19,6 +19,8 @@ pub struct Transition<'a> {
     pub timers: &'a mut Timers<Timer>,
     pub settings: &'a GroupSettings,
     pub limits: &'a ShareLimits,
+    /// The memory that the server has left for existing groups of any kind.
+    pub room_bytes: usize,
     pub topics: &'a dyn Topics,
     pub now: Timestamp,
     /// The group epoch before this event.
@@ -100,6 +102,6 @@ impl Transition<'_> {
     }
 
     pub fn headroom(&self) -> Headroom<'_> {
-        Headroom::of(self.group, self.settings, self.limits)
+        Headroom::of(self.group, self.settings, self.limits, self.room_bytes)
     }
 }

@@ -73,7 +73,7 @@ fn a_light_load_gets_a_point_every_few_minutes_and_one_soon_after_its_end() {
 fn the_shard_learns_longer_pauses_and_forgets_them_when_it_is_idle() {
     let mut world = world_with(1, SyncPolicy::DEFAULT);
     points_of_appends(&mut world, 3, 30);
-    assert_eq!(points_of_appends(&mut world, 7, 30), 0);
+    assert_eq!(points_of_appends(&mut world, 5, 30), 0);
     points_in(&mut world, 300);
     assert_eq!(points_of_appends(&mut world, 1, 3), 2);
 }

@@ -98,7 +98,9 @@ impl Pass {
             Queue::Journaled if self.is_idle => self.is_interval_over(since_ms),
             Queue::Journaled => self.uptime_ms - since_ms >= self.policy.journaled_interval_ms,
             Queue::OnlyJournaled if self.postpones => {
-                self.uptime_ms - since_ms >= self.policy.postponed_interval_ms()
+                // These logs are due together, so that they share one write of the checkpoints.
+                let interval_ms = self.policy.postponed_interval_ms();
+                self.uptime_ms / interval_ms > since_ms / interval_ms
             }
             Queue::OnlyJournaled => self.is_due(QueuePlace { queue: Queue::Journaled, since_ms }),
             Queue::Indexes => self.is_idle || self.are_indexes_late(since_ms),

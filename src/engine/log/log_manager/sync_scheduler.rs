@@ -40,7 +40,7 @@ const IN_FLIGHT_MAX: usize = 4;
 pub(super) const LARGE_BYTES: u64 = 256 << 10;
 /// Indexes wait this many intervals for their sync, because only a power cut can lose them.
 const INDEX_INTERVALS: u64 = 15;
-/// A postponed point waits this many times [`SyncPolicy::journaled_interval_ms`].
+/// A postponed point waits up to this many times [`SyncPolicy::journaled_interval_ms`].
 const POSTPONED_INTERVALS: u64 = 32;
 /// A log's indexes take one sync for `.index` and one for `.timeindex`.
 const INDEX_SYNCS: u64 = 2;

@@ -294,6 +294,12 @@ impl MemoryBudget {
         Some(limit / PARTS * (PARTS - STATE_PARTS))
     }
 
+    /// The limit on all kinds of state together. One kind can fill its quarter of the budget, and
+    /// leave an eighth to the others.
+    pub(crate) fn state_bytes_max(&self) -> Option<u64> {
+        Some(self.growth_ends_at_bytes()? / 2)
+    }
+
     /// A user's own limit, or its portion if that is less.
     pub fn limit(&self, user: MemoryUse, own_max: usize) -> usize {
         self.portion(user).map_or(own_max, |portion| own_max.min(usize_of(portion)))

@@ -11,6 +11,7 @@ use crate::broker::coordinators::Kind;
 use crate::broker::metadata::acls::{ACLS_MAX, ACLS_TEXT_BYTES_MAX};
 use crate::broker::metadata::memory;
 use crate::broker::metadata::settings::{CREDENTIALS_MAX, QUOTAS_MAX, RESOURCES_MAX};
+use crate::broker::process_memory::StateSize;
 use crate::broker::state::BrokerShard;
 use crate::config::MemoryUse;
 use crate::log::producers::PRODUCERS_MAX;
@@ -143,6 +144,11 @@ const TRANSACTION_BYTES: Limit = Limit {
     name: "transaction_bytes",
     things: "bytes of memory for transactional ids",
     remedy: Kind::Transactions.memory_remedy(),
+};
+const STATE_BYTES: Limit = Limit {
+    name: "state_bytes",
+    things: "bytes of memory for partitions, connections, producers, groups and other state",
+    remedy: "Give the server more memory",
 };
 const PROCESS_BYTES: Limit = Limit {
     name: "process_bytes",
@@ -325,6 +331,9 @@ impl Usages {
             self.add_count(limit, pool.used_bytes(), pool.bytes_max().unwrap_or(0), || {
                 Place::Broker
             });
+        }
+        if let Some(max) = survey.shared.config.memory.state_bytes_max() {
+            self.add(STATE_BYTES, StateSize::of_process().bytes(), max, || Place::Broker);
         }
         let max = survey.shared.config.memory.growth_ends_at_bytes();
         if let Some((used, max)) = survey.host.unreclaimable_bytes.zip(max) {

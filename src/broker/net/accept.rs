@@ -70,8 +70,9 @@ impl Arrival {
         stream: TcpStream,
         peer: SocketAddr,
         policy: Arc<ListenerPolicy>,
-        permit: Permit,
+        mut permit: Permit,
     ) -> Arrival {
+        permit.attach(&stream);
         let peer_state = PeerState::new(policy);
         Arrival {
             stream,

@@ -2,11 +2,10 @@
 //! address, whichever shards serve them. Time is an argument.
 
 use std::collections::HashMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, TcpStream};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use crate::internals::KernelMemory;
 use crate::net::spare_connections::SpareConnections;
 
 /// The connections that a rate allows in this time may come at once.
@@ -86,7 +85,8 @@ pub(super) struct Permit {
     scopes: [Scope; 3],
     /// The peer, if this is a spare connection.
     spare_of: Option<IpAddr>,
-    _kernel_memory: KernelMemory,
+    /// A second descriptor of a spare connection, through which a later one can end it.
+    socket: Option<Arc<TcpStream>>,
 }
 
 /// The limit that a new connection would exceed.
@@ -144,6 +144,12 @@ impl ConnectionLimits {
         usage
     }
 
+    /// The number of open connections.
+    pub(crate) fn open_count(&self) -> u32 {
+        let open = &self.ledger().open;
+        [Scope::Broker, Scope::InterBroker].iter().filter_map(|scope| open.get(scope)).sum()
+    }
+
     /// The time for which this listener must not accept.
     pub(super) fn pause(&self, listener: usize, now: Instant) -> Duration {
         let ledger = self.ledger();
@@ -192,7 +198,7 @@ impl ConnectionLimits {
             limits: self.clone(),
             scopes,
             spare_of: is_spare.then_some(peer),
-            _kernel_memory: KernelMemory::of_socket(),
+            socket: None,
         })
     }
 
@@ -249,6 +255,16 @@ impl Ledger {
             self.swept = Some(now);
             self.paid_at.retain(|_, at| now < *at);
         }
+    }
+}
+
+impl Permit {
+    /// Lets a later spare connection replace this one, if this is one.
+    pub fn attach(&mut self, stream: &TcpStream) {
+        let Some(peer) = self.spare_of else { return };
+        let Ok(socket) = stream.try_clone() else { return };
+        let socket = self.socket.insert(Arc::new(socket));
+        self.limits.ledger().spare_for(peer).add(socket);
     }
 }
 

@@ -7,6 +7,7 @@ use std::thread::JoinHandle;
 
 use tokio::sync::{Barrier, Notify, oneshot};
 
+use crate::broker::background::state_size;
 use crate::broker::background::truncations;
 use crate::broker::cluster::{fetcher, healing, lagging};
 use crate::broker::control::controller::{Controller, ControllerError};
@@ -264,6 +265,7 @@ async fn run(start: ShardStart, channel: Rc<Channel<Message>>) -> Result<Closed,
     runtime::spawn(apply::run(broker.clone(), start.inbox, stop.clone()));
     runtime::spawn(opener::run(broker.clone()));
     runtime::spawn(begin_syncs(broker.clone()));
+    runtime::spawn(state_size::run(broker.clone()));
     runtime::spawn(pruning::run(broker.clone()));
     runtime::spawn(given_up::write_lines(broker.clone()));
     runtime::spawn(given_up::search_deleted(broker.clone()));

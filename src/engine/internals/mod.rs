@@ -26,7 +26,6 @@ pub use crate::shard::thread::start_shard_thread;
 pub use crate::shard::truncation::RecordCut;
 pub use crate::store::cut::complete_cut;
 pub use crate::sys::cgroup::Cgroups;
-pub use crate::sys::kernel_memory::KernelMemory;
 
 // Private modules cannot be re-exported, but their public items can.
 

@@ -41,13 +41,18 @@ impl PartitionLog {
     }
 
     /// Whether this batch of a producer would seal the active segment for its size or its age.
-    #[doc(hidden)]
-    pub fn would_roll(&self, batch: &BatchHeader, now: Timestamp) -> bool {
+    pub(crate) fn would_roll(&self, batch: &BatchHeader, now: Timestamp) -> bool {
         if self.active.size == ByteCount(0) {
             return false;
         }
         let is_full = self.active.size + batch.size > self.segment_bytes();
         is_full || is_old(&self.active, batch, &self.config, now)
+    }
+
+    /// Whether this batch of a producer would seal a segment that still has room for it.
+    #[doc(hidden)]
+    pub fn would_roll_for_age(&self, batch: &BatchHeader, now: Timestamp) -> bool {
+        self.active.size + batch.size <= self.segment_bytes() && self.would_roll(batch, now)
     }
 
     /// The memory that the active segment's indexes take.

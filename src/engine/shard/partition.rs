@@ -32,7 +32,6 @@ use crate::shard::stats::{Meter, Stats};
 use crate::shard::supervision;
 use crate::shard::truncation::Cuts;
 use crate::shard::waiting::Waiting;
-use crate::sys::kernel_memory::KernelMemory;
 use crate::sys::prefetch::prefetch;
 use crate::units::{ByteCount, LeaderEpoch, Offset, ProducerId, TopicId};
 
@@ -107,7 +106,6 @@ pub struct PartitionCell {
     pub(super) trust: RefCell<Trust>,
     /// The file for which a read has last turned the kernel's read-ahead off.
     pub(super) prepared_file: Cell<Option<FileId>>,
-    _kernel_memory: KernelMemory,
     /// Notified when the load or check of a sealed segment's index ends, when compaction has
     /// swapped segments, when the log stops, and when its creation ends.
     pub(crate) loaded: Notify,
@@ -144,7 +142,6 @@ impl PartitionCell {
             damaged_from: Cell::new(None),
             trust: RefCell::default(),
             prepared_file: Cell::new(None),
-            _kernel_memory: KernelMemory::of_partition(),
             loaded: Notify::new(),
             confirming: Arc::default(),
             cuts: Cuts::default(),

@@ -14,6 +14,7 @@ use tokio::sync::Notify;
 
 use crate::format::batch::BatchHeader;
 use crate::log::AppendError;
+use crate::log::log_manager::Usage;
 use crate::shard::engine::{Core, Engine, now};
 use crate::shard::partition::Partition;
 use crate::shard::supervision;
@@ -61,6 +62,13 @@ impl Engine {
     }
 }
 
+impl Core {
+    /// The state that the shard's logs keep in memory.
+    pub fn usage(&self) -> Usage {
+        self.logs.borrow().usage()
+    }
+}
+
 impl Partition {
     /// Counts the producer of a batch against the shard's limit, if it is new to this partition.
     ///
@@ -101,12 +109,12 @@ async fn enforce_limits(core: Rc<Core>, limits: StateLimits) {
             return;
         }
 
-        let mut usage = core.logs.borrow().usage();
+        let mut usage = core.usage();
         // Outdated producers are removed at three quarters of the limit already, because a refusal
         // is fatal to most producers.
         if limits.producers_max / 4 * 3 <= usage.producers {
             forget_outdated_producers(&core);
-            usage = core.logs.borrow().usage();
+            usage = core.usage();
         }
 
         core.state_usage.producers.set(usage.producers);

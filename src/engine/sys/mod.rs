@@ -2,7 +2,6 @@
 
 pub mod cgroup;
 pub mod heap;
-pub mod kernel_memory;
 pub mod prefetch;
 pub mod process;
 pub mod range_lock;

@@ -102,7 +102,7 @@ fn decide(
     let old_count = topic.partition_count();
     let new_count = check(request, old_count, &[shared.node.0])?;
     new_topics::check_total(image, u64::from(new_count - old_count), &shared.config)?;
-    memory::check_process(&shared.config.memory)?;
+    memory::check_partitions(image, u64::from(new_count - old_count), &shared.config)?;
 
     let record = |number| {
         let partition = PartitionId(number);

@@ -8,3 +8,5 @@ pub mod truncations;
 pub(super) mod scrubber;
 
 pub mod threads;
+
+pub(crate) mod state_size;

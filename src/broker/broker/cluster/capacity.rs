@@ -177,7 +177,7 @@ impl Growth {
             );
             return Err(Refusal::new(ErrorCode::InvalidPartitions, message));
         }
-        memory::check_process(&config.memory)
+        memory::check_partitions(image, added, config)
     }
 }
 

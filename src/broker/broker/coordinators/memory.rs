@@ -86,6 +86,10 @@ impl CoordinatorMemory {
         }
     }
 
+    pub(crate) fn used_bytes(&self) -> usize {
+        self.groups.used_bytes() + self.transactions.used_bytes() + self.share_state.used_bytes()
+    }
+
     /// A sentence for each kind whose coordinators are not all loaded for lack of memory.
     pub fn shortages(&self) -> impl Iterator<Item = String> {
         let pools = [&self.groups, &self.transactions, &self.share_state].into_iter();
@@ -145,7 +149,7 @@ impl Pool {
         if total <= portion {
             return true;
         }
-        total <= LOADED_PORTIONS_MAX * portion && !process_memory::is_full(&self.budget)
+        total <= LOADED_PORTIONS_MAX * portion && !process_memory::is_measured_full(&self.budget)
     }
 
     /// Notes that a coordinator has been loaded.

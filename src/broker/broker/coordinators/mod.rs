@@ -38,7 +38,7 @@ pub use store::Store;
 
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
@@ -166,6 +166,11 @@ impl Coordinators {
         let names_and_ids: Arc<[_]> =
             topics.iter().map(|topic| (topic.name.to_string(), topic.id)).collect();
         self.groups.tell_all(|| Request::TopicsDeleted(names_and_ids.clone()));
+    }
+
+    /// The memory of the share groups' members on this shard.
+    pub(crate) fn share_member_bytes(&self) -> usize {
+        self.share_bytes.load(Ordering::Relaxed)
     }
 }
 

@@ -5,7 +5,7 @@
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::process_memory::{self, Growth};
-use crate::config::{Mebibytes, MemoryBudget, MemoryUse};
+use crate::config::{Mebibytes, MemoryBudget, MemoryUse, ServerConfig};
 use crate::format::kraft::{ConfigResource, MetadataRecord};
 use crate::format::kraft_users::QuotaEntity;
 use crate::units::u64_of;
@@ -170,12 +170,17 @@ pub fn check_growth(image: &Image, bytes: usize, budget: &MemoryBudget) -> Resul
     }
 }
 
-/// Checks whether the process has memory for any more state.
+/// Checks whether the process has memory for so many further partitions.
 ///
 /// # Errors
 /// POLICY_VIOLATION.
-pub fn check_process(budget: &MemoryBudget) -> Result<(), Refusal> {
-    if process_memory::is_full(budget) { Err(full_process()) } else { Ok(()) }
+pub fn check_partitions(image: &Image, added: u64, config: &ServerConfig) -> Result<(), Refusal> {
+    let total = image.replica_count(config.node_id) + added;
+    if process_memory::admits_partitions(&config.memory, total) {
+        Ok(())
+    } else {
+        Err(full_process())
+    }
 }
 
 fn full_process() -> Refusal {

@@ -136,7 +136,7 @@ pub fn admit(new: &NewTopic, image: &Image, config: &ServerConfig) -> Result<(),
     }
     let configs = new.overrides.iter().map(|(name, value)| memory::topic_config_bytes(name, value));
     memory::check_growth(image, configs.sum(), &config.memory)?;
-    memory::check_process(&config.memory)
+    memory::check_partitions(image, u64::from(new.partitions), config)
 }
 
 /// Checks whether the broker has room for `more` partitions.

@@ -21,7 +21,7 @@ use crate::coordinator::share::{
     RANGES_PER_STATE, SPAN_MAX, ShareGroupConfig, ShareKey, SharePartition,
 };
 use crate::shard::now;
-use crate::units::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicId, u64_of};
+use crate::units::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicId, u64_of, usize_of};
 use crate::wire::error::ErrorCode;
 
 /// The most share-partitions of a shard, if there is no memory budget.
@@ -157,6 +157,12 @@ impl SharePartitions {
             budget: config.memory,
             last_sweep: Cell::new(Instant::now()),
         }
+    }
+
+    /// The memory of the share-partitions and their offsets in flight.
+    pub(crate) fn used_bytes(&self) -> usize {
+        self.count() * MemoryUse::SharePartitions.unit_bytes()
+            + usize_of(self.in_flight.get()) * MemoryUse::ShareLocks.unit_bytes()
     }
 
     /// The number of share-partitions.

@@ -60,9 +60,15 @@ fn growth_is_refused_while_clients_and_an_operator_go_on() {
 
     assert_eq!(send(&mut client, "topic", 100, sequenced(0, 1)), 0);
     assert_eq!(WITH_METADATA.commit(&mut client, 0), 0);
-    let mut operator = wait::for_some("an operator connects", || try_connect(&broker));
+    // Slow clients get in, but only in place of each other.
+    let connect = || wait::for_some("a connection", || try_connect(&broker));
+    let mut slow: Vec<Client> = (0..70).map(|_| connect()).collect();
+    assert!(slow[0].receive().is_err());
+    let mut operator = connect();
     set_config(&mut operator, "rolling", "retention.ms", "1000");
     operator.delete("wide");
-    drop(connections);
+    drop((connections, slow));
+    operator.delete("topic");
+    operator.delete("rolling");
     wait::until("there is room again", || operator.try_create("new", 1, &[]) == 0);
 }

@@ -28,7 +28,8 @@ pub fn refusal(
 
     let admits =
         |growth, user: MemoryUse| process_memory::admits(budget, growth, user.unit_bytes());
-    let would_roll = partition.cell().log().would_roll(batch, now());
+    // Segments that roll for their size are few, and retention needs them to free the disk.
+    let would_roll = partition.cell().log().would_roll_for_age(batch, now());
     if would_roll && !admits(Growth::Segments, MemoryUse::Segments) {
         return Some(NO_SEGMENT);
     }

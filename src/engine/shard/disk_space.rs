@@ -75,7 +75,9 @@ impl State {
         logger::warn!(
             "the size limits cannot fit the disk: the partitions with a limit may grow to {} MiB \
              together, and there is room for {} MiB. Add space, or lower retention.bytes \
-             (local.retention.bytes of a tiered topic), which applies to each partition",
+             (local.retention.bytes of a tiered topic), which applies to each partition. A \
+             segment that is large already stays until newer ones reach the limit, or until it is \
+             trimmed",
             needed_bytes.div_ceil(1 << 20),
             room_bytes >> 20
         );

@@ -76,3 +76,17 @@ fn only_a_limit_that_deletes_and_a_lack_of_space_change_the_rolls() {
     set_config(&mut client, "wide", "retention.bytes", "9000000");
     assert_eq!(broker.stop().0.output.matches(MISFIT).count(), 1);
 }
+
+#[test]
+fn a_limit_that_comes_too_late_for_a_large_segment_is_warned_of() {
+    if !crate::mounting::can_mount() {
+        return;
+    }
+    let mount = Mount::tmpfs("size=64m");
+    let broker = started("auto", &mount, 0);
+    let mut client = broker.connect();
+    client.create("topic", 1, &[]);
+    append(&mut client, "topic", 160);
+    set_config(&mut client, "topic", "retention.bytes", "30000000");
+    wait::until("it warns", || broker.output().contains(MISFIT));
+}

@@ -269,13 +269,12 @@ impl ReplicaLoader {
             return None;
         }
         // Retention may have deleted segments since the last checkpoint. It leaves `.deleted`
-        // files, unless the delay before their removal is too short for that. A log at its size
+        // files, unless the delay before their removal is too short for that. A log with a size
         // limit has no such delay on a small disk.
         let interval_ms = self.loader.shared.config.high_watermark_checkpoint_ms;
-        let is_at_size_limit =
-            log.config().retention_bytes.is_some_and(|limit| limit <= log.size());
+        let has_size_limit = log.config().retention_bytes.is_some();
         let may_have_expired = log.config().file_delete_delay_ms < interval_ms.saturating_mul(2)
-            || is_at_size_limit
+            || has_size_limit
             || report.removed.iter().any(|name| name.ends_with(Suffix::Deleted.as_str()));
         let has_lost_records =
             expected_start < report.log_start && (self.is_clean() || !may_have_expired);

@@ -23,9 +23,10 @@ const LIMIT_MAX: ByteCount = ByteCount(1 << 56);
 pub(crate) struct SpaceClaim {
     /// The present size of the logs.
     pub used_bytes: u128,
-    /// The size that the logs may reach while space is short: their limits and a segment each.
+    /// The size that the logs may reach while space is short: their limits and a segment each. A
+    /// segment that is large already stays until the newer ones have reached the limit.
     pub bytes_max: u128,
-    /// The part of `bytes_max` for logs that roll early. Each of them has to write its limit once
+    /// The further space for the logs that roll early. Each of them has to write its limit once
     /// more before its large segment can be deleted, so the early rolls must begin in time for
     /// that.
     pub transition_bytes: u128,
@@ -46,6 +47,7 @@ struct SealedSize {
     end: Offset,
     first_dirty: Option<Offset>,
     bytes: ByteCount,
+    largest: ByteCount,
 }
 
 impl Logs {
@@ -106,9 +108,10 @@ impl Entry {
         self.size.sealed.update(&self.log);
         let used = self.size.sealed.bytes + self.log.active.size;
         let segment_bytes = self.segment_bytes_for(limit);
-        let bytes_max = u128::from(limit.0 + segment_bytes.0);
+        let largest = segment_bytes.max(self.size.sealed.largest).max(self.log.active.size);
+        let bytes_max = u128::from(limit.0 + largest.0);
         let rolls_early = segment_bytes < self.log.config.segment_bytes;
-        let transition_bytes = if rolls_early { bytes_max } else { 0 };
+        let transition_bytes = if rolls_early { u128::from(limit.0 + segment_bytes.0) } else { 0 };
         SpaceClaim { used_bytes: used.0.into(), bytes_max, transition_bytes }
     }
 }
@@ -135,11 +138,12 @@ impl SealedSize {
             count: log.sealed.len(),
             end: log.active.base,
             first_dirty: log.first_dirty(),
-            bytes: self.bytes,
+            ..*self
         };
         if current != *self {
             let bytes = ByteCount(log.sealed.iter().map(|segment| segment.size.0).sum());
-            *self = SealedSize { bytes, ..current };
+            let largest = log.sealed.iter().map(|segment| segment.size).max().unwrap_or_default();
+            *self = SealedSize { bytes, largest, ..current };
         }
     }
 }

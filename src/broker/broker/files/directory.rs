@@ -844,7 +844,9 @@ mod tests {
         };
         let first = [report(Offset(5))];
         let second = [report(Offset(6))];
-        let current = || [&first, &second].map(|reports| directory.has_checkpoints_of(reports));
+        let current = || {
+            [&first, &second].map(|reports| directory.has_checkpoints_of(reports, Compared::All))
+        };
         assert_eq!(current(), [false, false]);
         directory.write_checkpoints(&first).expect("written");
         assert_eq!(current(), [true, false]);

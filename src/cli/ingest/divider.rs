@@ -116,11 +116,13 @@ impl Divider {
         let mut reading = Reading {
             format: self.options.format,
             table: None,
+            warning: None,
             times: self.times.describe(&self.options),
             skipped: Skipped::default(),
         };
         if let Boundary::Row(rows) = &self.boundary {
             reading.table = Some(rows.describe());
+            reading.warning = rows.warning();
             reading.skipped = rows.skipped.clone();
         }
         reading

@@ -14,6 +14,8 @@ pub struct Reading {
     /// A description of the unit or the layout of the times.
     pub(super) times: Option<String>,
     pub(super) skipped: Skipped,
+    /// Another plausible reading, with the options that select it.
+    pub(super) warning: Option<String>,
 }
 
 impl fmt::Display for Reading {
@@ -30,6 +32,9 @@ impl fmt::Display for Reading {
         }
         if !self.skipped.is_empty() {
             write!(formatter, "; {}", self.skipped)?;
+        }
+        if let Some(warning) = &self.warning {
+            write!(formatter, "; warning: {warning}")?;
         }
         Ok(())
     }

@@ -269,7 +269,7 @@ fn a_refusal_names_an_option_that_reads_the_file() {
 fn options_override_the_sample() {
     assert_eq!(read("header_row=2&columns=x,y", "\"open\na;b\n1;2"), "{x:1,y:2}");
     assert_eq!(read("columns=a,b", "a,b\n1,2"), "{a:1,b:2}");
-    assert!(read("columns=x,y", "a,b\n1,2").starts_with("line 1: the header is ambiguous"));
+    assert!(read("columns=a,b", "B,A\n1,2").starts_with("line 1: the header is ambiguous"));
     assert!(read("columns=x,y", "1,2,3").contains("the list of columns has 2"));
     assert!(read("header_row=1", "a,b\n1").ends_with("give separator=CHARACTER"));
     assert!(read("header_row=1&separator=,", "a,b\n1").ends_with(": a, b"));
@@ -430,5 +430,56 @@ fn messages_name_the_cause() {
     ] {
         let found = in_pieces(body, &Options::new(format), 1);
         assert!(found[0].contains(cause), "{found:?}");
+    }
+}
+
+#[test]
+fn given_columns_are_obeyed_whatever_the_cells_hold() {
+    for (body, expected) in [
+        ("ann,a|b|c", "{x:ann,y:a|b|c}"),
+        ("ann;a,b,c\nbo;d,e,f", "{x:ann,y:a,b,c}{x:bo,y:d,e,f}"),
+        ("ann,a\tb\tc", "{x:ann,y:a\\tb\\tc}"),
+        ("pump,stalled\nfan,21.5\nmill,22", "{x:pump,y:stalled}{x:fan,y:21.5}{x:mill,y:22}"),
+    ] {
+        assert_eq!(read("columns=x,y", body), expected);
+    }
+}
+
+#[test]
+fn a_header_with_an_unnamed_index_is_no_title() {
+    check_all(&[
+        (",v\nnet,big\na,1\nb,2", "{column_1:net,v:big}{column_1:a,v:1}{column_1:b,v:2}"),
+        ("\"\",0\nnet,big\na,1\nb,2", "{column_1:net,0:big}{column_1:a,0:1}{column_1:b,0:2}"),
+        (",Stock list,\nid,part,n\n1,bolt,2", "{id:1,part:bolt,n:2}"),
+    ]);
+}
+
+#[test]
+fn a_first_row_with_another_plausible_reading_gets_a_warning() {
+    let warning = |query, body: &str| {
+        let reading = ingest::parse_each::<ParseError>(body.as_bytes(), &csv(query), |_| Ok(()));
+        let line = reading.expect("it is read").to_string();
+        line.split_once("; warning: ").map(|(_, warning)| warning.to_owned())
+    };
+    let readings = "pump,2010\nfan,1450\nmill,900";
+    assert!(warning("", readings).is_some_and(|text| text.contains("none")));
+    assert_eq!(warning("header_row=1", readings), None);
+    assert_eq!(warning("", "id,value\nfan,1450"), None);
+    assert!(warning("columns=x,y", "a,b\n1,2").is_some_and(|text| text.contains("read as data")));
+    assert_eq!(warning("columns=x,y&header_row=none", "a,b\n1,2"), None);
+}
+
+#[test]
+fn the_advice_for_a_name_too_many_skips_no_rows() {
+    for row in ["2026-01-01,bolt,,,5\n", "ann,bolt,,,red\n"] {
+        for count in [3, 20, 300] {
+            let body = format!("day,item,a,b,n,note\n{}", row.repeat(count));
+            let said = read("", &body);
+            assert!(said.starts_with("line 2: ") && said.contains("too many names"), "{said}");
+            assert_eq!(
+                read("header_row=1&columns=a,b,c,d,e", &body).matches("b:bolt").count(),
+                count
+            );
+        }
     }
 }

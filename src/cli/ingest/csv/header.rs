@@ -30,6 +30,8 @@ pub(super) struct Header {
     pub is_distinct: bool,
     /// A row that may have names instead of data. Only this row is refused.
     pub doubt: Option<ParseError>,
+    /// The other reading of the first row, if that is plausible too.
+    pub warning: Option<String>,
 }
 
 pub(super) fn infer(
@@ -57,15 +59,26 @@ pub(super) fn infer(
     let start = find(table, options)?;
     let row = &rows[start];
     let evidence = Evidence::of(row, &rows[start + 1..]);
-    if !options.declares_header
-        && !has_fields(row, options)
-        && let Some(cell) = evidence.data()
-    {
-        let skip_lines = if start > 0 { Some(row.line - 1) } else { None };
+    let skip_lines = if start > 0 { Some(row.line - 1) } else { None };
+    let is_inferred = !options.declares_header && !has_fields(row, options);
+    if is_inferred && let Some(cell) = evidence.data() {
         return Err(names_or_data(row, cell, skip_lines, options));
     }
     let doubt = second_header(&rows[start..], options)?;
-    Ok(Header { line: row.line, names: None, is_distinct: evidence.contrasts > 0, doubt })
+    let warning = if is_inferred { may_be_data(row, skip_lines, options) } else { None };
+    Ok(Header { line: row.line, names: None, is_distinct: evidence.contrasts > 0, doubt, warning })
+}
+
+/// The warning for a header that has a number or a date among its names.
+fn may_be_data(row: &Row<'_>, skip_lines: Option<u64>, options: &Options) -> Option<String> {
+    let cell = row.cells.iter().find(|cell| matches!(Kind::of(cell), Kind::Number | Kind::Date))?;
+    Some(format!(
+        "line {} with {:?} may be data; if so, give {}; {} confirms the header",
+        row.line,
+        excerpt(cell),
+        options_for_data(skip_lines, options),
+        options.spelling.option("header_row", row.line)
+    ))
 }
 
 fn without_header(table: &Table<'_>, options: &Options) -> Header {
@@ -76,9 +89,23 @@ fn without_header(table: &Table<'_>, options: &Options) -> Header {
         && let Some((first, below)) = table.rows.split_first()
         && Evidence::of(first, below).is_header()
     {
-        header.doubt = Some(names_or_data(first, first.cell(0), None, options));
+        if repeats_given_names(first, options) {
+            header.doubt = Some(names_or_data(first, first.cell(0), None, options));
+        } else {
+            let option = options.spelling.option("header_row", first.line);
+            let line = first.line;
+            header.warning =
+                Some(format!("line {line} is read as data; if it has names, add {option}"));
+        }
     }
     header
+}
+
+/// Whether the row has only the names of `columns`, in any order or case.
+fn repeats_given_names(row: &Row<'_>, options: &Options) -> bool {
+    let names: HashSet<String> =
+        options.columns.iter().flatten().map(|name| name.to_lowercase()).collect();
+    row.cells.iter().take(row.used).all(|cell| names.contains(&cell.to_lowercase()))
 }
 
 /// The index of the header among the rows.
@@ -105,6 +132,13 @@ fn find(table: &Table<'_>, options: &Options) -> Result<usize, ParseError> {
     let only_first_has_fields = has_fields(first, options) && !candidate_has_fields;
     let first_is_plausible = first_can_be_header || (first.used > 1 && !evidence.is_header());
     if only_first_has_fields && first_is_plausible {
+        return Ok(0);
+    }
+
+    // Rows with empty cells look like titles, but most of a table is no title.
+    let is_in_table = |row: &&Row<'_>| row.cells.len() == table.width && !row.is_comment();
+    let skips_most = 2 * rows[..start].iter().filter(is_in_table).count() >= rows.len();
+    if skips_most && is_misfit(table, 0) && !candidate_has_fields && !evidence.is_header() {
         return Ok(0);
     }
 
@@ -156,6 +190,10 @@ fn may_be_title(table: &Table<'_>, at: usize, options: &Options) -> bool {
     if width > 1 && (row.filled() == 1 || row.filled() + 2 <= width) {
         // Padding follows a title, but the unnamed columns of an index precede the names.
         let is_padded = row.used < width;
+        let has_index = row.cell(0).is_empty() && !is_padded;
+        if has_index && table.rows[..at].iter().all(Row::is_comment) {
+            return has_fields(next, options);
+        }
         let is_above_header = row.filled() == 1 && Evidence::of(next, rest).is_header();
         return is_padded || is_irregular || is_above_header || has_fields(next, options);
     }
@@ -288,6 +326,15 @@ fn names_or_data(
     options: &Options,
 ) -> ParseError {
     let spelling = options.spelling;
+    let remedy = options_for_data(skip_lines, options);
+    let data = format!("this row with {:?} is data ({remedy})", excerpt(cell));
+    let names = format!("it has the column names ({})", spelling.option("header_row", row.line));
+    ParseError { line: row.line, cause: Cause::ambiguous("the header", data, names) }
+}
+
+/// The options with which a row that was taken for the header is data.
+fn options_for_data(skip_lines: Option<u64>, options: &Options) -> String {
+    let spelling = options.spelling;
     let mut remedy = spelling.option("header_row", "none");
     if options.columns.is_none() {
         remedy += &format!(", or name the columns with {}", spelling.option("columns", "a,b,c"));
@@ -295,7 +342,5 @@ fn names_or_data(
     if let Some(count) = skip_lines {
         remedy = format!("{} with {remedy}", spelling.option("skip_lines", count));
     }
-    let data = format!("this row with {:?} is data ({remedy})", excerpt(cell));
-    let names = format!("it has the column names ({})", spelling.option("header_row", row.line));
-    ParseError { line: row.line, cause: Cause::ambiguous("the header", data, names) }
+    remedy
 }

@@ -44,6 +44,8 @@ pub(super) struct Layout {
     dialect: Dialect,
     certainty: Certainty,
     header: Header,
+    /// The most frequent number of cells in the sample.
+    width: usize,
     /// Whether the sample may have ended inside a title, so that a separator may still appear.
     may_be_title: bool,
     /// Whether the table is one column whose rows all end in separators.
@@ -75,6 +77,7 @@ pub(super) fn infer(
         dialect: table.dialect,
         certainty: table.certainty,
         header,
+        width: table.width,
         may_be_title,
         is_padded_column: table.is_padded_column(),
     })

@@ -146,6 +146,10 @@ impl Rows {
         format!("{separator}, quoting {}, {header}{names}", dialect.quoting.name())
     }
 
+    pub fn warning(&self) -> Option<String> {
+        self.layout.header.warning.clone()
+    }
+
     fn is_title(&self, line: u64) -> bool {
         self.columns.is_none() && line < self.layout.header.line
     }
@@ -294,12 +298,15 @@ impl Rows {
             expected += &format!("; if these columns are wrong, give {remedy}");
         }
         let found = self.splitter.cells.len();
-        if options.columns.is_none() && found > columns.count() {
+        let lacks_names = found > columns.count();
+        let has_extra_names = found < columns.count() && found == self.layout.width;
+        if options.columns.is_none() && (lacks_names || has_extra_names) {
             let mut remedy = options.spelling.option("columns", "a,b,c");
             if header.names.is_none() {
                 remedy += &format!(" with {}", options.spelling.option("header_row", header.line));
             }
-            expected += &format!("; if names are missing, give {remedy}");
+            let fault = if lacks_names { "names are missing" } else { "there are too many names" };
+            expected += &format!("; if {fault}, give {remedy}");
         }
         Cause::Ragged { found, expected }
     }

@@ -16,6 +16,7 @@ const POSSIBLE_SEPARATORS: &str = ",;|:^~\x01\x1f ";
 /// The evidence for a separator. An earlier field overrides the later fields.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
+    has_given_columns: bool,
     validity: Validity,
     /// The lines that the rows of an irregular table cover. To count rows instead would let the
     /// lines inside one quoted cell outnumber the table.
@@ -44,10 +45,10 @@ pub(super) fn infer<'a>(
         .map(|separator| quoting::infer(sample, separator, options))
         .filter(|table| is_credible(table, options))
         .collect();
-    tables.sort_by_cached_key(rank);
+    tables.sort_by_cached_key(|table| rank(table, options));
     let Some(best) = tables.pop() else { return Ok(single_column(sample, options)) };
     if let Some(second) = tables.last()
-        && rank(second) == rank(&best)
+        && rank(second, options) == rank(&best, options)
     {
         let one = reading(best.dialect.separator, best.width, options);
         let other = reading(second.dialect.separator, second.width, options);
@@ -133,10 +134,11 @@ fn is_column_of_lists(table: &Table<'_>) -> bool {
         && !header::is_grid(&table.rows[1..])
 }
 
-fn rank(table: &Table<'_>) -> Rank {
+fn rank(table: &Table<'_>, options: &Options) -> Rank {
     let first = table.regular().next();
     let validity = table.validity();
     Rank {
+        has_given_columns: has_given_columns(table, options),
         validity,
         lines: if validity == Validity::Irregular { lines_covered(table) } else { 0 },
         is_tab: table.dialect.separator == b'\t',
@@ -144,6 +146,14 @@ fn rank(table: &Table<'_>) -> Rank {
         first_line: Reverse(first.map(|row| row.line)),
         lone_width: if table.rows.len() == 1 { table.width } else { 0 },
     }
+}
+
+/// Whether at least half of the rows have as many cells as the user has named columns.
+fn has_given_columns(table: &Table<'_>, options: &Options) -> bool {
+    let Some(names) = &options.columns else { return false };
+    let fitting =
+        table.rows.iter().filter(|row| (row.used..=row.cells.len()).contains(&names.len()));
+    2 * fitting.count() >= table.rows.len()
 }
 
 /// The number of lines in the rows that fit, and in a last row that the sample has only in part.

@@ -1,12 +1,14 @@
 //! Topics that the configuration file or `KAFKA_CREATE_TOPICS` declares for the start.
 
 use std::fs;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::process::Command;
 
 use uringlog::config::{ServerConfig, Sources};
+use uringlog::server::{EngineChoice, Server, ServerOptions};
 
-use crate::serving::{PROGRAM, Serving, said};
+use crate::serving::{PROGRAM, Serving, command, said};
 
 fn program(line: &str, list: &str) -> Command {
     let mut command = Command::new(PROGRAM);
@@ -95,4 +97,32 @@ fn a_start_creates_missing_topics_and_changes_none() {
     colliding.args(["--shards", "1"]);
     let told = said(colliding, b"");
     assert!(told.err.contains("collides") && !told.out.contains("ready:"), "{}", told.err);
+}
+
+#[test]
+fn health_fails_until_the_declared_topics_are_created() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let file = folder.path().join("settings");
+    fs::write(&file, "topics=orders\njournal.enable=false\n").expect("ours");
+    let server = Server::begin(ServerOptions {
+        config: ServerConfig::load(&Sources { file: Some(file), ..Sources::default() })
+            .expect("valid"),
+        directory: folder.path().join("data"),
+        listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into(),
+        advertise: None,
+        shards: 1,
+        engine: EngineChoice::Auto,
+        log_levels: None,
+        faults: None,
+    });
+    let server = server.expect("it starts");
+    let address = server.addresses().next().expect("it listens").to_string();
+    let say = |line| said(command(line, &address), b"");
+
+    assert!(!say("topic list").fine().contains("orders"));
+    assert!(say("health").failed().contains("declared topics"));
+    assert!(server.wait_until_complete(|| false).expect("the topic is created"));
+    say("topic delete orders").fine();
+    say("health").fine();
+    server.stop().expect("it stops");
 }

@@ -2,6 +2,7 @@
 //! declaration. The server acts with its own rights, so a standalone server's ACLs don't apply.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::broker::cluster::automatic_topics;
@@ -73,6 +74,9 @@ pub async fn create(broker: &BrokerShard) -> Result<(), ConfigFault> {
         if let Some(existing) = image.topic(topic.name.as_str()) {
             warn_of_differences(topic, existing, &broker.config());
         }
+    }
+    for listener in &broker.shared.listeners.all {
+        listener.policy.awaits_topics.store(false, Ordering::Release);
     }
     Ok(())
 }

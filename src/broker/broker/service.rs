@@ -306,7 +306,7 @@ async fn respond(
 
     let frame = match request {
         Request::ApiVersions(request) => {
-            control::encode(&header, api::api_versions::respond(broker, &request, version))
+            control::encode(&header, api::api_versions::respond(broker, &request, &header))
         }
         Request::Metadata(request) => {
             control::encode(&header, api::metadata::respond(broker, caller, request, version).await)

@@ -2,6 +2,7 @@
 //! thousands; a shard sees only the connections whose handshake has succeeded.
 
 use std::io;
+use std::sync::atomic::Ordering;
 
 use tokio::sync::mpsc;
 
@@ -57,6 +58,11 @@ async fn handshake(arrival: Arrival) -> io::Result<Option<Arrival>> {
     arrival.stream.set_nonblocking(true)?;
     arrival.stream.set_nodelay(true)?;
     let stream = tokio::net::TcpStream::from_std(arrival.stream)?;
+    // A health check without a certificate sends nothing, and fails if its connection is reset.
+    if policy.awaits_topics.load(Ordering::Acquire) && stream.peek(&mut [0]).await? == 0 {
+        stream.set_zero_linger()?;
+        return Ok(None);
+    }
     let accepted = tls.accept_within(stream, policy.large_handshakes.as_ref()).await;
     let Some(stream) = accepted.map_err(io::Error::other)? else { return Ok(None) };
     let (stream, session) = stream.into_inner();

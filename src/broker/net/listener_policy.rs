@@ -2,7 +2,7 @@
 
 use std::any::Any;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use tokio::sync::Semaphore;
@@ -10,6 +10,9 @@ use tokio::sync::Semaphore;
 use crate::security::principal::ANONYMOUS;
 use crate::security::tls::ServerTls;
 use crate::units::ByteCount;
+
+/// The client id of `uringlog health`; see [`ListenerPolicy::awaits_topics`].
+pub const HEALTH_CLIENT_ID: &str = "uringlog-health";
 
 /// The settings and counters of a listener. The default is listener 0, in plain text and open to
 /// all.
@@ -29,6 +32,9 @@ pub struct ListenerPolicy {
     pub refusal_delay: Duration,
     /// The permits for TLS handshakes in which the client sends much. `None` means no limit.
     pub large_handshakes: Option<Semaphore>,
+    /// Whether health checks fail, because this start has yet to create its declared topics. Other
+    /// clients are served, since a cluster may take any time to have enough brokers for a topic.
+    pub awaits_topics: AtomicBool,
     /// TLS handshakes that failed or took too long.
     pub failed_handshakes: Counter,
     /// Connections that were closed because their session was over.

@@ -45,7 +45,7 @@ mod server;
 pub use accept::{Acceptor, Arrivals, ConnectError, Dispatcher, ListenSocket};
 pub use info::ConnectionInfo;
 pub use limits::{ConnectionLimits, Excess, LimitRules, Scope};
-pub use listener_policy::{Admission, Counter, ListenerPolicy};
+pub use listener_policy::{Admission, Counter, HEALTH_CLIENT_ID, ListenerPolicy};
 pub use memory::{NetworkMemory, SocketBuffers};
 pub use response::{Reply, Response, ResponsePart, ResponseParts, Rest};
 pub use server::{NetworkOptions, STOP_GRACE, Service, Serving, serve};

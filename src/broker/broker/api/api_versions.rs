@@ -3,11 +3,14 @@
 //! Clients of Kafka 4.4 begin with version 5.
 //!
 //! - From version 3 on, an invalid software name or version gets INVALID_REQUEST.
+//! - A health check gets BROKER_NOT_AVAILABLE until the declared topics exist.
 //! - The response lists the Kafka features that this broker knows. `transaction.version` 2 makes
 //!   Java clients speak KIP-890's protocol (Produce 12, EndTxn 5), `group.version` 1 lets clients
 //!   use the consumer protocol, and `share.version` 1 lets them use share groups.
 //! - In a cluster the features are those of the broker's registration, and a forwarded API has only
 //!   the versions that the controller supports too.
+
+use std::sync::atomic::Ordering;
 
 use kafka_protocol::messages::api_versions_request::ApiVersionsRequest;
 use kafka_protocol::messages::api_versions_response::{
@@ -20,8 +23,10 @@ use crate::broker::metadata::features::{
     SHARE_VERSION, SHARE_VERSION_LEVEL, TRANSACTION_VERSION, TRANSACTION_VERSION_LEVEL,
 };
 use crate::broker::state::BrokerShard;
+use crate::net::HEALTH_CLIENT_ID;
 use crate::wire::control;
 use crate::wire::error::ErrorCode;
+use crate::wire::frame::RequestHeader;
 
 /// First version in which the client names its software.
 const SOFTWARE_FROM: i16 = 3;
@@ -41,11 +46,18 @@ const SUPPORTED: [(&str, i16, i16); 4] = [
 pub fn respond(
     broker: &BrokerShard,
     request: &ApiVersionsRequest,
-    version: i16,
+    header: &RequestHeader,
 ) -> ApiVersionsResponse {
+    let mut policies = broker.shared.listeners.all.iter().map(|listener| &listener.policy);
+    let awaits_topics = policies.any(|policy| policy.awaits_topics.load(Ordering::Acquire));
+    if awaits_topics && header.client_id.as_deref() == Some(HEALTH_CLIENT_ID) {
+        let error = ErrorCode::BrokerNotAvailable.to_wire();
+        return ApiVersionsResponse::default().with_error_code(error);
+    }
+
     let software = [&request.client_software_name, &request.client_software_version];
     let is_software_valid = software.iter().all(|name| control::is_software_name(name.as_str()));
-    if version >= SOFTWARE_FROM && !is_software_valid {
+    if header.version >= SOFTWARE_FROM && !is_software_valid {
         let error = ErrorCode::InvalidRequest.to_wire();
         return ApiVersionsResponse::default().with_error_code(error);
     }

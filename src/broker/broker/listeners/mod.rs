@@ -295,6 +295,7 @@ impl Listener {
         let duration = |name| Duration::from_millis(settings.number(name));
         let handshakes_max = config.memory.portion(MemoryUse::Handshakes);
         let policy = ListenerPolicy {
+            awaits_topics: (!config.declared_topics.is_empty()).into(),
             number,
             tls,
             login_bytes_max: protocol.has_sasl.then_some(login_bytes_max),

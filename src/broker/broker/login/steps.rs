@@ -123,7 +123,7 @@ impl Login {
 
         match decode(&header, body)? {
             Request::ApiVersions(request) => {
-                let response = api_versions::respond(context.broker, &request, version);
+                let response = api_versions::respond(context.broker, &request, &header);
                 let is_served = response.error_code == 0;
                 self.stage = if is_served { LoginStep::AfterApiVersions } else { LoginStep::Start };
                 Ok(encode(&header, response)?)

@@ -15,6 +15,8 @@ use self::target::{Lock, Target};
 use super::args;
 use super::command::CommandError;
 use crate::client::{Client, ClientError, Connection, ConnectionOptions};
+use crate::net::HEALTH_CLIENT_ID;
+use crate::wire::error::ErrorCode;
 
 /// The time for which an address of a list is tried alone, before the next one is tried in
 /// parallel.
@@ -65,7 +67,10 @@ async fn ask_any(
     server: &args::Bootstrap,
     lock: Lock,
 ) -> Result<RespondingBroker<'_>, ClientError> {
-    let (options, security) = &server.settings()?;
+    let (mut options, security) = server.settings()?;
+    HEALTH_CLIENT_ID.clone_into(&mut options.connection.client_id);
+    let options = &options;
+    let security = &security;
     let attempts =
         server.bootstrap.split(',').map(str::trim).zip(0_u32..).map(|(address, place)| {
             Box::pin(async move {
@@ -81,7 +86,14 @@ async fn ask_any(
                     .map(|cluster| RespondingBroker { address, cluster_id: cluster.id })
             })
         });
-    select_ok(attempts).await.map(|(response, _)| response)
+    match select_ok(attempts).await {
+        Ok((response, _)) => Ok(response),
+        Err(error) if error.code() == Some(ErrorCode::BrokerNotAvailable) => {
+            let address = server.bootstrap.clone();
+            Err(ClientError::Connect { address, source: probe::awaits_topics() })
+        }
+        Err(error) => Err(error),
+    }
 }
 
 /// Whether the port is locked and served. Fails if it is known to be locked, and is not served.

@@ -11,10 +11,16 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-/// An ApiVersions request in version 0, with its size prefix, correlation id 1 and no client id.
-const REQUEST: [u8; 14] = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0xff, 0xff];
+use crate::net::HEALTH_CLIENT_ID;
+
+/// The start of an ApiVersions request in version 0: its size, the API, the version, correlation id
+/// 1, and the length of the client id that follows.
+const REQUEST_START: [u8; 14] = [0, 0, 0, 25, 0, 18, 0, 0, 0, 0, 0, 1, 0, 15];
+const _: () = assert!(HEALTH_CLIENT_ID.len() == 15);
 /// The expected bytes after the response's size: correlation id 1 and error code 0.
 const RESPONSE_START: [u8; 6] = [0, 0, 0, 1, 0, 0];
+/// The same with BROKER_NOT_AVAILABLE.
+const REFUSAL_START: [u8; 6] = [0, 0, 0, 1, 0, 8];
 /// An API's entry takes 6 bytes, and Kafka has about a hundred APIs.
 const RESPONSE_BYTES_MAX: usize = 4096;
 
@@ -23,7 +29,7 @@ pub(super) async fn plain(address: &str) -> io::Result<()> {
     ask_versions(TcpStream::connect(address).await?).await
 }
 
-/// Sends ApiVersions over TLS. A demand for a client certificate also counts as a response.
+/// Sends ApiVersions over TLS. A demand for a client certificate leads to the [`silent`] probe.
 pub(super) async fn tls(address: &str) -> io::Result<()> {
     let stream = TcpStream::connect(address).await?;
     let name = ServerName::from(stream.peer_addr()?.ip());
@@ -31,7 +37,7 @@ pub(super) async fn tls(address: &str) -> io::Result<()> {
     let Err(error) = exchange.await else { return Ok(()) };
     let tls_error = error.get_ref().and_then(|cause| cause.downcast_ref::<Error>());
     match tls_error {
-        Some(Error::AlertReceived(AlertDescription::CertificateRequired)) => Ok(()),
+        Some(Error::AlertReceived(AlertDescription::CertificateRequired)) => silent(address).await,
         _ => Err(error),
     }
 }
@@ -48,7 +54,7 @@ pub(super) async fn silent(address: &str) -> io::Result<()> {
 }
 
 async fn ask_versions(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<()> {
-    stream.write_all(&REQUEST).await?;
+    stream.write_all(&[&REQUEST_START, HEALTH_CLIENT_ID.as_bytes()].concat()).await?;
     stream.flush().await?;
     let size = usize::try_from(stream.read_u32().await?).ok();
     let size = size.filter(|size| *size <= RESPONSE_BYTES_MAX).ok_or_else(not_kafka)?;
@@ -56,7 +62,15 @@ async fn ask_versions(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> io::Re
     stream.read_exact(&mut response).await?;
     // The response has arrived, so a failure to close the connection doesn't matter.
     let _ = stream.shutdown().await;
-    if response.starts_with(&RESPONSE_START) { Ok(()) } else { Err(not_kafka()) }
+    match response.first_chunk() {
+        Some(&RESPONSE_START) => Ok(()),
+        Some(&REFUSAL_START) => Err(awaits_topics()),
+        _ => Err(not_kafka()),
+    }
+}
+
+pub(super) fn awaits_topics() -> io::Error {
+    io::Error::other("the broker is starting, and has yet to create its declared topics")
 }
 
 fn not_kafka() -> io::Error {

@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::{Instant, timeout_at};
 
+use super::listing::highest;
 use crate::broker::coordinators::Kind;
 use crate::broker::metadata::image::Image;
 use crate::broker::share_state;
@@ -34,6 +35,9 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_millis(800);
 /// The number of calls that a shard may have under way to one broker. Acknowledgements wait in the
 /// same queue.
 const CALLS_PER_BROKER_MAX: usize = 4;
+
+/// The status page names this many groups that have given up records.
+const WARNED_GROUPS_MAX: usize = 10;
 
 const OUTCOMES: [&str; 6] = ["accepted", "released", "rejected", "expired", "exhausted", "deleted"];
 
@@ -147,7 +151,26 @@ pub fn write(out: &mut Exposition, survey: &Survey) {
     write_given_up(out, survey);
 }
 
-fn write_given_up(out: &mut Exposition, survey: &Survey) {
+/// A sentence for each of the groups that have given up the most records.
+pub fn warnings(survey: &Survey) -> Vec<String> {
+    let total = |counts: &GivenUpCounts| counts.delivery_limit + counts.deleted;
+    let groups = given_up_by_group(survey).into_iter();
+    let (listed, omitted) = highest(groups, WARNED_GROUPS_MAX, |(_, counts)| total(counts));
+    let mut warnings = Vec::new();
+    for (group, GivenUpCounts { delivery_limit, deleted }) in listed {
+        warnings.push(format!(
+            "Share group {:?} has given up records since this start: {delivery_limit} at the \
+             delivery limit, and {deleted} that were deleted first. The log names their offsets.",
+            bounded(group)
+        ));
+    }
+    if 0 < omitted {
+        warnings.push(format!("Further share groups that have given up records: {omitted}."));
+    }
+    warnings
+}
+
+fn given_up_by_group(survey: &Survey) -> BTreeMap<&str, GivenUpCounts> {
     let mut by_group = BTreeMap::<&str, GivenUpCounts>::new();
     for census in survey.censuses() {
         for (group, counts) in &census.shares.given_up {
@@ -156,8 +179,12 @@ fn write_given_up(out: &mut Exposition, survey: &Survey) {
             sum.deleted += counts.deleted;
         }
     }
+    by_group
+}
+
+fn write_given_up(out: &mut Exposition, survey: &Survey) {
     let mut series = Vec::new();
-    for (group, counts) in by_group {
+    for (group, counts) in given_up_by_group(survey) {
         let labels = Labels::of("group", bounded(group));
         series.push((labels.and("cause", "delivery_limit"), counts.delivery_limit));
         series.push((labels.and("cause", "deleted"), counts.deleted));

@@ -357,6 +357,7 @@ fn problems(
 /// A sentence for each risk that an operator should know of, although the server works.
 fn warnings(survey: &Survey, member: Option<&Member<'_>>) -> Vec<String> {
     let mut warnings = earlier_settings::warnings(&survey.shared);
+    warnings.extend(super::shares::warnings(survey));
     if let Some(member) = member {
         warnings.extend(member.warnings());
     }

@@ -13,6 +13,8 @@ const LAG_FROM: i16 = 1;
 /// The message of a partition whose state is lost. It comes without an error code, because clients
 /// would otherwise fail to reset that partition.
 pub const STATE_LOST: &str = "the stored state is lost";
+/// A message without an error code that has this prefix ends in [`PartitionOffsets::given_up`].
+pub const GIVEN_UP_PREFIX: &str = "records given up: ";
 
 /// The offsets of one group.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -50,6 +52,8 @@ pub struct PartitionOffsets {
     /// Whether the share coordinator has no state, although the group has initialized the
     /// partition.
     pub is_lost: bool,
+    /// The records that this broker has given up at their delivery limit since its start.
+    pub given_up: u64,
 }
 
 /// Encodes the response as a whole frame.
@@ -88,10 +92,18 @@ fn put_topic(writer: &mut Writer, topic: &TopicOffsets, version: i16) {
             writer.i64(partition.lag);
         }
         writer.i16(partition.error.to_wire());
-        writer.text(partition.is_lost.then_some(STATE_LOST));
+        writer.text(message(partition).as_deref());
         writer.no_tags();
     }
     writer.no_tags();
+}
+
+fn message(partition: &PartitionOffsets) -> Option<String> {
+    if partition.is_lost {
+        return Some(STATE_LOST.to_owned());
+    }
+    let has_count = partition.error == ErrorCode::None && 0 < partition.given_up;
+    has_count.then(|| format!("{GIVEN_UP_PREFIX}{}", partition.given_up))
 }
 
 /// Ends a group with its error code and a null message. Clients then show their own text for the

@@ -18,6 +18,8 @@ const UNLOGGED_RANGES_MAX: usize = 10_000;
 const RANGES_PER_LINE_MAX: usize = 200;
 /// The most groups that have counts of their own. The others are counted under the empty name.
 const COUNTED_GROUPS_MAX: usize = 4_000;
+/// The most share-partitions that have counts of their own.
+const COUNTED_PARTITIONS_MAX: usize = 10_000;
 /// A long group id counts as one more group for each multiple of this size.
 const GROUP_BYTES_PER_PLACE: usize = 256;
 
@@ -52,6 +54,8 @@ pub(crate) struct GivenUpRecords {
     counts: RefCell<BTreeMap<Arc<str>, GivenUpCounts>>,
     /// The part of [`COUNTED_GROUPS_MAX`] that is used.
     counted_places: Cell<usize>,
+    /// The records at the delivery limit, for the partitions of the groups in `counts`.
+    exhausted: RefCell<BTreeMap<ShareKey, u64>>,
     unlogged: RefCell<BTreeMap<Subject, RangeMap<()>>>,
     unlogged_ranges: Cell<usize>,
     unnamed_records: Cell<u64>,
@@ -65,6 +69,9 @@ impl GivenUpRecords {
         for GivenUp { offsets, cause } in given_up {
             let records = offsets.end - offsets.start;
             self.count(&key.group, cause, records);
+            if cause == GivenUpCause::DeliveryLimit {
+                self.count_exhausted(key, records);
+            }
             if self.unlogged_ranges.get() < UNLOGGED_RANGES_MAX {
                 let mut unlogged = self.unlogged.borrow_mut();
                 let ranges = unlogged.entry(Subject { key: key.clone(), cause }).or_default();
@@ -82,6 +89,11 @@ impl GivenUpRecords {
     /// The counts of each group that has given a record up.
     pub fn counts(&self) -> BTreeMap<Arc<str>, GivenUpCounts> {
         self.counts.borrow().clone()
+    }
+
+    /// The number of records whose last delivery attempt in this share-partition has failed.
+    pub fn exhausted(&self, key: &ShareKey) -> u64 {
+        self.exhausted.borrow().get(key).copied().unwrap_or(0)
     }
 
     /// Takes the next line for the log. After each round through the subjects, one line gives the
@@ -114,6 +126,16 @@ impl GivenUpRecords {
         self.unlogged_ranges.update(|count| count - offsets.len());
         self.last_logged.replace(Some(subject.clone()));
         Some(Line::Offsets(subject, offsets))
+    }
+
+    fn count_exhausted(&self, key: &ShareKey, records: u64) {
+        let by_group = self.counts.borrow();
+        let Some((group, _)) = by_group.get_key_value(&key.group) else { return };
+        let mut by_key = self.exhausted.borrow_mut();
+        if by_key.len() < COUNTED_PARTITIONS_MAX || by_key.contains_key(key) {
+            // The keys of a group share one copy of its id, which may be long.
+            *by_key.entry(ShareKey { group: group.clone(), ..*key }).or_default() += records;
+        }
     }
 
     fn count(&self, group: &Arc<str>, cause: GivenUpCause, records: u64) {

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use super::cause::{self, Blocking};
+use super::given_up;
 use super::lost_state;
 use crate::cli::command::CommandError;
 use crate::cli::output::{Cell, Table, Tone, left, right};
@@ -49,6 +50,8 @@ pub(in crate::cli) struct ShareLag {
     pub is_held_up: bool,
     /// Whether the coordinator says that the stored state is lost.
     pub is_lost: bool,
+    /// The records that were given up at their delivery limit, if the coordinator knows of any.
+    pub given_up: Option<usize>,
 }
 
 impl Lag {
@@ -177,7 +180,8 @@ pub(super) fn share_rows(group: &GroupDescription, offsets: &[PartitionOffset]) 
         let row = entry(&mut rows, &TopicPartition::new(&offset.topic, offset.key.index));
         row.committed = offset.start;
         let is_lost = offset.status.message.as_deref() == Some(STATE_LOST);
-        row.share = Some(ShareLag { lag: offset.lag, is_lost, ..ShareLag::default() });
+        let given_up = given_up::parse(offset);
+        row.share = Some(ShareLag { lag: offset.lag, is_lost, given_up, ..ShareLag::default() });
     }
     with_readers(group, rows)
 }
@@ -200,10 +204,12 @@ fn with_readers(group: &GroupDescription, mut rows: BTreeMap<TopicPartition, Lag
     rows.into_values().collect()
 }
 
-/// A line for each lost state and each offset beyond its log's end, with the command to repair it.
+/// A line for each lost state, each offset beyond its log's end, and each group that has given
+/// records up.
 pub(super) fn warnings(groups: &[(GroupDescription, Vec<Lag>)]) -> impl Iterator<Item = String> {
     let sentences = lost_state::sentences(groups).into_iter().chain(beyond_ends(groups));
-    sentences.map(|sentence| format!("warning: {sentence}"))
+    let given_up = groups.iter().filter_map(|(group, rows)| given_up::sentence(group, rows));
+    sentences.chain(given_up).map(|sentence| format!("warning: {sentence}"))
 }
 
 /// A sentence for each committed offset that lies beyond its log's end.
@@ -321,6 +327,7 @@ pub(in crate::cli) fn json(groups: &[(GroupDescription, Vec<Lag>)], brokers: &[B
             "cause": cause.map(Cause::name),
             "beyond_end": row.beyond_end().is_some(),
             "state_lost": lost_state::is_lost(row),
+            "given_up": given_up::of_row(row),
             "reset_command": row.finding(group).and_then(|finding| finding.command()),
             "member": row.reader.as_ref().map(|(member, _)| member),
             "host": row.reader.as_ref().map(|(_, host)| host),
@@ -342,6 +349,7 @@ pub(in crate::cli) fn json(groups: &[(GroupDescription, Vec<Lag>)], brokers: &[B
             "lag": Total::of(lags).exact(),
             "known_lag": Total::of(lags).known,
             "beyond_end": Total::of(lags).is_beyond_end,
+            "given_up": given_up::total(lags),
             "cause": diagnosis.cause().map(Cause::name),
             "findings": diagnosis.findings(),
             "partitions": Value::from_iter(partitions),

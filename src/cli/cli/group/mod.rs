@@ -13,6 +13,8 @@ pub mod selection;
 pub(super) mod share;
 
 mod lost_state;
+
+mod given_up;
 pub(super) mod slow_record;
 
 use std::collections::HashMap;

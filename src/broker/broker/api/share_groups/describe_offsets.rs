@@ -3,6 +3,7 @@
 //! - As in Kafka, an unknown group, topic or partition has no offset and no error. Neither has a
 //!   partition whose share coordinator does not answer.
 //! - Unlike Kafka, a group's list has the partitions that were added while it had no members.
+//! - Unlike Kafka, a partition that this broker leads tells how many records were given up.
 //! - If a request asks for all topics of a group several times, the group is described once. Kafka
 //!   describes it each time.
 
@@ -124,6 +125,7 @@ fn without_offset(index: i32, error: ErrorCode) -> PartitionOffsets {
         lag: -1,
         error,
         is_lost: false,
+        given_up: 0,
     }
 }
 
@@ -149,6 +151,9 @@ async fn fill_in_offsets(broker: &Rc<BrokerShard>, groups: &mut [GroupOffsets]) 
         }
     }
 
+    for (entry, count) in entries.iter_mut().zip(given_up_counts(broker, &keys).await) {
+        entry.given_up = count;
+    }
     let lags = share_groups::lag(broker, keys).await;
     for (entry, lag) in entries.into_iter().zip(lags) {
         let Ok(mut lag) = lag else { continue };
@@ -165,4 +170,16 @@ async fn fill_in_offsets(broker: &Rc<BrokerShard>, groups: &mut [GroupOffsets]) 
             None => {}
         }
     }
+}
+
+/// The records that each share-partition has given up at its delivery limit. No request of Kafka's
+/// could bring the counts of other leaders, so those are 0.
+async fn given_up_counts(broker: &BrokerShard, keys: &[ShareKey]) -> Vec<u64> {
+    let image = broker.image();
+    let targets = keys.iter().map(|key| {
+        let topic = image.topic_by_id(key.topic).map(Arc::as_ref).ok_or(&ErrorCode::UnknownTopicId);
+        (broker.location(topic, key.partition.0.cast_signed()), key.clone())
+    });
+    let count = async |broker: &BrokerShard, _, key| Ok(broker.shares.given_up.exhausted(&key));
+    broker.visit(targets, count).await.map(Result::unwrap_or_default).collect()
 }

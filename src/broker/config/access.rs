@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::{HTTP_LISTENER, HostPort, ListenerConfig, ServerConfig};
 
 pub(super) const ALLOW_LESS: &str = "uringlog.allow.less.security";
+const REST_PORT: &str = "the REST port";
 
 /// The protection of a server's ports, and its authorizer.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
@@ -64,7 +65,7 @@ impl Access {
             && let Some(login_port) = ports.get(login_listener)
         {
             let rest_port = Port {
-                name: "the REST port".to_owned(),
+                name: REST_PORT.to_owned(),
                 is_loopback: is_loopback(address),
                 has_tls: tls_listener.is_some(),
                 ..*login_port
@@ -86,7 +87,7 @@ impl Access {
         Access { ports, authorizer, monitoring }
     }
 
-    /// A phrase for each way in which this configuration lets in more clients than `earlier` did.
+    /// A phrase for each protection of `earlier` that this configuration has lost.
     pub fn weaker_than(&self, earlier: &Access) -> Vec<String> {
         let mut phrases = self.weaker_ports(earlier);
 
@@ -97,9 +98,6 @@ impl Access {
             (Some(before), Some(now)) => {
                 if now.allows_without_acl && !before.allows_without_acl {
                     phrases.push("allow.everyone.if.no.acl.found was false".to_owned());
-                }
-                for user in now.super_users.difference(&before.super_users) {
-                    phrases.push(format!("{user} was not among the super.users"));
                 }
             }
             (None, _) => {}
@@ -117,9 +115,31 @@ impl Access {
             if before.requires_certificate && !now.requires_certificate {
                 phrases.push("the HTTP port required client certificates".to_owned());
             }
-            if !before.is_public && now.is_public && !now.has_token {
-                phrases.push("the HTTP port was not public".to_owned());
+        }
+        phrases
+    }
+
+    /// A phrase for each addition that lets in more clients than `earlier` did. These are no
+    /// losses: an operator has to write them down, and a forgotten configuration cannot cause them.
+    pub fn additions_to(&self, earlier: &Access) -> Vec<String> {
+        let mut phrases = Vec::new();
+        if let Some(before) = &earlier.authorizer
+            && let Some(now) = &self.authorizer
+        {
+            for user in now.super_users.difference(&before.super_users) {
+                phrases.push(format!("{user} is now among the super.users"));
             }
+        }
+        let is_public = |access: &Access| access.monitoring.is_some_and(|port| port.is_public);
+        if is_public(self) && !is_public(earlier) {
+            phrases.push("the HTTP port is now public (uringlog.metrics.public)".to_owned());
+        }
+        for port in self.listeners().filter(|port| self.is_further_on_loopback(port, earlier)) {
+            phrases.push(format!(
+                "{} is new on loopback, and has {}",
+                port.name,
+                port.protection()
+            ));
         }
         phrases
     }
@@ -131,9 +151,25 @@ impl Access {
         !default_access.weaker_than(self).is_empty()
     }
 
+    fn listeners(&self) -> impl Iterator<Item = &Port> {
+        self.ports.iter().filter(|port| port.name != REST_PORT)
+    }
+
+    /// Whether `port` is a listener on loopback that stands beside the earlier listeners, and
+    /// replaces none of them. Those may have been renamed.
+    fn is_further_on_loopback(&self, port: &Port, earlier: &Access) -> bool {
+        let is_new = port.name != REST_PORT && earlier.listeners().all(|old| old.name != port.name);
+        let remains = |old: &Port| {
+            let mut others = self.listeners().filter(|other| *other != port);
+            others.any(|other| other.is_as_safe(old))
+        };
+        let has_more = earlier.listeners().count() < self.listeners().count();
+        port.is_loopback && is_new && has_more && earlier.listeners().all(remains)
+    }
+
     fn weaker_ports(&self, earlier: &Access) -> Vec<String> {
         let mut phrases = Vec::new();
-        for port in &self.ports {
+        for port in self.ports.iter().filter(|port| !self.is_further_on_loopback(port, earlier)) {
             let counterparts = earlier.counterparts(port);
             let is_as_safe = counterparts.iter().any(|counterpart| port.is_as_safe(counterpart));
             if !is_as_safe && let Some(counterpart) = counterparts.first() {

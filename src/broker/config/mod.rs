@@ -47,6 +47,8 @@ mod remote;
 mod remote_settings;
 mod rest;
 mod retention;
+
+mod overridden;
 mod security;
 mod security_settings;
 mod server_settings;
@@ -704,7 +706,8 @@ impl ServerConfig {
         }
 
         let lag_ms = |name| topic::server_value(self, name)?.parse::<i64>().ok();
-        if lag_ms("min.compaction.lag.ms") > lag_ms("max.compaction.lag.ms") {
+        let is_recorded = self.is_kept(retention::LAG_MIN);
+        if !is_recorded && lag_ms("min.compaction.lag.ms") > lag_ms("max.compaction.lag.ms") {
             let min_name = "log.cleaner.min.compaction.lag.ms";
             let max_name = "log.cleaner.max.compaction.lag.ms";
             faults.push(self.contradiction(min_name, format!("{min_name} exceeds {max_name}")));

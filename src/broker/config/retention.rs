@@ -17,7 +17,7 @@ use super::{CoordinatorConfig, ServerConfig, Value, Values, table, topic};
 const TIME: &str = "log.retention.ms";
 const POLICY: &str = "log.cleanup.policy";
 pub(super) const OFFSETS: &str = "offsets.retention.minutes";
-const LAG_MIN: &str = "log.cleaner.min.compaction.lag.ms";
+pub(super) const LAG_MIN: &str = "log.cleaner.min.compaction.lag.ms";
 const LAG_MAX: &str = "log.cleaner.max.compaction.lag.ms";
 const CLEANER: &str = "log.cleaner.enable";
 const LOSS_PAUSE: &str = "uringlog.metadata.loss.pause.ms";
@@ -66,6 +66,15 @@ const DIRECTORY_RULES: [Rule; 5] = [
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
 pub struct Retention(BTreeMap<String, String>);
 
+impl Rule {
+    /// The value that deletes only what both the default and `value` delete. `value` keeps some
+    /// records that the default does not.
+    fn beside_default(&self, value: &str) -> String {
+        // `compact` removes and refuses records that the default policy keeps.
+        if self.name == POLICY { String::new() } else { value.to_owned() }
+    }
+}
+
 impl Retention {
     /// Stands for a configuration that nobody has recorded: neither records nor offsets expire.
     pub fn unlimited() -> Retention {
@@ -95,22 +104,9 @@ impl Retention {
             if let Some(value) = other.get(rule.name)
                 && (rule.keeps_more)(value, current)
             {
-                // Adopting `compact` would remove records that brokers with the default keep.
-                let value = if rule.name == POLICY { String::new() } else { value.clone() };
-                self.0.insert(rule.name.to_owned(), value);
+                self.0.insert(rule.name.to_owned(), rule.beside_default(value));
             }
         }
-    }
-
-    /// The values to keep if another program may have served the directory since they were
-    /// recorded. That program may have kept what `compact` removes, so the policy becomes empty.
-    pub fn without_compaction(mut self) -> Retention {
-        if let Some(policy) = self.0.get_mut(POLICY)
-            && lacks_a_policy(policy, "delete")
-        {
-            policy.clear();
-        }
-        self
     }
 
     /// The values that differ from the defaults, each as `NAME=VALUE`.
@@ -127,8 +123,8 @@ impl ServerConfig {
         Retention(all_rules().map(|rule| (rule.name.to_owned(), self.value_of(rule))).collect())
     }
 
-    /// Replaces each default that would delete what `earlier` kept by the earlier value. A setting
-    /// that the operator has given stays as it is.
+    /// Replaces each default that would delete what `earlier` kept by a value that keeps it. A
+    /// setting that the operator has given stays as it is.
     pub fn keep_retention(&mut self, earlier: &Retention) {
         for rule in all_rules() {
             let setting = table::server(rule.name).expect("the rules name settings of the table");
@@ -136,7 +132,8 @@ impl ServerConfig {
             let Ok(text) = setting.kind.check(recorded) else { continue };
             let text = self.within_bound(rule, text);
             if self.should_keep(rule, &text) {
-                self.given.insert(rule.name, Value { text, origin: KEPT });
+                self.given
+                    .insert(rule.name, Value { text: rule.beside_default(&text), origin: KEPT });
             }
         }
 
@@ -149,10 +146,26 @@ impl ServerConfig {
         self.coordinators.transactions.id_expiration_ms = kept.transactions.id_expiration_ms;
     }
 
+    /// Like [`ServerConfig::keep_retention`], but with the earlier cleanup policy as it was. A
+    /// recovery needs that policy to tell the gaps of compaction from losses.
+    pub fn recover_with(&mut self, earlier: &Retention) {
+        self.keep_retention(earlier);
+        if self.is_kept(POLICY)
+            && let Some(policy) = earlier.get(POLICY)
+        {
+            self.given.insert(POLICY, Value { text: policy.clone(), origin: KEPT });
+        }
+    }
+
     /// The earlier values that stand in for defaults, each as `NAME=VALUE`.
     pub fn kept_retention(&self) -> Vec<String> {
         let kept = self.given.iter().filter(|(_, value)| value.origin == KEPT);
         kept.map(|(name, value)| format!("{name}={}", value.text)).collect()
+    }
+
+    /// Whether an earlier value stands in for a setting's default.
+    pub(super) fn is_kept(&self, name: &str) -> bool {
+        self.given.get(name).is_some_and(|value| value.origin == KEPT)
     }
 
     /// Whether the operator has given a setting.
@@ -209,4 +222,98 @@ fn is_higher_ratio(value: &str, other: &str) -> bool {
 /// Whether the cleanup policy `value` lacks `delete` or `compact` where `other` has it.
 fn lacks_a_policy(value: &str, other: &str) -> bool {
     items(other).any(|policy| !items(value).any(|item| item == policy))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::config::TopicConfigs;
+    use crate::config::dynamic::validate_dynamic;
+
+    /// Each setting takes those of these values that are valid for it.
+    const VALUES: [&str; 14] = [
+        "-1",
+        "0",
+        "1",
+        "60000",
+        "2000000000",
+        "0.1",
+        "0.9",
+        "true",
+        "false",
+        "",
+        "delete",
+        "compact",
+        "compact,delete",
+        "delete,compact",
+    ];
+
+    fn config(settings: &[(&'static str, &str)]) -> ServerConfig {
+        let value = |text: &str| Value { text: text.to_owned(), origin: Origin::Set };
+        let given = settings.iter().map(|&(name, text)| (name, value(text)));
+        ServerConfig::from_values(given.collect(), Mode::Standalone)
+    }
+
+    fn any_setting(rule: &'static Rule) -> impl Strategy<Value = (&'static str, &'static str)> {
+        let kind = table::server(rule.name).expect("a setting").kind;
+        let valid = Vec::from_iter(VALUES.into_iter().filter(|text| kind.check(text).is_ok()));
+        (Just(rule.name), prop::sample::select(valid))
+    }
+
+    /// Each way to delete, as the server's parts see it. A higher number deletes less.
+    fn patience(config: &ServerConfig) -> [i128; 13] {
+        let log = TopicConfigs::new(config).resolve(&BTreeMap::new());
+        [
+            log.retention_ms.unwrap_or(u64::MAX).into(),
+            log.retention_bytes.map_or(u64::MAX, |bytes| bytes.0).into(),
+            (!log.cleanup_policy.delete).into(),
+            (!log.cleanup_policy.compact).into(),
+            log.delete_retention_ms.into(),
+            log.compaction_lag_min_ms.into(),
+            log.cleanable_ratio_millionths.into(),
+            log.producer_expiration_ms.into(),
+            (!config.cleaner.is_enabled).into(),
+            config.coordinators.groups.retention_ms.into(),
+            config.coordinators.transactions.id_expiration_ms.into(),
+            Values(&config.given).unsigned(DELETE_DELAY).into(),
+            config.loss_pause_ms.into(),
+        ]
+    }
+
+    proptest! {
+        #[test]
+        fn an_omission_deletes_only_what_the_old_value_and_the_default_both_delete(
+            settings in Vec::from_iter(all_rules().map(any_setting)),
+            is_given in prop::collection::vec(any::<bool>(), all_rules().count()),
+        ) {
+            let old = config(&settings);
+            let given = settings.iter().zip(is_given).filter(|(_, is_given)| *is_given);
+            let fresh = config(&Vec::from_iter(given.map(|(setting, _)| *setting)));
+            let expected = std::array::from_fn(|at| patience(&old)[at].max(patience(&fresh)[at]));
+
+            let mut recorded = old.retention();
+            for _ in 0..2 {
+                let mut started = fresh.clone();
+                started.keep_retention(&recorded);
+                prop_assert_eq!(patience(&started), expected);
+                recorded = started.retention();
+            }
+        }
+    }
+
+    #[test]
+    fn a_recorded_minimum_lag_refuses_no_maximum() {
+        let old = config(&[(LAG_MIN, "60000")]);
+        let mut started = config(&[]);
+        started.keep_retention(&old.retention());
+        let lower = |name: &str| BTreeMap::from([(name.to_owned(), "1000".to_owned())]);
+        for (config, is_accepted) in [(old, false), (started, true)] {
+            let of_topic = TopicConfigs::new(&config).validate(&lower("max.compaction.lag.ms"));
+            assert_eq!(of_topic.is_ok(), is_accepted);
+            let of_server = validate_dynamic(&config, &BTreeMap::new(), &lower(LAG_MAX));
+            assert_eq!(of_server.is_ok(), is_accepted);
+        }
+    }
 }

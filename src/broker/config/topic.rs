@@ -91,6 +91,12 @@ impl<'a> TopicConfigs<'a> {
         if !is_changed("min.compaction.lag.ms") && !is_changed("max.compaction.lag.ms") {
             return Ok(());
         }
+        // A recorded value must not refuse what the default accepts.
+        if self.server.is_kept(super::retention::LAG_MIN)
+            && !overrides.contains_key("min.compaction.lag.ms")
+        {
+            return Ok(());
+        }
         let resolved = self.resolved(overrides);
         let least = resolved.number("min.compaction.lag.ms");
         let most = resolved.number("max.compaction.lag.ms");

@@ -35,3 +35,4 @@ pub use cores::default_shards;
 pub use lifecycle::{EngineChoice, Monitor, Server, ServerOptions, StartError, StopError};
 pub use ports::Listen;
 pub use recover::{RecoverError, Recovery, recover};
+pub use restored::overrides_in;

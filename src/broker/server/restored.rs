@@ -10,6 +10,7 @@ use crate::broker::files::directory::DirectoryError;
 use crate::broker::files::member::BACKUP_MANIFEST_NAME;
 use crate::broker::files::settings_record::{FILE_NAME, Provenance, SettingsRecord, Unreadable};
 use crate::broker::files::{retention_survey, unclean_shutdown};
+use crate::broker::metadata::settings::Settings;
 use crate::broker::state::Shared;
 use crate::config::{Access, Retention, ServerConfig};
 use crate::format::journal_count::SETTINGS_MARKER_NAME;
@@ -41,6 +42,15 @@ struct Downgrade {
     earlier: Vec<Access>,
     /// Whether earlier settings were lost with an unreadable file, so that no start can match them.
     lost_access: bool,
+}
+
+/// The warnings that a start on this directory would give about values that override `config`.
+/// `settings` are those of the directory's metadata log.
+pub fn overrides_in(root: &Path, config: &ServerConfig, settings: &Settings) -> Vec<String> {
+    let recorded = RecordedSettings::read(root);
+    let mut config = config.clone();
+    recorded.keep_retention(&mut config);
+    recorded.overrides(&config, settings)
 }
 
 impl RecordedSettings {
@@ -92,7 +102,7 @@ impl RecordedSettings {
             config.keep_retention(&Retention::unlimited());
         }
         if let Some(SettingsRecord { retention: Some(retention), .. }) = &self.unconfirmed {
-            config.keep_retention(&retention.clone().without_compaction());
+            config.keep_retention(retention);
         }
         if config.cluster.is_none() {
             let retention = retention_survey::read(&self.root).kept_alone(config.node_id);
@@ -113,11 +123,14 @@ impl RecordedSettings {
     /// Warns of the values that replace defaults and of missing security, and records the settings
     /// if they have changed. It is called after a start has succeeded.
     pub fn replace(self, shared: &Shared) {
-        self.warn_of_kept_retention(shared);
+        for warning in self.overrides(&shared.config, &shared.listeners.settings()) {
+            logger::warn!(target: LOGGER, "{warning}");
+        }
         let root = shared.log_dir().path();
         let config = &shared.config;
         let downgrade = self.downgrade(config);
         self.warn_of_downgrade(shared, &downgrade);
+        self.log_additions(config);
 
         let accepts_downgrade = config.allows_less_security();
         let is_original = self.provenance == Provenance::Original;
@@ -146,12 +159,15 @@ impl RecordedSettings {
         }
     }
 
-    fn warn_of_kept_retention(&self, shared: &Shared) {
-        let (for_all_brokers, for_this_broker) =
-            shared.listeners.settings().of_brokers(shared.node);
-        let kept = shared.config.changed(&for_all_brokers, &for_this_broker).kept_retention();
+    /// A line for the recorded values in force, and for each value from run time that overrides the
+    /// configuration.
+    fn overrides(&self, config: &ServerConfig, settings: &Settings) -> Vec<String> {
+        let (for_all_brokers, for_this_broker) = settings.of_brokers(config.node_id);
+        let changed = config.changed(&for_all_brokers, &for_this_broker);
+        let mut lines = config.overridden_in(&changed);
+        let kept = changed.kept_retention();
         if kept.is_empty() {
-            return;
+            return lines;
         }
         let reason = match (self.provenance, &self.file) {
             (Provenance::Original, Err(unreadable)) => unreadable.to_string(),
@@ -160,12 +176,22 @@ impl RecordedSettings {
                 "the data was restored from a backup".to_owned()
             }
         };
-        logger::warn!(
-            target: LOGGER,
+        lines.push(format!(
             "{reason}, and the default retention could delete records that were kept so far. Until \
              they are set explicitly, these values apply: {}",
             kept.join(", ")
-        );
+        ));
+        lines
+    }
+
+    /// The next start compares with this one, so each addition is logged once.
+    fn log_additions(&self, config: &ServerConfig) {
+        let record = self.unconfirmed.as_ref().or(self.confirmed());
+        let Some(earlier) = record.and_then(|record| record.access.as_ref()) else { return };
+        let additions = access(config).additions_to(earlier);
+        if !additions.is_empty() {
+            logger::warn!(target: LOGGER, "access has changed: {}", additions.join("; "));
+        }
     }
 
     fn warn_of_downgrade(&self, shared: &Shared, downgrade: &Downgrade) {

@@ -74,6 +74,7 @@ pub use comparison::Regression;
 pub(crate) use destination::WORK_SUFFIX;
 pub use error::BackupError;
 use error::failed;
+pub(crate) use inventory::image_in;
 use job::Job;
 pub(crate) use served::has_been_served;
 pub use source::SourceState;

@@ -452,7 +452,7 @@ fn recover_scratch(job: &Job<'_>) -> Result<HashMap<PartitionKey, Offset>, Backu
     if let Ok(Some(settings)) = SettingsRecord::read(root)
         && let Some(retention) = &settings.retention
     {
-        config.keep_retention(retention);
+        config.recover_with(retention);
     }
     config.node_id = job.identity.node_id;
     config.reserve_bytes = ByteCount(0);

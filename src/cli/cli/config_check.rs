@@ -2,6 +2,7 @@
 //! one.
 
 use std::io::Write;
+use std::path::Path;
 
 use serde_json::{Value, json};
 
@@ -25,18 +26,20 @@ use crate::sorting::DynSort;
 pub fn run(options: &Check, out: &mut impl Write) -> Result<(), CommandError> {
     let mut review = ServerConfig::review(&options.overrides.sources(options.file.clone()));
     memory::fit(&mut review.config);
+    let directory = serve::directory(options.dir.as_deref(), &review.config);
     review.faults.extend(declared_topics::faults(&review.config));
     try_listeners(&mut review);
     let bucket = try_bucket(&mut review);
     if review.faults.is_empty() {
         review.notes.warnings.extend(serve::listeners::warnings(&review.config));
         review.notes.warnings.extend(review.config.memory_warnings());
+        review.notes.warnings.extend(overrides(&directory, &review.config));
     }
     let output = Output::of_process(options.json, ColourChoice::Auto);
     let text = if output.json {
         format!("{:#}\n", json(&review, bucket.as_ref()))
     } else {
-        text(&review, bucket.as_ref(), output)
+        text(&review, &directory, bucket.as_ref(), output)
     };
     let printed = output::print(out, &text);
     match review.faults.len() {
@@ -45,6 +48,20 @@ pub fn run(options: &Check, out: &mut impl Write) -> Result<(), CommandError> {
             "a server would not start: {}",
             plural(count, "error")
         ))),
+    }
+}
+
+/// Names the recorded values and the values from run time that a start would obey instead.
+fn overrides(directory: &Path, config: &ServerConfig) -> Vec<String> {
+    match std::fs::read_dir(directory) {
+        Ok(_) => {
+            let image = crate::backup::image_in(directory).unwrap_or_default();
+            crate::server::overrides_in(directory, config, image.settings())
+        }
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
+        Err(error) => {
+            vec![format!("the settings that {directory:?} stores are not checked: {error}")]
+        }
     }
 }
 
@@ -100,6 +117,7 @@ fn try_bucket(Review { config, faults, .. }: &mut Review) -> Option<Bucket> {
 
 fn text(
     Review { config, notes, faults }: &Review,
+    directory: &Path,
     bucket: Option<&Bucket>,
     output: Output,
 ) -> String {
@@ -132,7 +150,6 @@ fn text(
     }
     if faults.is_empty() {
         lines.extend(config.declared_topics.iter().map(|topic| topic_line(topic, config)));
-        let directory = serve::directory(None, config);
         let joined = config.cluster.as_ref().map_or(String::new(), |cluster| {
             let controllers = controllers(cluster).join(",");
             format!(", as broker {} of the cluster at {controllers}", config.node_id)

@@ -151,7 +151,9 @@ fn the_cleanup_policy_and_the_retention_of_offsets_are_kept_too() {
     drop(restored);
     let log = place.start("copy").expect("it starts");
     assert!(
-        kept.iter().all(|setting| log.contains(setting)) && !log.contains("log.retention.ms"),
+        kept[1..].iter().all(|setting| log.contains(setting))
+            && log.contains("log.cleanup.policy=,")
+            && !log.contains("log.retention.ms"),
         "{log}"
     );
 }
@@ -181,13 +183,13 @@ fn a_first_start_with_less_security_is_refused_until_it_is_allowed() {
     place.shell("! grep -r s3cret copy");
 
     let before = place.tree("copy");
-    let open = "PLAINTEXT://127.0.0.1:0";
+    // The start is refused before it binds this address.
+    let open = "PLAINTEXT://192.0.2.1:0";
     for (options, reason) in [
         (String::new(), "ACLs were enforced"),
         (acls.clone(), "had SASL without TLS, and listener PLAINTEXT has neither"),
         (SASL.to_owned(), "ACLs were enforced"),
         (locked.replace("listeners=", &format!("listeners={open},")), "listener PLAINTEXT has"),
-        (locked.replace("User:admin", "User:admin;User:eve"), "User:eve was not among"),
         (format!("{locked} --set allow.everyone.if.no.acl.found=true"), "allow.everyone"),
         (locked.replace("--http-token-file token", ""), "the HTTP port had a token"),
     ] {
@@ -293,4 +295,51 @@ fn a_password_that_was_set_at_run_time_is_named_and_not_shown() {
     let said = place.say("backup data copy");
     assert!(said.err.contains(&format!("{name} was set at run time")), "{said:?}");
     assert!(!said.err.contains("s3cret") && !said.fine().contains("s3cret"));
+}
+
+#[test]
+fn advised_additions_are_logged_once_and_a_restore_starts_with_them() {
+    let place = Place::new();
+    fs::write(place.path("secrets.properties"), SECRETS).expect("ours");
+    let before = format!("{SASL} {AUTHORIZER} --http 127.0.0.1:0 --set super.users=User:admin");
+    place.start(&format!("data {before}")).expect("it starts");
+    let after = format!("{before};User:ops --set uringlog.metrics.public=true")
+        .replace("listeners=", "listeners=PLAINTEXT://127.0.0.1:0,");
+
+    let log = place.start(&format!("data {after}")).expect("it starts");
+    for addition in ["User:ops is now", "is now public", "PLAINTEXT is new on loopback"] {
+        assert!(log.contains(addition) && !log.contains(DOWNGRADE), "{log}");
+    }
+    place.back_up("");
+    let without_logins = after
+        .replace(",SASL_PLAINTEXT://127.0.0.1:0", "")
+        .replace("--config secrets.properties", "");
+    let refusal = place.start(&format!("copy {without_logins}")).expect_err("logins are lost");
+    assert!(refusal.contains("--allow-less-security"), "{refusal}");
+    for directory in ["data", "copy"] {
+        let log = place.start(&format!("{directory} {after}")).expect("it starts");
+        assert!(!log.contains("access has changed") && !log.contains(DOWNGRADE), "{log}");
+    }
+}
+
+#[test]
+fn the_check_and_the_start_name_what_overrides_the_configuration() {
+    let place = Place::new();
+    let server = place.serve("data --set offsets.retention.minutes=500000");
+    server.fine("config set brokers log.retention.ms=7200000");
+    let check = |hours| {
+        place.say(&format!("config check --dir data --set log.retention.hours={hours}")).fine()
+    };
+    assert!(!check(2).contains("overridden"));
+    let checked = check(1);
+    drop(server);
+
+    let log = place.start("data --set log.retention.hours=1").expect("it starts");
+    for text in [&checked, &log] {
+        assert!(text.contains("hours=1 is overridden by log.retention.ms=7200000"), "{text}");
+        assert!(text.contains("apply: offsets.retention.minutes=500000"), "{text}");
+    }
+    let advice = checked.lines().find_map(|line| line.split_once("run: uringlog "));
+    place.serve("data").fine(advice.expect("there is advice").1);
+    assert!(!check(1).contains("overridden"));
 }

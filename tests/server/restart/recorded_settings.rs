@@ -6,7 +6,7 @@ use std::fs;
 use serde_json::Value;
 
 use crate::support::process::{Broker, Launch};
-use crate::support::wait;
+use crate::support::{batch, wait};
 
 const FILE: &str = "uringlog-settings.json";
 
@@ -16,7 +16,7 @@ const KEEPING: [&str; 11] = [
     "log.cleaner.enable=false",
     "log.cleaner.min.cleanable.ratio=0.9",
     "log.cleaner.min.compaction.lag.ms=5000",
-    "log.cleanup.policy=compact",
+    "log.cleanup.policy=",
     "log.retention.ms=2592000000",
     "offsets.retention.minutes=500000",
     "producer.id.expiration.ms=999999999",
@@ -108,4 +108,15 @@ fn every_start_after_a_damaged_record_warns_until_that_is_accepted() {
     }
     assert!(!warns(&plain.clone().with(&["--allow-less-security"])));
     assert!(!warns(&plain));
+}
+
+#[test]
+fn an_omitted_compaction_neither_compacts_nor_expires_nor_refuses() {
+    let plain = Launch::new("auto");
+    drop(with(&plain, &["log.cleanup.policy=compact"]).start());
+    assert_eq!(kept(&plain), "log.cleanup.policy=");
+    let broker = plain.start();
+    let mut client = broker.connect();
+    client.create("topic", 1, &[]);
+    assert_eq!(client.accepted("topic", 0, batch::of(&["it has no key"])), 0);
 }

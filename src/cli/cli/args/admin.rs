@@ -61,8 +61,12 @@ pub enum Config {
 #[derive(Clone, PartialEq, Debug, Args)]
 pub struct Check {
     /// TOML, or Kafka's server.properties.
-    #[arg(env = "URINGLOG_CONFIG", required_unless_present_any = ["kafka_env", "set"])]
+    #[arg(env = "URINGLOG_CONFIG", required_unless_present_any = ["kafka_env", "set", "dir"])]
     pub file: Option<PathBuf>,
+    /// Data directory, whose stored settings may override the file [default: log.dirs in the
+    /// configuration, or ./data].
+    #[arg(long, value_name = "DIR")]
+    pub dir: Option<PathBuf>,
     /// Settings that override the file.
     #[command(flatten)]
     pub overrides: Overrides,

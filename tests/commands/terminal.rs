@@ -49,3 +49,13 @@ fn who_types_records_gets_a_prompt() {
     assert!(text.contains("Ctrl-D ends\n> one\n> two\n> \n2 records, "), "{text}");
     assert_eq!(server.fine("consume t"), "one\ntwo\n");
 }
+
+#[test]
+fn the_help_begins_with_what_the_product_is() {
+    for option in ["-h", "--help"] {
+        let mut help = std::process::Command::new(crate::serving::PROGRAM);
+        help.arg(option);
+        let text = crate::serving::said(help, b"").fine();
+        assert_eq!(text.lines().next(), Some(env!("CARGO_PKG_DESCRIPTION")));
+    }
+}

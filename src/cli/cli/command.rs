@@ -258,7 +258,16 @@ impl Interrupt {
             let (signalled, handler) = Pipe::pair()?;
             signalled.set_nonblocking(true)?;
             for signal in [SIGINT, SIGTERM] {
-                flag::register_conditional_default(signal, Arc::clone(&is_armed))?;
+                // The default action of a signal does not end a container's first process.
+                if std::process::id() == 1 {
+                    flag::register_conditional_shutdown(
+                        signal,
+                        128 + signal,
+                        Arc::clone(&is_armed),
+                    )?;
+                } else {
+                    flag::register_conditional_default(signal, Arc::clone(&is_armed))?;
+                }
                 signal_hook::low_level::pipe::register(signal, handler.try_clone()?)?;
             }
             UnixStream::from_std(signalled)

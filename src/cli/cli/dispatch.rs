@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use super::args::clients::{AssignorChoice, ProtocolChoice};
 use super::args::{self, Cluster, Command, CommandLine, Config};
 use super::command::{self, CommandError};
-use super::consume::share::{ExecOptions, ShareOptions};
+use super::consume::share::{ExecOptions, RETRY_TIME_DEFAULT, ShareOptions};
 use super::consume::{Start, Style};
 use super::{
     Version, acl, bench, cluster, cluster_image, config, config_check, consume, denial, directory,
@@ -292,6 +292,8 @@ async fn consume(consume: args::Consume) -> Result<(), CommandError> {
         command,
         jobs_max: consume.jobs.map_or(1, usize::from),
         time_limit: consume.job_timeout,
+        retry_time: consume.retry_for.unwrap_or(RETRY_TIME_DEFAULT),
+        is_input_styled: consume.has_format || consume.json || !consume.with.is_empty(),
     });
     let has_from = consume.has_from;
     let has_isolation = consume.has_isolation;

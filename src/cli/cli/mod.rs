@@ -106,6 +106,9 @@ pub fn main() -> ExitCode {
 
 /// Runs the command line for a program that supplies its own version and commit.
 pub fn main_of(version: Version) -> ExitCode {
+    if let Some(status) = consume::share::supervisor::run_if_asked() {
+        return status;
+    }
     let line = CommandLine::read(version, std::env::args_os()).unwrap_or_else(|error| error.exit());
     let log_levels = match &line.command {
         Command::Serve(serve) => logging::start(serve.log_level(), serve.log_format),

@@ -1,32 +1,36 @@
 """`consume --share --exec`: a command runs for each record, and its status decides."""
 
 import base64
+import json
 import os
 import shlex
 import signal
 import subprocess
 from collections import Counter
+from contextlib import suppress
 from pathlib import Path
 
+from system.cluster import observing
 from system.shares.case_cli import describe, refusal, succeed
+from system.shares.case_monitoring import monitored
 from system.shares.case_skipping import named_offsets
 from system.shares.checks import counts, has_nothing
 from system.support import lib
 from system.support.cases import case, equal, full_case
+from system.support.skips import Skipped
 
 NOTE = 'echo "$URINGLOG_OFFSET:$URINGLOG_ATTEMPT" >>log'
 AWAIT_GO = "until [ -e go ]; do sleep 0.05; done"
-WITH_A_CHILD = "sleep 600 & echo $! >>children"
+# The child leaves the job's process group and session before the job goes on.
+WITH_A_CHILD = "setsid sh -c 'sleep 600 & echo $! >>children'; sleep 600 & :"
 
 
-def start(trial, queue, command, *options):
+def start(trial, queue, command, *options, wrapper=()):
     """Starts a worker in the case's directory, as the leader of a process group."""
-    line = ["consume", queue.topic, "--share", queue.group, "-b", queue.server.address]
+    line = [*wrapper, trial.binary, "consume", queue.topic, "--share", queue.group, "-b", queue.server.address]
     line += ["--exec", command, *map(str, options)]
     with open(trial.work / "said", "ab") as said:
-        process = subprocess.Popen(
-            [trial.binary, *line], cwd=trial.work, stdout=subprocess.PIPE, stderr=said, start_new_session=True
-        )
+        process = subprocess.Popen(line, cwd=trial.work, stdout=subprocess.PIPE, stderr=said, start_new_session=True)
     trial.enter_context(process)
     trial.callback(process.kill)
     return process
@@ -90,6 +94,14 @@ def a_job_gets_the_bytes_of_its_record_only_as_data(trial):
 
 
 @case
+def a_format_shapes_the_input(trial):
+    server = trial.common()
+    equal(run(trial, server.queue(2), 'read -r line && echo "$line" >>log', "--format", r"%o=%s\n"), 0)
+    equal(run(trial, server.queue(1), "cat >json", "--json"), 0)
+    equal((lines(trial), json.loads(lines(trial, "json")[0])["offset"]), (["0=0", "1=1"], 0))
+
+
+@case
 def a_large_value_needs_no_reader(trial):
     server = trial.common()
     queue = server.queue(partitions=server.topic(1, {"max.message.bytes": 16 << 20}))
@@ -102,14 +114,18 @@ def a_large_value_needs_no_reader(trial):
 
 @case
 def a_status_accepts_rejects_or_releases_and_the_pause_takes_no_slot(trial):
-    queue = trial.common().queue(4, delivery_count_limit=2)
+    queue = monitored(trial).queue(4, delivery_count_limit=2)
     command = f"{NOTE}; case $(cat):$URINGLOG_ATTEMPT in 0:1) kill -9 $$;; 1:*) exit 65;; 2:*) exit 1;; esac"
     equal(run(trial, queue, command), 0)
     equal(sorted(lines(trial)), ["0:1", "0:2", "1:1", "2:1", "2:2", "3:1"])
     equal(lines(trial)[:2], ["0:1", "1:1"])
     assert f"offset 1 of {queue.topic}-0 exited with status 65; the record is rejected" in said(trial)
     assert f"attempt 2 for offset 2 of {queue.topic}-0 exited with status 1; the record is given up" in said(trial)
-    equal(describe(queue)["lag"], 0)
+    equal(lines(trial, "said")[-1], "warning: this worker has given up 1 job")
+    equal((describe(queue)["lag"], describe(queue)["given_up"]), (0, 1))
+    assert b"has given up at least 1 record" in succeed(queue.server, "group", "describe", queue.group).stdout
+    warning = f'"{queue.group}" has given up records since this start: 1 at the delivery limit'
+    lib.wait_until(lambda: warning in " ".join(observing.status(queue.server)["warnings"]), "the status page")
 
 
 @full_case
@@ -177,6 +193,41 @@ def a_job_leaves_no_child_behind(trial):
     await_end_of_children(trial)
 
 
+@case
+def an_attempt_has_no_process_left_when_the_next_begins(trial):
+    queue = trial.common().queue(1)
+    command = """[ -e child ] && { kill -0 $(cat child) || echo gone >log; exit 0; }
+        timeout 100 sh -c 'echo $$ >child; exec sleep 100'"""
+    equal((run(trial, queue, command, "--job-timeout", "2s"), lines(trial)), (0, ["gone"]))
+
+
+@case
+def the_end_of_a_job_spares_the_orphans_of_another(trial):
+    queue = trial.common().queue(3)
+    command = f"""case $URINGLOG_OFFSET in
+        0) {WITH_A_CHILD}; {AWAIT_GO}; kill -0 $(cat children) && {NOTE};;
+        1) until [ -s children ]; do sleep 0.05; done;;
+        2) touch go;;
+        esac"""
+    equal((run(trial, queue, command, "--jobs", 2), lines(trial)), (0, ["0:1"]))
+
+
+@case
+def a_worker_may_be_the_first_process_and_inherit_an_ignored_signal(trial):
+    container = ["unshare", "--pid", "--kill-child", "env", "--ignore-signal=CHLD"]
+    if lib.run([*container, "true"]).returncode != 0:
+        raise Skipped("it needs a PID namespace")
+    queue = trial.common().queue(2)
+    command = f"[ -e children ] && ! kill -0 $(cat children) && {NOTE} && sleep 600; {WITH_A_CHILD}"
+    parent = start(trial, queue, command, "--follow", wrapper=container)
+    equal(await_lines(trial, 1), ["1:1"])
+    worker = os.pidfd_open(int(lib.run(["pgrep", "-P", str(parent.pid)]).stdout))
+    trial.callback(os.close, worker)
+    with suppress(ProcessLookupError):
+        lib.wait_until(lambda: signal.pidfd_send_signal(worker, signal.SIGTERM), "the worker's end")
+    equal(parent.wait(lib.DEADLINE_S), 128 + signal.SIGTERM)
+
+
 @full_case
 def a_job_over_its_time_limit_is_warned_then_killed_and_has_failed(trial):
     queue = trial.common().queue(1)
@@ -190,15 +241,24 @@ def a_job_over_its_time_limit_is_warned_then_killed_and_has_failed(trial):
 @case
 def a_command_that_cannot_run_does_not_use_up_the_queue(trial):
     (trial.work / "not-executable").touch()
-    for command, status in (("./missing", 127), ("./not-executable", 126)):
+    for command, status in (("true; ./missing", 127), ("true; ./not-executable", 126)):
         queue = trial.common().queue(3)
         equal(run(trial, queue, command, "--follow"), 1)
         assert f"exited with status {status}, so the worker has stopped" in said(trial)
         equal(counts(queue.session().take(3)), [(0, 2), (1, 1), (2, 1)])
     queue = trial.common().queue(1)
-    line = "consume", queue.topic, "--share", queue.group, "--exec", "echo 'unclosed"
-    assert b"is not valid" in refusal(queue.server, *line)
-    equal(counts(queue.session().take(1)), [(0, 1)])
+    for name, first_line in (("windows", "#!/bin/sh\r"), ("foreign", "#!/usr/bin/env no-such-program")):
+        (trial.work / name).write_text(f"{first_line}\n")
+        (trial.work / name).chmod(0o755)
+    for command, cause in (
+        ("echo 'unclosed", b"is not valid"),
+        ("no-such-program $HOME", b"is not found"),
+        (f"{trial.work}/not-executable", b"is not executable"),
+        (f"{trial.work}/windows", b"Windows line ends"),
+        (f"{trial.work}/foreign", b"is not found"),
+    ):
+        assert cause in refusal(queue.server, "consume", queue.topic, "--share", queue.group, "--exec", command)
+    equal((run(trial, queue, f"./missing || {NOTE}"), lines(trial)), (0, ["0:1"]))
 
 
 @case
@@ -216,11 +276,10 @@ def options_that_make_no_sense_are_refused(trial):
     for options, part in (
         ("--exec true", "--share"),
         ("--group g --exec true", "cannot be used with"),
-        ("--share g --exec true --json", "cannot be used with"),
-        ("--share g --exec true --format %s", "cannot be used with"),
         ("--share g --exec ' '", "empty command"),
         ("--share g --jobs 2", "--exec"),
-        ("--share g --jobs 2 --with key", "cannot be used with"),
+        ("--share g --jobs 2 --with key", "--exec"),
+        ("--share g --retry-for 1s", "--exec"),
         ("--share g --job-timeout 1s", "--exec"),
         ("--share g --exec true --jobs 0", "1..=256"),
         ("--share g --exec true --job-timeout 0s", "no limit"),

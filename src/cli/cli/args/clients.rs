@@ -351,10 +351,9 @@ impl std::convert::From<Codec> for batch::Codec {
     }
 }
 
-/// The options that make no sense with jobs. `--exec`, `--jobs` and `--job-timeout` each list all
-/// of them, because clap waives a `requires` if the required option conflicts with a given option.
-const NOT_WITH_JOBS: [&str; 8] =
-    ["group", "protocol", "assignor", "instance", "lag", "format", "with", "json"];
+/// The options that make no sense with jobs. `--exec` and its options each list all of them,
+/// because clap waives a `requires` if the required option conflicts with a given option.
+const NOT_WITH_JOBS: [&str; 5] = ["group", "protocol", "assignor", "instance", "lag"];
 
 /// `uringlog consume`.
 #[derive(Clone, PartialEq, Debug, Args)]
@@ -427,7 +426,7 @@ pub struct Consume {
     ///
     /// With --exec, a record is accepted when its job succeeds. Otherwise it is accepted when it
     /// has been written out, even if the program that reads it then fails. Without --follow, the
-    /// command ends when no record is available.
+    /// command ends when no record is available. With --follow, it also waits for an absent server.
     ///
     /// A new group skips the records that a topic already has. To read them, first run `uringlog
     /// group reset GROUP --share --topic TOPIC --to-earliest --execute`.
@@ -437,14 +436,17 @@ pub struct Consume {
     pub share: Option<String>,
     /// Run this command with sh -c for each record of --share, and accept the record on status 0.
     ///
-    /// The value is on standard input. The environment has URINGLOG_TOPIC, URINGLOG_PARTITION,
-    /// URINGLOG_OFFSET, URINGLOG_ATTEMPT and URINGLOG_KEY. A key that is not UTF-8 or has a NUL is
-    /// in URINGLOG_KEY_BASE64 instead, and one above 64 KiB is in the file that URINGLOG_KEY_FILE
-    /// names.
+    /// The value is on standard input, with no newline added. With --format, --with or --json, the
+    /// job reads the record as it would be printed: --format '%s\n' adds a newline.
     ///
-    /// Status 65 rejects the record, so it does not come again. Statuses 126 and 127 release it and
-    /// end the worker. Any other status releases it after a pause, which begins at 1 s and doubles
-    /// with each attempt. After SIGINT or SIGTERM, running jobs have 25 s to finish.
+    /// The environment has URINGLOG_TOPIC, URINGLOG_PARTITION, URINGLOG_OFFSET, URINGLOG_ATTEMPT
+    /// and URINGLOG_KEY. A key that is not UTF-8 or has a NUL is in URINGLOG_KEY_BASE64 instead,
+    /// and one above 64 KiB is in the file that URINGLOG_KEY_FILE names.
+    ///
+    /// Status 65 rejects the record, so it does not come again. Status 75 is a temporary failure:
+    /// the job runs again without using up an attempt. Statuses 126 and 127 release it and end the
+    /// worker. Any other status releases it after a pause, which begins at 1 s and doubles with
+    /// each attempt. After SIGINT or SIGTERM, running jobs have 25 s to finish.
     #[arg(long, value_name = "COMMAND", requires = "share", conflicts_with_all = NOT_WITH_JOBS,
           value_parser = parse_command)]
     pub exec: Option<String>,
@@ -456,6 +458,14 @@ pub struct Consume {
     #[arg(long, value_name = "DURATION", requires = "exec", conflicts_with_all = NOT_WITH_JOBS,
           value_parser = parse_time_limit)]
     pub job_timeout: Option<Duration>,
+    /// Retry a job that exits with 75 (EX_TEMPFAIL) for this long, before that counts as one failed
+    /// attempt [default: 10m].
+    #[arg(long, value_name = "DURATION", requires = "exec", conflicts_with_all = NOT_WITH_JOBS,
+          value_parser = parse_duration)]
+    pub retry_for: Option<Duration>,
+    /// Whether a format was typed together with --share.
+    #[arg(skip)]
+    pub has_format: bool,
     /// Whether a starting point was typed together with --share.
     #[arg(skip)]
     pub has_from: bool,
@@ -561,11 +571,15 @@ fn parse_command(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
-fn parse_time_limit(text: &str) -> Result<Duration, String> {
+fn parse_duration(text: &str) -> Result<Duration, String> {
     let Span(ms) = text.parse::<Span>().map_err(|error| error.to_string())?;
-    match u64::try_from(ms) {
-        Ok(0) | Err(_) => Err("a job needs some time; for no limit, omit the option".to_owned()),
-        Ok(ms) => Ok(Duration::from_millis(ms)),
+    Ok(Duration::from_millis(u64::try_from(ms).unwrap_or(0)))
+}
+
+fn parse_time_limit(text: &str) -> Result<Duration, String> {
+    match parse_duration(text)? {
+        Duration::ZERO => Err("a job needs some time; for no limit, omit the option".to_owned()),
+        limit => Ok(limit),
     }
 }
 

@@ -76,7 +76,7 @@ pub const BATCH_BYTES_MAX: u32 = 1 << 30;
 
 /// Apache Kafka's partition log and wire protocol on io_uring, for Linux.
 #[derive(Clone, PartialEq, Debug, Parser)]
-#[command(name = "uringlog", version, about, max_term_width = 100)]
+#[command(name = "uringlog", version, max_term_width = 100)]
 pub struct CommandLine {
     /// What to do.
     #[command(subcommand)]
@@ -129,6 +129,7 @@ impl CommandLine {
             let is_typed = |id| consume_matches.value_source(id) == Some(ValueSource::CommandLine);
             consume.has_from = consume.from_beginning || is_typed("from");
             consume.has_isolation = is_typed("isolation");
+            consume.has_format = is_typed("format");
         }
         Ok(line)
     }

@@ -34,6 +34,7 @@ pub use self::resume::RecordSet;
 use self::rules::{MESSAGE_BYTES_DEFAULT, Rules};
 pub use self::waiting::Wait;
 use self::waiting::Waiter;
+pub(super) use self::waiting::is_outage;
 use self::window::{Destination, Window};
 use super::args::clients::{Codec, LineFormat};
 use super::args::structure::InputFormat;

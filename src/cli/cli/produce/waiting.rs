@@ -133,7 +133,7 @@ impl Waiter {
 
 /// Whether waiting may cure the error. It won't cure a wrong certificate, another protocol or a
 /// missing topic.
-fn is_outage(error: &ClientError) -> bool {
+pub(in crate::cli) fn is_outage(error: &ClientError) -> bool {
     match error {
         ClientError::Connect { source, .. } => source.kind() != io::ErrorKind::InvalidData,
         ClientError::Timeout { .. } => true,

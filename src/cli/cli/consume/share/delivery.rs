@@ -22,6 +22,7 @@ pub(super) struct Lock {
 }
 
 /// An acquired record.
+#[derive(Clone)]
 pub(super) struct Delivery<T> {
     pub lock: Lock,
     pub lock_duration: Duration,

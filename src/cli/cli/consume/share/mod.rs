@@ -7,25 +7,41 @@ mod start;
 
 mod stop;
 
+mod outage;
+
 mod delivery;
 
 mod queue;
 
 mod sink;
 
+mod descendants;
+
+pub(in crate::cli) mod supervisor;
+
+mod runnable;
+
 mod process;
 
 mod outcome;
+
+mod attempt;
+
+mod throttle;
+
+mod job;
 
 mod runner;
 
 mod printer;
 
+use std::convert::Infallible;
 use std::pin::pin;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
+use self::outage::Outage;
 use self::printer::Printer;
 use self::queue::Queue;
 use self::runner::Runner;
@@ -38,8 +54,10 @@ use crate::client::Client;
 use crate::client::share::{ShareConsumer, ShareMember};
 use crate::tasks;
 
-/// Jobs that one worker runs at once. Each takes a thread and up to two file descriptors.
+/// Jobs that one worker runs at once. Each takes up to two file descriptors.
 pub const JOBS_MAX: u16 = 256;
+/// The default of [`ExecOptions::retry_time`].
+pub const RETRY_TIME_DEFAULT: Duration = Duration::from_secs(600);
 /// After a signal, a fetch or a write that has begun has this long to end.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(3);
 /// Signals within this time count as one. `timeout` signals both its child and its process group.
@@ -69,6 +87,10 @@ pub struct ExecOptions {
     pub jobs_max: usize,
     /// The time after which a job is ended and has failed.
     pub time_limit: Option<Duration>,
+    /// The time after which a job's temporary failures count as a failed attempt.
+    pub retry_time: Duration,
+    /// Whether a job reads its record as it would be printed, instead of the bare value.
+    pub is_input_styled: bool,
 }
 
 enum Worker<'a> {
@@ -86,13 +108,27 @@ pub async fn run(options: &ConsumeOptions, share: &ShareOptions) -> Result<(), C
         Some(exec) => Worker::Runner(Box::new(Runner::new(exec, stop.clone())?)),
         None => Worker::Printer(Box::new(Printer::new()?)),
     };
-    let client = &options.server.connect().await?;
-    let mut member = ShareMember::new(client.clone(), &share.group, &options.topics);
-    let consumer = ShareConsumer::new(client.sibling(client.options().clone()).await?, &member);
-    let mut queue = Queue::new(client, options, &share.group, consumer);
+    // The settings may come from a pipe, which can be read only once.
+    let (settings, security) = options.server.settings()?;
     stop_on_signal(stop.clone())?;
+    let outage = Outage::new(options.follow);
+    let connecting = outage.retry(async || {
+        let address = &options.server.bootstrap;
+        let client = Client::connect_secured(address, settings.clone(), security.clone()).await?;
+        let fetching_client = client.sibling(settings.clone()).await?;
+        Ok((client, fetching_client))
+    });
+    let (client, fetching_client) = tokio::select! {
+        clients = connecting => clients?,
+        () = stop.after(Duration::ZERO) => return Ok(()),
+    };
+
+    let mut member = ShareMember::new(client.clone(), &share.group, &options.topics);
+    let consumer = ShareConsumer::new(fetching_client, &member);
+    let mut queue = Queue::new(&client, options, &share.group, &outage, consumer);
+    let joining = outage.retry(async || join(&client, options, share, &mut member).await);
     let joined = tokio::select! {
-        joined = join(client, options, share, &mut member) => Some(joined),
+        joined = joining => Some(joined),
         () = stop.after(STOP_WAIT_MAX) => None,
     };
     let outcome = match joined {
@@ -125,6 +161,8 @@ async fn work(
     member: &mut ShareMember,
     stop: &Stop,
 ) -> Result<(), CommandError> {
+    let beating =
+        queue.outage.retry(async || Err::<Infallible, _>(member.keep_alive().await.into()));
     let mut working = pin!(async {
         match worker {
             Worker::Runner(runner) => runner.work(queue).await,
@@ -133,11 +171,11 @@ async fn work(
     });
     let error = tokio::select! {
         outcome = &mut working => return outcome,
-        error = member.keep_alive() => error,
+        Err(error) = beating => error,
     };
     stop.request();
     working.await?;
-    Err(error.into())
+    Err(error)
 }
 
 async fn join(

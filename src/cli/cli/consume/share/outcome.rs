@@ -9,12 +9,16 @@ use crate::backoff::Backoff;
 
 /// EX_DATAERR of sysexits.h: the input is wrong.
 const REJECTING_STATUS: i32 = 65;
+/// EX_TEMPFAIL of sysexits.h: the same input may succeed later.
+const TEMPORARY_STATUS: i32 = 75;
 /// The shell's statuses for a command that is not executable, and for one that is not found.
 const UNRUNNABLE_STATUSES: [i32; 2] = [126, 127];
 
 /// The pause after a first attempt. It doubles with each further attempt, up to the maximum.
 const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
+pub(super) const RETRY_BACKOFF: Backoff =
+    Backoff { first: RETRY_PAUSE_MIN, limit: RETRY_PAUSE_MAX };
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Outcome {
@@ -40,11 +44,14 @@ impl Outcome {
     }
 }
 
+pub(super) fn is_temporary(ending: &Ending) -> bool {
+    matches!(ending, Ending::Exited(status) if status.code() == Some(TEMPORARY_STATUS))
+}
+
 /// The time for which a record stays locked after this attempt has failed.
 pub(super) fn retry_pause(attempt: i16) -> Duration {
     let earlier_attempts = u32::try_from(attempt.saturating_sub(1)).unwrap_or(0);
-    let backoff = Backoff { first: RETRY_PAUSE_MIN, limit: RETRY_PAUSE_MAX };
-    backoff.nth(earlier_attempts)
+    RETRY_BACKOFF.nth(earlier_attempts)
 }
 
 impl fmt::Display for Ending {

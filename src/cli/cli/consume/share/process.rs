@@ -1,24 +1,31 @@
 //! The processes of one job: their input, their environment, and their end.
 //!
-//! A job has a process group of its own. So a time limit reaches the command's children, and Ctrl-C
-//! reaches only the worker. The group's leader is a second shell, the guard, which reads a pipe
-//! from the worker. If the worker is killed, that pipe closes and the guard kills the group.
+//! A job has a process group of its own, so that Ctrl-C reaches only the worker. The group's leader
+//! is the job's [`supervisor`].
 
 use std::fs::File;
-use std::io::{self, Seek, Write};
-use std::os::fd::AsRawFd;
-use std::os::unix::process::CommandExt;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::io::{self, IoSlice, Seek, Write};
+use std::mem::MaybeUninit;
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::unix::net::UnixStream as BlockingStream;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::path::PathBuf;
+use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
+use bytes::Bytes;
 use rustix::fs::{MemfdFlags, memfd_create};
-use rustix::process::{Pid, Signal, kill_process_group};
-use tokio::time::sleep;
+use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
+use rustix::process::{Pid, Signal, WaitOptions, kill_process_group, wait};
+use signal_hook::consts::SIGCHLD;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::UnixStream;
+use tokio::time::{sleep, timeout};
 
 use super::delivery::Delivery;
 use super::stop::Stop;
-use crate::cli::command::CommandError;
+use super::supervisor;
 use crate::tasks;
 
 /// After a stop is requested, running jobs have this long to finish. With [`KILL_WAIT`], it is less
@@ -29,18 +36,16 @@ pub(super) const KILL_WAIT: Duration = Duration::from_secs(2);
 /// Linux limits a variable to 128 KiB, and Base64 adds a third.
 const KEY_BYTES_MAX: usize = 64 << 10;
 
-const SHELL: &str = "/bin/sh";
-const GUARD: &str = "trap '' HUP INT QUIT TERM; read -r line; kill -s KILL 0";
-
 const KEY: &str = "URINGLOG_KEY";
 const KEY_BASE64: &str = "URINGLOG_KEY_BASE64";
 const KEY_FILE: &str = "URINGLOG_KEY_FILE";
 
 /// The bytes of a record that a job gets.
-#[derive(PartialEq, Eq, Default)]
+#[derive(Clone, PartialEq, Eq, Default)]
 pub(super) struct Input {
-    pub key: Option<Vec<u8>>,
-    pub value: Vec<u8>,
+    pub key: Option<Bytes>,
+    /// The standard input.
+    pub value: Bytes,
 }
 
 /// The way in which a job has ended.
@@ -54,112 +59,118 @@ pub(super) enum Ending {
 }
 
 pub(super) struct Process {
-    shell: Child,
-    group: Group,
+    supervisor: UnixStream,
+    group: Pid,
+    report: Vec<u8>,
     /// The job opens this file through the worker's descriptor.
-    key_file: Option<File>,
+    _key_file: Option<File>,
 }
 
-/// A process group, which is killed when this is dropped. Its id cannot be reused before that,
-/// because the guard is not reaped earlier.
-struct Group {
-    guard: Child,
-}
-
-/// Fails if the shell is missing or cannot parse the command. Every job would fail then.
-pub(super) fn check_syntax(command: &str) -> Result<(), CommandError> {
-    let output = Command::new(SHELL)
-        .args(["-n", "-c", "--", command])
-        .output()
-        .map_err(|error| CommandError::Usage(format!("--exec cannot run {SHELL}: {error}")))?;
-    if output.status.success() {
-        return Ok(());
-    }
-    let message = String::from_utf8_lossy(&output.stderr);
-    Err(CommandError::Usage(format!("the command of --exec is not valid: {}", message.trim())))
+/// Reaps all children from now on: the supervisors, and the orphans that a container's first
+/// process gets. The handler also replaces an ignored SIGCHLD, which jobs must not inherit.
+pub(super) fn reap_children() -> io::Result<()> {
+    let (mut exits, handler) = socket_pair()?;
+    signal_hook::low_level::pipe::register(SIGCHLD, handler)?;
+    tasks::spawn(async move {
+        while exits.read_u8().await.is_ok() {
+            while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
+        }
+    });
+    Ok(())
 }
 
 impl Process {
     pub(super) fn start(command: &str, delivery: &Delivery<Input>) -> io::Result<Process> {
-        let mut shell = Command::new(SHELL);
-        shell.args(["-c", "--", command]);
+        let (ours, theirs) = socket_pair()?;
         // Unlike a pipe, a file needs no reader, and is complete even if the worker is killed.
-        shell.stdin(memory_file(&delivery.content.value)?);
-        shell.env("URINGLOG_TOPIC", &delivery.topic);
-        shell.env("URINGLOG_PARTITION", delivery.lock.partition.index.to_string());
-        shell.env("URINGLOG_OFFSET", delivery.lock.offset.to_string());
-        shell.env("URINGLOG_ATTEMPT", delivery.attempt.to_string());
-        let key_file = pass_key(&mut shell, delivery.content.key.as_deref())?;
-        let group = Group::start()?;
-        shell.process_group(group.id().as_raw_nonzero().get());
-        Ok(Process { shell: shell.spawn()?, group, key_file })
+        send_input(&ours, &memory_file(&delivery.content.value)?)?;
+
+        let mut job = Command::new(own_program());
+        // Under the worker's name, `pkill` would kill the supervisor before it has ended the job.
+        job.arg0("job").args([supervisor::ARGUMENT, command]);
+        job.stdin(OwnedFd::from(theirs)).process_group(0);
+        job.env("URINGLOG_TOPIC", &delivery.topic);
+        job.env("URINGLOG_PARTITION", delivery.lock.partition.index.to_string());
+        job.env("URINGLOG_OFFSET", delivery.lock.offset.to_string());
+        job.env("URINGLOG_ATTEMPT", delivery.attempt.to_string());
+        let key_file = pass_key(&mut job, delivery.content.key.as_deref())?;
+        let group = Pid::from_child(&job.spawn()?);
+        Ok(Process { supervisor: ours, group, report: Vec::new(), _key_file: key_file })
     }
 
-    /// Waits for the command, and then kills the processes that it has left.
-    pub(super) async fn supervise(self, time_limit: Option<Duration>, stop: &Stop) -> Ending {
-        let Process { mut shell, group, key_file } = self;
-        let exiting = tasks::spawn_blocking(move || shell.wait());
+    /// Waits until the command and all processes that it has started have ended.
+    pub(super) async fn finish(mut self, time_limit: Option<Duration>, stop: &Stop) -> Ending {
         let ending = tokio::select! {
             biased;
-            exited = exiting => match exited.expect("waiting neither panics nor is aborted") {
-                Ok(status) => Ending::Exited(status),
-                Err(error) => Ending::Broken(error),
-            },
+            ending = self.wait() => return ending,
             () = sleep(time_limit.unwrap_or(Duration::MAX)) => Ending::TimedOut,
             () = stop.after(FINISH_WAIT_MAX) => Ending::Stopped,
         };
-        if matches!(ending, Ending::TimedOut | Ending::Stopped) {
-            group.signal(Signal::TERM);
-            // The shell ends at once, so its end does not show that its children have cleaned up.
-            sleep(KILL_WAIT).await;
+        // These calls fail only if the job has ended meanwhile.
+        let _ = kill_process_group(self.group, Signal::CONT);
+        let _ = self.supervisor.write_u8(0).await;
+        if timeout(KILL_WAIT, self.wait()).await.is_err() {
+            let _ = self.supervisor.shutdown().await;
+            self.wait().await;
         }
-        // Dropping the group kills it and waits for the guard, which blocks.
-        let _ = tasks::spawn_blocking(move || drop(group)).await;
-        drop(key_file);
         ending
     }
-}
 
-impl Group {
-    fn start() -> io::Result<Group> {
-        let mut guard = Command::new(SHELL);
-        guard.args(["-c", GUARD]).env_clear().process_group(0);
-        guard.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
-        Ok(Group { guard: guard.spawn()? })
-    }
-
-    fn id(&self) -> Pid {
-        Pid::from_child(&self.guard)
-    }
-
-    fn signal(&self, signal: Signal) {
-        // The call fails only if no process is left that the worker may signal.
-        let _ = kill_process_group(self.id(), signal);
+    /// Waits for the supervisor's end. The wait may be cancelled and begun again.
+    async fn wait(&mut self) -> Ending {
+        let _ = self.supervisor.read_to_end(&mut self.report).await;
+        // The group has members only if the supervisor was killed, or could not see them.
+        let _ = kill_process_group(self.group, Signal::KILL);
+        let report = String::from_utf8_lossy(&self.report);
+        match report.parse() {
+            Ok(status) => Ending::Exited(ExitStatus::from_raw(status)),
+            Err(_) if report.is_empty() => {
+                Ending::Exited(ExitStatus::from_raw(Signal::KILL.as_raw()))
+            }
+            Err(_) => Ending::Broken(io::Error::other(report)),
+        }
     }
 }
 
-impl Drop for Group {
-    fn drop(&mut self) {
-        self.signal(Signal::KILL);
-        let _ = self.guard.wait();
+/// The link in `/proc` leads to this program even after an upgrade has replaced its file.
+fn own_program() -> PathBuf {
+    let link = PathBuf::from("/proc/self/exe");
+    match std::env::args_os().next() {
+        Some(name) if !link.exists() => name.into(),
+        _ => link,
     }
+}
+
+fn socket_pair() -> io::Result<(UnixStream, BlockingStream)> {
+    let (ours, theirs) = BlockingStream::pair()?;
+    ours.set_nonblocking(true)?;
+    Ok((UnixStream::from_std(ours)?, theirs))
+}
+
+fn send_input(socket: &UnixStream, input: &File) -> io::Result<()> {
+    let descriptors = [input.as_fd()];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+    let mut control = SendAncillaryBuffer::new(&mut space);
+    control.push(SendAncillaryMessage::ScmRights(&descriptors));
+    sendmsg(socket, &[IoSlice::new(&[0])], &mut control, SendFlags::empty())?;
+    Ok(())
 }
 
 /// Sets the one variable that can hold the key. Returns the file that the variable names, if any.
-fn pass_key(shell: &mut Command, key: Option<&[u8]>) -> io::Result<Option<File>> {
+fn pass_key(job: &mut Command, key: Option<&[u8]>) -> io::Result<Option<File>> {
     // The worker may itself be a job of another worker.
     for name in [KEY, KEY_BASE64, KEY_FILE] {
-        shell.env_remove(name);
+        job.env_remove(name);
     }
     let Some(key) = key else { return Ok(None) };
     if KEY_BYTES_MAX < key.len() {
         let file = memory_file(key)?;
-        shell.env(KEY_FILE, format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd()));
+        job.env(KEY_FILE, format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd()));
         return Ok(Some(file));
     }
     match str::from_utf8(key) {
-        Ok(text) if !text.contains('\0') => shell.env(KEY, text),
-        Ok(_) | Err(_) => shell.env(KEY_BASE64, BASE64_STANDARD.encode(key)),
+        Ok(text) if !text.contains('\0') => job.env(KEY, text),
+        Ok(_) | Err(_) => job.env(KEY_BASE64, BASE64_STANDARD.encode(key)),
     };
     Ok(None)
 }

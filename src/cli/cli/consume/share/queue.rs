@@ -5,6 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::delivery::{Delivery, Extract, Fetched, Lock};
+use super::outage::Outage;
 use crate::cli::command::CommandError;
 use crate::cli::consume::ConsumeOptions;
 use crate::cli::group::share::command;
@@ -27,6 +28,7 @@ pub(super) struct Queue<'a> {
     pub client: &'a Client,
     pub options: &'a ConsumeOptions,
     pub group: &'a str,
+    pub outage: &'a Outage,
     consumer: ShareConsumer,
     /// The acquired offsets without a record (gaps) that have not been acknowledged.
     gaps: Vec<Lock>,
@@ -56,10 +58,20 @@ impl<'a> Queue<'a> {
         client: &'a Client,
         options: &'a ConsumeOptions,
         group: &'a str,
+        outage: &'a Outage,
         consumer: ShareConsumer,
     ) -> Queue<'a> {
         let gaps = Vec::new();
-        Queue { client, options, group, consumer, gaps, idle_since: None, is_unconfirmed: false }
+        Queue {
+            client,
+            options,
+            group,
+            outage,
+            consumer,
+            gaps,
+            idle_since: None,
+            is_unconfirmed: false,
+        }
     }
 
     /// Acquires at most `records_max` records. If the last call found none, it waits up to `wait`.
@@ -69,7 +81,17 @@ impl<'a> Queue<'a> {
         wait: Duration,
         extract: Extract<'_, T>,
     ) -> Result<Acquisition<T>, CommandError> {
-        let acquired = match self.consumer.poll(records_max, wait).await? {
+        let polled = match self.consumer.poll(records_max, wait).await {
+            Ok(polled) => polled,
+            Err(error) => {
+                self.outage.pause_after(error.into()).await?;
+                Polled::Incomplete
+            }
+        };
+        if !matches!(polled, Polled::Incomplete) {
+            self.outage.note_response();
+        }
+        let acquired = match polled {
             Polled::Records(acquired) => acquired,
             Polled::Nothing => {
                 self.acknowledge_gaps().await;

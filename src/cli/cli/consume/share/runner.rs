@@ -6,29 +6,30 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
-use super::delivery::{Delivery, Lock};
-use super::outcome::{Outcome, retry_pause};
-use super::process::{self, Ending, FINISH_WAIT_MAX, Input, KILL_WAIT, Process};
+use super::delivery::Delivery;
+use super::job::{Job, RENEWAL_INTERVAL_MAX, RecordId, State, renewal_interval};
+use super::outcome::{Outcome, RETRY_BACKOFF, retry_pause};
+use super::process::{self, Ending, FINISH_WAIT_MAX, Input, KILL_WAIT};
 use super::queue::{Acquisition, FETCH_WAIT, Queue};
 use super::sink::Sink;
 use super::stop::Stop;
-use super::{CLOSE_WAIT_MAX, ExecOptions, STOP_WAIT_MAX, start};
+use super::throttle::Throttle;
+use super::{CLOSE_WAIT_MAX, ExecOptions, STOP_WAIT_MAX, attempt, runnable, start};
 use crate::cli::command::CommandError;
-use crate::cli::output::say;
+use crate::cli::consume::Style;
+use crate::cli::group::share::command;
+use crate::cli::output::{plural, say};
 use crate::cli::record_format::Located;
 use crate::tasks;
 use crate::units::usize_of;
-use crate::wire::share_client::{PartitionKey, Verdict};
+use crate::wire::share_client::Verdict;
 
 /// A waiting fetch delays acknowledgements and renewals, so a worker with locks waits only briefly.
 const BUSY_FETCH_WAIT: Duration = Duration::from_millis(100);
-/// Locks are renewed after a third of their duration, within these bounds. The upper bound covers
-/// a group whose lock duration is lowered during a job.
-const RENEWAL_INTERVAL_MIN: Duration = Duration::from_millis(50);
-const RENEWAL_INTERVAL_MAX: Duration = Duration::from_secs(5);
 
 pub(super) struct Runner<'a> {
     exec: &'a ExecOptions,
@@ -37,9 +38,13 @@ pub(super) struct Runner<'a> {
     sink: Sink,
     /// The jobs whose records are not acknowledged yet.
     jobs: BTreeMap<RecordId, Job>,
-    /// The number of commands that run. A failed job that waits for its release is not counted.
+    /// The number of jobs that take a slot. A job keeps its slot between temporary failures, but
+    /// not while it waits for its release.
     running: usize,
     started: usize,
+    failed: usize,
+    given_up: usize,
+    throttle: Throttle,
     /// The group's delivery limit, if the worker may read it.
     attempts_max: Option<i16>,
     /// The channel holds at most one report for each running command.
@@ -47,32 +52,6 @@ pub(super) struct Runner<'a> {
     reports: mpsc::UnboundedReceiver<Report>,
     /// The first error. The worker returns it when its jobs have ended.
     error: Option<CommandError>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct RecordId {
-    partition: PartitionKey,
-    offset: i64,
-}
-
-struct Job {
-    /// The number of jobs that were started before this one.
-    number: usize,
-    delivery: Delivery<Input>,
-    state: State,
-    renew_at: Instant,
-    /// Whether a failed renewal of this lock has been reported.
-    has_warned: bool,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum State {
-    Running,
-    /// The record is acknowledged at `due`. After a failure, that is the end of the retry pause.
-    Ended {
-        verdict: Verdict,
-        due: Instant,
-    },
 }
 
 /// The message of a job's task, when all processes of the job are killed or have ended.
@@ -84,7 +63,8 @@ struct Report {
 
 impl<'a> Runner<'a> {
     pub(super) fn new(exec: &'a ExecOptions, stop: Stop) -> Result<Runner<'a>, CommandError> {
-        process::check_syntax(&exec.command)?;
+        process::reap_children().map_err(CommandError::Start)?;
+        runnable::check(&exec.command)?;
         let (reporter, reports) = mpsc::unbounded_channel();
         Ok(Runner {
             exec,
@@ -93,6 +73,9 @@ impl<'a> Runner<'a> {
             jobs: BTreeMap::new(),
             running: 0,
             started: 0,
+            failed: 0,
+            given_up: 0,
+            throttle: Throttle::default(),
             attempts_max: None,
             reporter,
             reports,
@@ -114,10 +97,26 @@ impl<'a> Runner<'a> {
                 self.fail(CommandError::Usage(text.to_owned()));
             }
         }
-        match self.error {
-            Some(error) => Err(error),
-            None => queue.check_confirmed(),
+        let outcome = self.error.take().map_or_else(|| queue.check_confirmed(), Err);
+        let Some(summary) = self.summary(queue.group) else { return outcome };
+        if let Err(error) = outcome {
+            return Err(CommandError::Usage(format!("{error}; {summary}")));
         }
+        say(&format!("warning: {summary}"));
+        Ok(())
+    }
+
+    /// The text about given-up jobs for the worker's last line.
+    fn summary(&self, group: &str) -> Option<String> {
+        if self.attempts_max.is_none() && 0 < self.failed {
+            let attempts = plural(self.failed, "attempt");
+            let describe = command("describe", group, "");
+            return Some(format!(
+                "{attempts} failed; to see whether jobs were given up, run: {describe}"
+            ));
+        }
+        let jobs = plural(self.given_up, "job");
+        (0 < self.given_up).then(|| format!("this worker has given up {jobs}"))
     }
 
     async fn run_all(&mut self, queue: &mut Queue<'_>) {
@@ -133,7 +132,9 @@ impl<'a> Runner<'a> {
             self.renew_if_due(queue).await;
             let free_slots = self.exec.jobs_max - self.running;
             let free = free_slots.min(count - self.started);
-            if 0 < free && !stop.is_requested() {
+            let wants_records = 0 < free && !stop.is_requested();
+            let pause_end = self.throttle.pause_end(Instant::now()).filter(|_| wants_records);
+            if wants_records && pause_end.is_none() {
                 // A fetch that is given up may have used up attempts, so it gets time to end.
                 let acquired = tokio::select! {
                     acquired = self.acquire(queue, free) => acquired,
@@ -142,10 +143,10 @@ impl<'a> Runner<'a> {
                 if let Err(error) = acquired {
                     self.fail(error);
                 }
-            } else if self.is_idle() {
+            } else if self.is_idle() && !wants_records {
                 return;
             } else {
-                self.wait_for_work().await;
+                self.wait_for_work(pause_end).await;
             }
         }
     }
@@ -162,13 +163,16 @@ impl<'a> Runner<'a> {
     /// Starts at most `free` jobs, or requests the stop if the queue has no more work.
     async fn acquire(&mut self, queue: &mut Queue<'_>, free: usize) -> Result<(), CommandError> {
         let wait = if self.is_idle() { FETCH_WAIT } else { BUSY_FETCH_WAIT };
-        match queue.take(free, wait, &input_of).await? {
+        let records_max = if self.throttle.is_on() { 1 } else { free };
+        let style = self.exec.is_input_styled.then_some(&queue.options.style);
+        match queue.take(records_max, wait, &|located| input_of(located, style)).await? {
             Acquisition::Records(deliveries) => {
                 for delivery in deliveries {
                     self.start(delivery);
                 }
             }
             Acquisition::Nothing => {
+                self.end_holds();
                 if self.is_idle() && queue.is_finished().await? {
                     self.stop.request();
                 }
@@ -190,18 +194,17 @@ impl<'a> Runner<'a> {
             return;
         }
         let number = self.started;
-        let process = Process::start(&self.exec.command, &delivery);
+        if delivery.attempt == 1 {
+            self.throttle.lengthen_pause(Instant::now());
+        }
         self.started += 1;
         self.running += 1;
-        self.jobs.insert(record_id, Job::new(number, delivery));
-        let time_limit = self.exec.time_limit;
+        self.jobs.insert(record_id, Job::new(number, delivery.clone()));
+        let exec = self.exec.clone();
         let stop = self.stop.clone();
         let reporter = self.reporter.clone();
         tasks::spawn(async move {
-            let ending = match process {
-                Ok(process) => process.supervise(time_limit, &stop).await,
-                Err(error) => Ending::Broken(error),
-            };
+            let ending = attempt::run(&exec, &delivery, &stop).await;
             // The loop must not acquire another record before it reads the report.
             if Outcome::of(&ending) == Outcome::Unrunnable {
                 stop.request();
@@ -214,22 +217,13 @@ impl<'a> Runner<'a> {
     fn note_end(&mut self, Report { record_id, number, ending }: Report) {
         self.running -= 1;
         let outcome = Outcome::of(&ending);
-        if outcome == Outcome::Unrunnable {
-            self.fail(CommandError::Usage(format!(
-                "the command of --exec {ending}, so the worker has stopped; check that the \
-                 programs which it calls exist and are executable"
-            )));
-        }
-        // After `| head` has ended, every job that prints would fail.
-        if outcome == Outcome::Failed && self.sink.is_abandoned() {
-            self.stop.request();
-        }
+        let attempt = self.jobs.get(&record_id).map_or(0, |job| job.delivery.attempt);
+        self.adapt_to(&ending, attempt);
         let Some(job) = self.jobs.get_mut(&record_id) else { return };
         if job.number != number {
             // A newer job has taken over this offset.
             return;
         }
-        let attempt = job.delivery.attempt;
         let warn = |effect: &str| {
             let record = &job.delivery;
             say(&format!("warning: attempt {attempt} for {record} {ending}; {effect}"));
@@ -242,13 +236,21 @@ impl<'a> Runner<'a> {
                 Verdict::Reject
             }
             Outcome::Failed | Outcome::Unrunnable => {
+                self.failed += 1;
                 if Some(attempt) == self.attempts_max {
+                    self.given_up += 1;
                     warn("the record is given up at share.delivery.count.limit");
                 } else if self.stop.is_requested() {
                     warn("the record is released");
                 } else {
                     let pause = retry_pause(attempt);
-                    warn(&format!("the record is released in {} s", pause.as_secs()));
+                    if self.throttle.is_on() {
+                        let limit = RETRY_BACKOFF.limit;
+                        warn(&format!("the record is released within {} s", limit.as_secs()));
+                        job.held_until = Some(due + limit);
+                    } else {
+                        warn(&format!("the record is released in {} s", pause.as_secs()));
+                    }
                     due += pause;
                 }
                 Verdict::Release
@@ -259,13 +261,50 @@ impl<'a> Runner<'a> {
         job.delivery.content = Input::default();
     }
 
+    /// Stops the worker or changes its pace, if a job's end calls for that.
+    fn adapt_to(&mut self, ending: &Ending, attempt: i16) {
+        match Outcome::of(ending) {
+            Outcome::Succeeded if self.throttle.is_on() => {
+                say("a job has succeeded, so the worker goes on at full speed");
+                self.throttle = Throttle::default();
+                self.end_holds();
+            }
+            Outcome::Succeeded => self.throttle = Throttle::default(),
+            // After `| head` has ended, every job that prints would fail.
+            Outcome::Failed if self.sink.is_abandoned() => self.stop.request(),
+            Outcome::Failed if attempt == 1 => {
+                let has_slowed_down = self.throttle.note_failure(Instant::now());
+                if has_slowed_down {
+                    say("warning: jobs keep failing, so the worker slows down until one succeeds");
+                }
+            }
+            Outcome::Failed | Outcome::Rejected => {}
+            Outcome::Unrunnable => {
+                let advice = match ending {
+                    Ending::Broken(_) => "check its limits on processes, memory and open files",
+                    _ => "check that the programs which it calls exist and are executable",
+                };
+                let text =
+                    format!("the command of --exec {ending}, so the worker has stopped; {advice}");
+                self.fail(CommandError::Usage(text));
+            }
+        }
+    }
+
+    /// Lets all failed records go after their usual pauses.
+    fn end_holds(&mut self) {
+        for job in self.jobs.values_mut() {
+            job.held_until = None;
+        }
+    }
+
     /// Acknowledges the ended jobs that have this verdict. A stop cuts their pauses short.
     async fn acknowledge_due(&mut self, queue: &mut Queue<'_>, verdict: Verdict) {
         let now = Instant::now();
         let is_stopping = self.stop.is_requested();
         let is_due = |_: &RecordId, job: &mut Job| match job.state {
-            State::Ended { verdict: job_verdict, due } => {
-                job_verdict == verdict && (is_stopping || due <= now)
+            State::Ended { verdict: job_verdict, .. } => {
+                job_verdict == verdict && (is_stopping || job.due_at() <= Some(now))
             }
             State::Running => false,
         };
@@ -310,11 +349,12 @@ impl<'a> Runner<'a> {
         }
     }
 
-    /// Waits until a job ends, an acknowledgement or a renewal is due, or a stop is requested.
-    async fn wait_for_work(&mut self) {
-        let next = self.jobs.values().map(Job::next_request_at).min();
+    /// Waits until a job ends, a request is due, or a stop is requested.
+    async fn wait_for_work(&mut self, pause_end: Option<Instant>) {
+        let next = self.jobs.values().map(Job::next_request_at).chain(pause_end).min();
         let next = next.unwrap_or_else(|| Instant::now() + RENEWAL_INTERVAL_MAX);
-        let is_pausing = self.jobs.values().any(|job| job.state != State::Running);
+        let is_pausing =
+            pause_end.is_some() || self.jobs.values().any(|job| job.state != State::Running);
         let report = tokio::select! {
             report = self.reports.recv() => report,
             () = sleep_until(next) => None,
@@ -326,32 +366,12 @@ impl<'a> Runner<'a> {
     }
 }
 
-impl RecordId {
-    fn of(lock: Lock) -> RecordId {
-        RecordId { partition: lock.partition, offset: lock.offset }
+fn input_of(located: &Located<'_>, style: Option<&Style>) -> Result<Input, CommandError> {
+    let key = located.record.key.map(Bytes::copy_from_slice);
+    let mut value = Vec::new();
+    match style {
+        Some(style) => style.print(&mut value, located)?,
+        None => value.extend_from_slice(located.record.value.unwrap_or_default()),
     }
-}
-
-impl Job {
-    fn new(number: usize, delivery: Delivery<Input>) -> Job {
-        let renew_at = Instant::now() + renewal_interval(&delivery);
-        Job { number, delivery, state: State::Running, renew_at, has_warned: false }
-    }
-
-    fn next_request_at(&self) -> Instant {
-        match self.state {
-            State::Running => self.renew_at,
-            State::Ended { due, .. } => due.min(self.renew_at),
-        }
-    }
-}
-
-fn renewal_interval(delivery: &Delivery<Input>) -> Duration {
-    (delivery.lock_duration / 3).clamp(RENEWAL_INTERVAL_MIN, RENEWAL_INTERVAL_MAX)
-}
-
-fn input_of(located: &Located<'_>) -> Result<Input, CommandError> {
-    let key = located.record.key.map(<[u8]>::to_vec);
-    let value = located.record.value.unwrap_or_default().to_vec();
-    Ok(Input { key, value })
+    Ok(Input { key, value: value.into() })
 }

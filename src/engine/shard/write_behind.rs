@@ -13,7 +13,7 @@ use crate::disk::{BLOCK_BYTES, FileId};
 use crate::log::{CacheLimits, CachedSuffix};
 use crate::shard::engine::{Core, Engine, now};
 use crate::shard::partition::Partition;
-use crate::units::{ByteCount, Position, u64_of};
+use crate::units::{ByteCount, Position, byte_count, u64_of};
 
 /// The interval at which the logs are asked to write out their cached batches, while any log has
 /// unwritten bytes.
@@ -48,7 +48,9 @@ impl WriteBehind {
 
     pub(super) fn limits(self) -> CacheLimits {
         let WriteBehind { cache_bytes_max, unwritten_ms_max, .. } = self;
-        CacheLimits { unwritten_ms_max, ..CacheLimits::new(cache_bytes_max) }
+        let page_bytes = byte_count(rustix::param::page_size());
+        let defaults = CacheLimits::new(cache_bytes_max).with_page_size(page_bytes);
+        CacheLimits { unwritten_ms_max, ..defaults }
     }
 }
 

@@ -60,6 +60,13 @@ impl CacheLimits {
             unwritten_ms_max: 1_000,
         }
     }
+
+    /// Raises the smallest chunk to one page of memory. The kernel maps whole pages, so a smaller
+    /// chunk would take more memory than the cache counts for it.
+    pub fn with_page_size(self, page_bytes: ByteCount) -> CacheLimits {
+        assert!(page_bytes.0.is_power_of_two());
+        CacheLimits { chunk_bytes_min: self.chunk_bytes_min.max(page_bytes), ..self }
+    }
 }
 
 /// One log's part of the write cache.

@@ -116,4 +116,17 @@ mod tests {
         pool.shrink(Timestamp(6_000));
         assert_eq!(pool.bytes(), ByteCount(0));
     }
+
+    #[test]
+    fn the_pages_of_all_chunks_stay_within_the_limit() {
+        let limits = CacheLimits::new(ByteCount(1 << 20));
+        for page_bytes in [4 * KIB, 16 * KIB, 64 * KIB] {
+            let mut pool = Pool::new(limits.with_page_size(byte_count(page_bytes)));
+            let chunks: Vec<_> = std::iter::from_fn(|| pool.take(1)).collect();
+            let pages: usize =
+                chunks.iter().map(|chunk| chunk.capacity().div_ceil(page_bytes)).sum();
+            assert_eq!(byte_count(pages * page_bytes), limits.bytes_max);
+            assert_eq!(pool.bytes(), limits.bytes_max);
+        }
+    }
 }

@@ -192,7 +192,11 @@ impl World {
         let device = self.device;
         let percent = outcome.read_mb.iter().sum::<u64>() * 100 / device.mb_per_second;
         let trip_us = device.latency_us + (128 << 10) / device.mb_per_second;
-        let floor_us = if self.producers == Producers::Unseen { 5_000 } else { 1_500 };
+        let floor_us = match self.producers {
+            Producers::Unseen if 500 < device.mb_per_second => 10_000,
+            Producers::Unseen => 5_000,
+            _ => 1_500,
+        };
         assert!(percent_min <= percent, "{device:?}: {outcome:?}");
         assert!(outcome.append_p99_us <= floor_us.max(3 * trip_us), "{device:?}: {outcome:?}");
     }

@@ -8,6 +8,8 @@
 //! requests that run without other background work. A busy processor delays probes as it delays
 //! other requests, and so leaves most of the window.
 
+use crate::disk::page_cache::HUGE_PAGE_BYTES;
+
 /// The smallest window, and the size of a probe. Smaller reads would use up the requests that a
 /// cloud volume allows before its bandwidth.
 pub const WINDOW_BYTES_MIN: u64 = 128 << 10;
@@ -126,7 +128,7 @@ impl Window {
             self.median(|sample| sample.delivered * target_us / sample.latency_us.max(1));
         // Two fifths of the foreground's queue yield a good quarter of the device.
         let fair_share = self.foreground_queue * 2 / 5;
-        let wanted = within_target.max(fair_share).min(2 * self.bytes);
+        let wanted = for_huge_pages(within_target, foreground).max(fair_share).min(2 * self.bytes);
         self.bytes = wanted.clamp(WINDOW_BYTES_MIN, WINDOW_BYTES_MAX);
 
         self.round.clear();
@@ -148,4 +150,13 @@ fn target_us(latency_us: u64, foreground: Foreground) -> u64 {
     } else {
         (latency_us + latency_us.min(QUEUE_US_MAX)).max(IDLE_TARGET_US_MIN)
     }
+}
+
+/// Widens the window of a fast device without appends, up to twofold. Its rate depends on pieces of
+/// a whole huge page, and the lower rate of smaller pieces would keep the window small.
+fn for_huge_pages(bytes: u64, foreground: Foreground) -> u64 {
+    if foreground.is_appending || bytes < HUGE_PAGE_BYTES {
+        return bytes;
+    }
+    bytes.max((2 * bytes).min(4 * HUGE_PAGE_BYTES))
 }

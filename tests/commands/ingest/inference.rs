@@ -451,6 +451,8 @@ fn a_header_with_an_unnamed_index_is_no_title() {
         (",v\nnet,big\na,1\nb,2", "{column_1:net,v:big}{column_1:a,v:1}{column_1:b,v:2}"),
         ("\"\",0\nnet,big\na,1\nb,2", "{column_1:net,0:big}{column_1:a,0:1}{column_1:b,0:2}"),
         (",Stock list,\nid,part,n\n1,bolt,2", "{id:1,part:bolt,n:2}"),
+        (",,Printed today\nid,part,n\n1,bolt,2", "{id:1,part:bolt,n:2}"),
+        (";Stock list\n\npart;n\nbolt;2", "{part:bolt,n:2}"),
     ]);
 }
 
@@ -470,7 +472,8 @@ fn a_first_row_with_another_plausible_reading_gets_a_warning() {
 }
 
 #[test]
-fn the_advice_for_a_name_too_many_skips_no_rows() {
+fn the_advice_for_a_table_with_empty_cells_skips_no_rows() {
+    assert!(read("", "1,,\n2,,\n3,,\n4,,\n5,,\n7,8,9\n8,9,9").contains("row with 1 is data"));
     for row in ["2026-01-01,bolt,,,5\n", "ann,bolt,,,red\n"] {
         for count in [3, 20, 300] {
             let body = format!("day,item,a,b,n,note\n{}", row.repeat(count));

@@ -65,8 +65,23 @@ pub(super) fn infer(
         return Err(names_or_data(row, cell, skip_lines, options));
     }
     let doubt = second_header(&rows[start..], options)?;
-    let warning = if is_inferred { may_be_data(row, skip_lines, options) } else { None };
+    let warning = if !is_inferred {
+        None
+    } else if row.cell(0).is_empty() {
+        may_be_above_header(&rows[start..], options)
+    } else {
+        may_be_data(row, skip_lines, options)
+    };
     Ok(Header { line: row.line, names: None, is_distinct: evidence.contrasts > 0, doubt, warning })
+}
+
+/// The warning for a header with a single name, above a row that looks like names too.
+fn may_be_above_header(rows: &[Row<'_>], options: &Options) -> Option<String> {
+    let [header, next, rest @ ..] = rows else { return None };
+    let option = options.spelling.option("header_row", next.line);
+    let is_doubtful = header.filled() == 1 && Evidence::of(next, rest).is_header();
+    is_doubtful
+        .then(|| format!("line {} is read as data; if it has names, add {option}", next.line))
 }
 
 /// The warning for a header that has a number or a date among its names.
@@ -138,7 +153,12 @@ fn find(table: &Table<'_>, options: &Options) -> Result<usize, ParseError> {
     // Rows with empty cells look like titles, but most of a table is no title.
     let is_in_table = |row: &&Row<'_>| row.cells.len() == table.width && !row.is_comment();
     let skips_most = 2 * rows[..start].iter().filter(is_in_table).count() >= rows.len();
-    if skips_most && is_misfit(table, 0) && !candidate_has_fields && !evidence.is_header() {
+    let is_amid_data = candidate_is_data && !is_words(above_candidate);
+    if skips_most
+        && (is_amid_data || is_misfit(table, 0))
+        && !candidate_has_fields
+        && !evidence.is_header()
+    {
         return Ok(0);
     }
 
@@ -192,7 +212,12 @@ fn may_be_title(table: &Table<'_>, at: usize, options: &Options) -> bool {
         let is_padded = row.used < width;
         let has_index = row.cell(0).is_empty() && !is_padded;
         if has_index && table.rows[..at].iter().all(Row::is_comment) {
-            return has_fields(next, options);
+            // One word above values may be a value too, but several are names.
+            let is_above_names = row.filled() == 1 && Evidence::of(next, rest).contrasts > 1;
+            let is_set_apart = next.follows_gap(row)
+                && rest.first().is_some_and(|third| !third.follows_gap(next))
+                && Evidence::of(next, rest).is_header();
+            return is_above_names || is_set_apart || has_fields(next, options);
         }
         let is_above_header = row.filled() == 1 && Evidence::of(next, rest).is_header();
         return is_padded || is_irregular || is_above_header || has_fields(next, options);

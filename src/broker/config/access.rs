@@ -87,6 +87,11 @@ impl Access {
         Access { ports, authorizer, monitoring }
     }
 
+    /// The record of this start. While the HTTP port is off, it remembers that port's protection.
+    pub fn after(self, earlier: Option<&Access>) -> Access {
+        Access { monitoring: self.monitoring.or_else(|| earlier?.monitoring), ..self }
+    }
+
     /// A phrase for each protection of `earlier` that this configuration has lost.
     pub fn weaker_than(&self, earlier: &Access) -> Vec<String> {
         let mut phrases = self.weaker_ports(earlier);

@@ -39,7 +39,9 @@ impl ServerConfig {
         };
         let value_in = |config| topic::server_value(config, of_topic.name);
         let mut synonyms = of_topic.synonyms.iter().map(|synonym| synonym.name);
-        let strongest = synonyms.find(|synonym| changed.given.contains_key(synonym));
-        strongest.filter(|_| value_in(self) != value_in(changed))
+        if value_in(self) == value_in(changed) {
+            return None;
+        }
+        synonyms.find(|synonym| changed.given.contains_key(synonym))
     }
 }

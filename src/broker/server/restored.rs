@@ -134,10 +134,11 @@ impl RecordedSettings {
 
         let accepts_downgrade = config.allows_less_security();
         let is_original = self.provenance == Provenance::Original;
+        let earlier = self.confirmed().and_then(|record| record.access.as_ref());
         let record = SettingsRecord {
             data: if is_original { Provenance::Original } else { Provenance::Restored },
             retention: Some(config.retention()),
-            access: Some(access(config)),
+            access: Some(access(config).after(earlier)),
             unaccepted: if accepts_downgrade { Vec::new() } else { downgrade.earlier },
             lost_access: downgrade.lost_access && !accepts_downgrade,
         };

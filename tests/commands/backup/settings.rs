@@ -343,3 +343,12 @@ fn the_check_and_the_start_name_what_overrides_the_configuration() {
     place.serve("data").fine(advice.expect("there is advice").1);
     assert!(!check(1).contains("overridden"));
 }
+
+#[test]
+fn a_token_is_remembered_while_its_port_is_off() {
+    let place = Place::new();
+    fs::write(place.path("token"), "token-s3cret").expect("ours");
+    place.start("data --http 127.0.0.1:0 --http-token-file token").expect("it starts");
+    assert!(!place.start("data").expect("it starts").contains(DOWNGRADE));
+    assert!(place.start("data --http 127.0.0.1:0").expect("it starts").contains(DOWNGRADE));
+}

@@ -121,3 +121,21 @@ fn a_user_who_sees_a_part_of_the_cluster_gets_no_verdict() {
     server.fine("acl add --deny-principal User:ANONYMOUS --cluster --operation Describe");
     assert!(server.say("cluster health").failed().contains("CLUSTER_AUTHORIZATION_FAILED"));
 }
+
+#[test]
+fn a_following_worker_does_not_take_a_locked_port_for_an_outage() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let home = directory.path().to_owned();
+    make_certificate(&home);
+    configure(&home, "SSL", "required", "127.0.0.1:0");
+    let server = Serving::spawn(program(&home, "serve"), directory);
+    let tls =
+        "security.protocol=SSL\nssl.ca.location=cert.pem\nssl.endpoint.identification.algorithm=";
+    for (settings, cause) in [("security.protocol=PLAINTEXT", "TLS"), (tls, "CertificateRequired")]
+    {
+        fs::write(home.join("client"), settings).expect("written");
+        let line = format!("consume t --share g -F --command-config client -b {}", server.address);
+        let refusal = said(program(&home, &line), b"").failed();
+        assert!(refusal.contains(cause) && !refusal.contains("waiting"), "{refusal}");
+    }
+}

@@ -188,9 +188,9 @@ def the_jobs_of_a_killed_worker_end_and_come_again(trial):
 
 @case
 def a_job_leaves_no_child_behind(trial):
-    queue = trial.common().queue(1)
-    start(trial, queue, WITH_A_CHILD, "--follow")
-    await_end_of_children(trial)
+    for end in ("exit 0", "kill -9 0"):
+        equal(run(trial, trial.common().queue(1), f"{WITH_A_CHILD}; {end}", "-Fn", 1), 0)
+    equal(list(map(has_ended, lines(trial, "children"))), [True, True])
 
 
 @case

@@ -1,5 +1,7 @@
 """A worker with `--exec` while the service behind its jobs, or its server, is away."""
 
+import time
+
 from system.shares.case_cli import describe
 from system.shares.case_jobs import NOTE, await_lines, lines, run, said, start
 from system.shares.checks import counts
@@ -43,6 +45,13 @@ def failing_jobs_slow_the_worker_down_until_one_succeeds(trial):
     began = dict(zip(lines(trial), map(float, lines(trial, "times")), strict=True))
     assert began["4:1"] - began["2:1"] >= 3, began
     assert "goes on at full speed" in said(trial)
+    equal((describe(queue)["lag"], describe(queue)["given_up"]), (0, None))
+
+
+@full_case
+def a_queue_whose_jobs_all_run_at_once_survives_a_short_outage(trial):
+    queue = trial.common().queue(8)
+    equal(run(trial, queue, f"[ $(date +%s) -gt {int(time.time()) + 20} ]", "--jobs", 16), 0)
     equal((describe(queue)["lag"], describe(queue)["given_up"]), (0, None))
 
 

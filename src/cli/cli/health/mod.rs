@@ -121,3 +121,9 @@ async fn is_locked_and_served(address: &str) -> bool {
         Err(_) => false,
     }
 }
+
+/// Whether the port completes a TLS handshake, or demands a certificate for that.
+pub(super) async fn speaks_tls(address: &str) -> bool {
+    let limit = ConnectionOptions::default().connect_timeout;
+    matches!(tokio::time::timeout(limit, probe::tls(address)).await, Ok(Ok(())))
+}

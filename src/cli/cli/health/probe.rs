@@ -19,7 +19,7 @@ const REQUEST_START: [u8; 14] = [0, 0, 0, 25, 0, 18, 0, 0, 0, 0, 0, 1, 0, 15];
 const _: () = assert!(HEALTH_CLIENT_ID.len() == 15);
 /// The expected bytes after the response's size: correlation id 1 and error code 0.
 const RESPONSE_START: [u8; 6] = [0, 0, 0, 1, 0, 0];
-/// The same with BROKER_NOT_AVAILABLE.
+/// The start of a response with the error BROKER_NOT_AVAILABLE.
 const REFUSAL_START: [u8; 6] = [0, 0, 0, 1, 0, 8];
 /// An API's entry takes 6 bytes, and Kafka has about a hundred APIs.
 const RESPONSE_BYTES_MAX: usize = 4096;

@@ -17,6 +17,9 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// The least time that a request gets, however short the wait is.
 const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
+/// The words of rustls for a peer's refusal. A lost connection keeps its cause only as text.
+const TLS_ALERT: &str = "received fatal alert";
+
 /// The longest outage of the server that the command waits out.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Wait(Duration);
@@ -136,6 +139,12 @@ impl Waiter {
 pub(in crate::cli) fn is_outage(error: &ClientError) -> bool {
     match error {
         ClientError::Connect { source, .. } => source.kind() != io::ErrorKind::InvalidData,
+        // In TLS 1.3 the refusal of a client's certificate comes after the handshake.
+        ClientError::Lost { why, .. } | ClientError::Timeout { last: why, .. }
+            if why.contains(TLS_ALERT) =>
+        {
+            false
+        }
         ClientError::Timeout { .. } => true,
         _ if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => false,
         _ => error.is_retriable() && !error.is_other_protocol(),

@@ -27,8 +27,8 @@ pub(super) struct Job {
     pub renew_at: Instant,
     /// Whether a failed renewal of this lock has been reported.
     pub has_warned: bool,
-    /// A throttled worker keeps a failed record until this time while the queue has others. The
-    /// failures of an outage then spread over many records, and use up none.
+    /// A throttled worker keeps a failed record until this time, or until a job succeeds. The
+    /// failures of an outage then spread over many records.
     pub held_until: Option<Instant>,
 }
 

@@ -114,7 +114,7 @@ pub async fn run(options: &ConsumeOptions, share: &ShareOptions) -> Result<(), C
     let outage = Outage::new(options.follow);
     let connecting = outage.retry(async || {
         let address = &options.server.bootstrap;
-        let client = Client::connect_secured(address, settings.clone(), security.clone()).await?;
+        let client = outage::connect(address, &settings, &security).await?;
         let fetching_client = client.sibling(settings.clone()).await?;
         Ok((client, fetching_client))
     });

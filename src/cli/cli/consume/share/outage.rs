@@ -4,8 +4,10 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use crate::cli::command::CommandError;
+use crate::cli::health::speaks_tls;
 use crate::cli::output::say;
 use crate::cli::produce::is_outage;
+use crate::client::{Client, ClientError, ClientOptions, Security};
 
 const PAUSE: Duration = Duration::from_millis(500);
 
@@ -51,4 +53,26 @@ impl Outage {
             }
         }
     }
+}
+
+/// Connects to the server. A port with TLS ends a plain connection, which must not pass for an
+/// outage.
+pub(super) async fn connect(
+    addresses: &str,
+    options: &ClientOptions,
+    security: &Security,
+) -> Result<Client, CommandError> {
+    let error = match Client::connect_secured(addresses, options.clone(), security.clone()).await {
+        Ok(client) => return Ok(client),
+        Err(error) => error,
+    };
+    if let ClientError::Lost { address, .. } = &error
+        && security.tls().is_none()
+        && speaks_tls(address).await
+    {
+        let advice =
+            "this port wants TLS; give the client's settings with --command-config".to_owned();
+        return Err(CommandError::Advised { error, advice });
+    }
+    Err(error.into())
 }

@@ -1,7 +1,7 @@
 //! The processes of one job: their input, their environment, and their end.
 //!
-//! A job has a process group of its own, so that Ctrl-C reaches only the worker. The group's leader
-//! is the job's [`supervisor`].
+//! A job has a process group of its own, so that Ctrl-C reaches only the worker. So has the job's
+//! [`supervisor`].
 
 use std::fs::File;
 use std::io::{self, IoSlice, Seek, Write};
@@ -60,7 +60,6 @@ pub(super) enum Ending {
 
 pub(super) struct Process {
     supervisor: UnixStream,
-    group: Pid,
     report: Vec<u8>,
     /// The job opens this file through the worker's descriptor.
     _key_file: Option<File>,
@@ -94,8 +93,8 @@ impl Process {
         job.env("URINGLOG_OFFSET", delivery.lock.offset.to_string());
         job.env("URINGLOG_ATTEMPT", delivery.attempt.to_string());
         let key_file = pass_key(&mut job, delivery.content.key.as_deref())?;
-        let group = Pid::from_child(&job.spawn()?);
-        Ok(Process { supervisor: ours, group, report: Vec::new(), _key_file: key_file })
+        job.spawn()?;
+        Ok(Process { supervisor: ours, report: Vec::new(), _key_file: key_file })
     }
 
     /// Waits until the command and all processes that it has started have ended.
@@ -107,7 +106,6 @@ impl Process {
             () = stop.after(FINISH_WAIT_MAX) => Ending::Stopped,
         };
         // These calls fail only if the job has ended meanwhile.
-        let _ = kill_process_group(self.group, Signal::CONT);
         let _ = self.supervisor.write_u8(0).await;
         if timeout(KILL_WAIT, self.wait()).await.is_err() {
             let _ = self.supervisor.shutdown().await;
@@ -119,15 +117,18 @@ impl Process {
     /// Waits for the supervisor's end. The wait may be cancelled and begun again.
     async fn wait(&mut self) -> Ending {
         let _ = self.supervisor.read_to_end(&mut self.report).await;
-        // The group has members only if the supervisor was killed, or could not see them.
-        let _ = kill_process_group(self.group, Signal::KILL);
         let report = String::from_utf8_lossy(&self.report);
-        match report.parse() {
-            Ok(status) => Ending::Exited(ExitStatus::from_raw(status)),
-            Err(_) if report.is_empty() => {
-                Ending::Exited(ExitStatus::from_raw(Signal::KILL.as_raw()))
+        let (group, end) = report.split_once('\n').unwrap_or(("", &report));
+        if end.is_empty() {
+            // The supervisor was killed.
+            if let Some(group) = group.parse().ok().and_then(Pid::from_raw) {
+                let _ = kill_process_group(group, Signal::KILL);
             }
-            Err(_) => Ending::Broken(io::Error::other(report)),
+            return Ending::Exited(ExitStatus::from_raw(Signal::KILL.as_raw()));
+        }
+        match end.parse() {
+            Ok(status) => Ending::Exited(ExitStatus::from_raw(status)),
+            Err(_) => Ending::Broken(io::Error::other(end)),
         }
     }
 }

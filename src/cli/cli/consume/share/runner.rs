@@ -133,7 +133,8 @@ impl<'a> Runner<'a> {
             let free_slots = self.exec.jobs_max - self.running;
             let free = free_slots.min(count - self.started);
             let wants_records = 0 < free && !stop.is_requested();
-            let pause_end = self.throttle.pause_end(Instant::now()).filter(|_| wants_records);
+            let pause_end =
+                if wants_records { self.throttle.pause_end(Instant::now()) } else { None };
             if wants_records && pause_end.is_none() {
                 // A fetch that is given up may have used up attempts, so it gets time to end.
                 let acquired = tokio::select! {
@@ -172,7 +173,6 @@ impl<'a> Runner<'a> {
                 }
             }
             Acquisition::Nothing => {
-                self.end_holds();
                 if self.is_idle() && queue.is_finished().await? {
                     self.stop.request();
                 }

@@ -10,14 +10,15 @@
 //! the end of the stream               kills all processes, as it does when the shell has ended
 //! ```
 //!
-//! When no process is left, the supervisor sends its *report* and exits. The report is the shell's
-//! wait status as a number, or the text of an error.
+//! The supervisor first sends a line with the id of the job's process group. When no process is
+//! left, it sends the shell's wait status as a number, or the text of an error, and exits.
 
 use std::ffi::OsStr;
 use std::io::{self, IoSliceMut, Read, Write};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode};
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,10 +26,10 @@ use std::time::Duration;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::retry_on_intr;
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
-use rustix::process::{Pid, Signal, WaitOptions, getpid, set_child_subreaper, wait};
-use signal_hook::consts::signal::{
-    SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP, SIGTTIN, SIGTTOU, SIGUSR1, SIGUSR2,
+use rustix::process::{
+    Pid, Signal, WaitOptions, getpid, kill_process_group, set_child_subreaper, wait,
 };
+use signal_hook::consts::{SIGCHLD, SIGINT, SIGTERM};
 
 use super::descendants;
 use crate::backoff::Backoff;
@@ -37,9 +38,6 @@ use crate::backoff::Backoff;
 pub(super) const ARGUMENT: &str = "--supervise-job";
 pub(super) const SHELL: &str = "/bin/sh";
 
-/// A job or its terminal may send these to the job's process group, which the supervisor leads.
-const GROUP_SIGNALS: [i32; 9] =
-    [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP, SIGTTIN, SIGTTOU, SIGUSR1, SIGUSR2];
 /// The pause before the supervisor looks for processes that were forked during a kill.
 const KILL_BACKOFF: Backoff = Backoff::from_millis(1, 200);
 
@@ -65,20 +63,29 @@ pub(in crate::cli) fn run_if_asked() -> Option<ExitCode> {
     Some(if is_reported { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn supervise(command: &OsStr, worker: &UnixStream) -> io::Result<i32> {
-    // An emulator may lack subreapers. The worker still kills the job's process group.
+fn supervise(command: &OsStr, mut worker: &UnixStream) -> io::Result<i32> {
+    // An emulator may lack subreapers. The job's process group is still killed.
     let _ = set_child_subreaper(Some(getpid()));
-    for signal in GROUP_SIGNALS {
-        // The shell would inherit an ignored signal, but does not inherit a handler.
+    for signal in [SIGINT, SIGTERM] {
+        // A service manager may signal all processes. A handler is not inherited by the shell.
         signal_hook::flag::register(signal, Arc::default())?;
     }
     let (exits, handler) = UnixStream::pair()?;
     signal_hook::low_level::pipe::register(SIGCHLD, handler)?;
 
     let input = receive_input(worker)?;
-    let shell = Command::new(SHELL).args(["-c", "--"]).arg(command).stdin(input).spawn()?;
-    let mut children = Children { shell: Pid::from_child(&shell), status: None };
+    // The supervisor stays outside the job's group, which the job may kill. The shell does not lead
+    // that group, because `setsid` would then fork and report success at once. The group lasts
+    // until its leader is reaped.
+    let leader = Command::new(SHELL).args(["-c", ":"]).process_group(0).spawn()?;
+    let group = Pid::from_child(&leader);
+    writeln!(worker, "{}", leader.id())?;
+    let mut shell = Command::new(SHELL);
+    shell.args(["-c", "--"]).arg(command).stdin(input).process_group(group.as_raw_nonzero().get());
+
+    let mut children = Children { shell: Pid::from_child(&shell.spawn()?), status: None };
     let waited = children.wait(worker, &exits);
+    let _ = kill_process_group(group, Signal::KILL);
     children.kill();
     waited?;
     children.status.ok_or_else(|| io::Error::other("its shell cannot be killed"))

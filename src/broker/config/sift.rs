@@ -351,7 +351,7 @@ fn reason_to_warn(setting: &Given, settings: &[Given]) -> Option<&'static str> {
 /// The setting is ignored if `base` would be ignored, and refused otherwise.
 fn judge_prefixed(setting: &Given, base: &str) -> Result<Treatment, ConfigFault> {
     if table::canonical_name(base).is_some() {
-        let why = format!("{base} can't have this prefix; see docs/dev/security.md");
+        let why = format!("{base} can't have this prefix; see docs/listeners.md");
         return Err(refusal(setting, why));
     }
     if let Some(remedy) = refusals::remedy(base, &setting.value) {

@@ -104,8 +104,8 @@ pub enum MetadataError {
         "{CLUSTER_METADATA}-0 begins at offset {start}, and no snapshot reaches that far{damaged}; \
          restore its .checkpoint files or the folder. An older folder takes back later changes, \
          and its retention may delete records, so copy the directory first. Without a backup, move \
-         the folder away and take the topics over anew (docs/backup.md); ACLs, users, quotas and \
-         configs are gone then"
+         the folder away and take the topics over anew (docs/troubleshooting.md); ACLs, users, \
+         quotas and configs are gone then"
     )]
     NoSnapshot {
         /// First offset of the log.

@@ -51,7 +51,7 @@ pub(super) const REMOTE: &[Setting] = &[
         UPLOAD_RATE,
         Kind::Long(UPLOAD_BYTES_PER_SECOND_MIN, i64::MAX),
         Some("9223372036854775807"),
-        "Rate limit for all uploads of this broker together.",
+        "Rate limit for all uploads of this server together.",
     ),
     setting(
         DELETE_DELAY,

@@ -17,13 +17,13 @@ const fn secret(name: &'static str, meaning: &'static str) -> Setting {
 pub(super) const SECURITY: &[Setting] = &[
     text(
         "ssl.keystore.location",
-        "PEM, PKCS12 or JKS file with the broker's private key and certificates.",
+        "PEM, PKCS12 or JKS file with the server's private key and certificates.",
     ),
     secret("ssl.keystore.password", "Password of the key store."),
     text("ssl.key.location", "PEM file with the private key, if the key is not in the key store."),
     secret("ssl.key.password", "Password of the private key."),
     secret("ssl.keystore.key", "The private key as PEM text."),
-    secret("ssl.keystore.certificate.chain", "The broker's certificates as PEM text."),
+    secret("ssl.keystore.certificate.chain", "The server's certificates as PEM text."),
     text("ssl.truststore.location", "PEM, PKCS12 or JKS file with the trusted CA certificates."),
     secret("ssl.truststore.password", "Password of the trust store."),
     secret("ssl.truststore.certificates", "The trusted CA certificates as PEM text."),
@@ -88,7 +88,7 @@ pub(super) const SECURITY: &[Setting] = &[
         "sasl.oauthbearer.clock.skew.seconds",
         Kind::INT_NOT_NEGATIVE,
         Some("30"),
-        "Allowed clock difference between the issuer and the broker.",
+        "Allowed clock difference between the issuer and the server.",
     ),
     setting(
         "sasl.oauthbearer.sub.claim.name",
@@ -106,7 +106,7 @@ pub(super) const SECURITY: &[Setting] = &[
         "connection.failed.authentication.delay.ms",
         Kind::INT_NOT_NEGATIVE,
         Some("100"),
-        "Delay before the broker responds to a failed login.",
+        "Delay before the server responds to a failed login.",
     ),
     setting(
         "uringlog.login.timeout.ms",
@@ -116,7 +116,7 @@ pub(super) const SECURITY: &[Setting] = &[
     ),
     text(
         "uringlog.first.user",
-        "Name of a SCRAM user. If the user does not exist, the broker creates it at startup.",
+        "Name of a SCRAM user. If the user does not exist, the server creates it at startup.",
     ),
     secret("uringlog.first.password", "Password for `uringlog.first.user`."),
     text("uringlog.first.password.file", "File containing the password for `uringlog.first.user`."),
@@ -131,7 +131,7 @@ pub(super) const SECURITY: &[Setting] = &[
         Kind::Boolean,
         Some("false"),
         "Accepts weaker security settings than the data directory has recorded. This ends the \
-         warning, and lets a restored broker start.",
+         warning, and lets a restored server start.",
     ),
     setting(
         "max.connections.per.ip",

@@ -58,13 +58,13 @@ const BROKER: &[Setting] = &[
         "node.id",
         Kind::INT_NOT_NEGATIVE,
         Some("1"),
-        "The broker's id. Required in a cluster.",
+        "The server's id. Required in a cluster.",
     ),
     setting(
         "log.dirs",
         Kind::List,
         None,
-        "The data directory; only one is supported. If unset, the broker uses `./data`.",
+        "The data directory; only one is supported. If unset, the server uses `./data`.",
     ),
     setting("log.dir", Kind::Text, None, "The data directory, if `log.dirs` is not set."),
     setting(
@@ -302,7 +302,7 @@ const BROKER: &[Setting] = &[
         "log.message.timestamp.type",
         TIMESTAMP_TYPE,
         Some("CreateTime"),
-        "Selects whether the producer or the broker sets record timestamps.",
+        "Selects whether the producer or the server sets record timestamps.",
     ),
     setting(
         "log.message.timestamp.before.max.ms",
@@ -320,7 +320,7 @@ const BROKER: &[Setting] = &[
         "producer.id.expiration.ms",
         Kind::INT_POSITIVE,
         DAY_MS,
-        "Idle time after which the broker forgets an idempotent producer. Restarting the broker \
+        "Idle time after which the server forgets an idempotent producer. Restarting the server \
          resets the timer.",
     ),
     setting(
@@ -367,7 +367,7 @@ const BROKER: &[Setting] = &[
         "log.cleaner.io.max.bytes.per.second",
         Kind::Double(1.0, f64::MAX),
         Some("1.7976931348623157E308"),
-        "Maximum I/O rate of compaction, for the whole broker.",
+        "Maximum I/O rate of compaction, for the whole server.",
     ),
     setting(
         "log.cleaner.backoff.ms",
@@ -404,7 +404,7 @@ const BROKER: &[Setting] = &[
         "uringlog.listen",
         Kind::Address,
         Some(super::ADDRESS_DEFAULT),
-        "Address on which the broker accepts Kafka clients.",
+        "Address on which the server accepts Kafka clients.",
     ),
     setting(
         "uringlog.advertise",
@@ -511,7 +511,7 @@ const BROKER: &[Setting] = &[
         "uringlog.reserve.bytes",
         Kind::LONG_NOT_NEGATIVE,
         Some("16777216"),
-        "Space reserved so that deletion, shutdown and recovery work on a full disk. The broker \
+        "Space reserved so that deletion, shutdown and recovery work on a full disk. The server \
          reserves at most 128 MiB more for the commit journals. `0` reserves nothing.",
     ),
     setting(
@@ -537,7 +537,7 @@ const BROKER: &[Setting] = &[
         "uringlog.metadata.loss.pause.ms",
         Kind::LONG_NOT_NEGATIVE,
         Some("86400000"),
-        "If metadata is lost, the broker pauses retention, compaction and metadata snapshots for \
+        "If metadata is lost, the server pauses retention, compaction and metadata snapshots for \
          this long. `0` ends the pause.",
     ),
     setting(
@@ -643,6 +643,6 @@ const BROKER: &[Setting] = &[
         "uringlog.partitions.max",
         Kind::Int(1, 1_000_000),
         Some("20000"),
-        "Maximum number of partitions on the broker. A memory budget can lower the default.",
+        "Maximum number of partitions on the server. A memory budget can lower the default.",
     ),
 ];

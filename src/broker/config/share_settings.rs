@@ -117,7 +117,7 @@ pub const SHARES: &[Setting] = &[
         SESSIONS,
         Kind::INT_POSITIVE,
         Some("2000"),
-        "Maximum number of share consumers that fetch from this broker.",
+        "Maximum number of share consumers that fetch from this server.",
     ),
     setting(
         "share.coordinator.write.timeout.ms",

@@ -126,7 +126,7 @@ pub const TOPIC: &[TopicSetting] = &[
         "message.timestamp.type",
         TIMESTAMP_TYPE,
         &[synonym("log.message.timestamp.type")],
-        "Selects whether the producer or the broker sets record timestamps.",
+        "Selects whether the producer or the server sets record timestamps.",
     ),
     topic(
         "message.timestamp.before.max.ms",

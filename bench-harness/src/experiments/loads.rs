@@ -5,7 +5,7 @@
 //! [notes](findings::notes) that it records tell the method.
 //!
 //! The presets in the public modules ask other questions with the same load generator. Each chooses
-//! loads and servers, and most have [`point`], [`turns`] or [`steady`] measure.
+//! loads and servers, and most have [`point`] or [`steady`] measure.
 //!
 //! # Figures
 //!
@@ -35,8 +35,7 @@ pub mod one_host;
 mod point;
 pub mod reads;
 pub mod scale;
-mod steady;
-pub(super) mod turns;
+pub(super) mod steady;
 mod work;
 
 use std::time::{Duration, Instant};

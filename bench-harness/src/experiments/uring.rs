@@ -41,7 +41,7 @@
 //! | `sequential_to_random` | disk: throughput in order over that in disorder |
 //! | `append_syncs` | plans: syncs and durable writes handed over for one batch |
 //! | `append_chains`, `append_entries`, `append_enters` | plans, on the ring: of one batch |
-//! | `throughput`, `server_cpu_per_gb` | socket: see [`turns`](super::loads::turns) |
+//! | `throughput`, `server_cpu_per_gb` | socket: see [`grid`](super::loads::grid) |
 //! | `read_enters` | reads: calls that enter the ring, for one response |
 //! | `device_bytes_read` | reads: what the device gave; nothing when hot, all of it when cold |
 //! | `rewritten_bytes` | syncs: of the block at the log's end, for one append |

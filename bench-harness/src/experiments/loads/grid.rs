@@ -4,21 +4,29 @@
 //! `load` is `produce` or `fetch`, both flat out and one batch a request, or `round-trip`: produce
 //! with one request under way, to the first of `partitions` only.
 //!
-//! The figures are those of [`turns`], for each engine, `load`, `batch_records` and `partitions`.
+//! The speed of a shared machine drifts by a third within seconds, so only short turns resolve a
+//! few per cent between engines. Every point has new servers.
+//!
+//! The figures are those of [`totals`], for each engine, `load`, `batch_records` and `partitions`.
+
+mod totals;
 
 use std::time::Duration;
 
 use itertools::iproduct;
+use uringlog::ring::affinity::allowed_cores;
 
-use super::turns::{self, Setup};
+use super::contender::{Cores, run_on};
+use super::steady::{self, Servers, Setup};
 use crate::cell::{Context, EngineName, Experiment, Mode};
 use crate::engines::batches;
 use crate::experiments::load::{Kind, Plan};
 use crate::experiments::warm;
 use crate::failure::ExperimentError;
-use crate::measure::{u64_of, usize_of};
+use crate::measure::{pin, u64_of, usize_of};
 use crate::parameters::{Parameter, Scaled, choice, number, numbers, scaled, sweep};
 use crate::record::{Picture, Recorder, picture};
+use totals::Total;
 
 /// See the module.
 pub const EXPERIMENT: Experiment = Experiment {
@@ -47,6 +55,48 @@ const CONNECTIONS: i32 = 4;
 /// responses.
 const IN_FLIGHT_BYTES: u64 = 2 << 20;
 const IN_FLIGHT_MAX: u64 = 64;
+/// Fetches read from at least so much data.
+const FETCH_DATA_BYTES: u64 = 16 << 20;
+
+/// Measures one point: a new server of each setup gets `count` turns of the plan.
+pub fn compare(
+    context: &Context,
+    recorder: &mut Recorder,
+    title: &str,
+    setups: &[Setup],
+    plan: &Plan,
+    count: usize,
+) -> Result<(), ExperimentError> {
+    let cores = Cores(allowed_cores());
+    let servers = Servers::start_setups(context, &cores, setups)?;
+    let entrants = servers.entrants();
+    pin(cores.0[cores.0.len() - 1])?;
+    let mut turn_bytes = 0;
+    for entrant in &entrants {
+        if plan.kind == Kind::Fetch {
+            entrant.fill(context, plan, batches_to_fetch(plan))?;
+        }
+        // This turn doesn't count: it meets new partitions, and buffers of another size.
+        let turn = entrant.measure(context, || entrant.drive(context, plan))?;
+        turn_bytes = turn.outcome.tally.bytes_ever().max(turn_bytes);
+    }
+
+    let mut totals = Vec::from_iter(entrants.iter().map(|entrant| Total::new(entrant.name)));
+    steady::alternate(context, recorder, title, &entrants, count, |entrant, _| {
+        context.check()?;
+        if plan.kind != Kind::Fetch {
+            warm::touch_and_free(2 * turn_bytes);
+        }
+        // The server does not settle, because so short a turn would then only fill empty caches.
+        let turn = entrant.measure(context, || entrant.drive(context, plan))?;
+        let total = totals.iter_mut().find(|total| total.name == entrant.name);
+        total.expect("each entrant has a total").add(&turn);
+        Ok(())
+    })?;
+    run_on(&cores.0)?;
+    totals::record(recorder, title, &totals);
+    servers.discard()
+}
 
 fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     warm::keep_heap();
@@ -83,10 +133,17 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
         let has_syncs = plan.kind == Kind::Produce && context.mode() == Some(Mode::Device);
         let setups = if has_syncs { &setups[..] } else { &setups[..2] };
         let title = format!("{load}: partitions {partitions}, batches of {batch_records} records");
-        turns::compare(context, recorder, &title, setups, &plan, parameters.length("turns"))?;
+        compare(context, recorder, &title, setups, &plan, parameters.length("turns"))?;
         progress.advance(1);
     }
     Ok(())
+}
+
+fn batches_to_fetch(plan: &Plan) -> u64 {
+    // No partition may stay empty, or a fetch would wait there.
+    let each_once =
+        plan.partitions.unsigned_abs().next_multiple_of(plan.connections.unsigned_abs());
+    (FETCH_DATA_BYTES / plan.batch_bytes()).max(each_once.into())
 }
 
 fn declare_pictures(context: &Context, recorder: &mut Recorder) {

@@ -1,8 +1,11 @@
 //! Compares servers that stay up, so that Kafka is warmed up once and measured in many turns.
 //!
+//! A server is paused (`SIGSTOP`) between its turns, so it does deferred work in its own time.
+//! [`alternate`] orders the turns, and [`Entrant::measure`] measures each.
+//!
 //! # Figures
 //!
-//! Each contender has these for each `turn`, which the report treats as a round.
+//! With [`compare`], each contender has these for each `turn`, which the report treats as a round.
 //!
 //! | figure | holds |
 //! |---|---|
@@ -21,7 +24,7 @@ use std::time::{Duration, Instant};
 
 use uringlog::client::NewTopic;
 
-use super::contender::{Contender, Cores, compiler_cpu, settle_within};
+use super::contender::{Contender, Cores, compiler_cpu, run_on, settle_within};
 use super::findings::MEMORY;
 use super::work::create_topic;
 use crate::cell::rounds::order;
@@ -51,6 +54,13 @@ const KAFKA_DEFAULTS: [(&str, &str); 2] =
 /// The paused servers of a comparison, each with the name that its figures get.
 pub struct Servers(Vec<(&'static str, Server)>);
 
+/// An engine with settings of its own, under the name that its figures get.
+pub struct Setup {
+    pub name: &'static str,
+    pub engine: EngineName,
+    pub settings: &'static [(&'static str, &'static str)],
+}
+
 /// A paused server under the name that its figures get. Kafka with and without syncs is one
 /// server, whose topics differ.
 #[derive(Clone, Copy)]
@@ -60,13 +70,19 @@ pub struct Entrant<'a> {
 }
 
 /// A server's work and its cost, from being resumed to being paused.
-pub struct Turn {
-    measured: Measured,
-    cpu: Duration,
+pub struct Turn<Outcome = Produced> {
+    pub outcome: Outcome,
+    pub cpu: Duration,
     compiler_cpu: Duration,
     machine_cpu: Duration,
+    pub device: Traffic,
+}
+
+/// The outcome of [`Entrant::turn`].
+pub struct Produced {
+    measured: Measured,
+    /// The server's resident bytes when the load ended.
     memory: u64,
-    device: Traffic,
 }
 
 impl Servers {
@@ -97,6 +113,27 @@ impl Servers {
             without_syncs.folder.push(URING_NO_SYNC);
             servers.push((URING_NO_SYNC, start(&without_syncs, EngineName::Uring, settings)?));
         }
+        Ok(Servers(servers))
+    }
+
+    /// Starts a uringlog for each setup, and pauses it. All shards run on the servers' core,
+    /// because cores differ: one takes the device's interrupts. Other threads may use any core.
+    pub fn start_setups(
+        context: &Context,
+        cores: &Cores,
+        setups: &[Setup],
+    ) -> Result<Servers, ExperimentError> {
+        run_on(cores.of_server())?;
+        let mut servers = Vec::new();
+        // The server that starts first gets the first blocks of the device for its journal.
+        for at in order(setups.len(), context.round) {
+            let Setup { name, engine, settings } = setups[at];
+            let server = Server::start_as(context, engine, name, settings)?;
+            server.pause()?;
+            server.spread_over(&cores.0)?;
+            servers.push((name, server));
+        }
+        run_on(cores.of_clients())?;
         Ok(Servers(servers))
     }
 
@@ -255,18 +292,30 @@ impl Entrant<'_> {
         [EngineName::Kafka.name(), KAFKA_NO_SYNC].contains(&self.name)
     }
 
-    /// Runs one turn. CPU time counts from resuming the server to pausing it, so work that it put
-    /// off in its previous turn counts here.
+    /// Runs a plan as one turn, which begins and ends with an idle server and a clean page cache.
     pub fn turn(&self, context: &Context, plan: &Plan) -> Result<Turn, ExperimentError> {
+        self.measure(context, || {
+            self.settle(context)?;
+            let measured = self.drive(context, plan)?;
+            let memory = memory_of(self.server.pid()).unwrap_or_default();
+            self.settle(context)?;
+            Ok(Produced { measured, memory })
+        })
+    }
+
+    /// Runs `work` as one turn. CPU time counts from resuming the server to pausing it, so work
+    /// that it put off in its previous turn counts here.
+    pub fn measure<Outcome>(
+        &self,
+        context: &Context,
+        work: impl FnOnce() -> Result<Outcome, ExperimentError>,
+    ) -> Result<Turn<Outcome>, ExperimentError> {
         let server = self.server;
         let clocks = || [server.cpu(), compiler_cpu(server), machine_cpu(), process_cpu()];
         let before = clocks();
         let meter = Meter::start(&context.folder);
         server.resume()?;
-        self.settle(context)?;
-        let measured = self.drive(context, plan)?;
-        let memory = memory_of(server.pid()).unwrap_or_default();
-        self.settle(context)?;
+        let outcome = work()?;
         server.pause()?;
         let after = clocks();
         let device = meter.stop();
@@ -274,7 +323,7 @@ impl Entrant<'_> {
         let [cpu, compiler_cpu, machine, harness] =
             std::array::from_fn(|at| after[at].saturating_sub(before[at]));
         let machine_cpu = machine.saturating_sub(harness);
-        Ok(Turn { measured, cpu, compiler_cpu, machine_cpu, memory, device })
+        Ok(Turn { outcome, cpu, compiler_cpu, machine_cpu, device })
     }
 
     /// Runs a plan against the server, which must not be paused.
@@ -295,7 +344,7 @@ impl Entrant<'_> {
 impl Turn {
     /// Returns the bytes of all batches, including those of the lead-in.
     pub fn bytes(&self) -> u64 {
-        self.measured.tally.bytes_ever()
+        self.outcome.measured.tally.bytes_ever()
     }
 
     pub fn compiler_share(&self) -> f64 {
@@ -303,15 +352,16 @@ impl Turn {
     }
 
     fn record(&self, recorder: &mut Recorder, is_kafka: bool) {
-        let Measured { plan, tally, .. } = &self.measured;
+        let Produced { measured, memory } = &self.outcome;
+        let Measured { plan, tally, .. } = measured;
         let ns_per = |cpu: Duration, count: u64| {
             cpu.saturating_sub(self.compiler_cpu).as_secs_f64() * 1e9 / f64_of(count.max(1))
         };
         let batches = tally.responses() * u64_of(plan.request_batches);
-        recorder.figure("throughput", self.measured.bytes_rate(), unit::BYTES_PER_SECOND);
+        recorder.figure("throughput", measured.bytes_rate(), unit::BYTES_PER_SECOND);
         recorder.figure("cpu_per_gb", ns_per(self.cpu, self.bytes()), unit::CPU_SECONDS_PER_GB);
         recorder.figure("cpu_per_batch", ns_per(self.cpu, batches), unit::NS);
-        recorder.figure("memory", self.memory, MEMORY);
+        recorder.figure("memory", *memory, MEMORY);
         self.device.record(recorder, self.bytes());
         if let Pace::Rate(_) = plan.pace {
             recorder.latency("produce", &tally.latencies);
@@ -319,7 +369,7 @@ impl Turn {
         } else {
             let machine = ns_per(self.machine_cpu, self.bytes());
             recorder.figure("machine_cpu_per_gb", machine, unit::CPU_SECONDS_PER_GB);
-            recorder.figure("generator_busy", self.measured.busy(), unit::RATIO);
+            recorder.figure("generator_busy", measured.busy(), unit::RATIO);
         }
         if is_kafka {
             recorder.figure("compiler_share", self.compiler_share(), unit::RATIO);

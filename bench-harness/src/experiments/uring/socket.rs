@@ -5,7 +5,8 @@ use std::time::Duration;
 use super::point_time;
 use crate::cell::{Context, EngineName, Mode};
 use crate::experiments::load::{Kind, Pace, Plan};
-use crate::experiments::loads::turns::{self, Setup};
+use crate::experiments::loads::grid;
+use crate::experiments::loads::steady::Setup;
 use crate::failure::ExperimentError;
 use crate::measure::usize_of;
 use crate::record::Recorder;
@@ -36,7 +37,7 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentE
             ..Plan::new(Kind::Produce, "", "load")
         };
         let title = format!("From socket to file, {in_flight} in flight");
-        turns::compare(context, recorder, &title, &SETUPS, &plan, TURNS.into())?;
+        grid::compare(context, recorder, &title, &SETUPS, &plan, TURNS.into())?;
     }
     recorder.note(
         "uring, socket: batches of 10 KB on one connection to a server in page-cache mode. With \

@@ -5,7 +5,7 @@
 //! [notes](findings::notes) that it records tell the method.
 //!
 //! The presets in the public modules ask other questions with the same load generator. Each chooses
-//! loads and servers, and most have [`point`] or [`steady`] measure.
+//! loads and servers, and most have [`steady`] measure.
 //!
 //! # Figures
 //!
@@ -32,9 +32,10 @@ pub mod floor;
 pub mod grid;
 pub mod growth;
 pub mod one_host;
-mod point;
+mod rate_figures;
 pub mod reads;
 pub mod scale;
+mod series;
 pub(super) mod steady;
 mod work;
 

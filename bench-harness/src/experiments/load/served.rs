@@ -100,14 +100,29 @@ impl Observed {
 /// the previous call.
 pub type Each<'a> = &'a mut dyn FnMut(Duration, &mut Tally, &[Usage]);
 
+/// Like [`sample`], but the server's exit takes the place of the failure that it causes.
+pub fn observe(
+    context: &Context,
+    server: &mut Server,
+    plan: Plan,
+    every: Duration,
+    each: Each<'_>,
+) -> Result<Observed, ExperimentError> {
+    let sampled = sample(context, server, plan, every, each);
+    let mut observed = sampled.map_err(|failure| explained(server, failure))?;
+    let broken_off = observed.measured.broken_off.take();
+    observed.measured.broken_off = broken_off.map(|failure| explained(server, failure));
+    Ok(observed)
+}
+
 /// Carries the load out, and looks at the server's process as often as `every`. A request that
 /// fails ends it.
 ///
 /// # Errors
 /// When it can't begin. What ends it early stands in [`Measured::broken_off`].
-pub fn observe(
+pub fn sample(
     context: &Context,
-    server: &mut Server,
+    server: &Server,
     plan: Plan,
     every: Duration,
     each: Each<'_>,
@@ -132,21 +147,19 @@ pub fn observe(
         each(elapsed, tally, &read);
         Ok(())
     };
-    let driven = server::block_on(drive(plan, &mut watch));
+    let mut measured = server::block_on(drive(plan, &mut watch))?;
     let end = Usage::of(pid);
-    let mut measured = driven.map_err(|failure| explained(server, failure))?;
     if measured.broken_off.is_none()
         && let Some(error) = measured.tally.first_error()
     {
         measured.broken_off = Some(ExperimentError::Wrong(format!("a request failed: {error}")));
     }
-    measured.broken_off = measured.broken_off.map(|failure| explained(server, failure));
     Ok(Observed { measured, samples, begin, end })
 }
 
 /// If the server has exited, returns an error that says so in place of `failure`, as that is more
 /// informative than a lost connection.
-pub fn explained(server: &mut Server, failure: ExperimentError) -> ExperimentError {
+fn explained(server: &mut Server, failure: ExperimentError) -> ExperimentError {
     match failure {
         ExperimentError::Interrupted | ExperimentError::Usage(_) | ExperimentError::Skipped(_) => {
             failure

@@ -14,9 +14,10 @@
 //! `batch_records`, `partitions` or `acks`; full runs vary each, one at a time. Engine, mode and
 //! file system are cells. An interrupted run goes on with `--resume`.
 //!
-//! The figures are those of a [`point`], for each `load` and `varied`, and for each `percent` or
-//! `fixed_rate`. A fixed rate above the maximum is not offered, and has only `rate_beyond_maximum`.
-//! `throughput_by_FACTOR` gathers the maxima of the loads that differ in one factor.
+//! The figures are the [`rate_figures`](super::rate_figures), for each `load` and `varied`, and for
+//! each `percent` or `fixed_rate`. A fixed rate above the maximum is not offered, and has only
+//! `rate_beyond_maximum`. `throughput_by_FACTOR` gathers the maxima of the loads that differ in one
+//! factor.
 
 mod pictures;
 
@@ -24,10 +25,11 @@ use std::time::Duration;
 
 use itertools::{Itertools, iproduct};
 
-use super::point::{self, Points, name};
+use super::rate_figures::{Points, name};
+use super::steady::Entrant;
 use crate::cell::{Context, EngineName, Experiment, Mode};
-use crate::engines::server::{Server, block_on};
-use crate::experiments::load::served::{Observed, explained};
+use crate::engines::server::Server;
+use crate::experiments::load::served::Observed;
 use crate::experiments::load::{self, Kind, Pace, Plan};
 use crate::failure::ExperimentError;
 use crate::measure::{f64_of, u64_of, usize_of};
@@ -146,9 +148,13 @@ const ACKS: &[&str] = &["all", "1", "0"];
 const KINDS: [Kind; 3] = [Kind::Produce, Kind::Fetch, Kind::EndToEnd];
 const MIB: u64 = 1 << 20;
 /// A deleted topic's files are removed at once, so that one point's data does not affect the next.
-/// Batches of every size are accepted.
-const SETTINGS: &[(&str, &str)] =
-    &[("log.segment.delete.delay.ms", "0"), ("message.max.bytes", "134217728")];
+/// Kafka polls at the interval of the delay, so a delay of 0 would keep it busy. Batches of every
+/// size are accepted.
+const SETTINGS: &[(&str, &str)] = &[
+    ("log.initial.task.delay.ms", "0"),
+    ("log.segment.delete.delay.ms", "100"),
+    ("message.max.bytes", "134217728"),
+];
 
 /// One load, which is offered at its maximum, at shares of that, and at fixed rates.
 #[derive(Clone, Copy, Debug)]
@@ -177,10 +183,11 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
         context
             .tell(&format!("end-to-end: {} loads in this cell, about {seconds} s", sweeps.len()));
     }
-    let mut server = Server::start(context, "server", SETTINGS)?;
-    let plan = sweeps[0].plan(parameters, &server, "warm-up");
-    point::prepare(context, &mut server, Plan { kind: Kind::EndToEnd, counted, ..plan })?;
-    delete(&mut server, "warm-up")?;
+    let server = Server::start(context, "server", SETTINGS)?;
+    let entrant = Entrant::alone(context, &server)?;
+    let warm_up = Plan { kind: Kind::EndToEnd, counted, ..sweeps[0].plan(parameters, "warm-up") };
+    entrant.measure(context, || entrant.drive(context, &warm_up))?;
+    entrant.delete_topic(context, &warm_up)?;
     let progress = context.progress(u64_of(sweeps.len()), "end to end");
     for (number, sweep) in sweeps.iter().enumerate() {
         let Sweep { kind, varied, batch_records, partitions, acks } = *sweep;
@@ -189,7 +196,7 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
         recorder.vary("batch_records", batch_records);
         recorder.vary("partitions", partitions);
         recorder.vary("acks", acks);
-        let plan = sweep.plan(parameters, &server, &format!("{}-{number}", name(kind)));
+        let plan = sweep.plan(parameters, &format!("{}-{number}", name(kind)));
         let title = format!(
             "{}: partitions {partitions}, batches of {batch_records} records of {} bytes, acks \
              {acks}",
@@ -197,7 +204,7 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
             plan.record_bytes
         );
         let maximum = Points::in_table(context, recorder, &title, |points| {
-            sweep.measure(points, &mut server, &plan)
+            sweep.measure(points, &entrant, &plan)
         })?;
         recorder.forget("varied");
         // The base load's maximum is recorded under every factor, as a point of each curve.
@@ -210,6 +217,7 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
         }
         progress.advance(1);
     }
+    server.resume()?;
     server.stop()
 }
 
@@ -256,7 +264,7 @@ impl Sweep<'_> {
         rates.filter(|rate| self.varied == "nothing" && is_wanted && 0 < *rate).collect()
     }
 
-    fn plan(&self, parameters: &Parameters, server: &Server, topic: &str) -> Plan {
+    fn plan(&self, parameters: &Parameters, topic: &str) -> Plan {
         let mut plan = Plan {
             partitions: i32::try_from(self.partitions).expect("bounded by the table"),
             connections: parameters.small("connections"),
@@ -267,7 +275,7 @@ impl Sweep<'_> {
             fetch_bytes: parameters.small("fetch_bytes"),
             warm_up: parameters.seconds("warm_up_seconds"),
             counted: parameters.seconds("seconds"),
-            ..Plan::new(self.kind, &server.address, topic)
+            ..Plan::new(self.kind, "", topic)
         };
         let batch = plan.batch_bytes();
         if MIB < batch {
@@ -280,20 +288,20 @@ impl Sweep<'_> {
     fn measure(
         &self,
         points: &mut Points<'_>,
-        server: &mut Server,
+        entrant: &Entrant<'_>,
         plan: &Plan,
     ) -> Result<Option<f64>, ExperimentError> {
         let parameters = &points.context.parameters;
         if self.kind == Kind::Fetch {
             let batches = (parameters.number("fetch_data_mib") * MIB).div_ceil(plan.batch_bytes());
-            point::prepare(points.context, server, plan.fill(batches))?;
+            entrant.fill(points.context, plan, batches)?;
         }
         let mut rate = f64_of(parameters.number("rate"));
         let mut maximum = None;
         if rate == 0.0 {
             let fifth = parameters.seconds("maximum_seconds") / 5;
             let search = Plan { warm_up: fifth, counted: 4 * fifth, ..plan.clone() };
-            let found = offer(points, server, search, "the maximum")?.measured;
+            let found = offer(points, entrant, search, "the maximum")?.measured;
             rate = found.answered_rate();
             maximum = Some(found.bytes_rate().round());
         }
@@ -307,7 +315,7 @@ impl Sweep<'_> {
         let at = |rate: f64| Plan { pace: Pace::Rate(rate), ..plan.clone() };
         for percent in self.percents(parameters) {
             points.recorder.vary("percent", percent);
-            offer(points, server, at(rate * f64_of(percent) / 100.0), &format!("{percent} %"))?;
+            offer(points, entrant, at(rate * f64_of(percent) / 100.0), &format!("{percent} %"))?;
         }
         points.recorder.forget("percent");
         for fixed in self.rates(parameters) {
@@ -316,12 +324,12 @@ impl Sweep<'_> {
             if maximum.is_some() && rate < f64_of(fixed) {
                 points.recorder.figure("rate_beyond_maximum", 1, unit::COUNT.told());
             } else {
-                offer(points, server, at(f64_of(fixed)), &format!("{fixed}/s"))?;
+                offer(points, entrant, at(f64_of(fixed)), &format!("{fixed}/s"))?;
             }
         }
         points.recorder.forget("fixed_rate");
         if self.kind == Kind::Fetch {
-            delete(server, &plan.topic)?;
+            entrant.delete_topic(points.context, plan)?;
         }
         Ok(maximum)
     }
@@ -330,22 +338,28 @@ impl Sweep<'_> {
 /// Measures a point. One that writes gets a topic of its own, and at most `point_mib_max`.
 fn offer(
     points: &mut Points<'_>,
-    server: &mut Server,
+    entrant: &Entrant<'_>,
     mut plan: Plan,
     label: &str,
 ) -> Result<Observed, ExperimentError> {
-    if plan.kind == Kind::Fetch {
-        return points.measure(server, plan, label);
+    let context = points.context;
+    let is_writing = plan.kind != Kind::Fetch;
+    if is_writing {
+        plan.topic +=
+            &format!("-{}", label.replace(|letter: char| !letter.is_ascii_alphanumeric(), ""));
+        if limit(&mut plan, context.parameters.number("point_mib_max") * MIB) {
+            let text =
+                "Points that would have written more than point_mib_max are as much shorter.";
+            points.recorder.note(text);
+        }
     }
-    plan.topic +=
-        &format!("-{}", label.replace(|letter: char| !letter.is_ascii_alphanumeric(), ""));
-    if limit(&mut plan, points.context.parameters.number("point_mib_max") * MIB) {
-        let text = "Points that would have written more than point_mib_max are as much shorter.";
-        points.recorder.note(text);
+    // The server settles only after the deletion, so that no time goes into syncing this topic.
+    let turn = entrant.measure(context, || points.drive(entrant, &plan, label))?;
+    points.record(&turn);
+    if is_writing {
+        entrant.delete_topic(context, &plan)?;
     }
-    let observed = points.measure(server, plan, label)?;
-    delete(server, &observed.measured.plan.topic)?;
-    Ok(observed)
+    Ok(turn.outcome)
 }
 
 /// Bounds what the plan writes. Returns whether that has shortened its schedule.
@@ -361,11 +375,6 @@ fn limit(plan: &mut Plan, bytes_max: u64) -> bool {
         plan.counted = plan.counted.mul_f64(share);
     }
     share < 1.0
-}
-
-fn delete(server: &mut Server, topic: &str) -> Result<(), ExperimentError> {
-    let deleted = block_on(async { Ok(server.client().await?.delete_topic(topic).await?) });
-    deleted.map_err(|failure| explained(server, failure))
 }
 
 /// About how long a cell takes without the server's warm-up.

@@ -4,12 +4,14 @@
 //! latency can be held against those of the base: one shard, 16 partitions, 16 connections. One
 //! factor changes at a time, and the parameter `case` names it.
 //!
-//! Each case has the figures of a [`point`], and `cpu_to_base` and `p99_to_base`. Consumers of
-//! cold data add `cold_fetch_latency` and `device_bytes_read`; the server's CPU time includes them.
+//! Each case has the [`rate_figures`](super::rate_figures), and `cpu_to_base` and `p99_to_base`.
+//! Consumers of cold data add `cold_fetch_latency` and `device_bytes_read`; the server's CPU time
+//! includes them.
 
 use std::time::Duration;
 
-use super::point::{self, Points};
+use super::rate_figures::Points;
+use super::steady::{Entrant, Turn};
 use crate::cell::{Context, EngineName, Experiment, Mode};
 use crate::engines::server::{SHARDS, Server, block_on};
 use crate::experiments::load::drive::drive;
@@ -74,13 +76,16 @@ fn measure(points: &mut Points<'_>) -> Result<(), ExperimentError> {
     let mut base = None;
     for (case, point) in cases(context) {
         points.recorder.vary("case", case.clone());
-        let mut server = Server::start(context, "server", &[(SHARDS, &point.shards.to_string())])?;
+        let server = Server::start(context, "server", &[(SHARDS, &point.shards.to_string())])?;
         warm::rest(context);
-        let plan = plan(context, &server, point);
-        let observed = match point.has_cold_readers {
-            true => beside_cold_readers(points, &mut server, plan, &case)?,
-            false => points.measure(&mut server, plan, &case)?,
+        let entrant = Entrant::alone(context, &server)?;
+        let plan = plan(context, point);
+        let turn = match point.has_cold_readers {
+            true => beside_cold_readers(points, &entrant, &plan, &case)?,
+            false => entrant.measure(context, || points.drive(&entrant, &plan, &case))?,
         };
+        points.record(&turn);
+        let observed = turn.outcome;
         server.discard()?;
         let Some(cpu) = observed.cost().map(|cost| cost.per_gigabyte()) else {
             return Err(ExperimentError::Wrong(
@@ -116,35 +121,40 @@ fn cases(context: &Context) -> Vec<(String, Point)> {
 /// dropped from the page cache.
 fn beside_cold_readers(
     points: &mut Points<'_>,
-    server: &mut Server,
-    plan: Plan,
+    entrant: &Entrant<'_>,
+    plan: &Plan,
     case: &str,
-) -> Result<Observed, ExperimentError> {
+) -> Result<Turn<Observed>, ExperimentError> {
     let context = points.context;
+    let server = entrant.server;
     let cold = Plan { topic: COLD_TOPIC.to_owned(), ..plan.clone() };
-    point::prepare(context, server, cold.fill(context.parameters.number("cold_batches")))?;
+    entrant.fill(context, &cold, context.parameters.number("cold_batches"))?;
+    let topic = entrant.topic(&cold);
     for partition in 0..cold.partitions {
-        page_cache::drop_folder(&server.data.join(format!("{COLD_TOPIC}-{partition}")))?;
+        page_cache::drop_folder(&server.data.join(format!("{topic}-{partition}")))?;
     }
     let before = page_cache::device_bytes_of(server.pid());
     let pace = Pace::Rate(f64_of(context.parameters.number("cold_rate")));
-    let fetches = Plan { kind: Load::Fetch, pace, ..cold };
-    let readers = std::thread::spawn(move || {
-        let fetched = block_on(drive(fetches, &mut |_, _| Ok(())))?;
-        fetched.broken_off.map_or(Ok(fetched.tally), Err)
-    });
-    let observed = points.measure(server, plan, case)?;
-    let recorder = &mut *points.recorder;
-    let fetched = readers.join().expect("a load doesn't panic")?;
-    let missed = fetched.open() + fetched.failed_count();
-    recorder.expect("unanswered_fetches", missed, 0, "every fetch brings records");
-    recorder.latency("cold_fetch_latency", &fetched.latencies);
+    let fetches = Plan { kind: Load::Fetch, pace, ..entrant.own_plan(&cold) };
+    let turn = entrant.measure(context, || {
+        let readers = std::thread::spawn(move || {
+            let fetched = block_on(drive(fetches, &mut |_, _| Ok(())))?;
+            fetched.broken_off.map_or(Ok(fetched.tally), Err)
+        });
+        let observed = points.drive(entrant, plan, case)?;
+        let recorder = &mut *points.recorder;
+        let fetched = readers.join().expect("a load doesn't panic")?;
+        let missed = fetched.open() + fetched.failed_count();
+        recorder.expect("unanswered_fetches", missed, 0, "every fetch brings records");
+        recorder.latency("cold_fetch_latency", &fetched.latencies);
+        Ok(observed)
+    })?;
     let read = page_cache::device_bytes_of(server.pid()) - before;
-    recorder.figure("device_bytes_read", read, unit::BYTES.told());
-    Ok(observed)
+    points.recorder.figure("device_bytes_read", read, unit::BYTES.told());
+    Ok(turn)
 }
 
-fn plan(context: &Context, server: &Server, point: Point) -> Plan {
+fn plan(context: &Context, point: Point) -> Plan {
     let parameters = &context.parameters;
     let bounded = |number: u64| i32::try_from(number).expect("bounded by the table");
     let counted = Duration::from_millis(parameters.number("point_ms"));
@@ -157,7 +167,7 @@ fn plan(context: &Context, server: &Server, point: Point) -> Plan {
         fetch_bytes: 64 << 10,
         warm_up: counted / 3,
         counted,
-        ..Plan::new(Load::Produce, &server.address, "load")
+        ..Plan::new(Load::Produce, "", "load")
     }
 }
 

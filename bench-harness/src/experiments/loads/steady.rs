@@ -194,7 +194,14 @@ pub fn alternate(
     Ok(())
 }
 
-impl Entrant<'_> {
+impl<'a> Entrant<'a> {
+    /// Pauses the only server of a cell, which runs the cell's engine.
+    pub fn alone(context: &Context, server: &'a Server) -> Result<Entrant<'a>, ExperimentError> {
+        let engine = context.engine().expect("a cell with one server has an engine");
+        server.pause()?;
+        Ok(Entrant { name: engine.name(), server })
+    }
+
     pub fn topic(&self, plan: &Plan) -> String {
         format!("{}-{}", plan.topic, self.name)
     }
@@ -328,11 +335,16 @@ impl Entrant<'_> {
 
     /// Runs a plan against the server, which must not be paused.
     pub fn drive(&self, context: &Context, plan: &Plan) -> Result<Measured, ExperimentError> {
+        drive_whole(context, self.own_plan(plan))
+    }
+
+    /// Returns the plan with this entrant's address and topic.
+    pub fn own_plan(&self, plan: &Plan) -> Plan {
         let bootstrap = self.server.address.clone();
         let topic = self.topic(plan);
         // The floor gives out no producer ids.
         let is_idempotent = plan.is_idempotent && self.name != FLOOR;
-        drive_whole(context, Plan { bootstrap, topic, is_idempotent, ..plan.clone() })
+        Plan { bootstrap, topic, is_idempotent, ..plan.clone() }
     }
 
     /// Waits until the server is idle and the page cache is clean.

@@ -3,7 +3,8 @@
 use super::KINDS;
 use crate::cell::Context;
 use crate::experiments::load::Kind as Load;
-use crate::experiments::loads::point::{CPU, MEMORY, figure_name, name};
+use crate::experiments::loads::rate_figures::{figure_name, name};
+use crate::experiments::loads::series::{CPU, MEMORY};
 use crate::record::{Kind, Picture, Recorder};
 
 /// Declares all pictures. This is done before measuring, so that a run that breaks off has them,

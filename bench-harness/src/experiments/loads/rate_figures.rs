@@ -1,4 +1,4 @@
-//! Measures one load on one server, and records it: a point of a preset.
+//! The figures and the table of `end-to-end` and `scale`, in which each point is one turn.
 //!
 //! # Figures
 //!
@@ -24,30 +24,17 @@
 //! `LOAD_latency_p99_of_a_late_generator` repeats the p99 where the generator was the bottleneck.
 //! A point that broke off has only `broken_off_after` and `LOAD_latency_until_broken_off`.
 
-use std::time::Duration;
-
+use super::series;
+use super::steady::{Entrant, Turn};
 use crate::cell::Context;
-use crate::engines::server::Server;
-use crate::engines::usage::Usage;
-use crate::experiments::device::Meter;
 use crate::experiments::load::drive::scheduled;
-use crate::experiments::load::served::{CORES, Observed, REQUESTS_PER_SECOND, observe};
-use crate::experiments::load::{Kind, Pace, Plan, Tally};
-use crate::experiments::warm::Warm;
+use crate::experiments::load::served::{CORES, Observed, REQUESTS_PER_SECOND};
+use crate::experiments::load::{Kind, Measured, Pace, Plan};
 use crate::failure::ExperimentError;
 use crate::measure::f64_of;
 use crate::record::{Recorder, Table, unit};
 
-/// The series of the server's resident memory.
-pub const MEMORY: &str = "server memory";
-/// The series of the cores that the server keeps busy.
-pub const CPU: &str = "server CPU";
-/// How often the server's process is sampled during a point.
-const SAMPLES: u32 = 10;
-/// A write rate that one shard does not reach. It bounds the memory to touch before a closed loop.
-const BYTES_PER_MS_MAX: u64 = 1_500_000;
-
-/// Measures the points that share a table.
+/// Records the points that share a table.
 pub struct Points<'a> {
     pub context: &'a Context,
     pub recorder: &'a mut Recorder,
@@ -84,33 +71,23 @@ impl<'a> Points<'a> {
         outcome
     }
 
-    /// Runs the load and records its figures. A load that breaks off is recorded, and then fails.
-    pub fn measure(
+    /// Runs the load within the entrant's turn, and adds its row to the table. A load that breaks
+    /// off is recorded, and then fails.
+    pub fn drive(
         &mut self,
-        server: &mut Server,
-        plan: Plan,
+        entrant: &Entrant<'_>,
+        plan: &Plan,
         label: &str,
     ) -> Result<Observed, ExperimentError> {
         let load = name(plan.kind);
-        let meter = Meter::start(&self.context.folder);
-        let mut observed = self.sampled(server, plan, &format!("{load} {label}"))?;
-        let device = meter.stop();
-        self.table.row(row(label, &observed));
+        let event = format!("{load} {label}");
         let recorder = &mut *self.recorder;
+        let plan = entrant.own_plan(plan);
+        let mut observed = series::drive(self.context, recorder, entrant.server, plan, &event)?;
+        self.table.row(row(label, &observed));
         let measured = &mut observed.measured;
         if let Some(failure) = measured.broken_off.take() {
-            let after = measured.after.as_secs_f64();
-            let tally = &measured.tally;
-            recorder.figure("broken_off_after", after, unit::SECONDS.told());
-            let latency = format!("{}_latency_until_broken_off", figure_name(measured.plan.kind));
-            recorder.latency(&latency, &tally.latencies);
-            recorder.note(&format!(
-                "Partial: {load} at {label} broke off after {after:.1} s, with {} requests \
-                 answered and {} not: {failure}. Points before it are whole; those after it are \
-                 missing.",
-                tally.responses() - tally.failed_count(),
-                tally.open() + tally.failed_count(),
-            ));
+            record_broken_off(recorder, measured, label, &failure);
             return Err(failure);
         }
         if let Some(why) = measured.bottleneck() {
@@ -120,52 +97,21 @@ impl<'a> Points<'a> {
                  the other cores."
             ));
         }
-        match observed.measured.plan.pace {
-            Pace::Rate(rate) => {
-                record_open_loop(recorder, &observed, rate);
-                device.record(recorder, observed.measured.tally.bytes_ever());
-            }
-            Pace::Closed { .. } => record_closed_loop(recorder, &observed),
-        }
-        recorder.flush();
         Ok(observed)
     }
 
-    /// Runs the load on memory that was touched before, and records the server's series.
-    fn sampled(
-        &mut self,
-        server: &mut Server,
-        plan: Plan,
-        event: &str,
-    ) -> Result<Observed, ExperimentError> {
-        let every =
-            (plan.length() / SAMPLES).clamp(Duration::from_millis(20), Duration::from_secs(1));
-        let warm = (plan.kind != Kind::Fetch).then(|| Warm::touch(bytes_expected(&plan)));
-        let begun = self.recorder.elapsed();
-        self.recorder.event_at("load", begun, event);
+    /// Records the figures of a turn that ran to its end.
+    pub fn record(&mut self, turn: &Turn<Observed>) {
+        let observed = &turn.outcome;
+        match observed.measured.plan.pace {
+            Pace::Rate(rate) => {
+                record_open_loop(self.recorder, observed, rate);
+                turn.device.record(self.recorder, observed.measured.tally.bytes_ever());
+            }
+            Pace::Closed { .. } => record_closed_loop(self.recorder, observed),
+        }
         self.recorder.flush();
-        let mut last: Option<Usage> = None;
-        observe(self.context, server, plan, every, &mut |elapsed, tally: &mut Tally, samples| {
-            if let Some(warm) = &warm {
-                warm.used(tally.bytes_ever());
-            }
-            for usage in samples {
-                let at = begun + elapsed;
-                self.recorder.sample_at(MEMORY, at, f64_of(usage.memory_bytes), unit::BYTES);
-                if let Some(before) = last.replace(*usage) {
-                    let wall = (usage.at - before.at).as_secs_f64().max(1e-3);
-                    let cores = usage.cpu.saturating_sub(before.cpu).as_secs_f64() / wall;
-                    self.recorder.sample_at(CPU, at, cores, CORES);
-                }
-            }
-        })
     }
-}
-
-/// Runs a load that is not recorded: a warm-up, or the data for fetches.
-pub fn prepare(context: &Context, server: &mut Server, plan: Plan) -> Result<(), ExperimentError> {
-    let observed = observe(context, server, plan, Duration::from_secs(1), &mut |_, _, _| ())?;
-    observed.measured.broken_off.map_or(Ok(()), Err)
 }
 
 /// The load's name in parameters and tables.
@@ -182,14 +128,25 @@ pub fn figure_name(kind: Kind) -> String {
     name(kind).replace('-', "_")
 }
 
-fn bytes_expected(plan: &Plan) -> u64 {
-    match plan.pace {
-        Pace::Rate(rate) => scheduled(rate, plan.length()) * plan.batch_bytes(),
-        Pace::Closed { requests_max } => {
-            let ms = u64::try_from(plan.length().as_millis()).expect("bounded by the table");
-            (ms * BYTES_PER_MS_MAX).min(requests_max.saturating_mul(plan.batch_bytes()))
-        }
-    }
+fn record_broken_off(
+    recorder: &mut Recorder,
+    measured: &Measured,
+    label: &str,
+    failure: &ExperimentError,
+) {
+    let load = name(measured.plan.kind);
+    let after = measured.after.as_secs_f64();
+    let tally = &measured.tally;
+    recorder.figure("broken_off_after", after, unit::SECONDS.told());
+    let latency = format!("{}_latency_until_broken_off", figure_name(measured.plan.kind));
+    recorder.latency(&latency, &tally.latencies);
+    recorder.note(&format!(
+        "Partial: {load} at {label} broke off after {after:.1} s, with {} requests \
+         answered and {} not: {failure}. Points before it are whole; those after it are \
+         missing.",
+        tally.responses() - tally.failed_count(),
+        tally.open() + tally.failed_count(),
+    ));
 }
 
 fn record_closed_loop(recorder: &mut Recorder, observed: &Observed) {

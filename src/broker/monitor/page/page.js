@@ -222,7 +222,8 @@ function segmentLine(partition, now) {
   if (remote?.upload_lag) words.push(uploads(remote.upload_lag));
   if (partition.compacted) words.push("compacted: the newest record of each key stays");
   if (next) words.push(`${bytes(next.segments.size_bytes)} will be deleted ${when(next, now)}`);
-  if (!next && !partition.compacted) words.push("kept for ever");
+  if (partition.topic === "__share_group_state") words.push("pruned: only the current state stays");
+  else if (!next && !partition.compacted) words.push("kept for ever");
   return [element("div", "line", ...bars), note(words.join(" · "))];
 }
 

@@ -79,6 +79,20 @@ need_python_tools() {
   PATH=$venv/bin:$PATH
 }
 
+# Puts programs from conda-forge on the PATH, in an environment of the cache: NAME PACKAGE=VERSION ...
+need_conda_tools() {
+  local prefix=$cache/$1
+  shift
+  if [ "$(cat "$prefix/.installed" 2>/dev/null)" != "$*" ]; then
+    command -v micromamba >/dev/null || missing micromamba "https://mamba.readthedocs.io"
+    rm -rf "$prefix"
+    micromamba create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge "$@" ||
+      missing "$*" "access to conda-forge"
+    echo "$*" >"$prefix/.installed"
+  fi
+  PATH=$prefix/bin:$PATH
+}
+
 # Sets the array `python` to the command with which an interpreter runs a module of tests/system.
 # Bytecode is kept for later processes, but not beside the sources.
 system_python() {

@@ -22,6 +22,8 @@ pub fn manual() -> Vec<PathBuf> {
         "README.md",
         "ARCHITECTURE.md",
         "CHANGELOG.md",
+        "CONTRIBUTING.md",
+        "scripts/README.md",
         "src/engine/README.md",
         "bench-harness/README.md",
     ];

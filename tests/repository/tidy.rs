@@ -140,9 +140,11 @@ const STRANGERS: &[(&str, &str)] = &[("ring", "log"), ("rest", "inspect")];
 /// What stands at the root of the repository.
 const ROOT: &[&str] = &[
     ".ci",
+    ".github",
     ".gitignore",
     "ARCHITECTURE.md",
     "CHANGELOG.md",
+    "CONTRIBUTING.md",
     "Cargo.lock",
     "Cargo.toml",
     "LICENSE",

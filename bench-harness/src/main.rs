@@ -14,6 +14,10 @@
 //! how two runs are judged.
 
 #[cfg(test)]
+#[expect(dead_code, reason = "this program has no use for `runnable`")]
+#[path = "../../tests/data/refusal.rs"]
+mod refusal;
+#[cfg(test)]
 #[path = "../../tests/data/skip.rs"]
 mod skip;
 

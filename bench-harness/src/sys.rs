@@ -367,6 +367,9 @@ mod tests {
 
     #[test]
     fn a_chain_writes_in_order_and_stops_at_the_first_failure() {
+        if crate::refusal::lacks_io_uring() {
+            return;
+        }
         let file = tempfile::tempfile().expect("a temporary file");
         let whole = file.as_raw_fd();
         let refused = -1;

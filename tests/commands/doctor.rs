@@ -3,6 +3,8 @@
 use std::path::Path;
 use std::process::{Command, Output};
 
+use crate::refusal::lacks_io_uring;
+
 /// Runs a program for which the kernel refuses io_uring.
 const WITHOUT_IO_URING: &str =
     concat!(env!("CARGO_MANIFEST_DIR"), "/tests/server/support/without_io_uring.py");
@@ -30,6 +32,9 @@ fn measured(line: &str) -> (u64, u64) {
 
 #[test]
 fn where_io_uring_works_the_ring_is_taken() {
+    if lacks_io_uring() {
+        return;
+    }
     let kept = tempfile::tempdir().expect("a temporary directory");
     let absent = kept.path().join("not/yet");
     let (status, report) = doctor(Command::new(BINARY), &absent);

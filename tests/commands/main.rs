@@ -32,6 +32,9 @@ mod profiles;
 mod provider;
 mod proxy;
 mod rebalancing;
+#[expect(dead_code, reason = "this program has no use for `runnable`")]
+#[path = "../data/refusal.rs"]
+mod refusal;
 mod repair;
 mod resuming;
 mod routine;

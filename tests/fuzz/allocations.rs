@@ -13,6 +13,7 @@ use uringlog::server::{EngineChoice, Listen, ServerOptions};
 use uringlog::shard::now;
 
 use crate::counting;
+use crate::refusal::{lacks_io_uring, runnable};
 
 /// The median round counts, because more timers fire during a run on a busy machine.
 const ROUNDS: usize = 41;
@@ -159,6 +160,9 @@ fn of_many_batches(durability: Durability, shards: usize) -> [u64; 2] {
 
 #[test]
 fn the_allocations_of_a_request_do_not_grow_with_its_batches() {
+    if lacks_io_uring() {
+        return;
+    }
     let _alone = counting::alone();
     for (durability, shards) in
         [(Durability::Device, 1), (Durability::Device, 2), (Durability::PageCache, 1)]
@@ -170,6 +174,9 @@ fn the_allocations_of_a_request_do_not_grow_with_its_batches() {
 
 #[test]
 fn an_authorizer_costs_no_allocation() {
+    if lacks_io_uring() {
+        return;
+    }
     let _alone = counting::alone();
     let settings = vec![
         format!("authorizer.class.name={}", AuthorizerConfig::CLASS),
@@ -183,7 +190,7 @@ fn an_authorizer_costs_no_allocation() {
 #[test]
 fn a_produce_request_in_steady_state_costs_a_handful_of_allocations() {
     let _alone = counting::alone();
-    for engine in [EngineChoice::Uring, EngineChoice::PlainFile] {
+    for engine in runnable([EngineChoice::Uring, EngineChoice::PlainFile]) {
         let (count, largest) = per_request(engine, Vec::new());
         println!("{engine:?}: {count} allocations per request, of {largest} bytes at most");
         assert!(0 < count, "the frame itself is allocated: the counter counts");

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
+use std::os::unix::fs::PermissionsExt;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
@@ -170,6 +171,10 @@ fn damaged_files_end_no_tool() {
         let case = archive.expect("an archive of that name").unpack();
         let root = last_directory(&case.path());
         let files = files(&root);
+        // Some files in the archives are read-only, which stops everybody but root.
+        for path in &files {
+            fs::set_permissions(path, fs::Permissions::from_mode(0o644)).expect("it is ours");
+        }
         let mut runner = TestRunner::new(Config {
             cases: DAMAGES * u32::try_from(files.len().min(sized(2, 10))).expect("small"),
             failure_persistence: None,

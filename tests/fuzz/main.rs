@@ -6,6 +6,8 @@ mod allocations;
 mod archives;
 mod counting;
 mod damaged_input;
+#[path = "../data/refusal.rs"]
+mod refusal;
 mod segments;
 #[path = "../data/size.rs"]
 mod size;

@@ -13,6 +13,7 @@ use uringlog::disk::{Disk, DiskError, FileId, Lane, Place, Plan, PlanTag, Step, 
 use uringlog::ring::{RingDisk, RingOptions};
 use uringlog::units::{ByteCount, Position};
 
+use crate::refusal::lacks_io_uring;
 use crate::size::sized;
 
 mod direct;
@@ -25,20 +26,22 @@ fn ring_options(faults: Option<FaultHook>) -> RingOptions {
     RingOptions { entries: 16, cq_entries: 32, files_max: 400, faults, ..RingOptions::default() }
 }
 
-/// Every disk that there is, each over a directory of its own.
+/// Every disk that can run here, each over a directory of its own.
 fn disks(faults: impl Fn() -> Option<FaultHook>) -> Vec<(&'static str, Box<dyn Disk>)> {
-    let registered = RingDisk::with_registered_files(ring_options(faults()));
-    let mut inline = RingDisk::new(ring_options(faults())).expect("io_uring");
-    // Fewer than a history has files, so that some of its writes are chains.
-    inline.write_inline(2);
+    let mut all: Vec<(_, Box<dyn Disk>)> = vec![("plain", Box::new(PlainDisk::new(400, faults())))];
+    if !lacks_io_uring() {
+        let ring = || RingDisk::new(ring_options(faults())).expect("io_uring");
+        let registered = RingDisk::with_registered_files(ring_options(faults()));
+        let mut inline = ring();
+        // Fewer than a history has files, so that some of its writes are chains.
+        inline.write_inline(2);
+        all.push(("ring", Box::new(ring())));
+        all.push(("ring, registered files", Box::new(registered.expect("io_uring"))));
+        all.push(("ring, inline writes", Box::new(inline)));
+    }
     let sim = SimOptions { faults: faults(), root: PathBuf::from("/"), ..SimOptions::default() };
-    vec![
-        ("plain", Box::new(PlainDisk::new(400, faults()))),
-        ("ring", Box::new(RingDisk::new(ring_options(faults())).expect("io_uring"))),
-        ("ring, registered files", Box::new(registered.expect("io_uring"))),
-        ("ring, inline writes", Box::new(inline)),
-        ("simulated", Box::new(SimDisk::new(sim))),
-    ]
+    all.push(("simulated", Box::new(SimDisk::new(sim))));
+    all
 }
 
 fn plan(steps: Vec<Step>) -> Plan {
@@ -287,12 +290,9 @@ fn faults_on_demand_hit_the_same_step_on_all_disks() {
         (results, tree(disk, root))
     };
     let mut expected = None;
-    for name in ["plain", "ring", "ring, registered files", "ring, inline writes", "simulated"] {
+    for index in 0..disks(|| None).len() {
         let hook = FaultHook::new();
-        let mut disks = disks(|| Some(hook.clone()));
-        let index =
-            disks.iter().position(|(candidate, _)| *candidate == name).expect("it is there");
-        let (_, mut disk) = disks.remove(index);
+        let (name, mut disk) = disks(|| Some(hook.clone())).remove(index);
         let directory = tempfile::tempdir().expect("a temporary directory");
         let answers = history(&hook, disk.as_mut(), &root_for(name, &directory));
         let expected = expected.get_or_insert_with(|| answers.clone());

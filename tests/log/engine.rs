@@ -19,6 +19,8 @@ use uringlog::shard::write_behind::{WriteBehind, check_direct_writes};
 use uringlog::shard::{Engine, EngineError, EngineKind, EngineOptions, Partition, PartitionSpec};
 use uringlog::units::{ByteCount, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId};
 
+use crate::refusal::{lacks_io_uring, runnable};
+
 const PARTITIONS: u32 = 6;
 const ROUNDS: usize = 30;
 const DEVICE: Durability = Durability::Device;
@@ -76,6 +78,9 @@ async fn partitions(engine: &Engine) -> Vec<Partition> {
 /// plan that closes a partition.
 #[test]
 fn every_outcome_arrives() {
+    if lacks_io_uring() {
+        return;
+    }
     for _ in 0..ROUNDS {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let options = EngineOptions::new(directory.path(), EngineKind::Ring);
@@ -100,7 +105,7 @@ fn every_outcome_arrives() {
 
 #[test]
 fn whoever_waits_for_a_sync_that_fails_is_refused() {
-    for kind in [EngineKind::Ring, EngineKind::PlainFile] {
+    for kind in runnable([EngineKind::Ring, EngineKind::PlainFile]) {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let faults = FaultHook::new();
         let options = EngineOptions {
@@ -126,7 +131,7 @@ fn whoever_waits_for_a_sync_that_fails_is_refused() {
 /// had opened.
 #[test]
 fn a_failed_creation_keeps_no_file_open() {
-    for kind in [EngineKind::Ring, EngineKind::PlainFile] {
+    for kind in runnable([EngineKind::Ring, EngineKind::PlainFile]) {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let faults = FaultHook::new();
         let ring = RingOptions { files_max: FILES_MAX, ..RingOptions::default() };
@@ -180,6 +185,9 @@ fn no_partition_is_made_over_records() {
 /// reader of the segment waited for ever.
 #[test]
 fn a_read_that_is_given_up_stops_no_other() {
+    if lacks_io_uring() {
+        return;
+    }
     let directory = tempfile::tempdir().expect("a temporary directory");
     let spec = || PartitionSpec {
         config: LogConfig {
@@ -228,6 +236,9 @@ fn give_up(what: &str, begun: impl Future) {
 /// Pitfall H5: a dropped future frees a buffer that the kernel still uses.
 #[test]
 fn what_is_given_up_is_carried_out_and_the_engine_stops() {
+    if lacks_io_uring() {
+        return;
+    }
     let directory = tempfile::tempdir().expect("a temporary directory");
     let options = EngineOptions::new(directory.path(), EngineKind::Ring);
     let run = runtime::run(RuntimeKind::Uring, async {
@@ -254,6 +265,9 @@ fn what_is_given_up_is_carried_out_and_the_engine_stops() {
 /// The closing plan still has to sync the file that the reader had kept open.
 #[test]
 fn a_reader_that_ends_during_a_stop_does_not_close_its_file_too_early() {
+    if lacks_io_uring() {
+        return;
+    }
     let directory = tempfile::tempdir().expect("a directory");
     let hook = FaultHook::new();
     let mut options = EngineOptions::new(directory.path(), EngineKind::Ring);
@@ -281,6 +295,9 @@ fn a_reader_that_ends_during_a_stop_does_not_close_its_file_too_early() {
 /// No read of a warm file waits, so a search that reads many would have the shard to itself.
 #[test]
 fn other_tasks_run_during_a_long_search_of_cached_batches() {
+    if lacks_io_uring() {
+        return;
+    }
     const BATCHES: u64 = 1_000;
     for kind in [EngineKind::Ring, EngineKind::PlainFile] {
         let directory = tempfile::tempdir().expect("a temporary directory");
@@ -317,6 +334,9 @@ fn other_tasks_run_during_a_long_search_of_cached_batches() {
 /// either way once it has closed the directory.
 #[test]
 fn write_behind_is_an_option() {
+    if lacks_io_uring() {
+        return;
+    }
     for write_behind in [None, Some(WriteBehind::new(ByteCount(8 << 20)))] {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let guard = directory.path().join(KAFKA_GUARD_NAME);

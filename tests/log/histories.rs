@@ -12,6 +12,7 @@ use uringlog::log::{Cursors, Durability, LogConfig, LogSpec};
 use uringlog::ring::{RingDisk, RingOptions};
 use uringlog::units::{ByteCount, LeaderEpoch, Offset, Position, Timestamp, usize_of};
 
+use crate::refusal::lacks_io_uring;
 use crate::size::sized;
 use crate::support;
 use crate::support::{CLEAN, KILLED, START, Store, batch, config, idempotent, spec};
@@ -140,6 +141,9 @@ fn simulated(seed: u64, root: &Path) -> SimDisk {
 }
 
 fn check(mode: Durability) {
+    if lacks_io_uring() {
+        return;
+    }
     for seed in 0..sized(8, 24) {
         let one = tempfile::tempdir();
         let two = tempfile::tempdir();

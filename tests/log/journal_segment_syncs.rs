@@ -13,6 +13,8 @@ use uringlog::shard::{
 };
 use uringlog::units::{ByteCount, LeaderEpoch, PartitionId, Timestamp, TopicId};
 
+use crate::refusal::runnable;
+
 fn batch(bytes: usize) -> RecordBatch {
     let mut builder = BatchBuilder::new(Codec::None);
     let timestamp = Timestamp(1_700_000_000_000);
@@ -65,7 +67,7 @@ async fn first_batch_of_another(options: EngineOptions) {
 
 #[test]
 fn a_first_record_is_acknowledged_while_space_is_wanted() {
-    for kind in [EngineKind::Ring, EngineKind::PlainFile] {
+    for kind in runnable([EngineKind::Ring, EngineKind::PlainFile]) {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let options = options(directory.path(), kind);
         runtime::run(RuntimeKind::Tokio, first_batch_of_another(options)).expect("a runtime");

@@ -24,8 +24,11 @@ mod mounting;
 #[path = "../data/panics.rs"]
 mod panics;
 mod partition_log;
+mod probe;
 mod programs;
 mod recovery;
+#[path = "../data/refusal.rs"]
+mod refusal;
 mod released_api;
 mod reopening;
 mod ring;

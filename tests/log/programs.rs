@@ -21,6 +21,7 @@ use uringlog::log::{Durability, LogConfig, LogSpec, TimestampType};
 use uringlog::ring::{RingDisk, RingOptions};
 use uringlog::units::{ByteCount, LeaderEpoch, Position, Timestamp, usize_of};
 
+use crate::refusal::lacks_io_uring;
 use crate::size::sized;
 use crate::support;
 use crate::support::{CLEAN, START, Store, spec};
@@ -285,12 +286,14 @@ proptest! {
         let one = tempfile::tempdir().expect("a temporary directory");
         let two = tempfile::tempdir().expect("a temporary directory");
         let plain = program.run(PlainDisk::new(4_000, None), one.path());
-        let options = RingOptions { files_max: 4_000, ..RingOptions::default() };
-        let ring = program.run(RingDisk::new(options).expect("io_uring"), two.path());
         let root = PathBuf::from("/data");
         let simulated = program.run(simulated(&root), &root);
         prop_assert!(4 <= plain.len(), "something is left");
-        assert_same(&plain, &ring, "ring");
+        if !lacks_io_uring() {
+            let options = RingOptions { files_max: 4_000, ..RingOptions::default() };
+            let ring = program.run(RingDisk::new(options).expect("io_uring"), two.path());
+            assert_same(&plain, &ring, "ring");
+        }
         assert_same(&plain, &simulated, "simulated");
     }
 }

@@ -10,6 +10,8 @@ use uringlog::disk::{Disk, DiskError, FileId, Lane, Place, Plan, PlanTag, Step};
 use uringlog::ring::{RingDisk, RingOptions, sync_range};
 use uringlog::units::Position;
 
+use crate::refusal::lacks_io_uring;
+
 const OWNERS: u32 = 12;
 const FILES_MAX: u32 = 6;
 
@@ -82,6 +84,9 @@ fn history(disk: &mut dyn Disk, mut state: u64) -> Vec<String> {
 
 #[test]
 fn plans_end_alike_however_few_files_fit() {
+    if lacks_io_uring() {
+        return;
+    }
     for seed in 0..2 {
         let expected = history(&mut PlainDisk::new(1000, None), seed);
         let few = FILES_MAX as usize;

@@ -16,6 +16,8 @@ use uringlog::disk::{
 use uringlog::ring::{RingDisk, RingOptions, SendError, SendFinished};
 use uringlog::units::{ByteCount, Position};
 
+use crate::refusal::lacks_io_uring;
+
 const FILE: FileId = FileId { owner: 1, number: 1 };
 const PIPES_MAX: usize = 2;
 
@@ -102,6 +104,9 @@ fn wait(disk: &RingDisk, seconds: i64) -> bool {
 
 #[test]
 fn ranges_at_odd_positions_arrive_whole() {
+    if lacks_io_uring() {
+        return;
+    }
     let directory = tempfile::tempdir().expect("a temporary directory");
     let bytes = contents(3_000_001);
     let mut disk = ring(directory.path(), &bytes);
@@ -135,6 +140,9 @@ fn ranges_at_odd_positions_arrive_whole() {
 /// Pitfalls H6, H8: a splice to a full socket fails with EAGAIN, or ties up the kernel's workers.
 #[test]
 fn stalled_readers_keep_no_pipe_from_a_live_one() {
+    if lacks_io_uring() {
+        return;
+    }
     let directory = tempfile::tempdir().expect("a temporary directory");
     let bytes = contents(8_000_000);
     let mut disk = ring(directory.path(), &bytes);
@@ -173,6 +181,9 @@ fn stalled_readers_keep_no_pipe_from_a_live_one() {
 /// The descriptor is watched by edges: what is not reaped now is never heard of again.
 #[test]
 fn completions_beyond_the_queue_are_fetched() {
+    if lacks_io_uring() {
+        return;
+    }
     const READERS: usize = 300;
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut disk = ring(directory.path(), &contents(100));
@@ -198,6 +209,9 @@ fn completions_beyond_the_queue_are_fetched() {
 
 #[test]
 fn a_client_that_vanishes_ends_its_transfer_only() {
+    if lacks_io_uring() {
+        return;
+    }
     let directory = tempfile::tempdir().expect("a temporary directory");
     let bytes = contents(8_000_000);
     let mut disk = ring(directory.path(), &bytes);
@@ -222,6 +236,9 @@ fn a_client_that_vanishes_ends_its_transfer_only() {
 
 #[test]
 fn what_can_not_be_sent_is_refused_with_its_reason() {
+    if lacks_io_uring() {
+        return;
+    }
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut disk = ring(directory.path(), &contents(5000));
     let (ours, client) = connection();
@@ -236,6 +253,9 @@ fn what_can_not_be_sent_is_refused_with_its_reason() {
 
 #[test]
 fn a_ring_is_dropped_in_spite_of_stalled_readers() {
+    if lacks_io_uring() {
+        return;
+    }
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut disk = ring(directory.path(), &contents(8_000_000));
     let stalled: Vec<_> = (0..5_u64).map(|_| connection()).collect();
@@ -265,6 +285,9 @@ fn small_ring(faults: Option<FaultHook>) -> RingDisk {
 
 #[test]
 fn a_plan_is_one_chain() {
+    if lacks_io_uring() {
+        return;
+    }
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut disk = small_ring(None);
     assert!(disk.is_all_in_chains(), "this kernel has FTRUNCATE");
@@ -296,6 +319,9 @@ fn a_plan_is_one_chain() {
 
 #[test]
 fn a_plan_longer_than_the_queue_runs_as_several_chains() {
+    if lacks_io_uring() {
+        return;
+    }
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut disk = small_ring(None);
     let mut steps = vec![Step::Create { file: FILE, place: place(&directory, "f") }];
@@ -311,6 +337,9 @@ fn a_plan_longer_than_the_queue_runs_as_several_chains() {
 
 #[test]
 fn more_plans_than_slots_wait_their_turn() {
+    if lacks_io_uring() {
+        return;
+    }
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut disk = small_ring(None);
     for _ in 0..50 {
@@ -331,6 +360,9 @@ fn more_plans_than_slots_wait_their_turn() {
 
 #[test]
 fn a_failure_ends_the_plan_and_names_its_step() {
+    if lacks_io_uring() {
+        return;
+    }
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut disk = small_ring(None);
     let check = |disk: &mut RingDisk, steps, step, error| {
@@ -353,6 +385,9 @@ fn a_failure_ends_the_plan_and_names_its_step() {
 
 #[test]
 fn the_file_table_is_bounded_and_its_slots_are_used_again() {
+    if lacks_io_uring() {
+        return;
+    }
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut disk = small_ring(None);
     let file = |number| FileId { owner: 1, number };
@@ -369,6 +404,9 @@ fn the_file_table_is_bounded_and_its_slots_are_used_again() {
 
 #[test]
 fn held_syncs_wait_and_their_writes_do_not() {
+    if lacks_io_uring() {
+        return;
+    }
     let directory = tempfile::tempdir().expect("a temporary directory");
     let hook = FaultHook::new();
     let mut disk = small_ring(Some(hook.clone()));
@@ -392,6 +430,9 @@ fn held_syncs_wait_and_their_writes_do_not() {
 
 #[test]
 fn dropping_a_disk_waits_for_the_kernel_and_not_for_the_hook() {
+    if lacks_io_uring() {
+        return;
+    }
     let directory = tempfile::tempdir().expect("a temporary directory");
     let hook = FaultHook::new();
     let mut disk = small_ring(Some(hook.clone()));
@@ -448,6 +489,9 @@ fn write_durably(
 
 #[test]
 fn a_durable_write_is_one_entry_and_a_registered_one_names_its_buffer() {
+    if lacks_io_uring() {
+        return;
+    }
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut disk = small_ring(None);
     let file = direct_file(&mut disk, &directory);
@@ -472,6 +516,9 @@ fn a_durable_write_is_one_entry_and_a_registered_one_names_its_buffer() {
 
 #[test]
 fn a_buffer_of_another_ring_and_one_too_many_are_written_all_the_same() {
+    if lacks_io_uring() {
+        return;
+    }
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut disk = small_ring(None);
     let mut other = small_ring(None);
@@ -497,6 +544,9 @@ fn a_buffer_of_another_ring_and_one_too_many_are_written_all_the_same() {
 /// Its buffer comes back, registered as before, however the write ends.
 #[test]
 fn a_large_durable_write_stays_in_the_ring() {
+    if lacks_io_uring() {
+        return;
+    }
     const LARGE: usize = 32 << 10;
     let directory = tempfile::tempdir().expect("a temporary directory");
     let hook = FaultHook::new();
@@ -535,6 +585,9 @@ fn a_large_durable_write_stays_in_the_ring() {
 
 #[test]
 fn chains_leave_a_kernel_worker_to_the_journal() {
+    if lacks_io_uring() {
+        return;
+    }
     let directory = tempfile::tempdir().expect("a temporary directory");
     let options = RingOptions { workers_bounded: 4, ..RingOptions::default() };
     let mut disk = RingDisk::new(options).expect("io_uring");
@@ -556,6 +609,9 @@ fn chains_leave_a_kernel_worker_to_the_journal() {
 
 #[test]
 fn a_durable_write_ends_its_chain() {
+    if lacks_io_uring() {
+        return;
+    }
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut disk = small_ring(None);
     let file = direct_file(&mut disk, &directory);
@@ -575,6 +631,9 @@ fn a_durable_write_ends_its_chain() {
 /// The write is in the kernel when its ring goes: the ring waits for it.
 #[test]
 fn a_ring_is_dropped_with_a_registered_write_under_way() {
+    if lacks_io_uring() {
+        return;
+    }
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut disk = small_ring(None);
     let file = direct_file(&mut disk, &directory);
@@ -589,6 +648,9 @@ fn a_ring_is_dropped_with_a_registered_write_under_way() {
 
 #[test]
 fn a_direct_file_that_can_not_be_opened_takes_no_place() {
+    if lacks_io_uring() {
+        return;
+    }
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut disk = small_ring(None);
     for number in 1..20 {
@@ -602,6 +664,9 @@ fn a_direct_file_that_can_not_be_opened_takes_no_place() {
 
 #[test]
 fn a_file_that_was_written_inline_leaves_no_descriptor_behind() {
+    if lacks_io_uring() {
+        return;
+    }
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().canonicalize().expect("it is there").join("f");
     let descriptors = || {
@@ -625,6 +690,9 @@ fn a_file_that_was_written_inline_leaves_no_descriptor_behind() {
 /// Also when there are more such plans than slots, and whichever step fails.
 #[test]
 fn an_append_with_a_sync_is_a_chain_however_large() {
+    if lacks_io_uring() {
+        return;
+    }
     const LARGE: usize = 256 << 10;
     let directory = tempfile::tempdir().expect("a temporary directory");
     let hook = FaultHook::new();
@@ -673,6 +741,9 @@ fn an_append_with_a_sync_is_a_chain_however_large() {
 
 #[test]
 fn appends_are_written_before_the_housekeeping_behind_them_begins() {
+    if lacks_io_uring() {
+        return;
+    }
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut disk = ring(directory.path(), b"");
     disk.write_inline(4);
@@ -691,6 +762,9 @@ fn appends_are_written_before_the_housekeeping_behind_them_begins() {
 /// The ring's descriptor must wake its owner, whichever thread has synced.
 #[test]
 fn a_long_background_sync_leaves_the_ring_and_its_plan_goes_on() {
+    if lacks_io_uring() {
+        return;
+    }
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut disk = ring(directory.path(), b"");
     disk.write_inline(4);

@@ -7,10 +7,12 @@ use std::rc::Rc;
 
 use uringlog::runtime::{self, RuntimeKind, Socket};
 
+use crate::refusal::runnable;
+
 /// With `yield_now` in its place, tokio-uring would submit the receive only after the work.
 #[test]
 fn a_socket_is_served_while_long_work_gives_way() {
-    for kind in [RuntimeKind::Uring, RuntimeKind::Tokio] {
+    for kind in runnable([RuntimeKind::Uring, RuntimeKind::Tokio]) {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let address = listener.local_addr().expect("it is bound");
         TcpStream::connect(address)
@@ -37,7 +39,7 @@ fn a_socket_is_served_while_long_work_gives_way() {
 /// A turn that yields keeps tokio from going idle, and epoll brings the next request meanwhile.
 #[test]
 fn a_busy_socket_does_not_keep_the_ring_from_being_submitted() {
-    for kind in [RuntimeKind::Uring, RuntimeKind::Tokio] {
+    for kind in runnable([RuntimeKind::Uring, RuntimeKind::Tokio]) {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let address = listener.local_addr().expect("it is bound");
         let mut client = TcpStream::connect(address).expect("it listens");

@@ -12,6 +12,8 @@ mod monitor;
 mod mounting;
 #[path = "../data/panics.rs"]
 mod panics;
+#[path = "../data/refusal.rs"]
+mod refusal;
 mod rest;
 mod restart;
 mod security;

@@ -162,6 +162,9 @@ mod tests {
 
     #[test]
     fn a_commit_waits_for_space_and_the_files_get_every_batch() {
+        if crate::refusal::lacks_io_uring() {
+            return;
+        }
         let folder = tempfile::tempdir().expect("a folder");
         let read = |name: &str| fs::read(folder.path().join(name)).expect("a file");
         let options = Options { dir: folder.path().into(), partitions: 2, journal_bytes: 8192 };

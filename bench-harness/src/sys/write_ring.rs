@@ -241,6 +241,9 @@ mod tests {
 
     #[test]
     fn every_setup_appends_and_syncs() {
+        if crate::refusal::lacks_io_uring() {
+            return;
+        }
         let all = [
             RingSetup::Bare,
             RingSetup::Cooperative,

@@ -170,18 +170,3 @@ fn run_with_linked_nop(ring: &mut IoUring, entry: Entry) -> Result<LinkTest, Rin
 fn self_test_error(found: String) -> RingError {
     RingError::SelfTest { test: "links", found }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Pitfall H10: a kernel's behaviour is guessed from its version.
-    #[test]
-    fn the_kernel_says_what_breaks_a_link() {
-        let mut ring = IoUring::new(8).expect("io_uring");
-        ring.submitter().register_files_sparse(1).expect("a table");
-        let links = Links::find(&mut ring, true).expect("an answer");
-        println!("{links:?}");
-        assert!(links.open && links.short, "chains rest on these: {links:?}");
-    }
-}

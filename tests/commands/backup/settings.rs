@@ -58,6 +58,11 @@ fn left_after_retention(server: &Serving) -> usize {
     server.fine("consume t").lines().count()
 }
 
+/// Docker's option does not count, which the server advises where io_uring is refused.
+fn mentions_security(log: &str) -> bool {
+    log.replace("--security-opt", "").contains("security")
+}
+
 #[test]
 fn no_default_deletes_what_was_kept_until_retention_is_set() {
     let place = Place::new();
@@ -119,7 +124,7 @@ fn less_security_is_named_at_every_start_until_it_is_accepted() {
     assert!(!start(&format!("{SASL} {AUTHORIZER}")).contains(DOWNGRADE));
     assert!(start(SASL).contains(DOWNGRADE));
     assert!(!start("--allow-less-security").contains(DOWNGRADE));
-    assert!(!start("").contains("security"));
+    assert!(!mentions_security(&start("")));
 }
 
 #[test]
@@ -200,7 +205,7 @@ fn a_first_start_with_less_security_is_refused_until_it_is_allowed() {
 
     assert!(place.say("restore copy new").fine().contains("had TLS, logins or ACLs"));
     place.start("new").expect_err("the copy has the record too");
-    assert!(!place.start(&format!("new {locked}")).expect("it starts").contains("security"));
+    assert!(!mentions_security(&place.start(&format!("new {locked}")).expect("it starts")));
     let log = place.start("copy --allow-less-security").expect("it is allowed");
     assert!(log.contains("less security than the backup's"), "{log}");
     place.start("copy").expect("only the first start is compared");

@@ -19,6 +19,7 @@ use uringlog::ring::{RingDisk, sync_range};
 use uringlog::units::{ByteCount, Position};
 
 use crate::disks::{Mounted, disks, file, place, plan, ring_options, root_for, tree, write};
+use crate::refusal::lacks_io_uring;
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 
@@ -213,6 +214,9 @@ fn write_refused(disk: &mut dyn Disk) {
 
 #[test]
 fn a_refused_direct_write_goes_through_the_page_cache_and_is_not_counted() {
+    if lacks_io_uring() {
+        return;
+    }
     for mut ring in rings() {
         write_refused(&mut ring);
         assert_eq!((ring.counters().direct_writes, ring.counters().direct_bytes), (0, 0));
@@ -237,6 +241,9 @@ fn the_plain_disk_leaves_direct_writes_to_its_pool() {
 
 #[test]
 fn a_direct_append_with_its_indexes_and_its_sync_is_one_chain() {
+    if lacks_io_uring() {
+        return;
+    }
     for mut ring in rings() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let root = directory.path();
@@ -272,6 +279,9 @@ fn a_direct_append_with_its_indexes_and_its_sync_is_one_chain() {
 /// counted by real user id, so the thread takes an id that no other test's server has.
 #[test]
 fn a_low_memlock_limit_is_met_once_and_a_dropped_chunk_makes_room() {
+    if lacks_io_uring() {
+        return;
+    }
     let limited = std::thread::spawn(|| {
         let user = Uid::from_raw(40_000 + std::process::id() % 20_000);
         set_thread_res_uid(user, Uid::ROOT, Uid::ROOT).expect("this test needs root");

@@ -12,10 +12,10 @@ use uringlog::disk::{Aligned, Disk, DiskError, Finished, Step, StepFailure};
 use uringlog::units::Position;
 
 use crate::disks::{Tree, disks, file, place, plan, root_for, tree, write};
+use crate::refusal::lacks_io_uring;
 use crate::size::sized;
 
 const FILE_BYTES: usize = 65_536;
-const DISKS: [&str; 4] = ["plain", "ring", "ring, registered files", "simulated"];
 
 fn buffer(byte: u8, length: usize) -> Box<Aligned> {
     let mut buffer = Box::new(Aligned::new(length));
@@ -50,9 +50,16 @@ fn contents(disk: &mut dyn Disk, root: &Path) -> Vec<u8> {
     tree(disk, root).remove(Path::new("j")).expect("it was made")
 }
 
+fn disk_names() -> &'static [&'static str] {
+    if lacks_io_uring() {
+        return &["plain", "simulated"];
+    }
+    &["plain", "ring", "ring, registered files", "simulated"]
+}
+
 /// Runs `test` on each disk, with a fault hook and a prepared file.
 fn on_each(mut test: impl FnMut(&str, &FaultHook, &mut dyn Disk, &Path)) {
-    for name in DISKS {
+    for &name in disk_names() {
         let hook = FaultHook::new();
         let mut disks = disks(|| Some(hook.clone()));
         let index =
@@ -177,8 +184,8 @@ fn faults_on_demand_hit_durable_writes() {
     bytes[12_288..12_288 + 8192].fill(5);
     bytes[36_864..49_152].fill(7);
     assert!(tree[Path::new("j")] == bytes);
-    assert_eq!(all.len(), 4);
-    for (name, answers) in DISKS.iter().zip(&all) {
+    assert_eq!(all.len(), disk_names().len());
+    for (name, answers) in disk_names().iter().zip(&all) {
         assert!(answers == &all[0], "{name}: {:?}", answers.0);
     }
 }
@@ -284,7 +291,7 @@ proptest! {
             let answers: Vec<_> = history.iter().map(run).collect();
             all.push((answers, contents(disk, root)));
         });
-        for (name, answers) in DISKS.iter().zip(&all) {
+        for (name, answers) in disk_names().iter().zip(&all) {
             prop_assert!(answers.0.iter().all(|(result, _)| result.is_ok()));
             prop_assert!(answers == &all[0], "{}", name);
         }

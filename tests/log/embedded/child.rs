@@ -14,6 +14,7 @@ use uringlog::{Durability, EngineKind, Store, StoreOptions};
 use super::history::{Event, History, State};
 use super::subject::Subject;
 use super::{forks, full_disk, guest, panics, removals, shortages, workload};
+use crate::refusal::{lacks_io_uring, runnable};
 
 const ENTRY: &str = "embedded::child::a_child_reports_a_broken_promise";
 const TASK_VARIABLE: &str = "STORE_TASK";
@@ -62,7 +63,7 @@ impl Task {
             seed: env::var("PROPTEST_RNG_SEED").map_or(1, |seed| seed.parse().expect("a number")),
             run: 0,
             threads: 1,
-            has_io_uring,
+            has_io_uring: has_io_uring && !lacks_io_uring(),
             syncs: true,
             moment_ns: None,
         }
@@ -117,7 +118,7 @@ impl Task {
 
 /// Runs a child with io_uring, and one without.
 pub fn run_on_both_engines(role: Role) {
-    for has_io_uring in [true, false] {
+    for has_io_uring in runnable([true, false]) {
         let folder = tempfile::tempdir().expect("a temporary directory");
         Task::new(role, folder.path(), has_io_uring).run(&[]);
     }

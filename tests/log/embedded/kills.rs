@@ -20,7 +20,8 @@ fn removals_of_records_are_atomic_in_kills() {
     let task = Task::new(Role::Remove, folder.path(), true);
     for run in 0..sized(5, 40) {
         let threads = if run % 4 < 2 { 1 } else { 2 };
-        Task { run, threads, has_io_uring: run % 3 < 2, ..task.clone() }.run(&[]);
+        let has_io_uring = task.has_io_uring && run % 3 < 2;
+        Task { run, threads, has_io_uring, ..task.clone() }.run(&[]);
     }
     Task { role: Role::CheckRemovals, ..task }.run(&[]);
 }

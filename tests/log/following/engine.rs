@@ -19,6 +19,7 @@ use uringlog::units::{ByteCount, Offset, ProducerEpoch, ProducerId, Sequence};
 
 use super::{bytes_of, spec_of, stamped};
 use crate::engine::{spec, within, woken};
+use crate::refusal::runnable;
 use crate::support::{CLEAN, KILLED, START, Store, batch, config};
 
 const EIO: i32 = 5;
@@ -40,7 +41,7 @@ async fn store(replica: &Partition, base: u64) -> Result<(), AppendError> {
 /// KAFKA-14334: a consumer that waited at a follower was not woken by the high watermark.
 #[test]
 fn a_follower_waits_for_the_disk_and_a_consumer_for_the_leader() {
-    for kind in [EngineKind::Ring, EngineKind::PlainFile] {
+    for kind in runnable([EngineKind::Ring, EngineKind::PlainFile]) {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let faults = FaultHook::new();
         let options = EngineOptions::new(directory.path(), kind);

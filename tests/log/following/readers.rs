@@ -19,13 +19,14 @@ use uringlog::units::{ByteCount, Offset};
 
 use super::{bytes_of, stamped};
 use crate::engine::{spec, within, woken};
+use crate::refusal::runnable;
 
 pub const ALL: ByteCount = ByteCount(1 << 20);
 const EIO: i32 = 5;
 
 /// Runs a test on both engines, with a journal, a write cache, and room for so many files.
 pub fn on_engines(files_max: u32, test: impl AsyncFn(Engine, FaultHook) + Copy + 'static) {
-    for kind in [EngineKind::Ring, EngineKind::PlainFile] {
+    for kind in runnable([EngineKind::Ring, EngineKind::PlainFile]) {
         let directory = tempfile::tempdir().expect("a directory");
         let faults = FaultHook::new();
         let mut options = EngineOptions::new(directory.path(), kind);

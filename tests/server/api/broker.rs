@@ -18,6 +18,7 @@ use uringlog::server::{EngineChoice, Listen, Server, ServerOptions, StartError};
 use uringlog::units::{Timestamp, usize_of};
 use uringlog::wire::error::ErrorCode;
 
+use crate::refusal::runnable;
 use crate::support::wait::PATIENCE;
 
 const ENGINES: [EngineChoice; 2] = [EngineChoice::Uring, EngineChoice::PlainFile];
@@ -127,7 +128,7 @@ fn code<T: std::fmt::Debug>(outcome: Result<T, ClientError>) -> ErrorCode {
 
 #[test]
 fn records_come_back_from_every_partition_of_two_shards() {
-    for engine in ENGINES {
+    for engine in runnable(ENGINES) {
         let directory = temporary();
         let server = Setup::new(engine, 2).start(directory.path());
         block_on(async {
@@ -157,7 +158,7 @@ fn records_come_back_from_every_partition_of_two_shards() {
 
 #[test]
 fn a_restart_keeps_topics_ids_records_and_producer_ids() {
-    for engine in ENGINES {
+    for engine in runnable(ENGINES) {
         let directory = temporary();
         let setup = Setup::new(engine, 2);
         let server = setup.start(directory.path());
@@ -195,7 +196,7 @@ fn a_restart_keeps_topics_ids_records_and_producer_ids() {
 
 #[test]
 fn a_deleted_topic_is_gone_and_its_name_free() {
-    for engine in ENGINES {
+    for engine in runnable(ENGINES) {
         let directory = temporary();
         let setup = Setup::new(engine, 2);
         let server = setup.start(directory.path());
@@ -279,7 +280,7 @@ fn a_topic_is_made_when_it_is_asked_for_and_only_if_that_is_allowed() {
 
 #[test]
 fn offsets_are_found_by_time() {
-    for engine in ENGINES {
+    for engine in runnable(ENGINES) {
         let directory = temporary();
         let server = Setup::new(engine, 1).start(directory.path());
         block_on(async {
@@ -311,7 +312,7 @@ fn offsets_are_found_by_time() {
 
 #[test]
 fn a_long_poll_ends_with_the_record_and_not_before() {
-    for engine in ENGINES {
+    for engine in runnable(ENGINES) {
         let directory = temporary();
         let server = Setup::new(engine, 1).start(directory.path());
         block_on(async {
@@ -338,7 +339,7 @@ fn a_long_poll_ends_with_the_record_and_not_before() {
 
 #[test]
 fn until_the_sync_is_over_nobody_sees_the_record() {
-    for engine in ENGINES {
+    for engine in runnable(ENGINES) {
         let directory = temporary();
         let faults = FaultHook::new();
         let setup = Setup { faults: Some(faults.clone()), ..Setup::new(engine, 1) };
@@ -405,7 +406,7 @@ fn a_directory_in_use_a_damaged_one_and_a_port_in_use_are_named() {
 /// Whoever mends the metadata log must not pay for the attempt with a recovery of all partitions.
 #[test]
 fn a_start_that_the_metadata_log_refuses_leaves_the_clean_marker() {
-    for engine in ENGINES {
+    for engine in runnable(ENGINES) {
         let directory = temporary();
         let setup = Setup::new(engine, 1);
         let server = setup.start(directory.path());
@@ -457,7 +458,7 @@ fn foreign_directories_are_left_alone_and_the_broker_starts() {
 /// Nothing is added to an older segment, so a reader of it has nothing to wait for there.
 #[test]
 fn a_fetch_from_an_older_segment_waits_for_nothing() {
-    for engine in ENGINES {
+    for engine in runnable(ENGINES) {
         let directory = temporary();
         let server = Setup::new(engine, 1).start(directory.path());
         block_on(async {

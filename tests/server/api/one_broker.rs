@@ -338,7 +338,7 @@ fn with_faults(engine: EngineChoice, directory: &TempDir, faults: &FaultHook) ->
 fn a_late_partition_makes_only_its_own_batch_time_out_on_any_shard() {
     let directory = tempfile::tempdir().expect("a directory");
     let faults = FaultHook::new();
-    let server = with_faults(EngineChoice::Uring, &directory, &faults);
+    let server = with_faults(EngineChoice::Auto, &directory, &faults);
     let mut client = Client::open(server.addresses().next().expect("a port").port());
     client.create(TOPIC, 2, &[]);
     client.create("unsynced", 2, &[("flush.messages", "1000000")]);

@@ -15,6 +15,7 @@ use uringlog::units::{ByteCount, LeaderEpoch, Offset, Timestamp, u64_of, usize_o
 
 use crate::api::transactions::client::Cluster;
 use crate::damage::losses::{BATCH_BYTES, await_pass, epoch, folder, offsets, reported, scrubbing};
+use crate::refusal::lacks_io_uring;
 use crate::support::client::{FETCH, PRODUCE, fetch_request};
 use crate::support::process::{Broker, Launch, directory};
 use crate::support::{ENGINES, batch, wait};
@@ -275,6 +276,9 @@ fn a_transaction_coordinator_that_cannot_load_is_shown() {
 
 #[test]
 fn the_librarys_readers_go_on_after_damage() {
+    if lacks_io_uring() {
+        return;
+    }
     let within = directory();
     let read = async {
         let engine = Engine::start(EngineOptions::new(within.path(), EngineKind::PlainFile));

@@ -6,6 +6,7 @@ use std::path::Path;
 use kafka_protocol::messages::ProduceRequest;
 use uringlog::units::Timestamp;
 
+use crate::refusal::lacks_io_uring;
 use crate::support::batch::{self, of};
 use crate::support::client::{Client, PRODUCE, only, produce_request};
 use crate::support::process::{Broker, Launch};
@@ -62,6 +63,9 @@ fn started_with(engine: &str, arguments: &[&str]) -> (Broker, Client) {
 
 #[test]
 fn every_plan_of_the_ring_engine_is_one_chain_of_linked_entries() {
+    if lacks_io_uring() {
+        return;
+    }
     for durability in ["device", "page-cache"] {
         let (broker, mut client) = started("uring", durability);
         let start = batch::now();
@@ -89,6 +93,9 @@ fn every_plan_of_the_ring_engine_is_one_chain_of_linked_entries() {
 /// call.
 #[test]
 fn inline_writes_leave_the_ring_alone_unless_a_sync_is_due() {
+    if lacks_io_uring() {
+        return;
+    }
     for (durability, inline, chains) in [("page-cache", 100, 0), ("device", 0, 100)] {
         let arguments = ["--durability", durability, "--set", "uringlog.ring.writes=inline"];
         let (broker, mut client) = started_with("uring", &arguments);
@@ -189,6 +196,9 @@ fn a_small_warm_fetch_does_not_enter_the_ring() {
 
 #[test]
 fn a_warm_fetch_of_a_mebibyte_travels_by_splice_with_the_defaults() {
+    if lacks_io_uring() {
+        return;
+    }
     check_spliced("uring", 2);
     check_spliced("plain-file", 0);
 }
@@ -196,6 +206,9 @@ fn a_warm_fetch_of_a_mebibyte_travels_by_splice_with_the_defaults() {
 /// The larger response does not fit into a socket at once.
 #[test]
 fn cached_ranges_are_spliced_however_many_come_in_a_row() {
+    if lacks_io_uring() {
+        return;
+    }
     let launch = Launch::new("uring").set("uringlog.ring.writes=inline");
     let log = launch.place().join("topic-0/00000000000000000000.log");
     let broker = launch.with(&["--durability", "page-cache"]).start();

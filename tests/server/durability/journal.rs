@@ -12,6 +12,7 @@ use uringlog::format::batch::BatchHeader;
 use uringlog::format::checkpoint::parse_offsets;
 use uringlog::units::usize_of;
 
+use crate::refusal::{lacks_io_uring, runnable};
 use crate::size::sized;
 use crate::support::ENGINES;
 use crate::support::batch::{self, of};
@@ -48,6 +49,9 @@ fn added<const N: usize>(broker: &Broker, names: [&str; N], batches: usize) -> [
 
 #[test]
 fn the_ring_writes_large_records_too() {
+    if lacks_io_uring() {
+        return;
+    }
     let broker = Launch::new("uring").journal(true).set("uringlog.sync.interval.ms=0").start();
     let mut client = broker.connect();
     client.create("topic", 1, &[]);
@@ -62,7 +66,7 @@ fn the_ring_writes_large_records_too() {
 
 #[test]
 fn small_batches_are_made_durable_by_the_journal_and_no_file_is_synced() {
-    for engine in ENGINES {
+    for engine in runnable(ENGINES) {
         let launch = Launch::new(engine).journal(true).set("journal.plan.bytes.max=65536");
         let broker = launch.start();
         let mut client = broker.connect();
@@ -85,7 +89,7 @@ fn small_batches_are_made_durable_by_the_journal_and_no_file_is_synced() {
 
 #[test]
 fn without_the_journal_none_is_made_and_the_files_are_synced() {
-    for engine in ENGINES {
+    for engine in runnable(ENGINES) {
         let broker = Launch::new(engine).journal(false).start();
         let mut client = broker.connect();
         client.create("topic", 1, &[]);

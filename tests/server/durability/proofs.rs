@@ -17,6 +17,7 @@ use uringlog::shard::runtime::{self, RuntimeKind};
 use uringlog::shard::{Engine, EngineKind, EngineOptions, JournalStats, Partition, PartitionSpec};
 use uringlog::units::{ByteCount, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId};
 
+use crate::refusal::{lacks_io_uring, runnable};
 use crate::support::batch::{self, of};
 use crate::support::client::{Client, FETCH, PRODUCE, fetch_request, only, produce_request};
 use crate::support::wait;
@@ -124,6 +125,9 @@ fn prove(engine: EngineChoice, acks: i16, has_journal: bool) {
 
 #[test]
 fn while_the_ring_holds_a_sync_no_answer_fetch_or_listoffsets_shows_the_record() {
+    if lacks_io_uring() {
+        return;
+    }
     prove(EngineChoice::Uring, 1, false);
     prove(EngineChoice::Uring, -1, false);
 }
@@ -136,7 +140,7 @@ fn while_plain_files_hold_a_sync_no_answer_fetch_or_listoffsets_shows_the_record
 
 #[test]
 fn while_the_journals_write_is_held_no_answer_fetch_or_listoffsets_shows_the_record() {
-    for engine in [EngineChoice::Uring, EngineChoice::PlainFile] {
+    for engine in runnable([EngineChoice::Uring, EngineChoice::PlainFile]) {
         prove(engine, 1, true);
         prove(engine, -1, true);
     }
@@ -144,7 +148,7 @@ fn while_the_journals_write_is_held_no_answer_fetch_or_listoffsets_shows_the_rec
 
 #[test]
 fn the_page_cache_tier_answers_without_a_sync() {
-    for engine in [EngineChoice::Uring, EngineChoice::PlainFile] {
+    for engine in runnable([EngineChoice::Uring, EngineChoice::PlainFile]) {
         let held = Held::start(engine, Durability::PageCache, true);
         let mut client = held.connect();
         client.create("topic", 1, &[]);
@@ -159,7 +163,7 @@ fn the_page_cache_tier_answers_without_a_sync() {
 /// Pitfall D4: a failed sync is tried again, succeeds, and hides the loss.
 #[test]
 fn after_a_failed_sync_the_partition_is_offline_and_the_record_never_shows() {
-    for engine in [EngineChoice::Uring, EngineChoice::PlainFile] {
+    for engine in runnable([EngineChoice::Uring, EngineChoice::PlainFile]) {
         let held = Held::start(engine, Durability::Device, false);
         let mut client = held.connect();
         client.create("topic", 1, &[]);
@@ -180,7 +184,7 @@ fn after_a_failed_sync_the_partition_is_offline_and_the_record_never_shows() {
 /// everybody until the journal works again.
 #[test]
 fn after_a_failed_write_of_the_journal_files_are_synced_and_the_journal_comes_back() {
-    for engine in [EngineChoice::Uring, EngineChoice::PlainFile] {
+    for engine in runnable([EngineChoice::Uring, EngineChoice::PlainFile]) {
         let held = Held::start(engine, Durability::Device, true);
         let mut client = held.connect();
         client.create("topic", 1, &[]);
@@ -261,6 +265,9 @@ async fn reached(partition: &Partition, due: Offset) {
 
 #[test]
 fn while_a_sync_is_held_the_library_acknowledges_and_shows_nothing() {
+    if lacks_io_uring() {
+        return;
+    }
     for kind in [EngineKind::Ring, EngineKind::PlainFile] {
         runtime::run(RuntimeKind::Uring, prove_embedded(kind)).expect("the runtime starts");
     }

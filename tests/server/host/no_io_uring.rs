@@ -1,7 +1,19 @@
 //! A host that refuses io_uring, as container runtimes do by seccomp.
 
+use crate::refusal::is_io_uring_refused;
+use crate::skip::skip;
 use crate::support::batch::{self, of};
 use crate::support::process::Launch;
+
+#[test]
+fn the_other_tests_get_io_uring_when_they_ask_for_it() {
+    if is_io_uring_refused() {
+        skip("io_uring is refused, so all servers of this program run on plain files");
+        return;
+    }
+    let (stopped, _) = Launch::new("uring").start().stop();
+    assert!(stopped.output.contains("engine uring"), "{}", stopped.output);
+}
 
 /// Pitfall H1: a container's default seccomp profile keeps the server from starting.
 #[test]

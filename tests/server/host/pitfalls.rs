@@ -13,6 +13,7 @@ use uringlog::{
 };
 
 use crate::host::places::public_binary;
+use crate::refusal::{lacks_io_uring, runnable};
 use crate::support::batch::{self, consume, large, of};
 use crate::support::client::fetch_request;
 use crate::support::mount::Mount;
@@ -280,6 +281,9 @@ fn little_or_no_locked_memory_is_enough() {
 /// Other processes of the user have taken the locked memory, on a kernel that counts rings.
 #[test]
 fn a_server_starts_with_the_rings_that_the_kernel_still_grants() {
+    if lacks_io_uring() {
+        return;
+    }
     let filter = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/server/support/without_io_uring.py");
     let launch = |engine, entries: u32| {
         let limit = format!("RING_ENTRIES_MAX={entries}");
@@ -300,7 +304,7 @@ fn a_server_starts_with_the_rings_that_the_kernel_still_grants() {
 /// Pitfall D9: of the producers that share a failed sync, some are not told.
 #[test]
 fn all_who_wait_for_a_failed_sync_get_its_error() {
-    for kind in [EngineKind::Ring, EngineKind::PlainFile] {
+    for kind in runnable([EngineKind::Ring, EngineKind::PlainFile]) {
         let directory = directory();
         let faults = FaultHook::new();
         let options = EngineOptions {

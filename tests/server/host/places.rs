@@ -2,9 +2,11 @@
 
 use std::fs;
 use std::net::{Ipv4Addr, TcpListener};
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
+use crate::refusal::lacks_io_uring;
+use crate::skip::skip;
 use crate::support::batch::{self, of};
 use crate::support::mount::Mount;
 use crate::support::process::{Launch, SharedDirectory, directory, free_ports};
@@ -27,9 +29,16 @@ pub fn public_binary(place: &SharedDirectory) -> PathBuf {
     to
 }
 
+/// Returns whether servers can run as another user, and otherwise reports the test as skipped.
+pub fn can_change_user() -> bool {
+    let is_root = rustix::process::geteuid().is_root();
+    if !is_root {
+        skip("running a server as another user needs root");
+    }
+    is_root
+}
+
 pub fn by_nobody() -> [String; 4] {
-    let own = fs::metadata("/proc/self").expect("Linux has it").uid();
-    assert_eq!(own, 0, "this test needs root, to run the server as another user");
     let user = |flag: &str| format!("--{flag}={NOBODY}");
     ["setpriv".to_owned(), user("reuid"), user("regid"), "--clear-groups".to_owned()]
 }
@@ -42,6 +51,9 @@ pub fn assert_says(output: &str, words: &[&str]) {
 
 #[test]
 fn a_directory_without_permission_is_named_with_the_remedy() {
+    if !can_change_user() {
+        return;
+    }
     let bin = directory();
     let place = directory();
     let binary = public_binary(&bin);
@@ -170,6 +182,9 @@ fn unknown_settings_and_values_out_of_range_are_refused_with_what_is_meant() {
 
 #[test]
 fn the_start_line_names_broker_address_shards_and_engine() {
+    if lacks_io_uring() {
+        return;
+    }
     for engine in ENGINES {
         let broker = Launch::new(engine).shards(2).start();
         let [port, side] = *broker.ports() else { panic!("two shards have a side door") };

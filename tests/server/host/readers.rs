@@ -7,6 +7,7 @@ use bytes::Bytes;
 use kafka_protocol::messages::{FetchRequest, FetchResponse, ResponseHeader};
 use kafka_protocol::protocol::Decodable;
 
+use crate::refusal::lacks_io_uring;
 use crate::support::batch::{self, of};
 use crate::support::client::{Client, FETCH, fetch_request};
 use crate::support::process::{Broker, Launch};
@@ -130,7 +131,7 @@ fn clients_that_vanish_in_an_answer_leave_no_descriptor_and_disturb_nobody() {
         wait::until("they are forgotten", || connections(&broker) <= 1);
         // One leaked descriptor a client would be 150 of them.
         wait::until("their descriptors are closed", || broker.descriptors() <= before + 8);
-        if engine == "uring" {
+        if engine == "uring" && !lacks_io_uring() {
             assert!(0 < broker.count("ring_splices"), "the answers travelled by splice");
         }
         assert!(broker.is_alive());

@@ -1,6 +1,6 @@
 //! Hosts that allow few open files, or no large pipes: slower, but everything is served.
 
-use crate::host::places::public_binary;
+use crate::host::places::{can_change_user, public_binary};
 use crate::support::batch::{consume, large};
 use crate::support::client::Client;
 use crate::support::load::Load;
@@ -66,6 +66,9 @@ fn connections_take_one_descriptor_and_leave_enough_for_partitions_to_roll() {
 /// The server inherits pipes that use up the share of a user whom nothing else runs as.
 #[test]
 fn without_large_pipes_answers_are_copied() {
+    if !can_change_user() {
+        return;
+    }
     const USER: u32 = 54_322;
     let hoard = format!(
         "import fcntl, os, sys

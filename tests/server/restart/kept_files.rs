@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::host::places::{assert_says, by_nobody, public_binary};
+use crate::host::places::{assert_says, by_nobody, can_change_user, public_binary};
 use crate::support::batch::{consume, large, of, sequenced};
 use crate::support::files::{contents, names};
 use crate::support::process::{Broker, Launch, SharedDirectory, directory};
@@ -91,7 +91,9 @@ fn links_copies_and_edited_text_are_served_whole() {
         for kept in both() {
             kept.shell(script);
             let output = kept.assert_serves(kept.launch.start());
-            let is_complaint = |line: &str| line.contains("WARN") && !line.contains(" recover");
+            let is_expected =
+                |line: &str| line.contains(" recover") || line.contains("io_uring is refused");
+            let is_complaint = |line: &str| line.contains("WARN") && !is_expected(line);
             assert!(!output.lines().any(is_complaint), "{script}: {output}");
             let (status, output) = kept.tool(&["verify", "."]);
             assert_eq!(status, Some(0), "{script}: {output}");
@@ -452,6 +454,9 @@ fn assert_offline(change: &str, undo: &str, words: &str) {
 
 #[test]
 fn read_only_files_are_served_and_a_new_segment_follows() {
+    if !can_change_user() {
+        return;
+    }
     for (engine, marker) in ENGINES.into_iter().zip(["rm .kafka_cleanshutdown", ":"]) {
         let kept = Kept::new(engine, false);
         kept.shell(&format!("{marker}; cp t-0/*.log $disk; chown 65534 . .lock *-0"));

@@ -20,6 +20,7 @@ use uringlog::shard::{Engine, EngineKind, EngineOptions, PartitionSpec};
 use uringlog::units::{LeaderEpoch, PartitionId, ProducerEpoch, ProducerId, TopicId};
 
 use crate::api::transactions::client::{Cluster, Producer, named};
+use crate::refusal::runnable;
 use crate::support::batch::{now, transactional};
 use crate::support::client::Client;
 use crate::support::process::Launch;
@@ -133,7 +134,7 @@ fn state_of(client: &mut Client, id: &str) -> String {
 /// would be lost, and the partition stay unreadable for readers of committed records.
 #[test]
 fn markers_wait_for_a_shard_that_shows_no_topics_yet() {
-    for engine in [EngineChoice::Uring, EngineChoice::PlainFile] {
+    for engine in runnable([EngineChoice::Uring, EngineChoice::PlainFile]) {
         let launch = Launch::new("uring").shards(2).set("transaction.state.log.num.partitions=2");
         let cluster = Cluster::new(launch.start());
         let open = begin(&cluster);

@@ -15,6 +15,7 @@ use tempfile::TempDir;
 
 use super::client::Client;
 use super::wait;
+use crate::refusal::is_io_uring_refused;
 
 /// How often another port is tried when one is taken after it was found free.
 const START_TRIES: usize = 10;
@@ -49,8 +50,10 @@ impl Launch {
         Launch { _kept: Some(kept.clone()), ..Launch::at(engine, kept.path()) }
     }
 
-    /// One shard, in a directory that somebody else keeps.
+    /// One shard, in a directory that somebody else keeps. Where io_uring is refused, the server's
+    /// own fallback takes the place of `uring`, because most tests are about neither engine.
     pub fn at(engine: &str, directory: &Path) -> Launch {
+        let engine = if engine == "uring" && is_io_uring_refused() { "auto" } else { engine };
         Launch {
             directory: directory.to_owned(),
             _kept: None,
@@ -66,8 +69,9 @@ impl Launch {
     pub fn without_io_uring(engine: &str) -> Launch {
         let manifest = env!("CARGO_MANIFEST_DIR");
         let filter = format!("{manifest}/tests/server/support/without_io_uring.py");
+        let launch = Launch { engine: engine.to_owned(), ..Launch::new(engine) };
         // With -S, Python skips the installed packages, which can take most of its start.
-        Launch::new(engine).wrapped(["python3", "-S", &filter])
+        launch.wrapped(["python3", "-S", &filter])
     }
 
     /// With a commit journal, whatever the probe at the start measures, or without.

@@ -79,6 +79,7 @@ pub const EXPERIMENTS: &[&Experiment] = &[
     &experiments::loads::end_to_end::EXPERIMENT,
     &experiments::loads::EXPERIMENT,
     &experiments::loads::floor::EXPERIMENT,
+    &experiments::device_limit::EXPERIMENT,
     &experiments::loads::one_host::EXPERIMENT,
     &experiments::loads::growth::EXPERIMENT,
     &experiments::loads::reads::EXPERIMENT,

@@ -5,6 +5,7 @@ pub mod batch_on_disk;
 pub mod cluster;
 pub mod costs;
 mod device;
+pub mod device_limit;
 pub mod embedded;
 pub mod limits;
 pub mod load;

@@ -13,6 +13,8 @@ use crate::measure;
 
 /// The description of a device begins with this if the device is a file on another disk.
 const LOOP_DEVICE: &str = "a loop image, ";
+/// The source under which `scripts/dev/fs` mounts the image of a modelled disk.
+const MODEL_SOURCE: &str = "model-disk";
 
 /// A folder on a file system under test, with a label: the argument `PATH=LABEL`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,6 +47,9 @@ pub struct FileSystem {
     pub kind: String,
     /// A description of the block device that holds the file system.
     pub device: String,
+    /// The name of the model, if the device is a modelled disk.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub model: Option<String>,
     pub free_bytes: u64,
 }
 
@@ -59,10 +64,12 @@ impl FileSystem {
             .filter(|mount| path.starts_with(&mount.at))
             .max_by_key(|mount| mount.at.as_os_str().len())
             .ok_or_else(|| ExperimentError::Wrong("no mount holds the folder".to_owned()))?;
+        let image = Path::new("/sys/dev/block").join(&mount.device).join("loop/backing_file");
         Ok(FileSystem {
             label: label.to_owned(),
             kind: format!("{}{} ({})", mount.kind, journal(&mount), mount.options),
             device: device(&mount),
+            model: model(Path::new(&read(&image)), &mounts),
             free_bytes: rustix::fs::statvfs(&path)
                 .map_or(0, |stats| stats.f_bavail * stats.f_frsize),
         })
@@ -76,6 +83,17 @@ impl FileSystem {
     /// Whether the file system lies in a file on another disk.
     pub fn is_on_loop_device(&self) -> bool {
         self.device.starts_with(LOOP_DEVICE)
+    }
+
+    /// Returns the name that the report uses. A model is called one, whatever its label is.
+    pub fn name(&self) -> String {
+        let kind = self.kind.split(' ').next().unwrap_or_default();
+        match &self.model {
+            Some(model) => format!("the {model} model with {kind}"),
+            None if self.is_on_loop_device() => format!("the {} loop device", self.label),
+            None if kind == "tmpfs" => self.label.clone(),
+            None => format!("the {} disk", self.label),
+        }
     }
 
     /// Formats the description as a list item of the report.
@@ -104,7 +122,7 @@ impl Mount {
         let [kind, source, superblock_options, ..] = file_system_fields[..] else { return None };
         Some(Mount {
             device: device.to_owned(),
-            at: mount_point.into(),
+            at: mount_point.replace("\\040", " ").into(),
             options: format!("{mount_options}; {superblock_options}"),
             kind: kind.to_owned(),
             source: source.to_owned(),
@@ -123,6 +141,16 @@ fn journal(mount: &Mount) -> &'static str {
         ("ext4" | "xfs", _) => " with a journal",
         _ => "",
     }
+}
+
+/// Returns the model that serves a loop device's image, whose name is then `MODEL-TYPE.img`.
+fn model(image: &Path, mounts: &str) -> Option<String> {
+    let mut mounts = mounts.lines().filter_map(Mount::parse);
+    if !mounts.any(|mount| mount.at == image && mount.source == MODEL_SOURCE) {
+        return None;
+    }
+    let (model, _) = image.file_name()?.to_str()?.rsplit_once('-')?;
+    Some(model.to_owned())
 }
 
 /// Describes the block device from sysfs: its name, write cache and scheduler.

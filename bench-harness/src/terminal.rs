@@ -18,7 +18,7 @@ const LINE_EVERY: Duration = Duration::from_secs(10);
 pub struct Terminal {
     bars: Option<MultiProgress>,
     is_quiet: bool,
-    prints_tables: bool,
+    is_brief: bool,
     /// The bodies of the tables that were printed so far.
     tables: Arc<Mutex<BTreeSet<String>>>,
 }
@@ -27,18 +27,19 @@ impl Terminal {
     /// Writes to standard output and standard error.
     pub fn new() -> Terminal {
         let bars = std::io::stderr().is_terminal().then(MultiProgress::new);
-        Terminal { bars, is_quiet: false, prints_tables: true, tables: Arc::default() }
+        Terminal { bars, is_quiet: false, is_brief: false, tables: Arc::default() }
     }
 
-    /// Leaves the experiments' tables out, for a command that prints findings of its own.
-    pub fn without_tables(self) -> Terminal {
-        Terminal { prints_tables: false, ..self }
+    /// Leaves the experiments' tables and the tasks' remaining times out, for a command that
+    /// prints its own findings and one estimate of its time.
+    pub fn brief(self) -> Terminal {
+        Terminal { is_brief: true, ..self }
     }
 
     /// Discards all output.
     #[cfg(test)]
     pub fn quiet() -> Terminal {
-        Terminal { bars: None, is_quiet: true, prints_tables: false, tables: Arc::default() }
+        Terminal { bars: None, is_quiet: true, is_brief: true, tables: Arc::default() }
     }
 
     /// Prints a result to standard output.
@@ -49,7 +50,7 @@ impl Terminal {
 
     /// Prints a table, unless one with the same body was printed before.
     pub fn print_table(&self, title: &str, body: &str) {
-        if !self.prints_tables {
+        if self.is_brief {
             return;
         }
         let is_new = self.tables.lock().expect("nobody panics with it").insert(body.to_owned());
@@ -77,8 +78,9 @@ impl Terminal {
     /// Starts tracking the progress of a task with `total` steps.
     pub fn task(&self, total: u64, what: &str) -> Task {
         let bar = ProgressBar::with_draw_target(Some(total), ProgressDrawTarget::hidden());
-        let style = "{msg:36!} [{bar:30}] {pos}/{len}, {elapsed} gone, about {eta} left";
-        let style = ProgressStyle::with_template(style).expect("the template is a constant");
+        let left = if self.is_brief { "" } else { ", about {eta} left" };
+        let style = "{msg:36!} [{bar:30}] {pos}/{len}, {elapsed} gone".to_owned() + left;
+        let style = ProgressStyle::with_template(&style).expect("the template is a constant");
         bar.set_style(style.progress_chars("=> "));
         bar.set_message(what.to_owned());
         let last_line = Cell::new(Instant::now());
@@ -120,8 +122,11 @@ impl Task {
         let done = self.bar.position();
         let total = self.bar.length().unwrap_or_default();
         let what = self.bar.message();
-        let left = self.bar.eta().as_secs();
-        self.terminal.tell(&format!("  {what}: {done} of {total}, about {left} s left"));
+        let mut line = format!("  {what}: {done} of {total}");
+        if !self.terminal.is_brief {
+            line += &format!(", about {} s left", self.bar.eta().as_secs());
+        }
+        self.terminal.tell(&line);
     }
 }
 

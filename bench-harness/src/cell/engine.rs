@@ -33,8 +33,13 @@ impl EngineName {
         EngineName::Kafka,
     ];
     /// The engines that most experiments on servers compare.
-    pub const SERVERS: &'static [EngineName] =
-        &[EngineName::Uring, EngineName::PlainFile, EngineName::PlainPool, EngineName::Kafka];
+    pub const SERVERS: &'static [EngineName] = &[
+        EngineName::Uring,
+        EngineName::PlainFile,
+        EngineName::PlainPool,
+        EngineName::PlainDirect,
+        EngineName::Kafka,
+    ];
     /// The three distinct engines, without the variants of the plain-file engine.
     pub const ALL: &'static [EngineName] =
         &[EngineName::Uring, EngineName::PlainFile, EngineName::Kafka];

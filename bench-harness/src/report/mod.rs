@@ -26,6 +26,10 @@ use crate::record::{Line, Picture};
 use crate::registry::EXPERIMENTS;
 use load::{Run, lines_of};
 
+/// The experiments of which the page's appendix shows only the checks.
+pub const CHECKED_EXPERIMENTS: [&str; 4] =
+    ["roll-by-time", "offsets", "partitions", "batch-on-disk"];
+
 /// The options of `report`.
 #[derive(clap::Args, Default)]
 pub struct Options {

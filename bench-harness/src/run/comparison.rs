@@ -11,34 +11,47 @@ use crate::parameters::Setting;
 pub struct Part {
     pub experiment: &'static str,
     engines: &'static [EngineName],
-    /// The number of cells for each engine. An experiment that alternates its engines within one
-    /// cell has `None`, and counts its rounds by the parameter `turns`.
-    rounds: Option<u32>,
+    /// The usual number of rounds.
+    rounds: Rounds,
     /// The usual duration of a cell without Kafka.
     seconds: u64,
 }
 
-/// With one request in flight, plain files do best without a pool of threads.
-const WITHOUT_LOAD: &[EngineName] = &[Uring, PlainFile];
-const UNDER_LOAD: &[EngineName] = &[Uring, PlainPool, PlainDirect, Kafka];
-/// Kafka brings up to three more contenders, and has to warm up.
-const KAFKA_TIME_FACTOR: u64 = 3;
+#[derive(Clone, Copy)]
+enum Rounds {
+    /// Each engine has a cell for each round.
+    Cells(u32),
+    /// One cell has all rounds, and counts them by its parameter `turns`.
+    Turns(u32),
+}
 
-pub const PARTS: [Part; 6] = [
-    Part { experiment: "roll-by-size", engines: WITHOUT_LOAD, rounds: Some(8), seconds: 3 },
-    Part { experiment: "sparse-index", engines: WITHOUT_LOAD, rounds: Some(8), seconds: 2 },
-    Part { experiment: "retention", engines: WITHOUT_LOAD, rounds: Some(5), seconds: 8 },
-    Part { experiment: "one-host", engines: UNDER_LOAD, rounds: None, seconds: 330 },
-    Part { experiment: "reads", engines: UNDER_LOAD, rounds: None, seconds: 130 },
-    Part { experiment: "catch-up", engines: UNDER_LOAD, rounds: None, seconds: 240 },
+/// The best configuration of plain files depends on the load and the disk, so all three take part.
+const OURS: &[EngineName] = &[Uring, PlainFile, PlainPool, PlainDirect];
+const WITH_KAFKA: &[EngineName] = EngineName::SERVERS;
+/// Kafka brings up to three more contenders, and has to warm up.
+const KAFKA_TIME_FACTOR: u64 = 2;
+
+pub const PARTS: [Part; 7] = [
+    Part { experiment: "roll-by-size", engines: OURS, rounds: Rounds::Cells(8), seconds: 3 },
+    Part { experiment: "sparse-index", engines: OURS, rounds: Rounds::Cells(8), seconds: 1 },
+    Part { experiment: "retention", engines: OURS, rounds: Rounds::Cells(5), seconds: 7 },
+    Part { experiment: "device-limit", engines: &[], rounds: Rounds::Turns(5), seconds: 22 },
+    Part { experiment: "one-host", engines: WITH_KAFKA, rounds: Rounds::Turns(8), seconds: 440 },
+    Part { experiment: "reads", engines: WITH_KAFKA, rounds: Rounds::Turns(5), seconds: 170 },
+    Part { experiment: "catch-up", engines: WITH_KAFKA, rounds: Rounds::Turns(5), seconds: 300 },
 ];
 
 /// The most rounds that any part has by default.
 pub const ROUNDS_MAX: u32 = 8;
 
 /// The parameters that count the rounds of the experiments with only one cell.
-const TURNS: [&str; 4] =
-    ["one-host.turns", "one-host.paced_turns", "reads.turns", "catch-up.turns"];
+const TURNS: [&str; 5] = [
+    "device-limit.turns",
+    "one-host.turns",
+    "one-host.paced_turns",
+    "reads.turns",
+    "catch-up.turns",
+];
 const SETTINGS: [&str; 4] = [
     "roll-by-size.details=false",
     "sparse-index.details=false",
@@ -108,15 +121,24 @@ impl Part {
         choice.engines.retain(|engine| self.engines.contains(engine));
         choice.modes.retain(|mode| *mode == Mode::Device);
         let rounds_max = match self.rounds {
-            Some(usual) => size.rounds.unwrap_or(usual),
-            None => 1,
+            Rounds::Cells(usual) => size.rounds.unwrap_or(usual),
+            Rounds::Turns(_) => 1,
         };
         choice.rounds = choice.rounds.min(rounds_max);
         if !size.quick {
             let factor = if choice.engines.contains(&Kafka) { KAFKA_TIME_FACTOR } else { 1 };
-            choice.seconds = Some(self.seconds * factor);
+            choice.seconds = Some(self.cell_seconds(size) * factor);
         }
         choice
+    }
+
+    fn cell_seconds(&self, size: Size) -> u64 {
+        match (self.rounds, size.rounds) {
+            (Rounds::Turns(usual), Some(asked)) => {
+                self.seconds * u64::from(asked) / u64::from(usual)
+            }
+            (Rounds::Turns(_), None) | (Rounds::Cells(_), _) => self.seconds,
+        }
     }
 }
 

@@ -11,14 +11,14 @@ use super::resume::without_option;
 use crate::cell::{EngineName, Mode};
 use crate::clock;
 use crate::failure::{DoingTo, ExperimentError};
-use crate::machine::Where;
+use crate::machine::{FileSystem, Where};
 use crate::measure::file_system;
 use crate::parameters::{Setting, check_keys};
 use crate::record::Output;
 use crate::record::output::{RUN_FILE, State};
 use crate::registry;
 use crate::report::load::Run;
-use crate::report::publish;
+use crate::report::{CHECKED_EXPERIMENTS, publish};
 
 /// The run's folder inside `--out` until it is published.
 const WORK: &str = "run-figures";
@@ -29,6 +29,8 @@ const WITH_TURNS: [&str; 3] = ["growth", "cluster", "embedded"];
 const STARTUP_ONLY: &str = "restart.part=startup";
 const STARTUP_UNLESS_QUICK: [&str; 2] =
     ["restart.startup_partitions=100", "restart.startup_bytes=500000000"];
+/// On a slow disk, the commit journal would absorb much of a shorter turn.
+const LONG_TURNS: &str = "one-host.turn_ms=4000";
 
 /// The options of `figures`.
 #[derive(clap::Args)]
@@ -51,7 +53,8 @@ pub struct Options {
     /// Measure on this folder's file system, and not on that of --out.
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Repeat the comparison of io_uring with plain files on this folder's file system.
+    /// Repeat the comparisons with plain files, Kafka and the library's peers on this folder's file
+    /// system.
     #[arg(long, value_name = "DIR", conflicts_with = "cluster")]
     repeat_on: Option<PathBuf>,
     /// Change a parameter, as with `run`; may be repeated.
@@ -134,6 +137,7 @@ fn run_options(options: &Options, work: &Path) -> Result<super::Options, Experim
     let mut set = Vec::new();
     if !options.cluster {
         names = usual_experiments();
+        names.extend(CHECKED_EXPERIMENTS.map(str::to_owned));
         if needs_loads(&options.set)? {
             names.push("loads".to_owned());
         }
@@ -145,6 +149,7 @@ fn run_options(options: &Options, work: &Path) -> Result<super::Options, Experim
         set.push(setting(STARTUP_ONLY));
         if !size.quick {
             set.extend(STARTUP_UNLESS_QUICK.map(setting));
+            set.push(setting(LONG_TURNS));
         }
     }
 
@@ -179,7 +184,6 @@ fn run_options(options: &Options, work: &Path) -> Result<super::Options, Experim
 
 /// Returns the file systems under test. An empty list stands for that of the run's own folder.
 fn places(options: &Options, work: &Path) -> Result<Vec<Where>, ExperimentError> {
-    let place = |path: &Path| file_system(path).map(|label| Where { path: path.into(), label });
     let Some(second) = &options.repeat_on else {
         return options.dir.iter().map(|dir| place(dir)).collect();
     };
@@ -193,19 +197,32 @@ fn places(options: &Options, work: &Path) -> Result<Vec<Where>, ExperimentError>
     Ok(vec![first, second])
 }
 
-/// Restricts an experiment to the engines, modes and rounds that the published pages show. Only the
-/// comparison of the ring with plain files is repeated on a second file system.
-fn narrow(choice: Choice, size: Size) -> Vec<Choice> {
-    let first = Choice { file_systems: 0..1, ..choice.clone() };
-    let Some(part) = Part::of(&choice) else { return vec![narrow_further(first, size)] };
-    let mut repeated = Choice { file_systems: 1..choice.file_systems.end, ..choice };
-    repeated.engines.retain(|engine| *engine != EngineName::Kafka);
-    vec![part.narrow(first, size), part.narrow(repeated, size)]
+/// Labels a folder by its model, or else by the type of its file system.
+fn place(path: &Path) -> Result<Where, ExperimentError> {
+    let kind = file_system(path)?;
+    let label = match FileSystem::of(path, &kind)?.model {
+        Some(model) => format!("{model}-model"),
+        None => kind,
+    };
+    Ok(Where { path: path.into(), label })
+}
+
+/// Restricts an experiment to the engines, modes, file systems and rounds that the pages show.
+fn narrow(choice: Choice, size: Size) -> Choice {
+    match Part::of(&choice) {
+        Some(part) => part.narrow(choice, size),
+        None => narrow_further(choice, size),
+    }
 }
 
 fn narrow_further(mut choice: Choice, size: Size) -> Choice {
     let name = choice.experiments[0].name;
-    if name != "loads" {
+    if name != "embedded" {
+        choice.file_systems = 0..1;
+    }
+    if CHECKED_EXPERIMENTS.contains(&name) {
+        choice.engines.retain(|engine| EngineName::ALL.contains(engine));
+    } else if name != "loads" {
         choice.engines.retain(|engine| [EngineName::Uring, EngineName::Kafka].contains(engine));
     }
     if name != "costs" {

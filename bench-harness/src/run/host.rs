@@ -29,7 +29,7 @@ pub struct Options {
     /// A directory on the disk under test, with 4 GB free. Its files are not touched.
     #[arg(value_name = "DIR")]
     dir: PathBuf,
-    /// Also measure Apache Kafka, which takes about 35 minutes in all. It needs Java, and Maven to
+    /// Also measure Apache Kafka, which takes about 40 minutes in all. It needs Java, and Maven to
     /// fetch Kafka into ~/.cache/uringlog.
     #[arg(long)]
     kafka: bool,
@@ -71,7 +71,7 @@ pub fn run(options: &Options) -> Result<(), ExperimentError> {
     let place = Where { path: work.path().to_owned(), label: disk.label };
     let narrow = |choice: Choice| {
         let part = Part::of(&choice).expect("only the parts are chosen");
-        vec![part.narrow(choice, options.size)]
+        part.narrow(choice, options.size)
     };
     let outcome = super::run_narrowed(run_options(options, place, &data, sync_ns), &narrow);
     let is_interrupted = matches!(outcome, Err(ExperimentError::Interrupted));

@@ -49,13 +49,13 @@ struct Run {
 /// # Errors
 /// Fails before the run for bad options, and at its end if a cell failed or it was interrupted.
 pub fn run(options: Options) -> Result<(), ExperimentError> {
-    run_narrowed(options, &|choice| vec![choice])
+    run_narrowed(options, &|choice| choice)
 }
 
-/// Like [`run`], but `narrow` replaces the choice for each experiment by any number of others.
+/// Like [`run`], but `narrow` restricts the choice for each experiment.
 fn run_narrowed(
     options: Options,
-    narrow: &dyn Fn(Choice) -> Vec<Choice>,
+    narrow: &dyn Fn(Choice) -> Choice,
 ) -> Result<(), ExperimentError> {
     let experiments = registry::chosen(&options.names)?;
     let declared: Vec<_> = experiments.iter().map(|experiment| experiment.declared()).collect();
@@ -76,11 +76,9 @@ fn run_narrowed(
             rounds: options.rounds(),
             seconds: None,
         };
-        for narrowed in narrow(choice) {
-            let (planned, left_out) = cells::plan(&narrowed);
-            cells.extend(planned);
-            skipped.extend(left_out);
-        }
+        let (planned, left_out) = cells::plan(&narrow(choice));
+        cells.extend(planned);
+        skipped.extend(left_out);
     }
     if cells.is_empty() {
         return Err(ExperimentError::Usage(format!(
@@ -109,7 +107,7 @@ fn run_narrowed(
     uringlog::ring::limits::raise_nofile();
     let terminal = match options.destination {
         Destination::Folder | Destination::Command => Terminal::new(),
-        Destination::SingleFile => Terminal::new().without_tables(),
+        Destination::SingleFile => Terminal::new().brief(),
     };
     let run = Run {
         options,
@@ -160,10 +158,12 @@ impl Run {
         };
         let cells: Vec<&Cell> = cells.iter().filter(|cell| !is_over(cell)).collect();
         self.announce(&cells);
-        // The bar counts estimated seconds, because one cell may take as long as fifty others.
+        // The bar weighs cells by their estimates, because one may take as long as fifty others.
         let scale = self.options.scale();
-        let bar =
-            self.terminal.task(estimate(&cells, scale).as_secs(), "all cells, in planned seconds");
+        let total_seconds = estimate(&cells, scale).as_secs().max(1);
+        let percent_after =
+            |count| 100 * estimate(&cells[..count], scale).as_secs() / total_seconds;
+        let bar = self.terminal.task(100, "the whole run, in per cent");
         self.calibrate("before", 0);
         for (number, cell) in cells.iter().enumerate() {
             if self.interrupt.is_set() {
@@ -171,7 +171,7 @@ impl Run {
             }
             self.run_cell(cell, cell.place(&labels), &cells[number + 1..])?;
             self.calibrate("between", cell.file_system);
-            bar.advance(estimate(&[cell], scale).as_secs());
+            bar.advance(percent_after(number + 1) - percent_after(number));
         }
         drop(bar);
         self.calibrate("after", 0);
@@ -254,7 +254,12 @@ impl Run {
         let seconds = started.elapsed().as_secs_f64();
         let why = reason.as_ref().map_or(String::new(), |why| format!(": {why}"));
         let shown = place.shown();
-        let left = about(estimate(remaining, self.options.scale()));
+        let left = match self.options.destination {
+            Destination::Folder | Destination::Command => {
+                about(estimate(remaining, self.options.scale()))
+            }
+            Destination::SingleFile => remaining.len().to_string(),
+        };
         self.terminal.tell(&format!("{shown}: {state} in {seconds:.1} s{why} ({left} left)"));
         self.state.cells.push(CellState { place, state: state.to_owned(), reason, seconds });
         self.output.write_figures(&self.figures)?;

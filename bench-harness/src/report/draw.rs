@@ -3,7 +3,7 @@
 use super::chart::{Axis, Bar, Chart, Curve, Panel, Scale, unique};
 use super::svg::{At, COLOURS, LINE, Svg, WIDTH, count, width, wrapped};
 
-const MARGIN: f64 = 12.0;
+pub const MARGIN: f64 = 12.0;
 /// Room for the ticks of a y axis.
 const LEFT: f64 = 66.0;
 /// Room for the ticks and the label of an x axis.
@@ -25,16 +25,7 @@ const STAND_INS: [(&str, &str); 2] =
 /// The chart as the text of an SVG file.
 pub fn svg(chart: &Chart) -> String {
     let mut svg = Svg::default();
-    let mut top = 20.0;
-    for line in wrapped(&chart.title, 72) {
-        svg.text("title", (MARGIN, top), &line);
-        top += 20.0;
-    }
-    for line in wrapped(&chart.subtitle, 100) {
-        svg.text("faint", (MARGIN, top), &line);
-        top += LINE;
-    }
-    top += 10.0;
+    let mut top = titles(&mut svg, &chart.title, &chart.subtitle);
     let height = if chart.panels.len() == 1 { HEIGHT_ALONE } else { HEIGHT_AMONG };
     for panel in &chart.panels {
         if !panel.title.is_empty() {
@@ -48,6 +39,20 @@ pub fn svg(chart: &Chart) -> String {
         top = bottom + if is_bare(panel) { LINE } else { BELOW } + 6.0;
     }
     svg.finish(&chart.title, top - 8.0)
+}
+
+/// Draws the title and the subtitle, and returns the y of the first line after them.
+pub fn titles(svg: &mut Svg, title: &str, subtitle: &str) -> f64 {
+    let mut top = 20.0;
+    for line in wrapped(title, 72) {
+        svg.text("title", (MARGIN, top), &line);
+        top += 20.0;
+    }
+    for line in wrapped(subtitle, 100) {
+        svg.text("faint", (MARGIN, top), &line);
+        top += LINE;
+    }
+    top + 10.0
 }
 
 /// Bars carry their values, so they do without an axis that has no label.

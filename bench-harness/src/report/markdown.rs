@@ -28,6 +28,12 @@ pub fn plain(text: &str) -> String {
     escaped
 }
 
+/// Returns the fragment that links to a heading, by the rule of the common Markdown hosts.
+pub fn anchor(heading: &str) -> String {
+    let is_kept = |letter: &char| letter.is_alphanumeric() || matches!(letter, '-' | '_');
+    heading.to_lowercase().replace(' ', "-").chars().filter(is_kept).collect()
+}
+
 /// Commands as a block, one a line.
 pub fn fenced(commands: &[&str]) -> String {
     let lines =

@@ -5,6 +5,7 @@ pub mod chart;
 mod derived;
 mod draw;
 mod html;
+mod intervals;
 pub mod load;
 mod markdown;
 mod page;

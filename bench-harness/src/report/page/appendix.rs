@@ -3,23 +3,21 @@
 use itertools::{Itertools, iproduct};
 use serde_json::Value;
 
-use super::keys::{self, Key, catch_up, cluster, read, write};
-use super::row::{
-    Contender, DIRECT, ExperimentFigures, FLOOR, KAFKA_NO_SYNC, PLAIN, Pair, Row, SYNCING_KAFKA,
-    Scope, URINGLOG, URINGLOG_NO_SYNC, amount, only,
+use super::contender::{
+    AGAINST_PLAIN, BOTH_BY_DEFAULT, BOTH_WITH_SYNCS, BOTH_WITHOUT_SYNCS, FLOOR, KAFKA_NO_SYNC,
+    Pair, SERVERS, SYNCING_KAFKA, URINGLOG, URINGLOG_NO_SYNC, label_of,
 };
-use super::{Page, device, growth, library, warnings};
+use super::keys::{self, Key, catch_up, cluster, read, write};
+use super::row::{ExperimentFigures, Row, Scope, amount, only};
+use super::{Page, bottleneck, checks, device, device_use, experiments, growth, library, setup};
 use crate::record::{Line, Place};
 use crate::report::chart::{digits, unique};
 use crate::report::load::Run;
-use crate::report::markdown::{fenced, table};
+use crate::report::markdown::{fenced, plain, table};
 use crate::stats::{Spread, spread};
 
-/// Every server that a load may have. A table leaves out those that did not take part.
-const SERVERS: [Contender; 7] =
-    [URINGLOG, PLAIN, DIRECT, SYNCING_KAFKA, URINGLOG_NO_SYNC, KAFKA_NO_SYNC, FLOOR];
-/// The page has the ratios of the other pairs.
-const PAIRS: [Pair; 2] = [URINGLOG.against(KAFKA_NO_SYNC), URINGLOG.against(FLOOR)];
+const PAIRS: [Pair; 5] =
+    [AGAINST_PLAIN, BOTH_WITH_SYNCS, BOTH_WITHOUT_SYNCS, BOTH_BY_DEFAULT, URINGLOG.against(FLOOR)];
 
 const ABOUT_WRITES: [Key; 7] = [
     // Only with a consumer does the write cache grow to its full size.
@@ -49,7 +47,8 @@ const ABOUT_THREE_BROKERS: [Key; 5] = [
 ];
 const METHOD: &str = "\
     - The contenders alternate within each round, and a figure is the median of its rounds.\n\
-    - A ratio is the quotient of two figures. Its interval is the sign test's for the ratios \
+    - A ratio is the quotient of two figures, inverted for a time or a cost, so that more is \
+    better. Its interval is the sign test's for the ratios \
     within the rounds, widened if necessary to include that quotient. It has 90 % confidence or \
     more from five rounds on, and is not corrected for the number of comparisons.\n\
     - A ratio that is uncertain by more than 30 %, or undecided, is given only as a range.\n";
@@ -73,17 +72,22 @@ const STARTS: [(&str, &str); 3] = [
 
 pub fn add(page: &mut Page, scope: Scope) {
     page.paragraph("# Appendix to the report");
-    for warning in warnings(scope.runs) {
+    for warning in setup::warnings(scope.runs) {
         page.paragraph(&format!("> {warning}"));
     }
     loads(page, scope);
+    bottlenecks(page, scope);
+    latencies(page, scope);
+    checks::add(page, scope.runs);
     let of_floor = ["cpu_per_request", "produce_p50", "produce_p99", "generator_busy"];
     by_load(page, scope, "floor", &of_floor);
     by_load(page, scope, "loads", &["drain_throughput", "cpu_per_gb", "memory", "client_busy"]);
     if let Some(source) = scope.experiment(library::EXPERIMENT) {
         page.paragraph("## The library");
-        let rows = library::rows(scope, "reopening after appends", "reopen_time");
-        page.compare(&rows, &library::CONTENDERS, &library::PAIRS);
+        for disk in scope.disks() {
+            let rows = library::rows(disk, "reopening after appends", "reopen_time");
+            page.compare(disk, &rows, &library::CONTENDERS, &library::PAIRS);
+        }
         page.paragraph(&notes(source.run, library::EXPERIMENT));
     }
     method(page, scope);
@@ -96,46 +100,84 @@ pub fn add(page: &mut Page, scope: Scope) {
     page.omissions();
 }
 
-/// Adds a table with all servers for each experiment whose loads the page shows.
+/// Adds a section for each experiment whose loads the page shows.
 fn loads(page: &mut Page, scope: Scope) {
-    let mut section = |title: &str, experiment: &str, rows: &[Row]| {
-        let Some(source) = scope.experiment(experiment) else { return };
-        page.paragraph(&format!("## {title}"));
-        page.compare(rows, &SERVERS, &PAIRS);
-        let parameter = if experiment == growth::EXPERIMENT { "partitions" } else { "load" };
-        device::add(page, &source, parameter, &[], &SERVERS);
-        page.paragraph(&notes(source.run, experiment));
-    };
-    let writes = keys::rows(scope, &[&keys::WRITES, &keys::FURTHER_WRITES, &ABOUT_WRITES]);
-    section("Writes", keys::ONE_HOST, &writes);
-    let reads = keys::rows(scope, &[&keys::MAIN_READS, &keys::FURTHER_READS, &ABOUT_READS]);
-    section("Reads", keys::READS, &reads);
-    let catching_up = keys::rows(scope, &[&keys::CATCHING_UP, &ABOUT_CATCHING_UP]);
-    section("A producer beside consumers that catch up", keys::CATCH_UP, &catching_up);
-    let three_brokers = keys::rows(scope, &[&keys::THREE_BROKERS, &ABOUT_THREE_BROKERS]);
-    section("Three brokers", keys::CLUSTER, &three_brokers);
-
+    let sections: [(&str, &str, [&[Key]; 2]); 4] = [
+        ("Writes", keys::ONE_HOST, [&keys::WRITES, &ABOUT_WRITES]),
+        ("Reads", keys::READS, [&keys::READING, &ABOUT_READS]),
+        ("Catching up", keys::CATCH_UP, [&keys::CATCHING_UP, &ABOUT_CATCHING_UP]),
+        ("Three brokers", keys::CLUSTER, [&keys::THREE_BROKERS, &ABOUT_THREE_BROKERS]),
+    ];
+    for (title, experiment, lists) in sections {
+        load_section(page, scope, title, experiment, |disk| keys::rows(disk, &lists));
+    }
     let delay = growth::Measure { label: "generator's delay", figure: "generator_late_p99" };
-    let by_measure = [growth::CPU, growth::P99, delay].map(|measure| growth::rows(scope, measure));
-    section("More partitions", growth::EXPERIMENT, &by_measure.concat());
+    let rows = |disk| {
+        [growth::CPU, growth::P99, delay].map(|measure| growth::rows(disk, measure)).concat()
+    };
+    load_section(page, scope, "More partitions", growth::EXPERIMENT, rows);
+    growth::picture(page, scope);
 }
 
-/// Adds the table of an experiment that is no part of the published set, and may have any engines.
-fn by_load(page: &mut Page, scope: Scope, experiment: &str, figures: &[&str]) {
+/// Adds the tables of the medians, the ratios and the device's requests, for each disk.
+fn load_section<'a>(
+    page: &mut Page,
+    scope: Scope<'a>,
+    title: &str,
+    experiment: &str,
+    rows_on: impl Fn(Scope<'a>) -> Vec<Row<'a>>,
+) {
     let Some(source) = scope.experiment(experiment) else { return };
-    let all = source.figures(figures[1], &[]);
-    let loads = unique(all.iter().filter_map(|figure| figure.parameters.get("load")?.as_str()));
-    let rows = iproduct!(loads, ["throughput"].iter().chain(figures)).map(|(load, figure)| {
-        let at_full_speed = [only("load", load), only("rate", Value::Null)].concat();
-        source.row(&format!("{load}, `{figure}`"), figure, &at_full_speed)
-    });
-    let variants = ["plain-direct", "plain-pool", "plain-file", "plain-no-write-cache"];
-    let mut contenders = vec![URINGLOG, KAFKA_NO_SYNC, SYNCING_KAFKA, FLOOR];
-    contenders.extend(variants.map(|engine| Contender::new(engine, engine)));
-    let pairs = contenders[1..].iter().map(|rival| URINGLOG.against(*rival)).collect_vec();
+    page.paragraph(&format!("## {title}"));
+    let parameter = if experiment == growth::EXPERIMENT { "partitions" } else { "load" };
+    for disk in scope.disks() {
+        let rows = rows_on(disk);
+        page.compare(disk, &rows, &SERVERS, &[]);
+        page.compare(disk, &rows, &[], &PAIRS);
+        device::add(page, disk, experiment, parameter, &[]);
+    }
+    page.paragraph(&notes(source.run, experiment));
+}
+
+fn bottlenecks(page: &mut Page, scope: Scope) {
+    for disk in scope.disks() {
+        let list = bottleneck::list(disk);
+        if !list.is_empty() {
+            page.paragraph(&format!("## What limits uringlog on {}", plain(&disk.name())));
+            page.paragraph(&list);
+        }
+    }
+}
+
+fn latencies(page: &mut Page, scope: Scope) {
+    if experiments::latency_rows(scope).is_empty() {
+        return;
+    }
+    page.paragraph("## Rolling, the index and retention");
+    for disk in scope.disks() {
+        page.compare(disk, &experiments::latency_rows(disk), &SERVERS, &PAIRS);
+    }
+}
+
+/// Adds the tables of an experiment that is no part of the published set, and may have any engines.
+fn by_load(page: &mut Page, scope: Scope, experiment: &str, figures: &[&str]) {
+    if scope.experiment(experiment).is_none() {
+        return;
+    }
     page.paragraph(&format!("## The experiment `{experiment}`"));
-    page.compare(&rows.collect_vec(), &contenders, &pairs);
-    device::add(page, &source, "load", &only("rate", Value::Null), &contenders);
+    let pairs = SERVERS[1..].iter().map(|rival| URINGLOG.against(*rival)).collect_vec();
+    for disk in scope.disks() {
+        let Some(source) = disk.experiment(experiment) else { continue };
+        let all = source.figures(figures[1], &[]);
+        let loads = unique(all.iter().filter_map(|figure| figure.parameters.get("load")?.as_str()));
+        let rows = iproduct!(loads, ["throughput"].iter().chain(figures)).map(|(load, figure)| {
+            let at_full_speed = [only("load", load), only("rate", Value::Null)].concat();
+            source.row(&format!("{load}, `{figure}`"), figure, &at_full_speed)
+        });
+
+        page.compare(disk, &rows.collect_vec(), &SERVERS, &pairs);
+        device::add(page, disk, experiment, "load", &only("rate", Value::Null));
+    }
 }
 
 fn method(page: &mut Page, scope: Scope) {
@@ -150,11 +192,15 @@ fn method(page: &mut Page, scope: Scope) {
     if figures().any(|figure| figure.figure == device::FIGURE) {
         text += device::METHOD;
     }
+    if let Some(source) = scope.experiment(device_use::EXPERIMENT) {
+        text += &notes(source.run, device_use::EXPERIMENT);
+    }
     if ["restart", "costs"].iter().any(|experiment| scope.experiment(experiment).is_some()) {
         text += "- In the sections below, the brackets hold the range of all rounds.\n";
     }
     page.paragraph("## Method");
     page.paragraph(&text);
+    page.paragraph(&device_use::legend(&keys::rows(scope, &[&keys::THROUGHPUTS])));
     page.paragraph(&fenced(&unique(scope.runs.iter().map(|run| run.state.command.as_str()))));
 }
 
@@ -192,7 +238,7 @@ fn start_up(page: &mut Page, source: &ExperimentFigures) {
         });
         vec![row.label.clone(), ours, kafka]
     });
-    page.text += &table(&["start", "uringlog", "Kafka"], cells.collect());
+    page.text += &table(&["start", URINGLOG.label, SYNCING_KAFKA.label], cells.collect());
 }
 
 /// Each round of `costs` records the same tables, and for each a note that begins with its title.
@@ -224,7 +270,7 @@ fn costs(page: &mut Page, run: &Run) {
         let method =
             notes.extract_if(.., |note| note.starts_with(&head)).map(|note| &note[head.len()..]);
         page.text += &format!("## {title}\n\n{}\n\n", method.collect::<Vec<_>>().join(" "));
-        let heads = ["server", "mode"].into_iter().chain(columns.iter().map(String::as_str));
+        let heads = ["server"].into_iter().chain(columns.iter().map(String::as_str));
         page.text += &table(&heads.collect::<Vec<_>>(), rows);
     }
     page.text.extend(notes.iter().map(|note| format!("{note}\n\n")));
@@ -232,6 +278,11 @@ fn costs(page: &mut Page, run: &Run) {
 
 /// The text that tells a row from the others of its table.
 fn case(place: &Place, row: &[String]) -> Vec<String> {
-    let server = if place.engine == "kafka" { "Kafka" } else { "uringlog" };
-    vec![server.to_owned(), place.mode.clone(), row.first().cloned().unwrap_or_default()]
+    let server = match (place.engine.as_str(), place.mode.as_str()) {
+        ("uring", "page-cache") => URINGLOG_NO_SYNC.label.to_owned(),
+        ("kafka", "page-cache") => KAFKA_NO_SYNC.label.to_owned(),
+        (engine, "page-cache") => format!("{} without syncs", label_of(engine)),
+        (engine, _) => label_of(engine).to_owned(),
+    };
+    vec![server, row.first().cloned().unwrap_or_default()]
 }

@@ -3,7 +3,8 @@
 use itertools::iproduct;
 
 use super::Page;
-use super::row::{Contender, ExperimentFigures, Only, Row, only, with_commas};
+use super::contender::{Contender, SERVERS};
+use super::row::{Only, Row, Scope, only, with_commas};
 use crate::parameters::shown;
 use crate::report::chart::unique;
 use crate::report::markdown::{plain, table};
@@ -26,26 +27,22 @@ const COLUMNS: [(&str, &str); 6] = [
 ];
 
 /// Adds a table with a line for each contender and each value of `parameter`.
-pub fn add(
-    page: &mut Page,
-    source: &ExperimentFigures,
-    parameter: &str,
-    filter: &Only,
-    contenders: &[Contender],
-) {
+pub fn add(page: &mut Page, disk: Scope, experiment: &str, parameter: &str, filter: &Only) {
+    let Some(source) = disk.experiment(experiment) else { return };
     let figures = source.figures(FIGURE, filter);
     let values = unique(figures.iter().filter_map(|figure| figure.parameters.get(parameter)));
     let mut lines = Vec::new();
-    for (value, contender) in iproduct!(values, contenders) {
+    for (value, contender) in iproduct!(values, SERVERS) {
         let of_load = [filter, &only(parameter, value.clone())].concat();
         let mut cells = vec![format!("{}, {}", plain(&shown(value)), contender.label)];
         for (heading, figure) in COLUMNS {
             let row = source.row(heading, figure, &of_load);
-            cells.push(cell(&row, *contender).unwrap_or_default());
+            cells.push(cell(&row, contender).unwrap_or_default());
         }
         lines.push(cells);
     }
-    let mut headings = vec![parameter];
+    let first_heading = disk.table_head(parameter);
+    let mut headings = vec![first_heading.as_str()];
     headings.extend(COLUMNS.map(|(heading, _)| heading));
     page.text += &table(&headings, lines);
 }

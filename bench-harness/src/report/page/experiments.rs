@@ -6,11 +6,11 @@ use hdrhistogram::Histogram;
 use itertools::{Itertools, iproduct};
 use serde_json::Value;
 
-use super::Page;
-use super::row::{
-    Contender, ExperimentFigures, Only, PLAIN, RING, Row, SYNCING_KAFKA, Scope, amount, only,
+use super::contender::{
+    AGAINST_PLAIN, BEST_PLAIN, Contender, PLAIN_FILES, SERVERS, URINGLOG, label_of,
 };
-use super::verdict::Headline;
+use super::row::{ExperimentFigures, Only, Row, Scope, amount, only};
+use super::{Page, setup};
 use crate::measure::f64_of;
 use crate::record::Picture;
 use crate::record::latency::total;
@@ -24,7 +24,6 @@ const ABOVE_MIN: f64 = 10.0;
 const BINS_A_DECADE: f64 = 12.0;
 const QUANTILES: [&str; 2] = ["p50", "p90"];
 const COLD: &str = "read_at_offset_cold";
-const KAFKA: Contender = SYNCING_KAFKA.called("Kafka");
 
 /// An experiment's result, which its heading states.
 #[derive(Default)]
@@ -46,7 +45,6 @@ struct Request {
 /// The latencies of one contender and kind of request, in one round.
 struct Distribution {
     contender: Contender,
-    engine: &'static str,
     request: Request,
     histogram: Histogram<u64>,
 }
@@ -60,8 +58,6 @@ struct Subject {
     latency_picture: &'static str,
     /// The kind of request that the section is about comes first.
     requests: [Request; 2],
-    /// The opening of a sentence about that kind of request.
-    situation: &'static str,
     /// Derives the finding from the figures and the parameters of the phenomenon's picture.
     finding: for<'a> fn(&ExperimentFigures<'a>, &Only) -> Option<Finding<'a>>,
 }
@@ -76,7 +72,6 @@ const SUBJECTS: [Subject; 3] = [
             Request { latency: "wire_append_that_rolls", label: "appends that roll" },
             Request { latency: "wire_other_append", label: "appends that do not roll" },
         ],
-        situation: "When an append rolls its segment",
         finding: rolling,
     },
     Subject {
@@ -88,7 +83,6 @@ const SUBJECTS: [Subject; 3] = [
             Request { latency: "read_at_offset", label: "cached lookups" },
             Request { latency: COLD, label: "cold lookups" },
         ],
-        situation: "Fetching from a random offset",
         finding: index,
     },
     Subject {
@@ -100,7 +94,6 @@ const SUBJECTS: [Subject; 3] = [
             Request { latency: "append_during_pass", label: "appends during deletion" },
             Request { latency: "append_before_pass", label: "appends before deletion" },
         ],
-        situation: "Appending while retention deletes",
         finding: retention,
     },
 ];
@@ -109,7 +102,7 @@ fn rolling<'a>(source: &ExperimentFigures<'a>, _: &Only) -> Option<Finding<'a>> 
     let rolling = source.row("", "wire_append_that_rolls_p50", &[]);
     let others = source.row("", "wire_other_append_p50", &[]);
     let ratio_of = |contender| Some(rolling.median(contender)? / others.median(contender)?);
-    let times = factor(ratio_of(RING).or_else(|| ratio_of(PLAIN))?);
+    let times = factor(ratio_of(URINGLOG).or_else(|| ratio_of(BEST_PLAIN))?);
     let statement = format!("an append that rolls takes {times} times as long as another one");
     Some(Finding { statement, rows: Vec::new() })
 }
@@ -142,31 +135,14 @@ fn retention<'a>(source: &ExperimentFigures<'a>, drawn: &Only) -> Option<Finding
 pub(super) fn sections(page: &mut Page, scope: Scope) {
     for subject in &SUBJECTS {
         if let Some(source) = scope.experiment(subject.experiment) {
-            subject.section(page, &source);
+            subject.section(page, scope, &source);
         }
     }
 }
 
-/// Returns a quantile of every latency of the three experiments.
-pub(super) fn latency_rows<'a>(scope: Scope<'a>, quantile: &str) -> Vec<Row<'a>> {
-    let mut rows = Vec::new();
-    for subject in &SUBJECTS {
-        let Some(source) = scope.experiment(subject.experiment) else { continue };
-        for request in subject.valid_requests(&source) {
-            rows.push(subject.latency_row(&source, request, quantile));
-        }
-    }
-    rows
-}
-
-/// Returns the median of the latency that each experiment is about.
-pub(super) fn headlines(scope: Scope<'_>) -> Vec<Headline<'_>> {
-    let headline = |subject: &Subject| {
-        let source = scope.experiment(subject.experiment)?;
-        let row = subject.latency_row(&source, subject.requests[0], "p50");
-        Some(Headline { situation: subject.situation.to_owned(), measure: "in the median", row })
-    };
-    SUBJECTS.iter().filter_map(headline).collect()
+/// Returns the quantiles of every latency of the three experiments.
+pub(super) fn latency_rows(scope: Scope<'_>) -> Vec<Row<'_>> {
+    SUBJECTS.iter().flat_map(|subject| subject.latency_rows(scope, &QUANTILES)).collect()
 }
 
 /// Returns the histograms that the sections are drawn from.
@@ -184,25 +160,31 @@ pub fn logs(run: &Run) -> Vec<LatencyFile<'_>> {
 }
 
 impl Subject {
-    fn section(&self, page: &mut Page, source: &ExperimentFigures) {
+    fn section(&self, page: &mut Page, scope: Scope, source: &ExperimentFigures) {
         let phenomenon = declared(source, self.phenomenon_picture);
         let drawn_with = phenomenon.as_ref().map_or(&[][..], |picture| &picture.only);
-        let Finding { statement, mut rows } =
+        let Finding { statement, rows: mut found_rows } =
             (self.finding)(source, drawn_with).unwrap_or_default();
         if statement.is_empty() {
             page.heading(self.title);
         } else {
-            page.heading(&format!("{}: {statement}", self.title));
+            let heading = format!("{}: {statement}", self.title);
+            page.heading(&heading);
+            page.summarize(&heading);
         }
 
         let requests = self.valid_requests(source);
         if requests.len() < self.requests.len() {
             page.leave_out("Nothing was read from a device", "cold lookups".to_owned());
         }
-        for (request, quantile) in iproduct!(&requests, QUANTILES) {
-            rows.push(self.latency_row(source, *request, quantile));
+        for disk in scope.disks() {
+            let mut rows = Vec::new();
+            if disk.file_system == source.disk() {
+                rows.append(&mut found_rows);
+            }
+            rows.extend(self.latency_rows(disk, &["p50"]));
+            page.compare(disk, &rows, &SERVERS, &[AGAINST_PLAIN]);
         }
-        page.compare(&rows, &[RING, PLAIN, KAFKA], &[RING.against(PLAIN), RING.against(KAFKA)]);
 
         if let Some((picture, chart)) = phenomenon.and_then(|picture| drawn(source, picture)) {
             page.show(self.experiment, &chart, &picture.see);
@@ -228,6 +210,12 @@ impl Subject {
         requests
     }
 
+    fn latency_rows<'a>(&self, scope: Scope<'a>, quantiles: &[&str]) -> Vec<Row<'a>> {
+        let Some(source) = scope.experiment(self.experiment) else { return Vec::new() };
+        let cases = iproduct!(self.valid_requests(&source), quantiles);
+        cases.map(|(request, quantile)| self.latency_row(&source, request, quantile)).collect()
+    }
+
     fn latency_row<'a>(
         &self,
         source: &ExperimentFigures<'a>,
@@ -236,7 +224,9 @@ impl Subject {
     ) -> Row<'a> {
         let label = format!("{}, {quantile}", request.label);
         let figure = format!("{}_{quantile}", request.latency);
-        source.row(&label, &figure, &self.timed_with(source))
+        let mut row = source.row(&label, &figure, &self.timed_with(source));
+        row.is_main = request == self.requests[0] && quantile == "p50";
+        row
     }
 }
 
@@ -268,11 +258,11 @@ fn drawn(source: &ExperimentFigures, picture: Picture) -> Option<(Picture, Chart
         let label = curve.label.trim_start_matches(&format!("{engine}, "));
         curve.label = label.replace("walked bytes mean", "bytes that a lookup scans");
     }
-    chart.subtitle = format!("Read from the files that the engine {engine} wrote");
+    chart.subtitle = format!("Read from the files that {} wrote", label_of(&engine));
     Some((picture, chart))
 }
 
-/// Adds the picture of the latencies. `main_row` tells which engine stands for plain files.
+/// Adds the picture of the latencies. `main_row` tells which plain files are the best.
 fn histograms(
     page: &mut Page,
     source: &ExperimentFigures,
@@ -281,17 +271,21 @@ fn histograms(
     picture: &Picture,
 ) {
     let mut distributions = Vec::new();
-    for (request, contender) in iproduct!(requests.iter().copied(), [RING, PLAIN]) {
-        let engine = main_row.engine(contender);
+    let plain_files = main_row.best_plain().or_else(|| {
+        // A short run has too few samples for a median, and so no best configuration.
+        PLAIN_FILES.into_iter().find(|contender| main_row.is_thin(*contender))
+    });
+    let contenders = [URINGLOG].into_iter().chain(plain_files);
+    for (request, contender) in iproduct!(requests.iter().copied(), contenders) {
         let mut files = files(source, request.latency, &picture.only);
-        files.retain(|file| file.place.engine == engine);
+        files.retain(|file| file.place.engine == contender.engine);
         if let Some(histogram) = median_round(&files).filter(|histogram| !histogram.is_empty()) {
-            distributions.push(Distribution { contender, engine, request, histogram });
+            distributions.push(Distribution { contender, request, histogram });
         }
     }
     let Some(first) = distributions.first() else { return };
     let title = format!("The latency of {}", first.request.label);
-    let subtitle = format!("Each curve is the median round by p90; {}", super::short_setup(source));
+    let subtitle = format!("Each curve is the median round by p90; {}", setup::subtitle(source));
     let chart = Chart { title, subtitle, panels: panels(&distributions, first.request) };
     let experiment = &source.place.experiment;
     page.show(&format!("{experiment}-latency"), &chart, &picture.see);
@@ -327,10 +321,10 @@ fn panels(distributions: &[Distribution], main: Request) -> Vec<Panel> {
     let most = histograms.iter().map(|histogram| histogram.max()).max().unwrap_or(1);
     let bins = bin_of(least) - 1.0..=bin_of(most) + 1.0;
 
-    for Distribution { contender, engine, request, histogram } in distributions {
+    for Distribution { contender, request, histogram } in distributions {
         let name = contender.label;
         let count = f64_of(histogram.len());
-        let curve = |label, points| Curve { label, engine: (*engine).to_owned(), points };
+        let curve = |label, points| Curve { label, engine: contender.engine.to_owned(), points };
         let mut points = select::percentile_points(histogram);
         // The minimum is left out because it is down to chance. So is a curve with too few values
         // to reach the median.

@@ -1,13 +1,11 @@
-//! The section on one load with more and more partitions.
+//! The figures of one load with more and more partitions.
 
 use itertools::Itertools;
 
-use super::row::{
-    Contender, KAFKA_NO_SYNC, Row, Scope, URINGLOG, URINGLOG_NO_SYNC, only, with_commas,
-};
-use super::verdict::Headline;
-use super::{Page, chart};
-use crate::report::chart::{Axis, Curve, Panel, Point, Scale};
+use super::contender::{Contender, KAFKA_NO_SYNC, URINGLOG, URINGLOG_NO_SYNC};
+use super::row::{Row, Scope, only, with_commas};
+use super::{Page, setup};
+use crate::report::chart::{Axis, Chart, Curve, Panel, Point, Scale};
 
 pub const EXPERIMENT: &str = "growth";
 
@@ -21,28 +19,21 @@ pub struct Measure {
 pub const CPU: Measure = Measure { label: "CPU per batch", figure: "cpu_per_batch" };
 pub const P99: Measure = Measure { label: "p99", figure: "produce_p99" };
 
-const CONTENDERS: [Contender; 3] =
-    [URINGLOG.called("uringlog with syncs"), URINGLOG_NO_SYNC, KAFKA_NO_SYNC];
+const CONTENDERS: [Contender; 3] = [URINGLOG, URINGLOG_NO_SYNC, KAFKA_NO_SYNC];
 
-pub fn section(page: &mut Page, scope: Scope) {
+pub fn picture(page: &mut Page, scope: Scope) {
     let Some(source) = scope.experiment(EXPERIMENT) else { return };
-    let panels = vec![
+    let mut panels = vec![
         panel(&rows(scope, CPU), Axis::linear(CPU.label, Scale::Time)),
         panel(&rows(scope, P99), Axis::log(P99.label, Scale::Time)),
     ];
-    let chart = chart(&source, "The same load on more and more partitions", panels);
-    if chart.panels.is_empty() {
+    panels.retain(|panel| !panel.is_empty());
+    if panels.is_empty() {
         return;
     }
-
-    page.heading("More partitions");
-    let headlines = [headline(scope, CPU, "of CPU per batch"), headline(scope, P99, "at the p99")];
-    let [with_syncs, without_syncs, kafka] = CONTENDERS;
-    let mut sentences = Vec::new();
-    for pair in [without_syncs.against(kafka), with_syncs.against(kafka)] {
-        sentences.extend(headlines.iter().filter_map(|headline| headline.sentence(pair)));
-    }
-    page.findings(&sentences);
+    let title = "The same load on more and more partitions".to_owned();
+    let subtitle = format!("Median and middle half of the rounds; {}", setup::subtitle(&source));
+    let chart = Chart { title, subtitle, panels };
     let caption =
         "Lower is better. The CPU time is the server's own, without the kernel's writeback.";
     page.show(EXPERIMENT, &chart, caption);
@@ -62,12 +53,6 @@ pub fn rows(scope: Scope<'_>, measure: Measure) -> Vec<Row<'_>> {
     rows
 }
 
-/// Returns the headline for the largest number of partitions.
-fn headline<'a>(scope: Scope<'a>, measure: Measure, words: &'static str) -> Headline<'a> {
-    let row = rows(scope, measure).pop().unwrap_or_default();
-    Headline { situation: format!("On {} partitions", partitions(&row)), measure: words, row }
-}
-
 fn partitions(row: &Row) -> String {
     with_commas(row.parameter("partitions").unwrap_or_default())
 }
@@ -78,7 +63,6 @@ fn panel(rows: &[Row], y: Axis) -> Panel {
     x.marks.extend(rows.iter().filter_map(mark));
 
     let mut panel = Panel::new(x, y);
-    let Some(first_row) = rows.first() else { return panel };
     for contender in CONTENDERS {
         let points = rows.iter().filter_map(|row| {
             let x = row.parameter("partitions")?;
@@ -87,7 +71,7 @@ fn panel(rows: &[Row], y: Axis) -> Panel {
         });
         panel.curves.push(Curve {
             label: contender.label.to_owned(),
-            engine: first_row.engine(contender).to_owned(),
+            engine: contender.engine.to_owned(),
             points: points.collect(),
         });
     }

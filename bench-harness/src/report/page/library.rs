@@ -4,33 +4,32 @@ use itertools::Itertools;
 use serde_json::Value;
 
 use super::Page;
-use super::row::{Contender, Pair, Row, Scope, amount, only};
-use super::verdict::summary;
+use super::contender::{Contender, Pair};
+use super::row::{Row, Scope, amount, only};
 
 pub const EXPERIMENT: &str = "embedded";
 
-const STORE: Contender = Contender::new("uringlog", "uringlog");
-const OKAYWAL: Contender = Contender::new("okaywal", "okaywal");
-const RAFT_ENGINE: Contender = Contender::new("raft-engine", "raft-engine");
+const STORE: Contender = Contender::library("uringlog");
+const OKAYWAL: Contender = Contender::library("okaywal");
+const RAFT_ENGINE: Contender = Contender::library("raft-engine");
 pub const CONTENDERS: [Contender; 3] = [STORE, OKAYWAL, RAFT_ENGINE];
 pub const PAIRS: [Pair; 2] = [STORE.against(OKAYWAL), STORE.against(RAFT_ENGINE)];
 
 pub fn section(page: &mut Page, scope: Scope) {
-    let mut rows = rows(scope, "appends", "append_rate");
-    if rows.is_empty() {
+    if scope.experiment(EXPERIMENT).is_none() {
         return;
     }
-    rows.extend(self::rows(scope, "reads", "read_rate"));
-    rows.extend(self::rows(scope, "cold reads", "cold_read_rate"));
     page.heading("The library against its peers");
     page.paragraph(
         "These logs run inside the program, without a server. Each writer waits until its append \
          is durable. The reads follow a reopening, and the figures are records a second.",
     );
-    for summary in PAIRS.iter().filter_map(|pair| summary(&rows, *pair)) {
-        page.finding(&summary);
+    for disk in scope.disks() {
+        let appends = rows(disk, "appends", "append_rate");
+        let reads = rows(disk, "reads", "read_rate");
+        let cold_reads = rows(disk, "cold reads", "cold_read_rate");
+        page.compare(disk, &[appends, reads, cold_reads].concat(), &CONTENDERS, &PAIRS);
     }
-    page.compare(&rows, &CONTENDERS, &PAIRS);
 }
 
 /// Returns a row of one figure for each load. The loads differ in their numbers of writers.

@@ -2,45 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use itertools::Itertools;
 use serde_json::Value;
 
+use super::contender::{BEST_PLAIN, Contender, PLAIN_FILES, Pair};
+use super::device_use::DeviceUse;
 use super::ratio::Ratio;
-use super::verdict::Verdict;
-use crate::cell::EngineName;
-use crate::engines::server;
+use crate::machine::FileSystem;
 use crate::record::{Better, Figure, Place};
-use crate::report::chart::{Bar, Scale, digits};
+use crate::report::chart::{Scale, digits};
 use crate::report::load::Run;
 use crate::report::markdown::plain;
 use crate::stats::{Spread, middle_half};
-
-/// A server or library that the page compares with others.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub struct Contender {
-    /// The name in the recorded figures.
-    engine: &'static str,
-    /// The name on the page.
-    pub label: &'static str,
-}
-
-pub const URINGLOG: Contender = Contender::new("uring", "uringlog");
-pub const URINGLOG_NO_SYNC: Contender =
-    Contender::new(server::URING_NO_SYNC, "uringlog without syncs");
-pub const SYNCING_KAFKA: Contender = Contender::new("kafka", "Kafka with syncs");
-pub const KAFKA_NO_SYNC: Contender = Contender::new(server::KAFKA_NO_SYNC, "Kafka without syncs");
-pub const FLOOR: Contender = Contender::new(server::FLOOR, "the floor");
-/// Beside its own variants, uringlog is named by its engine.
-pub const RING: Contender = URINGLOG.called("io_uring");
-/// This contender stands for one of two engines, which [`Row::engine`] chooses.
-pub const PLAIN: Contender = Contender::new("plain", "plain files");
-pub const DIRECT: Contender = Contender::new("plain-direct", "plain files with direct I/O");
-
-/// Two contenders, of which `one` is judged against `other`.
-#[derive(Clone, Copy)]
-pub struct Pair {
-    pub one: Contender,
-    pub other: Contender,
-}
 
 /// Parameters and the values that they must have; null for one that must be absent.
 pub type Only = [(String, Value)];
@@ -49,8 +22,8 @@ pub type Only = [(String, Value)];
 #[derive(Clone, Copy)]
 pub struct Scope<'a> {
     pub runs: &'a [Run],
-    /// The label of a file system, or `None` for the first one that an experiment has run on.
-    pub file_system: Option<&'a str>,
+    /// A file system, or `None` for the first one that an experiment has run on.
+    pub file_system: Option<&'a FileSystem>,
 }
 
 /// The figures of one experiment in one run, durability mode and file system.
@@ -72,30 +45,39 @@ pub struct Rounds {
 #[derive(Clone, Default)]
 pub struct Row<'a> {
     pub label: String,
+    /// Whether a chart shows the figure even if it is no loss.
+    pub is_main: bool,
+    pub device: DeviceUse,
     figures: Vec<&'a Figure>,
 }
 
-impl Contender {
-    pub const fn new(engine: &'static str, label: &'static str) -> Contender {
-        Contender { engine, label }
-    }
-
-    /// Returns this contender under another name on the page.
-    pub const fn called(self, label: &'static str) -> Contender {
-        Contender { label, ..self }
-    }
-
-    pub const fn against(self, other: Contender) -> Pair {
-        Pair { one: self, other }
-    }
-}
-
 impl<'a> Scope<'a> {
+    /// Returns a scope for each file system of the runs.
+    pub fn disks(self) -> Vec<Scope<'a>> {
+        let all = self.runs.iter().flat_map(|run| &run.machine.file_systems);
+        let distinct = all.unique_by(|disk| &disk.label);
+        distinct.map(|disk| Scope { file_system: Some(disk), ..self }).collect()
+    }
+
+    pub fn name(self) -> String {
+        self.file_system.map(FileSystem::name).unwrap_or_default()
+    }
+
+    /// Adds the disk's name to the head of a table, if the disk is a model or one of several.
+    pub fn table_head(self, head: &str) -> String {
+        let is_model = self.file_system.is_some_and(|disk| disk.model.is_some());
+        if is_model || 1 < self.disks().len() {
+            format!("{head} on {}", plain(&self.name()))
+        } else {
+            head.to_owned()
+        }
+    }
+
     /// Selects the first run that has the experiment. Device mode is preferred.
     pub fn experiment(self, name: &str) -> Option<ExperimentFigures<'a>> {
         let is_wanted = |place: &&Place| {
             place.experiment == name
-                && self.file_system.is_none_or(|label| label == place.file_system)
+                && self.file_system.is_none_or(|disk| disk.label == place.file_system)
         };
         self.runs.iter().find_map(|run| {
             let places = run.figures.iter().map(|figure| &figure.place).filter(is_wanted);
@@ -106,6 +88,10 @@ impl<'a> Scope<'a> {
 }
 
 impl<'a> ExperimentFigures<'a> {
+    pub fn disk(&self) -> Option<&'a FileSystem> {
+        self.run.machine.file_systems.iter().find(|disk| disk.label == self.place.file_system)
+    }
+
     /// Whether something that was recorded at `place` with `parameters` is selected.
     pub fn has(&self, place: &Place, parameters: &BTreeMap<String, Value>, only: &Only) -> bool {
         let is_same_place = place.experiment == self.place.experiment
@@ -123,7 +109,7 @@ impl<'a> ExperimentFigures<'a> {
 
     /// In `label`, the word RATE stands for the rate that was offered.
     pub fn row(&self, label: &str, name: &str, only: &Only) -> Row<'a> {
-        let mut row = Row { label: String::new(), figures: self.figures(name, only) };
+        let mut row = Row { figures: self.figures(name, only), ..Row::default() };
         let rate = amount(row.parameter("rate").unwrap_or_default(), "bytes/s");
         row.label = label.replace("RATE", &rate);
         row
@@ -173,32 +159,18 @@ impl Row<'_> {
         self.figures.first()?.parameters.get(name)?.as_f64()
     }
 
-    /// Whether the figure was recorded with this flag set.
-    pub fn has_flag(&self, name: &str) -> bool {
-        let value = self.figures.first().and_then(|figure| figure.parameters.get(name));
-        value == Some(&Value::Bool(true))
-    }
-
     /// The value of a figure that is read from the files, and so is the same on every engine.
     pub fn value(&self) -> Option<f64> {
         self.figures.first()?.number()
     }
 
-    /// Returns the name under which a contender's figures were recorded. Plain files do best with a
-    /// pool of threads under a load, and without one if a single request is in flight.
-    pub fn engine(&self, contender: Contender) -> &'static str {
-        if contender.engine != PLAIN.engine {
-            return contender.engine;
-        }
-        let mut by_preference =
-            [EngineName::PlainFile, EngineName::PlainPool].map(EngineName::name);
-        let is_under_load = self.parameter("turn").is_some();
-        if is_under_load {
-            by_preference.reverse();
-        }
-        let [preferred, other] = by_preference;
-        let has_preferred = self.figures.iter().any(|figure| figure.place.engine == preferred);
-        if has_preferred { preferred } else { other }
+    /// Returns the configuration of plain files that has the best median.
+    pub fn best_plain(&self) -> Option<Contender> {
+        let sign = if self.better()? == Better::Higher { 1.0 } else { -1.0 };
+        let scores =
+            PLAIN_FILES.iter().filter_map(|plain| Some((*plain, sign * self.median(*plain)?)));
+        let (best, _) = scores.max_by(|(_, one), (_, other)| one.total_cmp(other))?;
+        Some(best)
     }
 
     /// Whether the recorder has marked a percentile as having fewer than ten values above it.
@@ -211,6 +183,9 @@ impl Row<'_> {
 
     /// Returns a contender's figure, if it may be quoted.
     pub fn get(&self, contender: Contender) -> Option<Rounds> {
+        if contender == BEST_PLAIN {
+            return self.get(self.best_plain()?);
+        }
         if self.is_thin(contender) {
             return None;
         }
@@ -229,29 +204,20 @@ impl Row<'_> {
     }
 
     pub fn shown(&self, contender: Contender) -> Option<String> {
-        Some(amount(self.median(contender)?, self.unit()))
+        let median = self.median(contender)?;
+        Some(amount(median, self.unit()) + &self.device.remark(contender, median))
     }
 
-    /// Returns the pair's ratio, if the figure is a cost or a speed and not a description of the
-    /// run.
+    /// Returns how many times better the pair's first contender is, if the figure is a cost or a
+    /// speed and not a description of the run.
     pub fn ratio(&self, pair: Pair) -> Option<Ratio> {
-        self.better()?;
-        Ratio::paired(&self.get(pair.one)?, &self.get(pair.other)?)
-    }
-
-    /// Returns the verdict on the pair's first contender. A size is neither fast nor slow.
-    pub fn verdict(&self, pair: Pair) -> Option<Verdict> {
-        if self.unit() == "bytes" {
-            return None;
+        let one = self.get(pair.one)?;
+        let other = self.get(pair.other)?;
+        if self.better()? == Better::Higher {
+            Ratio::paired(&one, &other)
+        } else {
+            Ratio::paired(&other, &one)
         }
-        Some(Verdict::of(self.ratio(pair)?.direction, self.better()?))
-    }
-
-    pub fn bar(&self, contender: Contender) -> Option<Bar> {
-        let Spread { min: low, median: value, max: high } = self.get(contender)?.spread;
-        let engine = self.engine(contender).to_owned();
-        let label = contender.label.to_owned();
-        Some(Bar { group: String::new(), label, engine, low, value, high })
     }
 
     fn better(&self) -> Option<Better> {
@@ -260,7 +226,6 @@ impl Row<'_> {
     }
 
     fn figures_of(&self, contender: Contender) -> impl Iterator<Item = &Figure> {
-        let engine = self.engine(contender);
-        self.figures.iter().copied().filter(move |figure| figure.place.engine == engine)
+        self.figures.iter().copied().filter(move |figure| figure.place.engine == contender.engine)
     }
 }

@@ -1,0 +1,51 @@
+//! Names what limits uringlog's throughput in each load at full speed.
+
+use itertools::Itertools;
+
+use super::contender::URINGLOG;
+use super::keys::{self, Key};
+use super::row::{Scope, amount};
+
+/// A core that is busy for this share of the time limits the throughput.
+const SATURATED: f64 = 0.85;
+
+/// Returns a list with an item for each load.
+pub fn list(scope: Scope) -> String {
+    let loads = [
+        (keys::SMALL, "small batches"),
+        (keys::LARGE, "1 MB batches"),
+        (keys::TAIL, "1 MB batches and a consumer"),
+        (keys::WARM, "warm reads"),
+        (keys::COLD, "cold reads"),
+    ];
+    loads.iter().filter_map(|(key, name)| limit(scope, *key, name)).join("\n")
+}
+
+fn limit(scope: Scope, throughput: Key, load: &str) -> Option<String> {
+    let median = |key: Key| key.row(scope).median(URINGLOG);
+    let gigabytes_per_second = median(throughput)? / 1e9;
+    let server_busy = gigabytes_per_second * median(throughput.with_figure("cpu_per_gb"))?;
+    let generator_busy = median(throughput.with_figure("generator_busy"))?;
+    let server = amount(server_busy.min(1.0), "ratio");
+    let generator = amount(generator_busy, "ratio");
+    let source = scope.experiment(throughput.experiment)?;
+    let shares_core = source.run.machine.cores_usable == 1;
+    let cause = if shares_core && SATURATED <= server_busy + generator_busy {
+        "the one core is the limit, which the server shares with the load generator".to_owned()
+    } else if SATURATED <= server_busy {
+        format!("the server's core is the limit: it is {server} busy")
+    } else if SATURATED <= generator_busy {
+        format!("the load generator is the limit: it is {generator} busy")
+    } else if throughput == keys::WARM || source.place.file_system == "tmpfs" {
+        format!(
+            "no core is saturated: the server's is {server} busy, and the load generator \
+             {generator}"
+        )
+    } else {
+        format!(
+            "the device is the limit: the server's core is {server} busy, and the load generator \
+             {generator}"
+        )
+    };
+    Some(format!("- With {load}, {cause}."))
+}

@@ -1,0 +1,90 @@
+//! The page's answer: three sentences and one chart that compare io_uring with plain files.
+
+use itertools::Itertools;
+
+use super::contender::AGAINST_PLAIN;
+use super::ratios::{self, Comparison};
+use super::row::{Row, Scope};
+use super::{Page, experiments, keys};
+use crate::report::chart::factor;
+use crate::report::intervals::Verdict;
+use crate::report::markdown::plain;
+
+const TITLE: &str = "What io_uring changes: uringlog against the best plain files";
+const INTRODUCTION: &str = "uringlog uses io_uring, and *the best plain files* are the same server \
+    with ordinary system calls, in the measured configuration that did best in each figure.";
+
+/// The figures of one disk that both contenders have.
+struct Compared<'a> {
+    disk: String,
+    rows: Vec<Row<'a>>,
+}
+
+pub fn add(page: &mut Page, scope: Scope) {
+    let comparisons = comparisons();
+    let Some(chart) = ratios::chart(TITLE, scope, &comparisons) else { return };
+    let mut disks = Vec::new();
+    for disk in scope.disks() {
+        let rows =
+            comparisons.iter().flat_map(|comparison| comparison.measured(disk)).collect_vec();
+        if !rows.is_empty() {
+            disks.push(Compared { disk: plain(&disk.name()), rows });
+        }
+    }
+    let counts = disks.iter().map(Compared::counts).join("; on ");
+    let gain = largest(&disks, Verdict::Better, "gain");
+    let loss = largest(&disks, Verdict::Worse, "loss");
+    let sentences = format!("{INTRODUCTION} On {counts}. It has {gain}, and {loss}.");
+    page.paragraph(&sentences);
+    page.summarize(&sentences);
+    page.show_ratios("ring", &chart);
+}
+
+fn comparisons() -> [Comparison; 3] {
+    let pair = AGAINST_PLAIN;
+    [
+        Comparison { heading: "Writes", pair, rows: |disk| keys::rows(disk, &[&keys::WRITES]) },
+        Comparison {
+            heading: "Reads",
+            pair,
+            rows: |disk| keys::rows(disk, &[&keys::READING, &keys::CATCHING_UP]),
+        },
+        Comparison {
+            heading: "Rolling, the index and retention",
+            pair,
+            rows: experiments::latency_rows,
+        },
+    ]
+}
+
+impl Compared<'_> {
+    fn counts(&self) -> String {
+        let ratios = self.rows.iter().filter_map(|row| row.ratio(AGAINST_PLAIN)).collect_vec();
+        let count = |verdict| ratios.iter().filter(|ratio| ratio.verdict == verdict).count();
+        let [better, worse, level, undecided] = Verdict::ALL.map(count);
+        format!(
+            "{}, uringlog is **better in {better} and worse in {worse}** of {} figures ({level} \
+             level, {undecided} undecided)",
+            self.disk,
+            ratios.len(),
+        )
+    }
+}
+
+/// Names the ratio with this verdict that is furthest from 1.
+fn largest(disks: &[Compared], verdict: Verdict, noun: &str) -> String {
+    let mut text = format!("no clear {noun}");
+    let mut distance_max = 0.0;
+    for Compared { disk, rows } in disks {
+        for row in rows {
+            let Some(ratio) = row.ratio(AGAINST_PLAIN) else { continue };
+            let distance = ratio.spread.median.ln().abs();
+            if ratio.verdict == verdict && distance_max < distance {
+                distance_max = distance;
+                let times = factor(ratio.spread.median);
+                text = format!("its largest {noun} in *{}* ({times}× on {disk})", row.label);
+            }
+        }
+    }
+    text
+}

@@ -1,0 +1,60 @@
+//! Selects the lines of a chart of ratios: the main figures, and every other one with a loss.
+
+use itertools::Itertools;
+
+use super::contender::Pair;
+use super::row::{Row, Scope};
+use super::setup;
+use crate::report::intervals::{Group, Mark, RatioChart, RatioLine, Verdict};
+
+/// The figures from which a group of lines is selected.
+pub struct Comparison {
+    pub heading: &'static str,
+    pub pair: Pair,
+    pub rows: for<'a> fn(Scope<'a>) -> Vec<Row<'a>>,
+}
+
+/// Returns `None` if the runs have no figure of any pair.
+pub fn chart(title: &str, scope: Scope, comparisons: &[Comparison]) -> Option<RatioChart> {
+    let mut disks = scope.disks();
+    disks
+        .retain(|disk| comparisons.iter().any(|comparison| !comparison.measured(*disk).is_empty()));
+    let mut groups = comparisons.iter().map(|comparison| comparison.group(&disks)).collect_vec();
+    groups.retain(|group| !group.lines.is_empty());
+    if groups.is_empty() {
+        return None;
+    }
+    let subtitle = format!(
+        "The main figures and every loss, with intervals. 2× is twice the throughput, or half the \
+         time or CPU. {}",
+        setup::builds(scope.runs),
+    );
+    let columns = disks.iter().map(|disk| disk.name()).collect();
+    Some(RatioChart { title: title.to_owned(), subtitle, columns, groups })
+}
+
+impl Comparison {
+    /// Returns the rows that have both contenders.
+    pub fn measured<'a>(&self, disk: Scope<'a>) -> Vec<Row<'a>> {
+        let mut rows = (self.rows)(disk);
+        rows.retain(|row| row.ratio(self.pair).is_some());
+        rows
+    }
+
+    fn group(&self, disks: &[Scope]) -> Group {
+        let by_disk = disks.iter().map(|disk| self.measured(*disk)).collect_vec();
+        let mut lines = Vec::new();
+        for row in by_disk.iter().flatten().unique_by(|row| &row.label) {
+            let marks = by_disk.iter().map(|rows| self.mark(rows, &row.label)).collect_vec();
+            if row.is_main || marks.iter().flatten().any(|mark| mark.verdict == Verdict::Worse) {
+                lines.push(RatioLine { label: row.label.clone(), marks });
+            }
+        }
+        Group { heading: self.heading, lines }
+    }
+
+    fn mark(&self, rows: &[Row], label: &str) -> Option<Mark> {
+        let ratio = rows.iter().find(|row| row.label == label)?.ratio(self.pair)?;
+        Some(Mark { ratio: ratio.spread, verdict: ratio.verdict })
+    }
+}

@@ -1,0 +1,129 @@
+//! Describes the builds, machines, disks and contenders of a report.
+
+use itertools::Itertools;
+
+use super::contender::{BEST_PLAIN, Contender, PLAIN_FILES, SERVERS};
+use super::ratio::ROUNDS_MIN;
+use super::row::ExperimentFigures;
+use crate::machine::{FileSystem, UNKNOWN_REVISION};
+use crate::measure::{f64_of, usize_of};
+use crate::record::machine::MachineRecord;
+use crate::record::output::State;
+use crate::report::chart::{Scale, unique};
+use crate::report::load::Run;
+use crate::report::markdown::{plain, table};
+use crate::stats::spread;
+
+/// Returns the warnings that a reader must see before quoting anything.
+pub fn warnings(runs: &[Run]) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for run in runs {
+        if run.state.state != State::Complete {
+            let done = run.state.cells.iter().filter(|cell| cell.state == "done").count();
+            let planned = run.state.planned;
+            let label = plain(&run.label);
+            warnings
+                .push(format!("**Partial:** {label} finished {done} of {planned} measurements."));
+        }
+        if run.machine.build == "debug" || run.machine.scale == "quick" {
+            warnings.push("**Not for quoting:** a quick run or a debug build is too rough.".into());
+        }
+        let has_mode = |mode| run.figures.iter().any(|figure| figure.place.mode == mode);
+        if has_mode("page-cache") && !has_mode("device") {
+            warnings.push("**Page-cache mode:** no server syncs before it acknowledges.".into());
+        }
+        let needs_rounds = run.figures.iter().any(|figure| !figure.parameters.contains_key("turn"));
+        if needs_rounds && usize_of(run.machine.rounds.into()) < ROUNDS_MIN {
+            warnings.push(
+                "**Few rounds:** one or two show the behaviour and the size of a figure, but can't \
+                 tell a difference between engines from noise. Use `--rounds 5` for that."
+                    .to_owned(),
+            );
+        }
+    }
+    unique(warnings.into_iter())
+}
+
+/// Describes the setup in a subtitle, for readers who get the picture without its page.
+pub fn subtitle(source: &ExperimentFigures) -> String {
+    let machine = &source.run.machine;
+    let mode = if source.place.mode == "page-cache" { "page-cache mode, " } else { "" };
+    let disk = source.disk().map(FileSystem::name).unwrap_or_default();
+    format!("{mode}{disk}, {}, {}", cores(machine), build(machine))
+}
+
+/// Describes a run's build, machine and disks.
+pub fn description(run: &Run) -> String {
+    let machine = &run.machine;
+    let day = machine.date.split('T').next().unwrap_or_default();
+    let mut text = plain(&format!(
+        "{} was measured on {day}. Servers and clients share {} ({}), {} GB of memory and \
+         Linux {}.",
+        build(machine),
+        cores(machine),
+        machine.processor,
+        machine.memory_bytes / 1_000_000_000,
+        machine.kernel,
+    ));
+    for file_system in &machine.file_systems {
+        text += &format!(" {}", disk(run, file_system));
+    }
+    text
+}
+
+/// Names the builds and machines, for readers who get a chart without its page.
+pub fn builds(runs: &[Run]) -> String {
+    let machines = runs.iter().map(|run| &run.machine);
+    let builds = machines.map(|machine| format!("{} on {}", build(machine), cores(machine)));
+    format!("Measured with {}.", builds.unique().join(" and "))
+}
+
+/// Returns a table that explains the name of each server that took part.
+pub fn contenders(runs: &[Run]) -> String {
+    let took_part = |server: &Contender| {
+        runs.iter().flat_map(|run| &run.figures).any(|figure| figure.place.engine == server.engine)
+    };
+    let mut servers = SERVERS.into_iter().filter(took_part).collect_vec();
+    if PLAIN_FILES.iter().any(took_part) {
+        servers.push(BEST_PLAIN);
+    }
+    let lines = servers.iter().map(|server| vec![server.label.into(), server.meaning.into()]);
+    table(&["contender", "meaning"], lines.collect())
+}
+
+fn build(machine: &MachineRecord) -> String {
+    let MachineRecord { version, revision, .. } = machine;
+    if revision == UNKNOWN_REVISION {
+        format!("uringlog {version}")
+    } else {
+        format!("uringlog {version} ({revision})")
+    }
+}
+
+fn cores(machine: &MachineRecord) -> String {
+    match machine.cores_usable {
+        1 => "1 core".to_owned(),
+        count => format!("{count} cores"),
+    }
+}
+
+/// Describes a file system, and the time of a sync on it.
+fn disk(run: &Run, file_system: &FileSystem) -> String {
+    let mut text =
+        format!("The file system of {} is {}", file_system.name(), file_system.short_kind());
+    let samples = run.noise.iter().filter(|sample| sample.file_system == file_system.label);
+    let sync_times: Vec<f64> = samples.map(|sample| f64_of(sample.sync_ns)).collect();
+    if let Some(times) = spread(&sync_times) {
+        let [median, min, max] =
+            [times.median, times.min, times.max].map(|ns| Scale::Time.shown(ns));
+        text += &format!(", where appending 4 KiB and syncing took {median} ({min} to {max})");
+    }
+    text += ".";
+    if file_system.model.is_some() {
+        text += " That disk is a model: a program that keeps the data in memory, and limits the \
+                 latency, requests and bandwidth. It has not been compared with a real device.";
+    } else if file_system.is_on_loop_device() {
+        text += " It is a loop device, so each request also passes through another file system.";
+    }
+    plain(&text)
+}

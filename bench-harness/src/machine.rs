@@ -267,6 +267,14 @@ mod tests {
     use super::*;
 
     #[test]
+    fn only_an_image_that_the_model_serves_is_a_model() {
+        let mounts = r"40 25 0:50 / /a\040b/fast-cloud-xfs.img rw - fuse model-disk rw";
+        let model_of = |image| model(Path::new(image), mounts);
+        assert_eq!(model_of("/a b/fast-cloud-xfs.img").as_deref(), Some("fast-cloud"));
+        assert_eq!(model_of("/a b/my-xfs.img"), None);
+    }
+
+    #[test]
     fn a_mount_is_read() {
         let line = "36 25 7:0 / /mnt/x rw,relatime shared:1 - xfs /dev/loop0 rw,attr2,noquota";
         let mount = Mount::parse(line).expect("a mount");

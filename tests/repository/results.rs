@@ -24,7 +24,8 @@ fn results_are_light() {
     assert!(bytes < BYTES_MAX, "results/ has {bytes} bytes; see docs/dev/bench-harness.md");
 }
 
-/// Returns the cells of a page's tables, by their row's name and their column's head.
+/// Returns the cells of a page's tables, by their row's name and their column's head. Of
+/// several such cells the first counts, which in the report is that of the first disk.
 fn cells(page: &str) -> BTreeMap<(&str, &str), &str> {
     let mut cells = BTreeMap::new();
     for table in page.split("\n\n").filter(|block| block.starts_with('|')) {
@@ -35,7 +36,7 @@ fn cells(page: &str) -> BTreeMap<(&str, &str), &str> {
         for row in rows.skip(1) {
             for (head, cell) in heads.iter().zip(&row).skip(1).filter(|(_, cell)| !cell.is_empty())
             {
-                cells.insert((row[0], *head), *cell);
+                cells.entry((row[0], *head)).or_insert(*cell);
             }
         }
     }
@@ -44,19 +45,31 @@ fn cells(page: &str) -> BTreeMap<(&str, &str), &str> {
 
 #[test]
 fn the_readme_quotes_the_published_figures_and_disk() {
-    let [readme, report, figures] = ["README.md", "results/report.md", "results/figures.md"]
-        .map(|path| read(path).replace("**", ""));
+    let readme = read("README.md");
+    let report = read("results/report.md");
     let section =
         readme.split("\n## ").find(|section| section.starts_with("How fast")).expect("a section");
     let quoted = cells(section);
-    let published = cells(&figures);
-    assert!(20 <= quoted.len(), "{section}");
+    let published = cells(&report);
+    assert!((1..=6).contains(&quoted.len()), "{section}");
     for (place, cell) in quoted {
-        assert_eq!(published.get(&place), Some(&cell), "{place:?}");
+        let throughput = published.get(&place).and_then(|cell| cell.split(" (writes").next());
+        assert_eq!(throughput, Some(cell), "{place:?}");
     }
-    let (_, disk) = report.split_once("The disk has ").expect("a disk");
-    let (disk, _) = disk.split_once(", where").expect("its speed");
-    assert!(section.replace('\n', " ").contains(disk), "README.md needs: {disk}");
+
+    let machine = read("results/data/machine.json");
+    let machine: serde_json::Value = serde_json::from_str(&machine).expect("it is JSON");
+    let mut facts = vec![&machine["version"]];
+    let disks = machine["file_systems"].as_array().expect("a list");
+    facts.extend(disks.iter().map(|disk| &disk["kind"]));
+    let prose = section.replace('\n', " ");
+    for fact in facts {
+        let text = fact.as_str().expect("a text");
+        let without_options = text.split(" (").next().unwrap_or_default();
+        assert!(prose.contains(without_options), "README.md needs: {without_options}");
+    }
+    assert_eq!(prose.contains("model"), disks.iter().any(|disk| disk["model"].is_string()));
+    assert!(prose.contains("](results/pictures/ring.svg)"));
 }
 
 #[test]

@@ -36,7 +36,7 @@ pub fn svg(chart: &Chart) -> String {
             true => plot(&mut svg, panel, top, height),
             false => bars(&mut svg, panel, top),
         };
-        top = bottom + if is_bare(panel) { LINE } else { BELOW } + 6.0;
+        top = bottom + BELOW + 6.0;
     }
     svg.finish(&chart.title, top - 8.0)
 }
@@ -53,11 +53,6 @@ pub fn titles(svg: &mut Svg, title: &str, subtitle: &str) -> f64 {
         top += LINE;
     }
     top + 10.0
-}
-
-/// Bars carry their values, so they do without an axis that has no label.
-fn is_bare(panel: &Panel) -> bool {
-    !panel.bars.is_empty() && panel.y.label.is_empty()
 }
 
 /// An axis with its place in the picture.
@@ -201,9 +196,7 @@ fn bars(svg: &mut Svg, panel: &Panel, top: f64) -> f64 {
     let names = heads.fold(widest(rows.iter().flat_map(|row| &row.1)), f64::max);
     let from = 2.0 * MARGIN + names.min(WIDTH / 2.0);
     let ruler = Ruler { axis: &panel.y, range: panel.y_range(), from, to: WIDTH - 70.0 };
-    if !is_bare(panel) {
-        ruler.draw_below(svg, top, bottom);
-    }
+    ruler.draw_below(svg, top, bottom);
     events(svg, panel, &ruler, top, bottom);
     for (of, name, level) in rows {
         svg.block("end", (from - 8.0, level), &name);

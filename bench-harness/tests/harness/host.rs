@@ -54,17 +54,27 @@ fn it_prints_its_findings_and_leaves_one_html_file() {
 
     let html = fs::read_to_string(&report).expect("a report");
     for part in [
-        "io_uring or plain files?",
-        "With small batches at full speed, it is ",
-        "MB batches, it is ",
-        "Reading from the disk, it is ",
+        "better in 0 and worse in 0",
+        "small batches, throughput",
+        "cold reads, throughput",
         "Segment rolling: ",
         "The sparse index: ",
         "Retention: ",
     ] {
         assert!(findings.contains(part) && html.contains(part), "{part} is not in {findings}");
     }
-    assert!(html.contains("a light producer beside catching up, p50"));
+    for part in [
+        "Contents: ",
+        "a light producer beside catching up, p50",
+        "<th>the device's limit",
+        "<th>direct plain files",
+        "<th>buffered plain files",
+        "<th>one-thread plain files",
+    ] {
+        assert!(html.contains(part), "{part}");
+    }
+    let progress = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(progress.matches("about ").count(), 1, "{progress}");
     assert!(html.contains(concat!("uringlog ", env!("CARGO_PKG_VERSION"))));
     assert_eq!(html.matches("src=\"data:").count(), 7);
     // A picture's Base64 text could hold any word.

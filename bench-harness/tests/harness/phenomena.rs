@@ -145,6 +145,16 @@ fn the_three_experiments_give_every_engine_the_same_parameters() {
 }
 
 #[test]
+fn the_limit_of_the_device_is_measured_both_ways_in_each_turn() {
+    let folder = folder();
+    let (_, results, _) = quick(folder.path(), "device-limit", "turns=2");
+    for figure in ["write_limit", "read_limit"] {
+        let rates = values(&results, figure, &[]);
+        assert_eq!(rates.iter().filter(|rate| Some(0.0) < rate.as_f64()).count(), 2, "{figure}");
+    }
+}
+
+#[test]
 fn other_parameters_give_other_figures() {
     let folder = folder();
     let arguments = "roll-by-size --engines plain-file --durability page-cache";

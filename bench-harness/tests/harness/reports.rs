@@ -108,50 +108,109 @@ fn scale(figures: &mut [Value], factor: f64, is_meant: impl Fn(&Value) -> bool) 
 
 #[test]
 fn the_page_says_whether_the_ring_wins_loses_or_ties() {
-    let wins = [
-        "**io_uring is faster than plain files in 7 of 7 figures, and slower in none.**\n",
-        "With 1 MB batches, io_uring is **faster** than plain files: 200 MB/s against 100 MB/s.",
-        "| small batches, CPU per batch | 30 us | 60 us | faster: **0.5×** (0.5 to 0.5) |",
-    ];
-    let loses = [
-        "**io_uring is slower than plain files in 7 of 7 figures, and faster in none.**\n",
-        "With 1 MB batches, io_uring is **slower** than plain files: 50 MB/s against 100 MB/s.",
-        "| small batches, CPU per batch | 120 us | 60 us | slower: **2×** (2 to 2) |",
-    ];
-    let ties = [
-        "**io_uring is level with plain files: no figure shows a clear difference.**",
-        "With 1 MB batches, io_uring is **level** with plain files: 105 MB/s against 100 MB/s.",
-        "| 1 MB batches, throughput | 105 MB/s | 100 MB/s | level: 1.05× (1.05 to 1.05) |",
-    ];
-    for (factor, verdict, parts) in
-        [(2.0, "faster", wins), (0.5, "slower", loses), (1.05, "level", ties)]
-    {
-        let page = check(&ring_against_plain_files(factor), &parts);
-        for word in ["faster", "slower", "level", "undecided"] {
-            let is_said =
-                page.contains(&format!("**{word}**")) || page.contains(&format!("| {word}:"));
-            assert_eq!(is_said, word == verdict, "{word}: {page}");
-        }
+    for (factor, counts, cell) in [
+        (2.0, "**better in 7 and worse in 0** of 7", "better: **2×** (2 to 2)"),
+        (0.5, "**better in 0 and worse in 7** of 7", "worse: **0.5×** (0.5 to 0.5)"),
+        (1.05, "(7 level, 0 undecided). It has no clear gain", "level: 1.05× (1.05 to 1.05)"),
+    ] {
+        let of_rate = format!("| 1 MB batches, throughput | {cell} |");
+        let of_cost = format!("| small batches, CPU per batch | {cell} |");
+        check(&ring_against_plain_files(factor), &[counts, &of_rate, &of_cost]);
     }
+}
+
+fn picture(figures: &[Value], name: &str) -> String {
+    let run = folder();
+    record(run.path(), figures, "", json!([]));
+    page(run.path());
+    fs::read_to_string(run.path().join(format!("pictures/{name}.svg"))).expect(name)
+}
+
+/// Returns the x at which each path of a class begins.
+fn positions(svg: &str, class: &str) -> Vec<i32> {
+    let start = format!("<path class=\"{class}\" d=\"M");
+    let paths = svg.lines().filter_map(|line| line.strip_prefix(&start)?.split(' ').next());
+    paths.map(|x| x.parse().expect("a number")).collect()
+}
+
+#[test]
+fn the_chart_puts_gains_right_and_losses_equally_far_left_for_rates_and_costs() {
+    let gains = picture(&ring_against_plain_files(1.6), "ring");
+    let losses = picture(&ring_against_plain_files(1.0 / 1.6), "ring");
+    let middle = positions(&gains, "thin faint")[0];
+    let distance = positions(&gains, "line c0 bold")[0] - middle;
+    assert!(0 < distance);
+    assert_eq!(positions(&gains, "line c0 bold"), [middle + distance; 5]);
+    assert_eq!(positions(&losses, "line c1 bold"), [middle - distance; 7]);
+}
+
+#[test]
+fn each_figure_is_judged_against_the_plain_files_that_do_best_in_it() {
+    let mut all = figures(5, &[("uring", 2.0), ("plain-pool", 1.0), ("plain-direct", 4.0)]);
+    scale(&mut all, 8.0, |figure| figure["engine"] == "plain-direct" && figure["unit"] == "ns");
+    let parts = [
+        "| figure | uringlog | direct plain files | buffered plain files |",
+        "| small batches, throughput | worse: **0.5×**",
+        "| small batches, CPU per batch | better: **2×**",
+    ];
+    check(&all, &parts);
+}
+
+#[test]
+fn a_throughput_stands_beside_the_limit_and_the_bytes_written() {
+    let mut all = figures(5, &[("uring", 0.6), ("kafka-no-sync", 9.0)]);
+    let template = all[0].clone();
+    for (experiment, engine, name, value) in [
+        ("device-limit", "none", "write_limit", 125e6),
+        ("one-host", "uring", "client_bytes", 1e6),
+        ("one-host", "uring", "device_written_bytes", 2e6),
+        ("one-host", "kafka-no-sync", "client_bytes", 1e6),
+        ("one-host", "kafka-no-sync", "device_written_bytes", 1e5),
+    ] {
+        let mut figure = template.clone();
+        figure["experiment"] = experiment.into();
+        figure["engine"] = engine.into();
+        figure["figure"] = name.into();
+        figure["value"] = value.into();
+        all.push(figure);
+    }
+    let row = "throughput | 125 MB/s | 60 MB/s (writes 2×) | 900 MB/s† (writes 0.1×) |";
+    check(&all, &[row, "A throughput with † would need more"]);
+}
+
+#[test]
+fn checks_of_behaviour_share_one_table_that_shows_failures() {
+    let run = folder();
+    let failed = json!([{"experiment": "offsets", "engine": "kafka", "tier": "device",
+        "round": 0, "file_system": "xfs", "state": "failed", "seconds": 1}]);
+    record(run.path(), &[], "", failed);
+    for experiment in ["offsets", "partitions"] {
+        let line = json!({"kind": "check", "experiment": experiment, "engine": "uring",
+            "tier": "device", "round": 0, "file_system": "xfs", "parameters": {},
+            "figure": "log_end", "expected": 3, "measured": 3, "source": "the rule"});
+        put(&run.path().join(experiment).join("record.jsonl"), format!("{line}\n{line}\n"));
+    }
+    page(run.path());
+    let appendix = fs::read_to_string(run.path().join("figures.md")).expect("an appendix");
+    let rows = "| `offsets` | log end | the rule | 2 of 2 |  |\n\
+                | `offsets` | whole rounds |  |  | **1 failed** |\n\
+                | `partitions` | log end | the rule | 2 of 2 |  |\n";
+    assert!(appendix.contains(rows), "{appendix}");
 }
 
 #[test]
 fn rounds_that_scatter_or_are_too_few_leave_it_undecided() {
     let mut scattered = ring_against_plain_files(1.0);
     scale(&mut scattered, 2.0, |figure| figure["engine"] == "uring" && figure["round"] == 4);
-    let parts = [
-        "**It is undecided whether io_uring is faster than plain files.** The rounds leave 7",
-        "100 MB/s against 100 MB/s, but the rounds scatter too much.",
-        "| 100 MB/s | 100 MB/s | undecided: 1× to 2× |",
-    ];
+    let parts = ["(0 level, 7 undecided)", "throughput | undecided: 1× to 2× |"];
     check(&scattered, &parts);
 
     let two = figures(2, &[("uring", 2.0), ("plain-pool", 1.0)]);
-    check(&two, &["Few rounds", "undecided: 2×, may be noise", "but the rounds are too few."]);
+    check(&two, &["Few rounds", "undecided: 2×, may be noise"]);
 }
 
 #[test]
-fn the_first_table_and_its_sentences_have_every_loss_of_the_ring() {
+fn the_first_screen_has_every_loss_of_the_ring() {
     let is_ring_cpu = |figure: &Value| figure["engine"] == "uring" && figure["unit"] == "ns";
     let mut all = ring_against_plain_files(2.0);
     // The whole machine's CPU is no main figure, so it appears only where the ring loses.
@@ -165,12 +224,15 @@ fn the_first_table_and_its_sentences_have_every_loss_of_the_ring() {
     });
     all.append(&mut further);
 
-    let page = check(&all, &["faster than plain files in 7 of 8 figures, and slower in 1.**"]);
-    let first_section = page.split("\n## ").nth(1).expect("a section");
-    assert!(first_section.starts_with("io_uring or plain files?"), "{page}");
-    assert!(first_section.contains("**slower**: 1 MB batches, the whole machine's CPU."), "{page}");
-    assert!(first_section.contains("| 1 MB batches, the whole machine's CPU | 240 us |"), "{page}");
-    assert!(!first_section.contains("small batches, the whole machine's CPU"), "{page}");
+    let loss = "largest loss in *1 MB batches, the whole machine's CPU* (0.25× on the xfs disk)";
+    let page = check(&all, &["**better in 8 and worse in 1** of 9", loss]);
+    let blocks = Vec::from_iter(page.split("\n\n"));
+    assert!(blocks[1].starts_with("Contents: [Throughput](#throughput)"), "{page}");
+    assert_eq!(blocks[2].split(". ").count(), 3, "{page}");
+    assert!(blocks[3].ends_with("](pictures/ring.svg)"), "{page}");
+    let chart = picture(&all, "ring");
+    assert!(chart.contains("1 MB batches, the whole machine's CPU"), "{chart}");
+    assert!(!chart.contains("small batches, the whole machine's CPU"), "{chart}");
 }
 
 #[test]
@@ -215,24 +277,17 @@ fn the_page_names_the_limit_of_reads_and_blames_no_device_for_warm_ones() {
 
 #[test]
 fn kafka_is_compared_like_with_like_and_by_the_defaults() {
-    let page = check(&of(4.0, 2.0), &["uringlog 7.8.9 (abc1234)", "xfs with a journal, where"]);
-    for (title, sentence, row) in [
-        ("Both with syncs", "400 MB/s against 20 MB/s", "| 400 MB/s | 20 MB/s | faster: **20×**"),
-        (
-            "Both without syncs",
-            "500 MB/s against 50 MB/s",
-            "| 500 MB/s | 50 MB/s | faster: **10×**",
-        ),
-        ("The two defaults", "400 MB/s against 50 MB/s", "| faster: **8×** (8 to 8) |"),
-    ] {
-        let section = page.split("\n### ").find(|part| part.starts_with(title)).expect(title);
-        assert!(section.contains(&format!("uringlog is **faster** than Kafka: {sentence}.")));
-        assert!(section.contains(row), "{section}");
+    let ratios = "| better: **20×** (20 to 20) | better: **10×** (10 to 10) | better: **8×**";
+    check(&of(4.0, 2.0), &["uringlog 7.8.9 (abc1234)", "xfs with a journal, where", ratios]);
+    let chart = picture(&of(4.0, 2.0), "against-kafka");
+    for parts in [["Both with syncs", "Both without", "The defaults"], [">20×<", ">10×<", ">8×<"]]
+    {
+        assert!(parts.map(|part| chart.rfind(part).expect(part)).is_sorted(), "{chart}");
     }
 }
 
 #[test]
-fn a_second_file_system_gets_the_table_again_and_a_loop_device_is_named() {
+fn a_second_disk_gets_its_own_figures_and_is_named_as_a_loop_device_or_a_model() {
     let mut all = ring_against_plain_files(2.0);
     for mut figure in ring_against_plain_files(0.5) {
         figure["file_system"] = "image".into();
@@ -247,18 +302,34 @@ fn a_second_file_system_gets_the_table_again_and_a_loop_device_is_named() {
     machine["file_systems"].as_array_mut().expect("a list").push(image);
     put(&path, machine.to_string());
 
-    let page = page(run.path());
-    let (first, second) = page.split_once("## io_uring or plain files on image?").expect("both");
-    assert!(first.contains("faster than plain files in 7 of 7") && !first.contains("loop"));
-    assert!(second.contains("slower than plain files in 7 of 7"), "{second}");
-    assert!(second.contains("The disk has ext4 with a journal. It is a loop device"), "{second}");
+    let of_image = page(run.path());
+    assert!(of_image.contains("the xfs disk, uringlog is **better in 7"), "{of_image}");
+    assert!(of_image.contains("the image loop device, uringlog is **better in 0"), "{of_image}");
+    assert!(of_image.contains("ext4 with a journal. It is a loop device"), "{of_image}");
+
+    machine["file_systems"][1]["model"] = "cloud".into();
+    put(&path, machine.to_string());
+    page(run.path());
+    for name in ["report.md", "figures.md", "pictures/ring.svg"] {
+        let text = fs::read_to_string(run.path().join(name)).expect(name);
+        assert!(text.contains("the cloud model with ext4") && !text.contains("image"), "{text}");
+    }
 }
 
 #[test]
 fn what_is_missing_or_not_to_be_quoted_is_not_on_the_page() {
     assert!(!check(&[], &[]).contains("plain files"));
     let without_kafka = check(&ring_against_plain_files(2.0), &[]);
-    for word in ["Kafka", "Java", "floor", "irect I/O", "brokers", "partitions", "library"] {
+    for word in [
+        "Kafka",
+        "Java",
+        "floor",
+        "irect I/O",
+        "brokers",
+        "partitions",
+        "library",
+        "device's limit",
+    ] {
         assert!(!without_kafka.contains(word), "{word} is in {without_kafka}");
     }
 
@@ -268,7 +339,8 @@ fn what_is_missing_or_not_to_be_quoted_is_not_on_the_page() {
             figure["better"] = "none".into();
         }
     }
-    let parts = ["Too few samples for the percentile: small batches, p99 at 50 MB/s (plain files)"];
+    let parts =
+        ["samples for the percentile: small batches, p99 at 50 MB/s (buffered plain files)"];
     assert!(!check(&all, &parts).contains("777"));
 }
 
@@ -281,7 +353,10 @@ fn a_failed_round_does_not_count() {
     record(run.path(), &of(4.0, 2.0), "", failed);
     let page = page(run.path());
     assert!(page.contains("| 1 MB batches, throughput | 420 MB/s |"), "{page}");
-    assert!(page.contains("Rounds that failed: one-host on uring (records were lost)"), "{page}");
+    assert!(
+        page.contains("Rounds that failed: one-host on uringlog (records were lost)"),
+        "{page}"
+    );
 }
 
 #[test]
@@ -297,11 +372,16 @@ fn the_page_of_many_runs_is_short_and_its_html_stands_alone() {
     let html = fs::read_to_string(path.with_extension("html")).expect("it is beside it");
     assert_eq!((html.matches("src=").count(), html.matches("src=\"data:").count()), (2, 2));
     assert!(html.contains("&lt;b&gt;|[x](y)"), "{page}");
-    assert!(!html.contains("href") && !html.contains("<script"));
+    assert!(!html.contains("<script"));
+    for link in html.split("href=\"").skip(1) {
+        let (target, _) = link.split_once('"').expect("the attribute ends");
+        let id = target.strip_prefix('#').expect("a link stays within the file");
+        assert!(html.contains(&format!("id=\"{id}\"")), "{id}");
+    }
     for picture in files(out.path(), ".svg") {
         let svg = fs::read_to_string(picture).expect("a picture");
         assert!(svg.contains("abc1234") && !svg.contains("<b>") && !svg.contains("NaN"), "{svg}");
-        assert!(svg.contains(">15 us<"), "{svg}");
+        assert!(svg.contains(">small batches, CPU per batch<"), "{svg}");
     }
     let output = harness(&["report", text(run.path()), "--without", "misspelt"]);
     assert!(said(&output).contains("--without misspelt: no run has that"));
@@ -334,7 +414,7 @@ fn publishing_replaces_the_last_set_and_nothing_else() {
     let read = |name: &str| fs::read_to_string(out.join(name)).expect(name);
     let report = read("report.md");
     let further = read("figures.md");
-    assert!(further.contains("| 1 MB batches, throughput | 400 MB/s | 100 MB/s |"), "{further}");
+    assert!(further.contains("| 1 MB batches, throughput | 400 MB/s | 200 MB/s |"), "{further}");
     assert!(further.contains("## TLS\n\nSo.\n") && further.contains("| on | 3 (2 to 4) |"));
     fs::remove_file(out.join("report.md")).expect("it was there");
     assert_eq!((page(out), read("figures.md")), (report, further));
@@ -350,7 +430,7 @@ fn publishing_replaces_the_last_set_and_nothing_else() {
 fn three_brokers_are_published_beside_the_other_figures() {
     let folder = folder();
     let out = folder.path();
-    let read = || fs::read_to_string(out.join("report.md")).expect("a page");
+    let read = || fs::read_to_string(out.join("figures.md")).expect("a page");
     publish(out, &of(4.0, 2.0));
     let before = read();
     let mut figures = Vec::new();
@@ -370,9 +450,7 @@ fn three_brokers_are_published_beside_the_other_figures() {
     let output = harness(&["figures", "--cluster", "--quick", "--out", text(out), "--resume"]);
     assert!(output.status.success(), "{}", said(&output));
     let after = read();
-    for part in
-        ["replicas, uringlog is **faster** than Kafka: 160 MB/s against 40 MB/s", "400 MB/s"]
-    {
+    for part in ["| three brokers, throughput | 160 MB/s | 20 MB/s | 40 MB/s |", "400 MB/s"] {
         assert!(after.contains(part), "{part} is not in {after}");
     }
     publish(out, &of(4.0, 2.0));
@@ -441,7 +519,7 @@ fn the_figures_script_takes_its_former_options_and_names_their_replacements() {
         ("--dir data --rounds 2", " --dir /data --rounds 2", ""),
         ("--repeat-on=data", " --repeat-on /data", ""),
     ] {
-        let output = script(&format!("{given} --quick"));
+        let output = script(&format!("{given} --quick --without-model"));
         let words = String::from_utf8_lossy(&output.stdout);
         assert_eq!(words, format!("figures{passed} --quick\n"), "{}", said(&output));
         assert!(String::from_utf8_lossy(&output.stderr).contains(hint), "{}", said(&output));
@@ -452,6 +530,37 @@ fn the_figures_script_takes_its_former_options_and_names_their_replacements() {
     }
     for wrong in ["--records", "--records many", "--binary"] {
         assert_eq!(script(wrong).status.code(), Some(2), "{wrong}");
+    }
+}
+
+#[test]
+fn the_figures_script_makes_the_model_and_removes_it_even_after_a_failure() {
+    let home = folder();
+    let program = |name: &str, text: &str| {
+        let path = home.path().join(name);
+        put(&path, text);
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).expect("it is ours");
+    };
+    put(&home.path().join("Cargo.toml"), include_str!("../../../Cargo.toml"));
+    program("scripts/figures", include_str!("../../../scripts/figures"));
+    program("scripts/lib.sh", include_str!("../../../scripts/lib.sh"));
+    program("scripts/dev/fs", "#!/bin/sh\necho fs $1 $3\nexit $FS_STATUS\n");
+    program(
+        ".cargo/bin/cargo",
+        "#!/bin/sh\n[ $1 = run ] || exec echo cargo 99.0\necho $*\nexit 7\n",
+    );
+    for (fs_status, has_model) in [("0", true), ("1", false)] {
+        let temporary = folder();
+        let mut script = Command::new("bash");
+        script.arg(home.path().join("scripts/figures")).env("HOME", home.path());
+        script.env("TMPDIR", temporary.path()).env("FS_STATUS", fs_status);
+        let output = script.output().expect("it starts");
+        let told = said(&output);
+        assert_eq!(output.status.code(), Some(7), "{told}");
+        assert_eq!(told.contains("figures --repeat-on "), has_model, "{told}");
+        assert_eq!(told.contains("fs destroy cloud-ext4"), has_model, "{told}");
+        assert_eq!(told.contains("the report will lack it"), !has_model, "{told}");
+        assert_eq!(fs::read_dir(temporary.path()).expect("a folder").count(), 0);
     }
 }
 

@@ -278,7 +278,7 @@ fn the_figures_of_the_program_beside_the_harness_become_the_librarys_table() {
     fs::set_permissions(&script, mode).expect("it is ours");
     let report = report_of("with");
     let row = "| appends of 200 B, 64 writers, 1 log | 4,000/s | 2,000/s | 8,000/s | \
-               faster: **2×** (2 to 2) | slower: **0.5×** (0.5 to 0.5) |";
+               better: **2×** (2 to 2) | worse: **0.5×** (0.5 to 0.5) |";
     assert!(report.contains(row), "{report}");
 }
 

@@ -51,7 +51,7 @@ const METHOD: &str = "\
     better. Its interval is the sign test's for the ratios \
     within the rounds, widened if necessary to include that quotient. It has 90 % confidence or \
     more from five rounds on, and is not corrected for the number of comparisons.\n\
-    - A ratio that is uncertain by more than 30 %, or undecided, is given only as a range.\n";
+    - A table gives only the range of a ratio that is undecided, or uncertain by more than 30 %.\n";
 const METHOD_OF_LOADS: &str = "\
     - CPU is that of the server's process with its io_uring workers. *The whole machine's CPU* \
     adds the kernel's writeback and interrupts.\n\

@@ -14,7 +14,7 @@ const EXCESS_MIN: f64 = 1.1;
 /// The device's part in a row's throughputs. It is empty for other figures.
 #[derive(Clone, Default)]
 pub struct DeviceUse {
-    /// The bytes a second that the device moved without a server.
+    /// The device's rate without a server, in the row's unit.
     pub limit: Option<f64>,
     /// The bytes written for each byte stored, by engine.
     written: BTreeMap<&'static str, f64>,
@@ -39,6 +39,11 @@ impl DeviceUse {
             }
         }
         DeviceUse { limit: limit(source, "write_limit"), written }
+    }
+
+    /// Converts the limit from bytes to records of this size.
+    pub fn in_records(self, record_bytes: f64) -> DeviceUse {
+        DeviceUse { limit: self.limit.map(|limit| limit / record_bytes), ..self }
     }
 
     /// Returns the text that follows a contender's throughput in a table.

@@ -331,7 +331,7 @@ fn panels(distributions: &[Distribution], main: Request) -> Vec<Panel> {
         points.retain(|point| 1.0 < point.x && point.x.max(2.0) * ABOVE_MIN <= count);
         percentiles.curves.push(curve(format!("{name}, {}", request.label), points));
         if *request == main {
-            shares.curves.push(curve(format!("{name} (n = {count})"), steps(histogram, &bins)));
+            shares.curves.push(curve(format!("{name} (n={count})"), steps(histogram, &bins)));
         }
     }
     [shares, percentiles].into_iter().filter(|panel| !panel.is_empty()).collect()

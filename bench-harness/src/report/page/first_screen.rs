@@ -10,7 +10,7 @@ use crate::report::chart::factor;
 use crate::report::intervals::Verdict;
 use crate::report::markdown::plain;
 
-const TITLE: &str = "What io_uring changes: uringlog against the best plain files";
+const TITLE: &str = "io_uring or plain files? uringlog against the best plain files";
 const INTRODUCTION: &str = "uringlog uses io_uring, and *the best plain files* are the same server \
     with ordinary system calls, in the measured configuration that did best in each figure.";
 

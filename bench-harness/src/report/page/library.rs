@@ -5,6 +5,7 @@ use serde_json::Value;
 
 use super::Page;
 use super::contender::{Contender, Pair};
+use super::device_use::DeviceUse;
 use super::row::{Row, Scope, amount, only};
 
 pub const EXPERIMENT: &str = "embedded";
@@ -42,8 +43,16 @@ pub fn rows<'a>(scope: Scope<'a>, label: &str, figure: &str) -> Vec<Row<'a>> {
     let mut rows = Vec::new();
     for writers in writer_counts.unique() {
         let mut row = source.row("", figure, &only("writers", writers));
+        let record_bytes = row.parameter("record_size").unwrap_or_default();
+        row.device = match figure {
+            "append_rate" => {
+                DeviceUse::of_writes(&source, &only("writers", writers)).in_records(record_bytes)
+            }
+            "cold_read_rate" => DeviceUse::of_reads(&source).in_records(record_bytes),
+            _ => DeviceUse::default(),
+        };
         let count = |parameter, noun| counted(row.parameter(parameter).unwrap_or_default(), noun);
-        let size = amount(row.parameter("record_size").unwrap_or_default(), "bytes");
+        let size = amount(record_bytes, "bytes");
         row.label =
             format!("{label} of {size}, {}, {}", count("writers", "writer"), count("logs", "log"));
         rows.push(row);

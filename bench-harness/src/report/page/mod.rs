@@ -76,6 +76,7 @@ pub(super) fn of<'a>(runs: &[Run], layout: &'a Layout, note: &str) -> Page<'a> {
 
     let contents_at = page.text.len();
     first_screen::add(&mut page, scope);
+    page.paragraph(&setup::contenders(runs));
     loads::throughput(&mut page, scope);
     experiments::sections(&mut page, scope);
     loads::catching_up(&mut page, scope);
@@ -135,7 +136,7 @@ impl Page<'_> {
         let mut lines = Vec::new();
         for row in rows {
             let limit = match row.device.limit {
-                Some(limit) if !contenders.is_empty() => amount(limit, "bytes/s"),
+                Some(limit) if !contenders.is_empty() => amount(limit, row.unit()),
                 Some(_) | None => String::new(),
             };
             let mut cells = vec![row.label.clone(), limit];
@@ -161,9 +162,8 @@ impl Page<'_> {
         for description in unique(runs.iter().map(setup::description)) {
             self.paragraph(&description);
         }
-        self.paragraph(&setup::contenders(runs));
         self.paragraph(&format!(
-            "A figure is the median of its rounds. A ratio above 1 is always the better result, and \
+            "A figure is the median of its rounds. A ratio above 1 is always better, and \
              its interval is in brackets. *Better* and *worse* need a difference of 10 %, and an \
              interval that excludes 1. *Level* is a smaller difference with a narrow interval. All \
              else is *undecided*. [The appendix]({}) has the method and all figures.",

@@ -8,7 +8,7 @@ use super::markdown::anchor;
 use super::page::{Page, TITLE};
 
 const STYLE: &str = ":root{color-scheme:light dark}\
-    body{font:16px/1.5 system-ui,sans-serif;max-width:56rem;margin:1rem auto;padding:0 1rem;\
+    body{font:16px/1.5 system-ui,sans-serif;max-width:66rem;margin:1rem auto;padding:0 1rem;\
     color:#1f2328;background:#fff;overflow-wrap:break-word}h1{line-height:1.2;margin:0}\
     h2{line-height:1.25;margin-top:2.5rem}img{max-width:100%}\
     summary{cursor:pointer;font-size:1.5rem;font-weight:700;margin:2rem 0}\

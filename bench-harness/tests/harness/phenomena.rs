@@ -141,7 +141,7 @@ fn the_three_experiments_give_every_engine_the_same_parameters() {
     ] {
         assert!(page.contains(part), "{part} is not in {page}");
     }
-    assert_eq!(page.matches("](pictures/").count(), 6, "{page}");
+    assert_eq!(page.matches("](pictures/").count(), 7, "{page}");
 }
 
 #[test]

@@ -174,7 +174,7 @@ fn a_throughput_stands_beside_the_limit_and_the_bytes_written() {
         figure["value"] = value.into();
         all.push(figure);
     }
-    let row = "throughput | 125 MB/s | 60 MB/s (writes 2×) | 900 MB/s† (writes 0.1×) |";
+    let row = "throughput | 125 MB/s | 60 MB/s (writes 2.0×) | 900 MB/s† (writes 0.1×) |";
     check(&all, &[row, "A throughput with † would need more"]);
 }
 

@@ -18,7 +18,7 @@ use crate::measure::{f64_of, u64_of, usize_of};
 use crate::record::{Better, Kind, Latency, Picture, Recorder, Unit, unit};
 
 const TOPIC: &str = "flow";
-const RULE: &str = "the tier's promise";
+const RULE: &str = "the durability mode";
 /// Points of the series.
 const SAMPLES: u32 = 300;
 /// How often retention looks; the shard's chores come every 200 ms anyway.

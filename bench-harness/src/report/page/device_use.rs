@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use super::contender::{Contender, SERVERS};
 use super::row::{ExperimentFigures, Only, Row, Scope};
-use crate::report::chart::factor;
 use crate::stats::spread;
 
 pub const EXPERIMENT: &str = "device-limit";
@@ -55,7 +54,7 @@ impl DeviceUse {
             text += "†";
         }
         if let Some(written) = written {
-            text += &format!(" (writes {}×)", factor(written));
+            text += &format!(" (writes {written:.1}×)");
         }
         text
     }
@@ -65,7 +64,7 @@ impl DeviceUse {
 pub fn legend(rows: &[Row]) -> String {
     let mut text = String::new();
     if rows.iter().any(|row| !row.device.written.is_empty()) {
-        text += "*Writes 2×* means that the device wrote two bytes for each byte stored, including \
+        text += "*Writes 2.0×* means that the device wrote two bytes for each byte stored, with \
                  what it wrote after the load had ended. ";
     }
     if rows.iter().any(|row| row.device.limit.is_some()) {

@@ -3,7 +3,7 @@
 use super::chart::{Axis, Bar, Chart, Curve, Panel, Scale, unique};
 use super::svg::{At, COLOURS, LINE, Svg, WIDTH, count, width, wrapped};
 
-const MARGIN: f64 = 12.0;
+pub const MARGIN: f64 = 12.0;
 /// Room for the ticks of a y axis.
 const LEFT: f64 = 66.0;
 /// Room for the ticks and the label of an x axis.
@@ -25,16 +25,7 @@ const STAND_INS: [(&str, &str); 2] =
 /// The chart as the text of an SVG file.
 pub fn svg(chart: &Chart) -> String {
     let mut svg = Svg::default();
-    let mut top = 20.0;
-    for line in wrapped(&chart.title, 72) {
-        svg.text("title", (MARGIN, top), &line);
-        top += 20.0;
-    }
-    for line in wrapped(&chart.subtitle, 100) {
-        svg.text("faint", (MARGIN, top), &line);
-        top += LINE;
-    }
-    top += 10.0;
+    let mut top = titles(&mut svg, &chart.title, &chart.subtitle);
     let height = if chart.panels.len() == 1 { HEIGHT_ALONE } else { HEIGHT_AMONG };
     for panel in &chart.panels {
         if !panel.title.is_empty() {
@@ -45,14 +36,23 @@ pub fn svg(chart: &Chart) -> String {
             true => plot(&mut svg, panel, top, height),
             false => bars(&mut svg, panel, top),
         };
-        top = bottom + if is_bare(panel) { LINE } else { BELOW } + 6.0;
+        top = bottom + BELOW + 6.0;
     }
     svg.finish(&chart.title, top - 8.0)
 }
 
-/// Bars carry their values, so they do without an axis that has no label.
-fn is_bare(panel: &Panel) -> bool {
-    !panel.bars.is_empty() && panel.y.label.is_empty()
+/// Draws the title and the subtitle, and returns the y of the first line after them.
+pub fn titles(svg: &mut Svg, title: &str, subtitle: &str) -> f64 {
+    let mut top = 20.0;
+    for line in wrapped(title, 72) {
+        svg.text("title", (MARGIN, top), &line);
+        top += 20.0;
+    }
+    for line in wrapped(subtitle, 100) {
+        svg.text("faint", (MARGIN, top), &line);
+        top += LINE;
+    }
+    top + 10.0
 }
 
 /// An axis with its place in the picture.
@@ -196,9 +196,7 @@ fn bars(svg: &mut Svg, panel: &Panel, top: f64) -> f64 {
     let names = heads.fold(widest(rows.iter().flat_map(|row| &row.1)), f64::max);
     let from = 2.0 * MARGIN + names.min(WIDTH / 2.0);
     let ruler = Ruler { axis: &panel.y, range: panel.y_range(), from, to: WIDTH - 70.0 };
-    if !is_bare(panel) {
-        ruler.draw_below(svg, top, bottom);
-    }
+    ruler.draw_below(svg, top, bottom);
     events(svg, panel, &ruler, top, bottom);
     for (of, name, level) in rows {
         svg.block("end", (from - 8.0, level), &name);

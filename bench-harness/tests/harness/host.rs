@@ -8,6 +8,7 @@ use std::process::{Command, Output, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::refusal::lacks_io_uring;
 use crate::support::{folder, said};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_bench-harness");
@@ -36,6 +37,9 @@ fn assert_refused(output: &Output, cause: &str) {
 
 #[test]
 fn it_prints_its_findings_and_leaves_one_html_file() {
+    if lacks_io_uring() {
+        return;
+    }
     let disk = folder();
     let current = folder();
     let own_file = disk.path().join("mine");
@@ -88,6 +92,9 @@ fn it_prints_its_findings_and_leaves_one_html_file() {
 
 #[test]
 fn an_interrupt_or_a_hang_up_leaves_nothing() {
+    if lacks_io_uring() {
+        return;
+    }
     for signal in [Signal::INT, Signal::HUP] {
         let disk = folder();
         // Under `nohup` the harness would inherit an ignored SIGHUP.
@@ -105,6 +112,9 @@ fn an_interrupt_or_a_hang_up_leaves_nothing() {
 
 #[test]
 fn a_wrong_path_or_a_lack_of_java_is_named_before_the_start() {
+    if lacks_io_uring() {
+        return;
+    }
     let disk = folder();
     let file = disk.path().join("file");
     fs::write(&file, "").expect("a file");
@@ -120,6 +130,9 @@ fn a_wrong_path_or_a_lack_of_java_is_named_before_the_start() {
 
 #[test]
 fn a_path_that_kafka_would_misread_is_named_before_the_start() {
+    if lacks_io_uring() {
+        return;
+    }
     let disk = folder();
     for name in ["données", "a,b", r"a\b", "a\nb"] {
         let directory = disk.path().join(name);
@@ -131,6 +144,9 @@ fn a_path_that_kafka_would_misread_is_named_before_the_start() {
 
 #[test]
 fn a_java_that_cannot_run_kafka_is_named_before_the_start() {
+    if lacks_io_uring() {
+        return;
+    }
     let disk = folder();
     let home = folder();
     let java = home.path().join("java");
@@ -158,6 +174,9 @@ fn a_refusal_of_io_uring_is_named_before_the_start() {
 
 #[test]
 fn a_disk_that_is_too_small_is_named_before_the_start() {
+    if lacks_io_uring() {
+        return;
+    }
     let disk = folder();
     let in_namespace = |script: &str| {
         let mut command = Command::new("unshare");

@@ -5,6 +5,9 @@ mod host;
 mod layers;
 mod loads;
 mod phenomena;
+#[expect(dead_code, reason = "this program has no use for `runnable`")]
+#[path = "../../../tests/data/refusal.rs"]
+mod refusal;
 mod reports;
 mod runs;
 #[path = "../../../tests/data/skip.rs"]

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
+use crate::refusal::lacks_io_uring;
 use crate::support::{files, folder, harness, json, run, said, values, whole_report};
 
 /// A quick run that must succeed: where it is recorded, its figures, and what it said. Arguments
@@ -107,6 +108,9 @@ fn the_same_run_compares_as_the_same(out: &Path) {
 /// The pool is a server only, as Kafka is, so it takes Kafka's way through the experiments.
 #[test]
 fn the_three_experiments_give_every_engine_the_same_parameters() {
+    if lacks_io_uring() {
+        return;
+    }
     let folder = folder();
     let arguments =
         "roll-by-size sparse-index retention --engines uring,plain-pool --durability device";

@@ -7,10 +7,14 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::refusal::lacks_io_uring;
 use crate::support::{files, folder, harness, json, json_lines, run, said, values};
 
 #[test]
 fn the_self_test_finds_the_delay() {
+    if lacks_io_uring() {
+        return;
+    }
     let folder = folder();
     // Without `delay_ms` the delay grows until it stands out, however slow the disk is.
     let (out, output) = run(folder.path(), &["self-test", "--quick"]);
@@ -49,6 +53,9 @@ fn every_experiment_is_run_by_a_test() {
 
 #[test]
 fn replaced_commands_name_and_run_what_replaces_them() {
+    if lacks_io_uring() {
+        return;
+    }
     let folder = folder();
     let dir = folder.path().to_str().expect("a path of ours");
     let out = format!("{dir}/figures.jsonl");
@@ -71,6 +78,9 @@ fn replaced_commands_name_and_run_what_replaces_them() {
 
 #[test]
 fn the_journal_command_takes_ratios_round_by_round_and_writes_both_files() {
+    if lacks_io_uring() {
+        return;
+    }
     let folder = folder();
     let dir = folder.path().to_str().expect("a path of ours");
     let place = format!("{dir}=here");
@@ -195,6 +205,9 @@ fn resumes_with_the_same_command_only(out: &Path) {
 
 #[test]
 fn a_run_that_was_cut_short_is_completed() {
+    if lacks_io_uring() {
+        return;
+    }
     let folder = folder();
     let arguments = ["self-test", "--quick", "--set", "delays=1"];
     let (out, output) = run(folder.path(), &arguments);

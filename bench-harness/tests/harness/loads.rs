@@ -344,7 +344,10 @@ fn every_small_load_runs_against_the_floor() {
     let said = succeed(&out, &["floor", "--quick", "--engines", "uring"], &["wide_partitions=3"]);
     assert!(said.contains("÷ floor"), "{said}");
     let page = fs::read_to_string(out.join("figures.md")).expect("a page");
-    assert!(page.contains("| figure | uringlog | the floor | uringlog ÷ the floor |"), "{page}");
+    assert!(
+        page.contains("| figure | uringlog | the floor | uringlog against the floor |"),
+        "{page}"
+    );
     for load in ["keyed", "tiny", "wide", "spread", "alone"] {
         assert_eq!(numbers(&out, "cpu_per_request", &[("load", Value::from(load))]).len(), 2);
         assert!(page.contains(&format!("| {load}, `cpu_per_request` | ")), "{page}");

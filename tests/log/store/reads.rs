@@ -118,8 +118,10 @@ fn the_gaps_of_compaction_are_no_damage_even_after_it_is_turned_off() {
     let directory = directory();
     let store = open(directory.path());
     let log = create(&store, "log", LogOptions::new().segment_bytes(MIB));
-    for _ in 0..4 {
-        log.append(Record::new(vec![0; 600_000]).with_key("key")).wait().expect("stored");
+    // A round skips a segment that is not flushed yet. The sizes grow, so that such a segment is
+    // more than half of the log afterwards, and causes another round.
+    for bytes in [600_000, 610_000, 620_000, 630_000] {
+        log.append(Record::new(vec![0; bytes]).with_key("key")).wait().expect("stored");
     }
     log.configure(log.options().compact(true)).wait().expect("configured");
     eventually("compaction", || offsets(&read_all(&log)) == [2, 3]);

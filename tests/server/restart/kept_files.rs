@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use crate::host::places::{assert_says, by_nobody, can_change_user, public_binary};
+use crate::mounting::can_mount;
 use crate::support::batch::{consume, large, of, sequenced};
 use crate::support::files::{contents, names};
 use crate::support::process::{Broker, Launch, SharedDirectory, directory};
@@ -103,12 +104,7 @@ fn links_copies_and_edited_text_are_served_whole() {
 
 /// Moves files to `$disk`, and gives a launch that mounts them back; `None` where none may mount.
 fn mounted(kept: &Kept, moving: &str, mounting: &str) -> Option<Launch> {
-    if !Command::new("unshare")
-        .args(["--mount", "true"])
-        .status()
-        .is_ok_and(|status| status.success())
-    {
-        crate::skip::skip("this host allows no mount namespace");
+    if !can_mount() {
         return None;
     }
     kept.shell(moving);

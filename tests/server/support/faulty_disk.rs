@@ -24,6 +24,9 @@ pub struct Fault<'a>(&'a mut FaultyDisk);
 impl FaultyDisk {
     /// `None`, with the test reported as skipped, where FUSE can't be mounted.
     pub fn mount() -> Option<FaultyDisk> {
+        if !crate::mounting::can_mount() {
+            return None;
+        }
         let below = directory();
         let at = directory();
         let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/server/support/faulty_disk.py");

@@ -237,6 +237,9 @@ mod tests {
 
     #[test]
     fn every_way_leaves_the_same_files() {
+        if crate::refusal::lacks_io_uring() {
+            return;
+        }
         for Named { way, name, .. } in WAYS {
             let folder = tempfile::tempdir().expect("a folder");
             let files = Files::create(folder.path()).expect("files");

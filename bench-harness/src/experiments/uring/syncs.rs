@@ -284,6 +284,9 @@ mod tests {
 
     #[test]
     fn every_way_leaves_all_bytes_and_direct_writes_repeat_the_tail() {
+        if crate::refusal::lacks_io_uring() {
+            return;
+        }
         let folder = tempfile::tempdir_in(env!("CARGO_MANIFEST_DIR")).expect("a folder");
         for Named { way, name, .. } in WAYS {
             let path = folder.path().join(name);

@@ -157,9 +157,10 @@ mod tests {
     }
 
     #[test]
-    fn this_host_is_found_usable() {
-        let found = RingFindings::of(&probe(), Ok(Punting::Never));
-        assert_eq!(found.refusal, None);
+    fn the_findings_of_this_host_agree_with_its_probe() {
+        let probe = probe();
+        let found = RingFindings::of(&probe, Ok(Punting::Never));
+        assert_eq!(found.refusal.is_none(), probe.is_usable());
         assert!(found.features.iter().all(|feature| feature.works || !feature.is_needed));
     }
 }

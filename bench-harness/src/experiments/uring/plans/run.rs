@@ -428,6 +428,9 @@ mod tests {
     /// Every variant, on whatever the temporary folder lies on.
     #[test]
     fn every_variant_makes_every_batch_durable() {
+        if crate::refusal::lacks_io_uring() {
+            return;
+        }
         let folder = tempfile::tempdir_in(env!("CARGO_MANIFEST_DIR")).expect("a folder");
         let cell = Cell { partitions: 3, batch_bytes: 20_000 };
         let time = Duration::from_secs(60);

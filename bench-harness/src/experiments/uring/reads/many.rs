@@ -217,6 +217,9 @@ mod tests {
 
     #[test]
     fn every_part_is_read_once_in_every_mode() {
+        if crate::refusal::lacks_io_uring() {
+            return;
+        }
         if measure::cores() < 2 {
             return crate::skip::skip("it needs two cores");
         }

@@ -1,4 +1,4 @@
-//! What the engine finds out about the kernel by trying it.
+//! Tests of the probe, which tries the kernel's io_uring features.
 
 use std::path::Path;
 use std::sync::Arc;

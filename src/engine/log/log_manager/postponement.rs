@@ -16,7 +16,7 @@ const REPLAY_BYTES_MAX: ByteCount = ByteCount(4 << 20);
 /// A short replay syncs at most this many logs.
 const REPLAY_LOGS_MAX: usize = 32;
 
-/// What a shard has learned about the pauses between its appends.
+/// A shard's estimate of the pauses between its appends.
 #[derive(Debug, Default)]
 pub(super) struct Postponement {
     /// The appends count as ended after a pause of the sync interval, doubled so many times.

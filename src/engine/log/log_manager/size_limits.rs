@@ -32,7 +32,7 @@ pub(crate) struct SpaceClaim {
     pub transition_bytes: u128,
 }
 
-/// What the shard knows of one log's size.
+/// The shard's account of one log's size.
 #[derive(Debug, Default)]
 pub(super) struct SizeAccount {
     /// The log's part of the shard's claim, as of the last visit.

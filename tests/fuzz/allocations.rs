@@ -27,6 +27,9 @@ const BESIDES_MAX: u64 = REQUESTS / 10;
 /// Bytes of the largest of them: nothing that grows with the log or with how long the server runs.
 /// On a slow machine the monitor takes a sample meanwhile, and copies histograms of 20 KiB.
 const LARGEST_BYTES_MAX: u64 = 20 << 10;
+/// The whole process is counted, and on a busy machine no request of 240 batches runs undisturbed.
+/// One allocation for each batch of only one shard would add 90.
+const LONG_REQUEST_EXTRA_MAX: u64 = 18;
 
 fn start(
     engine: EngineChoice,
@@ -168,7 +171,9 @@ fn the_allocations_of_a_request_do_not_grow_with_its_batches() {
         [(Durability::Device, 1), (Durability::Device, 2), (Durability::PageCache, 1)]
     {
         let [few, many] = of_many_batches(durability, shards);
-        assert!(many <= few && few < 30, "{durability:?}, {shards} shards: {few} and {many}");
+        let counts = format!("{durability:?}, {shards} shards: {few} and {many}");
+        assert!(few < 30, "{counts}");
+        assert!(many <= few + LONG_REQUEST_EXTRA_MAX, "{counts}");
     }
 }
 

@@ -3,6 +3,7 @@
 mod load;
 
 mod contender;
+mod device;
 mod page_cache;
 mod threads;
 

@@ -8,6 +8,7 @@ use rustix::time::{ClockId, clock_gettime};
 use tempfile::TempDir;
 
 use crate::contender::{AnyError, Contender, Purpose};
+use crate::device;
 use crate::load::{Load, Until};
 use crate::page_cache::Cache;
 
@@ -39,6 +40,8 @@ pub enum Figure {
     OverallRate,
     /// The CPU time of the whole process for one append.
     AppendCpu,
+    /// The bytes that the device wrote for each byte of a value, without those of the opening.
+    WriteAmplification,
     ReopenTime(Cache),
     ReadRate(Cache),
 }
@@ -53,6 +56,7 @@ pub fn appends<C: Contender>(trial: Trial) -> Result<Vec<Sample>, AnyError> {
 
     let opening_began = Instant::now();
     let contender = C::open(directory.path(), trial.load, Purpose::Append)?;
+    let written_before = device::written_bytes(trial.parent);
     let warm_up = WARM_UP_MAX.min(trial.duration / 4);
     let warm_up_records = contender.append(Until::Time(Instant::now() + warm_up))? as f64;
 
@@ -63,12 +67,21 @@ pub fn appends<C: Contender>(trial: Trial) -> Result<Vec<Sample>, AnyError> {
     let cpu = (cpu_seconds() - cpu_before) / records;
 
     contender.close()?;
-    let overall_rate = (warm_up_records + records) / opening_began.elapsed().as_secs_f64();
-    Ok(vec![
+    let all_records = warm_up_records + records;
+    let overall_rate = all_records / opening_began.elapsed().as_secs_f64();
+    let mut samples = vec![
         trial.sample::<C>(Figure::AppendRate, rate),
         trial.sample::<C>(Figure::OverallRate, overall_rate),
         trial.sample::<C>(Figure::AppendCpu, cpu),
-    ])
+    ];
+
+    sync_file_system(trial.parent)?;
+    if let Some((before, after)) = written_before.zip(device::written_bytes(trial.parent)) {
+        let stored_bytes = all_records * trial.load.record_bytes as f64;
+        let amplification = after.saturating_sub(before) as f64 / stored_bytes;
+        samples.push(trial.sample::<C>(Figure::WriteAmplification, amplification));
+    }
+    Ok(samples)
 }
 
 /// Every contender reopens and reads the same number of records, however fast it appends.

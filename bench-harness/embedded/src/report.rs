@@ -23,10 +23,11 @@ const COLUMNS: [&str; 5] = [
 ];
 const PEERS: [&str; 2] = [OkaywalLog::NAME, RaftEngineLog::NAME];
 
-const FIGURES: [Figure; 7] = [
+const FIGURES: [Figure; 8] = [
     Figure::AppendRate,
     Figure::OverallRate,
     Figure::AppendCpu,
+    Figure::WriteAmplification,
     Figure::ReopenTime(Cache::Warm),
     Figure::ReopenTime(Cache::Cold),
     Figure::ReadRate(Cache::Warm),
@@ -42,7 +43,14 @@ reopen_time and read_rate start with all files in the page cache, and the cold f
 /// Prints a Markdown table for each figure.
 pub fn print_tables(samples: &[Sample]) {
     for figure in FIGURES {
-        let unit = if figure == Figure::AppendCpu { "us a record" } else { figure.unit() };
+        let unit = match figure {
+            Figure::AppendCpu => "us a record",
+            Figure::WriteAmplification => "bytes written for each byte stored",
+            Figure::AppendRate
+            | Figure::OverallRate
+            | Figure::ReopenTime(_)
+            | Figure::ReadRate(_) => figure.unit(),
+        };
         println!("{} in {unit}, medians; {} is better\n", figure.name(), figure.better());
         print_row("writers, logs, record", &COLUMNS, "to better peer");
         print_row("---", &["--:"; COLUMNS.len()], "--:");
@@ -90,6 +98,7 @@ impl Figure {
             Figure::AppendRate => "append_rate",
             Figure::OverallRate => "overall_rate",
             Figure::AppendCpu => "append_cpu",
+            Figure::WriteAmplification => "write_amplification",
             Figure::ReopenTime(Cache::Warm) => "reopen_time",
             Figure::ReopenTime(Cache::Cold) => "cold_reopen_time",
             Figure::ReadRate(Cache::Warm) => "read_rate",
@@ -97,22 +106,27 @@ impl Figure {
         }
     }
 
-    fn is_time(self) -> bool {
-        matches!(self, Figure::AppendCpu | Figure::ReopenTime(_))
+    fn is_cost(self) -> bool {
+        matches!(self, Figure::AppendCpu | Figure::WriteAmplification | Figure::ReopenTime(_))
     }
 
     fn unit(self) -> &'static str {
-        if self.is_time() { "s" } else { "records/s" }
+        match self {
+            Figure::AppendRate | Figure::OverallRate | Figure::ReadRate(_) => "records/s",
+            Figure::AppendCpu | Figure::ReopenTime(_) => "s",
+            Figure::WriteAmplification => "ratio",
+        }
     }
 
     fn better(self) -> &'static str {
-        if self.is_time() { "lower" } else { "higher" }
+        if self.is_cost() { "lower" } else { "higher" }
     }
 
     fn shown(self, value: f64) -> String {
         match self {
             Figure::AppendRate | Figure::OverallRate | Figure::ReadRate(_) => format!("{value:.0}"),
             Figure::AppendCpu => format!("{:.2}", value * 1e6),
+            Figure::WriteAmplification => format!("{value:.1}"),
             Figure::ReopenTime(_) => format!("{value:.4}"),
         }
     }
@@ -132,7 +146,7 @@ impl Figure {
 fn print_load(samples: &[Sample], figure: Figure, load: Load) {
     let median = |contender: &str| figure.median(samples, load, contender);
     let Some(own) = median(UringlogStore::NAME) else { return };
-    let better = if figure.is_time() { f64::min } else { f64::max };
+    let better = if figure.is_cost() { f64::min } else { f64::max };
     let best = PEERS.into_iter().filter_map(median).reduce(better);
     let ratio = best.map(|best| format!("{:.2} x", own / best)).unwrap_or_default();
     let cells =

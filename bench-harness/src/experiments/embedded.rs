@@ -61,8 +61,8 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
         for (name, value) in figure.parameters {
             recorder.vary(&name, value);
         }
-        let is_time = figure.unit == unit::SECONDS.name;
-        let unit = if is_time { unit::SECONDS } else { unit::RECORDS_PER_SECOND };
+        let named = [unit::SECONDS, unit::RATIO].into_iter().find(|unit| unit.name == figure.unit);
+        let unit = named.unwrap_or(unit::RECORDS_PER_SECOND);
         recorder.figure(&figure.figure, figure.value, unit);
     }
     recorder.note(&format!(

@@ -284,14 +284,19 @@ fn the_figures_of_the_program_beside_the_harness_become_the_librarys_table() {
                 "unit": "records/s", "better": "higher"}));
         }
     }
+    let mut amplification = figures[0].clone();
+    amplification["figure"] = "write_amplification".into();
+    amplification["unit"] = "ratio".into();
+    amplification["value"] = 2.5.into();
+    figures.push(amplification);
     let script = folder.path().join("bench-embedded");
     let text = format!("#!/bin/sh\necho '{}' >\"$2/results.json\"\n", serde_json::json!(figures));
     fs::write(&script, text).expect("a file");
     let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
     fs::set_permissions(&script, mode).expect("it is ours");
     let report = report_of("with");
-    let row = "| appends of 200 B, 64 writers, 1 log | 4,000/s | 2,000/s | 8,000/s | \
-               better: **2×** (2 to 2) | worse: **0.5×** (0.5 to 0.5) |";
+    let row = "| appends of 200 B, 64 writers, 1 log | 4,000/s (writes 2.5×) | 2,000/s | \
+               8,000/s | better: **2×** (2 to 2) | worse: **0.5×** (0.5 to 0.5) |";
     assert!(report.contains(row), "{report}");
 }
 

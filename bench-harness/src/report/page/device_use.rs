@@ -40,6 +40,22 @@ impl DeviceUse {
         DeviceUse { limit: limit(source, "write_limit"), written }
     }
 
+    /// The benchmark of the libraries has already divided the bytes written by the bytes stored.
+    pub fn of_appends(
+        source: &ExperimentFigures,
+        load: &Only,
+        libraries: &[Contender],
+    ) -> DeviceUse {
+        let amplification = source.row("", "write_amplification", load);
+        let mut written = BTreeMap::new();
+        for library in libraries {
+            if let Some(rounds) = amplification.get(*library) {
+                written.insert(library.engine, rounds.spread.median);
+            }
+        }
+        DeviceUse { limit: limit(source, "write_limit"), written }
+    }
+
     /// Converts the limit from bytes to records of this size.
     pub fn in_records(self, record_bytes: f64) -> DeviceUse {
         DeviceUse { limit: self.limit.map(|limit| limit / record_bytes), ..self }

@@ -42,11 +42,12 @@ pub fn rows<'a>(scope: Scope<'a>, label: &str, figure: &str) -> Vec<Row<'a>> {
         .filter_map(|figure| figure.parameters.get("writers").and_then(Value::as_u64));
     let mut rows = Vec::new();
     for writers in writer_counts.unique() {
-        let mut row = source.row("", figure, &only("writers", writers));
+        let load = only("writers", writers);
+        let mut row = source.row("", figure, &load);
         let record_bytes = row.parameter("record_size").unwrap_or_default();
         row.device = match figure {
             "append_rate" => {
-                DeviceUse::of_writes(&source, &only("writers", writers)).in_records(record_bytes)
+                DeviceUse::of_appends(&source, &load, &CONTENDERS).in_records(record_bytes)
             }
             "cold_read_rate" => DeviceUse::of_reads(&source).in_records(record_bytes),
             _ => DeviceUse::default(),

@@ -127,7 +127,7 @@ fn log_failure(broker: &BrokerShard, partition: &Partition, error: &AppendError)
             broker.log_once_a_minute(line);
         }
         // Producers retry several times a second until there is space.
-        AppendError::NoSpace { .. } => broker.log_once_a_minute(line),
+        AppendError::NoSpace { .. } => broker.warn_rarely(line),
         _ => broker.log_client_fault(line),
     }
 }

@@ -183,10 +183,12 @@ impl Measured {
 
     /// Returns the answered requests a second: the counted requests over the time from the end of
     /// the warm-up to the last response. A closed loop that ran to its end uses the responses that
-    /// came in the counted time instead.
+    /// came in the counted time instead. If all requests were sent in the warm-up, the whole run
+    /// counts.
     pub fn answered_rate(&self) -> f64 {
         match self.arrived() {
             Some((responses, _)) => f64_of(responses) / self.plan.counted.as_secs_f64(),
+            None if self.is_all_warm_up() => f64_of(self.tally.answered) / self.after.as_secs_f64(),
             None => f64_of(self.tally.latencies.total().len()) / self.counted_seconds(),
         }
     }
@@ -195,6 +197,9 @@ impl Measured {
     pub fn bytes_rate(&self) -> f64 {
         match self.arrived() {
             Some((_, bytes)) => f64_of(bytes) / self.plan.counted.as_secs_f64(),
+            None if self.is_all_warm_up() => {
+                f64_of(self.tally.bytes_ever) / self.after.as_secs_f64()
+            }
             None => f64_of(self.tally.bytes) / self.counted_seconds(),
         }
     }
@@ -204,6 +209,14 @@ impl Measured {
         let is_closed = matches!(self.plan.pace, Pace::Closed { .. });
         let is_whole = self.plan.warm_up + self.plan.counted <= self.after;
         (is_closed && is_whole && 0 < self.tally.arrived.0).then_some(self.tally.arrived)
+    }
+
+    /// Whether a closed loop has sent all its requests in the warm-up. On a fast disk it can reach
+    /// its limit that early, and on a slow one the responses can outlast the counted time.
+    fn is_all_warm_up(&self) -> bool {
+        let is_closed = matches!(self.plan.pace, Pace::Closed { .. });
+        let is_answered = 0 < self.tally.answered && self.tally.answered == self.tally.scheduled;
+        is_closed && is_answered && self.tally.latencies.total().is_empty()
     }
 
     /// With responses that came late the time is longer than planned: a backlog is no throughput.
@@ -282,5 +295,18 @@ pub mod tests {
         assert_eq!(tally.bytes_ever(), 10);
         tally.answered(at, latency, 10, true);
         assert_eq!((tally.window().len(), tally.window().len()), (1, 0));
+    }
+
+    #[test]
+    fn a_closed_loop_that_sends_only_in_its_warm_up_has_a_rate() {
+        for (seconds, requests_rate) in [(0.5, 2.0), (20.0, 0.05)] {
+            let pace = Pace::Closed { requests_max: 1 };
+            let mut run = measured(pace, Duration::ZERO, Duration::ZERO);
+            run.after = Duration::from_secs_f64(seconds);
+            run.tally = Tally::new();
+            run.tally.scheduled(Duration::ZERO, false);
+            run.tally.answered(run.after, run.after, 1000, false);
+            assert_eq!([run.answered_rate(), run.bytes_rate()], [requests_rate, 1000.0 / seconds]);
+        }
     }
 }

@@ -111,7 +111,11 @@ fn the_page_says_whether_the_ring_wins_loses_or_ties() {
     for (factor, counts, cell) in [
         (2.0, "**better in 7 and worse in 0** of 7", "better: **2×** (2 to 2)"),
         (0.5, "**better in 0 and worse in 7** of 7", "worse: **0.5×** (0.5 to 0.5)"),
-        (1.05, "(7 level, 0 undecided). It has no clear gain", "level: 1.05× (1.05 to 1.05)"),
+        (
+            1.05,
+            "(7 level, 0 undecided). In the chart it has no clear gain",
+            "level: 1.05× (1.05 to 1.05)",
+        ),
     ] {
         let of_rate = format!("| 1 MB batches, throughput | {cell} |");
         let of_cost = format!("| small batches, CPU per batch | {cell} |");
@@ -222,10 +226,14 @@ fn the_first_screen_has_every_loss_of_the_ring() {
     scale(&mut further, 8.0, |figure| {
         is_ring_cpu(figure) && figure["parameters"]["load"] == "large"
     });
+    scale(&mut further, 0.125, |figure| {
+        is_ring_cpu(figure) && figure["parameters"]["load"] == "keyed"
+    });
     all.append(&mut further);
 
     let loss = "largest loss in *1 MB batches, the whole machine's CPU* (0.25× on the xfs disk)";
-    let page = check(&all, &["**better in 8 and worse in 1** of 9", loss]);
+    let page =
+        check(&all, &["**better in 8 and worse in 1** of 9", "(2× on the xfs disk), and", loss]);
     let blocks = Vec::from_iter(page.split("\n\n"));
     assert!(blocks[1].starts_with("Contents: [Throughput](#throughput)"), "{page}");
     assert_eq!(blocks[2].split(". ").count(), 3, "{page}");

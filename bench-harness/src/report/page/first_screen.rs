@@ -7,7 +7,7 @@ use super::ratios::{self, Comparison};
 use super::row::{Row, Scope};
 use super::{Page, experiments, keys};
 use crate::report::chart::factor;
-use crate::report::intervals::Verdict;
+use crate::report::intervals::{RatioChart, Verdict};
 use crate::report::markdown::plain;
 
 const TITLE: &str = "io_uring or plain files? uringlog against the best plain files";
@@ -32,9 +32,9 @@ pub fn add(page: &mut Page, scope: Scope) {
         }
     }
     let counts = disks.iter().map(Compared::counts).join("; on ");
-    let gain = largest(&disks, Verdict::Better, "gain");
-    let loss = largest(&disks, Verdict::Worse, "loss");
-    let sentences = format!("{INTRODUCTION} On {counts}. It has {gain}, and {loss}.");
+    let gain = largest(&chart, Verdict::Better, "gain");
+    let loss = largest(&chart, Verdict::Worse, "loss");
+    let sentences = format!("{INTRODUCTION} On {counts}. In the chart it has {gain}, and {loss}.");
     page.paragraph(&sentences);
     page.summarize(&sentences);
     page.show_ratios("ring", &chart);
@@ -72,17 +72,18 @@ impl Compared<'_> {
 }
 
 /// Names the ratio with this verdict that is furthest from 1.
-fn largest(disks: &[Compared], verdict: Verdict, noun: &str) -> String {
+fn largest(chart: &RatioChart, verdict: Verdict, noun: &str) -> String {
     let mut text = format!("no clear {noun}");
     let mut distance_max = 0.0;
-    for Compared { disk, rows } in disks {
-        for row in rows {
-            let Some(ratio) = row.ratio(AGAINST_PLAIN) else { continue };
-            let distance = ratio.spread.median.ln().abs();
-            if ratio.verdict == verdict && distance_max < distance {
+    for line in chart.groups.iter().flat_map(|group| &group.lines) {
+        for (mark, disk) in line.marks.iter().zip(&chart.columns) {
+            let Some(mark) = mark else { continue };
+            let distance = mark.ratio.median.ln().abs();
+            if mark.verdict == verdict && distance_max < distance {
                 distance_max = distance;
-                let times = factor(ratio.spread.median);
-                text = format!("its largest {noun} in *{}* ({times}× on {disk})", row.label);
+                let times = factor(mark.ratio.median);
+                let disk = plain(disk);
+                text = format!("its largest {noun} in *{}* ({times}× on {disk})", line.label);
             }
         }
     }

@@ -65,19 +65,20 @@ mod cli;
 use std::process::ExitCode;
 
 use clap::Parser;
+use uringlog_engine::internals::heap::Allocator;
 
 /// These subcommands are passed on to uringlog. The harness starts itself with them, so that the
 /// server under test and its backup are of the same build, each in a process of its own.
 const URINGLOG_COMMANDS: [&str; 2] = ["serve", "backup"];
 
+/// The server under test is this program too, and has to allocate as `uringlog` does.
+#[global_allocator]
+static ALLOCATOR: Allocator = Allocator;
+
 fn main() -> ExitCode {
     let subcommand = std::env::args_os().nth(1).unwrap_or_default();
     if URINGLOG_COMMANDS.iter().any(|command| subcommand == *command) {
         return as_uringlog();
-    }
-    // The server under test does not get here, so it allocates as the released one does.
-    if cfg!(target_env = "musl") {
-        sys::ALLOCATOR.start_reuse();
     }
     match cli::execute(cli::Arguments::parse()) {
         Ok(()) => ExitCode::SUCCESS,

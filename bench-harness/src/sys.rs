@@ -1,7 +1,5 @@
 //! The one module of the harness that holds `unsafe`: rings that own all memory their operations
-//! point at, mapped files, tracepoint counters, the placement of kernel workers, and the allocator.
-
-mod allocator;
+//! point at, mapped files, tracepoint counters, and the placement of kernel workers.
 
 pub mod cpu;
 
@@ -24,11 +22,7 @@ use io_uring::{IoUring, cqueue, opcode, squeue, types};
 use memmap2::Mmap;
 use uringlog::disk::Aligned;
 
-use allocator::Allocator;
 use mapping::Mapping;
-
-#[global_allocator]
-pub static ALLOCATOR: Allocator = Allocator::new();
 
 /// The most operations in a chain of linked ring entries. The writes to a log, its index and its
 /// time index fit, with a sync.
@@ -270,18 +264,6 @@ pub fn map(file: &File) -> io::Result<Mmap> {
     // SAFETY: callers map indexes of sealed segments in folders of their own cell, which nothing
     // changes while the mapping lives; the mapping owns its pages until it is dropped.
     unsafe { Mmap::map(file) }
-}
-
-/// Returns the allocator's free memory to the kernel, so that resident memory grows with every
-/// later allocation. musl, which the archive's build has, returns its free memory by itself.
-pub fn give_back_free_memory() {
-    ALLOCATOR.release();
-    #[cfg(target_env = "gnu")]
-    // SAFETY: the call takes no pointer, and releases only pages that hold no allocation. Its
-    // result, whether there were any such pages, does not matter here.
-    unsafe {
-        libc::malloc_trim(0);
-    }
 }
 
 /// Starts writing a range of a file out and waits until the device has it (`sync_file_range` with

@@ -1,5 +1,7 @@
 //! Calls to the allocator, the C library and the processor, and the limits of the cgroup.
 
+#[cfg(any(target_env = "musl", test))]
+mod block_cache;
 pub mod cgroup;
 pub mod heap;
 pub mod prefetch;

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use serde_json::Value;
 use uringlog::shard::JournalMode;
+use uringlog_engine::internals::heap::trim_heap;
 
 use super::fill::{Shape, fill};
 use super::index::{Search, floor};
@@ -106,7 +107,8 @@ fn measure(context: &Context, index: &[u8], count: u64) -> Result<MemoryUse, Exp
         fs::write(path(number), index).doing_to("write", &path(number))?;
         progress.advance(1);
     }
-    sys::give_back_free_memory();
+    // Without free memory in the heap, resident memory grows with every later allocation.
+    trim_heap();
     let before = Resident::now();
     let mut heap: Vec<Vec<u8>> = Vec::with_capacity(usize_of(count));
     for number in 0..count {

@@ -85,7 +85,11 @@ fn a_damaged_batch_is_named_and_costs_no_other_record() {
         let directory = directory();
         let store = open(directory.path());
         let log = create(&store, "log", LogOptions::new());
-        append_numbers(&log, 0..5);
+        // Each record has its own key, so that a round of compaction keeps all of them.
+        for number in 0..5 {
+            let record = Record::new(format!("number {number}")).with_key(number.to_string());
+            log.append(record).wait().expect("stored");
+        }
         log.configure(log.options().compact(is_compacted)).wait().expect("configured");
         drop(store);
         let segment = directory.path().join("log-0/00000000000000000000.log");

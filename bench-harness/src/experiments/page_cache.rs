@@ -1,6 +1,7 @@
-//! What the page cache holds of a file is dropped, and what memory and devices gave is counted.
+//! Fills and empties the page cache, and counts resident memory and the bytes read from devices.
 
 use std::fs::{self, File};
+use std::io::{self, BufReader};
 use std::path::Path;
 
 use rustix::fs::{Advice, fadvise};
@@ -34,6 +35,19 @@ pub fn drop_folder(path: &Path) -> Result<(), ExperimentError> {
     }
     let mut entries = fs::read_dir(path).doing_to("list", path)?;
     entries.try_for_each(|entry| drop_folder(&entry.doing_to("list", path)?.path()))
+}
+
+/// Reads a partition's `.log` files into the page cache, where direct writes do not leave them.
+pub fn load_logs(folder: &Path) -> Result<(), ExperimentError> {
+    for entry in fs::read_dir(folder).doing_to("list", folder)? {
+        let path = entry.doing_to("list", folder)?.path();
+        if path.extension().is_some_and(|extension| extension == "log") {
+            let file = File::open(&path).doing_to("open", &path)?;
+            let mut reader = BufReader::with_capacity(1 << 20, file);
+            io::copy(&mut reader, &mut io::sink()).doing_to("read", &path)?;
+        }
+    }
+    Ok(())
 }
 
 /// Bytes that this process had devices read so far, its kernel workers included.

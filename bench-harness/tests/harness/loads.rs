@@ -443,6 +443,15 @@ fn reads_consumes_every_batch_and_times_it_from_its_producer() {
 }
 
 #[test]
+fn warm_reads_spare_the_device_even_if_a_turn_cannot_read_all_records() {
+    let folder = folder();
+    let out = folder.path().join("out");
+    let set = ["load=warm", "stored_bytes=200000000", "turn_ms=10", "turns=3"];
+    succeed(&out, &["reads", "--quick", "--engines", "uring"], &set);
+    assert_eq!(numbers(&out, "read_bytes", &[]), [0.0; 3]);
+}
+
+#[test]
 fn catch_up_measures_the_producer_and_the_consumers_alone_and_together() {
     let folder = folder();
     let out = folder.path().join("out");

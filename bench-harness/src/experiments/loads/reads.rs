@@ -92,7 +92,7 @@ struct Load {
 /// Which records the consumers of a load read.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Reading {
-    /// The stored records, again and again for the time of a turn.
+    /// The stored records from the page cache, again and again for the time of a turn.
     Repeatedly,
     /// The stored records once, after they were dropped from the page cache.
     OnceCold,

@@ -56,10 +56,12 @@ impl Turn {
             let open = |number| Consumer::open(&plan.bootstrap, &plan.topic, load, number);
             let mut consumers = try_join_all((0..load.consumers).map(open)).await?;
             settle(context, slice::from_ref(server))?;
-            if load.reading == Reading::OnceCold {
-                for partition in 0..plan.partitions {
-                    let folder = server.data.join(format!("{}-{partition}", plan.topic));
-                    page_cache::drop_folder(&folder)?;
+            for partition in 0..plan.partitions {
+                let folder = server.data.join(format!("{}-{partition}", plan.topic));
+                match load.reading {
+                    Reading::Repeatedly => page_cache::load_logs(&folder)?,
+                    Reading::OnceCold => page_cache::drop_folder(&folder)?,
+                    Reading::AtTail => {}
                 }
             }
             let consumed = RefCell::new(Consumed::new(SystemTime::now() + plan.warm_up));

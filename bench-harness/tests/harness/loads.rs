@@ -474,7 +474,8 @@ fn catch_up_measures_the_producer_and_the_consumers_alone_and_together() {
     for figure in ["device_reads", "device_read_bytes", "device_writes", "device_written_bytes"] {
         assert_eq!(positive("both", figure), if has_device { 2 } else { 0 }, "{figure}");
     }
-    assert_eq!(report.contains("| both, uringlog |"), has_device, "{report}");
+    let device_row = "| catching up beside a light producer, uringlog |";
+    assert_eq!(report.contains(device_row), has_device, "{report}");
 }
 
 #[test]

@@ -243,14 +243,22 @@ fn the_first_screen_has_every_loss_of_the_ring() {
     assert!(!chart.contains("small batches, the whole machine's CPU"), "{chart}");
 }
 
+fn device_limit(figure: &str, bytes_per_second: f64) -> Value {
+    json!({"experiment": "device-limit", "engine": "none", "tier": "device", "round": 0,
+        "file_system": "xfs", "figure": figure, "unit": "bytes/s", "better": "higher",
+        "parameters": {}, "value": bytes_per_second})
+}
+
 #[test]
 fn the_page_names_what_limits_the_throughput() {
-    for (cpu_per_gb, generator_busy, sentence) in [
-        (9.0, 0.9, "the server's core is the limit: it is 90 % busy."),
-        (5.0, 0.95, "the load generator is the limit: it is 95 % busy."),
-        (5.0, 0.2, "the device is the limit: the server's core is 50 % busy, and the load"),
+    for (cpu_per_gb, generator_busy, limit, sentence) in [
+        (9.0, 0.9, 1e8, "the server's core is the limit: it is 90 % busy."),
+        (5.0, 0.95, 1e8, "the load generator is the limit: it is 95 % busy."),
+        (5.0, 0.2, 1e8, "the device is the limit: the server's core is 50 % busy, and the load"),
+        (5.0, 0.2, 2e8, "no core is saturated: the server's is 50 % busy, and the load"),
     ] {
         let mut all = ring_against_plain_files(1.0);
+        all.push(device_limit("write_limit", limit));
         for (name, value) in [("cpu_per_gb", cpu_per_gb), ("generator_busy", generator_busy)] {
             let mut figure = all[0].clone();
             figure["figure"] = name.into();
@@ -269,6 +277,7 @@ fn the_page_names_the_limit_of_reads_and_blames_no_device_for_warm_ones() {
         ("cold", 0.2, "With cold reads, the device is the limit: the server's core is 50 % busy"),
     ] {
         let mut all = ring_against_plain_files(1.0);
+        all.push(device_limit("read_limit", 1e8));
         for (name, value) in
             [("throughput", 1e8), ("cpu_per_gb", 5.0), ("generator_busy", generator_busy)]
         {

@@ -49,8 +49,9 @@ const METHOD: &str = "\
     - The contenders alternate within each round, and a figure is the median of its rounds.\n\
     - A ratio is the quotient of two figures, inverted for a time or a cost, so that more is \
     better. Its interval is the sign test's for the ratios \
-    within the rounds, widened if necessary to include that quotient. It has 90 % confidence or \
-    more from five rounds on, and is not corrected for the number of comparisons.\n\
+    within the rounds, widened if necessary to include that quotient. Its confidence is 75 % with \
+    three rounds, 87.5 % with four, and at least 90 % with more. It is not corrected for the \
+    number of comparisons.\n\
     - A table gives only the range of a ratio that is undecided, or uncertain by more than 30 %.\n";
 const METHOD_OF_LOADS: &str = "\
     - CPU is that of the server's process with its io_uring workers. *The whole machine's CPU* \
@@ -84,10 +85,6 @@ pub fn add(page: &mut Page, scope: Scope) {
     by_load(page, scope, "loads", &["drain_throughput", "cpu_per_gb", "memory", "client_busy"]);
     if let Some(source) = scope.experiment(library::EXPERIMENT) {
         page.paragraph("## The library");
-        for disk in scope.disks() {
-            let rows = library::rows(disk, "reopening after appends", "reopen_time");
-            page.compare(disk, &rows, &library::CONTENDERS, &library::PAIRS);
-        }
         page.paragraph(&notes(source.run, library::EXPERIMENT));
     }
     method(page, scope);
@@ -272,6 +269,10 @@ fn costs(page: &mut Page, run: &Run) {
         page.text += &format!("## {title}\n\n{}\n\n", method.collect::<Vec<_>>().join(" "));
         let heads = ["server"].into_iter().chain(columns.iter().map(String::as_str));
         page.text += &table(&heads.collect::<Vec<_>>(), rows);
+        if columns.iter().any(|column| column == "MB/s") {
+            let source = ExperimentFigures { run, place: tables[0].1 };
+            page.paragraph(&device_use::of_uncounted_writes(&source).unwrap_or_default());
+        }
     }
     page.text.extend(notes.iter().map(|note| format!("{note}\n\n")));
 }

@@ -6,26 +6,22 @@ use super::contender::URINGLOG;
 use super::keys::{self, Key};
 use super::row::{Scope, amount};
 
-/// A core that is busy for this share of the time limits the throughput.
+/// A core or a device that is used to this share of its capacity limits the throughput.
 const SATURATED: f64 = 0.85;
 
 /// Returns a list with an item for each load.
 pub fn list(scope: Scope) -> String {
-    let loads = [
-        (keys::SMALL, "small batches"),
-        (keys::LARGE, "1 MB batches"),
-        (keys::TAIL, "1 MB batches and a consumer"),
-        (keys::WARM, "warm reads"),
-        (keys::COLD, "cold reads"),
-    ];
-    loads.iter().filter_map(|(key, name)| limit(scope, *key, name)).join("\n")
+    keys::THROUGHPUTS.iter().filter_map(|key| limit(scope, *key)).join("\n")
 }
 
-fn limit(scope: Scope, throughput: Key, load: &str) -> Option<String> {
+fn limit(scope: Scope, throughput: Key) -> Option<String> {
+    let load = keys::load_label(throughput.experiment, throughput.load?);
     let median = |key: Key| key.row(scope).median(URINGLOG);
-    let gigabytes_per_second = median(throughput)? / 1e9;
+    let bytes_per_second = median(throughput)?;
+    let gigabytes_per_second = bytes_per_second / 1e9;
     let server_busy = gigabytes_per_second * median(throughput.with_figure("cpu_per_gb"))?;
     let generator_busy = median(throughput.with_figure("generator_busy"))?;
+    let device_busy = throughput.row(scope).device.share_of_limit(URINGLOG, bytes_per_second);
     let server = amount(server_busy.min(1.0), "ratio");
     let generator = amount(generator_busy, "ratio");
     let source = scope.experiment(throughput.experiment)?;
@@ -36,14 +32,14 @@ fn limit(scope: Scope, throughput: Key, load: &str) -> Option<String> {
         format!("the server's core is the limit: it is {server} busy")
     } else if SATURATED <= generator_busy {
         format!("the load generator is the limit: it is {generator} busy")
-    } else if throughput == keys::WARM || source.place.file_system == "tmpfs" {
+    } else if device_busy.is_some_and(|busy| SATURATED <= busy) {
         format!(
-            "no core is saturated: the server's is {server} busy, and the load generator \
+            "the device is the limit: the server's core is {server} busy, and the load generator \
              {generator}"
         )
     } else {
         format!(
-            "the device is the limit: the server's core is {server} busy, and the load generator \
+            "no core is saturated: the server's is {server} busy, and the load generator \
              {generator}"
         )
     };

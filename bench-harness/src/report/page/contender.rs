@@ -23,7 +23,8 @@ pub struct Pair {
 pub const URINGLOG: Contender = Contender {
     engine: "uring",
     label: "uringlog",
-    meaning: "Its default: io_uring, and in device mode a sync before each acknowledgement.",
+    meaning: "The server on io_uring. In *device mode*, its default, it syncs before each \
+              acknowledgement.",
 };
 const DIRECT: Contender = Contender {
     engine: "plain-direct",

@@ -4,6 +4,7 @@ use itertools::iproduct;
 
 use super::Page;
 use super::contender::{Contender, SERVERS};
+use super::keys::load_label;
 use super::row::{Only, Row, Scope, only, with_commas};
 use crate::parameters::shown;
 use crate::report::chart::unique;
@@ -34,14 +35,15 @@ pub fn add(page: &mut Page, disk: Scope, experiment: &str, parameter: &str, filt
     let mut lines = Vec::new();
     for (value, contender) in iproduct!(values, SERVERS) {
         let of_load = [filter, &only(parameter, value.clone())].concat();
-        let mut cells = vec![format!("{}, {}", plain(&shown(value)), contender.label)];
+        let load = plain(load_label(experiment, &shown(value)));
+        let mut cells = vec![format!("{load}, {}", contender.label)];
         for (heading, figure) in COLUMNS {
             let row = source.row(heading, figure, &of_load);
             cells.push(cell(&row, contender).unwrap_or_default());
         }
         lines.push(cells);
     }
-    let first_heading = disk.table_head(parameter);
+    let first_heading = disk.with_name(parameter);
     let mut headings = vec![first_heading.as_str()];
     headings.extend(COLUMNS.map(|(heading, _)| heading));
     page.text += &table(&headings, lines);

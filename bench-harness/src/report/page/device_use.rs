@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::contender::{Contender, SERVERS};
-use super::row::{ExperimentFigures, Only, Row, Scope};
+use super::row::{ExperimentFigures, Only, Row, Scope, amount};
 use crate::stats::spread;
 
 pub const EXPERIMENT: &str = "device-limit";
@@ -61,15 +61,19 @@ impl DeviceUse {
         DeviceUse { limit: self.limit.map(|limit| limit / record_bytes), ..self }
     }
 
+    /// Returns the share of the device's limit that a contender's throughput needs.
+    pub fn share_of_limit(&self, contender: Contender, throughput: f64) -> Option<f64> {
+        let written = self.written.get(contender.engine).copied().unwrap_or(1.0);
+        Some(throughput * written.max(1.0) / self.limit?)
+    }
+
     /// Returns the text that follows a contender's throughput in a table.
     pub fn remark(&self, contender: Contender, throughput: f64) -> String {
-        let written = self.written.get(contender.engine).copied();
-        let needed = throughput * written.unwrap_or(1.0).max(1.0);
         let mut text = String::new();
-        if self.limit.is_some_and(|limit| EXCESS_MIN * limit < needed) {
+        if self.share_of_limit(contender, throughput).is_some_and(|share| EXCESS_MIN < share) {
             text += "†";
         }
-        if let Some(written) = written {
+        if let Some(written) = self.written.get(contender.engine) {
             text += &format!(" (writes {written:.1}×)");
         }
         text
@@ -85,15 +89,23 @@ pub fn legend(rows: &[Row]) -> String {
     }
     if rows.iter().any(|row| row.device.limit.is_some()) {
         text += "*The device's limit* is its rate without a server, in the same run. A throughput \
-                 with † would need more than that: some of its bytes did not reach the disk in \
-                 the measured time or came from a cache, or the disk's speed changed.";
+                 with † would need more than that, given the bytes that it writes. Some of them \
+                 then reached the disk after the load: without syncs the records themselves, and \
+                 with syncs their second copy. A read with † came partly from a cache. The disk's \
+                 speed may also have changed.";
     }
     text
 }
 
+/// Describes the device's part in write throughputs whose experiment counts none of its bytes.
+pub fn of_uncounted_writes(source: &ExperimentFigures) -> Option<String> {
+    let limit = amount(limit(source, "write_limit")?, "bytes/s");
+    Some(format!("The device's limit is {limit}. The bytes that it wrote were not counted."))
+}
+
 /// Returns a limit from the source's own run and disk. That of another run would not compare.
 fn limit(source: &ExperimentFigures, figure: &str) -> Option<f64> {
-    let scope = Scope { runs: std::slice::from_ref(source.run), file_system: Some(source.disk()?) };
+    let scope = Scope { file_system: Some(source.disk()?), ..source.scope() };
     let figures = scope.experiment(EXPERIMENT)?.figures(figure, &[]);
     let rates: Vec<f64> = figures.iter().filter_map(|figure| figure.number()).collect();
     Some(spread(&rates)?.median)

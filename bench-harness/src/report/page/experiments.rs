@@ -104,7 +104,7 @@ fn rolling<'a>(source: &ExperimentFigures<'a>, _: &Only) -> Option<Finding<'a>> 
     let ratio_of = |contender| Some(rolling.median(contender)? / others.median(contender)?);
     let times = factor(ratio_of(URINGLOG).or_else(|| ratio_of(BEST_PLAIN))?);
     let statement = format!("an append that rolls takes {times} times as long as another one");
-    Some(Finding { statement, rows: Vec::new() })
+    Some(Finding { statement: source.scope().with_name(&statement), rows: Vec::new() })
 }
 
 fn index<'a>(source: &ExperimentFigures<'a>, drawn: &Only) -> Option<Finding<'a>> {

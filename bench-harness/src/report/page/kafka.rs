@@ -17,7 +17,8 @@ pub fn section(page: &mut Page, scope: Scope) {
     page.summarize("Against Kafka");
     page.paragraph(
         "By default, uringlog syncs a record to the disk before it acknowledges it, and Kafka does \
-         not. Only the first two groups compare like with like.",
+         not. Only the first two groups compare like with like. Without syncs, a short \
+         load can end before its records reach the disk, which the throughput tables mark with †.",
     );
     page.show_ratios("against-kafka", &chart);
 }

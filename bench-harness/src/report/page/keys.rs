@@ -9,7 +9,7 @@ pub struct Key {
     label: &'static str,
     pub experiment: &'static str,
     /// The value of the parameter `load`, if the experiment has several loads.
-    load: Option<&'static str>,
+    pub load: Option<&'static str>,
     figure: &'static str,
     is_main: bool,
 }
@@ -122,6 +122,25 @@ impl Key {
             _ if self == WARM => DeviceUse::default(),
             _ => DeviceUse::of_reads(source),
         }
+    }
+}
+
+/// Returns the page's name for a recorded load.
+pub fn load_label<'a>(experiment: &str, load: &'a str) -> &'a str {
+    match (experiment, load) {
+        (ONE_HOST, "keyed") => "small batches",
+        (ONE_HOST, "paced") => "small batches at the fixed rate",
+        (ONE_HOST, "large") => "1 MB batches",
+        (ONE_HOST, "tail") => "1 MB batches and a consumer",
+        (READS, "warm") => "warm reads",
+        (READS, "cold") => "cold reads",
+        (READS, "small") => "small fetches",
+        (READS, "fanout") => "many consumers",
+        (READS, "wide") => "a consumer of many partitions",
+        (CATCH_UP, "producer") => "a light producer alone",
+        (CATCH_UP, "consumers") => "catching up alone",
+        (CATCH_UP, "both") => "catching up beside a light producer",
+        _ => load,
     }
 }
 

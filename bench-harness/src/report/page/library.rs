@@ -13,8 +13,8 @@ pub const EXPERIMENT: &str = "embedded";
 const STORE: Contender = Contender::library("uringlog");
 const OKAYWAL: Contender = Contender::library("okaywal");
 const RAFT_ENGINE: Contender = Contender::library("raft-engine");
-pub const CONTENDERS: [Contender; 3] = [STORE, OKAYWAL, RAFT_ENGINE];
-pub const PAIRS: [Pair; 2] = [STORE.against(OKAYWAL), STORE.against(RAFT_ENGINE)];
+const CONTENDERS: [Contender; 3] = [STORE, OKAYWAL, RAFT_ENGINE];
+const PAIRS: [Pair; 2] = [STORE.against(OKAYWAL), STORE.against(RAFT_ENGINE)];
 
 pub fn section(page: &mut Page, scope: Scope) {
     if scope.experiment(EXPERIMENT).is_none() {
@@ -23,18 +23,20 @@ pub fn section(page: &mut Page, scope: Scope) {
     page.heading("The library against its peers");
     page.paragraph(
         "These logs run inside the program, without a server. Each writer waits until its append \
-         is durable. The reads follow a reopening, and the figures are records a second.",
+         is durable. The reads follow the reopening, and the rates are records a second.",
     );
     for disk in scope.disks() {
         let appends = rows(disk, "appends", "append_rate");
+        let reopening = rows(disk, "reopening after appends", "reopen_time");
         let reads = rows(disk, "reads", "read_rate");
         let cold_reads = rows(disk, "cold reads", "cold_read_rate");
-        page.compare(disk, &[appends, reads, cold_reads].concat(), &CONTENDERS, &PAIRS);
+        let all = [appends, reopening, reads, cold_reads].concat();
+        page.compare(disk, &all, &CONTENDERS, &PAIRS);
     }
 }
 
 /// Returns a row of one figure for each load. The loads differ in their numbers of writers.
-pub fn rows<'a>(scope: Scope<'a>, label: &str, figure: &str) -> Vec<Row<'a>> {
+fn rows<'a>(scope: Scope<'a>, label: &str, figure: &str) -> Vec<Row<'a>> {
     let Some(source) = scope.experiment(EXPERIMENT) else { return Vec::new() };
     let figures = source.figures(figure, &[]);
     let writer_counts = figures

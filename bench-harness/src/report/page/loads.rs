@@ -10,10 +10,13 @@ pub fn throughput(page: &mut Page, scope: Scope) {
         return;
     }
     page.heading("Throughput");
-    page.paragraph(
+    page.paragraph(&format!(
         "Each server has one core. Small batches have 4 kB. Warm reads come from the page cache, \
-         and cold reads from the disk.",
-    );
+         and cold reads from the device, which may have a cache of its own. The load generator can \
+         be slower than the server, above all in warm reads; [the appendix]({}) names what limits \
+         each load.",
+        page.layout.tables(),
+    ));
     let mut all = Vec::new();
     for disk in scope.disks() {
         let rows = keys::rows(disk, &[&THROUGHPUTS]);

@@ -129,7 +129,7 @@ impl Page<'_> {
 
     /// Adds a table of the contenders' medians on a disk, and of each pair's verdict and ratio.
     fn compare(&mut self, disk: Scope, rows: &[Row], contenders: &[Contender], pairs: &[Pair]) {
-        let mut heads = vec![disk.table_head("figure"), "the device's limit".to_owned()];
+        let mut heads = vec![disk.with_name("figure"), "the device's limit".to_owned()];
         heads.extend(contenders.iter().map(|contender| contender.label.to_owned()));
         heads.extend(pairs.iter().map(|pair| pair.label()));
 
@@ -143,7 +143,7 @@ impl Page<'_> {
             for contender in contenders {
                 cells.push(row.shown(*contender).unwrap_or_default());
                 if row.is_thin(*contender) {
-                    let subject = format!("{} ({})", row.label, contender.label);
+                    let subject = format!("{} ({})", row.label, disk.with_name(contender.label));
                     self.leave_out("Too few samples for the percentile", subject);
                 }
             }
@@ -166,7 +166,8 @@ impl Page<'_> {
             "A figure is the median of its rounds. A ratio above 1 is always better, and \
              its interval is in brackets. *Better* and *worse* need a difference of 10 %, and an \
              interval that excludes 1. *Level* is a smaller difference with a narrow interval. All \
-             else is *undecided*. [The appendix]({}) has the method and all figures.",
+             else is *undecided*. [The appendix]({}) has the method, the numbers of rounds and all \
+             figures.",
             self.layout.tables(),
         ));
         self.leave_out_unfinished(runs);

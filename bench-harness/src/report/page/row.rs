@@ -63,13 +63,13 @@ impl<'a> Scope<'a> {
         self.file_system.map(FileSystem::name).unwrap_or_default()
     }
 
-    /// Adds the disk's name to the head of a table, if the disk is a model or one of several.
-    pub fn table_head(self, head: &str) -> String {
+    /// Adds the disk's name to a text, if the disk is a model or one of several.
+    pub fn with_name(self, text: &str) -> String {
         let is_model = self.file_system.is_some_and(|disk| disk.model.is_some());
         if is_model || 1 < self.disks().len() {
-            format!("{head} on {}", plain(&self.name()))
+            format!("{text} on {}", plain(&self.name()))
         } else {
-            head.to_owned()
+            text.to_owned()
         }
     }
 
@@ -90,6 +90,11 @@ impl<'a> Scope<'a> {
 impl<'a> ExperimentFigures<'a> {
     pub fn disk(&self) -> Option<&'a FileSystem> {
         self.run.machine.file_systems.iter().find(|disk| disk.label == self.place.file_system)
+    }
+
+    /// Returns the scope of this run and disk.
+    pub fn scope(&self) -> Scope<'a> {
+        Scope { runs: std::slice::from_ref(self.run), file_system: self.disk() }
     }
 
     /// Whether something that was recorded at `place` with `parameters` is selected.

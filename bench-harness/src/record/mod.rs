@@ -33,6 +33,7 @@
 //! | `better` | `exact` (must be the same wherever it is run), `lower`, `higher`, or `none` |
 
 pub mod figure;
+pub mod input;
 pub mod latency;
 pub mod line;
 pub mod machine;

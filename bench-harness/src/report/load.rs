@@ -1,22 +1,21 @@
 //! A recorded run, read back from its folder.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io;
+use std::fs;
 use std::path::{Path, PathBuf};
 
-use flate2::read::GzDecoder;
-use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::failure::{DoingTo, ExperimentError};
 use crate::noise::Noise;
-use crate::record::latency::{self, Slice};
+use crate::record::input::{each_line, histograms, whole};
+use crate::record::latency::Slice;
 use crate::record::machine::MachineRecord;
 use crate::record::output::{
     MACHINE_FILE, NOISE_FILE, RECORD_FILE, RESULTS_FILE, RUN_FILE, RunState, SERIES_FILE,
 };
 use crate::record::{Figure, Line, Place};
+use crate::terminal::Terminal;
 
 /// Everything of a run but the histograms, which are read when they are drawn.
 pub struct Run {
@@ -58,10 +57,13 @@ impl LatencyFile<'_> {
         format!("{}/{}.hlog", self.place.experiment, self.file)
     }
 
-    /// The histograms over time; none when the file is gone or damaged.
+    /// The histograms over time. A file that is gone or damaged has none, and causes a warning,
+    /// because the figures do not depend on it.
     pub fn slices(&self) -> Vec<Slice> {
-        let text = fs::read_to_string(self.run.folder.join(self.path())).unwrap_or_default();
-        latency::parse_log(&text).unwrap_or_default()
+        histograms(&self.run.folder.join(self.path())).unwrap_or_else(|error| {
+            Terminal::new().tell(&format!("a picture lacks its latencies: {error}"));
+            Vec::new()
+        })
     }
 }
 
@@ -164,56 +166,13 @@ pub fn figures_of<'a>(
     all.filter(move |pair| pair.1.place.experiment == experiment)
 }
 
-/// Reads a file, or its `.gz` form if it is absent: a published set compresses its large files.
-fn read(path: &Path) -> io::Result<String> {
-    match File::open(path.with_added_extension("gz")) {
-        Ok(packed) if !path.exists() => io::read_to_string(GzDecoder::new(packed)),
-        _ => fs::read_to_string(path),
-    }
-}
-
-/// Reads a file that holds one JSON value.
-pub fn whole<T: DeserializeOwned>(path: &Path) -> Result<T, ExperimentError> {
-    let text = read(path).doing_to("read", path)?;
-    serde_json::from_str(&text).map_err(|error| damaged(path, &error))
-}
-
-/// Reads a file with one JSON value a line. An absent file has no lines. The last line may be torn
-/// by a kill, and is left out then.
-fn each_line<T: DeserializeOwned>(path: &Path) -> Result<Vec<T>, ExperimentError> {
-    let text = match read(path) {
-        Err(_) if !path.with_added_extension("gz").exists() => return Ok(Vec::new()),
-        text => text.doing_to("read", path)?,
-    };
-    let mut parsed = Vec::new();
-    for line in text.split_inclusive('\n') {
-        match serde_json::from_str(line) {
-            Ok(line) => parsed.push(line),
-            Err(_) if !line.ends_with('\n') => {}
-            Err(error) => return Err(damaged(path, &error)),
-        }
-    }
-    Ok(parsed)
-}
-
-fn damaged(path: &Path, error: &serde_json::Error) -> ExperimentError {
-    ExperimentError::Wrong(format!("{} is damaged: {error}", path.display()))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_torn_last_line_is_left_out_and_a_damaged_one_is_not() {
+    fn a_folder_without_a_run_is_named() {
         let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("noise.jsonl");
-        fs::write(&path, "1\n2\n{\"a").expect("a file");
-        assert_eq!(each_line::<u64>(&path).expect("lines"), [1, 2]);
-        fs::write(&path, "1\nx\n2\n").expect("a file");
-        let damaged = each_line::<u64>(&path).expect_err("not a number").to_string();
-        assert!(damaged.contains("noise.jsonl is damaged"), "{damaged}");
-        assert!(each_line::<u64>(&folder.path().join("none")).expect("no lines").is_empty());
         let none = Run::load(folder.path()).err().expect("no run").to_string();
         assert!(none.contains("holds no run"), "{none}");
     }

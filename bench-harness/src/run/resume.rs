@@ -5,12 +5,12 @@ use std::path::Path;
 
 use super::CELL_PREFIX;
 use crate::failure::{DoingTo, ExperimentError};
+use crate::record::input::whole;
 use crate::record::machine::MachineRecord;
 use crate::record::output::{
     MACHINE_FILE, RECORD_FILE, RESULTS_FILE, RUN_FILE, RunState, SERIES_FILE, State,
 };
 use crate::record::{Figure, Line, Output, Place};
-use crate::report::load::whole;
 
 /// The option that resumes a run. It is ignored when command lines are compared.
 pub const OPTION: &str = "--resume";

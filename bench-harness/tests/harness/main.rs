@@ -2,6 +2,7 @@
 
 mod costs;
 mod host;
+mod inputs;
 mod layers;
 mod loads;
 mod phenomena;

@@ -3,16 +3,12 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use serde_json::{Value, json};
 
-use crate::support::{files, folder, harness, json, said};
-
-fn text(path: &Path) -> &str {
-    path.to_str().expect("a path of ours")
-}
+use crate::support::{files, folder, harness, json, results, said, text};
 
 const LOADS: [&str; 3] = ["keyed", "large", "tail"];
 
@@ -88,10 +84,6 @@ fn of(uring: f64, direct: f64) -> Vec<Value> {
     let others =
         [("kafka-no-sync", 0.5), ("uring-no-sync", 5.0), ("plain-pool", 1.0), ("kafka", 0.2)];
     figures(5, &[&[("uring", uring), ("plain-direct", direct)], &others[..]].concat())
-}
-
-fn results() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../results")
 }
 
 /// Figures in which plain files have the factor 1, and io_uring the given one.

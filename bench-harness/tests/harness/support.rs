@@ -22,6 +22,15 @@ pub fn folder() -> tempfile::TempDir {
     tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder")
 }
 
+pub fn text(path: &Path) -> &str {
+    path.to_str().expect("a path of ours")
+}
+
+/// The published set.
+pub fn results() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../results")
+}
+
 /// Runs experiments into a new folder.
 pub fn run(folder: &Path, arguments: &[&str]) -> (PathBuf, Output) {
     let out = folder.join("out");

@@ -1,0 +1,100 @@
+//! Reads the files of a run. They may have passed through an editor, so a byte order mark, CRLF and
+//! empty lines change nothing.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Read};
+use std::path::Path;
+
+use flate2::read::GzDecoder;
+use serde::de::DeserializeOwned;
+
+use super::latency::{self, Slice};
+use crate::failure::{DoingTo, ExperimentError};
+
+const UTF_8_MARK: &[u8] = b"\xef\xbb\xbf";
+const UTF_16_MARKS: [&[u8]; 2] = [b"\xff\xfe", b"\xfe\xff"];
+
+/// Reads a file that holds one JSON value.
+pub fn whole<T: DeserializeOwned>(path: &Path) -> Result<T, ExperimentError> {
+    let bytes = read(path).doing_to("read", path)?;
+    serde_json::from_slice(&bytes).map_err(|error| damaged(path, &error.to_string()))
+}
+
+/// Reads a file with one JSON value a line. An absent file has no lines. The last line may be torn
+/// by a kill, and is left out then.
+pub fn each_line<T: DeserializeOwned>(path: &Path) -> Result<Vec<T>, ExperimentError> {
+    let bytes = match read(path) {
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
+            return Ok(Vec::new());
+        }
+        bytes => bytes.doing_to("read", path)?,
+    };
+    let mut parsed = Vec::new();
+    for (number, line) in (1u64..).zip(bytes.split_inclusive(|byte| *byte == b'\n')) {
+        if line.trim_ascii().is_empty() {
+            continue;
+        }
+        match serde_json::from_slice(line.trim_ascii_end()) {
+            Ok(value) => parsed.push(value),
+            Err(_) if !line.ends_with(b"\n") => {}
+            Err(error) => {
+                // The parser has seen only this line, and so calls it the first.
+                let cause = error.to_string().replace(" at line 1 column ", " at column ");
+                return Err(damaged(path, &format!("line {number}: {cause}")));
+            }
+        }
+    }
+    Ok(parsed)
+}
+
+/// Reads a histogram log.
+pub fn histograms(path: &Path) -> Result<Vec<Slice>, ExperimentError> {
+    let bytes = read(path).doing_to("read", path)?;
+    let mut text = String::new();
+    for line in String::from_utf8_lossy(&bytes).lines().filter(|line| !line.trim().is_empty()) {
+        text += line;
+        text.push('\n');
+    }
+    latency::parse_log(&text).ok_or_else(|| damaged(path, "it is no whole histogram log"))
+}
+
+/// Reads a file, or its `.gz` form if it is absent: a published set compresses its large files.
+fn read(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    match File::open(path.with_added_extension("gz")) {
+        Ok(packed) if !path.exists() => {
+            GzDecoder::new(packed).read_to_end(&mut bytes)?;
+        }
+        _ => bytes = fs::read(path)?,
+    }
+    if UTF_16_MARKS.iter().any(|mark| bytes.starts_with(mark)) {
+        return Err(io::Error::other("it is in UTF-16; save it as UTF-8"));
+    }
+    if bytes.starts_with(UTF_8_MARK) {
+        bytes.drain(..UTF_8_MARK.len());
+    }
+    Ok(bytes)
+}
+
+fn damaged(path: &Path, cause: &str) -> ExperimentError {
+    ExperimentError::Wrong(format!("{} is damaged: {cause}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_torn_last_line_is_left_out_and_a_damaged_one_is_not() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("noise.jsonl");
+        // The kill has cut a character in two.
+        fs::write(&path, b"1\n2\n{\"\xc3").expect("a file");
+        assert_eq!(each_line::<u64>(&path).expect("lines"), [1, 2]);
+        fs::write(&path, "1\nx\n2\n").expect("a file");
+        let damaged = each_line::<u64>(&path).expect_err("not a number").to_string();
+        let end = "noise.jsonl is damaged: line 2: expected value at column 1";
+        assert!(damaged.ends_with(end), "{damaged}");
+        assert!(each_line::<u64>(&folder.path().join("none")).expect("no lines").is_empty());
+    }
+}

@@ -1,0 +1,75 @@
+//! `report` and `compare` on copies of the published run, as people save, damage and use them.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use flate2::read::GzDecoder;
+use tempfile::TempDir;
+
+use crate::support::{files, folder, harness, results, said, text};
+
+/// Copies the published data, unpacked, and passes each file's text through `save`.
+fn copy_of_results(save: impl Fn(&str) -> String) -> TempDir {
+    let copy = folder();
+    for path in files(&results().join("data"), "") {
+        let file = File::open(&path).expect("it was listed");
+        let mut target = copy.path().join(path.strip_prefix(results()).expect("it is inside"));
+        let content = if path.extension() == Some("gz".as_ref()) {
+            target.set_extension("");
+            io::read_to_string(GzDecoder::new(file))
+        } else {
+            io::read_to_string(file)
+        };
+        fs::create_dir_all(target.parent().expect("it has one")).expect("a folder");
+        fs::write(target, save(&content.expect("it is text"))).expect("a file");
+    }
+    copy
+}
+
+fn first_file(folder: &Path, end: &str) -> PathBuf {
+    files(folder, end).into_iter().min().expect(end)
+}
+
+#[test]
+fn a_byte_order_mark_crlf_and_empty_lines_change_nothing() {
+    let copy = copy_of_results(|content| format!("\u{feff}{}", content.replace('\n', "\r\n\r\n")));
+    let output = harness(&["report", text(copy.path())]);
+    assert!(output.status.success() && output.stderr.is_empty(), "{}", said(&output));
+    let published = fs::read(results().join("report.html")).expect("a page");
+    let made = fs::read(copy.path().join("report.html")).expect("a page");
+    assert!(made == published, "the pages differ");
+}
+
+#[test]
+fn a_file_in_utf_16_is_named() {
+    let copy = copy_of_results(str::to_owned);
+    for name in ["noise.jsonl", "record.jsonl", "machine.json"] {
+        let path = first_file(copy.path(), name);
+        let content = fs::read_to_string(&path).expect("it is text");
+        let marked = format!("\u{feff}{content}");
+        let wide: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        fs::write(&path, wide).expect("a file");
+        let output = harness(&["report", text(copy.path())]);
+        assert_eq!(output.status.code(), Some(1), "{name}");
+        assert!(said(&output).contains(&format!("{name}: it is in UTF-16")), "{}", said(&output));
+        fs::write(&path, content).expect("a file");
+    }
+}
+
+#[test]
+fn histograms_that_are_gone_or_cut_short_are_named() {
+    let copy = copy_of_results(str::to_owned);
+    let rolling = copy.path().join("data/roll-by-size");
+    let gone = first_file(&rolling, ".hlog");
+    fs::remove_file(&gone).expect("it was listed");
+    let cut = first_file(&rolling, ".hlog");
+    let content = fs::read(&cut).expect("it was listed");
+    fs::write(&cut, &content[..content.len() - 20]).expect("a file");
+
+    let output = harness(&["report", text(copy.path())]);
+    let told = said(&output);
+    assert!(output.status.success(), "{told}");
+    assert!(told.contains(&format!("{}: No such file", gone.display())), "{told}");
+    assert!(told.contains(&format!("{} is damaged", cut.display())), "{told}");
+}

@@ -6,6 +6,7 @@ use clap::{Parser, Subcommand};
 
 use crate::failure::ExperimentError;
 use crate::registry::{journal, load, replay};
+use crate::terminal::print_result;
 use crate::{compare, floor, registry, report, run};
 
 /// Experiments on a partition log, with latency histograms, engine against engine.
@@ -77,16 +78,12 @@ struct Replaced {
 pub fn execute(arguments: Arguments) -> Result<(), ExperimentError> {
     match arguments.command {
         Command::Host(options) => run::host::run(&options),
-        Command::List => {
-            print!("{}", registry::listing());
-            Ok(())
-        }
+        Command::List => print_result(registry::listing().trim_end()),
         Command::Run(options) => run::run(options),
         Command::Figures(options) => run::figures::run(&options),
         Command::Report(options) => {
             let written = report::write(&options)?;
-            println!("report: {}", written.display());
-            Ok(())
+            print_result(&format!("report: {}", written.display()))
         }
         Command::Compare { before, after, only } => compare::run(&before, &after, &only),
         Command::Pairs(options) => compare::pairs::run(&options),

@@ -34,6 +34,7 @@ use crate::record::{Better, Figure, Place};
 use crate::report::chart::digits;
 use crate::report::load::Run;
 use crate::stats::{middle_half, spread};
+use crate::terminal::print_result;
 use ranks::{LEVEL, cutoff};
 use shift::{PValues, Shift};
 
@@ -89,42 +90,50 @@ pub fn run(before: &Path, after: &Path, only: &[String]) -> Result<(), Experimen
     let second_run = After { figures: &after.figures, cells: &after.state.cells, is_paired };
     let compared = compare(&before.figures, &second_run, threshold);
 
-    println!(
-        "A: {} ({})\nB: {} ({})",
-        before.label, before.state.command, after.label, after.state.command
-    );
-    println!("{}", method(before.machine.rounds.min(after.machine.rounds), is_paired, threshold));
-    let count =
-        |finding| compared.iter().filter(|comparison| comparison.finding == finding).count();
-    for Compared { name, finding, text } in &compared {
+    let lines = [
+        format!("A: {} ({})", before.label, before.state.command),
+        format!("B: {} ({})", after.label, after.state.command),
+        method(before.machine.rounds.min(after.machine.rounds), is_paired, threshold),
+    ];
+    print_result(&lines.into_iter().chain(findings(&compared)).join("\n"))?;
+    match count(&compared, Finding::Regression) {
+        0 => Ok(()),
+        worse => Err(ExperimentError::Wrong(format!("{worse} figures are worse beyond the noise"))),
+    }
+}
+
+/// Returns a line for each difference, and then the counts.
+fn findings(compared: &[Compared]) -> Vec<String> {
+    let mut lines = Vec::new();
+    for Compared { name, finding, text } in compared {
         match finding {
-            Finding::Regression => println!("WORSE   {name}: {text}"),
-            Finding::Suspect => println!("suspect {name}: {text}"),
-            Finding::Gain => println!("better  {name}: {text}"),
+            Finding::Regression => lines.push(format!("WORSE   {name}: {text}")),
+            Finding::Suspect => lines.push(format!("suspect {name}: {text}")),
+            Finding::Gain => lines.push(format!("better  {name}: {text}")),
             Finding::OnlyBefore | Finding::OnlyAfter | Finding::Same => {}
         }
     }
     for (finding, which) in [(Finding::OnlyBefore, "A"), (Finding::OnlyAfter, "B")] {
-        for (experiment, figures) in count_by_experiment(&compared, finding) {
-            println!("only in {which}: {figures} figures of {experiment}");
+        for (experiment, figures) in count_by_experiment(compared, finding) {
+            lines.push(format!("only in {which}: {figures} figures of {experiment}"));
         }
     }
 
-    let worse = count(Finding::Regression);
-    let gains = count(Finding::Gain);
-    let same = count(Finding::Same);
-    println!(
-        "{} figures: {worse} worse, {gains} better, {same} without difference",
-        compared.len()
-    );
-    let suspects = count(Finding::Suspect);
+    let all = compared.len();
+    let worse = count(compared, Finding::Regression);
+    let gains = count(compared, Finding::Gain);
+    let same = count(compared, Finding::Same);
+    lines.push(format!("{all} figures: {worse} worse, {gains} better, {same} without difference"));
+    let suspects = count(compared, Finding::Suspect);
     if 0 < suspects {
-        println!("{suspects} suspect: measure again with more rounds, and name them with --only");
+        let advice = "measure again with more rounds, and name them with --only";
+        lines.push(format!("{suspects} suspect: {advice}"));
     }
-    match worse {
-        0 => Ok(()),
-        _ => Err(ExperimentError::Wrong(format!("{worse} figures are worse beyond the noise"))),
-    }
+    lines
+}
+
+fn count(compared: &[Compared], finding: Finding) -> usize {
+    compared.iter().filter(|comparison| comparison.finding == finding).count()
 }
 
 /// Describes the statistical test that applies to so many rounds.

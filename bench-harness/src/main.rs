@@ -67,6 +67,8 @@ use std::process::ExitCode;
 use clap::Parser;
 use uringlog_engine::internals::heap::Allocator;
 
+use terminal::Terminal;
+
 /// These subcommands are passed on to uringlog. The harness starts itself with them, so that the
 /// server under test and its backup are of the same build, each in a process of its own.
 const URINGLOG_COMMANDS: [&str; 2] = ["serve", "backup"];
@@ -83,7 +85,7 @@ fn main() -> ExitCode {
     match cli::execute(cli::Arguments::parse()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            eprintln!("bench-harness: {}", run::explained(&failure));
+            Terminal::new().tell(&format!("bench-harness: {}", run::explained(&failure)));
             ExitCode::FAILURE
         }
     }

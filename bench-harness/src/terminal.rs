@@ -2,16 +2,27 @@
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
-use std::io::{IsTerminal, Write};
+use std::io::{ErrorKind, IsTerminal, Write};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 
+use crate::failure::{Doing, ExperimentError};
+
 /// A task that ends sooner shows no bar.
 const SHOWN_AFTER: Duration = Duration::from_secs(2);
 /// The interval between a task's progress lines when there is no terminal.
 const LINE_EVERY: Duration = Duration::from_secs(10);
+
+/// Prints a command's result to standard output. A reader that has left, as `head` does, is no
+/// error.
+pub fn print_result(text: &str) -> Result<(), ExperimentError> {
+    match writeln!(std::io::stdout(), "{text}") {
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
+        written => written.doing("write to standard output"),
+    }
+}
 
 /// The output to the user. Clones share their state.
 #[derive(Clone, Debug)]

@@ -13,6 +13,7 @@ use crate::failure::{DoingTo, ExperimentError};
 use crate::record::Output;
 use crate::record::output::{MACHINE_FILE, NOISE_FILE, State, json_line};
 use crate::report::load::Run;
+use crate::terminal::Terminal;
 
 /// Two runs are paired if this file has the same content in both.
 const PAIRS_FILE: &str = "pairs.txt";
@@ -59,6 +60,7 @@ pub fn run(options: &Options) -> Result<(), ExperimentError> {
     check(options, &out)?;
     let folders = SIDES.map(|side| out.join(side));
     let interrupt = Interrupt::listen()?;
+    let terminal = Terminal::new();
     let mark = format!("pairs begun {stamp} by process {}\n", std::process::id());
     let programs = [&options.before, &options.after];
     let mut merged_runs = [None, None];
@@ -69,7 +71,7 @@ pub fn run(options: &Options) -> Result<(), ExperimentError> {
             if interrupt.is_set() {
                 return Err(ExperimentError::Interrupted);
             }
-            eprintln!("pair {} of {}: {}", round + 1, options.rounds, SIDES[side]);
+            terminal.tell(&format!("pair {} of {}: {}", round + 1, options.rounds, SIDES[side]));
             run_turn(programs[side], &options.run, &round_folder(side))?;
         }
         for (side, so_far) in merged_runs.iter_mut().enumerate() {

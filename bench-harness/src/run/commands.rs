@@ -14,6 +14,7 @@ use crate::measure::file_system;
 use crate::record::output::json_line;
 use crate::registry::journal;
 use crate::report::load::Run;
+use crate::terminal::{Terminal, print_result};
 
 /// Runs the experiment `journal`, prints its report, and writes the files that `--out` names.
 pub fn journal(given: &journal::Options) -> Result<(), ExperimentError> {
@@ -23,7 +24,7 @@ pub fn journal(given: &journal::Options) -> Result<(), ExperimentError> {
         let page = |name| fs::read_to_string(folder.join("appendix").join(name));
         let pages = ["journal.md", "runs.md"].map(|name| page(name).unwrap_or_default());
         let report = pages.concat().replace("(runs.md)", "(#runs)");
-        println!("{report}");
+        print_result(&report)?;
         let Some(path) = &given.out else { return Ok(()) };
         fs::write(path, report).doing("write the report")?;
         fs::write(path.with_extension("jsonl"), figures).doing("write the raw figures")
@@ -32,7 +33,9 @@ pub fn journal(given: &journal::Options) -> Result<(), ExperimentError> {
 
 /// Runs the part of `uring` that replaces `command`, with those arguments that have an equivalent.
 pub fn replaced(command: &str, part: &str, arguments: &[String]) -> Result<(), ExperimentError> {
-    eprintln!("`{command}` is replaced by `bench-harness run uring --set part={part}`");
+    let terminal = Terminal::new();
+    terminal
+        .tell(&format!("`{command}` is replaced by `bench-harness run uring --set part={part}`"));
     let mut words = vec!["uring".to_owned(), format!("--set=part={part}")];
     let mut dir = ".";
     let mut label = None;
@@ -53,11 +56,12 @@ pub fn replaced(command: &str, part: &str, arguments: &[String]) -> Result<(), E
             ("--name", Some(value)) => label = Some(value.to_owned()),
             ("--out", Some(value)) => out = Some(Path::new(value)),
             ("--load", Some(value)) => {
-                eprintln!("--load {value}: only the third number, the requests in flight, is used");
+                let used = "only the third number, the requests in flight, is used";
+                terminal.tell(&format!("--load {value}: {used}"));
                 in_flight.extend(value.split(':').nth(2));
                 words.push(format!("--set=in_flight={}", in_flight.join(",")));
             }
-            _ => eprintln!("{option} has no equivalent there, and is ignored"),
+            _ => terminal.tell(&format!("{option} has no equivalent there, and is ignored")),
         }
     }
 

@@ -19,6 +19,7 @@ use crate::record::output::{RUN_FILE, State};
 use crate::registry;
 use crate::report::load::Run;
 use crate::report::{CHECKED_EXPERIMENTS, publish};
+use crate::terminal::{Terminal, print_result};
 
 /// The run's folder inside `--out` until it is published.
 const WORK: &str = "run-figures";
@@ -84,7 +85,9 @@ pub fn run(options: &Options) -> Result<(), ExperimentError> {
             measured = check_none_skipped(&work);
         }
         if measured.is_err() && work.join(RUN_FILE).exists() {
-            eprintln!("nothing is published; add --resume to go on with {}", work.display());
+            let work = work.display();
+            Terminal::new()
+                .tell(&format!("nothing is published; add --resume to go on with {work}"));
         }
         measured?;
     }
@@ -95,8 +98,8 @@ pub fn run(options: &Options) -> Result<(), ExperimentError> {
         .find(|path| !path.exists());
     let raw = raw.expect("there are numbers enough");
     fs::rename(&work, &raw).doing_to("rename", &work)?;
-    println!("published: {}; raw data: {}", out.join("report.md").display(), raw.display());
-    Ok(())
+    let page = out.join("report.md");
+    print_result(&format!("published: {}; raw data: {}", page.display(), raw.display()))
 }
 
 fn check(options: &Options, work: &Path) -> Result<(), ExperimentError> {

@@ -9,9 +9,8 @@ use std::process::{Command, Output, Stdio};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::refusal::lacks_io_uring;
-use crate::support::{folder, said};
+use crate::support::{PROGRAM, folder, said};
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_bench-harness");
 const WITHOUT_IO_URING: &str =
     concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/server/support/without_io_uring.py");
 

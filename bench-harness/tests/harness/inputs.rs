@@ -3,11 +3,12 @@
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use flate2::read::GzDecoder;
 use tempfile::TempDir;
 
-use crate::support::{files, folder, harness, results, said, text};
+use crate::support::{PROGRAM, files, folder, harness, results, said, text};
 
 /// Copies the published data, unpacked, and passes each file's text through `save`.
 fn copy_of_results(save: impl Fn(&str) -> String) -> TempDir {
@@ -72,4 +73,26 @@ fn histograms_that_are_gone_or_cut_short_are_named() {
     assert!(output.status.success(), "{told}");
     assert!(told.contains(&format!("{}: No such file", gone.display())), "{told}");
     assert!(told.contains(&format!("{} is damaged", cut.display())), "{told}");
+}
+
+#[test]
+fn a_closed_pipe_changes_no_exit_status_and_a_full_disk_is_named() {
+    let data = results().join("data");
+    let cases: [(&[&str], i32); 3] = [
+        (&["list"], 0),
+        (&["compare", text(&data), text(&data), "--only", "write_limit"], 0),
+        (&["report", "/nowhere"], 1),
+    ];
+    for (arguments, status) in cases {
+        let (reader, writer) = io::pipe().expect("a pipe");
+        drop(reader);
+        let mut command = Command::new(PROGRAM);
+        command.args(arguments).stdout(writer.try_clone().expect("a descriptor")).stderr(writer);
+        assert_eq!(command.status().expect("it starts").code(), Some(status), "{arguments:?}");
+    }
+
+    let full = File::create("/dev/full").expect("the device");
+    let output = Command::new(PROGRAM).arg("list").stdout(full).output().expect("it starts");
+    assert_eq!(output.status.code(), Some(1));
+    assert!(said(&output).contains("standard output: No space left"), "{}", said(&output));
 }

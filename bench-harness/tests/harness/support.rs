@@ -6,9 +6,10 @@ use std::process::{Command, Output};
 
 use serde_json::Value;
 
+pub const PROGRAM: &str = env!("CARGO_BIN_EXE_bench-harness");
+
 pub fn harness(arguments: &[&str]) -> Output {
-    let program = env!("CARGO_BIN_EXE_bench-harness");
-    Command::new(program).args(arguments).output().expect("the program starts")
+    Command::new(PROGRAM).args(arguments).output().expect("the program starts")
 }
 
 pub fn said(output: &Output) -> String {

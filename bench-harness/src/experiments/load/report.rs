@@ -12,14 +12,15 @@ use super::tally::{Measured, ms};
 use crate::failure::{Doing, ExperimentError};
 use crate::measure::f64_of;
 use crate::record::latency;
+use crate::terminal::print_result;
 
 const NS_PER_MS: f64 = 1e6;
 
 /// Prints the summary and writes the files that were asked for; fails when requests did.
 pub fn write(measured: &Measured, options: &Options) -> Result<(), ExperimentError> {
-    println!("{}", summary(measured, options));
+    print_result(&summary(measured, options))?;
     if let Some(why) = measured.bottleneck() {
-        println!("the harness itself is the bottleneck: {why}");
+        print_result(&format!("the harness itself is the bottleneck: {why}"))?;
     }
     if let Some(path) = &options.hgrm {
         fs::write(path, hgrm(&measured.tally.latencies.total())).doing("write the distribution")?;

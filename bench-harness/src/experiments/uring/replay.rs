@@ -26,6 +26,7 @@ use crate::experiments::page_cache;
 use crate::failure::{Doing, ExperimentError};
 use crate::machine::{self, FileSystem, Where};
 use crate::measure::usize_of;
+use crate::terminal::{Terminal, print_result};
 
 const FILES_MAX: usize = 8192;
 
@@ -98,14 +99,14 @@ pub fn run(options: &Options) -> Result<(), ExperimentError> {
                     last = replayed;
                 }
                 let row = row(&place.label, *cell, crash, is_cold, &last, &seconds);
-                eprintln!("{row}");
+                Terminal::new().tell(&row);
                 rows.push(row);
             }
             remove_logs(root.path(), cell.partitions)?;
         }
     }
     let report = markdown(&machines, &rows, journal_bytes(options));
-    println!("{report}");
+    print_result(&report)?;
     let Some(path) = &options.out else { return Ok(()) };
     std::fs::write(path, report).doing("write the report")
 }

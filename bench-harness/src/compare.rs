@@ -17,6 +17,7 @@
 //! it recorded other figures with the same parameters. A figure that the second run was not asked
 //! to measure is not lost.
 
+mod mismatch;
 pub mod pairs;
 mod ranks;
 mod shift;
@@ -32,6 +33,7 @@ use crate::noise::Noise;
 use crate::record::output::CellState;
 use crate::record::{Better, Figure, Place};
 use crate::report::chart::digits;
+use crate::report::data_of;
 use crate::report::load::Run;
 use crate::stats::{middle_half, spread};
 use crate::terminal::print_result;
@@ -66,11 +68,12 @@ struct Compared {
 /// Prints the differences between the runs in two folders.
 ///
 /// # Errors
-/// Fails if a folder holds no run, if `only` matches no figure, or if there is a regression.
+/// Fails if a folder holds no run, if `only` matches no figure, if the runs have no figure in
+/// common, or if there is a regression.
 pub fn run(before: &Path, after: &Path, only: &[String]) -> Result<(), ExperimentError> {
     let is_paired = pairs::are_paired(before, after);
-    let mut before = Run::load(before)?;
-    let mut after = Run::load(after)?;
+    let mut before = Run::load(&data_of(before))?;
+    let mut after = Run::load(&data_of(after))?;
     forget_new_parameters(&mut before.figures, &after.figures);
     forget_new_parameters(&mut after.figures, &before.figures);
 
@@ -90,12 +93,20 @@ pub fn run(before: &Path, after: &Path, only: &[String]) -> Result<(), Experimen
     let second_run = After { figures: &after.figures, cells: &after.state.cells, is_paired };
     let compared = compare(&before.figures, &second_run, threshold);
 
-    let lines = [
+    let mut lines = vec![
         format!("A: {} ({})", before.label, before.state.command),
         format!("B: {} ({})", after.label, after.state.command),
         method(before.machine.rounds.min(after.machine.rounds), is_paired, threshold),
     ];
-    print_result(&lines.into_iter().chain(findings(&compared)).join("\n"))?;
+    lines.extend(mismatch::lines(&before, &after));
+    lines.extend(findings(&compared));
+    print_result(&lines.join("\n"))?;
+
+    let unmatched = count(&compared, Finding::OnlyBefore) + count(&compared, Finding::OnlyAfter);
+    if unmatched == compared.len() {
+        let text = "nothing was compared, because the runs have no figure in common";
+        return Err(ExperimentError::Usage(text.to_owned()));
+    }
     match count(&compared, Finding::Regression) {
         0 => Ok(()),
         worse => Err(ExperimentError::Wrong(format!("{worse} figures are worse beyond the noise"))),

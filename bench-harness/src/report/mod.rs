@@ -178,7 +178,7 @@ pub fn single_file(folder: &Path) -> Result<SingleFile, ExperimentError> {
 }
 
 /// Returns the folder that holds the run: `data` in a published set, otherwise `folder` itself.
-fn data_of(folder: &Path) -> PathBuf {
+pub fn data_of(folder: &Path) -> PathBuf {
     let data = folder.join(publish::DATA);
     let is_set = data.join(RUN_FILE).is_file() && !folder.join(RUN_FILE).exists();
     if is_set { data } else { folder.to_owned() }

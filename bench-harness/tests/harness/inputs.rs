@@ -96,3 +96,23 @@ fn a_closed_pipe_changes_no_exit_status_and_a_full_disk_is_named() {
     assert_eq!(output.status.code(), Some(1));
     assert!(said(&output).contains("standard output: No space left"), "{}", said(&output));
 }
+
+#[test]
+fn compare_takes_a_published_set_and_fails_if_no_figure_is_in_both_runs() {
+    let compare = |other: &Path| {
+        harness(&["compare", text(&results()), text(other), "--only", "write_limit"])
+    };
+    let same = compare(&results());
+    assert!(same.status.success() && !said(&same).contains(" in A, "), "{}", said(&same));
+
+    let copy = copy_of_results(|content| {
+        let content = content.replace(r#""processor": ""#, r#""processor": "Other "#);
+        content.replace(r#""file_system":""#, r#""file_system":"other-"#)
+    });
+    let output = compare(copy.path());
+    let told = said(&output);
+    assert_eq!(output.status.code(), Some(1), "{told}");
+    for part in ["the processors differ", "device-limit differs in --fs", "no figure in common"] {
+        assert!(told.contains(part), "{part} is not in {told}");
+    }
+}

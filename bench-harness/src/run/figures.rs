@@ -8,7 +8,7 @@ use super::cells::Choice;
 use super::comparison::{PARTS, Part, Size, setting};
 use super::options::Destination;
 use super::resume::without_option;
-use crate::cell::{EngineName, Mode};
+use crate::cell::{EngineName, Interrupt, Mode};
 use crate::clock;
 use crate::failure::{DoingTo, ExperimentError};
 use crate::machine::{FileSystem, Where};
@@ -80,7 +80,8 @@ pub fn run(options: &Options) -> Result<(), ExperimentError> {
         });
     if !is_measured {
         let narrowed = |choice| narrow(choice, options.size);
-        let mut measured = super::run_narrowed(run_options(options, &work)?, &narrowed);
+        let interrupt = Interrupt::listen()?;
+        let mut measured = super::run_narrowed(run_options(options, &work)?, &narrowed, interrupt);
         if measured.is_ok() && !options.size.quick {
             measured = check_none_skipped(&work);
         }

@@ -9,7 +9,7 @@ use super::cells::Choice;
 use super::comparison::{PARTS, Part, Size, setting};
 use super::options::Destination;
 use super::{CELL_PREFIX, machine};
-use crate::cell::{EngineName, Mode};
+use crate::cell::{EngineName, Interrupt, Mode};
 use crate::engines::server::{KAFKA_SCRIPT, script};
 use crate::failure::{Doing, DoingTo, ExperimentError};
 use crate::machine::{FileSystem, Where};
@@ -61,6 +61,8 @@ pub fn run(options: &Options) -> Result<(), ExperimentError> {
         terminal.tell(&format!("{name} is in memory (tmpfs): the figures will not be of a disk"));
     }
 
+    // From here on a signal must not end the process, because the folder would stay.
+    let interrupt = Interrupt::listen()?;
     let work = tempfile::Builder::new().prefix(CELL_PREFIX).tempdir_in(&directory);
     let work = work.doing_to("make a folder in", &directory)?;
     let data = work.path().join("run");
@@ -73,7 +75,8 @@ pub fn run(options: &Options) -> Result<(), ExperimentError> {
         let part = Part::of(&choice).expect("only the parts are chosen");
         part.narrow(choice, options.size)
     };
-    let outcome = super::run_narrowed(run_options(options, place, &data, sync_ns), &narrow);
+    let run_options = run_options(options, place, &data, sync_ns);
+    let outcome = super::run_narrowed(run_options, &narrow, interrupt);
     let is_interrupted = matches!(outcome, Err(ExperimentError::Interrupted));
     if is_interrupted || !data.join(RUN_FILE).exists() {
         return outcome;

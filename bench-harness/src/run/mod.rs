@@ -49,13 +49,14 @@ struct Run {
 /// # Errors
 /// Fails before the run for bad options, and at its end if a cell failed or it was interrupted.
 pub fn run(options: Options) -> Result<(), ExperimentError> {
-    run_narrowed(options, &|choice| choice)
+    run_narrowed(options, &|choice| choice, Interrupt::listen()?)
 }
 
 /// Like [`run`], but `narrow` restricts the choice for each experiment.
 fn run_narrowed(
     options: Options,
     narrow: &dyn Fn(Choice) -> Choice,
+    interrupt: Interrupt,
 ) -> Result<(), ExperimentError> {
     let experiments = registry::chosen(&options.names)?;
     let declared: Vec<_> = experiments.iter().map(|experiment| experiment.declared()).collect();
@@ -114,7 +115,7 @@ fn run_narrowed(
         places,
         output,
         terminal,
-        interrupt: Interrupt::listen()?,
+        interrupt,
         started: Instant::now(),
         state,
         figures,

@@ -94,14 +94,17 @@ fn an_interrupt_or_a_hang_up_leaves_nothing() {
     if lacks_io_uring() {
         return;
     }
-    for signal in [Signal::INT, Signal::HUP] {
+    let created = "which is removed at the end";
+    let started = " measurements, about ";
+    for (signal, moment) in [(Signal::INT, created), (Signal::INT, started), (Signal::HUP, started)]
+    {
         let disk = folder();
         // Under `nohup` the harness would inherit an ignored SIGHUP.
         let mut command = Command::new("env");
         command.args(["--default-signal=HUP", PROGRAM, "host", "--quick"]).arg(disk.path());
         let mut child = command.stderr(Stdio::piped()).spawn().expect("it starts");
         let mut progress = BufReader::new(child.stderr.take().expect("it is piped")).lines();
-        assert!(progress.any(|line| line.expect("text").contains(" measurements, about ")));
+        assert!(progress.any(|line| line.expect("text").contains(moment)));
         kill_process(Pid::from_child(&child), signal).expect("it runs");
         progress.for_each(drop);
         assert_eq!(child.wait().expect("it ends").code(), Some(1));

@@ -28,6 +28,17 @@ pub fn plain(text: &str) -> String {
     escaped
 }
 
+/// Like [`plain`], for text that begins a line, where it could also start a list, a rule or code.
+pub fn plain_paragraph(text: &str) -> String {
+    let mut escaped = plain(text).trim().to_owned();
+    let digits = escaped.bytes().take_while(u8::is_ascii_digit).count();
+    let markers = if digits == 0 { ['-', '+'] } else { ['.', ')'] };
+    if escaped[digits..].starts_with(markers) {
+        escaped.insert(digits, '\\');
+    }
+    escaped
+}
+
 /// Returns the fragment that links to a heading, by the rule of the common Markdown hosts.
 pub fn anchor(heading: &str) -> String {
     let is_kept = |letter: &char| letter.is_alphanumeric() || matches!(letter, '-' | '_');

@@ -396,6 +396,18 @@ fn the_page_of_many_runs_is_short_and_its_html_stands_alone() {
     assert!(said(&output).contains("--without misspelt: no run has that"));
 }
 
+#[test]
+fn a_note_starts_no_list_rule_or_code() {
+    let run = folder();
+    record(run.path(), &[], "", json!([]));
+    for note in ["1. one", "22) two", "- item", "+ item", "---", "    code", "1.5 times"] {
+        let output = harness(&["report", text(run.path()), &format!("--note={note}")]);
+        assert!(output.status.success(), "{}", said(&output));
+        let html = fs::read_to_string(run.path().join("report.html")).expect("a page");
+        assert!(html.contains(&format!("<blockquote>\n<p>{}</p>", note.trim())), "{html}");
+    }
+}
+
 /// `figures` on a run that is complete, so that it only publishes.
 fn publish(out: &Path, figures: &[Value]) -> String {
     let name = out.file_name().expect("it has one").to_string_lossy();

@@ -23,7 +23,7 @@ use itertools::Itertools;
 use super::chart::{Chart, unique};
 use super::intervals::RatioChart;
 use super::load::Run;
-use super::markdown::{anchor, plain, table};
+use super::markdown::{anchor, plain, plain_paragraph, table};
 use super::{Form, Layout, draw, names};
 use contender::{Contender, Pair};
 use row::{Row, Scope, amount};
@@ -67,7 +67,7 @@ pub(super) fn of<'a>(runs: &[Run], layout: &'a Layout, note: &str) -> Page<'a> {
         left_out: Vec::new(),
     };
     if !note.is_empty() {
-        page.paragraph(&format!("> {}", plain(note)));
+        page.paragraph(&format!("> {}", plain_paragraph(note)));
     }
     for warning in setup::warnings(runs) {
         page.paragraph(&format!("> {warning}"));

@@ -120,7 +120,11 @@ impl RatioChart {
                 text += &format!("  {:48}", line.label);
                 for Mark { ratio, verdict } in line.marks.iter().flatten() {
                     let [median, min, max] = [ratio.median, ratio.min, ratio.max].map(factor);
-                    text += &format!(" {}: {median}× ({min} to {max})", verdict.word());
+                    text += &format!(" {}: {median}×", verdict.word());
+                    // A single round has no interval, and one without width would look certain.
+                    if ratio.min < ratio.max {
+                        text += &format!(" ({min} to {max})");
+                    }
                 }
                 text += "\n";
             }

@@ -76,6 +76,7 @@ fn it_prints_its_findings_and_leaves_one_html_file() {
     ] {
         assert!(html.contains(part), "{part}");
     }
+    assert!(findings.contains("undecided: ") && !findings.contains("× ("), "{findings}");
     let progress = String::from_utf8_lossy(&output.stderr);
     assert_eq!(progress.matches("about ").count(), 1, "{progress}");
     assert!(html.contains(concat!("uringlog ", env!("CARGO_PKG_VERSION"))));

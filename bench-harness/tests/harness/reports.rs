@@ -100,18 +100,29 @@ fn scale(figures: &mut [Value], factor: f64, is_meant: impl Fn(&Value) -> bool) 
 
 #[test]
 fn the_page_says_whether_the_ring_wins_loses_or_ties() {
-    for (factor, counts, cell) in [
-        (2.0, "**better in 7 and worse in 0** of 7", "better: **2×** (2 to 2)"),
-        (0.5, "**better in 0 and worse in 7** of 7", "worse: **0.5×** (0.5 to 0.5)"),
+    for (factor, answer, counts, cell) in [
+        (
+            2.0,
+            "io_uring is better",
+            "**better in 7 and worse in 0** of 7",
+            "better: **2×** (2 to 2)",
+        ),
+        (
+            0.5,
+            "io_uring is worse",
+            "**better in 0 and worse in 7** of 7",
+            "worse: **0.5×** (0.5 to 0.5)",
+        ),
         (
             1.05,
+            "Most figures show no clear difference",
             "(7 level, 0 undecided). In the chart it has no clear gain",
             "level: 1.05× (1.05 to 1.05)",
         ),
     ] {
         let of_rate = format!("| 1 MB batches, throughput | {cell} |");
         let of_cost = format!("| small batches, CPU per batch | {cell} |");
-        check(&ring_against_plain_files(factor), &[counts, &of_rate, &of_cost]);
+        check(&ring_against_plain_files(factor), &[answer, counts, &of_rate, &of_cost]);
     }
 }
 
@@ -312,6 +323,7 @@ fn a_second_disk_gets_its_own_figures_and_is_named_as_a_loop_device_or_a_model()
     put(&path, machine.to_string());
 
     let of_image = page(run.path());
+    assert!(of_image.contains("**The result is mixed**"), "{of_image}");
     assert!(of_image.contains("the xfs disk, uringlog is **better in 7"), "{of_image}");
     assert!(of_image.contains("the image loop device, uringlog is **better in 0"), "{of_image}");
     assert!(of_image.contains("ext4 with a journal. It is a loop device"), "{of_image}");

@@ -34,7 +34,10 @@ pub fn add(page: &mut Page, scope: Scope) {
     let counts = disks.iter().map(Compared::counts).join("; on ");
     let gain = largest(&chart, Verdict::Better, "gain");
     let loss = largest(&chart, Verdict::Worse, "loss");
-    let sentences = format!("{INTRODUCTION} On {counts}. In the chart it has {gain}, and {loss}.");
+    let answer = answer(&disks);
+    let sentences = format!(
+        "{INTRODUCTION} **{answer}**: on {counts}. In the chart it has {gain}, and {loss}."
+    );
     page.paragraph(&sentences);
     page.summarize(&sentences);
     page.show_ratios("ring", &chart);
@@ -57,16 +60,38 @@ fn comparisons() -> [Comparison; 3] {
     ]
 }
 
+/// States what holds for more than half of the figures of every disk.
+fn answer(disks: &[Compared]) -> &'static str {
+    let is_mostly = |verdicts: &[Verdict]| {
+        disks.iter().all(|disk| {
+            let count: usize = verdicts.iter().map(|verdict| disk.count(*verdict)).sum();
+            disk.rows.len() < 2 * count
+        })
+    };
+    if is_mostly(&[Verdict::Better]) {
+        "In most figures, io_uring is better than the best plain files"
+    } else if is_mostly(&[Verdict::Worse]) {
+        "In most figures, io_uring is worse than the best plain files"
+    } else if is_mostly(&[Verdict::Level, Verdict::Undecided]) {
+        "Most figures show no clear difference between the two"
+    } else {
+        "The result is mixed"
+    }
+}
+
 impl Compared<'_> {
+    fn count(&self, verdict: Verdict) -> usize {
+        let ratios = self.rows.iter().filter_map(|row| row.ratio(AGAINST_PLAIN));
+        ratios.filter(|ratio| ratio.verdict == verdict).count()
+    }
+
     fn counts(&self) -> String {
-        let ratios = self.rows.iter().filter_map(|row| row.ratio(AGAINST_PLAIN)).collect_vec();
-        let count = |verdict| ratios.iter().filter(|ratio| ratio.verdict == verdict).count();
-        let [better, worse, level, undecided] = Verdict::ALL.map(count);
+        let [better, worse, level, undecided] = Verdict::ALL.map(|verdict| self.count(verdict));
         format!(
             "{}, uringlog is **better in {better} and worse in {worse}** of {} figures ({level} \
              level, {undecided} undecided)",
             self.disk,
-            ratios.len(),
+            self.rows.len(),
         )
     }
 }

@@ -10,7 +10,8 @@ use tempfile::TempDir;
 
 use crate::support::{PROGRAM, files, folder, harness, results, said, text};
 
-/// Copies the published data, unpacked, and passes each file's text through `save`.
+/// Copies the published data, unpacked, and passes each file's text through `save`. The copy has
+/// only the figures of segment rolling, because all of them take seconds to read.
 fn copy_of_results(save: impl Fn(&str) -> String) -> TempDir {
     let copy = folder();
     for path in files(&results().join("data"), "") {
@@ -22,8 +23,14 @@ fn copy_of_results(save: impl Fn(&str) -> String) -> TempDir {
         } else {
             io::read_to_string(file)
         };
+        let mut content = content.expect("it is text");
+        if target.ends_with("results.json") {
+            let figures = content.lines().filter(|line| line.contains(r#""roll-by-size""#));
+            let figures: Vec<&str> = figures.map(|line| line.trim_end_matches(',')).collect();
+            content = format!("[\n{}\n]\n", figures.join(",\n"));
+        }
         fs::create_dir_all(target.parent().expect("it has one")).expect("a folder");
-        fs::write(target, save(&content.expect("it is text"))).expect("a file");
+        fs::write(target, save(&content)).expect("a file");
     }
     copy
 }
@@ -34,12 +41,14 @@ fn first_file(folder: &Path, end: &str) -> PathBuf {
 
 #[test]
 fn a_byte_order_mark_crlf_and_empty_lines_change_nothing() {
-    let copy = copy_of_results(|content| format!("\u{feff}{}", content.replace('\n', "\r\n\r\n")));
-    let output = harness(&["report", text(copy.path())]);
-    assert!(output.status.success() && output.stderr.is_empty(), "{}", said(&output));
-    let published = fs::read(results().join("report.html")).expect("a page");
-    let made = fs::read(copy.path().join("report.html")).expect("a page");
-    assert!(made == published, "the pages differ");
+    let report = |copy: TempDir| {
+        let output = harness(&["report", text(copy.path())]);
+        assert!(output.status.success() && output.stderr.is_empty(), "{}", said(&output));
+        fs::read_to_string(copy.path().join("report.html")).expect("a page")
+    };
+    let clean = copy_of_results(str::to_owned);
+    let saved = copy_of_results(|content| format!("\u{feff}{}", content.replace('\n', "\r\n\r\n")));
+    assert!(report(clean) == report(saved), "the pages differ");
 }
 
 #[test]
@@ -77,12 +86,10 @@ fn histograms_that_are_gone_or_cut_short_are_named() {
 
 #[test]
 fn a_closed_pipe_changes_no_exit_status_and_a_full_disk_is_named() {
-    let data = results().join("data");
-    let cases: [(&[&str], i32); 3] = [
-        (&["list"], 0),
-        (&["compare", text(&data), text(&data), "--only", "write_limit"], 0),
-        (&["report", "/nowhere"], 1),
-    ];
+    let copy = copy_of_results(str::to_owned);
+    let data = copy.path().join("data");
+    let cases: [(&[&str], i32); 3] =
+        [(&["list"], 0), (&["compare", text(&data), text(&data)], 0), (&["report", "/nowhere"], 1)];
     for (arguments, status) in cases {
         let (reader, writer) = io::pipe().expect("a pipe");
         drop(reader);
@@ -99,10 +106,9 @@ fn a_closed_pipe_changes_no_exit_status_and_a_full_disk_is_named() {
 
 #[test]
 fn compare_takes_a_published_set_and_fails_if_no_figure_is_in_both_runs() {
-    let compare = |other: &Path| {
-        harness(&["compare", text(&results()), text(other), "--only", "write_limit"])
-    };
-    let same = compare(&results());
+    let set = copy_of_results(str::to_owned);
+    let compare = |other: &Path| harness(&["compare", text(set.path()), text(other)]);
+    let same = compare(set.path());
     assert!(same.status.success() && !said(&same).contains(" in A, "), "{}", said(&same));
 
     let copy = copy_of_results(|content| {
@@ -112,7 +118,7 @@ fn compare_takes_a_published_set_and_fails_if_no_figure_is_in_both_runs() {
     let output = compare(copy.path());
     let told = said(&output);
     assert_eq!(output.status.code(), Some(1), "{told}");
-    for part in ["the processors differ", "device-limit differs in --fs", "no figure in common"] {
+    for part in ["the processors differ", "roll-by-size differs in --fs", "no figure in common"] {
         assert!(told.contains(part), "{part} is not in {told}");
     }
 }

@@ -3,16 +3,34 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use flate2::read::GzDecoder;
 use serde::de::DeserializeOwned;
 
 use super::latency::{self, Slice};
+use super::output::CellState;
 use crate::failure::{DoingTo, ExperimentError};
 
 const UTF_8_MARK: &[u8] = b"\xef\xbb\xbf";
 const UTF_16_MARKS: [&[u8]; 2] = [b"\xff\xfe", b"\xfe\xff"];
+
+/// Lists the folders of a run that may hold an experiment's files. An entry that cannot be listed,
+/// such as `lost+found`, is left out unless one of the `cells` has written to it.
+pub fn experiment_folders(
+    run: &Path,
+    cells: &[CellState],
+) -> Result<Vec<PathBuf>, ExperimentError> {
+    let mut folders = Vec::new();
+    for entry in fs::read_dir(run).doing_to("list", run)? {
+        let path = entry.doing_to("list", run)?.path();
+        let is_used = cells.iter().any(|cell| path.ends_with(&cell.place.experiment));
+        if is_used || fs::read_dir(&path).is_ok() {
+            folders.push(path);
+        }
+    }
+    Ok(folders)
+}
 
 /// Reads a file that holds one JSON value.
 pub fn whole<T: DeserializeOwned>(path: &Path) -> Result<T, ExperimentError> {
@@ -23,12 +41,7 @@ pub fn whole<T: DeserializeOwned>(path: &Path) -> Result<T, ExperimentError> {
 /// Reads a file with one JSON value a line. An absent file has no lines. The last line may be torn
 /// by a kill, and is left out then.
 pub fn each_line<T: DeserializeOwned>(path: &Path) -> Result<Vec<T>, ExperimentError> {
-    let bytes = match read(path) {
-        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
-            return Ok(Vec::new());
-        }
-        bytes => bytes.doing_to("read", path)?,
-    };
+    let bytes = optional(path)?;
     let mut parsed = Vec::new();
     for (number, line) in (1u64..).zip(bytes.split_inclusive(|byte| *byte == b'\n')) {
         if line.trim_ascii().is_empty() {
@@ -55,7 +68,19 @@ pub fn histograms(path: &Path) -> Result<Vec<Slice>, ExperimentError> {
         text += line;
         text.push('\n');
     }
-    latency::parse_log(&text).ok_or_else(|| damaged(path, "it is no whole histogram log"))
+    // Even a log without latencies has its comments.
+    match latency::parse_log(&text) {
+        Some(slices) if !text.is_empty() => Ok(slices),
+        _ => Err(damaged(path, "it is not a complete histogram log")),
+    }
+}
+
+/// Reads a file that may be absent, and is empty then.
+pub fn optional(path: &Path) -> Result<Vec<u8>, ExperimentError> {
+    match read(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+        bytes => bytes.doing_to("read", path),
+    }
 }
 
 /// Reads a file, or its `.gz` form if it is absent: a published set compresses its large files.

@@ -1,14 +1,13 @@
 //! A recorded run, read back from its folder.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
 use crate::failure::{DoingTo, ExperimentError};
 use crate::noise::Noise;
-use crate::record::input::{each_line, histograms, whole};
+use crate::record::input::{each_line, experiment_folders, histograms, whole};
 use crate::record::latency::Slice;
 use crate::record::machine::MachineRecord;
 use crate::record::output::{
@@ -57,8 +56,8 @@ impl LatencyFile<'_> {
         format!("{}/{}.hlog", self.place.experiment, self.file)
     }
 
-    /// The histograms over time. A file that is gone or damaged has none, and causes a warning,
-    /// because the figures do not depend on it.
+    /// The histograms over time. A file that is gone or damaged has none. It causes only a
+    /// warning, because the figures do not depend on it.
     pub fn slices(&self) -> Vec<Slice> {
         histograms(&self.run.folder.join(self.path())).unwrap_or_else(|error| {
             Terminal::new().tell(&format!("a picture lacks its latencies: {error}"));
@@ -76,10 +75,10 @@ impl Run {
                 folder.display()
             )));
         }
+        let state: RunState = whole(&folder.join(RUN_FILE))?;
         let figures: Vec<Figure> = whole(&folder.join(RESULTS_FILE))?;
         let mut lines = BTreeMap::new();
-        for entry in fs::read_dir(folder).doing_to("list", folder)? {
-            let path = entry.doing_to("list", folder)?.path();
+        for path in experiment_folders(folder, &state.cells)? {
             let mut of_experiment: Vec<Line> = each_line(&path.join(RECORD_FILE))?;
             of_experiment.extend(each_line(&path.join(SERIES_FILE))?);
             if let Some(name) = path.file_name()
@@ -93,7 +92,7 @@ impl Run {
         Ok(Run {
             label,
             folder: folder.into(),
-            state: whole(&folder.join(RUN_FILE))?,
+            state,
             machine: whole(&folder.join(MACHINE_FILE))?,
             noise: each_line(&folder.join(NOISE_FILE))?,
             figures,

@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -75,13 +76,27 @@ fn histograms_that_are_gone_or_cut_short_are_named() {
     fs::remove_file(&gone).expect("it was listed");
     let cut = first_file(&rolling, ".hlog");
     let content = fs::read(&cut).expect("it was listed");
-    fs::write(&cut, &content[..content.len() - 20]).expect("a file");
+    for length in [content.len() - 20, 0] {
+        fs::write(&cut, &content[..length]).expect("a file");
+        let output = harness(&["report", text(copy.path())]);
+        let told = said(&output);
+        assert!(output.status.success(), "{told}");
+        assert!(told.contains(&format!("{}: No such file", gone.display())), "{told}");
+        assert!(told.contains(&format!("{} is damaged", cut.display())), "{told}");
+    }
+}
 
-    let output = harness(&["report", text(copy.path())]);
-    let told = said(&output);
-    assert!(output.status.success(), "{told}");
-    assert!(told.contains(&format!("{}: No such file", gone.display())), "{told}");
-    assert!(told.contains(&format!("{} is damaged", cut.display())), "{told}");
+/// A link to itself stands for a folder without permissions, which root could read.
+#[test]
+fn a_folder_that_cannot_be_read_matters_only_if_the_run_has_used_it() {
+    let copy = copy_of_results(str::to_owned);
+    let data = copy.path().join("data");
+    fs::remove_dir_all(data.join("retention")).expect("it was copied");
+    for (name, is_loaded) in [("lost+found", true), ("retention", false)] {
+        symlink(name, data.join(name)).expect("a link");
+        let output = harness(&["compare", text(&data), text(&data)]);
+        assert_eq!(output.status.success(), is_loaded, "{}", said(&output));
+    }
 }
 
 #[test]

@@ -1,11 +1,11 @@
 //! Resumes a run that was interrupted or killed. Finished cells are kept, and the others run again.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::CELL_PREFIX;
 use crate::failure::{DoingTo, ExperimentError};
-use crate::record::input::whole;
+use crate::record::input::{experiment_folders, optional, whole};
 use crate::record::machine::MachineRecord;
 use crate::record::output::{
     MACHINE_FILE, RECORD_FILE, RESULTS_FILE, RUN_FILE, RunState, SERIES_FILE, State,
@@ -53,7 +53,7 @@ pub fn reopen(
     let kept: Vec<&Place> = state.cells.iter().map(|cell| &cell.place).collect();
     let mut figures: Vec<Figure> = whole(&folder.join(RESULTS_FILE))?;
     figures.retain(|figure| is_of(&figure.place, &kept));
-    prune(output, &kept)?;
+    prune(output, &experiment_folders(folder, &state.cells)?, &kept)?;
     remove_cells(folder)?;
     output.write_figures(&figures)?;
     Ok((state, figures))
@@ -81,17 +81,20 @@ fn is_of(place: &Place, cells: &[&Place]) -> bool {
 
 /// Removes the lines and histograms of the cells that will run again, which would otherwise appear
 /// twice.
-fn prune(output: &Output, kept: &[&Place]) -> Result<(), ExperimentError> {
-    for entry in fs::read_dir(output.folder()).doing_to("list", output.folder())? {
-        let path = entry.doing_to("list", output.folder())?.path();
+fn prune(output: &Output, folders: &[PathBuf], kept: &[&Place]) -> Result<(), ExperimentError> {
+    for path in folders {
         for name in [RECORD_FILE, SERIES_FILE] {
-            let Ok(text) = fs::read_to_string(path.join(name)) else { continue };
+            let bytes = optional(&path.join(name))?;
+            if bytes.is_empty() {
+                continue;
+            }
             let mut lines = String::new();
-            for text in text.split_inclusive('\n') {
+            for text in String::from_utf8_lossy(&bytes).lines() {
                 // A kill may have left the last line incomplete.
                 let Ok(line) = serde_json::from_str::<Line>(text) else { continue };
                 if line.place().is_none_or(|place| is_of(place, kept)) {
                     lines += text;
+                    lines.push('\n');
                 } else if let Line::Latency { file, .. } = line {
                     for end in ["hlog", "hgrm"] {
                         // The file may be gone already.

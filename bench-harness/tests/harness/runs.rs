@@ -220,6 +220,10 @@ fn a_run_that_was_cut_short_is_completed() {
     state["state"] = "running".into();
     state["cells"].as_array_mut().expect("cells").truncate(1);
     fs::write(out.join("run.json"), state.to_string()).expect("it can be written to");
+    // An editor has saved the record with a byte order mark.
+    let record_path = out.join("self-test/record.jsonl");
+    let whole_record = fs::read_to_string(&record_path).expect("lines");
+    fs::write(&record_path, format!("\u{feff}{whole_record}")).expect("it can be written to");
     let text = out.to_str().expect("a path of ours");
     let again = [&["run"], &arguments[..], &["--out", text, "--resume"]].concat();
     let output = harness(&again);
@@ -230,7 +234,8 @@ fn a_run_that_was_cut_short_is_completed() {
     assert_eq!(state["cells"].as_array().expect("cells").len(), 2);
     let results = fs::read_to_string(out.join("results.json")).expect("results");
     assert_eq!(figures(&results), 2, "each cell once");
-    let record = fs::read_to_string(out.join("self-test/record.jsonl")).expect("lines");
+    let record = fs::read_to_string(&record_path).expect("lines");
+    assert_eq!(record.lines().next(), whole_record.lines().next());
     let latencies = record.lines().filter(|line| line.contains("\"kind\":\"latency\"")).count();
     assert_eq!(latencies, 2, "{record}");
     let output = harness(&again);

@@ -213,7 +213,7 @@ fn rounds_that_scatter_or_are_too_few_leave_it_undecided() {
     check(&scattered, &parts);
 
     let two = figures(2, &[("uring", 2.0), ("plain-pool", 1.0)]);
-    check(&two, &["Few rounds", "undecided: 2×, may be noise"]);
+    check(&two, &["Few rounds", "Most figures need more rounds", "undecided: 2×, may be noise"]);
 }
 
 #[test]

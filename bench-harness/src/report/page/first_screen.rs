@@ -72,6 +72,8 @@ fn answer(disks: &[Compared]) -> &'static str {
         "In most figures, io_uring is better than the best plain files"
     } else if is_mostly(&[Verdict::Worse]) {
         "In most figures, io_uring is worse than the best plain files"
+    } else if is_mostly(&[Verdict::Undecided]) {
+        "Most figures need more rounds to decide"
     } else if is_mostly(&[Verdict::Level, Verdict::Undecided]) {
         "Most figures show no clear difference between the two"
     } else {

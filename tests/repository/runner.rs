@@ -46,7 +46,9 @@ impl Runner {
     }
 
     fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(self.0.path().join("scripts/test"));
+        // In the background of a script the runner would inherit an ignored SIGINT.
+        let mut command = Command::new("env");
+        command.arg("--default-signal=INT").arg(self.0.path().join("scripts/test"));
         command.args(arguments).env("TMPDIR", self.0.path());
         command.env("PROGRAM", std::env::current_exe().expect("this program"));
         command.env("PYTHONPATH", top().join("tests"));

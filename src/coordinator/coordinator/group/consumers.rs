@@ -66,8 +66,11 @@ impl GroupCoordinator {
         now: Timestamp,
     ) -> GroupOutput {
         let mut output = GroupOutput::nothing();
+        let is_new_group = !self.uses_consumer_protocol(&heartbeat.group);
         let response = self.try_consumer_heartbeat(heartbeat, now, &mut output);
-        self.drop_if_unused(&heartbeat.group);
+        if is_new_group {
+            self.drop_if_unused(&heartbeat.group);
+        }
         output.responses.push((ticket, GroupResponse::ConsumerHeartbeat(response)));
         output
     }
@@ -144,10 +147,11 @@ impl GroupCoordinator {
         Ok(())
     }
 
-    /// Drops a group that was created for a request which was then refused.
+    /// Drops a group that was just created for a request which was then refused. The log has no
+    /// record of such a group.
     fn drop_if_unused(&mut self, name: &str) {
-        let has_no_records = self.consumers.get(name).is_some_and(ConsumerGroup::has_no_records);
-        if has_no_records && !self.offsets.has_any(name) {
+        let is_empty = self.consumers.get(name).is_some_and(ConsumerGroup::is_empty);
+        if is_empty && !self.offsets.has_any(name) {
             self.consumers.remove(name);
         }
     }

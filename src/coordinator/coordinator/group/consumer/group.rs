@@ -168,11 +168,6 @@ impl ConsumerGroup {
         self.members.is_empty()
     }
 
-    /// Whether the group is unchanged since its creation, so that the log has no record of it.
-    pub fn has_no_records(&self) -> bool {
-        self.is_empty() && self.epoch == EPOCH_INITIAL
-    }
-
     pub fn member(&self, id: &str) -> Option<&Member> {
         self.members.get(id)
     }

@@ -286,3 +286,20 @@ fn what_fits_no_record_is_refused_and_keeps_a_group_from_changing_over() {
     assert_eq!(world.beat(back.request()), Err(GroupError::UnknownServerError));
     assert!(is_classic(&world));
 }
+
+/// A group that is upgraded in generation 0 reaches the epoch of a new group when its member goes.
+#[test]
+fn a_refused_heartbeat_drops_no_group_that_the_log_has() {
+    let mut world = world();
+    let instance = Some("worker".to_owned());
+    let join = Join { needs_id: false, instance: instance.clone(), ..world.join_request("") };
+    world.send(Request::Join(join));
+    let mut new = Consumer { instance, ..Consumer::new("new", &["flights"]) };
+    world.beat(new.request()).expect("it replaces the classic member");
+    world.wait(45_000);
+    let empty = world.describe_consumers().expect("the group stays");
+    assert_eq!((empty.epoch, empty.members.len()), (1, 0));
+
+    assert_eq!(new.leave(&mut world, -1), Err(GroupError::UnknownMemberId));
+    assert_eq!(world.describe_consumers().map(|group| group.epoch), Some(1));
+}

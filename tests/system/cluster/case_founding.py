@@ -367,9 +367,7 @@ def the_script_runs_a_cluster_and_keeps_its_data(cluster):
     options += ["--set", "num.partitions=2"]
     runner = Node(cluster.work / "runner", 0, f"127.0.0.1:{port}")
     second = Node(cluster.work, 2, f"127.0.0.1:{port + 1}")
-    runner.READY = "Ctrl-C stops everything"
-    # A shell cannot trap a SIGINT that it inherits as ignored, as it does in the background of a script.
-    runner.command = ["env", "--default-signal=INT", *script, *options]
+    runner.READY, runner.command = "Ctrl-C stops everything", script + options
     admin = Admin(lambda: [second.address])
 
     def on(*words):

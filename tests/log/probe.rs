@@ -5,9 +5,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use uringlog::disk::{Disk, DiskError, FileId, Lane, Place, Plan, PlanTag, Step};
+use uringlog::format::properties::DirectoryId;
 use uringlog::ring::probe::{Punting, probe, punting};
 use uringlog::ring::{RingDisk, RingOptions};
-use uringlog::units::Position;
+use uringlog::shard::journals::{JournalMode, JournalOptions, NoJournal, prepare_journals};
+use uringlog::units::{ByteCount, Position};
 
 use crate::refusal::lacks_io_uring;
 
@@ -22,6 +24,8 @@ fn the_engine_can_run_here() {
     assert!(probe.is_usable());
     assert!(features.links.open && features.links.short);
     assert!(!probe.kernel.is_empty());
+    // The kernels that grant all flags are newer than the last one whose reads did not wait.
+    assert!(features.socket_reads_wait || features.flags != uringlog::ring::SetupFlags::All);
 }
 
 #[test]
@@ -54,4 +58,25 @@ fn punting_agrees_with_the_ring() {
     let kinds: std::collections::HashSet<_> = kinds.collect();
     assert_eq!(kinds.len(), 1, "a file system always answers alike: {kinds:?}");
     assert_eq!(punting(Path::new("/absent-by-intent")), Err(DiskError::NotFound));
+}
+
+#[test]
+fn a_directory_keeps_its_journals_without_timing_them() {
+    let root = tempfile::tempdir().expect("a temporary directory");
+    let prepare = |mode| {
+        let options = JournalOptions { mode, bytes: ByteCount(1 << 20), ..Default::default() };
+        prepare_journals(root.path(), DirectoryId([0; 16]), 1, options)
+    };
+    match prepare(JournalMode::Always) {
+        Ok((_, times)) => assert!(times.is_some(), "a new journal is timed"),
+        Err(NoJournal::Refused(_) | NoJournal::CopyOnWrite(_)) => {
+            return crate::skip::skip("this file system takes no journal");
+        }
+        Err(other) => panic!("{other}"),
+    }
+    for mode in [JournalMode::Auto, JournalMode::Always] {
+        let (files, times) = prepare(mode).expect("the journal stays");
+        assert_eq!((files.len(), times), (1, None));
+    }
+    assert!(matches!(prepare(JournalMode::Never), Err(NoJournal::Disabled)));
 }

@@ -389,6 +389,11 @@ pub fn release_if_short(root: &Path) {
     }
 }
 
+/// Whether a directory's file system has too little free space for any reserve.
+pub(crate) fn is_full(root: &Path) -> bool {
+    DiskSpace::of(root).free_bytes < FREE_BYTES_MIN
+}
+
 /// Removes the reserve's file. An error is ignored: the next write fails too, and reports why.
 fn remove(root: &Path) {
     let path = root.join(RESERVE);

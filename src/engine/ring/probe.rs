@@ -25,9 +25,6 @@ use crate::ring::setup::{self, RingOptions, SetupFlags, errno_of};
 /// A completion must wake its waiter within this time.
 const WAKE_MAX: Duration = Duration::from_secs(1);
 
-/// A read that has not completed after this time counts as waiting for data.
-const READ_WAIT: Duration = Duration::from_millis(20);
-
 /// The number of times that the wake-up is tested. One round is not enough, because a wake-up gets
 /// lost only in a race.
 const WAKE_ROUNDS: usize = 16;
@@ -77,26 +74,37 @@ pub fn probe() -> Probe {
     }
 }
 
-fn find_features() -> Result<Features, RingError> {
-    memlock::check_room(1)?;
-    let options =
-        RingOptions { entries: 64, cq_entries: 128, files_max: 16, ..RingOptions::default() };
-    let mut options = options.fitted(limits::read().nofile);
-    let setup::NewRing { mut ring, flags, mode, links, .. } =
-        setup::create_fitting_ring(&mut options)?;
+/// Tries what [`probe`] tries, except for sockets.
+pub(crate) fn check_for_files() -> Result<(), RingError> {
+    tested_ring().map(drop)
+}
 
-    if !links.open || !links.short {
-        let found =
-            format!("a failed or short entry doesn't cancel what is linked to it: {links:?}");
-        return Err(RingError::SelfTest { test: "links", found });
-    }
-    test_wake_up(&mut ring)?;
+fn find_features() -> Result<Features, RingError> {
+    let setup::NewRing { mut ring, flags, mode, links, .. } = tested_ring()?;
     Ok(Features {
         flags,
         all_in_chains: mode == setup::FileMode::Direct,
         links,
         socket_reads_wait: socket_reads_wait(&mut ring)?,
     })
+}
+
+/// Sets up a small ring, and tests its links and its wake-up.
+fn tested_ring() -> Result<setup::NewRing, RingError> {
+    memlock::check_room(1)?;
+    let options =
+        RingOptions { entries: 64, cq_entries: 128, files_max: 16, ..RingOptions::default() };
+    let mut options = options.fitted(limits::read().nofile);
+    let mut created = setup::create_fitting_ring(&mut options)?;
+
+    let links = created.links;
+    if !links.open || !links.short {
+        let found =
+            format!("a failed or short entry doesn't cancel what is linked to it: {links:?}");
+        return Err(RingError::SelfTest { test: "links", found });
+    }
+    test_wake_up(&mut created.ring)?;
+    Ok(created)
 }
 
 /// Checks that each completion from a kernel worker makes the ring's descriptor readable to epoll.
@@ -142,21 +150,17 @@ fn socket_reads_wait(ring: &mut IoUring) -> Result<bool, RingError> {
     let read = opcode::Read::new(types::Fd(socket.as_raw_fd()), buffer.as_mut_ptr(), 8).build();
     push_and_submit(ring, read)?;
 
-    let timespec = types::Timespec::from(READ_WAIT);
-    let arguments = types::SubmitArgs::new().timespec(&timespec);
-    // The wait may end with `ETIME` or a signal. Only the completion queue matters.
-    let _ = ring.submitter().submit_with_args(1, &arguments);
-    let read_is_waiting = ring.completion().next().is_none();
-
-    if read_is_waiting {
-        // Closing the peer ends the stream and completes the read, so that the buffer can be freed.
-        drop(peer);
-        while ring.completion().next().is_none() {
-            check_enter("wait", ring.submit_and_wait(1))?;
+    // The kernel has tried the read during the submission. A read that does not wait has failed
+    // with `EAGAIN` by now, and one that waits finds the end of the stream.
+    drop(peer);
+    let result = loop {
+        if let Some(completion) = ring.completion().next() {
+            break completion.result();
         }
-    }
+        check_enter("wait", ring.submit_and_wait(1))?;
+    };
     drop(ManuallyDrop::into_inner(buffer));
-    Ok(read_is_waiting)
+    Ok(result == 0)
 }
 
 /// Submits an entry. The caller must keep the entry's memory alive until its completion.
@@ -227,11 +231,9 @@ pub fn punting(directory: &Path) -> Result<Punting, DiskError> {
             Err(Errno::OPNOTSUPP) => return Ok(Punting::Always),
             Err(errno) => return Err(classify(errno)),
         }
+        if (1..=attempt).contains(&inline_writes) {
+            return Ok(Punting::Sometimes);
+        }
     }
-
-    Ok(match inline_writes {
-        0 => Punting::Always,
-        PUNTING_ATTEMPTS => Punting::Never,
-        _ => Punting::Sometimes,
-    })
+    Ok(if inline_writes == 0 { Punting::Always } else { Punting::Never })
 }

@@ -8,13 +8,13 @@ use super::{Engine, EngineKind, EngineOptions, Partition, now};
 use crate::format::batch::{Codec, RecordBatch};
 use crate::format::record::{BatchBuilder, NewRecord};
 use crate::log::{AppendError, Appended};
-use crate::ring::probe::probe;
+use crate::ring::probe;
 use crate::units::Offset;
 
 impl EngineKind {
     /// The fastest engine that runs here: the ring, or plain files where io_uring is refused.
     pub fn fastest() -> EngineKind {
-        if probe().ring.is_ok() { EngineKind::Ring } else { EngineKind::PlainFile }
+        if probe::check_for_files().is_ok() { EngineKind::Ring } else { EngineKind::PlainFile }
     }
 }
 

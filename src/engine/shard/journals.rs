@@ -1,12 +1,15 @@
 //! Prepares the commit journals of a data directory before the shards start.
 //!
-//! The journals of the last run are replayed first. A probe then measures whether a durable write
-//! in place is faster here than an append with a sync. If it is, each shard gets a journal.
+//! The journals of the last run are replayed first. A directory that has journals keeps them. In
+//! any other, a probe measures whether a durable write in place is faster than an append with a
+//! sync. If it is, each shard gets a journal.
 
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
+
+use rustix::fs::OFlags;
 
 use crate::disk::plain::{PlainDisk, file_system_type};
 use crate::disk::plan::{Parts, Steps};
@@ -15,7 +18,7 @@ use crate::disk::writeback::WritebackPriority;
 use crate::disk::{
     Aligned, BLOCK_BYTES, Disk, DiskError, FileId, Lane, Place, Plan, PlanTag, Step,
 };
-use crate::disk::{fs, thread_group};
+use crate::disk::{fs, reserve, thread_group};
 use crate::format::journal::{Superblock, file_name};
 use crate::format::properties::{self, DirectoryId};
 use crate::log::journal::{
@@ -123,11 +126,9 @@ impl JournalProbe {
     /// Whether writing in place is too slow for a journal.
     ///
     /// One write in place replaces the syncs of many files, so it is allowed to take a quarter
-    /// longer than an append. If the directory already has journals, it is allowed five times as
-    /// long, so that other load on the disk doesn't change the choice from one start to the next.
-    fn is_in_place_slower(&self, has_journals: bool) -> bool {
-        let limit = if has_journals { self.appended * 5 } else { self.appended * 5 / 4 };
-        self.in_place > limit
+    /// longer than an append.
+    fn is_in_place_slower(&self) -> bool {
+        self.in_place > self.appended * 5 / 4
     }
 
     /// Takes the shorter time for each way of writing.
@@ -161,6 +162,9 @@ pub enum NoJournal {
         .0.in_place.as_micros(), .0.appended.as_micros()
     )]
     Slower(JournalProbe),
+    /// The journals would leave no free space.
+    #[error("the disk is full, and the reserve needs the journals' space")]
+    DiskFull,
     /// A journal file can't be created.
     #[error("{0}")]
     Failed(#[from] JournalError),
@@ -211,12 +215,15 @@ pub(super) fn start_within(
     match prepare_journals(root, directory, shards, options) {
         Ok((files, probe)) => {
             let mib = options.bytes.0 >> 20;
-            let direct_us = probe.in_place.as_micros();
-            let append_us = probe.appended.as_micros();
-            let line = format!(
-                "small appends share one journal write, {mib} MiB per shard (a direct write takes \
-                 {direct_us} us here, an append with fdatasync {append_us} us)"
-            );
+            let mut line = format!("small appends share one journal write, {mib} MiB per shard");
+            if let Some(probe) = probe {
+                let direct_us = probe.in_place.as_micros();
+                let append_us = probe.appended.as_micros();
+                line += &format!(
+                    " (a direct write takes {direct_us} us here, an append with fdatasync \
+                     {append_us} us)"
+                );
+            }
             Ok(Journals { were_empty, replayed, files, line })
         }
         Err(reason) => {
@@ -317,7 +324,8 @@ pub fn retire_journals(root: &Path) -> Result<(), JournalError> {
     retire(&mut disk, JOURNAL_OWNER, &root.into())
 }
 
-/// Prepares the journals of all shards. Call it after [`replay_journals`].
+/// Prepares the journals of all shards, and returns the probe's times if the journals are new. Call
+/// it after [`replay_journals`].
 ///
 /// # Errors
 /// [`NoJournal`]. The engine then runs without journals.
@@ -326,13 +334,18 @@ pub fn prepare_journals(
     directory: DirectoryId,
     shards: u32,
     options: JournalOptions,
-) -> Result<(Vec<JournalFile>, JournalProbe), NoJournal> {
-    let probe = try_journal(root, options.mode)?;
+) -> Result<(Vec<JournalFile>, Option<JournalProbe>), NoJournal> {
+    check_allowed(root, options.mode)?;
+    let probe =
+        if has_usable_journal(root) { None } else { Some(try_journal(root, options.mode)?) };
 
     let root: Arc<Path> = root.into();
     let mut disk = PlainDisk::new(FILES_MAX, None);
     let layout = JournalLayout { directory, shards, length: options.bytes };
     let superblocks = make(&mut disk, JOURNAL_OWNER, &root, layout, &mut nonce)?;
+    if reserve::is_full(&root) {
+        return Err(NoJournal::DiskFull);
+    }
 
     let mut files = Vec::new();
     for (shard, superblock) in (0..).zip(superblocks) {
@@ -347,29 +360,45 @@ pub fn prepare_journals(
 /// # Errors
 /// [`NoJournal`] with the reason against a journal.
 pub fn try_journal(root: &Path, mode: JournalMode) -> Result<JournalProbe, NoJournal> {
+    check_allowed(root, mode)?;
+    if mode == JournalMode::Always || has_usable_journal(root) {
+        return probe_journal(root);
+    }
+    choose(|| probe_journal(root))
+}
+
+/// Fails if the settings or the kind of file system rule a journal out.
+fn check_allowed(root: &Path, mode: JournalMode) -> Result<(), NoJournal> {
     if mode == JournalMode::Never {
         return Err(NoJournal::Disabled);
     }
-    if let Some(name) = copy_on_write_file_system(root) {
-        return Err(NoJournal::CopyOnWrite(name));
+    match copy_on_write_file_system(root) {
+        Some(name) => Err(NoJournal::CopyOnWrite(name)),
+        None => Ok(()),
     }
-    if mode == JournalMode::Always {
-        return probe_journal(root);
+}
+
+/// Whether the directory has a journal that takes direct I/O in whole blocks. The directory may
+/// have been copied to a file system that does not.
+fn has_usable_journal(root: &Path) -> bool {
+    let path = root.join(file_name(0));
+    if !fs::is_file(&path) {
+        return false;
     }
-    let has_journals = fs::is_file(root.join(file_name(0)));
-    choose(has_journals, || probe_journal(root))
+    let Ok(file) = fs::open_flags(&path, OFlags::RDONLY | OFlags::DIRECT) else { return false };
+    let mut block = Aligned::new(BLOCK_BYTES);
+    rustix::io::pread(&file, block.memory_mut(), 0) == Ok(BLOCK_BYTES)
 }
 
 /// Accepts the journal as soon as the fastest times so far favour it. Rejects it only after
 /// [`PROBE_ROUNDS_MAX`] probes.
 fn choose(
-    has_journals: bool,
     mut probe: impl FnMut() -> Result<JournalProbe, NoJournal>,
 ) -> Result<JournalProbe, NoJournal> {
     let mut fastest = UNMEASURED;
     for _ in 0..PROBE_ROUNDS_MAX {
         fastest = fastest.fastest(probe()?);
-        if !fastest.is_in_place_slower(has_journals) {
+        if !fastest.is_in_place_slower() {
             return Ok(fastest);
         }
     }
@@ -523,7 +552,7 @@ mod tests {
 
     /// Whether the journal is chosen when the probes measure these times, in microseconds, for a
     /// write in place and for an append. The last pair repeats for ever.
-    fn check(has_journals: bool, rounds: &[(u64, u64)]) -> bool {
+    fn check(rounds: &[(u64, u64)]) -> bool {
         let mut rounds = rounds.iter().chain(rounds.last().into_iter().cycle());
         let probe = || {
             let &(in_place_us, appended_us) = rounds.next().expect("it cycles");
@@ -532,18 +561,12 @@ mod tests {
                 appended: Duration::from_micros(appended_us),
             })
         };
-        choose(has_journals, probe).is_ok()
+        choose(probe).is_ok()
     }
 
     #[test]
     fn a_disturbance_does_not_decide_against_the_journal() {
-        assert!(check(false, &[(4_000, 1_200), (3_200, 1_300), (200, 2_800)]));
-        assert!(!check(false, &[(4_000, 1_200), (4_000, 9_000)]));
-    }
-
-    #[test]
-    fn a_directory_keeps_its_journals_unless_they_lose_by_far() {
-        assert!(check(true, &[(4_000, 1_200)]));
-        assert!(!check(true, &[(40_000, 1_200)]));
+        assert!(check(&[(4_000, 1_200), (3_200, 1_300), (200, 2_800)]));
+        assert!(!check(&[(4_000, 1_200), (4_000, 9_000)]));
     }
 }

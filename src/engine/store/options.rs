@@ -6,7 +6,7 @@ use super::Error;
 use crate::disk::faults::FaultHook;
 use crate::logger;
 use crate::ring::affinity::allowed_cores;
-use crate::ring::probe::probe;
+use crate::ring::probe;
 use crate::ring::{RingOptions, limits, memlock};
 use crate::shard::journals::ReplayLimits;
 use crate::shard::runtime::RuntimeKind;
@@ -147,7 +147,7 @@ impl StoreOptions {
                 room().map_err(|error| Error::from_engine(error.into()))?;
                 Ok(EngineKind::Ring)
             }
-            None => match probe().ring.and_then(|_| room()) {
+            None => match probe::check_for_files().and_then(|()| room()) {
                 Ok(()) => Ok(EngineKind::Ring),
                 Err(error) => {
                     logger::warn!("{error}. The store uses plain files instead");

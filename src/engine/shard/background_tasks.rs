@@ -169,6 +169,10 @@ pub async fn run_queued(core: Rc<Core>) {
     loop {
         core.background.queue_wakeup.notified().await;
         yield_briefly().await;
+        // A yield does not always end the turn: the flusher yields too, and may wait for the disk.
+        while core.has_slice_delayed_turn() && !core.is_stopped() {
+            core.scheduling.turn_ended.notified().await;
+        }
         if core.is_stopped() {
             return;
         }

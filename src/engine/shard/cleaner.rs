@@ -243,6 +243,11 @@ impl Core {
         slices_max.set(slices_max.get().max(slices));
     }
 
+    /// Whether the appends of the turn that is about to end have already waited for a slice.
+    pub(crate) fn has_slice_delayed_turn(&self) -> bool {
+        0 < self.cleaner.turn_slices.get() && self.logs.borrow().wants_end()
+    }
+
     /// Resets a first dirty offset that lies outside of the log, before the log grows past it.
     pub(crate) fn check_first_dirty(&self, cell: &PartitionCell, now: Timestamp) {
         let _ = self.cleanable(cell, now);

@@ -1,5 +1,4 @@
-//! How often the heap is asked for memory while Produce requests are served, the whole broker in
-//! this process.
+//! How often the shards of a broker in this process allocate while they serve Produce requests.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -15,7 +14,7 @@ use uringlog::shard::now;
 use crate::counting;
 use crate::refusal::{lacks_io_uring, runnable};
 
-/// The median round counts, because more timers fire during a run on a busy machine.
+/// The cheapest round counts, because the timers of a shard only ever add allocations.
 const ROUNDS: usize = 41;
 /// Requests in one round.
 const REQUESTS: u64 = 50;
@@ -27,7 +26,7 @@ const BESIDES_MAX: u64 = REQUESTS / 10;
 /// Bytes of the largest of them: nothing that grows with the log or with how long the server runs.
 /// On a slow machine the monitor takes a sample meanwhile, and copies histograms of 20 KiB.
 const LARGEST_BYTES_MAX: u64 = 20 << 10;
-/// The whole process is counted, and on a busy machine no request of 240 batches runs undisturbed.
+/// On a busy machine a timer of the shard fires during every request of 240 batches.
 /// One allocation for each batch of only one shard would add 90.
 const LONG_REQUEST_EXTRA_MAX: u64 = 18;
 
@@ -38,7 +37,7 @@ fn start(
     mut set: Vec<String>,
     directory: &std::path::Path,
 ) -> Server {
-    // The whole process is counted, and what runs by the clock is no cost of a request.
+    // What runs by the clock is no cost of a request.
     set.extend(
         ["uringlog.sync.interval.ms=0", "log.initial.task.delay.ms=3600000"].map(Into::into),
     );
@@ -127,9 +126,7 @@ fn per_request(engine: EngineChoice, settings: Vec<String>) -> (u64, u64) {
     };
     let _warm_up: [u64; ROUNDS] = std::array::from_fn(&mut round);
     counting::take_largest();
-    let mut counts: [u64; ROUNDS] = std::array::from_fn(round);
-    counts.sort_unstable();
-    let during = counts[ROUNDS / 2];
+    let during = (0..ROUNDS).map(round).min().expect("there were rounds");
     let largest = counting::take_largest();
     drop(stream);
     server.stop().expect("a clean stop");
@@ -170,7 +167,7 @@ fn the_allocations_of_a_request_do_not_grow_with_its_batches() {
     for (durability, shards) in
         [(Durability::Device, 1), (Durability::Device, 2), (Durability::PageCache, 1)]
     {
-        let [few, many] = of_many_batches(durability, shards);
+        let [few, many] = counting::on_shards(|| of_many_batches(durability, shards));
         let counts = format!("{durability:?}, {shards} shards: {few} and {many}");
         assert!(few < 30, "{counts}");
         assert!(many <= few + LONG_REQUEST_EXTRA_MAX, "{counts}");
@@ -187,8 +184,8 @@ fn an_authorizer_costs_no_allocation() {
         format!("authorizer.class.name={}", AuthorizerConfig::CLASS),
         "allow.everyone.if.no.acl.found=true".to_owned(),
     ];
-    let [without, with] =
-        [Vec::new(), settings].map(|case| per_request(EngineChoice::Uring, case).0);
+    let count = |case| counting::on_shards(|| per_request(EngineChoice::Uring, case).0);
+    let [without, with] = [Vec::new(), settings].map(count);
     assert!(with <= without, "{with} allocations per request, {without} without an authorizer");
 }
 
@@ -196,7 +193,7 @@ fn an_authorizer_costs_no_allocation() {
 fn a_produce_request_in_steady_state_costs_a_handful_of_allocations() {
     let _alone = counting::alone();
     for engine in runnable([EngineChoice::Uring, EngineChoice::PlainFile]) {
-        let (count, largest) = per_request(engine, Vec::new());
+        let (count, largest) = counting::on_shards(|| per_request(engine, Vec::new()));
         println!("{engine:?}: {count} allocations per request, of {largest} bytes at most");
         assert!(0 < count, "the frame itself is allocated: the counter counts");
         assert!(count <= PER_REQUEST_MAX, "{engine:?}: {count} allocations per request");

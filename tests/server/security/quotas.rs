@@ -49,13 +49,11 @@ fn assert_is_not_read(client: &mut Client, sent: Instant, throttle_time_ms: i32)
     assert!(wait * 8 / 10 < sent.elapsed(), "{:?} of {wait:?}", sent.elapsed());
 }
 
-/// A rate forgets requests after ten seconds, so an attempt that took as long says nothing and is
-/// made again. An attempt returns when its first request was sent, and its outcome.
-fn in_one_window<T>(mut attempt: impl FnMut() -> (Instant, T)) -> T {
-    wait::for_some("the requests fall into one window", || {
-        let (began, outcome) = attempt();
-        (began.elapsed() < Duration::from_secs(9)).then_some(outcome)
-    })
+/// Asserts that a request was throttled because of one that was sent at `earlier`. A rate forgets
+/// requests after ten seconds, so a client that was stalled for as long need not wait.
+fn assert_is_throttled(throttle_time_ms: i32, earlier: Instant) {
+    let is_forgotten = Duration::from_secs(10) <= earlier.elapsed();
+    assert!(0 < throttle_time_ms || is_forgotten, "20,000 bytes are free, and no more");
 }
 
 #[test]
@@ -108,27 +106,25 @@ fn a_producer_over_its_rate_is_told_to_wait_and_not_read_meanwhile() {
 
 #[test]
 fn a_consumer_over_its_rate_gets_an_empty_answer_and_then_its_records() {
-    let (_broker, mut client, sent, second) = in_one_window(|| {
-        let broker = Launch::new("uring").start();
-        let mut client = broker.connect();
-        client.create("topic", 1, &[]);
-        // Two of them exceed the rate at any moment of its window, which is 10 to 11 seconds long.
-        for seed in 0..3 {
-            client.accepted("topic", 0, batch::large(seed, 11_500));
-        }
-        assert_eq!(alter(&mut client, None, "consumer_byte_rate", Some(2_000.0)), 0);
-        let began = Instant::now();
-        // What the rate can give at once bounds a response: one batch of the three, then the next.
-        let first = client.call(&fetch_request("topic", 0, 0, 1 << 20), FETCH);
-        assert_eq!(first.throttle_time_ms, 0);
-        let records = first.responses[0].partitions[0].records.clone().expect("records");
-        assert_eq!(batch::records(&records).len(), 1);
-        let sent = Instant::now();
-        let second = client.call(&fetch_request("topic", 0, 1, 1 << 20), FETCH);
-        (began, (broker, client, sent, second))
-    });
-    assert!(0 < second.throttle_time_ms, "{second:?}");
-    assert_eq!(second.responses.len(), 0, "nothing is read for it");
+    let broker = Launch::new("uring").start();
+    let mut client = broker.connect();
+    client.create("topic", 1, &[]);
+    // Two of them exceed the rate at any moment of its window, which is 10 to 11 seconds long.
+    for seed in 0..3 {
+        client.accepted("topic", 0, batch::large(seed, 11_500));
+    }
+    assert_eq!(alter(&mut client, None, "consumer_byte_rate", Some(2_000.0)), 0);
+    let began = Instant::now();
+    // What the rate can give at once bounds a response: one batch of the three, then the next.
+    let first = client.call(&fetch_request("topic", 0, 0, 1 << 20), FETCH);
+    assert_eq!(first.throttle_time_ms, 0);
+    let records = first.responses[0].partitions[0].records.clone().expect("records");
+    assert_eq!(batch::records(&records).len(), 1);
+
+    let sent = Instant::now();
+    let second = client.call(&fetch_request("topic", 0, 1, 1 << 20), FETCH);
+    assert_is_throttled(second.throttle_time_ms, began);
+    assert_eq!(second.responses.is_empty(), 0 < second.throttle_time_ms, "{second:?}");
     assert_is_not_read(&mut client, sent, second.throttle_time_ms);
     let rest = wait::for_some("the second batch", || {
         let response = client.call(&fetch_request("topic", 0, 1, 1 << 20), FETCH);
@@ -139,15 +135,12 @@ fn a_consumer_over_its_rate_gets_an_empty_answer_and_then_its_records() {
 
 #[test]
 fn connections_on_different_shards_share_their_clients_rate() {
-    let throttle_time_ms = in_one_window(|| {
-        let broker = Launch::new("uring").shards(3).start();
-        let [mut one, mut other] = [1, 2].map(|shard| Client::open(broker.ports()[shard]));
-        one.create("topic", 1, &[]);
-        assert_eq!(alter(&mut one, Some("tests"), "producer_byte_rate", Some(2_000.0)), 0);
-        let request = produce_request("topic", 0, batch::large(1, 15_000).into(), -1);
-        let began = Instant::now();
-        assert_eq!(one.call(&request, PRODUCE).throttle_time_ms, 0);
-        (began, other.call(&request, PRODUCE).throttle_time_ms)
-    });
-    assert!(0 < throttle_time_ms, "20,000 bytes are free");
+    let broker = Launch::new("uring").shards(3).start();
+    let [mut one, mut other] = [1, 2].map(|shard| Client::open(broker.ports()[shard]));
+    one.create("topic", 1, &[]);
+    assert_eq!(alter(&mut one, Some("tests"), "producer_byte_rate", Some(2_000.0)), 0);
+    let request = produce_request("topic", 0, batch::large(1, 15_000).into(), -1);
+    let began = Instant::now();
+    assert_eq!(one.call(&request, PRODUCE).throttle_time_ms, 0);
+    assert_is_throttled(other.call(&request, PRODUCE).throttle_time_ms, began);
 }

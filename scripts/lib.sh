@@ -57,6 +57,31 @@ need_rust() {
     missing "Rust $wanted or newer, $(command -v cargo) is $found" "rustup (https://rustup.rs), or a newer package"
 }
 
+# Rust with its linters, and for root the programs that make file systems.
+need_test_tools() {
+  need_rust
+  for part in fmt clippy; do
+    cargo "$part" --version >/dev/null 2>&1 || rustup component add rustfmt clippy ||
+      missing "cargo $part" "rustup component add rustfmt clippy"
+  done
+  # Tests of direct writes make file systems of their own, which only root can mount.
+  if [ "$(id -u)" = 0 ]; then
+    command -v mkfs.ext4 >/dev/null || install_debian e2fsprogs
+    command -v mkfs.xfs >/dev/null || install_debian xfsprogs
+  fi
+}
+
+# Builds the server into a folder of the target directory: `debug` or `release`. It runs cargo in
+# the repository, where rust-toolchain.toml counts.
+build_server() (
+  cd "$top" || exit
+  case $1 in
+    release) cargo build --release --bin uringlog ;;
+    # With an example, cargo selects the features that `cargo test` does, so both share the build.
+    debug) cargo build --bin uringlog --example embed ;;
+  esac
+)
+
 rust_version() { sed -n 's/^rust-version = "\(.*\)"/\1/p' "$top/Cargo.toml" | head -1; }
 crate_version() { sed -n 's/^version = "\(.*\)"/\1/p' "$top/Cargo.toml" | head -1; }
 
@@ -103,12 +128,6 @@ system_python() {
 
 # What `cargo build --release` has made.
 release_binary() { echo "$(target_dir)/release/uringlog"; }
-
-# The commit that is checked out; nothing if there are changes besides.
-clean_commit() { [ -n "$(git -C "$top" status --porcelain 2>&1)" ] || git -C "$top" rev-parse HEAD; }
-
-# The file in which `scripts/test full` notes the commit that has passed.
-full_test_stamp() { echo "$(target_dir)/passed-full-test"; }
 
 target_dir() {
   cargo metadata --format-version 1 --no-deps --manifest-path "$top/Cargo.toml" |

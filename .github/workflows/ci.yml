@@ -29,5 +29,10 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
+      # It keeps the downloaded crates, the compiled dependencies and the outside clients.
+      - uses: Swatinem/rust-cache@v2
+        with:
+          cache-directories: ~/.cache/uringlog
+          cache-on-failure: true
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/run

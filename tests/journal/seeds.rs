@@ -58,13 +58,7 @@ fn kept(kind: Kind) -> Vec<u64> {
 fn play(kind: Kind, seed: u64) -> Counts {
     let history = kind.history(seed);
     catch_unwind(|| kind.play(&history, false)).unwrap_or_else(|failure| {
-        eprintln!("JOURNAL_SEED={seed} fails; its line in seeds.txt is `{seed} {}`", kind.name);
-        if std::env::var_os("MUTANT").is_none() && !kept(kind).contains(&seed) {
-            let file = fs::OpenOptions::new().append(true).open(KEPT);
-            let line = format!("{seed} {}\n", kind.name);
-            // A tree that is read-only has the line above.
-            let _ = file.and_then(|mut file| file.write_all(line.as_bytes()));
-        }
+        eprintln!("JOURNAL_SEED={seed} fails; add `{seed} {}` to seeds.txt", kind.name);
         let short = shortest(history.clone(), |candidate| _ = kind.play(candidate, false));
         let left = short.events.len();
         let all = history.events.len();

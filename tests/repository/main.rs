@@ -4,6 +4,7 @@ mod examples;
 mod mutants;
 mod pages;
 mod readme;
+mod remembering;
 mod results;
 mod runner;
 mod scripts;

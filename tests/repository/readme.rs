@@ -176,6 +176,11 @@ fn check_command(words: &[String]) -> Result<(), String> {
         let file = top().join("tests").join(module.replace('.', "/") + ".py");
         return file.exists().then_some(()).ok_or(format!("{module} is no module"));
     }
+    // `.ci/run` calls the README's test command as it is written there.
+    if words == ["cargo", "test"] {
+        let is_called = read(".ci/run").contains("\ncargo test\n");
+        return is_called.then_some(()).ok_or("CI does not call it".to_owned());
+    }
     // tests/system/packaging/install/run tries this one.
     if words == ["cargo", "install", "--locked", "--git", "URL"] {
         return Ok(());

@@ -16,8 +16,8 @@ use crate::skip::skip;
 /// Makes every stage pass at once, and keeps the script from building or installing anything.
 const IDLE_STAGES: &str = r#"
     for name in $(compgen -A function stage_); do eval "$name() { :; }"; done
-    need_rust() { :; }; cargo() { :; }; install_debian() { :; }; clean_commit() { :; }
-    target_dir() { echo "$top"; }
+    need_test_tools() { :; }
+    target_dir() { echo "$top/target"; }
 "#;
 
 /// Runs a test that skips under libtest, which captures its output and counts it as passed.
@@ -25,13 +25,15 @@ const RUST_STAGE: &str =
     r#"stage_unit() { SKIP_REQUESTED=1 "$PROGRAM" --exact runner::a_skip_is_no_pass; }"#;
 
 /// A copy of the scripts in which `definitions` replace the stages.
-struct Runner(TempDir);
+pub struct Runner(pub TempDir);
 
 impl Runner {
-    fn new(definitions: &str, allowed_skips: &str) -> Runner {
+    pub fn new(definitions: &str, allowed_skips: &str) -> Runner {
         let folder = tempfile::tempdir().expect("a temporary directory");
         let mut shell = Command::new("sh");
-        shell.args(["-c", r#"cp -a "$0" . && mkdir -p tests/data"#]).arg(top().join("scripts"));
+        shell
+            .args(["-c", r#"cp -a "$0" . && mkdir -p tests/data target"#])
+            .arg(top().join("scripts"));
         assert!(shell.current_dir(&folder).status().expect("sh runs").success());
         let script = read(top().join("scripts/test"));
         let (functions, rest) = script.split_once("\nfilter=() run=").expect("the arguments");
@@ -45,18 +47,18 @@ impl Runner {
         Runner(folder)
     }
 
-    fn command(&self, arguments: &[&str]) -> Command {
+    pub fn command(&self, arguments: &[&str]) -> Command {
         // In the background of a script the runner would inherit an ignored SIGINT.
         let mut command = Command::new("env");
         command.arg("--default-signal=INT").arg(self.0.path().join("scripts/test"));
-        command.args(arguments).env("TMPDIR", self.0.path());
+        command.args(arguments).env("TMPDIR", self.0.path().join("target")).env_remove("CI");
         command.env("PROGRAM", std::env::current_exe().expect("this program"));
         command.env("PYTHONPATH", top().join("tests"));
         command
     }
 
     /// Asserts the run's last line and the status that follows from it, and returns its output.
-    fn ends_with(&self, arguments: &[&str], ending: &str) -> String {
+    pub fn ends_with(&self, arguments: &[&str], ending: &str) -> String {
         let output = self.command(arguments).output().expect("it runs");
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         assert!(text.ends_with(&format!("{ending}\n")), "{text}\n{output:?}");

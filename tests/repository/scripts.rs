@@ -1,5 +1,6 @@
 //! Scripts that CI does not run, and the choice of tests.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::Write;
 use std::net::TcpListener;
@@ -15,7 +16,8 @@ fn every_test_program_that_a_script_names_exists() {
     let names: Vec<_> = found.lines().filter_map(|line| line.rsplit([' ', '"']).next()).collect();
     assert!(names.contains(&"log"), "the search finds nothing");
     for name in names {
-        assert!(top().join("tests").join(name).join("main.rs").exists(), "--test {name}");
+        let exists = |folder: &str| top().join(folder).join(name).join("main.rs").exists();
+        assert!(exists("tests") || exists("bench-harness/tests"), "--test {name}");
     }
 }
 
@@ -52,12 +54,13 @@ fn released_paths_lead_to_their_tools_and_suites() {
 /// Runs a shell command in a copy of `scripts` whose status page has the given port. The copy
 /// builds nothing. Its server prints the page's address, and then runs `SECOND` as a child.
 fn serve(page_port: u16, command: &str) -> String {
-    let prepare = r#"mkdir scripts trial && PATH=$PWD/scripts:$PATH
+    let prepare = r#"mkdir scripts debug && PATH=$PWD/scripts:$PATH
         sed "s/^page_port=.*/page_port=$1/" "$0" >scripts/serve
-        echo 'top=$PWD; need_rust() { :; }; cargo() { :; }; target_dir() { pwd; }' >scripts/lib.sh
-        printf '#!/bin/sh\necho ${URINGLOG_HTTP:-none}\n' >trial/uringlog
-        echo 'unset URINGLOG_HTTP; SECOND= $SECOND' >>trial/uringlog
-        chmod +x scripts/serve trial/uringlog && eval "$2""#;
+        echo 'top=$PWD; need_rust() { :; }; build_server() { :; }' >scripts/lib.sh
+        echo 'target_dir() { pwd; }' >>scripts/lib.sh
+        printf '#!/bin/sh\necho ${URINGLOG_HTTP:-none}\n' >debug/uringlog
+        echo 'unset URINGLOG_HTTP; SECOND= $SECOND' >>debug/uringlog
+        chmod +x scripts/serve debug/uringlog && eval "$2""#;
     let copy = tempfile::tempdir().expect("a temporary directory");
     let mut shell = Command::new("sh");
     shell.env_clear().env("PATH", "/usr/bin:/bin").current_dir(copy.path());
@@ -114,7 +117,7 @@ fn a_change_selects_the_tests_that_it_can_affect() {
     assert_eq!(affected("CHANGELOG.md\n"), "");
     assert_eq!(affected("tests/system/cluster/admin.py\n"), "cluster python");
     assert_eq!(affected("src/cli/cli/topic.rs\n"), "commands docs fuzz harness lib lint server");
-    assert_eq!(affected("docs/tour.md\ntests/log/ring.rs\n"), "commands docs lint log");
+    assert_eq!(affected("docs/tour.md\ntests/log/ring.rs\n"), "docs examples lint log");
 }
 
 /// A new test program that is missing from these lists would never run.
@@ -123,15 +126,36 @@ fn every_test_program_is_run_and_affected_by_the_log() {
     let script = read(top().join("scripts/test"));
     let of_log = affected("src/engine/log/append.rs\n");
     let listed = script.lines().find_map(|line| line.strip_prefix("programs=(")).expect("a list");
+    let added = script.lines().find_map(|line| line.strip_prefix("added_programs=("));
+    let added = added.expect("a list of those that `cargo test` leaves out");
+    let manifest = read("Cargo.toml");
     for entry in fs::read_dir(top().join("tests")).expect("the repository is readable") {
         let entry = entry.expect("readable");
         let name = entry.file_name().into_string().expect("a plain name");
         if entry.path().join("main.rs").exists() && name != "repository" {
             assert!(listed.split([' ', ')']).any(|word| word == name), "scripts/test lacks {name}");
+            let is_left_out = manifest.contains(&format!("name = \"{name}\"\ntest = false\n"));
+            assert_eq!(added.split([' ', ')']).any(|word| word == name), is_left_out, "{name}");
             assert!(
                 of_log.split(' ').any(|word| word == name),
                 "scripts/dev/affected lacks {name}"
             );
         }
     }
+}
+
+/// With another feature of any dependency, all crates above it would be compiled a second time.
+#[test]
+fn the_harness_shares_the_build_of_cargo_test() {
+    let features = |selection: &[&str]| {
+        let mut cargo = Command::new(env!("CARGO"));
+        cargo.args(["tree", "--locked", "--prefix=none", "--format={p} {f}"]).args(selection);
+        let output = cargo.current_dir(top()).output().expect("cargo runs");
+        assert!(output.status.success(), "{output:?}");
+        let text = String::from_utf8(output.stdout).expect("text");
+        BTreeSet::from_iter(text.lines().map(|line| line.trim_end_matches(" (*)").to_owned()))
+    };
+    let plain = features(&[]);
+    assert!(100 < plain.len(), "{plain:?}");
+    assert_eq!(Vec::from_iter(plain.difference(&features(&["--workspace"]))), [""; 0]);
 }

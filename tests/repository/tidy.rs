@@ -139,6 +139,7 @@ const BY_PATH_WORDS: &[&str] =
 const STRANGERS: &[(&str, &str)] = &[("ring", "log"), ("rest", "inspect")];
 /// What stands at the root of the repository.
 const ROOT: &[&str] = &[
+    ".cargo",
     ".ci",
     ".github",
     ".gitignore",

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use std::{env, panic, thread};
 
 use rustix::process::{Signal, getpid, kill_process};
+use seccompiler::{BpfProgram, SeccompAction, SeccompFilter};
 use serde::{Deserialize, Serialize};
 use uringlog::{Durability, EngineKind, Store, StoreOptions};
 
@@ -101,11 +102,6 @@ impl Task {
 
     fn output(&self, wrapper: &[OsString]) -> Output {
         let mut words = wrapper.to_vec();
-        if !self.has_io_uring {
-            let top = env!("CARGO_MANIFEST_DIR");
-            let filter = format!("{top}/tests/server/support/without_io_uring.py");
-            words.extend(["python3", "-S", &filter].map(OsString::from));
-        }
         words.push(env::current_exe().expect("this program").into());
         Command::new(&words[0])
             .args(&words[1..])
@@ -164,6 +160,9 @@ fn carry_out(task: Task) {
         eprintln!("{panic}");
         process::exit(1);
     }));
+    if !task.has_io_uring {
+        refuse_io_uring();
+    }
     thread::spawn(|| {
         thread::sleep(PATIENCE);
         panic!("the child hangs");
@@ -181,4 +180,15 @@ fn carry_out(task: Task) {
         Role::FewDescriptors => shortages::keep_to_descriptors(&task),
         Role::LittleLockedMemory => shortages::keep_to_locked_memory(&task),
     }
+}
+
+/// Makes io_uring's system calls fail for this process, as container runtimes do.
+fn refuse_io_uring() {
+    let calls = [libc::SYS_io_uring_setup, libc::SYS_io_uring_enter, libc::SYS_io_uring_register];
+    let rules = calls.into_iter().map(|call| (call, Vec::new())).collect();
+    let refusal = SeccompAction::Errno(libc::EPERM.unsigned_abs());
+    let machine = env::consts::ARCH.try_into().expect("seccomp knows this architecture");
+    let filter = SeccompFilter::new(rules, SeccompAction::Allow, refusal, machine);
+    let program = filter.and_then(BpfProgram::try_from).expect("the filter is valid");
+    seccompiler::apply_filter_all_threads(&program).expect("a process may restrict itself");
 }

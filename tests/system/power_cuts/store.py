@@ -14,14 +14,12 @@ from pathlib import Path
 
 from system.power_cuts import cuts, images, xfs
 from system.power_cuts.main import can_mount, leave, on_signals, scratch
-from system.support import lib
 
 Plan = namedtuple("Plan", "workload seed file_system has_io_uring syncs")
 
 # The role of the child that writes, and of the one that judges.
 JUDGES = {"Work": "Check", "Remove": "CheckRemovals"}
 CHILD = ["embedded::child::a_child_reports_a_broken_promise", "--exact", "--nocapture"]
-WITHOUT_IO_URING = ["python3", "-S", lib.ROOT / "tests/server/support/without_io_uring.py"]
 LOSS = "has lost an acknowledged append"
 COMPACTION_FILE = re.compile(rb"\.log\.(cleaned|swap)")
 CONTROL_IMAGES = 40
@@ -50,9 +48,8 @@ class Trial:
             "has_io_uring": self.plan.has_io_uring,
             "syncs": self.plan.syncs,
         }
-        wrapper = [] if self.plan.has_io_uring else WITHOUT_IO_URING
         environment = os.environ | {"STORE_TASK": json.dumps(task | fields)}
-        command = [*wrapper, self.program, *CHILD]
+        command = [self.program, *CHILD]
         return subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
 
     def record(self, runs):

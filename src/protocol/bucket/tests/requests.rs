@@ -1,6 +1,5 @@
 //! Refusals, retries, corrections and connections.
 
-use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -123,16 +122,15 @@ fn a_redirect_stays_in_its_store() {
 #[test]
 fn connections_are_reused_and_early_refusals_are_read_also_over_tls() {
     let directory = tempfile::tempdir().expect("a directory");
-    let arguments = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=store \
-                     -addext subjectAltName=IP:127.0.0.1 -keyout key -out certificate";
-    let made = Command::new("openssl").args(arguments.split(' ')).current_dir(&directory).output();
-    assert!(made.expect("openssl is installed").status.success());
-    let key = directory.path().join("key");
+    let pem = include_str!("store.pem");
+    let (certificate, _) = pem.split_once("-----BEGIN PRIVATE").expect("the key comes last");
     let bundle = directory.path().join("certificate");
+    std::fs::write(&bundle, certificate).expect("the directory is ours");
     let chain = vec![CertificateDer::from_pem_file(&bundle).expect("a certificate")];
+    let key = PrivateKeyDer::from_pem_slice(pem.as_bytes()).expect("a key");
     #[expect(deprecated, reason = "ring is the only provider in this build")]
     let config = rustls::ServerConfig::builder().with_no_client_auth();
-    let config = config.with_single_cert(chain, PrivateKeyDer::from_pem_file(key).expect("a key"));
+    let config = config.with_single_cert(chain, key);
     let secure = Mock::start(Some(Arc::new(config.expect("they match"))));
     check_error(secure.bucket(&[]).get("k", 1), "set AWS_CA_BUNDLE");
     for mock in [secure, Mock::start(None)] {

@@ -19,7 +19,7 @@ pub mod server;
 
 // The layers of the crates below, under the paths that they have in `uringlog`.
 use uringlog_coordinator::{coordinator, replica};
-use uringlog_engine::internals::{self, backoff, logger, sorting, tasks};
+use uringlog_engine::internals::{self, backoff, logger, sorting, tasks, threads};
 use uringlog_engine::{disk, log, ring, shard, units};
 use uringlog_metadata::format;
 use uringlog_protocol::{bucket, client, security, wire};

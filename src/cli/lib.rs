@@ -20,7 +20,7 @@ pub mod cli;
 // The layers of the crates below, under the paths that they have in `uringlog`.
 use uringlog_broker::{broker, config, monitor, net, server, tiered};
 use uringlog_coordinator::{coordinator, replica};
-use uringlog_engine::internals::{self, backoff, logger, sorting, tasks};
+use uringlog_engine::internals::{self, backoff, logger, sorting, tasks, threads};
 use uringlog_engine::{disk, log, ring, shard, units};
 use uringlog_metadata::format;
 use uringlog_protocol::{bucket, client, security, wire};

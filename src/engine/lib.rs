@@ -35,6 +35,9 @@ mod tasks;
 mod logger;
 
 #[cfg(target_os = "linux")]
+mod threads;
+
+#[cfg(target_os = "linux")]
 mod sys;
 
 #[cfg(target_os = "linux")]

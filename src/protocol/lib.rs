@@ -14,6 +14,6 @@ pub mod bucket;
 pub mod client;
 
 // The layers of the crates below, under the paths that they have in `uringlog`.
-use uringlog_engine::internals::{backoff, sorting, tasks};
+use uringlog_engine::internals::{backoff, sorting, tasks, threads};
 use uringlog_engine::{log, units};
 use uringlog_metadata::format;

@@ -20,6 +20,7 @@ const LAYERS: &[&str] = &[
     "sorting",
     "tasks",
     "logger",
+    "threads",
     "sys",
     "format",
     "disk",

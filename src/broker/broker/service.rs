@@ -7,7 +7,6 @@
 use std::any::Any;
 use std::net::SocketAddr;
 use std::rc::Rc;
-use std::sync::mpsc;
 
 use bytes::{Bytes, BytesMut};
 use tokio::sync::oneshot;
@@ -17,7 +16,6 @@ use crate::broker::clients::sessions::Session;
 use crate::broker::state::BrokerShard;
 use crate::broker::{api, login};
 use crate::config::MemoryUse;
-use crate::logger;
 use crate::net::{ConnectionInfo, Reply, Response, Service};
 use crate::units::u64_of;
 use crate::wire::control::{self, Request, TransactionRequest};
@@ -267,28 +265,13 @@ type Decoded = (RequestHeader, Result<(Request, u64), WireError>);
 
 /// Decodes on a new thread, so that the shard serves other requests meanwhile.
 async fn decode_on_thread(header: RequestHeader, body: BytesMut, ids: InvalidIds) -> Decoded {
-    // The request goes through a channel, so that it is still here if no thread can be started.
-    let (request_sender, request_receiver) = mpsc::channel::<(RequestHeader, BytesMut)>();
-    let (result_sender, result_receiver) = oneshot::channel();
-    let work = move || {
-        let Ok((header, body)) = request_receiver.recv() else { return };
+    let (sender, receiver) = oneshot::channel();
+    crate::threads::spawn_or_run("decode", move || {
         let decoded = control::decode_counted(&header, body, ids);
         // The receiver is gone if the server has stopped.
-        let _ = result_sender.send((header, decoded));
-    };
-
-    let thread = std::thread::Builder::new().name("decode".to_owned()).spawn(work);
-    match thread {
-        Ok(_) => {
-            request_sender.send((header, body)).expect("the thread waits for it");
-            result_receiver.await.expect("the thread answers")
-        }
-        Err(error) => {
-            logger::warn!(%error, "no thread for a large request: its shard decodes it");
-            let decoded = control::decode_counted(&header, body, ids);
-            (header, decoded)
-        }
-    }
+        let _ = sender.send((header, decoded));
+    });
+    receiver.await.expect("the thread answers")
 }
 
 async fn respond(

@@ -194,10 +194,11 @@ impl Monitor {
         }
         state.host.ask(|response| {
             let directory = self.shared.log_dir().path().to_owned();
-            // A file system may hang too, so a thread reads it. If the thread can't be started,
-            // the sender is dropped, which ends the wait.
-            let thread = std::thread::Builder::new().name("host".to_owned());
-            let _ = thread.spawn(move || response.send(Host::read(&directory)).is_ok());
+            // A file system may hang too, so another thread reads it.
+            crate::threads::spawn_or_run("host", move || {
+                // The survey may have stopped waiting.
+                let _ = response.send(Host::read(&directory));
+            });
         });
         let (shards, host) = state.responses().await;
 

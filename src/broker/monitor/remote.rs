@@ -98,7 +98,6 @@ pub fn start(shared: &Shared) -> Option<mpsc::Sender<RemoteRequest>> {
     let (sender, requests) = mpsc::channel(1);
     // If the thread can't be started, the figures of other brokers stay unknown.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
-    let thread = std::thread::Builder::new().name("monitor-remote".to_owned());
     let work = move || {
         let access = Access { this_broker, listener: &listener, security: &security };
         let quorum = RefCell::default();
@@ -109,7 +108,7 @@ pub fn start(shared: &Shared) -> Option<mpsc::Sender<RemoteRequest>> {
             }
         });
     };
-    thread.spawn(work).ok()?;
+    crate::threads::spawn("monitor-remote", work).ok()?;
     Some(sender)
 }
 

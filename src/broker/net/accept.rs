@@ -261,8 +261,7 @@ impl Acceptor {
         let has_tls = sockets.iter().any(|socket| socket.policy.tls.is_some());
         let handshakes = if has_tls { Some(handshake::start(dispatcher.clone())?) } else { None };
         let accept_loop = AcceptLoop { dispatcher, limits, handshakes, held: Vec::new() };
-        let builder = std::thread::Builder::new().name("accept".to_owned());
-        let thread = builder.spawn(move || accept_loop.run(&sockets, &stopped))?;
+        let thread = crate::threads::spawn("accept", move || accept_loop.run(&sockets, &stopped))?;
         Ok(Acceptor { running: Some((stop, thread)) })
     }
 }

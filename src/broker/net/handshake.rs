@@ -27,9 +27,7 @@ pub(super) fn start(dispatcher: Dispatcher) -> io::Result<Handshakes> {
             tasks::spawn(secure_and_dispatch(dispatcher.clone(), arrival, shard));
         }
     };
-    std::thread::Builder::new()
-        .name("handshake".to_owned())
-        .spawn(move || runtime.block_on(work))?;
+    crate::threads::spawn("handshake", move || runtime.block_on(work))?;
     Ok(sender)
 }
 

@@ -71,6 +71,9 @@ pub enum StartError {
     /// The thread that accepts connections can't be started.
     #[error("cannot accept connections: {0}")]
     Accept(io::Error),
+    /// Another thread that the server needs can't be started.
+    #[error(transparent)]
+    Thread(io::Error),
     /// `--engine uring` was given, but the host refuses io_uring.
     #[error("{reason}. --engine auto falls back to plain files")]
     Refused {

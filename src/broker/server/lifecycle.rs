@@ -368,7 +368,14 @@ impl Server {
 
         lines.extend(remote_line(&shared));
         lines.extend(ready_lines(&shared, chosen, &shards, &addresses));
-        let mut background_tasks = threads::start(&shared, shards.mailboxes.clone(), unwritten_max);
+        let started = threads::start(&shared, shards.mailboxes.clone(), unwritten_max);
+        let mut background_tasks = match started {
+            Ok(tasks) => tasks,
+            Err(error) => {
+                shards.stop();
+                return Err(StartError::Thread(error));
+            }
+        };
         let monitor = Monitor::new(shared.clone(), shards.mailboxes.clone());
         unattended::start(&mut background_tasks, monitor.clone());
         Ok(Server {

@@ -32,6 +32,9 @@ pub enum BackupError {
         /// The operating system's error.
         error: io::Error,
     },
+    /// The process may have no further thread.
+    #[error(transparent)]
+    Thread(io::Error),
     /// No broker has used the source as its data directory.
     #[error("{} is no data directory: it has no meta.properties", .0.display())]
     NoData(PathBuf),

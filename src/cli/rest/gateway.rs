@@ -21,7 +21,7 @@ use crate::server::in_process::InProcess;
 use crate::tasks;
 
 /// The most threads that decompress, parse and encode. A host with fewer cores gets one per core.
-pub(super) const COMPUTE_THREADS_MAX: usize = 4;
+const COMPUTE_THREADS_MAX: usize = 4;
 
 /// Kafka responses that are still being received have no reservation yet. They may use `1 /
 /// RECEIVING_PARTS` of the memory budget on top of the budget.
@@ -185,15 +185,8 @@ impl Gateway {
             let _permit = permit;
             work()
         };
-        let join_error = match tasks::spawn_blocking(work_with_permit).await {
-            Ok(outcome) => return outcome,
-            Err(join_error) => join_error,
-        };
-        match join_error.try_into_panic() {
-            Ok(panic) => std::panic::resume_unwind(panic),
-            // The work was cancelled because the runtime is ending, and this task ends with it.
-            Err(_) => std::future::pending().await,
-        }
+        let outcome = tasks::spawn_blocking(work_with_permit).await;
+        outcome.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     }
 
     /// Counts records that the broker has acknowledged, for the metrics.

@@ -15,7 +15,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use super::activity::Activity;
 use super::admission::Peer;
 use super::error::RestError;
-use super::gateway::{COMPUTE_THREADS_MAX, Gateway, ServerPhase};
+use super::gateway::{Gateway, ServerPhase};
 use super::login::Login;
 use super::{connection, router};
 use crate::broker::listeners::Bound;
@@ -46,9 +46,6 @@ const CONNECTIONS_MIN: usize = 16;
 /// connections would evict one another.
 const IDLE_BEFORE_EVICTION: Duration = Duration::from_secs(1);
 
-/// The threads that verify logins: one for passwords and one for tokens.
-const LOGIN_THREADS: usize = 2;
-
 /// A handle to the running REST port. Dropping it also ends the port's thread.
 pub struct RestPort {
     server_phase: watch::Sender<ServerPhase>,
@@ -67,11 +64,7 @@ impl RestPort {
         broker: InProcess,
         to_brokers: Option<Security>,
     ) -> io::Result<RestPort> {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .thread_name("rest-compute")
-            .max_blocking_threads(COMPUTE_THREADS_MAX + LOGIN_THREADS)
-            .build()?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let (arrival_sender, arrivals) = mpsc::channel(1);
         for (_, socket) in sockets {
             let _runtime_context = runtime.enter();
@@ -86,7 +79,7 @@ impl RestPort {
         let tasks = JoinSet::new();
         let connections = Connections { gateway, router, tasks, open: Vec::new() };
         let work = move || runtime.block_on(connections.serve(arrivals));
-        let thread = std::thread::Builder::new().name("rest".to_owned()).spawn(work)?;
+        let thread = crate::threads::spawn("rest", work)?;
         Ok(RestPort { server_phase, in_progress, thread })
     }
 

@@ -47,6 +47,7 @@ pub(crate) mod sparse;
 
 pub mod writeback;
 
+pub(crate) mod blocking;
 pub(crate) mod dirfd;
 
 pub(crate) mod fs;

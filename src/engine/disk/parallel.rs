@@ -55,9 +55,11 @@ fn run_on_threads(threads: usize, work: &(dyn Fn() + Sync)) {
     thread::scope(|scope| {
         let mut helpers = Vec::new();
         for _ in 1..threads {
-            if let Ok(helper) = thread::Builder::new().spawn_scoped(scope, work) {
-                helpers.push(helper);
-            }
+            let Ok(helper) = thread::Builder::new().spawn_scoped(scope, work) else {
+                crate::threads::note_limit();
+                break;
+            };
+            helpers.push(helper);
         }
         work();
         for helper in helpers {

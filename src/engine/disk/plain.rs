@@ -288,17 +288,34 @@ impl PlainDisk {
         }
     }
 
-    /// Runs a step and retries transient failures, unless the step belongs to the thread pool.
+    /// Runs one step of another disk's plan. `file` is the file that the step works on, if any.
+    pub(crate) fn run_alone(
+        step: &mut Step,
+        file: Option<(FileId, Arc<OwnedFd>)>,
+    ) -> Result<(), StepError> {
+        let mut disk = PlainDisk::new(1, None);
+        disk.files.extend(file);
+        disk.attempt_with_retries(step)
+    }
+
+    /// Runs a step, unless the step belongs to the thread pool.
     fn run_step(&mut self, step: &mut Step, executor: Executor) -> StepOutcome {
         if executor == Executor::Pool {
             return StepOutcome::HandOff { delay: Duration::ZERO };
         }
+        match self.attempt_with_retries(step) {
+            Ok(()) => StepOutcome::Done,
+            Err(error) => StepOutcome::Failed(error),
+        }
+    }
+
+    /// Repeats a step after transient failures.
+    fn attempt_with_retries(&mut self, step: &mut Step) -> Result<(), StepError> {
         let mut retries = 0;
         loop {
             match self.attempt(step) {
-                Ok(()) => return StepOutcome::Done,
                 Err(error) if error.is_retried(step, retries) => retries += 1,
-                Err(error) => return StepOutcome::Failed(error),
+                outcome => return outcome,
             }
         }
     }

@@ -1,15 +1,16 @@
 //! Threads for system calls that a shard must not wait for. A thread starts when there is work, and
-//! exits after it has been idle for a while.
+//! exits after it has been idle for a while. A job goes to the thread that became idle last, so a
+//! trickle of jobs keeps only one thread alive.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::thread::{self, Thread};
+use std::time::{Duration, Instant};
 
 use rustix::thread::{sched_getaffinity, sched_setaffinity};
 
 use crate::disk::thread_group;
-
-const IDLE_MAX: Duration = Duration::from_secs(5);
+use crate::threads::{self, IDLE_MAX};
 
 /// In a [low-priority](Workers::low_priority) pool, this many threads keep the normal priority.
 /// The threads exist to wait for the device. When two dozen of them compute instead, a shard waits
@@ -40,15 +41,17 @@ enum Priority {
 #[derive(Default)]
 struct Pool {
     state: Mutex<State>,
-    changed: Condvar,
+    thread_ended: Condvar,
 }
 
 #[derive(Default)]
 struct State {
     jobs: VecDeque<Job>,
     threads: usize,
-    idle_threads: usize,
-    is_dropped: bool,
+    /// The parked threads, in the order in which they became idle.
+    idle: Vec<Thread>,
+    /// Whether threads exit as soon as they find no job.
+    is_closed: bool,
 }
 
 impl Workers {
@@ -69,22 +72,19 @@ impl Workers {
         self.run_boxed(Box::new(job));
     }
 
+    /// Ends the pool's threads once they have run all jobs, and waits for that at most `patience`.
+    pub fn finish(&self, patience: Duration) {
+        self.pool.close();
+        let has_threads = |state: &mut State| 0 < state.threads;
+        drop(self.pool.thread_ended.wait_timeout_while(self.pool.lock(), patience, has_threads));
+    }
+
     /// This function is not generic, so that the code which starts a thread is compiled once.
     fn run_boxed(&self, job: Job) {
         let mut state = self.pool.lock();
-        let has_spare_thread = state.jobs.len() < state.idle_threads;
-        if !has_spare_thread && state.threads < self.threads_max {
-            let pool = self.pool.clone();
-            let builder = std::thread::Builder::new().name(self.name.to_owned());
-            let priority = if state.threads < NORMAL_PRIORITY_THREADS_MAX {
-                Priority::Normal
-            } else {
-                self.priority
-            };
-            let spawn_result = thread_group::spawn(builder, move || pool.work(priority));
-            if spawn_result.is_ok() {
-                state.threads += 1;
-            }
+        let idle_thread = state.idle.pop();
+        if idle_thread.is_none() && state.threads < self.threads_max {
+            self.add_thread(&mut state);
         }
 
         if state.threads == 0 {
@@ -94,14 +94,29 @@ impl Workers {
         }
         state.jobs.push_back(job);
         drop(state);
-        self.pool.changed.notify_one();
+        if let Some(thread) = idle_thread {
+            thread.unpark();
+        }
+    }
+
+    fn add_thread(&self, state: &mut State) {
+        if threads::is_room_wanted() {
+            return;
+        }
+        let pool = self.pool.clone();
+        let builder = thread::Builder::new().name(self.name.to_owned());
+        let is_normal = state.threads < NORMAL_PRIORITY_THREADS_MAX;
+        let priority = if is_normal { Priority::Normal } else { self.priority };
+        match thread_group::spawn(builder, move || pool.work(priority)) {
+            Ok(()) => state.threads += 1,
+            Err(_) => threads::note_limit(),
+        }
     }
 }
 
 impl Drop for Workers {
     fn drop(&mut self) {
-        self.pool.lock().is_dropped = true;
-        self.pool.changed.notify_all();
+        self.pool.close();
     }
 }
 
@@ -128,18 +143,36 @@ impl Pool {
     /// Waits for a job. After `None` the calling thread no longer counts as one of the pool's
     /// threads, and must exit.
     fn next_job(&self) -> Option<Job> {
+        let current = thread::current();
+        let deadline = Instant::now() + IDLE_MAX;
         let mut state = self.lock();
-        state.idle_threads += 1;
-        let must_wait = |state: &mut State| state.jobs.is_empty() && !state.is_dropped;
-        let wait_result = self.changed.wait_timeout_while(state, IDLE_MAX, must_wait);
-        let (mut state, _) = wait_result.unwrap_or_else(PoisonError::into_inner);
-        state.idle_threads -= 1;
+        loop {
+            // A thread leaves jobs behind only if another one is awake to run them.
+            let makes_room = threads::is_room_wanted() && state.idle.len() + 1 < state.threads;
+            if !makes_room && let Some(job) = state.jobs.pop_front() {
+                return Some(job);
+            }
+            let idle_time_left = deadline.saturating_duration_since(Instant::now());
+            if makes_room || state.is_closed || idle_time_left.is_zero() {
+                state.threads -= 1;
+                self.thread_ended.notify_all();
+                return None;
+            }
 
-        let job = state.jobs.pop_front();
-        if job.is_none() {
-            state.threads -= 1;
+            state.idle.push(current.clone());
+            drop(state);
+            thread::park_timeout(idle_time_left);
+            state = self.lock();
+            state.idle.retain(|thread| thread.id() != current.id());
         }
-        job
+    }
+
+    fn close(&self) {
+        let mut state = self.lock();
+        state.is_closed = true;
+        for thread in state.idle.drain(..) {
+            thread.unpark();
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -202,6 +235,20 @@ mod tests {
         };
         let pinned = move || cores_of(Workers::new("test", 1));
         assert_eq!(std::thread::spawn(pinned).join().expect("it ends"), all_cores);
+    }
+
+    #[test]
+    fn a_trickle_of_jobs_lets_the_threads_of_a_burst_exit() {
+        let workers = Workers::new("test", 6);
+        priorities_of_six(&workers);
+        let deadline = Instant::now() + 20 * IDLE_MAX;
+        while 1 < workers.pool.lock().threads {
+            assert!(Instant::now() < deadline, "the jobs keep all threads alive");
+            let (sender, done) = mpsc::channel();
+            workers.run(move || sender.send(()).expect("the test listens"));
+            done.recv().expect("the job ends");
+            thread::sleep(IDLE_MAX / 50);
+        }
     }
 
     #[test]

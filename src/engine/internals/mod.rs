@@ -38,7 +38,12 @@ pub mod sorting {
 }
 
 pub mod tasks {
+    pub use crate::disk::blocking::{finish_blocking, spawn_blocking};
     pub use crate::tasks::*;
+}
+
+pub mod threads {
+    pub use crate::threads::*;
 }
 
 pub mod logger {

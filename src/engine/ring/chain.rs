@@ -154,7 +154,7 @@ fn off_chain_action(slot: &mut Slot, step: usize, context: &ChainContext<'_>) ->
         return Some(OffChain::Offload);
     }
 
-    needs_syscall(operation, context.mode).then_some(OffChain::Syscall)
+    (slot.lacks_worker || needs_syscall(operation, context.mode)).then_some(OffChain::Syscall)
 }
 
 /// Asks a test's fault hook about a step. A write that still moves some bytes keeps its entry, so

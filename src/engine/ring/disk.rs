@@ -98,7 +98,7 @@ pub struct RingDisk {
     pub(super) mode: FileMode,
     pub(super) links: Links,
     pub(super) flags: SetupFlags,
-    /// The descriptors of the table's files. Only [`FileMode::Registered`] has them.
+    /// The descriptors of the table's files that were opened by system call.
     pub(super) descriptors: FxHashMap<FileId, Arc<OwnedFd>>,
     /// The result that [`RingDisk::lend`] waits for: a descriptor or a negated errno.
     pub(super) lend_result: Option<i32>,
@@ -400,6 +400,7 @@ impl RingDisk {
                 }
                 Step::Close { file } if succeeded => {
                     self.files.release(*file);
+                    self.descriptors.remove(file);
                     self.inline.forget(*file);
                     self.locks.remove(file);
                 }

@@ -59,7 +59,7 @@ pub fn read() -> Limits {
 }
 
 /// The default number of a ring's kernel workers for files. Under a limit on threads, the rings of
-/// all cores together take a quarter, because the kernel cancels the work of a ring that gets none.
+/// all cores together take a quarter, so that the pools and the other rings get some too.
 pub(super) fn affordable_workers() -> u32 {
     static WORKERS: OnceLock<u32> = OnceLock::new();
     *WORKERS.get_or_init(|| {

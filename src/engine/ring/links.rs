@@ -99,6 +99,11 @@ fn failure_breaks_link(ring: &mut IoUring, entry: Entry) -> Result<bool, RingErr
     if 0 <= result {
         return Err(self_test_error(format!("an entry that must fail returned {result}")));
     }
+    // An entry for which the kernel could start no worker has not run, and so has shown nothing.
+    if result == -Errno::CANCELED.raw_os_error() {
+        crate::threads::note_limit();
+        return Ok(false);
+    }
     Ok(is_link_broken)
 }
 

@@ -39,6 +39,7 @@ impl RingDisk {
         }
         let slot = self.slots.get(slot_index);
         slot.progress.step += 1;
+        slot.progress.bytes_done = 0;
         if slot.progress.step < slot.plan.steps.len() {
             self.continuing_slots.push_back(slot_index);
         } else {

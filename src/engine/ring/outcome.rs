@@ -79,8 +79,9 @@ fn evaluate_error(slot: &mut Slot, index: usize, errno: i32) -> Option<ChainOutc
     let member = slot.members[index];
     let step = &slot.plan.steps[member.step];
     // The kernel cancels work for which it can start no worker, as under a limit on threads. That
-    // work has not begun, so even a sync may be submitted again.
+    // work has not begun, so even a sync may be repeated.
     if slot.members[index..].iter().all(|member| member.result == Some(CANCELED)) {
+        slot.lacks_worker = true;
         return Some(ChainOutcome::Again);
     }
     if is_direct_refused(step, &member, errno) {

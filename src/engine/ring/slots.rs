@@ -33,6 +33,8 @@ pub(crate) struct Slot {
     pub(crate) vectors: Vec<libc::iovec>,
     /// The number of times that the plan was retried after a transient failure.
     pub(crate) retries: u32,
+    /// Whether the kernel could start no worker for a chain, so that system calls run the rest.
+    pub(crate) lacks_worker: bool,
     /// The [`Step::Open`] that was denied for writing, and is retried for reading.
     pub(crate) read_only_step: Option<usize>,
     /// The [`Step::WriteDirect`] that was refused, and goes through the page cache instead.
@@ -160,6 +162,7 @@ impl Slot {
             paths: Vec::new(),
             vectors,
             retries: 0,
+            lacks_worker: false,
             read_only_step: None,
             buffered_step: None,
             faults_checked_until: 0,

@@ -8,6 +8,8 @@
 //! with `POLL_ADD`. The caller keeps the socket open until the transfer is over. A transfer whose
 //! peer stalls for ever ends when the caller shuts the socket down.
 //!
+//! If the kernel can start no worker for a splice, the ring's own thread makes the system calls.
+//!
 //! # Sharing the pipes
 //!
 //! At most `pipes_max` pipes are open. A transfer holds one while its hop is in flight, and passes
@@ -21,9 +23,12 @@
 //! of 0.53 ms alone, and of 0.51 ms beside 200 stalled readers. The p99 was 3.0 and 4.0 ms with 16
 //! pipes, and 6.5 ms with 4 pipes. The kernel used 7 workers in all.
 
+mod by_syscall;
+
 use std::collections::VecDeque;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use io_uring::squeue::{Entry, Flags};
 use io_uring::{opcode, types};
@@ -40,6 +45,10 @@ use crate::units::{ByteCount, Position};
 
 /// The most transfers that can be in flight at a time, including those that wait.
 pub const TRANSFERS_MAX: usize = 65_536;
+
+/// After the kernel has had no worker for a splice, none is asked for during this time, because
+/// each refusal takes several milliseconds.
+const WORKERLESS_TIME: Duration = Duration::from_secs(1);
 
 /// The offset that a splice takes for a pipe or a socket, neither of which has positions.
 const NO_OFFSET: i64 = -1;
@@ -99,6 +108,8 @@ pub enum SendError {
 struct Transfer {
     token: u64,
     socket: RawFd,
+    /// The file as the caller has named it.
+    file: SpliceFile,
     source: SpliceFile<FileSlot>,
     /// The position in the file of the next byte that goes into a pipe.
     at: u64,
@@ -131,6 +142,12 @@ enum Action {
 }
 
 impl Transfer {
+    /// Whether the kernel has canceled the first of the splices that have completed. It does so
+    /// only if it can start no worker.
+    fn has_lacked_worker(&self) -> bool {
+        self.fill_result.or(self.drain_result) == Some(-Errno::CANCELED.raw_os_error())
+    }
+
     /// Accounts for the splices that have completed, and decides on the next action.
     fn apply_results(&mut self) -> Action {
         let fill_result = self.fill_result.take();
@@ -275,6 +292,8 @@ pub(crate) struct Transfers {
     stalled_with_pipe: VecDeque<usize>,
     finished: VecDeque<SendFinished>,
     pipes: Pipes,
+    /// Until this time, splices are system calls.
+    workerless_until: Option<Instant>,
 }
 
 /// The outcome of a transfer's request for a pipe.
@@ -295,7 +314,13 @@ impl Transfers {
             stalled_with_pipe: VecDeque::new(),
             finished: VecDeque::new(),
             pipes: Pipes::new(pipes_max),
+            workerless_until: None,
         }
+    }
+
+    fn is_workerless(&mut self) -> bool {
+        self.workerless_until.take_if(|until| *until <= Instant::now());
+        self.workerless_until.is_some()
     }
 
     pub(crate) fn has_finished(&self) -> bool {
@@ -381,7 +406,8 @@ impl RingDisk {
             self.report_send(token, Err(error));
             return;
         }
-        let source = match self.pin_source(file.into()) {
+        let file = file.into();
+        let source = match self.pin_source(file.clone()) {
             Ok(source) => source,
             Err(error) => {
                 self.report_send(token, Err(error));
@@ -392,6 +418,7 @@ impl RingDisk {
         let index = self.transfers.insert(Transfer {
             token,
             socket: socket.as_raw_fd(),
+            file,
             source,
             at: at.0,
             bytes_in_file: length.0,
@@ -465,8 +492,12 @@ impl RingDisk {
     /// Pushes the next entries of all transfers that are ready.
     pub(crate) fn push_sends(&mut self) {
         while let Some(index) = self.transfers.ready.pop_front() {
-            let action = self.transfers.get(index).next_action();
-            self.advance_transfer(index, action);
+            if self.transfers.is_workerless() {
+                self.advance_by_syscall(index);
+            } else {
+                let action = self.transfers.get(index).next_action();
+                self.advance_transfer(index, action);
+            }
         }
     }
 
@@ -474,6 +505,10 @@ impl RingDisk {
         match action {
             Action::End(result) => self.end_transfer(index, result),
             Action::WaitForSocket => self.wait_for_socket(index),
+            // The system calls may need a descriptor, which a completion's handler cannot wait for.
+            Action::Drain | Action::Hop if self.transfers.workerless_until.is_some() => {
+                self.transfers.ready.push_back(index);
+            }
             Action::Drain => {
                 let entry = self.transfers.get(index).drain_entry(index);
                 self.counters.splices += 1;
@@ -535,7 +570,17 @@ impl RingDisk {
             return;
         }
 
+        let has_lacked_worker = transfer.has_lacked_worker();
         let action = transfer.apply_results();
+        if has_lacked_worker {
+            crate::threads::note_limit();
+            self.transfers.workerless_until = Some(Instant::now() + WORKERLESS_TIME);
+        }
+        self.continue_transfer(index, action);
+    }
+
+    /// Takes the action that follows a transfer's splices.
+    fn continue_transfer(&mut self, index: usize, action: Action) {
         if self.is_shutting_down {
             self.end_transfer(index, Err(SendError::GivenUp));
         } else if action == Action::Hop && !self.transfers.waiting_for_pipe.is_empty() {

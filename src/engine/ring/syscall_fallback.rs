@@ -1,12 +1,14 @@
-//! Runs a step as a system call where the kernel cannot run it inside a chain.
+//! Runs a step as a system call where the kernel cannot run it inside a chain: the ring has no
+//! operation for it, or the kernel can start no worker.
 
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
+use std::sync::Arc;
 
 use rustix::fs::OFlags;
 
 use crate::disk::errors;
 use crate::disk::file_lock::FileLock;
-use crate::disk::plain::{open_place, path_of, set_modified};
+use crate::disk::plain::{PlainDisk, open_place};
 use crate::disk::{DiskError, FileId, Place, Step};
 use crate::ring::disk::RingDisk;
 use crate::ring::files::FileSlot;
@@ -18,6 +20,9 @@ const NO_DESCRIPTOR: RawFd = -1;
 impl RingDisk {
     /// Runs the next step of a plan. No entry of that plan is in the kernel meanwhile.
     pub(super) fn run_by_syscall(&mut self, slot_index: usize) -> Result<(), DiskError> {
+        if self.slots.get(slot_index).lacks_worker {
+            crate::threads::note_limit();
+        }
         // The step borrows from `self`, so its place is cloned for the calls that need `&mut self`.
         match *self.slots.get(slot_index).next_step() {
             Step::Create { file, ref place } => {
@@ -33,13 +38,6 @@ impl RingDisk {
                 self.open_registered(file, &place, OFlags::DIRECT)
             }
             Step::Close { file } => self.close_registered(file),
-            Step::Allocate { file, length } | Step::Truncate { file, length } => {
-                let descriptor = self.descriptors.get(&file).ok_or_else(errors::not_open)?;
-                classify_errno(rustix::fs::ftruncate(descriptor, length.0))
-            }
-            Step::SetModified { ref place, modified_ms } => {
-                classify_errno(set_modified(&path_of(place), modified_ms))
-            }
             Step::Lock { file, is_exclusive } => {
                 // The lock belongs to the open file description, which this descriptor shares with
                 // the file in the table. So after a kill the lock lasts as long as the ring holds
@@ -49,8 +47,46 @@ impl RingDisk {
                 self.locks.insert(file, FileLock::acquire(descriptor.into(), is_exclusive)?);
                 Ok(())
             }
-            _ => unreachable!("all other steps run inside chains"),
+            Step::Allocate { file, .. }
+            | Step::Truncate { file, .. }
+            | Step::Write { file, .. }
+            | Step::WriteDirect { file, .. }
+            | Step::WriteDurable { file, .. }
+            | Step::Read { file, .. }
+            | Step::Sync { file }
+            | Step::Forget { file, .. } => {
+                let descriptor = self.share_descriptor(file)?;
+                self.run_as_plain_disk(slot_index, Some((file, descriptor)))
+            }
+            Step::SetModified { .. }
+            | Step::CreateDirectory { .. }
+            | Step::Rename { .. }
+            | Step::Remove { .. }
+            | Step::RemoveDirectory { .. }
+            | Step::SyncDirectory { .. } => self.run_as_plain_disk(slot_index, None),
         }
+    }
+
+    /// Returns a descriptor of an open file. It is new unless the ring keeps one.
+    pub(super) fn share_descriptor(&mut self, file: FileId) -> Result<Arc<OwnedFd>, DiskError> {
+        match self.descriptor_of(file) {
+            Some(descriptor) => Ok(descriptor.clone()),
+            None => self.lend(file).map(Arc::new),
+        }
+    }
+
+    /// Runs a step that leaves the file table alone. A read or write that a chain has begun starts
+    /// again, with the same bytes.
+    fn run_as_plain_disk(
+        &mut self,
+        slot_index: usize,
+        file: Option<(FileId, Arc<OwnedFd>)>,
+    ) -> Result<(), DiskError> {
+        let slot = self.slots.get(slot_index);
+        let step = &mut slot.plan.steps[slot.progress.step];
+        let Err(failure) = PlainDisk::run_alone(step, file) else { return Ok(()) };
+        slot.progress.bytes_done = slot.progress.bytes_done.max(failure.bytes_done);
+        Err(failure.error)
     }
 
     /// Opens a file, puts it into the ring's table, and keeps its descriptor for later calls.

@@ -11,8 +11,8 @@ use bytes::BytesMut;
 use rustix::io::{ReadWriteFlags, preadv2};
 use tokio::sync::Semaphore;
 
+use crate::disk::blocking::spawn_blocking;
 use crate::disk::{DiskError, plain};
-use crate::tasks;
 use crate::units::{Position, byte_count};
 
 /// The limit on concurrent blocking reads in the whole process.
@@ -41,7 +41,7 @@ pub async fn read(
             Err(failure) => Err(failure.error),
         }
     };
-    tasks::spawn_blocking(read_rest).await.expect("a read doesn't panic")
+    spawn_blocking(read_rest).await.expect("a read doesn't panic")
 }
 
 #[cfg(test)]

@@ -104,6 +104,7 @@ pub fn run<F: Future>(kind: RuntimeKind, main: F) -> io::Result<F::Output> {
     let group = inherited_group.clone().unwrap_or_default();
     let _membership = group.enter();
     let outcome = block_on(kind, supervision::until_poisoned(&group, Box::pin(main)));
+    crate::disk::blocking::finish_blocking(std::time::Duration::MAX);
     if inherited_group.is_none() && group.is_poisoned() {
         // The caller may open the directory again at once, so no worker may still be writing.
         group.join();

@@ -4,10 +4,10 @@ use std::io;
 use std::thread::JoinHandle;
 
 use crate::disk::thread_group::{self, ThreadGroup};
-use crate::logger;
 use crate::ring::affinity::pin_current_thread;
 use crate::shard::runtime::{self, RuntimeKind};
 use crate::shard::supervision::{self, Poisoned};
+use crate::{logger, threads};
 
 /// The settings of a shard's thread.
 #[derive(Clone, Debug)]
@@ -34,8 +34,7 @@ where
     M: FnOnce() -> F + Send + 'static,
     F: Future<Output = T>,
 {
-    let builder = std::thread::Builder::new().name(options.name.clone());
-    builder.spawn(move || run_pinned(&options, main))
+    threads::spawn(&options.name.clone(), move || run_pinned(&options, main))
 }
 
 /// Like [`start_thread`], for a thread that runs nothing but a shard. Any panic on it poisons the
@@ -53,8 +52,7 @@ where
     M: FnOnce() -> F + Send + 'static,
     F: Future<Output = T>,
 {
-    let builder = std::thread::Builder::new().name(options.name.clone());
-    builder.spawn(move || {
+    threads::spawn(&options.name.clone(), move || {
         let _membership = group.enter();
         supervision::dedicate_thread();
         let outcome = thread_group::contain_panic(|| run_pinned(&options, main));

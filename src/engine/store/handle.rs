@@ -3,7 +3,7 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 
 use super::catalog::Catalog;
 use super::control::{Control, Jobs};
@@ -54,8 +54,8 @@ impl Store {
             store: Arc::downgrade(&store.0),
         };
 
-        let builder = thread::Builder::new().name("uringlog-store".to_owned());
-        let thread = match builder.spawn(move || opening.run(reply, jobs)) {
+        let thread = match crate::threads::spawn("uringlog-store", move || opening.run(reply, jobs))
+        {
             Ok(thread) => thread,
             Err(error) => return Pending::failed(Error::from_thread(error)),
         };

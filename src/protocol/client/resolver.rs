@@ -80,16 +80,14 @@ fn refresh(address: &str) -> io::Result<watch::Receiver<Name>> {
     }
     let name = names.entry(address.to_owned()).or_default().clone();
     let is_due = name.send_if_modified(|state| state.begin(Instant::now()));
+    drop(names);
     if is_due {
         let sender = name.clone();
         let address = address.to_owned();
-        let look_up = move || {
+        crate::threads::spawn_or_run("resolver", move || {
             let outcome = address.to_socket_addrs().map(Iterator::collect);
             sender.send_modify(|state| state.complete(outcome, Instant::now()));
-        };
-        if let Err(error) = std::thread::Builder::new().name("resolver".to_owned()).spawn(look_up) {
-            name.send_modify(|state| state.complete(Err(error), Instant::now()));
-        }
+        });
     }
     Ok(name.subscribe())
 }

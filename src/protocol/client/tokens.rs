@@ -38,9 +38,6 @@ type Settings = BTreeMap<String, String>;
 /// Why no token could be obtained. `reasons` is the result of [`Tokens::reasons`].
 #[derive(Debug, thiserror::Error)]
 enum TokenError {
-    /// The blocking task of the request has panicked or was cancelled.
-    #[error(transparent)]
-    Task(#[from] tokio::task::JoinError),
     /// The file could not be read, or the request to the provider has failed.
     #[error("{cause}{reasons}")]
     Fetch { cause: String, reasons: String },
@@ -150,7 +147,8 @@ impl Tokens {
                 let (endpoint, post) = &*request;
                 endpoint.fetch(Some(post))
             });
-            let HttpFailure { why, is_transient, body } = match fetching.await? {
+            let fetched = fetching.await.expect("a request doesn't panic");
+            let HttpFailure { why, is_transient, body } = match fetched {
                 Ok(text) => return Ok(text),
                 Err(failure) => failure,
             };

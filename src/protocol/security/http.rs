@@ -5,6 +5,7 @@
 
 mod connector;
 mod early_response;
+mod resolver;
 
 use std::io;
 use std::path::PathBuf;
@@ -16,7 +17,6 @@ use rustls::ClientConfig;
 use ureq::config::ConfigBuilder;
 use ureq::http::{Response, Uri, header};
 use ureq::typestate::AgentScope;
-use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{Connector, TcpConnector};
 use ureq::{Agent, Body};
 
@@ -214,7 +214,7 @@ pub(crate) fn agent_with(
         .build();
     // In ureq, `()` is the empty chain of connectors.
     let connector = ().chain(TcpConnector::default()).chain(TlsConnector { config: tls });
-    Agent::with_parts(config, connector, DefaultResolver::default())
+    Agent::with_parts(config, connector, resolver::NameResolver)
 }
 
 fn send(agent: &Agent, uri: &Uri, post: Option<&Post>) -> Result<Response<Body>, ureq::Error> {

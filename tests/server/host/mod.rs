@@ -3,10 +3,12 @@
 mod cache_budget;
 mod clock_jumps;
 mod cold_reads;
+mod few_threads;
 mod freeing;
 mod full_disk;
 mod idle;
 mod no_io_uring;
+mod own_files;
 mod pitfalls;
 pub mod places;
 mod readers;

@@ -1,4 +1,4 @@
-//! A memory cgroup for one test, in either version of cgroups.
+//! A cgroup for one test, in either version of cgroups.
 
 use std::fs;
 use std::io::Write;
@@ -8,7 +8,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use super::process::Launch;
 use super::wait;
 
-/// A cgroup with a memory limit. Servers run in a child of it, which has no limit of its own.
+const ROOT: &str = "/sys/fs/cgroup";
+
+/// A cgroup with a limit. Servers run in a child of it, which has no limit of its own.
 /// Declare it before them: it is removed when it is dropped, which their end must precede.
 pub struct Cgroup {
     path: PathBuf,
@@ -17,26 +19,40 @@ pub struct Cgroup {
 impl Cgroup {
     /// `None`, with the test reported as skipped, where no memory cgroup can be made.
     pub fn limited(mib: u64) -> Option<Cgroup> {
+        let (limit, no_swap) = match is_first_version("memory") {
+            true => ("memory.limit_in_bytes", "memory.swappiness"),
+            false => ("memory.max", "memory.swap.max"),
+        };
+        let cgroup = Cgroup::new("memory", limit, &(mib << 20).to_string())?;
+        // A host without swap may lack the file.
+        let _ = fs::write(cgroup.path.join(no_swap), "0");
+        Some(cgroup)
+    }
+
+    /// Like [`Cgroup::limited`], for [`Cgroup::limit_threads`].
+    pub fn for_threads() -> Option<Cgroup> {
+        Cgroup::new("pids", "pids.max", "max")
+    }
+
+    fn new(controller: &str, limit: &str, value: &str) -> Option<Cgroup> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let name =
             format!("uringlog-{}-{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
-        let first_version = Path::new("/sys/fs/cgroup/memory");
-        let (root, limit, no_swap) = match first_version.is_dir() {
-            true => (first_version, "memory.limit_in_bytes", "memory.swappiness"),
-            false => (Path::new("/sys/fs/cgroup"), "memory.max", "memory.swap.max"),
-        };
+        let root = Path::new(ROOT).join(if is_first_version(controller) { controller } else { "" });
         let cgroup = Cgroup { path: root.join(name) };
         let made = fs::create_dir(&cgroup.path).and_then(|()| {
             let mut file = fs::File::options().write(true).open(cgroup.path.join(limit))?;
-            file.write_all((mib << 20).to_string().as_bytes())?;
-            // A host without swap may lack the file.
-            let _ = fs::write(cgroup.path.join(no_swap), "0");
+            file.write_all(value.as_bytes())?;
             fs::create_dir(cgroup.child())
         });
         if made.is_err() {
-            crate::skip::skip("it needs root and a memory cgroup");
+            crate::skip::skip(&format!("it needs root and a {controller} cgroup"));
         }
         made.ok().map(|()| cgroup)
+    }
+
+    pub fn limit_threads(&self, threads: u64) {
+        fs::write(self.path.join("pids.max"), threads.to_string()).expect("it is ours");
     }
 
     /// Has a launch start its server in this cgroup.
@@ -59,4 +75,8 @@ impl Drop for Cgroup {
             });
         }
     }
+}
+
+fn is_first_version(controller: &str) -> bool {
+    Path::new(ROOT).join(controller).is_dir()
 }

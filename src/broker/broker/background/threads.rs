@@ -60,9 +60,9 @@ impl BackgroundTasks {
     /// must return when its channel is disconnected.
     pub fn spawn(&mut self, name: &str, run: impl FnOnce(mpsc::Receiver<()>) + Send + 'static) {
         let (stop, stopped) = mpsc::channel();
-        match std::thread::Builder::new().name(name.to_owned()).spawn(move || run(stopped)) {
+        match crate::threads::spawn(name, move || run(stopped)) {
             Ok(thread) => self.threads.push(thread),
-            Err(error) => logger::warn!("there is no thread for the {name}: {error}"),
+            Err(error) => logger::warn!("{error}"),
         }
         self.stop_senders.push(stop);
     }
@@ -70,11 +70,14 @@ impl BackgroundTasks {
 
 /// Starts the control thread, and the scrubber and the cache budget if they are configured. The
 /// reserve is to cover `unwritten_max` bytes of the write caches.
+///
+/// # Errors
+/// The control thread cannot be started.
 pub fn start(
     shared: &Arc<Shared>,
     shards: Vec<Mailbox<ShardCommand>>,
     unwritten_max: ByteCount,
-) -> BackgroundTasks {
+) -> std::io::Result<BackgroundTasks> {
     let config = &shared.config;
     // All checkpoint files are written together, at the shortest of their intervals. They are
     // small, and this way they agree with each other.
@@ -103,10 +106,7 @@ pub fn start(
     };
     let check_interval =
         Duration::from_millis(checkpoint_interval_ms).clamp(CHECK_INTERVAL_MIN, CHECK_INTERVAL_MAX);
-    let thread = std::thread::Builder::new()
-        .name("control".to_owned())
-        .spawn(move || control.run(check_interval))
-        .expect("a broker that has its shards gets one thread more");
+    let thread = crate::threads::spawn("control", move || control.run(check_interval))?;
 
     let mut tasks = BackgroundTasks { stop_senders: vec![stop], threads: vec![thread] };
     if 0 < config.scrub_bytes_per_second {
@@ -118,7 +118,7 @@ pub fn start(
         let budget = config.cache_bytes_max;
         tasks.spawn("cache-budget", move |stopped| cache::run(&root, budget, &stopped));
     }
-    tasks
+    Ok(tasks)
 }
 
 /// The control thread's state. Its points in time are milliseconds since the thread's start.

@@ -92,10 +92,11 @@ impl Sessions {
             // The channel closes when the session ends.
             let (running, session_ended) = oneshot::channel::<()>();
             let sessions = self.clone();
-            thread::Builder::new().name("backup".to_owned()).spawn(move || {
+            let started = thread::Builder::new().name("backup".to_owned()).spawn(move || {
                 sessions.serve(&socket);
                 drop(running);
-            })?;
+            });
+            started.map_err(|error| crate::threads::refusal("backup", &error))?;
             let _ = session_ended.await;
         }
     }

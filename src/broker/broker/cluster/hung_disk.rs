@@ -59,7 +59,8 @@ impl<'a> DiskWatch<'a> {
         if should_probe {
             let thread = std::thread::Builder::new().name("disk-probe".to_owned());
             let directory = directory.to_owned();
-            self.probe = thread.spawn(move || probe(&directory)).ok();
+            let started = thread.spawn(move || probe(&directory));
+            self.probe = started.inspect_err(|_| crate::threads::note_limit()).ok();
         }
 
         let is_hung = self.detector.is_hung();

@@ -246,7 +246,7 @@ impl Member {
         let (attach, attached) = oneshot::channel();
         let (keep_alive, ended) = oneshot::channel();
         let thread_agent = agent.clone();
-        let spawned = std::thread::Builder::new().name("cluster".to_owned()).spawn(move || {
+        let spawned = crate::threads::spawn("cluster", move || {
             let agent = &thread_agent;
             runtime.block_on(async {
                 let tasks = async {
@@ -259,7 +259,8 @@ impl Member {
                     _ = ended => {}
                 }
             });
-            runtime.shutdown_timeout(FILE_WORK_WAIT_MAX);
+            drop(runtime);
+            tasks::finish_blocking(FILE_WORK_WAIT_MAX);
         });
         let handle = spawned.map_err(ClusterFault::Thread)?;
         Ok(Member {

@@ -60,12 +60,9 @@ pub(super) fn watch_client(listener: String, tls: &Arc<ClientTls>) -> Result<(),
 }
 
 fn spawn_watcher(listener: String, reload: Reload) -> Result<(), SettingError> {
-    let builder = thread::Builder::new().name("certificates".to_owned());
-    match builder.spawn(move || run_watcher(&listener, &reload)) {
+    match crate::threads::spawn("certificates", move || run_watcher(&listener, &reload)) {
         Ok(_) => Ok(()),
-        Err(error) => {
-            Err(SettingError::new("ssl.keystore.location", format!("no thread: {error}")))
-        }
+        Err(error) => Err(SettingError::new("ssl.keystore.location", error.to_string())),
     }
 }
 

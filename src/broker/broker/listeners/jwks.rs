@@ -97,10 +97,9 @@ impl Jwks {
         self.fetch_with_retries()?;
 
         let jwks = Arc::downgrade(self);
-        let builder = thread::Builder::new().name("jwks".to_owned());
-        match builder.spawn(move || keep_current(&jwks)) {
+        match crate::threads::spawn("jwks", move || keep_current(&jwks)) {
             Ok(_) => Ok(()),
-            Err(error) => Err(SettingError::new(URL, format!("no thread: {error}"))),
+            Err(error) => Err(SettingError::new(URL, error.to_string())),
         }
     }
 

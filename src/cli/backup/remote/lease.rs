@@ -133,12 +133,14 @@ impl Lease<'_> {
         thread::scope(|scope| {
             // Nothing is ever sent. The sender is dropped after `work`, which ends the thread.
             let (_sender, receiver) = mpsc::channel::<()>();
-            scope.spawn(move || {
+            let started = thread::Builder::new().spawn_scoped(scope, move || {
                 while receiver.recv_timeout(RENEW_EVERY) == Err(RecvTimeoutError::Timeout) {
                     // If renewals keep failing, `check` reports that the lock has expired.
                     let _ = self.renew();
                 }
             });
+            started
+                .map_err(|error| BackupError::Thread(crate::threads::refusal("lease", &error)))?;
             work(self)
         })
     }

@@ -90,8 +90,12 @@ pub fn with<T>(
     };
 
     let output = thread::scope(|scope| {
-        for _ in 0..THREADS {
-            scope.spawn(upload_parts);
+        let start = || thread::Builder::new().spawn_scoped(scope, upload_parts);
+        start().map_err(|error| BackupError::Thread(crate::threads::refusal("upload", &error)))?;
+        for _ in 1..THREADS {
+            if start().is_err() {
+                crate::threads::note_limit();
+            }
         }
         // Dropping the uploader closes the queue, which ends the threads.
         let mut uploader = Uploader { stored_parts, overwrites, queue, failure, skipped_bytes: 0 };

@@ -8,7 +8,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
-use tokio::task::JoinHandle;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 
 use super::follower::{Chunk, Cursor};
 use super::print::Printer;
@@ -18,7 +19,7 @@ use crate::cli::command::CommandError;
 pub(super) struct Printing<W> {
     /// `None` while the other thread has the printer.
     idle: Option<Printer<W>>,
-    busy: Option<JoinHandle<Finished<W>>>,
+    busy: Option<BoxFuture<'static, std::thread::Result<Finished<W>>>>,
     /// The progress in the chunk that was begun last.
     progress: Option<Arc<Progress>>,
 }
@@ -58,10 +59,11 @@ impl<W: Write + Send + 'static> Printing<W> {
         let is_cancelled = AtomicBool::new(false);
         let progress = Arc::new(Progress { start, next: start.next.into(), is_cancelled });
         self.progress = Some(progress.clone());
-        self.busy = Some(tokio::task::spawn_blocking(move || {
+        let printing = crate::tasks::spawn_blocking(move || {
             let printed = print(&mut printer, &chunk, &progress);
             Finished { printer, printed }
-        }));
+        });
+        self.busy = Some(printing.boxed());
     }
 
     /// Makes the printer stop after the record that it is writing.
@@ -74,8 +76,7 @@ impl<W: Write + Send + 'static> Printing<W> {
     /// Waits until the printer is idle. It is cancel safe.
     pub(super) async fn finish(&mut self) -> Result<(), CommandError> {
         let Some(busy) = &mut self.busy else { return Ok(()) };
-        let Finished { printer, printed } =
-            busy.await.expect("printing neither panics nor is aborted");
+        let Finished { printer, printed } = busy.await.expect("printing does not panic");
         self.idle = Some(printer);
         self.busy = None;
         printed

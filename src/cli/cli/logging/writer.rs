@@ -52,7 +52,9 @@ impl Writer {
             losses,
         });
         let of_thread = shared.clone();
-        std::thread::Builder::new().name("log".to_owned()).spawn(move || of_thread.run(stream))?;
+        let builder = std::thread::Builder::new().name("log".to_owned());
+        let started = builder.spawn(move || of_thread.run(stream));
+        started.map_err(|error| crate::threads::refusal("log", &error))?;
         Ok(Writer(shared))
     }
 

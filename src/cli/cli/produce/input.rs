@@ -100,13 +100,18 @@ pub(super) fn read(input: Input, options: &Produce) -> mpsc::Receiver<Chunk> {
     let cut = Cut::of(options);
     let charset = options.structure.encoding.unwrap_or(Charset::UTF_8);
     let (sender, receiver) = mpsc::channel(CHUNKS_MAX);
-    tokio::task::spawn_blocking(move || {
+    let failures = sender.clone();
+    let started = crate::threads::spawn("input", move || {
         let sent = open(&input).and_then(|file| send_chunks(file, cut, charset, &sender));
         if let Err(error) = sent {
             // The send fails only if the command has ended, and then the error no longer matters.
             let _ = sender.blocking_send(Err(error));
         }
     });
+    if let Err(error) = started {
+        // The channel is empty, so it takes the error.
+        let _ = failures.try_send(Err(error));
+    }
     receiver
 }
 

@@ -129,7 +129,8 @@ pub(super) fn read(
     structure: Structure,
 ) -> mpsc::Receiver<Result<Chunk, CommandError>> {
     let (sender, receiver) = mpsc::channel(CHUNKS_MAX);
-    tokio::task::spawn_blocking(move || {
+    let failures = sender.clone();
+    let started = crate::threads::spawn("input", move || {
         let mut outbox = Outbox { open: Chunk::default(), sender };
         let parsed = parse(&input, &structure, &mut outbox);
         // The records before an error are sent first.
@@ -144,6 +145,10 @@ pub(super) fn read(
         // The send fails only if the command has ended, and then the error no longer matters.
         let _ = outbox.sender.blocking_send(Err(error));
     });
+    if let Err(error) = started {
+        // The channel is empty, so it takes the error.
+        let _ = failures.try_send(Err(CommandError::Start(error)));
+    }
     receiver
 }
 

@@ -62,10 +62,9 @@ impl HttpPort {
             Sources { monitor: Arc::default(), ready: Arc::default(), joins, version, lock, tls };
         let (stop, stopped) = oneshot::channel();
         let thread_sources = sources.clone();
-        let thread = std::thread::Builder::new()
-            .name("http".to_owned())
-            .spawn(move || http::serve(bound, thread_sources, stopped))
-            .map_err(ServeError::Process)?;
+        let thread =
+            crate::threads::spawn("http", move || http::serve(bound, thread_sources, stopped))
+                .map_err(ServeError::Process)?;
         Ok(Some(HttpPort { sources, stop, thread }))
     }
 

@@ -41,7 +41,7 @@ impl StopRequests {
         let thread_is_graceful = is_graceful.clone();
         let thread_stops_on_hangup = stops_on_hangup.clone();
         let thread_sender = sender.clone();
-        std::thread::Builder::new().name("signals".to_owned()).spawn(move || {
+        crate::threads::spawn("signals", move || {
             for signal in signals.forever() {
                 if signal == SIGHUP && !thread_stops_on_hangup.load(Ordering::Acquire) {
                     continue;

@@ -61,7 +61,8 @@ impl<'a, W: Write> Screen<'a, W> {
             modes.special_codes[SpecialCodeIndex::VMIN] = 1;
             let set = termios::tcsetattr(io::stdin(), OptionalActions::Now, &modes);
             set.map_err(|error| CommandError::Start(error.into()))?;
-            std::thread::spawn(move || read_keys(&typed));
+            crate::threads::spawn("keys", move || read_keys(&typed))
+                .map_err(CommandError::Start)?;
         }
         output::print(screen.out, ENTER)?;
         Ok(screen)

@@ -72,17 +72,20 @@ pub fn dump(
 ) -> Result<u64, DumpError> {
     let cores = thread::available_parallelism().map_or(1, usize::from);
     let full_jobs = usize_of(end / JOB_BYTES);
-    let workers = cores.min(THREADS_MAX).min(full_jobs);
+    let workers_max = cores.min(THREADS_MAX).min(full_jobs);
     log.read_heads();
     let file = log.shared();
 
     thread::scope(|scope| {
         let (jobs, queue) = mpsc::channel();
         let queue = Arc::new(Mutex::new(queue));
-        for _ in 0..workers {
+        let mut workers = 0;
+        for _ in 0..workers_max {
             let queue = queue.clone();
             let file = file.clone();
-            scope.spawn(move || run_worker(&file, &queue));
+            let started =
+                thread::Builder::new().spawn_scoped(scope, move || run_worker(&file, &queue));
+            workers += usize::from(started.is_ok());
         }
 
         let mut scanner = Scanner {

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Receiver, SyncSender};
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use super::applier::Applier;
@@ -73,8 +73,8 @@ impl Store {
         let has_failed = Arc::new(AtomicBool::new(false));
         let (commands, receiver) = mpsc::sync_channel(QUEUE_MAX);
         let failure_flag = has_failed.clone();
-        let builder = thread::Builder::new().name("metadata-log".to_owned());
-        let writer = match builder.spawn(move || run_writer(&directory, &receiver, &failure_flag)) {
+        let write = move || run_writer(&directory, &receiver, &failure_flag);
+        let writer = match crate::threads::spawn("metadata-log", write) {
             Ok(thread) => Some(Writer { commands, thread }),
             Err(error) => {
                 logger::warn!("the metadata log stays in memory: {error}");

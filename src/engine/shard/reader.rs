@@ -176,7 +176,9 @@ impl Partition {
             return Ok(None);
         }
 
-        Ok(Some(ReadSlice::new(pin, at, length)))
+        let mut batches = ReadSlice::new(pin, at, length);
+        batches.is_limited = length < readable;
+        Ok(Some(batches))
     }
 
     /// Reads whole batches of one segment, beginning with the batch that holds `offset`: at most

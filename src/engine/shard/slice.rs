@@ -37,6 +37,8 @@ pub struct ReadSlice {
     pub at: Position,
     /// The number of bytes.
     pub length: ByteCount,
+    /// Whether the reader's limit on bytes has left out further batches of the segment.
+    pub is_limited: bool,
     /// The shard that sends the slice.
     pub core: Rc<Core>,
     /// Only a slice that reaches beyond the high watermark has this flag. It is set when a
@@ -107,7 +109,7 @@ pub(crate) struct Pinned {
 impl ReadSlice {
     pub(crate) fn new(pin: FilePin, at: Position, length: ByteCount) -> ReadSlice {
         let core = pin.partition.core.clone();
-        ReadSlice { core, origin: Origin::Own(pin), at, length, cut_flag: None }
+        ReadSlice { core, origin: Origin::Own(pin), at, length, is_limited: false, cut_flag: None }
     }
 
     /// Makes the slice's reads fail after a truncation, if it reaches beyond the high watermark.
@@ -264,6 +266,7 @@ impl ReadSlice {
             origin: self.origin.clone(),
             at: self.at,
             length,
+            is_limited: self.is_limited,
             core: self.core.clone(),
             cut_flag: self.cut_flag.clone(),
         }
@@ -309,7 +312,7 @@ impl Engine {
     pub(crate) fn borrow_slice(&self, slice: LentSlice) -> ReadSlice {
         let LentSlice { loan, at, length, cut_flag } = slice;
         let origin = Origin::Lent(Rc::new(loan));
-        ReadSlice { origin, at, length, core: self.core.clone(), cut_flag }
+        ReadSlice { origin, at, length, is_limited: false, core: self.core.clone(), cut_flag }
     }
 }
 

@@ -10,6 +10,7 @@ mod frames;
 pub mod groups;
 mod large;
 mod many_partitions;
+mod minimum_bytes;
 pub mod old_formats;
 mod one_broker;
 mod parked;

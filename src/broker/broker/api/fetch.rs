@@ -16,8 +16,9 @@
 //! # Waiting
 //!
 //! The response is *due* when there are `min_bytes`, or when a partition has an error or is read in
-//! an older segment. It leaves then, or when `max_wait` is over or the server stops. Until then the
-//! request sleeps on the ends of its partitions, and reads a partition again when its end moves.
+//! an older segment. A read that has reached its limit counts as that limit. The response leaves
+//! when it is due, `max_wait` is over or the server stops. Until then the request sleeps on the
+//! ends of its partitions, and reads a partition again when its end moves.
 //!
 //! # Protocol
 //!

@@ -207,7 +207,7 @@ impl Fetcher {
             rest.start = wanted.start;
             let read = Read { broker, partition, wanted, end: rest.end, bytes_max, is_committed };
             if self.bytes_lacking != 0 {
-                let bytes_max = ByteCount(self.bytes_lacking + READ_BYTES_MAX);
+                let bytes_max = ByteCount(self.bytes_lacking);
                 let found = Read { bytes_max, ..read }.measure().await;
                 self.bytes_lacking =
                     found.map_or(0, |bytes| self.bytes_lacking.saturating_sub(bytes.0));

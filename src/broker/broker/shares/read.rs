@@ -83,10 +83,12 @@ impl Read<'_> {
         Ok(Transfer::Copied(bytes))
     }
 
-    /// The bytes up to the end of the log, or `None` if a wait would bring no more.
+    /// The bytes up to the end of the log or to the read's limit, or `None` if a wait would bring
+    /// no more.
     pub async fn measure(&self) -> Option<ByteCount> {
         let slice = self.locate(self.end, self.bytes_max).await.ok()??;
-        (!slice.is_of_complete_segment()).then_some(slice.length)
+        let bytes = if slice.is_limited { self.bytes_max } else { slice.length };
+        (!slice.is_of_complete_segment()).then_some(bytes)
     }
 
     async fn locate(&self, end: Offset, bytes_max: ByteCount) -> Result<Option<ReadSlice>, Miss> {

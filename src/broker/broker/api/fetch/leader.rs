@@ -146,7 +146,8 @@ impl Follower {
             broker.check_follower_fetch(*location, &fetch)?;
         }
         let slice = located.map_err(|error| report_read_error(broker, *location, error))?;
-        reading.set_records(slice);
+        let limit = ReadLimit { bytes_max, at_least_one };
+        reading.set_records(&partition, fetch.offset, limit, slice);
         Ok(reading)
     }
 

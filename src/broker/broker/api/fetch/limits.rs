@@ -41,10 +41,10 @@ impl Limits {
 
     /// Whether a request with these readings is answered without any further wait.
     pub fn is_due<R>(&self, readings: &[(usize, Reading<R>)]) -> bool {
-        let bytes_read: u64 = readings.iter().map(|(_, reading)| reading.length().0).sum();
+        let bytes: u64 = readings.iter().map(|(_, reading)| reading.counted_bytes().0).sum();
         let awaits_download =
-            bytes_read == 0 && readings.iter().any(|(_, reading)| reading.download.is_some());
-        let has_enough = bytes_read >= self.bytes_min.0 && !awaits_download;
+            bytes == 0 && readings.iter().any(|(_, reading)| reading.download.is_some());
+        let has_enough = bytes >= self.bytes_min.0 && !awaits_download;
         has_enough || readings.iter().any(|(_, reading)| reading.is_final)
     }
 }
@@ -86,6 +86,9 @@ mod tests {
         assert!(!limits.is_due(&[(0, found(60)), (1, found(39))]));
         assert!(limits.is_due(&[(0, found(60)), (1, found(40))]));
         assert!(limits.is_due(&[(0, found(1)), (1, refused())]));
+        let limited = |limit| Reading { reached_limit: Some(ByteCount(limit)), ..found(30) };
+        assert!(!limits.is_due(&[(0, found(60)), (1, limited(39))]));
+        assert!(limits.is_due(&[(0, found(60)), (1, limited(40))]));
     }
 
     #[test]

@@ -92,6 +92,8 @@ pub struct Reading<R> {
     pub response: PartitionResponse,
     /// This is also `None` if the records were only counted. `response` still has their length.
     pub records: Option<R>,
+    /// The read's limit on bytes, if the partition has more records than fit into that.
+    pub reached_limit: Option<ByteCount>,
     /// The end of the partition for this reader. A request waits for records beyond it.
     pub end: Offset,
     /// Whether waiting is of no use: there is an error, the records are from an older segment, or
@@ -348,7 +350,7 @@ impl Consumer {
         if slice.is_none() && Box::pin(gap::is_lost(&partition, offset, end)).await {
             return Ok(Reading { is_final: true, lost_to: Some(end), ..reading });
         }
-        reading.set_records(slice);
+        reading.set_records(&partition, offset, ReadLimit { bytes_max, at_least_one }, slice);
         Ok(reading)
     }
 }
@@ -372,6 +374,7 @@ impl<R: From<ReadSlice>> Reading<R> {
         Reading {
             response,
             records: None,
+            reached_limit: None,
             end,
             is_final: false,
             download: None,
@@ -380,11 +383,28 @@ impl<R: From<ReadSlice>> Reading<R> {
         }
     }
 
-    /// Sets the records that a read has found.
-    pub fn set_records(&mut self, slice: Option<ReadSlice>) {
-        self.response.records =
-            slice.as_ref().map_or(Records::Empty, |slice| Records::Slice(slice.length));
-        self.is_final = slice.as_ref().is_some_and(ReadSlice::is_of_complete_segment);
+    /// Sets the records that a read from `offset` has found.
+    pub fn set_records(
+        &mut self,
+        partition: &Partition,
+        offset: Offset,
+        limit: ReadLimit,
+        slice: Option<ReadSlice>,
+    ) {
+        let is_limited = match &slice {
+            Some(slice) => {
+                self.response.records = Records::Slice(slice.length);
+                self.is_final = slice.is_of_complete_segment();
+                slice.is_limited
+            }
+            None => {
+                let is_first_batch_too_large = offset < self.end && !limit.at_least_one;
+                self.is_final =
+                    is_first_batch_too_large && partition.cell().log().is_complete(offset);
+                is_first_batch_too_large
+            }
+        };
+        self.reached_limit = is_limited.then_some(limit.bytes_max);
         self.records = slice.map(R::from);
     }
 }
@@ -400,6 +420,7 @@ impl<R> Reading<R> {
         Reading {
             response,
             records: None,
+            reached_limit: None,
             end: Offset(0),
             is_final: true,
             download: None,
@@ -410,6 +431,12 @@ impl<R> Reading<R> {
 
     pub fn length(&self) -> ByteCount {
         self.response.records.length()
+    }
+
+    /// The bytes that count towards the request's minimum. A read ends with a whole batch, whereas
+    /// Kafka's ends at the limit, so a read that has reached its limit counts as that limit.
+    pub fn counted_bytes(&self) -> ByteCount {
+        self.length().max(self.reached_limit.unwrap_or_default())
     }
 
     /// Removes the records, and the aborted transactions among them.
@@ -426,6 +453,7 @@ impl<R> Reading<R> {
         Reading {
             response: self.response,
             records: self.records.and_then(convert),
+            reached_limit: self.reached_limit,
             end: self.end,
             is_final: self.is_final,
             download: self.download,

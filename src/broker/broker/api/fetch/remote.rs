@@ -35,7 +35,8 @@ pub async fn read(
     let reader = RemoteReader::new(tier, partition)?;
     match reader.read(request).await {
         Ok(None) => return Some(reader.offsets.end),
-        Ok(Some(RemoteRecords { slice, .. })) if slice.length() == 0 => {}
+        // The first batch exceeds the limit. It is in an older segment, so no wait would help.
+        Ok(Some(RemoteRecords { slice, .. })) if slice.length() == 0 => reading.is_final = true,
         Ok(Some(RemoteRecords { slice, aborted })) => {
             let aborted = aborted.into_iter().map(aborted_response);
             reading.response.aborted = request.is_committed.then(|| aborted.collect());

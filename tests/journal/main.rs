@@ -29,6 +29,7 @@ mod points;
 mod postponed;
 mod quiet;
 mod random;
+mod resizing;
 mod riding;
 mod roll_points;
 mod same_files;

@@ -23,6 +23,7 @@ mod coordinators;
 mod declared;
 mod describe;
 mod descriptors;
+mod disk_budget;
 mod dynamic;
 mod environment;
 mod escapes;
@@ -85,6 +86,7 @@ pub use describe::{
     describe_logger, describe_metrics, describe_server, describe_topic,
 };
 pub use descriptors::DescriptorLimits;
+pub use disk_budget::advice_on_journals;
 pub use dynamic::{
     DynamicError, dynamic_equivalent, is_dynamic, server_list_default, server_name_of,
     topic_list_default, validate_dynamic,
@@ -158,6 +160,7 @@ pub struct ServerConfig {
     derived: memory_settings::Derived,
     /// The names and values of the defaults that the choice of the engine has replaced.
     engine_defaults: &'static [(&'static str, &'static str)],
+    disk: disk_budget::DiskBudget,
     /// The values that were set at run time, and those that they have overridden.
     layers: dynamic::Layers,
     /// See [`Inherited::is_paused`].
@@ -592,6 +595,7 @@ impl ServerConfig {
             partitions_max: values.count("uringlog.partitions.max"),
             derived: BTreeMap::new(),
             engine_defaults: &[],
+            disk: disk_budget::DiskBudget::default(),
             memory: MemoryBudget::default(),
             layers: dynamic::Layers::default(),
             is_deletion_paused: false,
@@ -651,13 +655,16 @@ impl ServerConfig {
         if asks_for_derived_default { self.default_value(name) } else { Some(&given.text) }
     }
 
-    /// The value of a setting that is not given, which may depend on memory budget and engine.
+    /// The value of a setting that is not given, which may depend on memory, disk and engine.
     fn default_value(&self, name: &str) -> Option<&str> {
         if let Some(derived) = self.derived.get(name) {
             return Some(derived);
         }
         if let Some((_, value)) = self.engine_defaults.iter().find(|(setting, _)| *setting == name)
         {
+            return Some(value);
+        }
+        if let Some((_, value)) = self.disk.defaults.iter().find(|(setting, _)| *setting == name) {
             return Some(value);
         }
         // Naming a bucket switches tiered storage on.

@@ -24,6 +24,14 @@ impl ServerConfig {
         }
     }
 
+    /// The options that would make the plain-file engine as fast as it is after a fallback.
+    pub fn faster_plain_files(&self) -> Option<String> {
+        let slower =
+            FALLBACK_DEFAULTS.iter().filter(|(name, value)| self.value(name) != Some(value));
+        let options: Vec<_> = slower.map(|(name, value)| format!("--set {name}={value}")).collect();
+        (!options.is_empty()).then(|| options.join(" "))
+    }
+
     /// The plain-file engine's settings with the values in effect.
     pub fn plain_files_summary(&self) -> String {
         let shown = |name: &str| format!("{name}={}", self.value(name).unwrap_or_default());

@@ -455,7 +455,7 @@ const BROKER: &[Setting] = &[
         "journal.bytes",
         Kind::Long(1 << 20, 1 << 30),
         Some("67108864"),
-        "Size of each shard's commit journal.",
+        "Size of each shard's commit journal. A small disk lowers the default.",
     ),
     setting(
         "journal.plan.bytes.max",
@@ -512,7 +512,8 @@ const BROKER: &[Setting] = &[
         Kind::LONG_NOT_NEGATIVE,
         Some("16777216"),
         "Space reserved so that deletion, shutdown and recovery work on a full disk. The server \
-         reserves at most 128 MiB more for the commit journals. `0` reserves nothing.",
+         reserves at most 128 MiB more for the commit journals. `0` reserves nothing. A small \
+         disk lowers the default.",
     ),
     setting(
         "uringlog.cache.bytes.max",

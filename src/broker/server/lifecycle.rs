@@ -49,7 +49,7 @@ use crate::server::engine_choice::{self, ChosenEngine};
 pub use crate::server::error::{StartError, StopError};
 use crate::server::in_process::InProcess;
 use crate::server::ports::{Listen, Ports};
-use crate::server::ready_lines::{durability_line, ready_lines, remote_line};
+use crate::server::ready_lines::{durability_line, plain_files_line, ready_lines, remote_line};
 use crate::server::restored::RecordedSettings;
 use crate::server::shards::{Shards, ShardsSetup};
 use crate::server::{directory_size, memory, write_cache};
@@ -163,6 +163,7 @@ impl Server {
         check_shard_count(&options)?;
         let chosen = engine_choice::choose(&mut options)?;
         options.config.fit_memory(memory::cgroup_limit(), options.shards);
+        fit_disk(&mut options);
         let faults = declared_topics::faults(&options.config);
         if !faults.is_empty() {
             return Err(StartError::Declared(ConfigError(faults)));
@@ -295,7 +296,8 @@ impl Server {
             }
             if PROGRESS_INTERVAL <= last_logged_at.elapsed() {
                 let (done, total) = progress.counts();
-                logger::warn!(target: LOGGER, "recovering: {done} of {total} partitions");
+                let work = if self.is_recovering { "recovering" } else { "opening" };
+                logger::warn!(target: LOGGER, "{work}: {done} of {total} partitions");
                 last_logged_at = Instant::now();
             }
         }
@@ -368,6 +370,7 @@ impl Server {
 
         lines.extend(remote_line(&shared));
         lines.extend(ready_lines(&shared, chosen, &shards, &addresses));
+        lines.extend(plain_files_line(&shared, chosen));
         let started = threads::start(&shared, shards.mailboxes.clone(), unwritten_max);
         let mut background_tasks = match started {
             Ok(tasks) => tasks,
@@ -518,6 +521,17 @@ fn stop_shards(shards: Shards) -> Closed {
     }
     merged.reports.dyn_sort_by(|left, right| left.key.cmp(&right.key));
     merged
+}
+
+/// Fits the journals and the reserve to the file system on which the directory is, or will be.
+fn fit_disk(options: &mut ServerOptions) {
+    let directory = std::path::absolute(&options.directory).unwrap_or_default();
+    let existing = directory.ancestors().find(|path| path.exists());
+    let Some(disk_bytes) = existing.and_then(crate::disk::reserve::disk_bytes) else { return };
+    options.config.fit_disk(disk_bytes, options.shards);
+    if let Some(advice) = options.config.journal_advice() {
+        logger::warn!(target: LOGGER, "{advice}");
+    }
 }
 
 /// Opens the data directory. A node of a cluster joins the cluster first, because it has to be

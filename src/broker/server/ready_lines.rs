@@ -10,6 +10,7 @@ use crate::server::engine_choice::ChosenEngine;
 use crate::server::mounts::{Mount, Risk};
 use crate::server::shards::Shards;
 use crate::server::write_cache::WriteThrough;
+use crate::shard::EngineKind;
 use crate::shard::journals::Journals;
 
 /// The line that states what an acknowledgement promises. `fallback` is the reason for which the
@@ -75,6 +76,18 @@ pub(super) fn ready_lines(
         }
     }
     lines
+}
+
+/// Tells the configurations of the plain-file engine apart, which differ much in speed.
+pub(super) fn plain_files_line(shared: &Shared, chosen: ChosenEngine) -> Option<String> {
+    if chosen.kind != EngineKind::PlainFile {
+        return None;
+    }
+    let mut line = format!("plain files: {}", shared.config.plain_files_summary());
+    if let Some(options) = shared.config.faster_plain_files() {
+        line += &format!("; for durable appends, {options} is faster");
+    }
+    Some(line)
 }
 
 fn describe_cores(shard_count: usize, claims: &[Claim]) -> String {

@@ -6,9 +6,6 @@ use crate::shard::write_behind::{NoDirectWrites, check_direct_writes};
 use crate::shard::{JournalFile, WriteBehind};
 use crate::units::{ByteCount, u64_of};
 
-/// The disk reserve grows by at most this much for records that are only in the journals.
-const UNWRITTEN_BYTES_MAX: u64 = 128 << 20;
-
 /// The longest time for which records stay unwritten. It leaves a second for the write, so that a
 /// file is at most 10 s behind its log.
 const UNWRITTEN_MS_MAX: u64 = 9_000;
@@ -46,10 +43,7 @@ pub(super) fn unwritten_bytes_max(
     journals: &[JournalFile],
 ) -> Result<ByteCount, WriteThrough> {
     let journal = journals.first().ok_or(WriteThrough::NoJournal)?;
-    let share = of_shard(config, journals.len()).ok_or(WriteThrough::Disabled)?;
+    of_shard(config, journals.len()).ok_or(WriteThrough::Disabled)?;
     check_direct_writes(&path_of(&journal.place))?;
-    // Logs are synced in turn, so their files lack at most about half of what a journal holds.
-    let bytes_per_shard = share.cache_bytes_max.min(config.journal.bytes).0 / 2;
-    let total_bytes = bytes_per_shard.saturating_mul(u64_of(journals.len()));
-    Ok(ByteCount(total_bytes.min(UNWRITTEN_BYTES_MAX)))
+    Ok(config.unwritten_bytes_max(u64_of(journals.len())))
 }

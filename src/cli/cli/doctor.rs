@@ -18,13 +18,14 @@ use crate::cli::args::serve::sources_of_environment;
 use crate::config::{ConfigError, ServerConfig, Sources};
 use crate::ring::probe::{Punting, probe, punting};
 use crate::ring::{Writes, limits};
-use crate::server::cores::cpus;
+use crate::server::cores::{cpus, default_shards};
 use crate::server::memory;
 use crate::server::mounts::Mount;
 use crate::shard::journals::{JournalProbe, try_journal};
 use crate::shard::write_behind::{NoDirectWrites, check_direct_writes};
 use crate::shard::{JournalMode, NoJournal};
 use crate::sorting::DynSort;
+use crate::units::{ByteCount, u64_of};
 
 pub use findings::{RingFeature, RingFindings};
 pub use remote::Remote;
@@ -95,6 +96,8 @@ pub struct Storage {
     pub syncs: Result<Vec<Duration>, String>,
     /// The measured cost of a commit journal, or why `journal.enable=auto` would use none.
     pub journal: Result<JournalProbe, NoJournal>,
+    /// The size of the commit journals that the directory has, or that the settings ask for.
+    pub journal_bytes: u64,
     /// Why segments would not be written directly, if the journal is not the reason.
     pub no_direct_writes: Option<NoDirectWrites>,
 }
@@ -142,7 +145,8 @@ pub fn run(
     bucket: Option<&Location>,
     out: &mut impl Write,
 ) -> io::Result<u8> {
-    let storage = examine_storage(directory);
+    let mut storage = examine_storage(directory);
+    storage.journal_bytes = storage.journal_bytes.max(configured_journal_bytes(config, &storage));
     let writes = punting(&storage.directory).map_err(|error| error.to_string());
     let findings = RingFindings::of(&probe(), writes);
     let remote = bucket.map(|location| remote::examine(config, location)).unwrap_or_default();
@@ -210,7 +214,23 @@ pub fn examine_storage(asked: &Path) -> Storage {
         free,
         syncs,
         journal,
+        journal_bytes: existing_journal_bytes(asked),
     }
+}
+
+fn existing_journal_bytes(directory: &Path) -> u64 {
+    let paths = (0..).map(|shard| directory.join(crate::format::journal::file_name(shard)));
+    paths.map_while(|path| fs::metadata(path).ok()).map(|metadata| metadata.len()).sum()
+}
+
+/// The size of the journals that a server with these settings would have, if it takes too much of
+/// the disk, and otherwise 0.
+fn configured_journal_bytes(config: &ServerConfig, storage: &Storage) -> u64 {
+    let Some((_, disk_bytes @ 1..)) = storage.free else { return 0 };
+    let shards = config.shards.unwrap_or_else(default_shards);
+    let mut config = config.clone();
+    config.fit_disk(ByteCount(disk_bytes), shards);
+    if config.journal_advice().is_some() { config.journal.bytes.0 * u64_of(shards) } else { 0 }
 }
 
 /// The report: the verdict and the warnings, and then one line for each finding.
@@ -229,14 +249,14 @@ pub fn report(host: &Host, storage: &Storage, findings: &RingFindings, remote: &
             Writes::Chains => "linked: appends go through io_uring",
         },
     );
+    let mut config = ServerConfig::defaults();
+    let requested = config.plain_files_summary();
+    config.fall_back_to_plain_files();
+    out.line("plain files", &format!("as a fallback, by default {}", config.plain_files_summary()));
+    out.line("", &format!("with --engine plain-file, the slower {requested}"));
     match auto_engine(findings) {
         AutoEngine::Ring => out.line("engine auto", "uring: everything that it needs works"),
-        AutoEngine::PlainFile(why) => {
-            let mut config = ServerConfig::defaults();
-            config.fall_back_to_plain_files();
-            out.line("plain files", &format!("by default {}", config.plain_files_summary()));
-            out.line("engine auto", &format!("plain-file: {why}"));
-        }
+        AutoEngine::PlainFile(why) => out.line("engine auto", &format!("plain-file: {why}")),
     }
     out.0 + &remote.lines
 }
@@ -480,6 +500,7 @@ mod tests {
             }),
             free: Some((3 << 30, 10 << 30)),
             no_direct_writes: None,
+            journal_bytes: 0,
             syncs: Ok([1, 2, 30].map(Duration::from_millis).to_vec()),
             journal: Ok(JournalProbe {
                 in_place: Duration::from_micros(170),
@@ -523,6 +544,9 @@ commit journal    used: the fastest direct write took 170 us, the fastest append
 durable segments  written directly (O_DIRECT), from the write cache
 buffered writes   handed to kernel workers on this file system
 write method      inline: appends without a sync go by system call, all others by io_uring
+plain files       as a fallback, by default uringlog.plain.syncs=pool, uringlog.plain.writes=direct
+                  with --engine plain-file, the slower uringlog.plain.syncs=inline, \
+uringlog.plain.writes=buffered
 engine auto       uring: everything that it needs works
 ";
         assert_eq!(report(&host(), &storage(), &findings, &Remote::default()), expected);

@@ -379,6 +379,12 @@ pub fn allocate_ahead(path: &Path, at: Position, bytes: ByteCount) -> bool {
     }
 }
 
+/// The size of a directory's file system, if that tells one.
+pub fn disk_bytes(directory: &Path) -> Option<ByteCount> {
+    let DiskSpace { disk_bytes, .. } = DiskSpace::of(directory);
+    (0 < disk_bytes).then_some(ByteCount(disk_bytes))
+}
+
 /// Removes the reserve's file if the disk has too little free space for it. A starting server calls
 /// this before it writes anything.
 pub fn release_if_short(root: &Path) {

@@ -19,6 +19,8 @@ fn the_other_tests_get_io_uring_when_they_ask_for_it() {
 #[test]
 fn auto_serves_on_plain_files_and_says_so_once() {
     let broker = Launch::without_io_uring("auto").shards(2).start();
+    let line = "\nplain files: uringlog.plain.syncs=pool, uringlog.plain.writes=direct\n";
+    crate::support::wait::until("the configuration", || broker.output().contains(line));
     let mut client = broker.connect();
     client.create("topic", 4, &[]);
     for (partition, leader) in (0..).zip(client.leaders("topic")) {
@@ -55,6 +57,8 @@ fn uring_refuses_to_start_and_names_reason_and_remedy() {
 #[test]
 fn plain_file_needs_no_io_uring_and_says_nothing_about_it() {
     let broker = Launch::without_io_uring("plain-file").start();
+    let advice = "--set uringlog.plain.syncs=pool --set uringlog.plain.writes=direct is faster";
+    crate::support::wait::until("the advice", || broker.output().contains(advice));
     let mut client = broker.connect();
     client.create("topic", 1, &[]);
     client.accepted("topic", 0, of(&["one"]));

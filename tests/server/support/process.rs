@@ -38,6 +38,7 @@ pub struct Launch {
     _kept: Option<SharedDirectory>,
     engine: String,
     shards: u16,
+    has_default_journals: bool,
     arguments: Vec<String>,
     wrapper: Vec<OsString>,
     binary: PathBuf,
@@ -59,6 +60,7 @@ impl Launch {
             _kept: None,
             engine: engine.to_owned(),
             shards: 1,
+            has_default_journals: false,
             arguments: Vec::new(),
             wrapper: Vec::new(),
             binary: env!("CARGO_BIN_EXE_uringlog").into(),
@@ -77,6 +79,11 @@ impl Launch {
     /// With a commit journal, whatever the probe at the start measures, or without.
     pub fn journal(self, is_used: bool) -> Launch {
         self.set(&format!("journal.enable={is_used}"))
+    }
+
+    /// Leaves the size of the journals to the server.
+    pub fn with_default_journals(self) -> Launch {
+        Launch { has_default_journals: true, ..self }
     }
 
     /// Puts the server's data in a directory that the caller owns.
@@ -182,7 +189,8 @@ impl Launch {
         let flags = ["--listen", &listen, "--engine", &self.engine, "--shards", &shards];
         words.extend(flags.map(OsString::from));
         words.extend(["--http", &http_at].map(OsString::from));
-        if !self.arguments.iter().any(|argument| argument.starts_with("journal.bytes=")) {
+        let has_size = self.arguments.iter().any(|argument| argument.starts_with("journal.bytes="));
+        if !has_size && !self.has_default_journals {
             words.extend(["--set", JOURNAL_BYTES].map(OsString::from));
         }
         words.extend(self.arguments.iter().map(OsString::from));

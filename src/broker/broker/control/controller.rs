@@ -663,6 +663,10 @@ fn refuse_on_full_disk(shared: &Shared, topic: &NewTopic) -> Result<(), Refusal>
     if is_refused {
         let message = "no space left on the device; free some, or give up records: delete a topic \
                        or lower a retention (a tiered topic's empties the bucket first)";
+        let message = match shared.config.journal_advice() {
+            Some(advice) => format!("{message}. Also, {advice}"),
+            None => message.to_owned(),
+        };
         return Err(Refusal::new(ErrorCode::KafkaStorageError, message));
     }
     Ok(())

@@ -5,8 +5,10 @@ use std::io;
 use rustix::io::Errno;
 
 use super::{AutoEngine, Host, PIPE_BYTES_WANTED, Remote, Storage, size};
+use crate::config::advice_on_journals;
 use crate::inspect::words::plural;
 use crate::server::mounts::Mount;
+use crate::units::ByteCount;
 
 /// The limit on open files that a server with many partitions and connections needs.
 const OPEN_FILES_WANTED: u64 = 65_536;
@@ -62,6 +64,13 @@ fn of_storage(storage: &Storage) -> Vec<String> {
     if let Some((free @ 0..FREE_BYTES_WANTED, 1..)) = storage.free {
         let problem = format!("the file system has only {} free", size(free));
         warnings.push(warning(&problem, "free some space, or use a larger disk"));
+    }
+    if let Some((_, disk_bytes @ 1..)) = storage.free
+        && let Some(advice) =
+            advice_on_journals(ByteCount(storage.journal_bytes), ByteCount(disk_bytes))
+        && let Some((problem, remedy)) = advice.split_once("; ")
+    {
+        warnings.push(warning(problem, remedy));
     }
     warnings
 }

@@ -288,6 +288,12 @@ fn prepare_journal(
         }
     }
 
+    // A full disk has room for the new file only once the old one is gone. The replay has emptied
+    // the old one, and has removed `commit-journals`, so no start misses it.
+    if existing_length.is_some() {
+        files.remove(&name)?;
+        files.sync_directory()?;
+    }
     if let Err(error) = create_journal(files, &name, &initial) {
         // The partly written file would only waste space.
         let _ = files.remove(&temporary_name(&name));

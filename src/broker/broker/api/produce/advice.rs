@@ -4,10 +4,17 @@ use crate::broker::state::BrokerShard;
 use crate::log::AppendError;
 
 /// Describes the error, with advice for the operator.
-///
+pub fn message(broker: &BrokerShard, error: &AppendError) -> String {
+    let message = message_on_records(broker, error);
+    match (error, broker.shared.config.journal_advice()) {
+        (AppendError::NoSpace { .. }, Some(advice)) => format!("{message}. Also, {advice}"),
+        _ => message,
+    }
+}
+
 /// On a server with a bucket, the log's own advice for a full disk would do harm: retention deletes
 /// all of a topic's records in the bucket before it frees a byte of the disk.
-pub fn message(broker: &BrokerShard, error: &AppendError) -> String {
+fn message_on_records(broker: &BrokerShard, error: &AppendError) -> String {
     let AppendError::NoSpace { reason } = error else { return error.to_string() };
     let Some(tier) = &broker.shared.tier else { return error.to_string() };
 

@@ -52,14 +52,16 @@ pub enum TieringError {
     Internal,
     /// The topic is compacted, perhaps by the broker's default.
     #[error(
-        "A compacted topic cannot be tiered; set cleanup.policy=delete, or do without \
-         remote.storage.enable=true"
+        "A compacted topic cannot be tiered; do without remote.storage.enable=true, or set \
+         cleanup.policy=delete together with retention.ms=-1 and retention.bytes=-1, since \
+         retention would otherwise delete what compaction has kept"
     )]
     Compacted,
     /// The disk would keep more than the whole log.
     #[error(
         "Invalid value {local} for configuration local.{name}: it allows more than {name}, which \
-         is {total}; set local.{name} to between 0 and {total}, or raise {name}"
+         is {total} and limits the records in the bucket too; set {name}=-1 for no limit there, or \
+         raise it"
     )]
     LocalExceedsTotal {
         /// The config of the total retention.

@@ -74,10 +74,10 @@ impl State {
         self.warned_bytes = Some(needed_bytes);
         logger::warn!(
             "the size limits cannot fit the disk: the partitions with a limit may grow to {} MiB \
-             together, and there is room for {} MiB. Add space, or lower retention.bytes \
-             (local.retention.bytes of a tiered topic), which applies to each partition. A \
-             segment that is large already stays until newer ones reach the limit, or until it is \
-             trimmed",
+             together, and there is room for {} MiB. Add space, or give up older records with a \
+             lower retention.bytes, which applies to each partition. For a tiered topic lower only \
+             local.retention.bytes, which deletes nothing from the bucket. A segment that is large \
+             already stays until newer ones reach the limit, or until it is trimmed",
             needed_bytes.div_ceil(1 << 20),
             room_bytes >> 20
         );

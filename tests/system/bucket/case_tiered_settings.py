@@ -95,7 +95,7 @@ def changes_of_configs_follow_kafkas_rules(trial):
         ("topic create other", ""),
         (f"topic alter other {on}", "compacted"),
         (f"{alter} --config=retention.ms=59m", "value 3600000 for configuration local.retention"),
-        (f"{alter} --config=local.retention.ms=-1", "allows more than retention.ms"),
+        (f"{alter} --config=local.retention.ms=-1", "set retention.ms=-1 for no limit there"),
         (f"{alter} --config=remote.log.copy.disable=true", "set local.retention.bytes to -2"),
         (f"{alter} {off}", "remote.log.delete.on.disable=true"),
         (f"{alter} --unset=remote.storage.enable", "remote.log.delete.on.disable=true"),

@@ -25,8 +25,9 @@ pub(super) enum TieringError {
     #[error(transparent)]
     LocalWrite(#[from] OpenError),
     #[error(
-        "the bucket has {SEGMENTS_MAX} segments of this partition, which is the limit; lower the \
-         topic's retention and raise its segment.bytes"
+        "the bucket has {SEGMENTS_MAX} segments of this partition, which is the limit, so newer \
+         ones stay on the disk. Uploads resume when you give up its oldest records, by a trim or a \
+         lower retention. With a larger segment.bytes the limit holds more"
     )]
     CatalogFull,
     #[error("{file} {fault}")]

@@ -130,11 +130,18 @@ fn a_gap_is_no_damage_and_what_follows_it_never_returns() {
         world.check(Asked::All);
         let whole = u64_of(fates.iter().take_while(|fate| **fate == 0).count());
         assert_eq!(world.high_watermark(0), Offset(whole), "{fates:?}");
+        let first_dropped = (whole..4).find(|offset| fates[*offset as usize] == 0);
+        let folder = world.slots[0].directory.display();
+        let expected = first_dropped.map(|first| format!("offsets {first} to 3 of {folder}"));
+        let dropped = report.journals[0].dropped.iter().map(ToString::to_string);
+        assert_eq!(Vec::from_iter(dropped), Vec::from_iter(expected), "{fates:?}");
 
         // This record has the number, the place and the length of the first one before.
         let plan = record(&mut world);
         complete(&mut world, plan);
-        assert!(!cut_power(&mut world).is_lossy());
+        let report = cut_power(&mut world);
+        assert!(!report.is_lossy());
+        assert_eq!(report.journals[0].dropped, [], "records of an earlier generation are stale");
         assert_eq!(world.high_watermark(0), Offset(whole + 1), "{fates:?}");
     }
 }

@@ -20,9 +20,11 @@ use crate::disk::{
 };
 use crate::disk::{fs, reserve, thread_group};
 use crate::format::journal::{Superblock, file_name};
+use crate::format::journal_count;
 use crate::format::properties::{self, DirectoryId};
 use crate::log::journal::{
-    Conflict, JournalLayout, REPLAY_PART_BYTES_MIN, Replay, are_retired, make, quarantine, retire,
+    Conflict, JournalLayout, REPLAY_PART_BYTES_MIN, Replay, Replayed, are_retired, make,
+    quarantine, retire,
 };
 use crate::log::{JournalError, JournalReplay};
 use crate::logger;
@@ -266,12 +268,18 @@ fn replay_within(
         writeback.set_writeback_priority(WritebackPriority::Full);
     }
     let replay = Replay { root: root.into(), directory, shards, nonce: nonce(), part_bytes_max };
-    let replayed = with_progress_lines(|| replay.run(&mut disk, JOURNAL_OWNER))?;
+    // A clean stop removes the count, and leaves nothing to recover.
+    let has_records = fs::exists(root.join(journal_count::FILE_NAME));
+    let mut run = || replay.run(&mut disk, JOURNAL_OWNER);
+    let replayed = if has_records { with_progress_lines(run) } else { run() }?;
 
     if replayed.is_lossy() {
         logger::error!("{replayed}");
     } else if !replayed.is_uneventful() {
         logger::info!("{replayed}");
+    }
+    for journal in &replayed.journals {
+        log_dropped(journal);
     }
     for conflict in &replayed.conflicts {
         if conflict.folder.is_none() {
@@ -279,6 +287,17 @@ fn replay_within(
         }
     }
     Ok(replayed)
+}
+
+fn log_dropped(journal: &Replayed) {
+    let name = file_name(journal.shard);
+    let remark = match journal.damaged {
+        Some(_) => "They may have been acknowledged",
+        None => "After a power cut they were never acknowledged; otherwise the journal is damaged",
+    };
+    for dropped in &journal.dropped {
+        logger::warn!("{name}: {dropped} follow a missing record, and are dropped. {remark}");
+    }
 }
 
 /// Resolves a conflict between a journal and a partition's folder in favour of the folder. See

@@ -10,6 +10,7 @@
 //! [`Conflict`]. The other partitions are not affected.
 
 mod conflicts;
+mod dropped;
 mod folders;
 mod found;
 mod kafka_start;
@@ -38,6 +39,7 @@ use crate::units::{ByteCount, Offset};
 use conflicts::ConflictFile;
 pub(super) use conflicts::advice;
 pub use conflicts::{Conflict, quarantine};
+pub use dropped::Dropped;
 use folders::Folders;
 use found::{JournalFile, JournalFiles};
 pub use parts::REPLAY_PART_BYTES_MIN;
@@ -70,6 +72,8 @@ pub struct Replayed {
     /// The sequence number of the first damaged record. No data was written from that record on,
     /// but the entries that later records cancel were left out.
     pub damaged: Option<u64>,
+    /// The intact records after a missing one, which were not written.
+    pub dropped: Vec<Dropped>,
     /// The name under which the journal was kept, if not all of it could be replayed.
     pub kept: Option<String>,
 }
@@ -86,6 +90,7 @@ impl Replayed {
             deleted: 0,
             holes: Vec::new(),
             damaged: None,
+            dropped: Vec::new(),
             kept: None,
         }
     }
@@ -344,6 +349,7 @@ impl Replay {
         let mut replayed = Replayed {
             records: source.usable_count,
             damaged: source.first_damaged,
+            dropped: dropped::find(files, &mut source).map_err(disk_error)?,
             ..Replayed::empty(superblock.shard)
         };
         if !replayed.is_uneventful() {

@@ -170,8 +170,8 @@ impl ScannedRecords {
         Ok(())
     }
 
-    /// Returns all entries of an abridged record.
-    fn read_again(
+    /// Returns all entries of a record, which may be abridged.
+    pub(super) fn read_again(
         &self,
         files: &mut Files<'_>,
         journal: &mut Window,

@@ -3,13 +3,12 @@
 use super::parts::Part;
 use super::place::OpenJournal;
 use super::records::{EntriesByPartition, UsableRecords};
-use super::scan::{ScannedRecords, scan};
+use super::scan::{OwnedEntry, ScannedRecords, scan};
 use crate::format::journal::Superblock;
 use crate::log::journal::JournalError;
 use crate::log::recovery::OpenError;
 use crate::log::recovery::files::Files;
 use crate::log::recovery::walk::Window;
-use crate::logger;
 use crate::units::{ByteCount, u64_of};
 
 /// Says how to treat a journal whose file is shorter than its superblock says.
@@ -29,6 +28,8 @@ pub(super) struct ScannedJournal {
     pub usable_count: u64,
     /// The sequence number of the first damaged record.
     pub first_damaged: Option<u64>,
+    /// The sequence number of the first missing record, if later ones are intact.
+    gap: Option<u64>,
     /// The buffer through which records are read again.
     window: Window,
     /// Whether the file lacks its end, and that counts as damage.
@@ -54,11 +55,6 @@ impl ScannedJournal {
         let usable = UsableRecords::find(&records, is_truncated);
         let usable_count = u64_of(usable.records.len());
         let UsableRecords { gap, first_damaged, .. } = usable;
-        if let (Some(gap), None) = (gap, first_damaged) {
-            let path = journal.path.display();
-            logger::info!("{path}: record {gap} was in flight, so the later ones are dropped");
-        }
-
         let mut window = Window::new(journal.file, length);
         let parts = records.split_into_parts(files, &mut window, gap)?;
         Ok(ScannedJournal {
@@ -67,10 +63,26 @@ impl ScannedJournal {
             records,
             usable_count,
             first_damaged,
+            gap,
             window,
             is_truncated,
             parts,
         })
+    }
+
+    /// The sequence numbers of the intact records that are not replayed.
+    pub fn sequences_after_gap(&self) -> Vec<u64> {
+        let Some(gap) = self.gap else { return Vec::new() };
+        self.records.by_sequence.range(gap..).map(|(sequence, _)| *sequence).collect()
+    }
+
+    /// Reads all entries of an intact record, whether or not they are in memory.
+    pub fn read_record(
+        &mut self,
+        files: &mut Files<'_>,
+        sequence: u64,
+    ) -> Result<Vec<OwnedEntry>, OpenError> {
+        self.records.read_again(files, &mut self.window, sequence)
     }
 
     /// Passes the entries to `visit` in as few parts as memory allows, oldest first. Returns the

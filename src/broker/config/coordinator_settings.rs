@@ -35,7 +35,7 @@ pub const COORDINATORS: &[Setting] = &[
         Kind::INT_POSITIVE,
         Some("10080"),
         "How long offsets are kept after their group becomes empty or unsubscribes from the \
-         topic.",
+         topic. With `group.protocol=consumer`, the time runs from the last commit, as in Kafka.",
     ),
     setting(
         "offsets.retention.check.interval.ms",

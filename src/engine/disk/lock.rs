@@ -52,8 +52,8 @@ pub struct DirectoryLock {
 pub enum LockError {
     /// The directory is locked already.
     #[error(
-        "{}/.lock is held by process {pid}: one process per directory; stop that one or use \
-         another directory", .directory.display()
+        "{}/.lock is held by {}: one process per directory; stop that one or use another directory",
+        .directory.display(), describe_holder(*.pid)
     )]
     Held {
         /// The data directory.
@@ -163,6 +163,13 @@ pub fn pid_in_length(length: i64) -> u32 {
         return 0;
     }
     u32::try_from(length % (1 << PID_BITS)).unwrap_or(0)
+}
+
+fn describe_holder(pid: u32) -> String {
+    match pid {
+        0 => "a process in another container or on another host".to_owned(),
+        _ => format!("process {pid}"),
+    }
 }
 
 fn held_by(directory: &Path, pid: u32) -> LockError {

@@ -79,8 +79,7 @@ fn the_status_is_filtered_by_name_and_refuses_what_it_does_not_know() {
 #[test]
 fn a_log_in_json_holds_nothing_else_from_start_to_refusal() {
     let home = launch();
-    let only_the_log = ["sh", "-c", "exec \"$@\" >/dev/null", "sh"];
-    let launch = home.clone().in_directory(&home.place().join(ODD)).wrapped(only_the_log);
+    let launch = home.clone().in_directory(&home.place().join(ODD));
     let launch = launch.with(&["--log-format", "json", "-vv"]);
     let log = launch.start().stop().0.output + &launch.set("no.such=1").set("nor=1").refusal();
     let events = Vec::from_iter(log.lines().map(|line| line.parse::<Value>().expect(line)));

@@ -126,10 +126,14 @@ impl DirectoryError {
 }
 
 /// The advice for the operator that is appended to a system error's message. It may be empty.
-fn remedy(error: &io::Error) -> &'static str {
-    match error.kind() {
+fn remedy(error: &io::Error) -> String {
+    let advice = match error.kind() {
         io::ErrorKind::PermissionDenied => {
-            "; give this user write permission or choose another directory with --dir"
+            let user = rustix::process::geteuid().as_raw();
+            return format!(
+                "; give this user (uid {user}) write permission or choose another directory with \
+                 --dir"
+            );
         }
         io::ErrorKind::ReadOnlyFilesystem => {
             "; mount it read-write or choose another directory with --dir"
@@ -141,7 +145,8 @@ fn remedy(error: &io::Error) -> &'static str {
             "; the disk or its file system has failed: see dmesg, and mount it again"
         }
         _ => "",
-    }
+    };
+    advice.to_owned()
 }
 
 /// The facts about the folder of a partition in use.

@@ -285,7 +285,7 @@ impl<'a> Diagnosis<'a> {
                  Look at that consumer's log, then resume or restart it.",
             ),
             None => (
-                format!("Records have waited for {waited} in {place}; nothing was ever committed."),
+                format!("Records have waited for {waited} in {place}, which has no offset yet."),
                 "Its consumer has paused the partition, is stuck on its first record, does not \
                  commit, or began at the end. Look at that consumer's log and settings.",
             ),

@@ -224,7 +224,9 @@ function segmentLine(partition, now) {
   if (next) words.push(`${bytes(next.segments.size_bytes)} will be deleted ${when(next, now)}`);
   if (partition.topic === "__share_group_state") words.push("pruned: only the current state stays");
   else if (!next && !partition.compacted) words.push("kept for ever");
-  return [element("div", "line", ...bars), note(words.join(" · "))];
+  // A single bar always fills its line, and would look like a full disk.
+  const line = bars.length > 1 ? [element("div", "line", ...bars)] : [];
+  return [...line, note(words.join(" · "))];
 }
 
 function partitionRow(partition, now) {
@@ -331,13 +333,21 @@ function fill(id, rows, omitted, whenEmpty) {
   update(`${id}-rest`, ...rest);
 }
 
+// One line names all groups that lag for the same cause.
+function lagging(status, cause) {
+  const groups = status.lagging.filter((it) => it.cause_label === cause);
+  const links = groups.flatMap((it) => [", ", groupLink(it.group)]).slice(1);
+  const [noun, verb] = groups.length === 1 ? ["Group", "lags"] : ["Groups", "lag"];
+  return element("p", "warning", `${noun} `, ...links, ` ${verb}: ${cause}.`);
+}
+
 // The groups that lag are the last of the problems.
 function verdict(status) {
   const own = status.problems.length - status.lagging.length - Math.min(1, status.lagging_omitted);
   const problems = [
-    ...status.problems.slice(0, own).map((text) => element("p", "bad", text)),
-    ...(status.warnings ?? []).map((text) => element("p", "warning", text)),
-    ...status.lagging.map((it) => element("p", "warning", "Group ", groupLink(it.group), ` lags: ${it.cause_label}.`)),
+    ...[...new Set(status.problems.slice(0, own))].map((text) => element("p", "bad", text)),
+    ...[...new Set(status.warnings ?? [])].map((text) => element("p", "warning", text)),
+    ...[...new Set(status.lagging.map((it) => it.cause_label))].map((cause) => lagging(status, cause)),
     ...(status.lagging_omitted ? [element("p", "warning", status.problems.at(-1))] : []),
   ];
   const served = `${plural(status.topic_count, "topic")} with ${plural(status.partition_count, "partition")}`;

@@ -81,9 +81,21 @@ pub(super) fn flush() {
     }
 }
 
-/// Prints lines on standard output, which may be the same stalled pipe as standard error.
-pub(super) fn print(lines: &[String]) {
-    let text = lines.join("\n") + "\n";
+/// Prints the lines that scripts wait for. In JSON they are events, which the log gets too.
+pub(super) fn announce(lines: &[String]) {
+    if !style().is_json {
+        return print(lines.join("\n") + "\n");
+    }
+    let events = lines.iter().map(|line| Event::new(Level::INFO, "uringlog", line).line(style()));
+    let text: String = events.collect();
+    if identity(io::stdout()) != identity(io::stderr()) {
+        print(text.clone());
+    }
+    emit(text);
+}
+
+/// Prints on standard output, which may be the same stalled pipe as standard error.
+fn print(text: String) {
     let losses = Losses { count: || (), describe: |_| String::new() };
     match Writer::start(io::stdout(), losses) {
         Ok(writer) => {
@@ -121,11 +133,6 @@ pub(super) fn fail(reason: &str) {
     }
 }
 
-/// Whether the log is JSON, whose readers don't see the plain lines of standard output.
-pub(super) fn is_json() -> bool {
-    style().is_json
-}
-
 fn is_for_people() -> bool {
     !style().is_json && !style().has_priority
 }
@@ -137,9 +144,14 @@ fn style() -> Style {
 /// Whether standard error is connected to journald. Child processes inherit `JOURNAL_STREAM`, so
 /// the variable counts only if it names this process's standard error (systemd.exec(5)).
 fn is_journal() -> bool {
-    let identity =
-        rustix::fs::fstat(io::stderr()).map(|stat| format!("{}:{}", stat.st_dev, stat.st_ino));
-    identity.is_ok_and(|identity| std::env::var("JOURNAL_STREAM") == Ok(identity))
+    let stream = std::env::var("JOURNAL_STREAM").ok();
+    stream.is_some() && stream == identity(io::stderr())
+}
+
+/// The device and the inode of a stream, as systemd writes them.
+fn identity(stream: impl std::os::fd::AsFd) -> Option<String> {
+    let stat = rustix::fs::fstat(stream).ok()?;
+    Some(format!("{}:{}", stat.st_dev, stat.st_ino))
 }
 
 fn log_panic(panic: &PanicHookInfo<'_>) {

@@ -175,12 +175,7 @@ pub(super) fn directory(option: Option<&Path>, config: &ServerConfig) -> PathBuf
 fn announce(server: &Server, config: &ServerConfig, is_new: bool) {
     let address = server.addresses().next().expect("a server that was started listens");
     listeners::announce(config, server.listening());
-    if logging::is_json() {
-        for line in server.ready_lines() {
-            say(line);
-        }
-    }
-    logging::print(server.ready_lines());
+    logging::announce(server.ready_lines());
     systemd::notify(&format!("READY=1\nSTATUS=serving on {address}"));
     if is_new && config.cluster.is_none() && listeners::is_simple(config) {
         logging::advise(&first_steps(address));

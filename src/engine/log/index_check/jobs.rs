@@ -324,7 +324,12 @@ impl PartitionLog {
         result: Result<(), DiskError>,
         now: Timestamp,
     ) -> Option<Phase> {
-        self.note_rewritten(base, wrong, result);
+        // A segment before the log start may have been deleted without ever being synced.
+        let log_start = self.cursors().log_start;
+        let later_bases = self.sealed.iter().map(|segment| segment.base).chain([self.active.base]);
+        if later_bases.filter(|later| base < *later).all(|later| log_start < later) {
+            self.note_rewritten(base, wrong, result);
+        }
         if let Some(number) = self.sealed_number(base) {
             // Any check that readers have queued meanwhile was about the old files.
             self.index_checks.queued.remove(&base);

@@ -146,7 +146,10 @@ impl Examination<'_, '_> {
         let has_new_marker =
             self.report.lost_markers.iter().any(|marker| walked_offsets.contains(&marker.offset));
         let is_log_intact = walked.end == window.length;
-        if is_closed && is_log_intact && !has_new_marker && !walked.are_indexes_right {
+        // A segment before the log start may have been deleted without ever being synced.
+        let is_served = self.log_start < walked.next;
+        let is_wrong = is_closed && is_log_intact && !has_new_marker && !walked.are_indexes_right;
+        if is_wrong && is_served {
             let wrong_file =
                 if walked.is_time_index_right { FileKind::Index } else { FileKind::TimeIndex };
             self.rebuilt.mismatches.push(Mismatch::rebuilt_index(base, wrong_file));

@@ -234,8 +234,11 @@ impl FetchClient<'_> {
     pub fn refuse(&self, error: ErrorCode) -> Response {
         match error {
             // These are normal: a restart ends all sessions, and after a lost connection the
-            // client's epoch differs from the broker's.
-            ErrorCode::FetchSessionIdNotFound | ErrorCode::InvalidFetchSessionEpoch => {
+            // client's epoch differs from the broker's. A client that has just learnt its topics'
+            // ids changes from names to ids.
+            ErrorCode::FetchSessionIdNotFound
+            | ErrorCode::InvalidFetchSessionEpoch
+            | ErrorCode::FetchSessionTopicIdError => {
                 self.broker
                     .log_once_a_minute(|| "a client has to begin a new fetch session".to_owned());
             }

@@ -1,8 +1,10 @@
 //! Buffers for direct I/O, whose address and length are multiples of a block.
 
+use std::alloc::{Layout, handle_alloc_error};
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use memmap2::{Advice, MmapMut};
 use rustix::io::Errno;
 
 use crate::disk::errors;
@@ -19,15 +21,11 @@ static NEXT_IDENTITY: AtomicU64 = AtomicU64::new(0);
 /// A buffer of whole blocks, whose address is a multiple of [`BLOCK_BYTES`]. Its memory neither
 /// moves nor grows. Only the first [`Aligned::length`] bytes are in use.
 ///
-/// The allocator gives no such alignment without `unsafe`. So the buffer allocates a vector that is
-/// one block longer, and uses it from the first aligned address on.
+/// The memory is a mapping of its own, without huge pages. The kernel charges a registered buffer
+/// for each huge page that it touches, in full, against the limit on locked memory.
 pub struct Aligned {
-    /// This vector is never resized: `start` would no longer be aligned, and the kernel may have
-    /// pinned the pages.
-    memory: Vec<u8>,
-    /// The index of the first aligned byte in `memory`.
-    start: usize,
-    /// The number of usable bytes from `start` on. It is a multiple of [`BLOCK_BYTES`].
+    memory: MmapMut,
+    /// The number of usable bytes. It is a multiple of [`BLOCK_BYTES`].
     capacity: usize,
     /// The number of bytes in use. It is a multiple of [`BLOCK_BYTES`], and at most `capacity`.
     length: usize,
@@ -42,12 +40,13 @@ impl Aligned {
     /// blocks. Pages that are never touched take no memory.
     pub fn new(capacity_bytes: usize) -> Aligned {
         let capacity = capacity_bytes.next_multiple_of(BLOCK_BYTES);
-        let memory = vec![0; capacity + BLOCK_BYTES];
-        let address = memory.as_ptr().addr();
-        let start = address.next_multiple_of(BLOCK_BYTES) - address;
-        assert!(start < BLOCK_BYTES);
+        let Ok(memory) = MmapMut::map_anon(capacity) else {
+            handle_alloc_error(Layout::array::<u8>(capacity).expect("a buffer has a few MiB"));
+        };
+        // A kernel without huge pages refuses the advice.
+        let _ = memory.advise(Advice::NoHugePage);
         let identity = NEXT_IDENTITY.fetch_add(1, Ordering::Relaxed);
-        Aligned { memory, start, capacity, length: 0, identity, registration: None }
+        Aligned { memory, capacity, length: 0, identity, registration: None }
     }
 
     /// The number of bytes that the buffer can hold.
@@ -72,12 +71,12 @@ impl Aligned {
 
     /// The bytes in use.
     pub fn bytes(&self) -> &[u8] {
-        &self.memory[self.start..self.start + self.length]
+        &self.memory[..self.length]
     }
 
     /// The buffer's whole capacity, including the bytes that are not in use.
     pub fn memory_mut(&mut self) -> &mut [u8] {
-        &mut self.memory[self.start..self.start + self.capacity]
+        &mut self.memory[..self.capacity]
     }
 
     /// The number under which a disk has registered the buffer, if any has.
@@ -146,6 +145,22 @@ mod tests {
             let mut moved = Box::new(buffer);
             assert_eq!(moved.memory_mut().as_ptr(), before, "its bytes stay where they are");
         }
+    }
+
+    #[test]
+    fn it_has_no_huge_pages() {
+        let mut buffer = Aligned::new(4 << 20);
+        let address = buffer.memory_mut().as_ptr().addr();
+        let holds_buffer = |line: &str| {
+            let parse = |hex| usize::from_str_radix(hex, 16).ok();
+            let (start, end) = line.split_once(' ')?.0.split_once('-')?;
+            Some((parse(start)?..parse(end)?).contains(&address))
+        };
+        let maps = std::fs::read_to_string("/proc/self/smaps").expect("/proc is mounted");
+        let mut lines = maps.lines().skip_while(|line| holds_buffer(line) != Some(true));
+        let flags = lines.find(|line| line.starts_with("VmFlags:")).expect("its mapping");
+        let has_huge_pages = std::path::Path::new("/sys/kernel/mm/transparent_hugepage").exists();
+        assert!(flags.contains(" nh") || !has_huge_pages, "{flags}");
     }
 
     #[test]

@@ -111,8 +111,18 @@ fn load_huge_page(file: BorrowedFd<'_>, at: u64) -> io::Result<()> {
     mapping.advise_range(memmap2::Advice::PopulateRead, 0, SMALL_PAGE_BYTES)
 }
 
+/// Reads one byte. Returns 0 at the end of the file, and `EAGAIN` if the byte is not in memory.
 fn read_without_waiting(file: BorrowedFd<'_>, at: u64) -> rustix::io::Result<usize> {
-    preadv2(file, &mut [IoSliceMut::new(&mut [0])], at, ReadWriteFlags::NOWAIT)
+    let bytes_read = preadv2(file, &mut [IoSliceMut::new(&mut [0])], at, ReadWriteFlags::NOWAIT)?;
+    confirm_end(file, at, bytes_read)
+}
+
+/// Linux 5.9 and 5.10 may read nothing from a missing page, as they do at the end of the file.
+fn confirm_end(file: BorrowedFd<'_>, at: u64, bytes_read: usize) -> rustix::io::Result<usize> {
+    if bytes_read == 0 && at < rustix::fs::fstat(file)?.st_size.unsigned_abs() {
+        return Err(Errno::AGAIN);
+    }
+    Ok(bytes_read)
 }
 
 #[cfg(test)]
@@ -138,6 +148,15 @@ mod tests {
         let mostly_whole =
             |part: &[bool]| part.len() < 2 * part.iter().filter(|&&whole| whole).count();
         assert_eq!(mostly_whole(&outcomes[140..]), mostly_whole(&outcomes[..20]), "{outcomes:?}");
+    }
+
+    #[test]
+    fn reading_nothing_before_the_end_means_a_missing_page() {
+        let file = tempfile::tempfile().expect("a temporary file");
+        file.set_len(100).expect("it grows");
+        assert_eq!(confirm_end(file.as_fd(), 99, 1), Ok(1));
+        assert_eq!(confirm_end(file.as_fd(), 99, 0), Err(Errno::AGAIN));
+        assert_eq!(confirm_end(file.as_fd(), 100, 0), Ok(0));
     }
 
     #[test]

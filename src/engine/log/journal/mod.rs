@@ -52,8 +52,8 @@ use in_flight::InFlight;
 pub use file::{JournalError, JournalLayout, make, retire};
 pub use in_flight::{DEPTH_MAX, Written};
 pub use replay::{
-    Conflict, JournalReplay, REPLAY_PART_BYTES_MIN, Replay, Replayed, are_retired, quarantine,
-    replay,
+    Conflict, Dropped, JournalReplay, REPLAY_PART_BYTES_MIN, Replay, Replayed, are_retired,
+    quarantine, replay,
 };
 
 /// No release has written a longer record.

@@ -47,6 +47,26 @@ build_images() {
   chmod -R a+rX secrets
 }
 
+# The builder's cargo checks that the copied sources are a workspace, and delivers the given binary.
+build_from_source() {
+  local sysroot
+  sysroot=$(cd "$top" && rustc --print sysroot)
+  cp -r base builder
+  for library in $(ldd "$sysroot"/bin/{cargo,rustc} | grep -o ' /[^ ]*\|\s/lib[^ ]*' | grep -v "^ $sysroot"); do
+    install -D "$library" "builder$library"
+  done
+  install -D "$binary" builder/built/uringlog
+  install -D /dev/stdin builder/usr/bin/cargo <<'SCRIPT'
+#!/bin/sh
+PATH=/rust/bin:$PATH cargo metadata --no-deps --format-version 1 >/dev/null &&
+  mkdir -p target/release && cp /built/uringlog target/release
+SCRIPT
+  tar -C builder -c . | podman import --quiet --change ENV=PATH=/usr/bin:/bin - localhost/builder >/dev/null
+  podman build --quiet --format docker --pull-never --layers=false --network host --volume "$sysroot:/rust:ro" \
+    --build-arg BUILDER=localhost/builder --build-arg BASE=localhost/shell \
+    -f "$top/packaging/Containerfile.source" -t from-source "$top" >/dev/null
+}
+
 launch() { podman run --detach --pull never --name broker --dns none -p 127.0.0.1:9092:9092 "$@" >/dev/null; }
 has_logged() { [[ $(podman logs broker 2>&1) == *"$1"* ]]; }
 start() { launch "$@"; await has_logged 'ready: broker'; }
@@ -199,4 +219,9 @@ stand_in_under_testcontainers() {
     TESTCONTAINERS_HOST_OVERRIDE=127.0.0.1 \
     timeout 120 java -XX:TieredStopAtLevel=1 -Duser.home="$work" -cp "$testcontainers_jars/*" "$here/StandIn.java" \
     localhost/stand-in:latest sh -c 'echo one | "$0" produce t && [ "$("$0" consume t)" = one ]' "$binary"
+}
+
+image_from_a_clone_keeps_records() {
+  build_from_source
+  keeps_records 65532 plain-file -v data:/var/lib/uringlog from-source
 }

@@ -87,6 +87,9 @@ fn commands(text: &str) -> Vec<Vec<String>> {
     let blocks = blocks.map(|rest| rest.split("```").next().expect("a split has a first part"));
     let lines = blocks.flat_map(|block| {
         let joined = block.replace("\\\n", " ").replace(" &&", " |");
+        // A command in the background, or the condition of a loop, is checked like any other.
+        let joined = joined.replace(" &\n", "\n").replace("\nuntil ", "\n");
+        let joined = joined.replace("; do sleep 1; done", "");
         joined.lines().map(str::to_owned).collect::<Vec<_>>()
     });
     lines.flat_map(|line| pipeline(&line)).filter(|words| !words.is_empty()).collect()

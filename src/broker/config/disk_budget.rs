@@ -1,7 +1,7 @@
 //! Fits the server's own files, the commit journals and the reserve, to a small file system.
 //!
-//! By default they take at most a quarter of it. That depends on its size and not on its free space,
-//! so every start comes to the same sizes. Sizes that are given stay.
+//! By default they take at most a quarter of it. That depends on its size and not on its free
+//! space, so every start comes to the same sizes. Sizes that are given stay.
 
 use super::{ServerConfig, WRITE_CACHE_BYTES_DEFAULT};
 use crate::shard::JournalMode;

@@ -64,8 +64,8 @@ impl Chunk {
     /// if the kernel refuses the memory.
     pub fn new(capacity: usize, total: &Arc<AtomicUsize>) -> Option<Chunk> {
         let raw = MmapRaw::from(MmapMut::map_anon(capacity).ok()?);
-        // A huge page costs one page fault instead of 512, and is contiguous for the device. Smaller
-        // chunks must not share one, because registering any of them would lock all of it.
+        // A huge page costs one page fault instead of 512, and is contiguous for the device.
+        // Smaller chunks must not share one, because registering any of them would lock all of it.
         let advice =
             if HUGE_PAGE_BYTES <= capacity { Advice::HugePage } else { Advice::NoHugePage };
         // The chunk also works if the kernel refuses.

@@ -102,8 +102,8 @@ impl<'a> TieredStorage<'a> {
             ),
             Some(_) => format!(
                 "Tiered partitions are not uploaded because their cleanup policy is compact \
-                 ({names}). Set cleanup.policy=delete on their topics, together with retention.ms=-1 \
-                 and retention.bytes=-1 unless their old records may be deleted."
+                 ({names}). Set cleanup.policy=delete on their topics, together with \
+                 retention.ms=-1 and retention.bytes=-1 unless their old records may be deleted."
             ),
         })
     }

@@ -19,8 +19,8 @@ const CONSUMING_PAUSE_FACTOR: u32 = 40;
 const PARTITION_PAUSE: Duration = Duration::from_millis(3);
 
 /// Starts the thread.
-pub fn start(tasks: &mut BackgroundTasks, monitor: Monitor) {
-    tasks.spawn("monitor", move |stopped| run(&monitor, &stopped));
+pub fn start(tasks: &BackgroundTasks, monitor: Monitor) {
+    tasks.begin("monitor", move |stopped| run(&monitor, &stopped));
 }
 
 fn run(monitor: &Monitor, stopped: &Receiver<()>) {

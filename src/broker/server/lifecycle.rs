@@ -332,6 +332,8 @@ impl Server {
         }
         let acceptor =
             Acceptor::start(sockets, dispatcher.clone(), limits).map_err(StartError::Accept)?;
+        let background_tasks =
+            BackgroundTasks::prepare(&shared.config).map_err(StartError::Thread)?;
 
         let setup = ShardsSetup { chosen, arrivals, faults };
         let mut lines = Vec::new();
@@ -371,16 +373,9 @@ impl Server {
         lines.extend(remote_line(&shared));
         lines.extend(ready_lines(&shared, chosen, &shards, &addresses));
         lines.extend(plain_files_line(&shared, chosen));
-        let started = threads::start(&shared, shards.mailboxes.clone(), unwritten_max);
-        let mut background_tasks = match started {
-            Ok(tasks) => tasks,
-            Err(error) => {
-                shards.stop();
-                return Err(StartError::Thread(error));
-            }
-        };
+        threads::start(&background_tasks, &shared, shards.mailboxes.clone(), unwritten_max);
         let monitor = Monitor::new(shared.clone(), shards.mailboxes.clone());
-        unattended::start(&mut background_tasks, monitor.clone());
+        unattended::start(&background_tasks, monitor.clone());
         Ok(Server {
             shared,
             monitor,

@@ -18,7 +18,7 @@ use crate::broker::files::sweep::Sweep;
 use crate::broker::metadata::image::Overrides;
 use crate::broker::state::Shared;
 use crate::broker::state::commands::ShardCommand;
-use crate::config::TopicConfigs;
+use crate::config::{ServerConfig, TopicConfigs};
 use crate::internals::fs;
 use crate::logger;
 use crate::shard::Mailbox;
@@ -34,16 +34,49 @@ const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// also checks for due work.
 const FULL_DISK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The running threads: the control thread, the scrubber, the cache budget and the monitor.
+/// The work of a thread. It must return when its channel is disconnected.
+type Task = Box<dyn FnOnce(mpsc::Receiver<()>) + Send>;
+
+/// The control thread, the scrubber, the cache budget and the monitor.
 pub struct BackgroundTasks {
+    /// The threads that wait for their work, by name.
+    waiting: Vec<(&'static str, mpsc::Sender<Task>)>,
     /// Each thread ends when its sender is dropped.
     stop_senders: Vec<mpsc::Sender<()>>,
     threads: Vec<JoinHandle<()>>,
 }
 
 impl BackgroundTasks {
+    /// Starts the threads that the configuration calls for, without work. They must exist before
+    /// the shards do: at a limit on threads, the kernel's workers would take their places for good.
+    ///
+    /// # Errors
+    /// A thread cannot be started.
+    pub fn prepare(config: &ServerConfig) -> std::io::Result<BackgroundTasks> {
+        let mut names = vec!["control", "monitor"];
+        names.extend((0 < config.scrub_bytes_per_second).then_some("scrubber"));
+        names.extend((0 < config.cache_bytes_max.0).then_some("cache-budget"));
+
+        let mut tasks =
+            BackgroundTasks { waiting: Vec::new(), stop_senders: Vec::new(), threads: Vec::new() };
+        for name in names {
+            let (sender, receiver) = mpsc::channel::<Task>();
+            let (stop, stopped) = mpsc::channel();
+            let thread = crate::threads::spawn(name, move || {
+                if let Ok(task) = receiver.recv() {
+                    task(stopped);
+                }
+            })?;
+            tasks.waiting.push((name, sender));
+            tasks.stop_senders.push(stop);
+            tasks.threads.push(thread);
+        }
+        Ok(tasks)
+    }
+
     /// Asks each thread to end after its current piece of work.
     pub fn request_stop(&mut self) {
+        self.waiting.clear();
         self.stop_senders.clear();
     }
 
@@ -56,28 +89,22 @@ impl BackgroundTasks {
         }
     }
 
-    /// Starts a further thread. The server can do without it, so a failure is only logged. `run`
-    /// must return when its channel is disconnected.
-    pub fn spawn(&mut self, name: &str, run: impl FnOnce(mpsc::Receiver<()>) + Send + 'static) {
-        let (stop, stopped) = mpsc::channel();
-        match crate::threads::spawn(name, move || run(stopped)) {
-            Ok(thread) => self.threads.push(thread),
-            Err(error) => logger::warn!("{error}"),
+    /// Gives the thread with this name its work, if the configuration has called for that thread.
+    pub fn begin(&self, name: &str, task: impl FnOnce(mpsc::Receiver<()>) + Send + 'static) {
+        if let Some((_, sender)) = self.waiting.iter().find(|(listed, _)| *listed == name) {
+            sender.send(Box::new(task)).expect("the thread waits for its work");
         }
-        self.stop_senders.push(stop);
     }
 }
 
-/// Starts the control thread, and the scrubber and the cache budget if they are configured. The
-/// reserve is to cover `unwritten_max` bytes of the write caches.
-///
-/// # Errors
-/// The control thread cannot be started.
+/// Gives the control thread, the scrubber and the cache budget their work. The reserve is to cover
+/// `unwritten_max` bytes of the write caches.
 pub fn start(
+    tasks: &BackgroundTasks,
     shared: &Arc<Shared>,
     shards: Vec<Mailbox<ShardCommand>>,
     unwritten_max: ByteCount,
-) -> std::io::Result<BackgroundTasks> {
+) {
     let config = &shared.config;
     // All checkpoint files are written together, at the shortest of their intervals. They are
     // small, and this way they agree with each other.
@@ -90,10 +117,11 @@ pub fn start(
     let compared =
         if needs_high_watermarks { Compared::All } else { Compared::AllButHighWatermarks };
     let topic_defaults = TopicConfigs::new(config).resolve(&Overrides::new());
-    let (stop, stopped) = mpsc::channel();
-    let mut control = ControlThread {
-        shared: shared.clone(),
-        shards: shards.clone(),
+    let control_shared = shared.clone();
+    let control_shards = shards.clone();
+    let control = move |stopped| ControlThread {
+        shared: control_shared,
+        shards: control_shards,
         checkpoint_interval_ms,
         last_checkpoint_ms: 0,
         compared,
@@ -106,19 +134,13 @@ pub fn start(
     };
     let check_interval =
         Duration::from_millis(checkpoint_interval_ms).clamp(CHECK_INTERVAL_MIN, CHECK_INTERVAL_MAX);
-    let thread = crate::threads::spawn("control", move || control.run(check_interval))?;
+    tasks.begin("control", move |stopped| control(stopped).run(check_interval));
 
-    let mut tasks = BackgroundTasks { stop_senders: vec![stop], threads: vec![thread] };
-    if 0 < config.scrub_bytes_per_second {
-        let shared = shared.clone();
-        tasks.spawn("scrubber", move |stopped| scrubber::run(shared, shards, stopped));
-    }
-    if 0 < config.cache_bytes_max.0 {
-        let root = shared.log_dir().path().to_owned();
-        let budget = config.cache_bytes_max;
-        tasks.spawn("cache-budget", move |stopped| cache::run(&root, budget, &stopped));
-    }
-    Ok(tasks)
+    let root = shared.log_dir().path().to_owned();
+    let budget = config.cache_bytes_max;
+    tasks.begin("cache-budget", move |stopped| cache::run(&root, budget, &stopped));
+    let shared = shared.clone();
+    tasks.begin("scrubber", move |stopped| scrubber::run(shared, shards, stopped));
 }
 
 /// The control thread's state. Its points in time are milliseconds since the thread's start.

@@ -41,7 +41,12 @@ impl Limits {
 
     /// Whether a request with these readings is answered without any further wait.
     pub fn is_due<R>(&self, readings: &[(usize, Reading<R>)]) -> bool {
-        let bytes: u64 = readings.iter().map(|(_, reading)| reading.counted_bytes().0).sum();
+        // Each shard reads a first batch beyond its limit, but the response keeps only one such.
+        let with_records = readings.iter().filter(|(_, reading)| ByteCount(0) < reading.length());
+        let first = with_records.map(|(index, _)| *index).min();
+        let counted =
+            |(index, reading): &(usize, Reading<R>)| reading.counted_bytes(Some(*index) == first).0;
+        let bytes: u64 = readings.iter().map(counted).sum();
         let awaits_download =
             bytes == 0 && readings.iter().any(|(_, reading)| reading.download.is_some());
         let has_enough = bytes >= self.bytes_min.0 && !awaits_download;
@@ -89,6 +94,8 @@ mod tests {
         let limited = |limit| Reading { reached_limit: Some(ByteCount(limit)), ..found(30) };
         assert!(!limits.is_due(&[(0, found(60)), (1, limited(39))]));
         assert!(limits.is_due(&[(0, found(60)), (1, limited(40))]));
+        assert!(!limits.is_due(&[(0, found(80)), (1, limited(10))]));
+        assert!(limits.is_due(&[(1, found(80)), (0, limited(10))]));
     }
 
     #[test]

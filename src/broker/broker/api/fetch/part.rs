@@ -395,7 +395,7 @@ impl<R: From<ReadSlice>> Reading<R> {
             Some(slice) => {
                 self.response.records = Records::Slice(slice.length);
                 self.is_final = slice.is_of_complete_segment();
-                slice.is_limited
+                slice.is_limited || limit.bytes_max < slice.length
             }
             None => {
                 let is_first_batch_too_large = offset < self.end && !limit.at_least_one;
@@ -434,9 +434,11 @@ impl<R> Reading<R> {
     }
 
     /// The bytes that count towards the request's minimum. A read ends with a whole batch, whereas
-    /// Kafka's ends at the limit, so a read that has reached its limit counts as that limit.
-    pub fn counted_bytes(&self) -> ByteCount {
-        self.length().max(self.reached_limit.unwrap_or_default())
+    /// Kafka's ends at the limit, so a read that has reached its limit counts as that limit. Only
+    /// the first records of a response may exceed it.
+    pub fn counted_bytes(&self, is_first: bool) -> ByteCount {
+        let bytes = self.reached_limit.unwrap_or(self.length());
+        if is_first { bytes.max(self.length()) } else { bytes }
     }
 
     /// Removes the records, and the aborted transactions among them.

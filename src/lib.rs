@@ -29,17 +29,17 @@
 //! | [`Tail`] | a stream of a log's records |
 //! | [`Pending`] | the result of a call, to await or to block on |
 //! | [`LogOptions`] | retention, compaction, size limits, compression and durability |
-//! | [`StoreOptions`] | threads, their cores, and io_uring or plain system calls |
+//! | [`StoreOptions`] | threads, their cores, the journal's size, and the kind of I/O |
 //! | [`Error`] | every reason why a call can fail |
 //!
-//! `docs/library.md` has the manual, with a tokio service. [`Engine`] and [`Partition`] are the
-//! low-level API on which the store and the server are built; `examples/embed.rs` uses them.
+//! `docs/library.md` has the manual, with a tokio service. [`low_level`] is the API on which the
+//! store and the server are built; `examples/embed.rs` uses it.
 //!
 //! # What is stable
 //!
-//! The stable interface is the types and functions on this page, [`runtime`], [`ring::probe`] and
-//! `client`. The other modules are public only so that the tests and benchmarks can use them. They
-//! are hidden here, and may change in any release.
+//! The stable interface is the types on this page, [`low_level`], [`ring::probe`] and `client`.
+//! The other modules are public only so that the tests and benchmarks can use them. They are hidden
+//! here, and may change in any release.
 //!
 //! The default feature `server` adds the broker, the client and the command line.
 //! `default-features = false` leaves them and their dependencies out. What remains is the crate
@@ -97,26 +97,12 @@ pub mod broker {
     };
 }
 
-#[doc(inline)]
-pub use format::batch::{Codec, RecordBatch};
-#[doc(inline)]
-pub use format::names::TopicName;
-#[doc(inline)]
-pub use format::record::{BatchBuilder, NewRecord, RecordView, RecordsIter};
-#[doc(inline)]
-pub use log::{AppendError, AppendOrigin, Appended, Cursors, Durability, LogConfig};
-#[doc(inline)]
-pub use shard::runtime::{self, RuntimeKind};
-#[doc(inline)]
-pub use shard::{
-    Engine, EngineError, EngineKind, EngineOptions, Follow, HighWatermarkWait, Partition,
-    PartitionSpec, ReadError, WriteBehind, now,
-};
-#[doc(inline)]
-pub use units::{ByteCount, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId};
+#[doc(no_inline)]
+pub use low_level::*;
 #[doc(inline)]
 pub use uringlog_engine::{
-    Error, Log, LogOptions, Pending, Record, Store, StoreOptions, StoredRecord, Tail,
+    Codec, Durability, EngineKind, Error, Log, LogOptions, Pending, Record, Store, StoreOptions,
+    StoredRecord, Tail, low_level,
 };
 
 // The types of other crates that the interface uses.

@@ -71,18 +71,32 @@ pub use store::{Error, Log, LogOptions, Pending, Record, Store, StoreOptions, St
 
 #[cfg(target_os = "linux")]
 #[doc(inline)]
-pub use self::{
-    format::batch::{Codec, RecordBatch},
-    format::names::TopicName,
-    format::record::{BatchBuilder, NewRecord, RecordView, RecordsIter},
-    log::{AppendError, AppendOrigin, Appended, Cursors, Durability, LogConfig},
-    shard::runtime::{self, RuntimeKind},
-    shard::{
-        Engine, EngineError, EngineKind, EngineOptions, Follow, HighWatermarkWait, Partition,
-        PartitionSpec, ReadError, WriteBehind, now,
-    },
-    units::{ByteCount, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId},
-};
+pub use self::{format::batch::Codec, log::Durability, shard::EngineKind};
+
+/// The API under the store. [`Engine`](low_level::Engine) and [`Partition`](low_level::Partition)
+/// work on record batches, on one thread that the caller provides.
+///
+/// All these names also exist at the crate's root.
+#[cfg(target_os = "linux")]
+pub mod low_level {
+    #[doc(inline)]
+    pub use crate::{
+        format::batch::RecordBatch,
+        format::names::TopicName,
+        format::record::{BatchBuilder, NewRecord, RecordView, RecordsIter},
+        log::{AppendError, AppendOrigin, Appended, Cursors, LogConfig},
+        shard::runtime::{self, RuntimeKind},
+        shard::{
+            Engine, EngineError, EngineOptions, Follow, HighWatermarkWait, Partition,
+            PartitionSpec, ReadError, WriteBehind, now,
+        },
+        units::{ByteCount, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId},
+    };
+}
+
+#[cfg(target_os = "linux")]
+#[doc(no_inline)]
+pub use low_level::*;
 
 // The types of other crates that the interface uses.
 #[cfg(target_os = "linux")]

@@ -2,6 +2,7 @@
 
 mod appends;
 mod cuts;
+mod failures;
 mod foreign_files;
 mod limits;
 mod losses;

@@ -43,7 +43,34 @@ pub fn of_io(error: &std::io::Error) -> Option<DiskError> {
     error.get_ref()?.downcast_ref().copied()
 }
 
+/// Finds the error with which a message ends, in the words of a [`DiskError`] or of the standard
+/// library.
+pub(crate) fn of_message(message: &str) -> Option<DiskError> {
+    let without_number = [Errno::NOSPC, Errno::NOENT, Errno::MFILE, Errno::NFILE].map(of_errno);
+    if let Some(error) = without_number.iter().find(|error| message.ends_with(&error.to_string())) {
+        return Some(*error);
+    }
+    let (words, number) = message.strip_suffix(')')?.rsplit_once(' ')?;
+    let is_errno = words.ends_with("(errno") || words.ends_with("(os error");
+    // An errno has 12 bits.
+    let errno = number.parse().ok().filter(|errno| is_errno && (1..4096).contains(errno))?;
+    Some(classify(errno))
+}
+
 impl DiskError {
+    /// The error's number, if the kernel has given one.
+    pub(crate) fn errno(self) -> Option<i32> {
+        match self {
+            DiskError::NoSpace => Some(Errno::NOSPC.raw_os_error()),
+            DiskError::NotFound => Some(Errno::NOENT.raw_os_error()),
+            DiskError::UnexpectedEnd => None,
+            DiskError::Transient(errno)
+            | DiskError::Denied(errno)
+            | DiskError::TooManyFiles(errno)
+            | DiskError::Io(errno) => Some(errno),
+        }
+    }
+
     /// Whether space or descriptors have run out. Such a condition can end without a repair.
     pub fn is_shortage(self) -> bool {
         matches!(self, DiskError::NoSpace | DiskError::TooManyFiles(_))

@@ -22,17 +22,22 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rustix::fs::{FallocateFlags, OFlags, StatVfs, fallocate};
+use rustix::io::Errno;
 
 use crate::disk::fs::{self, File};
 use crate::disk::plain::file_system_type;
-use crate::disk::{DiskError, errors};
+use crate::disk::{BLOCK_BYTES, DiskError, errors};
 use crate::format::root_files::RESERVE;
 use crate::logger;
-use crate::units::{ByteCount, Position};
+use crate::units::{ByteCount, Position, u64_of};
 
 /// The reserve may be as large as the free space divided by this number. The rest is needed for
 /// records and recovery.
 const FREE_SPACE_DIVISOR: u64 = 4;
+
+/// The reserve takes this much even if records then have no room. Each start makes the reserve
+/// anew, so it would otherwise dwindle on a disk that stays full.
+const HELD_BYTES_MIN: u64 = 1 << 20;
 
 /// The amount that is given up or taken back at a time. XFS needs about 300 KiB of free space to
 /// create a file.
@@ -147,7 +152,9 @@ impl Reserve {
         };
 
         let requested_bytes = self.base_size.0.saturating_add(extra.0);
-        let target_bytes = requested_bytes.min(affordable_bytes(&self.root));
+        let free_bytes = free_bytes(&self.root);
+        let least_bytes = HELD_BYTES_MIN.min(held_bytes.saturating_add(free_bytes));
+        let target_bytes = requested_bytes.min(least_bytes.max(free_bytes / FREE_SPACE_DIVISOR));
         let useful_bytes_min = self.base_size.0.min(PIECE_BYTES);
         if held_bytes < target_bytes && useful_bytes_min <= target_bytes {
             match self.allocate(target_bytes) {
@@ -256,13 +263,20 @@ impl Reserve {
         remove(&self.root);
     }
 
-    /// Grows the file back to its full length, one piece at a time.
+    /// Grows the file back to its full length, one piece at a time. The pieces shrink to what is
+    /// free, or other programs would get the rest of a piece.
     fn refill(&self, state: &mut State) -> io::Result<()> {
         let file = self.open(OFlags::empty())?;
+        let mut piece_bytes = PIECE_BYTES;
         while 0 < state.given_up {
-            let piece_bytes = state.given_up.min(PIECE_BYTES);
-            fallocate(&file, FallocateFlags::empty(), state.file_length(), piece_bytes)?;
-            state.given_up -= piece_bytes;
+            let bytes = state.given_up.min(piece_bytes);
+            match fallocate(&file, FallocateFlags::empty(), state.file_length(), bytes) {
+                Ok(()) => state.given_up -= bytes,
+                Err(Errno::NOSPC | Errno::DQUOT) if u64_of(BLOCK_BYTES) < piece_bytes => {
+                    piece_bytes /= 2;
+                }
+                Err(errno) => return Err(errno.into()),
+            }
         }
         Ok(())
     }
@@ -354,6 +368,21 @@ impl Loan {
         }
         true
     }
+
+    /// Frees the part of the file that covers these unwritten bytes, which the caller writes next.
+    /// That space does not come back with the end of the loan.
+    pub(crate) fn uncover(&mut self, unwritten: ByteCount) {
+        let mut state = self.reserve.state();
+        let bytes = unwritten.0.min(state.covered);
+        if bytes == 0 {
+            return;
+        }
+        state.covered -= bytes;
+        state.full_length -= bytes;
+        if let Err(error) = self.reserve.shorten(state.file_length()) {
+            logger::warn!("cannot use {RESERVE}: {error}");
+        }
+    }
 }
 
 impl Drop for Loan {
@@ -389,7 +418,7 @@ pub fn disk_bytes(directory: &Path) -> Option<ByteCount> {
 /// this before it writes anything.
 pub fn release_if_short(root: &Path) {
     let Ok(metadata) = fs::symlink_metadata(root.join(RESERVE)) else { return };
-    if metadata.is_file() && affordable_bytes(root) < metadata.len() {
+    if metadata.is_file() && free_bytes(root) / FREE_SPACE_DIVISOR < metadata.len() {
         logger::warn!("the disk is nearly full: {RESERVE} makes room for this start");
         remove(root);
     }
@@ -425,10 +454,9 @@ fn lacks_only_inodes(root: &Path) -> bool {
     lacks_inodes && FREE_BYTES_MIN <= available_bytes(&stats)
 }
 
-/// The size of the largest reserve that the free space allows.
-fn affordable_bytes(root: &Path) -> u64 {
-    let free_bytes = fs::statvfs(root).map_or(0, |stats| available_bytes(&stats));
-    free_bytes / FREE_SPACE_DIVISOR
+/// The free space for a reserve. A file system that cannot tell has none.
+fn free_bytes(root: &Path) -> u64 {
+    fs::statvfs(root).map_or(0, |stats| available_bytes(&stats))
 }
 
 fn available_bytes(stats: &StatVfs) -> u64 {

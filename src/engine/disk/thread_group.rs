@@ -31,6 +31,10 @@ struct Shared {
     poisoning: Notify,
 }
 
+/// Identifies a group among those that exist.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct GroupId(usize);
+
 /// Keeps the calling thread in a group until it is dropped.
 #[must_use]
 pub struct Membership {
@@ -43,9 +47,14 @@ impl ThreadGroup {
         Membership { previous: CURRENT.replace(Some(self.clone())) }
     }
 
+    /// The group's identity.
+    pub fn id(&self) -> GroupId {
+        GroupId(Arc::as_ptr(&self.0).addr())
+    }
+
     /// Whether the calling thread is a member.
     pub fn is_current(&self) -> bool {
-        with_current(|group| Arc::ptr_eq(&group.0, &self.0)) == Some(true)
+        current_id() == Some(self.id())
     }
 
     /// Whether a member has panicked.
@@ -131,6 +140,11 @@ pub fn is_poisoned() -> bool {
 /// The group of the calling thread.
 pub fn current() -> Option<ThreadGroup> {
     with_current(ThreadGroup::clone)
+}
+
+/// The identity of the calling thread's group.
+pub fn current_id() -> Option<GroupId> {
+    with_current(ThreadGroup::id)
 }
 
 fn with_current<T>(look: impl FnOnce(&ThreadGroup) -> T) -> Option<T> {

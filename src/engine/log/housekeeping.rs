@@ -281,6 +281,13 @@ impl PartitionLog {
         Retained { offsets: self.cursors().log_start.0 - old_log_start.0, ..retained }
     }
 
+    /// The time at which the oldest local segment will have outlived `retention.ms`.
+    pub(crate) fn next_expiry(&self) -> Option<Timestamp> {
+        self.config.retention_ms?;
+        let segments = Vec::from_iter(self.segments());
+        retention::next_expiry(self.retention_view(&segments), &self.config)
+    }
+
     /// Deletes only the segments before the log start offset, whatever the retention settings are.
     pub(crate) fn retain_readable(&mut self, now: Timestamp) -> Retained {
         self.retain_by(now, |view, _, _| retention::unreadable(view))
@@ -440,14 +447,18 @@ impl PartitionLog {
         if self.housekeeping.is_in_flight() || self.is_being_cut() {
             return None;
         }
-        let is_backing_off = self.housekeeping.not_before.is_some_and(|retry_at| now < retry_at);
         let (job, steps) = match self.state {
             LogState::Offline(_) if self.can_sync_segments() => self.segment_job(now)?,
             LogState::Offline(_) => return None,
-            LogState::Serving | LogState::ReadOnly(_) if is_backing_off => return None,
+            LogState::Serving | LogState::ReadOnly(_) if self.is_backing_off(now) => return None,
             LogState::Serving | LogState::ReadOnly(_) => self.next_job(now)?,
         };
         Some(self.start_job(job, steps))
+    }
+
+    /// Whether a housekeeping plan has just failed, so that the next one has to wait.
+    pub(crate) fn is_backing_off(&self, now: Timestamp) -> bool {
+        self.housekeeping.not_before.is_some_and(|retry_at| now < retry_at)
     }
 
     /// Whether [`PartitionLog::continue_swap`] may be called.

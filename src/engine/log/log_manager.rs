@@ -131,7 +131,7 @@ impl Logs {
     /// transaction marker, a retention pass or new settings.
     pub fn change<T>(&mut self, number: u32, change: impl FnOnce(&mut PartitionLog) -> T) -> T {
         let entry = self.entries.expect_mut(number);
-        entry.log.short_segment_bytes = entry.short_segment_bytes(self.free_space);
+        entry.follow_free_space(self.free_space);
         let log = &mut entry.log;
         let bytes_before = log.staged_bytes();
         let outcome = change(log);

@@ -442,6 +442,17 @@ impl PartitionLog {
         (readable.next == offset).then_some((readable.segment, readable.at))
     }
 
+    /// The size of the batches from this place on, with those in flight. A log that is out of
+    /// service has refused those, and so has none.
+    pub(crate) fn accepted_bytes_from(&self, segment: Offset, at: Position) -> ByteCount {
+        if self.state != LogState::Serving {
+            return ByteCount(0);
+        }
+        let sealed = self.sealed.iter().rev().take_while(|sealed| segment <= sealed.base);
+        let sealed_bytes: u64 = sealed.map(|sealed| sealed.size.0).sum();
+        ByteCount((sealed_bytes + self.active.size.0).saturating_sub(at.0))
+    }
+
     fn sealed_with_base(&self, base: Offset) -> Option<&SealedSegment> {
         let index = self.sealed.binary_search_by_key(&base, |segment| segment.base).ok()?;
         Some(&self.sealed[index])

@@ -53,7 +53,7 @@ pub async fn run(core: Rc<Core>) {
     let mut previous_tick = now();
     loop {
         core.follow_free_space();
-        tokio::time::sleep(TICK_INTERVAL).await;
+        core.until_next_tick(TICK_INTERVAL).await;
         if core.is_stopped() {
             return;
         }

@@ -430,13 +430,13 @@ impl Core {
     }
 }
 
-/// Whether a log is dirty enough, overdue, or only partly cleaned by its last round.
+/// Whether a log is dirty enough, overdue, awaited, or only partly cleaned by its last round.
 fn is_round_due(cell: &PartitionCell, cleanable: &Cleanable) -> bool {
     let ratio_min = cell.log().config().cleanable_ratio_millionths;
     // The ratio counts a partly cleaned segment as both clean and dirty. By the ratio alone, a log
     // with more keys than the map holds would never be finished.
-    let is_unfinished = cleanable.dirty.0 > 0 && cell.log().is_partly_cleaned();
-    cleanable.is_due(ratio_min) || is_unfinished
+    let is_unfinished = cell.log().is_partly_cleaned() || cell.is_compaction_awaited.get();
+    cleanable.is_due(ratio_min) || (cleanable.dirty.0 > 0 && is_unfinished)
 }
 
 /// Whether all transaction indexes of a log are confirmed. A round relies on them when it removes

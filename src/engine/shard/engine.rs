@@ -45,6 +45,7 @@ use crate::shard::read_ahead::ReadAhead;
 use crate::shard::reader::{Allowance, CHECKS_MAX};
 use crate::shard::records::Records;
 use crate::shard::recovery::{LastStop, Recovered};
+use crate::shard::rest::Rest;
 use crate::shard::runtime;
 use crate::shard::scheduling::Scheduling;
 use crate::shard::sealed::SealedFiles;
@@ -174,6 +175,8 @@ pub struct Core {
     pub(super) records: Records,
     /// The state of the background syncs and the durable points.
     pub(super) maintenance: Maintenance,
+    /// The state of the timers' rest.
+    pub(super) rest: Rest,
     /// Notified when the write cache gets its first unwritten bytes.
     pub(crate) unwritten_begun: Notify,
     /// The plans whose outcome goes to a waiting task and not to their log.
@@ -262,6 +265,7 @@ impl Engine {
             turn_begun: Notify::new(),
             records: Records::default(),
             maintenance: Maintenance::default(),
+            rest: Rest::default(),
             unwritten_begun: Notify::new(),
             awaited_plans: RefCell::default(),
             splices: RefCell::default(),

@@ -5,6 +5,7 @@
 //! until a write succeeds. The reserve takes the pieces back once there is space again. *Headroom*
 //! is space that is allocated beyond the end of a log's files, where no other program can take it.
 
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -309,19 +310,51 @@ impl Partition {
     /// worthwhile.
     pub(crate) async fn make_room(&self, bytes: ByteCount, loan: &mut Loan) -> bool {
         let Partition { core, cell, .. } = self;
+        if !self.until_resumable().await {
+            return false;
+        }
+        if lacks_space(cell) {
+            return core.resume_with_loan(cell, loan, bytes, now());
+        }
+        cell.log().append_refusal().is_none() && loan.extend()
+    }
+
+    /// Resumes a read-only log with space from the reserve. Returns whether the log serves.
+    pub(crate) async fn resume_for_cut(&self, loan: &RefCell<Loan>) -> bool {
+        let Partition { core, cell, .. } = self;
+        if !self.until_resumable().await {
+            return false;
+        }
+        if lacks_space(cell) {
+            let mut loan = loan.borrow_mut();
+            loan.uncover(cell.log().unwritten_bytes());
+            while core.resume_one(cell, now()) == Some(DiskError::NoSpace) {
+                if !core.in_turn(|logs| logs.may_resume(cell.number)) || !loan.extend() {
+                    break;
+                }
+            }
+        }
+        self.state() == LogState::Serving
+    }
+
+    /// Waits until the log may resume, or no longer lacks space. Returns `false` if it never does.
+    async fn until_resumable(&self) -> bool {
+        let Partition { core, cell, .. } = self;
         for _ in 0..ABORT_PAUSES_MAX {
             if core.is_stopped() || cell.is_removed() {
                 return false;
             }
-            if !lacks_space(cell) {
-                let takes_appends = cell.log().append_refusal().is_none();
-                return takes_appends && loan.extend();
-            }
-            if core.in_turn(|logs| logs.may_resume(cell.number)) {
-                return core.resume_with_loan(cell, loan, bytes, now());
+            if !lacks_space(cell) || core.in_turn(|logs| logs.may_resume(cell.number)) {
+                return true;
             }
             tokio::time::sleep(ABORT_PAUSE).await;
         }
         false
+    }
+
+    /// Makes the log's segments follow its size while space is short, so that a deletion of most
+    /// records frees most of the space.
+    pub(crate) fn follow_size_when_short(&self) {
+        self.core.in_turn(|logs| logs.follow_size_when_short(self.cell.number));
     }
 }

@@ -116,7 +116,7 @@ async fn schedule_syncs(
 
         let priority = core.in_turn(|logs| logs.writeback_priority(policy, uptime_ms));
         core.set_writeback_priority(priority);
-        tokio::time::sleep(CHECK_EVERY).await;
+        core.until_next_check(CHECK_EVERY).await;
     }
 }
 
@@ -126,7 +126,7 @@ async fn record_points(core: Rc<Core>) {
     while !core.is_stopped() {
         let frames = core.in_turn(Logs::take_checkpoints);
         core.write_points(frames).await;
-        tokio::time::sleep(CHECK_EVERY).await;
+        core.until_next_check(CHECK_EVERY).await;
     }
 }
 

@@ -38,6 +38,7 @@ pub(crate) mod reader;
 pub(crate) mod recovery;
 mod remote;
 mod replica;
+mod rest;
 mod retention_log;
 pub mod runtime;
 mod scheduling;

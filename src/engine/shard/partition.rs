@@ -96,6 +96,8 @@ pub struct PartitionCell {
     pub(crate) headroom: Cell<Option<Headroom>>,
     /// Whether compaction has failed permanently. The cleaner skips the log until the next start.
     pub(crate) is_uncleanable: Cell<bool>,
+    /// Whether appends wait for a compaction, which is then due however little is dirty.
+    pub(super) is_compaction_awaited: Cell<bool>,
     /// The records that may be lost because a sync has failed.
     pub(crate) unsynced: OnceCell<Arc<Unsynced>>,
     /// The first offset of a replica that is known to be damaged or missing.
@@ -138,6 +140,7 @@ impl PartitionCell {
             is_coordinator_log: Cell::new(false),
             headroom: Cell::new(None),
             is_uncleanable: Cell::new(false),
+            is_compaction_awaited: Cell::new(false),
             unsynced: OnceCell::new(),
             damaged_from: Cell::new(None),
             trust: RefCell::default(),

@@ -116,9 +116,19 @@ impl Partition {
     /// Makes the stored records durable, in the page-cache mode too. Returns `false` if the log
     /// stops serving or is truncated first.
     pub async fn sync_stored(&self) -> bool {
+        self.sync_until(|log| log.cursors().durable_end).await
+    }
+
+    /// Makes the stored records durable in the log's own files. Returns `false` unless the log
+    /// serves.
+    pub(crate) async fn sync_files(&self) -> bool {
+        self.sync_until(PartitionLog::files_synced_end).await && self.state() == LogState::Serving
+    }
+
+    async fn sync_until(&self, synced_end: fn(&PartitionLog) -> Offset) -> bool {
         const POLL_INTERVAL: Duration = Duration::from_millis(1);
         let end = self.stored_end();
-        while self.cursors().durable_end < end {
+        while synced_end(&self.cell.log()) < end {
             let is_serving = !self.core.is_stopped() && self.state() == LogState::Serving;
             let was_truncated = self.stored_end() < end;
             if !is_serving || was_truncated {

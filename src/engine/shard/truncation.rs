@@ -6,6 +6,7 @@
 use std::cell::Cell;
 use std::future::Future;
 use std::pin::Pin;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -19,7 +20,7 @@ use crate::disk::workers::Workers;
 use crate::disk::{DiskError, Finished, Plan, StepFailure, errors};
 use crate::format::journal::PartitionName;
 use crate::log::recovery::{TruncatedLog, TruncationJob};
-use crate::log::{AppendError, Cause, Completed, FileName, RemoteStart, Truncation};
+use crate::log::{AppendError, Cause, Completed, FileName, OpenError, RemoteStart, Truncation};
 use crate::shard::create::left_open;
 use crate::shard::engine::{now, on};
 use crate::shard::partition::{Partition, PartitionCell};
@@ -60,6 +61,24 @@ type RecordedCut = Option<Result<(), Box<dyn std::error::Error>>>;
 
 /// Adds to a job what only the caller of a truncation knows.
 type AdjustJob = Box<dyn FnOnce(&mut TruncationJob)>;
+
+/// Runs when a step of a truncation has found no space, and says whether to repeat the step.
+/// Otherwise the log goes offline.
+pub(crate) type MakeRoom = Rc<dyn Fn() -> Pin<Box<dyn Future<Output = bool>>>>;
+
+/// A truncation with what its caller adds.
+struct Request {
+    truncation: Truncation,
+    adjust: AdjustJob,
+    make_room: MakeRoom,
+}
+
+impl Request {
+    fn new(truncation: Truncation) -> Request {
+        let make_room: MakeRoom = Rc::new(|| Box::pin(async { false }));
+        Request { truncation, adjust: Box::new(|_| {}), make_room }
+    }
+}
 
 /// The resources that a shard's truncations share.
 pub struct Truncations {
@@ -108,7 +127,7 @@ impl Partition {
     /// # Errors
     /// [`TruncateError`].
     pub async fn truncate_to(&self, offset: Offset) -> Result<Offset, TruncateError> {
-        self.truncate(Truncation::To(offset), Box::new(|_| {})).await
+        self.truncate(Request::new(Truncation::To(offset))).await
     }
 
     /// Removes all batches, durably. The log begins anew at `offset`.
@@ -116,7 +135,7 @@ impl Partition {
     /// # Errors
     /// [`TruncateError`].
     pub async fn restart_at(&self, offset: Offset) -> Result<Offset, TruncateError> {
-        self.truncate(Truncation::RestartAt(offset), Box::new(|_| {})).await
+        self.truncate(Request::new(Truncation::RestartAt(offset))).await
     }
 
     /// Returns the offset at which the first corrupt range begins. A truncation to this offset
@@ -131,31 +150,35 @@ impl Partition {
     /// the bucket.
     pub(crate) async fn restart_after(&self, remote: RemoteStart) -> Result<Offset, TruncateError> {
         let truncation = Truncation::RestartAt(remote.catalog.log_start);
-        self.truncate(truncation, Box::new(|job| job.continue_after(remote))).await
+        let adjust: AdjustJob = Box::new(|job| job.continue_after(remote));
+        self.truncate(Request { adjust, ..Request::new(truncation) }).await
     }
 
-    /// Like [`Partition::truncate_to`], for an offset whose place between two batches is known.
-    pub(crate) async fn truncate_at(
+    /// Makes a store's log end at `offset`. `place` is the segment and the position at which the
+    /// last kept batch ends. Without it, no batch is kept.
+    pub(crate) async fn cut(
         &self,
         offset: Offset,
-        segment: Offset,
-        at: Position,
+        place: Option<(Offset, Position)>,
+        make_room: MakeRoom,
     ) -> Result<Offset, TruncateError> {
-        self.truncate(Truncation::To(offset), Box::new(move |job| job.end_at(offset, segment, at)))
-            .await
+        let request = match place {
+            Some((segment, at)) => {
+                let adjust: AdjustJob = Box::new(move |job| job.end_at(offset, segment, at));
+                Request { truncation: Truncation::To(offset), adjust, make_room }
+            }
+            None => Request { make_room, ..Request::new(Truncation::RestartAt(offset)) },
+        };
+        self.truncate(request).await
     }
 
     /// Runs a truncation in a separate task, after the partition's earlier truncations.
-    async fn truncate(
-        &self,
-        truncation: Truncation,
-        adjust: AdjustJob,
-    ) -> Result<Offset, TruncateError> {
+    async fn truncate(&self, request: Request) -> Result<Offset, TruncateError> {
         let (sender, receiver) = oneshot::channel();
         let partition = self.clone();
         supervision::spawn(async move {
             let _guard = partition.cell.cuts.lock.lock().await;
-            let result = partition.truncate_locked(truncation, adjust).await;
+            let result = partition.truncate_locked(request).await;
             // The caller may have been cancelled.
             let _ = sender.send(result);
         });
@@ -163,11 +186,8 @@ impl Partition {
     }
 
     /// Runs a truncation. The caller holds the partition's truncation lock.
-    async fn truncate_locked(
-        &self,
-        truncation: Truncation,
-        adjust: AdjustJob,
-    ) -> Result<Offset, TruncateError> {
+    async fn truncate_locked(&self, request: Request) -> Result<Offset, TruncateError> {
+        let Request { truncation, adjust, make_room } = request;
         self.check_attached()?;
         if self.cell.log().is_replica() && self.leadership().is_some() {
             return Err(TruncateError::Leading);
@@ -182,11 +202,11 @@ impl Partition {
             flag.store(true, Ordering::SeqCst);
         }
         self.cell.block_reads();
-        let result = self.replace_log(truncation, adjust).await;
+        let result = self.replace_log(truncation, adjust, &make_room).await;
         self.cell.unblock_reads();
         result?;
 
-        self.record_cut().await?;
+        self.record_cut(&make_room).await?;
         self.cell.log_mut().end_truncation();
         self.check_accepts_appends()?;
         Ok(self.cursors().next)
@@ -204,11 +224,12 @@ impl Partition {
         &self,
         truncation: Truncation,
         adjust: AdjustJob,
+        make_room: &MakeRoom,
     ) -> Result<(), TruncateError> {
         self.prepare_cut().await?;
         let mut job = self.core.in_turn(|logs| logs.start_cut(self.cell.number, truncation));
         adjust(&mut job);
-        let truncated = match self.run_cut(job).await {
+        let truncated = match self.run_cut(job, make_room).await {
             Ok(truncated) => truncated,
             Err(reason) => return Err(self.take_offline(reason)),
         };
@@ -260,12 +281,25 @@ impl Partition {
     }
 
     /// Runs the cut on a worker thread, and opens the resulting log's files on the shard's disk.
-    async fn run_cut(&self, job: TruncationJob) -> Result<TruncatedLog, OfflineReason> {
-        let faults = self.core.options.faults.clone();
-        let cut = move || job.run(&mut PlainDisk::new(usize::MAX, faults), now());
-        let truncated = on(&self.core.truncations.workers, cut)
-            .await
-            .map_err(|error| OfflineReason { cause: error.cause, message: error.to_string() })?;
+    async fn run_cut(
+        &self,
+        job: TruncationJob,
+        make_room: &MakeRoom,
+    ) -> Result<TruncatedLog, OfflineReason> {
+        let job = Arc::new(job);
+        let truncated = loop {
+            let job = job.clone();
+            let faults = self.core.options.faults.clone();
+            let cut = move || job.run(&mut PlainDisk::new(usize::MAX, faults), now());
+            let error = match on(&self.core.truncations.workers, cut).await {
+                Ok(truncated) => break truncated,
+                Err(error) => error,
+            };
+            let lacks_space = matches!(error.cause, Cause::Write { error: DiskError::NoSpace, .. });
+            if !lacks_space || !make_room().await {
+                return Err(OfflineReason { cause: error.cause, message: error.to_string() });
+            }
+        };
 
         let Finished { plan, result } = self.core.run(truncated.log.move_in()).await;
         let Err(StepFailure { step: failed_step, error, .. }) = result else {
@@ -282,9 +316,9 @@ impl Partition {
 
     /// Updates the durable points and checkpoints. One from before the cut would mark the removed
     /// offsets as durable, although new batches will get those offsets.
-    async fn record_cut(&self) -> Result<(), TruncateError> {
+    async fn record_cut(&self, make_room: &MakeRoom) -> Result<(), TruncateError> {
         let Some(name) = self.cell.log().name() else { return Ok(()) };
-        match self.update_root_files(name).await {
+        match self.update_root_files(name, make_room).await {
             Some(Ok(())) => Ok(()),
             Some(Err(error)) if self.check_attached().is_ok() => {
                 let message = error.to_string();
@@ -300,9 +334,12 @@ impl Partition {
         }
     }
 
-    async fn update_root_files(&self, name: PartitionName) -> RecordedCut {
-        if let Err(error) = self.core.void_points(name).await {
-            return Some(Err(format!("writing durable-points: {error}").into()));
+    async fn update_root_files(&self, name: PartitionName, make_room: &MakeRoom) -> RecordedCut {
+        while let Err(error) = self.core.void_points(name).await {
+            let lacks_space = matches!(error, OpenError::Disk { error: DiskError::NoSpace, .. });
+            if !lacks_space || !make_room().await {
+                return Some(Err(format!("writing durable-points: {error}").into()));
+            }
         }
         let recording = self.core.hooks.borrow().record_cut.as_ref().map(|record| record(name));
         match recording {

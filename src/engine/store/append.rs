@@ -8,6 +8,7 @@ use smallvec::SmallVec;
 use super::ledger::Ticket;
 use super::open_log::OpenLog;
 use super::shard::Shard;
+use super::write::Write;
 use super::{Error, Log, LogOptions, Pending, Record};
 use crate::format::batch::{Codec, HEADER_BYTES};
 use crate::format::record::BatchBuilder;
@@ -71,15 +72,20 @@ pub(super) struct Batches {
 }
 
 impl Batches {
-    /// Adds an append to the batch of its log, or fails the append if it is invalid.
+    /// Adds an append to the batch of its log, or fails the append if it is invalid. At the bound
+    /// of a compacted log, the append waits for a compaction.
     pub fn add(&mut self, shard: &Rc<Shard>, log: Rc<OpenLog>, append: Append, now: Timestamp) {
         let batch = self.by_log.entry(log.handle.id()).or_insert_with(|| Batch::new(log.clone()));
         if !batch.has_room(&append) {
-            let full_batch = std::mem::replace(batch, Batch::new(log));
+            let full_batch = std::mem::replace(batch, Batch::new(log.clone()));
             full_batch.submit(shard);
         }
         match batch.admit(&append) {
             Ok(()) => batch.add(append, now),
+            Err(Error::Full { .. }) if !is_barred(&append) && log.may_compact_for_room() => {
+                self.submit(shard);
+                shard.hold_for_compaction(log, Write::Append(append));
+            }
             Err(error) => {
                 shard.queue.release(append.bytes_max);
                 append.ticket.refuse(error);
@@ -93,6 +99,12 @@ impl Batches {
             batch.submit(shard);
         }
     }
+}
+
+/// Whether an earlier failure fails this append too.
+fn is_barred(append: &Append) -> bool {
+    let receipt = &append.ticket.receipt;
+    receipt.log.ledger().check(receipt.number).is_err()
 }
 
 struct Batch {
@@ -135,7 +147,7 @@ impl Batch {
         append.check(&options)?;
 
         let Some(limit) = options.bytes_max else { return Ok(()) };
-        let size = self.log.size.get() + u64_of(self.builder.size() - HEADER_BYTES);
+        let size = self.log.size_with_unfinished() + u64_of(self.builder.size() - HEADER_BYTES);
         if 0 < size && limit < size + u64_of(HEADER_BYTES + append.bytes_max) {
             return Err(Error::Full { size, limit });
         }
@@ -164,9 +176,6 @@ impl Batch {
         let finish = move |result: Result<Offset, AppendError>| {
             let result =
                 result.map_err(|error| shard.root_cause(&finished_log, Error::from_append(error)));
-            if result.is_err() {
-                finished_log.measure();
-            }
             finished_log.publish_offsets();
             shard.queue.release(admitted_bytes);
             for Caller { ticket, offset_delta } in callers {

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use rustc_hash::FxHashMap;
 
@@ -28,9 +29,14 @@ use crate::shard::journals::{self, Journals};
 use crate::shard::recovery::LastStop;
 use crate::units::{ByteCount, Offset, PartitionId, TopicId};
 
+/// Each shard that is not idle asks for a look at the reserve every second.
+const RESERVE_PAUSE_MIN: Duration = Duration::from_millis(500);
+
 pub(super) struct Catalog {
     /// Every log of the store. A log that could not be opened has its error in place of an entry.
     logs: BTreeMap<TopicName, Result<Entry, Error>>,
+    /// The deleted logs of which the close may still have to report a dropped call.
+    deleted_logs: Vec<Log>,
     shards: Vec<ShardThread>,
     /// The number of logs that were assigned to shards so far. The assignment is round-robin.
     assigned_logs: usize,
@@ -38,6 +44,7 @@ pub(super) struct Catalog {
     /// The limit on *unwritten* bytes, which are in a commit journal but not yet in a segment. A
     /// replay after a crash needs disk space for them.
     unwritten_bytes_max: ByteCount,
+    reserve_maintained_at: Option<Instant>,
     directory: Directory,
 }
 
@@ -58,10 +65,12 @@ impl Catalog {
         let directory = Directory::open(path, shard_count, control.liveness.threads.clone())?;
         let mut catalog = Catalog {
             logs: BTreeMap::new(),
+            deleted_logs: Vec::new(),
             shards: Vec::new(),
             assigned_logs: 0,
             control,
             unwritten_bytes_max: options.unwritten_bytes_max(),
+            reserve_maintained_at: None,
             directory,
         };
         catalog.start_shards(options)?;
@@ -90,7 +99,7 @@ impl Catalog {
         for number in 0..options.threads {
             let shard = ShardThread::start(ThreadSetup {
                 thread: options.thread_options(number),
-                liveness: self.control.liveness.clone(),
+                control: self.control.clone(),
                 engine: engine.clone(),
                 may_fall_back: options.kind.is_none(),
                 directory: self.directory.shared.clone(),
@@ -151,7 +160,7 @@ impl Catalog {
 
         for (name, opening) in openings {
             let entry = opening.and_then(|(pending, entry)| {
-                pending.wait()?;
+                pending.wait_for_shard()?;
                 Ok(entry)
             });
             if let Err(error) = &entry {
@@ -259,7 +268,13 @@ impl Catalog {
         let config = initial_config(TopicId::random(), &options);
         let entry = self.new_entry(&name, config.clone(), options);
         let log = entry.log.clone();
-        opening::create(&log, &entry.config).wait()?;
+        if let Err(error) = opening::create(&log, &entry.config).wait_for_shard() {
+            // Another error may say that the folder has records, which must stay.
+            if matches!(error, Error::DiskFull(_)) {
+                self.directory.remove_unfinished(&name);
+            }
+            return Err(error);
+        }
         self.logs.insert(name.clone(), Ok(entry));
         if let Err(error) = self.directory.write_config(&name, &config) {
             // The caller needs the original error, even if this cleanup fails too.
@@ -292,7 +307,7 @@ impl Catalog {
             open_log.configure(options);
             Ok(())
         });
-        pending.wait()
+        pending.wait_for_shard()
     }
 
     pub fn delete(&mut self, name: &str) -> Result<(), Error> {
@@ -300,6 +315,8 @@ impl Catalog {
         let Some(entry) = self.logs.remove(&name) else {
             return Err(Error::NotFound(name.to_string()));
         };
+        self.deleted_logs.retain(Log::may_fail_close);
+        self.deleted_logs.extend(entry.iter().map(|entry| entry.log.clone()));
         let shard_result = entry.and_then(|entry| self.delete_open_log(entry.log));
         if shard_result.is_ok() {
             return Ok(());
@@ -320,7 +337,9 @@ impl Catalog {
         let partition = partition_of(&log);
         let deleted_place = self.directory.deleted_place(log.topic());
         let deleted_name = deleted_place.name.clone();
-        queue.call(move |shard| async move { shard.retire(&log, deleted_place).await }).wait()?;
+        queue
+            .call(move |shard| async move { shard.retire(&log, deleted_place).await })
+            .wait_for_shard()?;
 
         self.directory.remove_deleted(&deleted_name);
         // `None` voids the log's durable points.
@@ -329,7 +348,11 @@ impl Catalog {
     }
 
     /// Checks whether the disk is full, and refills the reserve of disk space.
-    pub fn maintain_reserve(&self) {
+    pub fn maintain_reserve(&mut self) {
+        if self.reserve_maintained_at.is_some_and(|time| time.elapsed() < RESERVE_PAUSE_MIN) {
+            return;
+        }
+        self.reserve_maintained_at = Some(Instant::now());
         self.directory.shared.reserve.look();
         self.directory.shared.maintain_reserve(self.unwritten_bytes_max);
     }
@@ -357,7 +380,10 @@ impl Catalog {
             CloseError::Poisoned(_) => Error::Poisoned,
             CloseError::Journal(error) => Error::from_engine(error.into()),
             CloseError::Marker(error) => Error::from_file(&self.directory.path, &error),
-        })
+        })?;
+
+        let logs = self.logs.values().flatten().map(|entry| &entry.log);
+        logs.chain(&self.deleted_logs).try_for_each(|log| log.ledger().unseen.check_reported())
     }
 
     fn entry(&self, name: &TopicName) -> Result<&Entry, Error> {

@@ -2,17 +2,14 @@
 //! that no shard waits for a file of the store itself.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicIsize;
-use std::sync::mpsc::{self, RecvTimeoutError};
-use std::time::{Duration, Instant};
+use std::sync::mpsc;
 
+use super::backlog::Backlog;
 use super::catalog::Catalog;
 use super::liveness::Liveness;
 use super::pending::Reply;
 use super::{Error, Pending};
 use crate::disk::thread_group::{self, contain_panic};
-
-const RESERVE_CHECK_EVERY: Duration = Duration::from_secs(1);
 
 enum Job {
     Run(Box<dyn FnOnce(&mut Catalog) + Send>),
@@ -24,9 +21,7 @@ enum Job {
 pub(super) struct Control {
     sender: mpsc::Sender<Job>,
     pub liveness: Liveness,
-    /// The memory of the store's unfinished appends whose results were dropped. A shard may
-    /// subtract an append just before its caller has added it.
-    pub dropped_bytes: Arc<AtomicIsize>,
+    pub backlog: Arc<Backlog>,
 }
 
 /// The control thread's end of the channel of jobs.
@@ -37,10 +32,7 @@ pub(super) struct Jobs {
 impl Control {
     pub fn new() -> (Control, Jobs) {
         let (sender, receiver) = mpsc::channel();
-        (
-            Control { sender, liveness: Liveness::new(), dropped_bytes: Arc::default() },
-            Jobs { receiver },
-        )
+        (Control { sender, liveness: Liveness::new(), backlog: Arc::default() }, Jobs { receiver })
     }
 
     /// Runs `work` on the control thread.
@@ -54,6 +46,12 @@ impl Control {
         self.send(|reply| Job::Run(Box::new(|catalog| reply.send(work(catalog)))))
     }
 
+    /// Has the control thread look after the reserve.
+    pub fn maintain_reserve(&self) {
+        // After the close there is nothing to maintain.
+        let _ = self.sender.send(Job::Run(Box::new(Catalog::maintain_reserve)));
+    }
+
     /// Closes the store. That is also needed after a panic, to unlock the directory.
     pub fn close(&self) -> Pending<()> {
         if !self.liveness.process.is_current() {
@@ -63,7 +61,7 @@ impl Control {
     }
 
     fn send<T>(&self, job: impl FnOnce(Reply<T>) -> Job) -> Pending<T> {
-        let (reply, pending) = Pending::new();
+        let (reply, pending) = Pending::new(&self.liveness);
         match self.sender.send(job(reply)) {
             Ok(()) => pending,
             Err(_) => Pending::failed(self.liveness.cause_of_end()),
@@ -74,17 +72,10 @@ impl Control {
 impl Jobs {
     /// Runs the jobs until the store is closed.
     pub fn serve(self, mut catalog: Catalog) {
-        let mut last_reserve_check = Instant::now();
         let close_reply = loop {
-            match self.receiver.recv_timeout(RESERVE_CHECK_EVERY) {
-                Ok(Job::Run(work)) => run_unless_poisoned(|| work(&mut catalog)),
-                Ok(Job::Close(reply)) => break reply,
-                Err(RecvTimeoutError::Timeout) => {}
-                Err(RecvTimeoutError::Disconnected) => unreachable!("the catalog has a sender"),
-            }
-            if last_reserve_check.elapsed() >= RESERVE_CHECK_EVERY {
-                run_unless_poisoned(|| catalog.maintain_reserve());
-                last_reserve_check = Instant::now();
+            match self.receiver.recv().expect("the catalog has a sender") {
+                Job::Run(work) => run_unless_poisoned(|| work(&mut catalog)),
+                Job::Close(reply) => break reply,
             }
         };
 

@@ -1,30 +1,41 @@
 //! Cuts of a log. The engine's [truncation](crate::log::truncation) takes many steps, and a crash
 //! may leave any of them. So a cut is first noted in the log's config, and whoever opens a log with
 //! such a note completes the cut. No append is stored before the note is gone.
+//!
+//! A lack of room refuses a cut only before the note. After it, a step that finds no space borrows
+//! from the reserve. If that has no more, the cut *stalls*: its caller has its result, and the log
+//! answers with `DiskFull` until the step succeeds.
 
+use std::cell::RefCell;
 use std::io;
 use std::path::Path;
+use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
 
 use super::Error;
 use super::open_log::OpenLog;
 use super::shard::Shard;
 use crate::disk::fs;
 use crate::disk::plain::PlainDisk;
+use crate::disk::reserve::{Loan, Need};
 use crate::format::journal::PartitionName;
 use crate::format::store::{CONFIG_NAME, Cut, StoredConfig};
 use crate::format::{clean_shutdown, loss_report, stored};
-use crate::log::Truncation;
 use crate::log::recovery::truncate_files;
+use crate::log::{AppendError, Truncation};
 use crate::shard::durable_points::DurablePoints;
 use crate::shard::engine::on;
 use crate::shard::losses::LossReport;
+use crate::shard::truncation::{MakeRoom, TruncateError};
 use crate::shard::{EngineError, now};
 use crate::units::{ByteCount, Offset, PartitionId, Position};
 
 /// Offsets are signed on disk, and a log needs room to grow.
 const RESTART_OFFSET_MAX: u64 = 1 << 62;
+/// The pause between the attempts of a stalled cut.
+const STALL_PAUSE: Duration = Duration::from_millis(200);
 
 /// The cuts of a log since its opening, by which followers learn that their records are gone.
 #[derive(Default)]
@@ -56,18 +67,16 @@ impl CutHistory {
 
 impl OpenLog {
     /// Carries out a cut. All earlier appends have their results, and all later ones wait.
-    pub async fn cut(&self, shard: &Shard, mut cut: Cut) -> Result<(), Error> {
+    pub async fn cut(self: &Rc<Self>, shard: &Shard, mut cut: Cut) -> Result<(), Error> {
         if !self.options.borrow().is_truncatable {
             return Err(Error::InvalidOption(
                 "only a log created as truncatable can be cut".to_owned(),
             ));
         }
-        // The records that stay must be durable before the note says where they end.
-        self.sync().await?;
         let mut place = None;
         match cut {
             Cut::Truncate(offset) if offset.0 == self.check_offset(offset.0)? => {
-                return self.check_serving();
+                return self.sync().await;
             }
             Cut::Truncate(offset) if offset == self.partition.cursors().log_start => {
                 cut = Cut::Restart(offset)
@@ -78,7 +87,9 @@ impl OpenLog {
             }
             Cut::Restart(_) => {}
         }
-        self.check_serving()?;
+        // The records that stay must be durable before the note says where they end.
+        let loan = Rc::new(RefCell::new(shard.reserve.loan(Need::Freeing, "a cut of a log")));
+        self.sync_files(&loan).await?;
         let noted = self.store(shard, move |config| config.extras.cut = Some(cut)).await;
         let config = self.config.clone();
         if noted.is_err() && on(&shard.openers, move || config.is_as_on_disk()).await {
@@ -90,7 +101,8 @@ impl OpenLog {
         self.handle.cuts().add(cut.end().0);
         self.is_being_cut.set(true);
         self.cut_changed.notify_waiters();
-        let result = if noted.is_ok() { self.cut_files(shard, cut, place).await } else { noted };
+        let result =
+            if noted.is_ok() { self.cut_files(shard, cut, place, &loan).await } else { noted };
         let result = result.map_err(|error| {
             Error::Io(format!("the log is offline until the store is opened again: {error}"))
         });
@@ -104,14 +116,58 @@ impl OpenLog {
 
     /// Waits while a cut changes the files, and returns the number of cuts so far.
     pub async fn between_cuts(&self) -> Result<u64, Error> {
-        while self.is_being_cut.get() {
+        while self.is_being_cut.get() && self.failure.borrow().is_none() {
             self.cut_changed.notified().await;
         }
         self.failure.borrow().clone().map_or(Ok(self.handle.cuts().count()), Err)
     }
 
-    fn check_serving(&self) -> Result<(), Error> {
-        self.partition.cell.log().append_refusal().map(Error::from_append).map_or(Ok(()), Err)
+    pub async fn until_cut_stalls(&self) {
+        while !matches!(*self.failure.borrow(), Some(Error::DiskFull(_))) {
+            self.cut_changed.notified().await;
+        }
+    }
+
+    /// Brings the log into service, with all its records synced in its own files.
+    async fn sync_files(&self, loan: &RefCell<Loan>) -> Result<(), Error> {
+        while !self.partition.sync_files().await {
+            if !self.partition.resume_for_cut(loan).await {
+                return Err(self.refusal());
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs when a step of a noted cut has found no space. Returns whether to try the step again.
+    async fn make_room(&self, cut: Cut, loan: &RefCell<Loan>) -> bool {
+        if loan.borrow_mut().extend() {
+            return true;
+        }
+        if self.is_being_deleted.get() || self.handle.queue().is_closed() {
+            return false;
+        }
+        if let Cut::Restart(offset) = cut {
+            self.handle.publish(offset..offset, 0);
+        }
+        self.failure.replace(Some(Error::DiskFull("a cut of the log waits for room".to_owned())));
+        self.cut_changed.notify_waiters();
+        tokio::time::sleep(STALL_PAUSE).await;
+        true
+    }
+
+    /// Repeats a step of a noted cut for as long as it lacks room.
+    async fn with_room<T>(
+        &self,
+        cut: Cut,
+        loan: &RefCell<Loan>,
+        step: impl AsyncFn() -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        loop {
+            let result = step().await;
+            if !matches!(result, Err(Error::DiskFull(_))) || !self.make_room(cut, loan).await {
+                return result;
+            }
+        }
     }
 
     /// Returns the segment and the position at which an append ends with this offset.
@@ -134,16 +190,28 @@ impl OpenLog {
     }
 
     async fn cut_files(
-        &self,
+        self: &Rc<Self>,
         shard: &Shard,
         cut: Cut,
         place: Option<(Offset, Position)>,
+        loan: &Rc<RefCell<Loan>>,
     ) -> Result<(), Error> {
-        let truncated = match place {
-            Some((segment, at)) => self.partition.truncate_at(cut.end(), segment, at).await,
-            None => self.partition.restart_at(cut.end()).await,
+        let borrower = (self.clone(), loan.clone());
+        let make_room: MakeRoom = Rc::new(move || {
+            let (log, loan) = borrower.clone();
+            Box::pin(async move { log.make_room(cut, &loan).await })
+        });
+        let truncate = async || {
+            self.sync_files(loan).await?;
+            let truncated = self.partition.cut(cut.end(), place, make_room.clone()).await;
+            truncated.map_err(|error| match error {
+                TruncateError::NotServing(AppendError::NoSpace { reason }) => {
+                    Error::DiskFull(reason)
+                }
+                other => Error::Io(other.to_string()),
+            })
         };
-        let end = truncated.map_err(|error| Error::Io(error.to_string()))?;
+        let end = self.with_room(cut, loan, truncate).await?;
         if end != cut.end() {
             return Err(Error::Damaged { offsets: end.0..cut.end().0 });
         }
@@ -153,7 +221,7 @@ impl OpenLog {
         let folder = cell.directory.clone();
         let forgotten = on(&shard.openers, move || forget_losses(&folder, cut)).await;
         forgotten.map_err(|error| Error::from_file(&cell.directory, &error))?;
-        self.store(shard, StoredConfig::end_cut).await
+        self.with_room(cut, loan, async || self.store(shard, StoredConfig::end_cut).await).await
     }
 }
 

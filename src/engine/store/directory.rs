@@ -226,6 +226,11 @@ impl Directory {
         }
     }
 
+    /// Removes what a failed creation has left. The next opening does that too.
+    pub fn remove_unfinished(&self, name: &TopicName) {
+        let _ = remove_log_folder(&self.folder_path(name));
+    }
+
     /// Writes a whole file atomically.
     fn replace(&self, path: &Path, text: &str) -> Result<(), Error> {
         self.with_reserve(path, || fs::replace(path, ".tmp", text.as_bytes()))

@@ -1,13 +1,13 @@
 //! The one error of the embedded API, and how the engine's errors map to it.
 
-use std::fmt::Display;
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use crate::disk::DiskError;
 use crate::disk::lock::LockError;
-use crate::log::{self, AppendError, JournalError, OpenError};
+use crate::disk::{DiskError, errors};
+use crate::log::{self, AppendError, JournalError};
+use crate::ring::RingError;
 use crate::shard::{EngineError, ReadError};
 
 /// Why a call to a [`Store`](crate::Store) or a [`Log`](crate::Log) has failed.
@@ -25,6 +25,10 @@ pub enum Error {
     /// The handle was inherited by `fork`, and the store's threads run only in the parent.
     #[error("the store belongs to the process that opened it, and this is a forked child")]
     Forked,
+    /// One of the store's own threads has called [`Pending::wait`](crate::Pending::wait), for
+    /// example in a `tracing` subscriber. The call goes on as if its result had been dropped.
+    #[error("a thread of the store cannot wait for the store; drop the result instead")]
+    WouldDeadlock,
     /// This or another process has the directory open.
     #[error("{} is in use by process {pid}", .directory.display())]
     Locked {
@@ -92,7 +96,8 @@ pub enum Error {
         /// The log's limit.
         limit: u64,
     },
-    /// Appends whose results were dropped hold 64 MiB. Nothing was stored.
+    /// Appends whose results were dropped hold 64 MiB, and this log has more than an even share of
+    /// that. Nothing was stored.
     #[error("appends whose results were dropped hold 64 MiB; await a flush before the next")]
     Backlog,
     /// An append or a cut before this append has failed, in a log that is bounded or truncatable.
@@ -141,21 +146,64 @@ pub enum Error {
     },
     /// A file cannot be read, written or understood. An append with this error may or may not be
     /// stored, and its log may refuse further calls until the store is opened again.
+    /// [`Error::kind`] gives the operating system's cause.
     #[error("{0}")]
     Io(String),
 }
 
 impl Error {
-    pub(super) fn from_file(path: &Path, error: &io::Error) -> Error {
-        let message = format!("{}: {error}", path.display());
-        match error.kind() {
-            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Error::DiskFull(message),
+    /// The kind of I/O error that is closest to this one. For [`Error::Io`] it is that of the
+    /// operating system's error, or [`Other`](io::ErrorKind::Other) if there was none.
+    pub fn kind(&self) -> io::ErrorKind {
+        use io::ErrorKind;
+        match self {
+            // The variant has only its message, because released programs match it that way.
+            Error::Io(message) => errors::of_message(message)
+                .and_then(DiskError::errno)
+                .map_or(ErrorKind::Other, |errno| io::Error::from_raw_os_error(errno).kind()),
+            Error::DiskFull(_) => ErrorKind::StorageFull,
+            Error::Full { .. } => ErrorKind::QuotaExceeded,
+            Error::Locked { .. } | Error::Backlog => ErrorKind::ResourceBusy,
+            Error::WouldDeadlock => ErrorKind::Deadlock,
+            Error::NotFound(_) | Error::Overtaken { .. } => ErrorKind::NotFound,
+            Error::AlreadyExists(_) | Error::NameCollision { .. } => ErrorKind::AlreadyExists,
+            Error::NotAStore { .. } | Error::Damaged { .. } => ErrorKind::InvalidData,
+            Error::InvalidName(_)
+            | Error::InvalidOption(_)
+            | Error::InvalidRecord(_)
+            | Error::TooLarge { .. }
+            | Error::InsideBatch { .. }
+            | Error::BeyondEnd { .. } => ErrorKind::InvalidInput,
+            Error::Closed
+            | Error::Poisoned
+            | Error::Forked
+            | Error::AfterFailure(_)
+            | Error::Truncated { .. } => ErrorKind::Other,
+        }
+    }
+
+    /// Makes an I/O failure of a message that ends with its cause.
+    pub(super) fn from_message(message: String) -> Error {
+        match errors::of_message(&message) {
+            Some(DiskError::NoSpace) => Error::DiskFull(message),
             _ => Error::Io(message),
         }
     }
 
-    pub(super) fn from_thread(error: impl Display) -> Error {
-        Error::Io(format!("a thread of the store cannot run: {error}"))
+    /// Makes an I/O failure of a message that has advice after its cause.
+    fn with_errno(message: impl std::fmt::Display, errno: Option<i32>) -> Error {
+        let suffix = errno.map(|errno| format!(" (os error {errno})"));
+        Error::from_message(format!("{message}{}", suffix.unwrap_or_default()))
+    }
+
+    pub(super) fn from_file(path: &Path, error: &io::Error) -> Error {
+        Error::from_message(format!("{}: {error}", path.display()))
+    }
+
+    pub(super) fn from_thread(error: io::Error) -> Error {
+        let message = format!("a thread of the store cannot run: {error}");
+        let is_at_limit = error.kind() == io::ErrorKind::WouldBlock;
+        Error::with_errno(message, is_at_limit.then_some(libc::EAGAIN))
     }
 
     pub(super) fn from_append(error: AppendError) -> Error {
@@ -192,13 +240,20 @@ impl Error {
             EngineError::Lock(LockError::Held { directory, pid }) => {
                 Error::Locked { directory, pid }
             }
-            EngineError::Directory { path, error } => Error::from_file(&path, &error),
-            EngineError::Disk { error: DiskError::NoSpace, .. }
-            | EngineError::Open(OpenError::Disk { error: DiskError::NoSpace, .. })
-            | EngineError::Journal(JournalError::Disk { error: DiskError::NoSpace, .. }) => {
-                Error::DiskFull(error.to_string())
+            EngineError::Journal(JournalError::Replay { error: cause, .. }) => {
+                Error::with_errno(error, cause.errno())
             }
-            other => Error::Io(other.to_string()),
+            EngineError::Ring(
+                RingError::Refused { errno, .. } | RingError::Register { errno, .. },
+            ) => Error::with_errno(error, Some(errno)),
+            other => Error::from_message(other.to_string()),
         }
+    }
+}
+
+impl From<Error> for io::Error {
+    /// Keeps the error inside, where [`io::Error::downcast`] finds it.
+    fn from(error: Error) -> io::Error {
+        io::Error::new(error.kind(), error)
     }
 }

@@ -46,7 +46,7 @@ impl Store {
             control,
             control_thread: Mutex::default(),
         }));
-        let (reply, pending) = Pending::new();
+        let (reply, pending) = Pending::new(&store.0.control.liveness);
         let opening = Opening {
             directory: store.0.directory.clone(),
             options,
@@ -111,8 +111,10 @@ impl Store {
     /// on any handle fail with [`Error::Closed`].
     ///
     /// # Errors
-    /// [`Error::Io`] if a file could not be completed, and [`Error::Poisoned`]. The directory is
-    /// unlocked all the same, and the next opening recovers the store.
+    /// [`Error::Io`] or [`Error::DiskFull`] if a file could not be completed, and
+    /// [`Error::Poisoned`]; the next opening then recovers the store. The error of a call whose
+    /// result was dropped, unless a [flush](Log::flush) has reported it. The directory is unlocked
+    /// all the same.
     pub fn close(&self) -> Pending<()> {
         self.0.control.close().with_guard(self.clone())
     }

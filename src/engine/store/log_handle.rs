@@ -1,34 +1,40 @@
 //! The handle to one log of a store.
 
 use std::fmt;
-use std::ops::{Bound, RangeBounds};
-use std::sync::atomic::{AtomicIsize, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::ops::{Bound, Range, RangeBounds};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::append::Append;
+use super::backlog;
 use super::control::Control;
 use super::cut::CutHistory;
 use super::ledger::{Ledger, Ticket};
+use super::liveness::Liveness;
 use super::open_log::OpenLog;
-use super::queue::{ADMITTED_BYTES_MAX, Queue};
+use super::queue::Queue;
 use super::record::to_timestamp;
+use super::resumption::Resumptions;
+use super::tail::Beginning;
 use super::write::{Change, Write};
 use super::{Error, LogOptions, Pending, Record, StoredRecord, Tail};
 use crate::format::names::TopicName;
 use crate::format::store::Cut;
-use crate::log::Cursors;
 use crate::units::{Offset, Timestamp, TopicId};
-
-/// The memory that a store's appends may hold after their results were dropped.
-const DROPPED_BYTES_MAX: isize = 64 << 20;
 
 /// A sequence of records, numbered by their offsets.
 ///
-/// Clones are cheap, and all refer to the same log. A handle does not keep its
-/// [`Store`](crate::Store) open.
-#[derive(Clone)]
-pub struct Log(Arc<Shared>);
+/// Clones are cheap, and all refer to the same log, but each has its own [flush](Log::flush). A
+/// handle does not keep its [`Store`](crate::Store) open.
+pub struct Log {
+    shared: Arc<Shared>,
+    /// The number of the log's dropped calls that had failed when this handle was made.
+    earlier_failures: u64,
+    /// The number of such failures that this handle need not report, from its first flush on.
+    watermark: OnceLock<Arc<AtomicU64>>,
+    resumptions: OnceLock<Arc<Resumptions>>,
+}
 
 struct Shared {
     name: TopicName,
@@ -42,41 +48,42 @@ struct Shared {
     size: AtomicU64,
     options: Mutex<LogOptions>,
     ledger: Ledger,
+    backlog: backlog::Part,
     cuts: CutHistory,
 }
 
 impl Log {
     /// The log's name.
     pub fn name(&self) -> &str {
-        self.0.name.as_str()
+        self.shared.name.as_str()
     }
 
     /// The first offset that can be read. It reflects retention within about a second.
     pub fn start(&self) -> u64 {
-        self.0.start.load(Ordering::Acquire)
+        self.shared.start.load(Ordering::Acquire)
     }
 
     /// The offset after the last acknowledged record.
     pub fn end(&self) -> u64 {
-        self.0.end.load(Ordering::Acquire)
+        self.shared.end.load(Ordering::Acquire)
     }
 
-    /// The bytes that the batches from [`Log::start`] on take in their files. It reflects retention
-    /// and compaction within about a second.
+    /// The bytes that the batches from [`Log::start`] to [`Log::end`] take in their files. It
+    /// reflects retention and compaction within about a second.
     pub fn size(&self) -> u64 {
-        self.0.size.load(Ordering::Acquire)
+        self.shared.size.load(Ordering::Acquire)
     }
 
     /// The log's options.
     pub fn options(&self) -> LogOptions {
-        self.0.options.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.shared.options.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Appends a record, and returns its offset once the record is durable.
     ///
     /// Appends are stored in the order of the calls, and those in flight together share a sync.
     /// While 8 MiB are unacknowledged, further appends wait. Dropping the result does not withdraw
-    /// an append, and only [`Log::flush`] then tells whether it was stored.
+    /// an append, and only [`Log::flush`] or the store's close then tells whether it was stored.
     ///
     /// In a log that is bounded or truncatable, a failed append also fails the later ones, until
     /// the caller has taken one of these errors, or that of a flush.
@@ -94,16 +101,14 @@ impl Log {
     /// # Errors
     /// As [`Log::append`]. The size limit applies to all the records together.
     pub fn append_batch(&self, records: impl IntoIterator<Item = Record>) -> Pending<u64> {
-        if let Err(error) = self.0.control.liveness.check() {
+        if let Err(error) = self.shared.control.liveness.check() {
             return Pending::failed(error);
         }
         let (append, pending) = Append::new(self, records.into_iter().collect());
-        // An append may be larger than the whole limit, and must not be refused for that.
-        let own_bytes = append.bytes_max.min(ADMITTED_BYTES_MAX).cast_signed();
-        if DROPPED_BYTES_MAX < self.dropped_bytes().load(Ordering::Relaxed) + own_bytes {
+        if self.shared.control.backlog.refuses(&self.shared.backlog, append.bytes_max) {
             append.ticket.refuse(Error::Backlog);
         } else {
-            self.0.queue.write(Write::Append(append));
+            self.shared.queue.write(Write::Append(append));
         }
         pending
     }
@@ -111,8 +116,9 @@ impl Log {
     /// Waits until all earlier appends are durable, with [`PageCache`](crate::Durability) too.
     ///
     /// # Errors
-    /// The error of an earlier append, cut or deletion whose result was dropped, unless a finished
-    /// flush has reported it. [`Error::Io`] if the sync fails.
+    /// The error of an earlier append, cut or deletion on any handle of this log, if its result was
+    /// dropped and it has failed since this handle was made. Once you have received that error, the
+    /// handle's next flush does not repeat it. [`Error::Io`] if the log is offline.
     pub fn flush(&self) -> Pending<()> {
         self.change(Change::Flush)
     }
@@ -137,26 +143,27 @@ impl Log {
     }
 
     /// Streams the records with these offsets, up to the log's present end at most. `..` begins at
-    /// [`Log::start`]. The errors are those of [`Log::read`].
+    /// the oldest record that is left. The errors are those of [`Log::read`].
     pub fn range(&self, offsets: impl RangeBounds<u64>) -> Tail {
-        let from = match offsets.start_bound() {
-            Bound::Included(first) => *first,
-            Bound::Excluded(before) => before.saturating_add(1),
-            Bound::Unbounded => self.start(),
+        let beginning = match offsets.start_bound() {
+            Bound::Included(first) => Beginning::At(*first),
+            Bound::Excluded(before) => Beginning::At(before.saturating_add(1)),
+            Bound::Unbounded => Beginning::Start,
         };
         let end = match offsets.end_bound() {
             Bound::Included(last) => last.saturating_add(1),
             Bound::Excluded(end) => *end,
             Bound::Unbounded => u64::MAX,
         };
-        // A range that begins beyond the log's end keeps one offset, whose read fails.
-        let last_end = |log_end| if log_end < from { from.saturating_add(1) } else { log_end };
-        Tail::new(self.clone(), from, |log| Some(end.min(last_end(log.end()))))
+        Tail::new(self, beginning, Some(end))
     }
 
     /// Streams the records from the offset `from` on, and waits at the end for more.
+    ///
+    /// After [`Error::Truncated`] or [`Error::Overtaken`], call this on the same handle with the
+    /// error's `end` or `start`. The new stream then also reports the cuts in between.
     pub fn follow(&self, from: u64) -> Tail {
-        Tail::new(self.clone(), from, |_| None)
+        Tail::new(self, Beginning::At(from), None)
     }
 
     /// Finds the first record whose time is `time` or later.
@@ -170,6 +177,7 @@ impl Log {
             None => Timestamp(i64::MAX),
         };
         self.call(async move |log| {
+            log.between_cuts().await?;
             let result = log.partition.offset_for_timestamp(target).await;
             let record = result.map_err(Error::from_read)?;
             Ok(record.map(|(_, offset, _)| offset.0))
@@ -180,7 +188,7 @@ impl Log {
     /// segment that is mostly deleted takes no further records.
     ///
     /// # Errors
-    /// [`Error::BeyondEnd`].
+    /// [`Error::BeyondEnd`]. [`Error::DiskFull`] only if the store's reserve is used up.
     pub fn delete_before(&self, offset: u64) -> Pending<()> {
         self.change(Change::DeleteBefore(Offset(offset)))
     }
@@ -189,9 +197,9 @@ impl Log {
     /// cut is ordered with appends, durable on return, and atomic in a crash.
     ///
     /// # Errors
-    /// [`Error::InsideBatch`], [`Error::Overtaken`], [`Error::BeyondEnd`], and [`Error::Damaged`]
-    /// for the record before the cut change nothing. After [`Error::Io`], the next opening has the
-    /// whole cut or none of it.
+    /// [`Error::InsideBatch`], [`Error::Overtaken`], [`Error::BeyondEnd`], [`Error::DiskFull`], and
+    /// [`Error::Damaged`] for the record before the cut change nothing. After [`Error::Io`], the
+    /// next opening has the whole cut or none of it.
     pub fn truncate(&self, offset: u64) -> Pending<()> {
         self.change(Change::Cut(Cut::Truncate(Offset(offset))))
     }
@@ -200,7 +208,7 @@ impl Log {
     /// 2^62.
     ///
     /// # Errors
-    /// [`Error::InvalidOption`], [`Error::Io`].
+    /// [`Error::InvalidOption`], [`Error::DiskFull`], [`Error::Io`].
     pub fn restart_at(&self, offset: u64) -> Pending<()> {
         self.change(Change::Cut(Cut::Restart(Offset(offset))))
     }
@@ -211,7 +219,7 @@ impl Log {
     /// [`Error::InvalidOption`].
     pub fn configure(&self, options: LogOptions) -> Pending<()> {
         let log = self.clone();
-        self.0.control.run(move |catalog| catalog.configure(&log, options))
+        self.shared.control.run(move |catalog| catalog.configure(&log, options))
     }
 }
 
@@ -224,7 +232,7 @@ impl Log {
         queue: Arc<Queue>,
         control: Control,
     ) -> Log {
-        Log(Arc::new(Shared {
+        Log::with(Arc::new(Shared {
             name,
             id,
             queue,
@@ -234,20 +242,26 @@ impl Log {
             size: AtomicU64::new(0),
             options: Mutex::new(options),
             ledger: Ledger::default(),
+            backlog: backlog::Part::default(),
             cuts: CutHistory::default(),
         }))
     }
 
+    fn with(shared: Arc<Shared>) -> Log {
+        let earlier_failures = shared.ledger.unseen.count();
+        Log { shared, earlier_failures, watermark: OnceLock::new(), resumptions: OnceLock::new() }
+    }
+
     pub(super) fn topic(&self) -> &TopicName {
-        &self.0.name
+        &self.shared.name
     }
 
     pub(super) fn id(&self) -> TopicId {
-        self.0.id
+        self.shared.id
     }
 
     pub(super) fn queue(&self) -> &Arc<Queue> {
-        &self.0.queue
+        &self.shared.queue
     }
 
     pub(super) fn not_found(&self) -> Error {
@@ -255,40 +269,60 @@ impl Log {
     }
 
     pub(super) fn ledger(&self) -> &Ledger {
-        &self.0.ledger
+        &self.shared.ledger
     }
 
     pub(super) fn cuts(&self) -> &CutHistory {
-        &self.0.cuts
+        &self.shared.cuts
     }
 
-    pub(super) fn dropped_bytes(&self) -> &AtomicIsize {
-        &self.0.control.dropped_bytes
+    /// Whether a dropped call has failed unreported, or another handle may still make one.
+    pub(super) fn may_fail_close(&self) -> bool {
+        1 < Arc::strong_count(&self.shared) || self.ledger().unseen.check_reported().is_err()
+    }
+
+    pub(super) fn liveness(&self) -> &Liveness {
+        &self.shared.control.liveness
+    }
+
+    pub(super) fn resumptions(&self) -> &Arc<Resumptions> {
+        self.resumptions.get_or_init(Arc::default)
+    }
+
+    pub(super) fn add_to_backlog(&self, bytes: isize) {
+        self.shared.control.backlog.add(&self.shared.backlog, bytes);
     }
 
     fn change(&self, change: Change) -> Pending<()> {
-        if let Err(error) = self.0.control.liveness.check() {
+        if let Err(error) = self.liveness().check() {
             return Pending::failed(error);
         }
-        let (ticket, pending) = Ticket::new(self, 0);
-        self.0.queue.write(Write::Change(change, ticket));
+        let (ticket, pending) = match change {
+            Change::Flush => {
+                let watermark =
+                    self.watermark.get_or_init(|| Arc::new(self.earlier_failures.into()));
+                Ticket::for_flush(self, watermark.clone())
+            }
+            Change::DeleteBefore(_) | Change::Cut(_) => Ticket::new(self, 0),
+        };
+        self.shared.queue.write(Write::Change(change, ticket));
         pending
     }
 
-    pub(super) fn publish(&self, cursors: Cursors, size: u64) {
-        self.0.size.store(size, Ordering::Release);
+    pub(super) fn publish(&self, offsets: Range<Offset>, size: u64) {
+        self.shared.size.store(size, Ordering::Release);
         // A restart moves both offsets, and the start must never be seen beyond the end.
-        self.0.end.fetch_max(cursors.high_watermark.0, Ordering::Release);
-        self.0.start.store(cursors.log_start.0, Ordering::Release);
-        self.0.end.store(cursors.high_watermark.0, Ordering::Release);
+        self.shared.end.fetch_max(offsets.end.0, Ordering::Release);
+        self.shared.start.store(offsets.start.0, Ordering::Release);
+        self.shared.end.store(offsets.end.0, Ordering::Release);
     }
 
     pub(super) fn lower_end(&self, end: u64) {
-        self.0.end.fetch_min(end.max(self.start()), Ordering::SeqCst);
+        self.shared.end.fetch_min(end.max(self.start()), Ordering::SeqCst);
     }
 
     pub(super) fn set_options(&self, options: LogOptions) {
-        *self.0.options.lock().unwrap_or_else(PoisonError::into_inner) = options;
+        *self.shared.options.lock().unwrap_or_else(PoisonError::into_inner) = options;
     }
 
     /// Runs `work` on the log's shard.
@@ -297,12 +331,18 @@ impl Log {
         work: impl AsyncFnOnce(&OpenLog) -> Result<T, Error> + Send + 'static,
     ) -> Pending<T> {
         let handle = self.clone();
-        self.0.queue.call(move |shard| async move {
+        self.shared.queue.call(move |shard| async move {
             let log = shard.find(&handle)?;
             let result = work(&log).await;
             log.publish_offsets();
             result.map_err(|error| shard.root_cause(&log, error))
         })
+    }
+}
+
+impl Clone for Log {
+    fn clone(&self) -> Log {
+        Log::with(self.shared.clone())
     }
 }
 

@@ -92,7 +92,8 @@ impl LogOptions {
     }
 
     /// Refuses appends with [`Error::Full`] that would take the log's [size](crate::Log::size)
-    /// beyond this. An empty log accepts any valid append. `None` has no limit.
+    /// beyond this. An empty log accepts any valid append. In a compacted log the append first
+    /// waits for a compaction. `None` has no limit.
     pub fn max_bytes(self, bytes: impl Into<Option<u64>>) -> LogOptions {
         LogOptions { bytes_max: bytes.into(), ..self }
     }
@@ -106,6 +107,7 @@ impl LogOptions {
 
     /// Starts a new segment at this size: at least 1 MiB, and below 2 GiB. The default is a quarter
     /// of `retention_bytes` or `max_bytes`, but at least `max_batch_bytes` and at most 1 GiB.
+    /// While the disk has no room for two such segments, smaller ones are used.
     pub fn segment_bytes(self, segment_bytes: u64) -> LogOptions {
         LogOptions { segment_bytes: Some(segment_bytes), ..self }
     }
@@ -130,6 +132,56 @@ impl LogOptions {
     /// survive a crash of the process, but not always a power cut.
     pub fn durability(self, durability: Durability) -> LogOptions {
         LogOptions { durability, ..self }
+    }
+
+    /// The value of [`LogOptions::retention`].
+    pub fn get_retention(&self) -> Option<Duration> {
+        self.retention_ms.map(Duration::from_millis)
+    }
+
+    /// The value of [`LogOptions::retention_bytes`].
+    pub fn get_retention_bytes(&self) -> Option<u64> {
+        self.retention_bytes
+    }
+
+    /// The value of [`LogOptions::compact`].
+    pub fn get_compact(&self) -> bool {
+        self.is_compacted
+    }
+
+    /// The value of [`LogOptions::max_bytes`].
+    pub fn get_max_bytes(&self) -> Option<u64> {
+        self.bytes_max
+    }
+
+    /// The value of [`LogOptions::truncatable`].
+    pub fn get_truncatable(&self) -> bool {
+        self.is_truncatable
+    }
+
+    /// The value of [`LogOptions::segment_bytes`], or `None` for the default.
+    pub fn get_segment_bytes(&self) -> Option<u64> {
+        self.segment_bytes
+    }
+
+    /// The value of [`LogOptions::segment_age`], or `None` for the default.
+    pub fn get_segment_age(&self) -> Option<Duration> {
+        self.segment_ms.map(Duration::from_millis)
+    }
+
+    /// The value of [`LogOptions::max_batch_bytes`].
+    pub fn get_max_batch_bytes(&self) -> u64 {
+        self.batch_bytes_max
+    }
+
+    /// The value of [`LogOptions::compression`].
+    pub fn get_compression(&self) -> Codec {
+        self.codec
+    }
+
+    /// The value of [`LogOptions::durability`].
+    pub fn get_durability(&self) -> Durability {
+        self.durability
     }
 
     /// The size limit of one batch, which must also fit a segment.
@@ -310,7 +362,7 @@ fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX).min(LONG_MAX)
 }
 
-fn check_range(name: &str, value: u64, range: RangeInclusive<u64>) -> Result<(), Error> {
+pub(super) fn check_range(name: &str, value: u64, range: RangeInclusive<u64>) -> Result<(), Error> {
     if range.contains(&value) {
         return Ok(());
     }

@@ -10,6 +10,7 @@
 //! appends are stored in the order of their calls, regardless of when their results are polled.
 
 mod append;
+mod backlog;
 mod catalog;
 mod control;
 pub(crate) mod cut;
@@ -29,8 +30,11 @@ mod pending;
 mod queue;
 mod read;
 mod record;
+mod resumption;
 mod shard;
+mod size;
 mod tail;
+mod unseen;
 mod write;
 
 pub use error::Error;

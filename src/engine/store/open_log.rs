@@ -1,25 +1,30 @@
-//! A log as its shard sees it: its partition, its size, and the state of its writes.
+//! A log as its shard sees it: its partition, and the state of its writes.
 
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use tokio::sync::{Mutex, Notify};
 
 use super::directory::ConfigFile;
 use super::shard::Shard;
+use super::size::{Measured, Start};
 use super::write::Write;
 use super::{Error, Log, LogOptions};
 use crate::format::batch::RecordBatch;
 use crate::format::store::StoredConfig;
-use crate::log::{AppendError, Appended};
+use crate::log::{AppendError, Appended, LogState};
 use crate::shard::engine::on;
 use crate::shard::{Partition, now};
-use crate::units::{ByteCount, Offset, Position};
+use crate::units::Offset;
 
 /// A segment is rolled early once half of it is deleted, and at least this much.
 const ROLL_DELETED_BYTES_MIN: u64 = 1 << 20;
+
+/// A full log that has not changed is compacted again after this time, since tombstones expire.
+const RECOMPACT_AFTER: Duration = Duration::from_secs(60);
 
 pub(super) struct OpenLog {
     pub handle: Log,
@@ -31,30 +36,23 @@ pub(super) struct OpenLog {
     pub was_compacted: Cell<bool>,
     /// The lost offsets that recoveries have found to be in no segment.
     holes: Vec<Range<Offset>>,
-    /// The bytes of the batches from the log's start on, including those in flight.
-    pub size: Cell<u64>,
+    pub measured: Cell<Option<Measured>>,
     pub start: Cell<Option<Start>>,
     pub begun_batches: Cell<u64>,
     finished_batches: Cell<u64>,
     batch_finished: Notify,
     /// Each write other than an append holds this lock, and so does the log's deletion.
     pub changing: Mutex<()>,
-    /// The writes that wait, while a cut is queued or running.
-    pub behind_cut: RefCell<Option<Vec<Write>>>,
-    /// Whether a cut is changing the files, and the signal that this has begun or ended.
+    pub is_being_deleted: Cell<bool>,
+    /// The writes that wait, while a cut or a compaction for room is queued or running.
+    pub held_writes: RefCell<Option<Vec<Write>>>,
+    /// The log's end at its last compaction for room, and the time of that.
+    compacted_for_room: Cell<Option<(Offset, Instant)>>,
+    /// Whether a cut is changing the files, and the signal that this has begun, stalled or ended.
     pub is_being_cut: Cell<bool>,
     pub cut_changed: Notify,
-    /// The error of a cut that only the next opening can complete.
+    /// The error of all calls while a cut waits for room, or only the next opening can complete it.
     pub failure: RefCell<Option<Error>>,
-}
-
-/// The place of the batch that has the log's first offset.
-#[derive(Clone, Copy)]
-pub(super) struct Start {
-    /// The log's start and its first dirty offset. A change of either moves the place.
-    found_for: (Offset, Option<Offset>),
-    segment: Offset,
-    at: Position,
 }
 
 impl OpenLog {
@@ -71,6 +69,7 @@ impl OpenLog {
         {
             partition.set_first_dirty(Some(first_dirty.max(cursors.log_start)));
         }
+        partition.follow_size_when_short();
         OpenLog {
             handle,
             partition,
@@ -78,13 +77,15 @@ impl OpenLog {
             config,
             was_compacted: Cell::new(stored.was_compacted),
             holes,
-            size: Cell::new(0),
+            measured: Cell::new(None),
             start: Cell::new(None),
             begun_batches: Cell::new(0),
             finished_batches: Cell::new(0),
             batch_finished: Notify::new(),
             changing: Mutex::default(),
-            behind_cut: RefCell::default(),
+            is_being_deleted: Cell::new(false),
+            held_writes: RefCell::default(),
+            compacted_for_room: Cell::new(None),
             is_being_cut: Cell::new(false),
             cut_changed: Notify::new(),
             failure: RefCell::default(),
@@ -94,13 +95,6 @@ impl OpenLog {
     pub fn if_usable(self: Rc<Self>) -> Result<Rc<OpenLog>, Error> {
         let failure = self.failure.borrow().clone();
         failure.map_or(Ok(self), Err)
-    }
-
-    /// Lets the handles see where the log starts and ends, and its size.
-    pub fn publish_offsets(&self) {
-        if !self.is_being_cut.get() {
-            self.handle.publish(self.partition.cursors(), self.size.get());
-        }
     }
 
     /// Checks that a read may start at an offset, and returns the end of the log.
@@ -137,6 +131,7 @@ impl OpenLog {
 
     pub fn configure(&self, options: LogOptions) {
         self.partition.reconfigure(options.to_log_config());
+        self.compacted_for_room.set(None);
         if options.is_compacted {
             self.was_compacted.set(true);
         }
@@ -145,14 +140,7 @@ impl OpenLog {
 
     /// Appends a batch. [`OpenLog::note_finished`] must follow when its callers have their results.
     pub fn append(&self, batch: RecordBatch) -> Result<Appended, AppendError> {
-        // The log may compress the batch, so only the shard knows its stored size.
-        let inflow = || self.partition.core.logs.borrow().appended().bytes;
-        let bytes_before = inflow();
         let appended = self.partition.append(batch)?;
-        self.size.update(|size| size + inflow() - bytes_before);
-        if self.partition.cell.log().active_base() == appended.base_offset {
-            self.measure();
-        }
         self.begun_batches.update(|count| count + 1);
         Ok(appended)
     }
@@ -168,12 +156,41 @@ impl OpenLog {
         }
     }
 
-    /// Makes the acknowledged records durable.
+    /// Makes the acknowledged records durable. Fails if the log is offline.
     pub async fn sync(&self) -> Result<(), Error> {
-        if self.partition.sync_stored().await {
+        let is_synced = self.partition.sync_stored().await;
+        if is_synced && !matches!(self.partition.state(), LogState::Offline(_)) {
             return Ok(());
         }
-        Err(self.partition.cell.log().append_refusal().map_or(Error::Closed, Error::from_append))
+        Err(self.refusal())
+    }
+
+    /// The reason why the log takes no appends.
+    pub fn refusal(&self) -> Error {
+        self.partition.cell.log().append_refusal().map_or(Error::Closed, Error::from_append)
+    }
+
+    /// Whether a compaction may bring the log below its bound.
+    pub fn may_compact_for_room(&self) -> bool {
+        let is_unchanged = self.compacted_for_room.get().is_some_and(|(end, time)| {
+            end == self.partition.cursors().next && time.elapsed() < RECOMPACT_AFTER
+        });
+        self.options.borrow().is_compacted && !is_unchanged
+    }
+
+    /// Compacts all records, with the newest. No append is in flight.
+    pub async fn compact_for_room(&self) -> Result<(), Error> {
+        let has_room = self.partition.compact_all().await;
+        self.start.set(None);
+        self.refresh().await;
+        if self.partition.state() != LogState::Serving {
+            return Err(self.refusal());
+        }
+        if !has_room {
+            return Err(Error::DiskFull("the log is at its bound, and cannot be compacted".into()));
+        }
+        self.compacted_for_room.set(Some((self.partition.cursors().next, Instant::now())));
+        Ok(())
     }
 
     /// Changes the config file on another thread.
@@ -206,52 +223,10 @@ impl OpenLog {
     fn free_deleted(&self) {
         let Partition { core, cell, .. } = &self.partition;
         let active_bytes = cell.log().segments().last().map_or(0, |active| active.size.0);
-        let deleted_bytes = active_bytes.saturating_sub(self.size.get());
+        let deleted_bytes = active_bytes.saturating_sub(self.size_with_unfinished());
         if ROLL_DELETED_BYTES_MIN.max(active_bytes / 2) <= deleted_bytes {
             core.change(cell, |log| log.roll_for_deletion(now()));
         }
         core.retain_one(cell, now());
-    }
-
-    /// Brings the size up to date, after the start has moved or compaction has run.
-    pub async fn refresh(&self) {
-        let state = || (self.partition.cursors().log_start, self.partition.first_dirty());
-        let found_for = state();
-        if self.start.get().is_none_or(|start| start.found_for != found_for) {
-            let cuts = self.partition.cell.cuts_begun();
-            if let Some((segment, at)) = self.place_of(found_for.0).await
-                && state() == found_for
-                && self.partition.cell.cuts_begun() == cuts
-            {
-                self.start.set(Some(Start { found_for, segment, at }));
-            }
-        }
-        self.measure();
-        self.publish_offsets();
-    }
-
-    async fn place_of(&self, offset: Offset) -> Option<(Offset, Position)> {
-        if let Some(place) = self.partition.cell.log().known_place_of(offset) {
-            return Some(place);
-        }
-        let slice = self.partition.locate(offset, ByteCount(1), true).await.ok()??;
-        Some((slice.segment()?, slice.at))
-    }
-
-    /// Computes the size from the segments.
-    pub fn measure(&self) {
-        let log = self.partition.cell.log();
-        let cursors = log.cursors();
-        let mut size = 0;
-        for segment in log.segments() {
-            let end =
-                if segment.base == log.active_base() { cursors.next } else { segment.next_base };
-            if end <= cursors.log_start {
-                continue;
-            }
-            let start = self.start.get().filter(|start| start.segment == segment.base);
-            size += segment.size.0.saturating_sub(start.map_or(0, |start| start.at.0));
-        }
-        self.size.set(size);
     }
 }

@@ -16,6 +16,7 @@ use crate::disk::{Disk, fs};
 use crate::format::journal::PartitionName;
 use crate::format::loss_report;
 use crate::format::names::{FileKind, SegmentFile};
+use crate::format::store::StoredConfig;
 use crate::log::recovery::Gap;
 use crate::log::{LogSpec, OpenOptions, Opening, PartitionLog};
 use crate::logger;
@@ -49,9 +50,9 @@ pub(super) fn create(log: &Log, config: &Arc<ConfigFile>) -> Pending<()> {
 pub(super) fn open(log: &Log, config: &Arc<ConfigFile>, last_run: LastRun) -> Pending<()> {
     let handle = log.clone();
     let config = config.clone();
-    let log_start = Some(config.get().log_start).filter(|start| *start > Offset(0));
+    let stored = config.get();
     log.queue().call(move |shard| async move {
-        let work = move |disk: &mut PlainDisk, spec| recover(disk, spec, log_start, &last_run);
+        let work = move |disk: &mut PlainDisk, spec| recover(disk, spec, &stored, &last_run);
         let opened =
             shard.engine.open_on_worker(spec_of(&handle, &config), &shard.openers, work).await;
         let (partition, holes) = opened.map_err(Error::from_engine)?;
@@ -75,10 +76,12 @@ fn spec_of(log: &Log, config: &ConfigFile) -> PartitionSpec {
 fn recover(
     disk: &mut PlainDisk,
     spec: LogSpec,
-    log_start: Option<Offset>,
+    stored: &StoredConfig,
     last_run: &LastRun,
 ) -> Result<(PartitionLog, Vec<Range<Offset>>), EngineError> {
     let name = PartitionName { topic: spec.topic_id, partition: PartitionId(0) };
+    let log_start = Some(stored.log_start).filter(|start| *start > Offset(0));
+    let compacted_to = if stored.was_compacted { Offset::MAX } else { Offset(0) };
     let points = last_run.points.found(name);
     // Recovery cannot resume at a point once retention has changed the earlier segments. So the
     // points also yield a recovery point, before which no segment is checked. A point whose indexes
@@ -87,7 +90,8 @@ fn recover(
         points.iter().map(|point| if point.is_indexed { point.next } else { point.segment }).max();
     let clean = last_run.stop == LastStop::Clean;
     let opening = Opening { clean, recovery_point, log_start, leader_epoch_bump: false };
-    let mut recovered = Recovered::open(disk, spec.clone(), OpenOptions::at(opening, &points))?;
+    let options = OpenOptions { compacted_to, ..OpenOptions::at(opening, &points) };
+    let mut recovered = Recovered::open(disk, spec.clone(), options)?;
     recovered.confirm_epochs(disk);
     log_findings(&recovered, clean);
 
@@ -105,7 +109,8 @@ fn recover(
     if let Some(end) = lost_end {
         skip_to(disk, recovered, end, last_run.stop)?;
         let closed = Opening { clean: true, recovery_point: None, ..opening };
-        recovered = Recovered::open(disk, spec, OpenOptions::new(closed))?;
+        let options = OpenOptions { compacted_to, ..OpenOptions::new(closed) };
+        recovered = Recovered::open(disk, spec, options)?;
         recovered.adopt_last_epoch();
     }
 

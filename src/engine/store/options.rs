@@ -1,8 +1,10 @@
 //! The options of a store, and each thread's share of its memory and disk.
 
+use std::ops::RangeInclusive;
 use std::path::Path;
 
 use super::Error;
+use super::log_options::check_range;
 use crate::disk::faults::FaultHook;
 use crate::logger;
 use crate::ring::affinity::allowed_cores;
@@ -17,7 +19,8 @@ use crate::units::{ByteCount, u64_of};
 
 const THREADS_MAX: usize = 256;
 /// The size of all commit journals together, unless that leaves a thread less than 1 MiB.
-const JOURNALS_MIB: u64 = 16;
+const JOURNAL_BYTES_DEFAULT: u64 = 16 << 20;
+const JOURNAL_BYTES: RangeInclusive<u64> = (1 << 20)..=(1 << 30);
 const WRITE_CACHE_BYTES: u64 = 64 << 20;
 const RETENTION_CHECK_MS: u64 = 1_000;
 /// A store uses one in this many of the available file descriptors, and leaves the rest to the
@@ -36,12 +39,19 @@ pub struct StoreOptions {
     pub(super) threads: usize,
     cores: Vec<usize>,
     pub(super) kind: Option<EngineKind>,
+    journal_bytes: u64,
     faults: Option<FaultHook>,
 }
 
 impl Default for StoreOptions {
     fn default() -> StoreOptions {
-        StoreOptions { threads: 1, cores: Vec::new(), kind: None, faults: None }
+        StoreOptions {
+            threads: 1,
+            cores: Vec::new(),
+            kind: None,
+            journal_bytes: JOURNAL_BYTES_DEFAULT,
+            faults: None,
+        }
     }
 }
 
@@ -66,6 +76,13 @@ impl StoreOptions {
         StoreOptions { kind: Some(kind), ..self }
     }
 
+    /// Sets the size of the commit journal: 1 MiB to 1 GiB, and 16 MiB by default. The threads
+    /// divide it in whole MiB, and each has at least one. A small journal saves disk space, and
+    /// slows a steady stream of appends.
+    pub fn journal_bytes(self, journal_bytes: u64) -> StoreOptions {
+        StoreOptions { journal_bytes, ..self }
+    }
+
     /// Lets a test fail or hold the disk's operations.
     #[doc(hidden)]
     pub fn faults(self, faults: FaultHook) -> StoreOptions {
@@ -82,11 +99,11 @@ impl StoreOptions {
             let message = format!("pin_to names core {core}, and this thread may use {allowed:?}");
             return Err(Error::InvalidOption(message));
         }
-        Ok(())
+        check_range("journal_bytes", self.journal_bytes, JOURNAL_BYTES)
     }
 
     pub(super) fn journal_options(&self) -> JournalOptions {
-        let mib = (JOURNALS_MIB / u64_of(self.threads)).max(1);
+        let mib = ((self.journal_bytes >> 20) / u64_of(self.threads)).max(1);
         JournalOptions { bytes: ByteCount(mib << 20), ..JournalOptions::default() }
     }
 
@@ -164,6 +181,7 @@ impl std::fmt::Debug for StoreOptions {
             .field("threads", &self.threads)
             .field("cores", &self.cores)
             .field("engine", &self.kind)
+            .field("journal_bytes", &self.journal_bytes)
             .finish_non_exhaustive()
     }
 }

@@ -2,14 +2,15 @@
 
 use std::fmt;
 use std::pin::{Pin, pin};
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 use std::thread;
 
 use tokio::sync::oneshot;
 
 use super::Error;
 use super::ledger::Receipt;
-use crate::disk::thread_group;
+use super::liveness::Liveness;
+use crate::disk::thread_group::{self, GroupId};
 use crate::sys::process::Process;
 use crate::tasks;
 
@@ -30,6 +31,8 @@ pub struct Pending<T> {
     /// Only the destructor takes the receiver out.
     result: Option<oneshot::Receiver<Result<T, Error>>>,
     caller: Process,
+    /// The threads of the store. A call that has failed at once has none.
+    threads: Option<GroupId>,
     /// A value that is dropped when the caller receives the result, or drops the `Pending`.
     guard: Option<Box<dyn Send + Sync>>,
     /// A write has this until the caller has received its result.
@@ -37,11 +40,16 @@ pub struct Pending<T> {
 }
 
 impl<T> Pending<T> {
-    pub(super) fn new() -> (Reply<T>, Pending<T>) {
+    pub(super) fn new(store: &Liveness) -> (Reply<T>, Pending<T>) {
+        Pending::from_threads(Some(store.threads.id()))
+    }
+
+    fn from_threads(threads: Option<GroupId>) -> (Reply<T>, Pending<T>) {
         let (sender, receiver) = oneshot::channel();
         let pending = Pending {
             result: Some(receiver),
             caller: Process::current(),
+            threads,
             guard: None,
             receipt: None,
         };
@@ -49,7 +57,7 @@ impl<T> Pending<T> {
     }
 
     pub(super) fn failed(error: Error) -> Pending<T> {
-        let (reply, pending) = Pending::new();
+        let (reply, pending) = Pending::from_threads(None);
         reply.send(Err(error));
         pending
     }
@@ -67,8 +75,21 @@ impl<T> Pending<T> {
     /// Blocks the calling thread until the result has arrived.
     ///
     /// # Errors
-    /// The errors of the call that returned this `Pending`.
+    /// The errors of the call that returned this `Pending`. [`Error::WouldDeadlock`] on one of the
+    /// store's own threads, where a `tracing` subscriber or a waker may run.
     pub fn wait(self) -> Result<T, Error> {
+        if self.threads.is_none() || self.threads != thread_group::current_id() {
+            return block_on(self);
+        }
+        let future = pin!(tokio::task::unconstrained(self));
+        match future.poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(result) => result,
+            Poll::Pending => Err(Error::WouldDeadlock),
+        }
+    }
+
+    /// Blocks the control thread, for which no shard ever waits.
+    pub(super) fn wait_for_shard(self) -> Result<T, Error> {
         block_on(self)
     }
 }

@@ -73,7 +73,7 @@ impl Queue {
             Ok(state) => state,
             Err(error) => return Pending::failed(error),
         };
-        let (mut reply, pending) = Pending::new();
+        let (mut reply, pending) = Pending::new(&self.liveness);
         let spawn_task = move |shard| {
             runtime::spawn(async move {
                 tokio::select! {
@@ -91,6 +91,10 @@ impl Queue {
     pub fn close(&self) {
         self.lock().is_closed = true;
         self.changed.notify_one();
+    }
+
+    pub fn is_closed(&self) -> bool {
+        self.lock().is_closed
     }
 
     /// Closes the queue and fails all its commands, because the shard has ended.

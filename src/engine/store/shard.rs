@@ -11,12 +11,13 @@ use std::time::{Duration, Instant};
 use rustc_hash::FxHashMap;
 
 use super::append::Batches;
-use super::liveness::Liveness;
+use super::control::Control;
 use super::open_log::OpenLog;
 use super::pending::Reply;
 use super::queue::{Command, Queue};
 use super::{Error, Log, Pending};
 use crate::disk::Place;
+use crate::disk::reserve::Reserve;
 use crate::disk::thread_group;
 use crate::disk::workers::Workers;
 use crate::shard::data_directory::DataDirectory;
@@ -35,7 +36,7 @@ const FILES_PER_OPENER: usize = 16;
 /// The arguments of a shard's thread.
 pub(super) struct ThreadSetup {
     pub thread: ThreadOptions,
-    pub liveness: Liveness,
+    pub control: Control,
     pub engine: EngineOptions,
     pub may_fall_back: bool,
     pub directory: Arc<DataDirectory>,
@@ -51,16 +52,16 @@ pub(super) struct ShardThread {
 impl ShardThread {
     /// Starts the thread, and blocks until its engine runs.
     pub fn start(setup: ThreadSetup) -> Result<ShardThread, Error> {
-        let queue = Arc::new(Queue::new(setup.liveness.clone()));
-        let (reply, started) = Pending::new();
+        let queue = Arc::new(Queue::new(setup.control.liveness.clone()));
+        let (reply, started) = Pending::new(&setup.control.liveness);
         let options = setup.thread.clone();
         let receiver = Receiver { queue: queue.clone() };
-        let group = setup.liveness.threads.clone();
+        let group = setup.control.liveness.threads.clone();
         let thread = start_shard_thread(options, group, move || run(setup, receiver, reply))
             .map_err(Error::from_thread)?;
         let shard = ShardThread { queue, thread: Some(thread) };
 
-        if let Err(error) = started.wait() {
+        if let Err(error) = started.wait_for_shard() {
             // The thread has ended. Its own error is more specific than that of the dropped reply.
             shard.join()?;
             return Err(error);
@@ -75,7 +76,7 @@ impl ShardThread {
     ) -> Result<(), Error> {
         self.queue
             .call(|shard| async move { work(&shard.engine).map_err(Error::from_engine) })
-            .wait()
+            .wait_for_shard()
     }
 
     /// Waits until the shard has closed its logs.
@@ -120,6 +121,7 @@ impl Drop for Receiver {
 async fn run(setup: ThreadSetup, receiver: Receiver, started: Reply<()>) -> Result<(), Error> {
     let openings_max = (setup.engine.files_max / FILES_PER_OPENER).clamp(1, OPENINGS_MAX);
     let openers = Workers::new("opening", openings_max);
+    let reserve = setup.directory.reserve.clone();
     let shard_setup = ShardSetup {
         directory: setup.directory,
         may_fall_back: setup.may_fall_back,
@@ -131,12 +133,17 @@ async fn run(setup: ThreadSetup, receiver: Receiver, started: Reply<()>) -> Resu
     engine.core.background.warned_of_future.replace(Some(BTreeSet::new()));
 
     let queue = receiver.queue.clone();
-    let shard = Rc::new(Shard { engine, queue, openers, logs: RefCell::default() });
-    runtime::spawn(shard.clone().publish_offsets());
+    let shard = Rc::new(Shard { engine, queue, openers, reserve, logs: RefCell::default() });
+    runtime::spawn(shard.clone().look_after(setup.control));
     started.send(Ok(()));
 
     let opened_at = Instant::now();
     shard.serve().await;
+    shard.engine.core.note_call();
+    for log in shard.open_logs() {
+        // A cut that has stalled gives up now, unless the close has made room for it.
+        drop(log.changing.lock().await);
+    }
     shard.tidy(opened_at.elapsed() < SHORT_RUN).await;
     shard.close().await
 }
@@ -147,6 +154,7 @@ pub(super) struct Shard {
     pub queue: Arc<Queue>,
     /// The threads that recover logs and write configs. Each has files open beside the engine's.
     pub openers: Workers,
+    pub reserve: Arc<Reserve>,
     logs: RefCell<FxHashMap<TopicId, Rc<OpenLog>>>,
 }
 
@@ -169,6 +177,7 @@ impl Shard {
     /// Closes a log and renames its folder, durably.
     pub async fn retire(&self, handle: &Log, deleted_place: Place) -> Result<(), Error> {
         let log = self.find(handle)?;
+        log.is_being_deleted.set(true);
         let _alone = log.changing.lock().await;
         self.logs.borrow_mut().remove(&handle.id());
         log.partition.retire(deleted_place).await.map_err(Error::from_engine)
@@ -190,6 +199,7 @@ impl Shard {
         let mut commands = Vec::new();
         let mut batches = Batches::default();
         while self.queue.receive(&mut commands).await {
+            self.engine.core.note_call();
             let now = now();
             for command in commands.drain(..) {
                 match command {
@@ -225,7 +235,7 @@ impl Shard {
         let failures = self.engine.close().await;
         match failures.first() {
             None => Ok(()),
-            Some((path, reason)) => Err(Error::Io(format!(
+            Some((path, reason)) => Err(Error::from_message(format!(
                 "{} was not closed in order, and the next opening recovers it: {reason}",
                 path.display()
             ))),
@@ -233,13 +243,17 @@ impl Shard {
     }
 
     /// Publishes the offsets of all logs periodically, because retention moves the start of a log
-    /// without any call from a handle.
-    async fn publish_offsets(self: Rc<Self>) {
-        while !self.engine.core.is_stopped() {
+    /// without any call from a handle. An idle store writes nothing, and so needs no reserve.
+    async fn look_after(self: Rc<Self>, control: Control) {
+        let core = &self.engine.core;
+        while !core.is_stopped() {
+            core.until_next_check(PUBLISH_EVERY).await;
+            if !core.is_resting() {
+                control.maintain_reserve();
+            }
             for log in self.open_logs() {
                 log.refresh().await;
             }
-            tokio::time::sleep(PUBLISH_EVERY).await;
         }
     }
 }

@@ -1,7 +1,9 @@
 //! Following a log: a stream of its records that waits at the end for more, or ends with a range.
 
+use std::fmt;
 use std::future::poll_fn;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 
 use futures_core::Stream;
@@ -9,6 +11,7 @@ use futures_core::Stream;
 use super::decode::{Chunk, Undecodable};
 use super::pending::block_on;
 use super::read::{Fetch, undecodable};
+use super::resumption::Resumptions;
 use super::{Error, Log, Pending, StoredRecord};
 use crate::units::u64_of;
 
@@ -20,7 +23,6 @@ const CHUNK_BYTES_MAX: u64 = 256 << 10;
 ///
 /// After [`Error::Damaged`] the stream continues past the damage. Any other error is its last item.
 /// When the store closes, the stream ends, with [`Error::Closed`] if records remain unread.
-#[derive(Debug)]
 #[must_use = "a stream does nothing unless it is read"]
 pub struct Tail {
     log: Log,
@@ -36,20 +38,46 @@ pub struct Tail {
     follows_batch: bool,
     /// The number of the log's cuts that the stream has taken into account.
     cuts: u64,
+    /// Whether the stream moves on with the log's start, which it does until its first item.
+    seeks_start: bool,
+    /// The first item, if a cut has undercut the reader since its last stream.
+    missed_cut: Option<Error>,
+    resumptions: Arc<Resumptions>,
+}
+
+/// The place at which a stream begins.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Beginning {
+    At(u64),
+    Start,
 }
 
 impl Tail {
-    pub(super) fn new(log: Log, from: u64, end: impl FnOnce(&Log) -> Option<u64>) -> Tail {
+    /// A stream with an `end` does not go beyond the log's present end either.
+    pub(super) fn new(log: &Log, beginning: Beginning, end: Option<u64>) -> Tail {
         let cuts = log.cuts().count();
-        let end = end(&log);
+        let (from, known_cuts) = match beginning {
+            Beginning::At(from) => (from, log.resumptions().take(from, end.is_some())),
+            Beginning::Start => (log.start(), None),
+        };
+        let lowest_cut = known_cuts.and_then(|count| log.cuts().lowest_since(count));
+        let missed_cut = lowest_cut.filter(|end| *end < from);
+        // A range that begins beyond the log's end keeps one offset, whose read fails.
+        let log_end = log.end();
+        let is_beyond_log = log_end < from && beginning != Beginning::Start;
+        let last_end = if is_beyond_log { from.saturating_add(1) } else { log_end };
+
         let mut tail = Tail {
-            log,
+            log: log.clone(),
             chunk: Chunk::empty(from),
             pending_read: None,
-            end,
+            end: end.map(|end| end.min(last_end)),
             suspect: None,
             follows_batch: false,
             cuts,
+            seeks_start: beginning == Beginning::Start,
+            missed_cut: missed_cut.map(|end| Error::Truncated { offset: from, end }),
+            resumptions: log.resumptions().clone(),
         };
         tail.begin_read();
         tail
@@ -60,12 +88,17 @@ impl Tail {
         poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await
     }
 
-    /// Turns the stream into an iterator that blocks while it waits.
+    /// Turns the stream into an iterator that blocks while it waits. On one of the store's own
+    /// threads it ends with [`Error::WouldDeadlock`] instead.
     pub fn blocking(mut self) -> impl Iterator<Item = Result<StoredRecord, Error>> + Send {
         // Most records are ready, and need no waker.
         std::iter::from_fn(move || {
             match Pin::new(&mut self).poll_next(&mut Context::from_waker(Waker::noop())) {
                 Poll::Ready(item) => item,
+                Poll::Pending if self.log.liveness().threads.is_current() => {
+                    self.stop();
+                    Some(Err(Error::WouldDeadlock))
+                }
                 Poll::Pending => block_on(self.next()),
             }
         })
@@ -101,6 +134,26 @@ impl Tail {
         self.pending_read = None;
     }
 
+    fn stop(&mut self) {
+        self.move_to(0);
+        self.end = Some(0);
+    }
+
+    /// Ends the stream, and notes where its reader should go on.
+    fn fail(&mut self, error: &Error) {
+        let next_offset = self.chunk.next_offset;
+        let offset = match error {
+            Error::Truncated { end, .. } => next_offset.min(*end),
+            Error::Overtaken { start, .. } => *start,
+            _ => next_offset,
+        };
+        // No other log has cuts, so no other reader needs to hear of them.
+        if self.log.liveness().check().is_ok() && self.log.options().is_truncatable {
+            self.resumptions.add(offset, self.cuts, self.end.is_some());
+        }
+        self.stop();
+    }
+
     /// Takes new cuts into account, and returns whether there were any.
     fn follow_cuts(&mut self) -> Result<bool, Error> {
         let count = self.log.cuts().count();
@@ -108,13 +161,13 @@ impl Tail {
             return Ok(false);
         }
         let offset = self.chunk.next_offset;
+        let known_cuts = std::mem::replace(&mut self.cuts, count);
         // A range must not go on with other records than those that it was made for.
-        if let Some(end) = self.log.cuts().lowest_since(self.cuts)
+        if let Some(end) = self.log.cuts().lowest_since(known_cuts)
             && end < self.end.unwrap_or(offset)
         {
             return Err(Error::Truncated { offset, end });
         }
-        self.cuts = count;
         self.move_to(offset);
         Ok(true)
     }
@@ -123,6 +176,9 @@ impl Tail {
         &mut self,
         context: &mut Context<'_>,
     ) -> Poll<Result<Option<StoredRecord>, Error>> {
+        if let Some(error) = self.missed_cut.take() {
+            return Poll::Ready(Err(error));
+        }
         while !self.is_beyond_end(self.chunk.next_offset) {
             self.follow_cuts()?;
             match self.chunk.next() {
@@ -144,11 +200,15 @@ impl Tail {
             let Some(pending_read) = &mut self.pending_read else { break };
             let result = ready!(Pin::new(pending_read).poll(context));
             self.pending_read = None;
-            if !self.follow_cuts()? {
-                self.chunk = result?;
-                self.follows_batch |= !self.chunk.batches.is_empty();
-                self.begin_read();
+            if self.follow_cuts()? {
+                continue;
             }
+            self.chunk = match result {
+                Err(Error::Overtaken { start, .. }) if self.seeks_start => Chunk::empty(start),
+                result => result?,
+            };
+            self.follows_batch |= !self.chunk.batches.is_empty();
+            self.begin_read();
         }
         Poll::Ready(Ok(None))
     }
@@ -158,7 +218,9 @@ impl Stream for Tail {
     type Item = Result<StoredRecord, Error>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let error = match ready!(self.poll_record(context)) {
+        let item = ready!(self.poll_record(context));
+        self.seeks_start = false;
+        let error = match item {
             Ok(record) => return Poll::Ready(record.map(Ok)),
             Err(error) => error,
         };
@@ -166,10 +228,19 @@ impl Stream for Tail {
         if let Error::Damaged { offsets } = &error {
             self.move_to(offsets.end);
         } else {
-            self.move_to(0);
-            self.end = Some(0);
+            self.fail(&error);
         }
         let is_orderly_end = error == Error::Closed && has_had_all;
         Poll::Ready((!is_orderly_end).then_some(Err(error)))
+    }
+}
+
+impl fmt::Debug for Tail {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Tail")
+            .field("log", &self.log)
+            .field("next", &self.chunk.next_offset)
+            .field("end", &self.end)
+            .finish_non_exhaustive()
     }
 }

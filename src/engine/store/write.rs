@@ -1,7 +1,9 @@
 //! The *writes* of a log: the calls that begin in the order in which they were made.
 //!
-//! Appends go on beside a flush or a deletion, but all writes behind a cut wait for its end.
+//! Appends go on beside a flush or a deletion. But all writes are *held* behind a cut, and behind
+//! an append that waits for a compaction.
 
+use std::pin::pin;
 use std::rc::Rc;
 
 use super::Error;
@@ -39,7 +41,9 @@ impl Write {
 
     pub fn fail(self, error: Error) {
         match self {
-            Write::Append(append) => append.ticket.finish(Err(error)),
+            Write::Append(append) => append.ticket.refuse(error),
+            // The appends behind the cut would get other offsets than their caller expects.
+            Write::Change(Change::Cut(_), ticket) => ticket.refuse(error),
             Write::Change(_, ticket) => ticket.finish(Err(error)),
         }
     }
@@ -54,12 +58,9 @@ impl Shard {
         };
         let log = match self.find(handle).and_then(OpenLog::if_usable) {
             Ok(log) => log,
-            Err(error) => {
-                self.queue.release(write.bytes());
-                return write.fail(error);
-            }
+            Err(error) => return self.fail(write, error),
         };
-        if let Some(held) = &mut *log.behind_cut.borrow_mut() {
+        if let Some(held) = &mut *log.held_writes.borrow_mut() {
             return held.push(write);
         }
         match write {
@@ -67,12 +68,42 @@ impl Shard {
             Write::Change(change, ticket) => {
                 batches.submit(self);
                 if matches!(change, Change::Cut(_)) {
-                    log.behind_cut.replace(Some(Vec::new()));
+                    log.held_writes.replace(Some(Vec::new()));
                 }
                 let earlier_batches = log.begun_batches.get();
                 runtime::spawn(self.clone().change(log, change, ticket, earlier_batches));
             }
         }
+    }
+
+    /// Holds an append and all later writes until the log is compacted.
+    pub fn hold_for_compaction(self: &Rc<Self>, log: Rc<OpenLog>, append: Write) {
+        log.held_writes.replace(Some(Vec::new()));
+        let shard = self.clone();
+        runtime::spawn(async move {
+            let _alone = log.changing.lock().await;
+            log.until_finished(log.begun_batches.get()).await;
+            match log.compact_for_room().await {
+                Ok(()) => shard.release_held(&log, Some(append)),
+                Err(error) => {
+                    shard.fail(append, shard.root_cause(&log, error));
+                    shard.release_held(&log, None);
+                }
+            }
+        });
+    }
+
+    fn fail(&self, write: Write, error: Error) {
+        self.queue.release(write.bytes());
+        write.fail(error);
+    }
+
+    fn release_held(self: &Rc<Self>, log: &OpenLog, first: Option<Write>) {
+        let mut batches = Batches::default();
+        for write in first.into_iter().chain(log.held_writes.take().unwrap_or_default()) {
+            self.begin(write, &mut batches, now());
+        }
+        batches.submit(self);
     }
 
     async fn change(
@@ -83,33 +114,37 @@ impl Shard {
         earlier_batches: u64,
     ) {
         let _alone = log.changing.lock().await;
-        let number = ticket.receipt.number;
-        let result = async {
+        let mut work = pin!(async {
             self.find(&log.handle)?;
             // A deletion of acknowledged records may be what the earlier appends wait for.
             if !matches!(change, Change::DeleteBefore(offset) if offset.0 <= log.handle.end()) {
                 log.until_finished(earlier_batches).await;
             }
             match change {
-                Change::Flush => log.sync().await.and(log.handle.ledger().take_unseen(number)),
+                Change::Flush => log.sync().await,
                 Change::DeleteBefore(offset) => log.delete_before(&self, offset).await,
                 Change::Cut(cut) => log.cut(&self, cut).await,
             }
+        });
+        // A cut that has stalled is durable already, and nobody has to wait for its room.
+        let (result, has_stalled) = tokio::select! {
+            biased;
+            result = &mut work => (result, false),
+            () = log.until_cut_stalls() => (Ok(()), true),
         };
-        let result = result.await.map_err(|error| self.root_cause(&log, error));
         log.publish_offsets();
         self.queue.release(CHANGE_BYTES);
-
-        let Change::Cut(_) = change else { return ticket.finish(result) };
         match result {
             Ok(()) => ticket.finish(Ok(())),
-            // The appends behind the cut would get other offsets than their caller expects.
-            Err(error) => ticket.refuse(error),
+            Err(error) => Write::Change(change, ticket).fail(self.root_cause(&log, error)),
         }
-        let mut batches = Batches::default();
-        for write in log.behind_cut.take().unwrap_or_default() {
-            self.begin(write, &mut batches, now());
+        if let Change::Cut(_) = change {
+            self.release_held(&log, None);
         }
-        batches.submit(&self);
+
+        if has_stalled {
+            // A failure takes the log offline, which its later calls report.
+            let _ = work.await;
+        }
     }
 }

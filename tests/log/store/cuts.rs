@@ -156,3 +156,28 @@ fn a_lost_end_can_be_cut_off_for_good() {
     drop(store);
     append_numbers(&open(directory.path()).log("log").wait().expect("it is there"), 2..3);
 }
+
+#[test]
+fn a_follower_hears_of_the_cuts_between_two_of_its_streams() {
+    let directory = directory();
+    let store = open(directory.path());
+    let log = create(&store, "log", truncatable());
+    append_numbers(&log, 0..9);
+    let next =
+        |from| log.follow(from).blocking().next().expect("an item").map(|record| record.offset);
+    let mut stream = log.follow(9).blocking();
+    log.truncate(6).wait().expect("it is cut");
+    assert_eq!(stream.next(), Some(Err(Error::Truncated { offset: 9, end: 6 })));
+
+    log.truncate(3).wait().expect("it is cut");
+    append_numbers(&log, 3..9);
+    assert_eq!(log.range(6..).blocking().flatten().count(), 3);
+    assert_eq!(next(6), Err(Error::Truncated { offset: 6, end: 3 }));
+    log.delete_before(5).wait().expect("it is deleted");
+    assert_eq!(next(3), Err(Error::Overtaken { offset: 3, start: 5 }));
+
+    log.restart_at(1).wait().expect("it is cut");
+    append_numbers(&log, 1..9);
+    assert_eq!(next(5), Err(Error::Truncated { offset: 5, end: 1 }));
+    assert_eq!([1, 5, 6].map(next), [1, 5, 6].map(Ok));
+}

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use uringlog::format::store::{CONFIG_NAME, Extras, StoredConfig};
-use uringlog::{Error, Log, LogOptions, Pending, Record};
+use uringlog::{Codec, Durability, Error, Log, LogOptions, Pending, Record, Store, StoreOptions};
 
 use super::{MIB, create, directory, eventually, open, segment_count};
 
@@ -120,4 +120,118 @@ fn a_bounded_log_refuses_appends_without_a_hole_until_there_is_room() {
     assert_eq!(log.append(record(4_000)).wait(), full);
     log.delete_before(2).wait().expect("it is deleted");
     assert_eq!(log.append(record(4_000)).wait(), Ok(3));
+}
+
+#[test]
+fn a_compacted_log_is_full_only_of_live_records() {
+    let directory = directory();
+    let store = open(directory.path());
+    let log = create(&store, "log", LogOptions::new().compact(true).max_bytes(100_000));
+    let append = |key: u64| log.append(record(9_000).with_key(key.to_string()));
+    let updates = Vec::from_iter((0..40).map(|number| append(number % 3)));
+    assert_eq!(Vec::from_iter(updates.into_iter().flat_map(Pending::wait)), Vec::from_iter(0..40));
+
+    let refused = (3..).find(|key| append(*key).wait().is_err());
+    assert_eq!(refused, Some(11));
+    assert!(matches!(append(11).wait(), Err(Error::Full { .. })));
+    log.append(Record::tombstone("0")).wait().expect("a tombstone is small");
+    append(11).wait().expect("the tombstone has made room");
+    assert!(log.size() <= 100_000);
+}
+
+#[test]
+fn the_gaps_of_an_earlier_compaction_are_no_damage_after_a_kill() {
+    let directory = directory();
+    let store = open(directory.path());
+    let options = LogOptions::new().segment_bytes(MIB);
+    let log = create(&store, "log", options.clone().compact(true));
+    // Each segment begins with a key that stays, and ends with records that are replaced.
+    for number in 0..60 {
+        let key = if number % 10 == 0 { number.to_string() } else { "key".to_owned() };
+        drop(log.append(record(100_000).with_key(key)));
+    }
+    drop(store);
+    let store = open(directory.path());
+    let log = store.log("log").wait().expect("it is there");
+    assert!(log.size() < 3 * MIB, "the close has compacted it");
+    log.configure(options).wait().expect("valid options");
+    drop(store);
+    // Without these files, the next opening checks everything.
+    for name in [".kafka_cleanshutdown", "durable-points"] {
+        fs::remove_file(directory.path().join(name)).expect("the close has written it");
+    }
+
+    let store = open(directory.path());
+    let log = store.log("log").wait().expect("it is there");
+    assert_eq!(Vec::from_iter(log.range(..).blocking().filter_map(Result::err)), []);
+    assert!(!log.options().get_compact());
+}
+
+#[test]
+fn a_range_of_everything_begins_with_what_is_left() {
+    let directory = directory();
+    let store = open(directory.path());
+    let log = create(&store, "log", LogOptions::new());
+    fill(&log, 3);
+    // The deletion publishes the new start only after the range was made.
+    let deletion = log.delete_before(2);
+    let mut errors = Vec::new();
+    while log.start() == 0 {
+        errors.extend(log.range(..).blocking().next().and_then(Result::err));
+    }
+    assert_eq!((deletion.wait(), errors), (Ok(()), Vec::new()));
+    assert_eq!(log.range(..1).blocking().count(), 0);
+}
+
+#[test]
+fn an_idle_store_still_applies_retention() {
+    let directory = directory();
+    let store = open(directory.path());
+    let log = create(&store, "log", LogOptions::new().retention(Duration::from_secs(2)));
+    fill(&log, 1);
+    eventually("the record expires", || (log.start(), log.size()) == (1, 0));
+}
+
+#[test]
+fn a_journal_changes_its_size_between_two_openings() {
+    let directory = directory();
+    let open_with = |bytes| Store::open_with(&directory, StoreOptions::new().journal_bytes(bytes));
+    for (end, bytes) in (1..).zip([MIB, 3 * MIB, MIB]) {
+        let store = open_with(bytes).wait().expect("the store opens");
+        let log = store.open_or_create("log", LogOptions::new()).wait().expect("a log");
+        fill(&log, 30);
+        assert_eq!(log.range(..).blocking().flatten().count(), 30 * end);
+        // Not every file system gets a journal.
+        if let Ok(journal) = fs::metadata(directory.path().join("shard-0.journal")) {
+            assert_eq!(journal.len(), bytes);
+        }
+    }
+    assert!(matches!(open_with(MIB - 1).wait(), Err(Error::InvalidOption(_))));
+}
+
+#[test]
+fn options_can_be_read() {
+    let [day, hour] = [86_400, 3_600].map(Duration::from_secs);
+    let options = LogOptions::new().retention(day).retention_bytes(9 * MIB).max_bytes(8 * MIB);
+    assert_eq!(options.get_retention(), Some(day));
+    assert_eq!(
+        (options.get_retention_bytes(), options.get_max_bytes()),
+        (Some(9 * MIB), Some(8 * MIB))
+    );
+    assert_eq!((options.get_segment_bytes(), options.get_segment_age()), (None, None));
+
+    let options = options.segment_bytes(2 * MIB).segment_age(hour).max_batch_bytes(MIB);
+    assert_eq!(
+        (options.get_segment_bytes(), options.get_segment_age()),
+        (Some(2 * MIB), Some(hour))
+    );
+    assert_eq!(options.get_max_batch_bytes(), MIB);
+
+    let options =
+        options.truncatable(true).compression(Codec::Lz4).durability(Durability::PageCache);
+    assert_eq!((options.get_truncatable(), options.get_compact()), (true, false));
+    assert_eq!(
+        (options.get_compression(), options.get_durability()),
+        (Codec::Lz4, Durability::PageCache)
+    );
 }

@@ -178,7 +178,9 @@ impl LogLoader {
             log_start: confirmed.log_start,
             leader_epoch_bump: false,
         };
-        let mut recovered = Recovered::open(disk, spec, options(opening))?;
+        let compacted_to = confirmed.first_dirty.unwrap_or_default();
+        let options = OpenOptions { compacted_to, ..options(opening) };
+        let mut recovered = Recovered::open(disk, spec, options)?;
         let Recovered { log, report, .. } = &mut recovered;
 
         log.set_first_dirty(confirmed.first_dirty.filter(|offset| *offset <= report.log_end));

@@ -3,6 +3,9 @@
 //! Retention deletes whole segments, so a limit is useless while one segment can fill the disk.
 //! When space is *short* for a log with a limit, the log rolls at a quarter of that limit, and its
 //! deleted files are unlinked at once. With enough space it behaves as in Kafka.
+//!
+//! The owner of a store's log may delete most of it at any time. So the size of its sealed segments
+//! counts as a limit too.
 
 use super::Logs;
 use super::entries::Entry;
@@ -38,6 +41,8 @@ pub(super) struct SizeAccount {
     /// The log's part of the shard's claim, as of the last visit.
     pub claim: SpaceClaim,
     sealed: SealedSize,
+    /// Whether the size of the sealed segments counts as a limit.
+    follows_size: bool,
 }
 
 /// The size of a log's sealed segments. It is summed again only when they have changed.
@@ -63,6 +68,11 @@ impl Logs {
         }
     }
 
+    /// Lets the size of a log's sealed segments count as a limit.
+    pub(crate) fn follow_size_when_short(&mut self, number: u32) {
+        self.entries.expect_mut(number).size.follows_size = true;
+    }
+
     /// The claim of all logs, as of the last tick.
     pub(crate) fn space_claim(&self) -> SpaceClaim {
         self.space_claim
@@ -78,9 +88,17 @@ impl Logs {
 }
 
 impl Entry {
-    /// The size of the log's segments if this free space is short for it.
-    pub(super) fn short_segment_bytes(&self, free: Option<ByteCount>) -> Option<ByteCount> {
-        let limit = self.size_limit()?;
+    /// Tells the log the size of its segments, if this free space is short for it.
+    pub(super) fn follow_free_space(&mut self, free: Option<ByteCount>) {
+        if self.size.follows_size {
+            self.size.sealed.update(&self.log);
+        }
+        self.log.short_segment_bytes = self.short_segment_bytes(free);
+    }
+
+    fn short_segment_bytes(&self, free: Option<ByteCount>) -> Option<ByteCount> {
+        let own_size = self.size.follows_size.then_some(self.size.sealed.bytes);
+        let limit = self.size_limit().into_iter().chain(own_size).min()?;
         let is_short = free?.0 / FREE_SEGMENTS_MIN < self.log.config.segment_bytes.0;
         is_short.then(|| self.segment_bytes_for(limit))
     }

@@ -135,6 +135,8 @@ pub struct OpenOptions<'a> {
     /// The offset up to which the log was once synced. A hole before it counts as damage, and not
     /// as a write that a crash lost. Unlike a recovery point, this offset skips no check.
     pub synced: Offset,
+    /// The offset up to which an earlier policy may have compacted the log, and so left gaps.
+    pub compacted_to: Offset,
     /// The source of a standalone log's lost transaction markers. A replica has no such source.
     pub coordinator: Option<MarkerSource<'a>>,
     /// The state of a replica; `None` for a standalone log. A replica is truncated at its first
@@ -161,6 +163,7 @@ impl<'a> OpenOptions<'a> {
             points: &[],
             may_defer_sync: false,
             synced: Offset(0),
+            compacted_to: Offset(0),
             coordinator: None,
             replica: None,
             forgets_producers: false,
@@ -212,6 +215,8 @@ struct Parameters {
     may_defer_sync: bool,
     /// The offset up to which the log is known to have been synced; see [`OpenOptions::synced`].
     synced: Offset,
+    /// See [`OpenOptions::compacted_to`].
+    compacted_to: Offset,
     /// Whether `partition.metadata` was found with a wrong byte.
     is_topic_id_damaged: bool,
     /// Whether the directory has a catalog of segments in a bucket.
@@ -227,6 +232,7 @@ impl Parameters {
         limit: Offset::MAX,
         may_defer_sync: false,
         synced: Offset(0),
+        compacted_to: Offset(0),
         is_topic_id_damaged: false,
         is_tiered: false,
         replica: None,
@@ -245,9 +251,11 @@ impl PartitionLog {
         options: OpenOptions<'_>,
         now: Timestamp,
     ) -> Result<(PartitionLog, RecoveryReport), OpenError> {
-        let OpenOptions { opening, points, may_defer_sync, synced, replica, .. } = options;
+        let OpenOptions { opening, points, may_defer_sync, synced, compacted_to, replica, .. } =
+            options;
         let mut files = Files::new(disk, spec.directory.clone(), spec.number);
-        let parameters = Parameters { may_defer_sync, synced, replica, ..Parameters::DEFAULT };
+        let parameters =
+            Parameters { may_defer_sync, synced, compacted_to, replica, ..Parameters::DEFAULT };
         let recovery = Recovery { spec, opening, now, parameters, points };
         if let Some(replica) = replica {
             return recovery.run_replica(&mut files, replica);
@@ -666,6 +674,7 @@ impl Recovery<'_> {
             log_start,
             first_offset: first_base.map_or(log_start, |base| log_start.max(*base)),
             limit: self.parameters.limit,
+            compacted_to: self.parameters.compacted_to,
             replica: self.parameters.replica,
             quarantines,
             must_walk_all,

@@ -54,6 +54,8 @@ pub(super) struct Examination<'a, 'b> {
     pub first_offset: Offset,
     /// All records at and after this offset are discarded.
     pub limit: Offset,
+    /// The offset up to which an earlier policy may have compacted the log.
+    pub compacted_to: Offset,
     /// The state of a replica; `None` for a standalone log.
     pub replica: Option<ReplicaOpening>,
     /// The names of the existing quarantine files, which keep damaged bytes.
@@ -254,9 +256,13 @@ impl Examination<'_, '_> {
             || self.report.gaps.iter().any(|gap| gap.to == base)
             || self.report.damages.iter().any(|damage| damage.lost_to == base)
             || self.quarantines.contains(&quarantine_name(from));
-        if !is_durable && !is_known && !self.config.cleanup_policy.compact {
+        if !is_durable && !is_known && !self.may_be_compacted_to(base) {
             self.report.gaps.push(Gap { from, to: base });
         }
+    }
+
+    fn may_be_compacted_to(&self, offset: Offset) -> bool {
+        self.config.cleanup_policy.compact || offset <= self.compacted_to
     }
 
     /// Reports the offsets of a durable segment whose `.log` was emptied. Returns whether a gap was
@@ -268,7 +274,7 @@ impl Examination<'_, '_> {
         segment: ListedSegment,
     ) -> bool {
         let Some(next_base) = next_base else { return false };
-        let are_records_lost = segment.is_emptied() && !self.config.cleanup_policy.compact;
+        let are_records_lost = segment.is_emptied() && !self.may_be_compacted_to(next_base);
         let were_records_readable = self.log_start < next_base;
         let was_durable = self.clean || next_base < self.recovery_point;
         if !(are_records_lost && were_records_readable && was_durable) {

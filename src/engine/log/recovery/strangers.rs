@@ -48,6 +48,8 @@ pub(crate) fn is_log_file(name: &str) -> bool {
     SegmentFile::parse(name).is_some()
         || SMALL_FILES.contains(&name)
         || is_temporary(name)
+        // A store may be writing this one while its log is recovered, so it is no leftover.
+        || name.strip_suffix(TEMPORARY_SUFFIX) == Some(CONFIG_NAME)
         || name.ends_with(QUARANTINE_SUFFIX)
         || [COPY_NAME, CONFIG_NAME, loss_report::FILE_NAME].contains(&name)
 }
@@ -171,7 +173,7 @@ pub(super) fn is_temporary(name: &str) -> bool {
     // The file "room" is the probe with which a read-only log tests for free space.
     is_index_or_snapshot
         || SMALL_FILES.contains(&final_name)
-        || ["room", COPY_NAME, CONFIG_NAME].contains(&final_name)
+        || ["room", COPY_NAME].contains(&final_name)
 }
 
 /// Whether a name is that of a file that only the metadata log or a tiered log has.

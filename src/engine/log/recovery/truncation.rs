@@ -110,11 +110,12 @@ impl TruncationJob {
 
     /// Truncates the files and recovers the log, blocking for several syncs. Without a durable
     /// point before the cut, the job reads the batch headers of the segment that is cut. For a cut
-    /// below the high watermark, the job copies the part of that segment that is kept.
+    /// below the high watermark, the job copies the part of that segment that is kept. A job
+    /// that has found no space may run again.
     ///
     /// # Errors
     /// The disk has failed, or the log is damaged before the cut and has lost more than intended.
-    pub fn run(self, disk: &mut dyn Disk, now: Timestamp) -> Result<TruncatedLog, CutError> {
+    pub fn run(&self, disk: &mut dyn Disk, now: Timestamp) -> Result<TruncatedLog, CutError> {
         let mut files = Files::new(disk, self.spec.directory.clone(), self.spec.number);
         files.count = self.files;
         match self.truncate_and_recover(&mut files, now) {

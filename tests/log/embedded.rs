@@ -16,7 +16,9 @@ mod mount;
 mod panics;
 #[path = "../journal/random.rs"]
 mod random;
+mod random_calls;
 mod removals;
+mod room;
 mod shortages;
 mod subject;
 mod workload;

@@ -14,7 +14,7 @@ use uringlog::{Durability, EngineKind, Store, StoreOptions};
 
 use super::history::{Event, History, State};
 use super::subject::Subject;
-use super::{forks, full_disk, guest, panics, removals, shortages, workload};
+use super::{forks, full_disk, guest, panics, random_calls, removals, room, shortages, workload};
 use crate::refusal::{lacks_io_uring, runnable};
 
 const ENTRY: &str = "embedded::child::a_child_reports_a_broken_promise";
@@ -30,6 +30,9 @@ pub enum Role {
     CheckRemovals,
     FillDisk,
     FreeDisk,
+    MakeRoom,
+    CallAndDie,
+    CallAndClose,
     Guest,
     Fork,
     Panic,
@@ -90,7 +93,7 @@ impl Task {
     pub fn run(&self, wrapper: &[OsString]) -> Output {
         let output = self.output(wrapper);
         let is_expected = match self.role {
-            Role::Work | Role::Remove | Role::FillDisk => {
+            Role::Work | Role::Remove | Role::FillDisk | Role::CallAndDie => {
                 output.status.signal() == Some(libc::SIGKILL)
             }
             _ => output.status.success(),
@@ -174,6 +177,8 @@ fn carry_out(task: Task) {
         Role::CheckRemovals => removals::judge::run(&task),
         Role::FillDisk => full_disk::fill(&task),
         Role::FreeDisk => full_disk::free(&task),
+        Role::MakeRoom => room::run(&task),
+        Role::CallAndDie | Role::CallAndClose => random_calls::run(&task),
         Role::Guest => guest::visit(&task),
         Role::Fork => forks::run(&task),
         Role::Panic => panics::run(&task),

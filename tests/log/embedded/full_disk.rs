@@ -133,7 +133,7 @@ impl Writer {
 }
 
 /// Acts as another program that uses whatever the store has left or given back.
-fn take_free_blocks(task: &Task) {
+pub fn take_free_blocks(task: &Task) {
     let path = beside_store(task, "filler");
     let file = File::options().create(true).append(true).open(path).expect("a free inode");
     let mut length = file.metadata().expect("it is open").len();

@@ -424,7 +424,20 @@ impl Core {
         let started = Instant::now();
         // Recovery sets the lengths of the files, which frees the blocks beyond their ends.
         cell.headroom.set(None);
-        let outcome = self.blocking(cell.number, |disk| cell.log_mut().resume(disk, now));
+        let mut pinned_files = Vec::new();
+        let spare_if_pinned = |file| {
+            let is_pinned = cell.pins.borrow().contains_key(&file);
+            pinned_files.extend(is_pinned.then_some(file));
+            is_pinned
+        };
+        let outcome = self.blocking(cell.number, |disk| {
+            cell.log_mut().resume_sparing(disk, now, spare_if_pinned)
+        });
+        for file in pinned_files {
+            // The new log may give the file's name to another file.
+            self.storage.borrow_mut().forget_name(file);
+            self.close_after_readers(cell, file);
+        }
 
         // Recovery blocks the shard's other partitions, and takes long for a large log.
         let backoff_end = Instant::now() + RESUME_BACKOFF_FACTOR * started.elapsed();
@@ -596,6 +609,36 @@ mod tests {
             assert!(!has_retained_after(FULL_CHECKS_MAX, false));
             assert!(!has_retained_after(FULL_CHECKS_MAX - 1, true));
             assert!(has_retained_after(1, true));
+        });
+        run.expect("a runtime");
+    }
+
+    #[test]
+    fn a_read_that_has_begun_outlasts_a_resumption() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let run = runtime::run(RuntimeKind::Tokio, async move {
+            let faults = FaultHook::new();
+            let mut options = EngineOptions::new(directory.path(), EngineKind::PlainFile);
+            options.faults = Some(faults.clone());
+            let engine = Engine::start(options).expect("plain files need nothing");
+            let topic = TopicName::new("topic").expect("a name");
+            let spec = PartitionSpec::new(topic, Durability::PageCache);
+            let partition = engine.create(spec).await.expect("created");
+            let append = async || {
+                let mut batch = BatchBuilder::new(Codec::None);
+                batch.push(&NewRecord::value(now(), b"x"));
+                let appended = partition.append(batch.build()).expect("serving");
+                partition.wait_for_high_watermark(appended.due).await
+            };
+            append().await.expect("written");
+            let slice = partition.locate(Offset(0), ByteCount(100), true).await.expect("readable");
+            faults.fail_write(1, ENOSPC);
+            append().await.expect_err("there is no room");
+            while partition.state() != LogState::Serving {
+                yield_briefly().await;
+            }
+            let bytes = slice.expect("a batch").bytes().await.expect("its file is still open");
+            assert_eq!(partition.read(Offset(0), ByteCount(100)).await, Ok(bytes));
         });
         run.expect("a runtime");
     }

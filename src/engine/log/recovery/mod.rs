@@ -287,6 +287,16 @@ impl PartitionLog {
         disk: &mut dyn Disk,
         now: Timestamp,
     ) -> Result<RecoveryReport, OpenError> {
+        self.resume_sparing(disk, now, |_| false)
+    }
+
+    /// Like [`PartitionLog::resume`]. The caller closes the old files that it spares.
+    pub(crate) fn resume_sparing(
+        &mut self,
+        disk: &mut dyn Disk,
+        now: Timestamp,
+        mut is_spared: impl FnMut(FileId) -> bool,
+    ) -> Result<RecoveryReport, OpenError> {
         assert!(matches!(self.state, LogState::ReadOnly(_)), "there is nothing to resume");
         assert!(!self.is_in_flight(), "a plan is still under way");
         assert!(!self.awaits_abort(), "the journal would bring back what failed");
@@ -330,7 +340,7 @@ impl PartitionLog {
         };
 
         let old_log = std::mem::replace(self, new_log);
-        for file in old_log.open_files() {
+        for file in old_log.open_files().filter(|file| !is_spared(*file)) {
             // A failure to close is harmless: the new log has opened these files itself.
             let tag = self.tag(Lane::Housekeeping, 0);
             let steps = Steps::from_iter([Step::Close { file }]);

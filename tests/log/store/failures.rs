@@ -1,4 +1,4 @@
-//! What flushes and the close report of dropped calls, and what an error says of its cause.
+//! Failures of a store: how flushes and the close report dropped calls, and the kinds of errors.
 
 use std::io::{self, ErrorKind};
 use std::pin::Pin;

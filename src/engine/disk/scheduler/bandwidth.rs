@@ -5,6 +5,9 @@
 const SAMPLE_BYTES_MIN: u64 = 64 << 10;
 /// A large append is let through after this time, or one slow record could bar all others.
 const SAMPLE_EVERY_US: u64 = 2_000_000;
+/// A record of this size halves the speed that earlier ones have shown. A cloud volume takes its
+/// first megabytes at many times its bandwidth, so the speed must fade by bytes and not by records.
+const HALF_LIFE_BYTES: u64 = 2 << 20;
 /// Appends may take this percentage of the bandwidth.
 const USABLE_PERCENT: u64 = 47;
 /// The time for which a burst may exceed that, and the longest that an overload is remembered.
@@ -25,7 +28,7 @@ impl Bandwidth {
     pub fn note_record(&mut self, bytes: u64, latency_us: u64, now_us: u64) {
         if SAMPLE_BYTES_MIN <= bytes {
             self.sampled_us = now_us;
-            let faded = self.bytes_per_ms - self.bytes_per_ms / 32;
+            let faded = self.bytes_per_ms * HALF_LIFE_BYTES / (HALF_LIFE_BYTES + bytes);
             self.bytes_per_ms = faded.max(bytes * 1_000 / latency_us.max(1));
         }
     }
@@ -62,6 +65,18 @@ mod tests {
         assert!(!is_spare_at(55, 1));
         assert!(is_spare_at(40, 1));
         assert!(!is_spare_at(40, 2));
+    }
+
+    #[test]
+    fn the_speed_of_a_burst_is_forgotten_within_a_few_large_records() {
+        let mut bandwidth = Bandwidth::default();
+        bandwidth.note_record(1_000_000, 1_500, 0);
+        // Each record shares a device of 125 MB/s with the second write of the one before.
+        for now_us in (16_000..=128_000).step_by(16_000) {
+            bandwidth.note_record(1_000_000, 16_000, now_us);
+            bandwidth.note_appended(1_000_000, 1, now_us);
+        }
+        assert!(!bandwidth.is_spare(144_000));
     }
 
     #[test]

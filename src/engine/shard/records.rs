@@ -14,6 +14,7 @@ use crate::log::Logs;
 use crate::shard::alarm::Alarm;
 use crate::shard::engine::Core;
 use crate::shard::journals::JournalOptions;
+use crate::shard::runtime;
 use crate::shard::scheduling::written_bytes;
 use crate::units::ByteCount;
 
@@ -66,8 +67,12 @@ impl Records {
 
 impl Core {
     /// Lets all tasks that are ready append, so that they share one record. While they do, further
-    /// requests may arrive.
+    /// requests may arrive, for which the shard polls its sockets. A lone writer is spared that.
     pub(super) async fn take_in_appends(&self) {
+        runtime::yield_to_tasks().await;
+        if self.records.burst.borrow().is_lone(self.logs.borrow().appended().count) {
+            return;
+        }
         let scheduler = self.scheduler();
         let deadline_us = scheduler.now_us() + scheduler.device_us() / INTAKE_PARTS;
         loop {

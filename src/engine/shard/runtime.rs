@@ -176,6 +176,20 @@ pub async fn yield_to_reactor() {
     tokio::task::yield_now().await;
 }
 
+/// Lets the tasks that are ready run, without the system call that would look for further events.
+#[doc(hidden)]
+pub async fn yield_to_tasks() {
+    let mut has_yielded = false;
+    poll_fn(|context| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}
+
 /// A listening socket.
 pub enum Listener {
     /// A listener of tokio-uring.
@@ -328,17 +342,32 @@ impl Socket {
     /// # Errors
     /// As recv(2).
     pub fn receive_now(&self, buffer: &mut Vec<u8>) -> io::Result<Option<usize>> {
-        let receive = || {
+        self.try_receive(buffer.capacity() - buffer.len(), || {
             let spare = rustix::buffer::spare_capacity(buffer);
-            rustix::net::recv(self.descriptor(), spare, RecvFlags::DONTWAIT)
-        };
+            rustix::net::recv(self, spare, RecvFlags::DONTWAIT)
+        })
+    }
+
+    /// Like [`Socket::receive_now`], into the start of a slice.
+    #[doc(hidden)]
+    pub fn receive_into(&self, buffer: &mut [u8]) -> io::Result<Option<usize>> {
+        self.try_receive(buffer.len(), || {
+            rustix::net::recv(self, &mut *buffer, RecvFlags::DONTWAIT)
+        })
+    }
+
+    fn try_receive(
+        &self,
+        room: usize,
+        receive: impl FnMut() -> rustix::io::Result<(usize, usize)>,
+    ) -> io::Result<Option<usize>> {
         let received = match rustix::io::retry_on_intr(receive) {
             Ok((received, _)) => Some(received),
             Err(rustix::io::Errno::AGAIN) => None,
             Err(error) => return Err(error.into()),
         };
         // A receive that leaves room in the buffer has emptied the socket.
-        if buffer.len() < buffer.capacity() {
+        if received.unwrap_or(0) < room {
             self.stream.clear_readiness(Interest::READABLE);
         }
         Ok(received)
@@ -366,6 +395,12 @@ impl Socket {
             yield_to_reactor().await;
         }
         poll_fn(|context| self.stream.poll_readable(context)).await
+    }
+
+    /// Polls for the event of [`Socket::readable`]. The caller must heed [`is_ring_starved`].
+    #[doc(hidden)]
+    pub fn poll_readable(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.stream.poll_readable(context)
     }
 
     /// Waits until `count` bytes have arrived, the stream has ended, or `otherwise` completes.
@@ -431,12 +466,13 @@ impl Socket {
     }
 
     /// Sends as much as the socket has room for, without waiting, and advances `bytes` past it.
-    fn send_now(&self, bytes: &mut Bytes, flags: SendFlags) -> io::Result<()> {
-        if bytes.is_empty() {
+    #[doc(hidden)]
+    pub fn send_now(&self, bytes: &mut impl Buf, flags: SendFlags) -> io::Result<()> {
+        if !bytes.has_remaining() {
             return Ok(());
         }
         let flags = flags | SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
-        match rustix::net::send(self.descriptor(), bytes, flags) {
+        match rustix::net::send(self.descriptor(), bytes.chunk(), flags) {
             Ok(count) => bytes.advance(count),
             Err(rustix::io::Errno::AGAIN | rustix::io::Errno::INTR) => {}
             Err(error) => return Err(error.into()),
@@ -538,8 +574,9 @@ async fn on_ring<F: Future>(operation: F) -> F::Output {
 }
 
 /// Counts a wait by epoll. Returns whether an entry of the network ring may have stayed unsubmitted
-/// during more than [`EPOLL_WAITS_MAX`] such waits.
-fn is_ring_starved() -> bool {
+/// during more than `EPOLL_WAITS_MAX` such waits.
+#[doc(hidden)]
+pub fn is_ring_starved() -> bool {
     let Submissions { started, submitted, epoll_waits } = SUBMISSIONS.get();
     let epoll_waits = if submitted < started { epoll_waits.saturating_add(1) } else { 0 };
     SUBMISSIONS.set(Submissions { started, submitted, epoll_waits });

@@ -44,6 +44,11 @@ impl Burst {
         }
     }
 
+    /// Whether the newest record had a single append, and at most one has followed it.
+    pub fn is_lone(&self, count: u64) -> bool {
+        self.newest_appends == 1 && count <= self.sealed + 1
+    }
+
     /// The time until which the next record waits, unless it has the expected appends.
     pub fn deadline_us(&self, count: u64) -> Option<u64> {
         let (expected, deadline_us) = self.expected?;

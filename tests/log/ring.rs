@@ -1,6 +1,6 @@
 //! The ring: plans as chains, and file ranges to sockets, whoever stalls or vanishes meanwhile.
 
-use std::io::Read;
+use std::io::{IoSliceMut, Read};
 use std::net::{TcpListener, TcpStream};
 use std::os::fd::AsFd;
 use std::path::Path;
@@ -135,6 +135,36 @@ fn ranges_at_odd_positions_arrive_whole() {
     assert!(reader.join().expect("the reader ends") == expected);
     assert_eq!((disk.sends_in_flight(), disk.pipes_open()), (0, 1));
     assert!(20 < disk.counters().splices);
+}
+
+#[test]
+fn only_a_range_that_is_not_in_memory_goes_to_a_kernel_worker() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    if lacks_io_uring() {
+        return;
+    }
+    let bytes = contents(3_000_001);
+    let mut disk = ring(directory.path(), &bytes);
+    let file = std::fs::File::open(directory.path().join("f")).expect("it is there");
+    file.sync_all().expect("it is synced");
+    let flags = rustix::io::ReadWriteFlags::NOWAIT;
+    let can_tell = rustix::io::preadv2(&file, &mut [IoSliceMut::new(&mut [0])], 0, flags).is_ok();
+    let mut uses_worker = |is_cold| {
+        if is_cold {
+            rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed).expect("advice");
+        }
+        let before = disk.counters().linked_sqes;
+        let (ours, client) = connection();
+        let reader = reader(client);
+        send(&mut disk, 777, 2_999_224, &ours, 0);
+        assert_eq!(next(&mut disk).result, Ok(()));
+        drop(ours);
+        assert!(reader.join().expect("the reader ends") == bytes[777..]);
+        before < disk.counters().linked_sqes
+    };
+    // A sample may load its own page in time, and the kernel may evict one.
+    assert!((0..20).any(|_| uses_worker(true)));
+    assert_eq!((0..20).all(|_| uses_worker(false)), !can_tell);
 }
 
 /// Pitfalls H6, H8: a splice to a full socket fails with EAGAIN, or ties up the kernel's workers.

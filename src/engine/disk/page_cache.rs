@@ -59,6 +59,15 @@ pub(crate) fn lacks(file: BorrowedFd<'_>, range: Range<Position>) -> bool {
     samples.any(|at| read_without_waiting(file, at) == Err(Errno::AGAIN))
 }
 
+/// Whether samples show that a range is in memory. Returns `false` if the file system can't tell.
+pub(crate) fn has(file: BorrowedFd<'_>, range: Range<u64>) -> bool {
+    let length = range.end - range.start;
+    let parts = length.div_ceil(u64_of(TEST_EVERY_BYTES));
+    // Header walks leave single pages at both ends, so each sample is the middle of its part.
+    let mut samples = (0..parts).map(|part| range.start + length * (2 * part + 1) / (2 * parts));
+    samples.all(|at| read_without_waiting(file, at) == Ok(1))
+}
+
 /// Waits until the page cache has a range that is not empty.
 ///
 /// # Errors

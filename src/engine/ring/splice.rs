@@ -8,7 +8,9 @@
 //! with `POLL_ADD`. The caller keeps the socket open until the transfer is over. A transfer whose
 //! peer stalls for ever ends when the caller shuts the socket down.
 //!
-//! If the kernel can start no worker for a splice, the ring's own thread makes the system calls.
+//! The ring passes each splice to a kernel worker, which only pays if the splice waits for the
+//! device. So the ring's own thread makes the system calls for a hop that it has just found in
+//! memory, and also if the kernel can start no worker.
 //!
 //! # Sharing the pipes
 //!
@@ -142,10 +144,9 @@ enum Action {
 }
 
 impl Transfer {
-    /// Whether the kernel has canceled the first of the splices that have completed. It does so
-    /// only if it can start no worker.
+    /// Whether the kernel has canceled the fill. It does so only if it can start no worker.
     fn has_lacked_worker(&self) -> bool {
-        self.fill_result.or(self.drain_result) == Some(-Errno::CANCELED.raw_os_error())
+        self.fill_result == Some(-Errno::CANCELED.raw_os_error())
     }
 
     /// Accounts for the splices that have completed, and decides on the next action.
@@ -229,10 +230,14 @@ impl Transfer {
         self.pipe.as_ref().expect("a hop has a pipe")
     }
 
+    fn hop_bytes(&self) -> u64 {
+        self.bytes_in_file.min(self.pipe().hop_bytes_max(self.at))
+    }
+
     /// Makes the linked fill and drain for the next bytes of the file.
     fn hop_entries(&self, index: usize) -> [Entry; 2] {
         let pipe = self.pipe();
-        let bytes = self.bytes_in_file.min(pipe.hop_bytes_max(self.at));
+        let bytes = self.hop_bytes();
         let length = u32::try_from(bytes).expect("a pipe holds at most 1 MiB");
         let at = i64::try_from(self.at).expect("files are shorter than 2^63 bytes");
 
@@ -250,13 +255,6 @@ impl Transfer {
 
         let more_follows = bytes < self.bytes_in_file;
         [fill, self.splice_to_socket(index, length, more_follows)]
-    }
-
-    /// Makes a drain for the bytes that are already in the pipe.
-    fn drain_entry(&self, index: usize) -> Entry {
-        let length = u32::try_from(self.bytes_in_pipe).expect("a pipe holds at most 1 MiB");
-        let more_follows = 0 < self.bytes_in_file;
-        self.splice_to_socket(index, length, more_follows)
     }
 
     fn splice_to_socket(&self, index: usize, length: u32, more_follows: bool) -> Entry {
@@ -492,13 +490,28 @@ impl RingDisk {
     /// Pushes the next entries of all transfers that are ready.
     pub(crate) fn push_sends(&mut self) {
         while let Some(index) = self.transfers.ready.pop_front() {
-            if self.transfers.is_workerless() {
-                self.advance_by_syscall(index);
-            } else {
-                let action = self.transfers.get(index).next_action();
-                self.advance_transfer(index, action);
+            if let Err(error) = self.splice_next(index) {
+                self.end_transfer(index, Err(error));
             }
         }
+    }
+
+    /// Makes or starts a transfer's next splices. The call may collect completions.
+    fn splice_next(&mut self, index: usize) -> Result<(), SendError> {
+        if self.transfers.get(index).next_action() == Action::Hop {
+            if let PipeRequest::Queued = self.transfers.request_pipe(index)? {
+                return Ok(());
+            }
+            if !self.try_fill_by_syscall(index)? {
+                let entries = self.transfers.get(index).hop_entries(index);
+                self.counters.splices += 2;
+                self.counters.linked_sqes += 1;
+                self.push_transfer_entries(index, &entries);
+                return Ok(());
+            }
+        }
+        self.drain_by_syscall(index);
+        Ok(())
     }
 
     fn advance_transfer(&mut self, index: usize, action: Action) {
@@ -506,24 +519,7 @@ impl RingDisk {
             Action::End(result) => self.end_transfer(index, result),
             Action::WaitForSocket => self.wait_for_socket(index),
             // The system calls may need a descriptor, which a completion's handler cannot wait for.
-            Action::Drain | Action::Hop if self.transfers.workerless_until.is_some() => {
-                self.transfers.ready.push_back(index);
-            }
-            Action::Drain => {
-                let entry = self.transfers.get(index).drain_entry(index);
-                self.counters.splices += 1;
-                self.push_transfer_entries(index, &[entry]);
-            }
-            Action::Hop => match self.transfers.request_pipe(index) {
-                Ok(PipeRequest::Granted) => {
-                    let entries = self.transfers.get(index).hop_entries(index);
-                    self.counters.splices += 2;
-                    self.counters.linked_sqes += 1;
-                    self.push_transfer_entries(index, &entries);
-                }
-                Ok(PipeRequest::Queued) => {}
-                Err(error) => self.end_transfer(index, Err(error)),
-            },
+            Action::Drain | Action::Hop => self.transfers.ready.push_back(index),
         }
     }
 

@@ -862,7 +862,8 @@ impl Core {
         let ring = storage.below().ring().expect("it has pipes");
         ring.send_slice(slice.source(), slice.at, slice.length, socket.as_fd(), token);
         drop(storage);
-        self.enter_and_reap();
+        // Reaping starts the splice, and completes it if its bytes are in memory.
+        self.reap();
         Some(receiver)
     }
 

@@ -311,7 +311,7 @@ impl ShardStats {
             ("ring_punts", "Entries seen to be handed to a kernel worker.", ring.punts),
             ("ring_inline_plans", "Writes by system call instead of io_uring.", ring.inline_plans),
             ("ring_waited", "Operations that waited for a free slot.", ring.waited),
-            ("ring_inline_sends", "Always 0: io_uring splices cached ranges too.", 0),
+            ("ring_inline_sends", "Always 0: ring_splices counts cached ranges too.", 0),
             ("ring_durable_writes", "Durable writes in place.", ring.durable_writes),
             ("ring_fixed_writes", "Of these, from a registered buffer.", ring.fixed_writes),
             ("ring_thread_writes", "Always 0: io_uring makes all durable writes.", 0),

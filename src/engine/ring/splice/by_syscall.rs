@@ -1,26 +1,18 @@
 //! Makes the splices of a transfer by system call, on the ring's own thread. The socket is
 //! non-blocking, so that thread waits only for pages of the file that are not in memory.
 
-use std::os::fd::{BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use rustix::pipe::{SpliceFlags, splice};
 
-use super::{Action, PipeRequest, SendError, SpliceFile, Transfer};
+use super::{Action, SendError, SpliceFile, Transfer};
+use crate::disk::page_cache;
 use crate::ring::disk::RingDisk;
 use crate::units::usize_of;
 
 impl RingDisk {
-    /// Makes one hop or drain, and takes the action that follows. The call may collect completions.
-    pub(super) fn advance_by_syscall(&mut self, index: usize) {
-        let next_action = self.transfers.get(index).next_action();
-        if next_action == Action::Hop {
-            match self.fill_by_syscall(index) {
-                Ok(PipeRequest::Granted) => {}
-                Ok(PipeRequest::Queued) => return,
-                Err(error) => return self.end_transfer(index, Err(error)),
-            }
-        }
-
+    /// Drains the transfer's pipe unless its fill has failed, and takes the action that follows.
+    pub(super) fn drain_by_syscall(&mut self, index: usize) {
         let transfer = self.transfers.get(index);
         let mut action = transfer.apply_results();
         if action == Action::Drain {
@@ -31,24 +23,32 @@ impl RingDisk {
         self.continue_transfer(index, action);
     }
 
-    fn fill_by_syscall(&mut self, index: usize) -> Result<PipeRequest, SendError> {
+    /// Fills the transfer's pipe, unless a kernel worker should. Returns whether it has.
+    pub(super) fn try_fill_by_syscall(&mut self, index: usize) -> Result<bool, SendError> {
+        let has_workers = !self.transfers.is_workerless();
         let descriptor = match self.transfers.get(index).file.clone() {
-            SpliceFile::Own(file) => self.share_descriptor(file).map_err(SendError::File)?,
             SpliceFile::Lent(descriptor) => descriptor,
+            SpliceFile::Own(file) => match self.share_descriptor(file) {
+                Ok(descriptor) => descriptor,
+                Err(_) if has_workers => return Ok(false),
+                Err(error) => return Err(SendError::File(error)),
+            },
         };
-        let request = self.transfers.request_pipe(index)?;
-        if matches!(request, PipeRequest::Granted) {
-            self.transfers.get(index).fill(&descriptor);
-            self.counters.splices += 1;
+        let transfer = self.transfers.get(index);
+        let hop = transfer.at..transfer.at + transfer.hop_bytes();
+        if has_workers && !page_cache::has(descriptor.as_fd(), hop) {
+            return Ok(false);
         }
-        Ok(request)
+        transfer.fill(&descriptor);
+        self.counters.splices += 1;
+        Ok(true)
     }
 }
 
 impl Transfer {
     fn fill(&mut self, file: &OwnedFd) {
         let pipe = self.pipe();
-        let length = usize_of(self.bytes_in_file.min(pipe.hop_bytes_max(self.at)));
+        let length = usize_of(self.hop_bytes());
         let mut at = self.at;
         let outcome = splice(file, Some(&mut at), &pipe.write, None, length, SpliceFlags::empty());
         self.fill_result = Some(as_completion(outcome));

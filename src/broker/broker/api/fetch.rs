@@ -49,6 +49,7 @@ use std::sync::atomic::AtomicBool;
 use std::task::Poll;
 use std::time::Duration;
 
+use smallvec::SmallVec;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use self::asker::{FetchClient, Unconfirmed};
@@ -83,6 +84,9 @@ const POLL_PAUSE: Duration = Duration::from_millis(100);
 /// The shortest wait of a request whose records must all be downloaded first, as in Kafka. A client
 /// that asks without a wait would otherwise never get an older record at its first try.
 const DOWNLOAD_WAIT_MIN: Duration = Duration::from_millis(500);
+
+/// A value for each shard, without an allocation on a small host.
+type PerShard<T> = SmallVec<[T; 2]>;
 
 type Readings = PartReadings<ResponsePart>;
 
@@ -122,9 +126,18 @@ pub async fn respond(
     };
 
     // A change of a parked partition begins another round, which includes that partition.
+    let bytes_min = Limits::new(&request, broker.shared.config.fetch_bytes_max).bytes_min;
+    let mut may_park = 0 < wait_ms && 0 < bytes_min.0;
     let (mut round, memory) = loop {
         if let Err(error) = client.add_session_partitions(&mut request, session, &fetch.reader) {
             return client.refuse(error);
+        }
+        if std::mem::take(&mut may_park)
+            && let Some(feed) = fetch.park_all(&request)
+        {
+            // The round that follows finds out why the wait has ended.
+            broker.stopping.unless_closing(timeout_at(deadline, feed.wait())).await;
+            continue;
         }
         if let Some(finished) = fetch.read_until_due(&request).await {
             break finished;
@@ -200,7 +213,7 @@ impl<'a> Fetch<'a> {
         }
 
         let mut has_expired = false;
-        if Instant::now() < self.deadline && !round.is_due() {
+        if !round.is_due() && Instant::now() < self.deadline {
             let Some(memory_to_wait) = broker.fetch_memory.room_to_wait(partitions_to_reserve)
             else {
                 drop(round);
@@ -273,7 +286,7 @@ impl<'a> Fetch<'a> {
 struct Round<'a> {
     broker: &'a BrokerShard,
     limits: Limits,
-    parts: Vec<Arc<ShardPart>>,
+    parts: PerShard<Arc<ShardPart>>,
     readings: Readings,
     /// Whether the request names no partition and continues no session.
     is_empty: bool,
@@ -290,7 +303,7 @@ impl<'a> Round<'a> {
         let count = request.partitions.len();
         let shards = broker.shared.shards;
 
-        let mut by_shard: Vec<_> =
+        let mut by_shard: PerShard<_> =
             (0..shards).map(|_| Vec::with_capacity(count / shards)).collect();
         let mut readings = PartReadings::unobserved(count, Vec::new());
         let mut partitions = request.partitions.iter().copied().enumerate();
@@ -313,7 +326,7 @@ impl<'a> Round<'a> {
             }
         }
 
-        let mut parts = Vec::new();
+        let mut parts = PerShard::new();
         for (shard, partitions) in by_shard.into_iter().enumerate() {
             if partitions.is_empty() {
                 continue;
@@ -351,7 +364,7 @@ impl<'a> Round<'a> {
     /// Reads all parts at the same time, without waiting for new records.
     async fn read(&mut self, pass: ReadPass) {
         let visits = self.parts.iter().map(|part| Some(self.visit(part.clone(), None, pass)));
-        let mut visits: Vec<_> = visits.collect();
+        let mut visits: PerShard<_> = visits.collect();
         while visits.iter().any(Option::is_some) {
             self.merge_finished(&mut visits).await;
         }
@@ -390,7 +403,7 @@ impl<'a> Round<'a> {
 
     /// Sleeps on all parts until the response is due. Only a part that has changed is read again.
     async fn wait_until_due(&mut self) {
-        let mut visits: Vec<_> = self.parts.iter().map(|_| None).collect();
+        let mut visits: PerShard<_> = self.parts.iter().map(|_| None).collect();
         while !self.is_due() {
             // No file is held while the request sleeps.
             for (_, reading) in &mut self.readings.non_quiet {
@@ -430,7 +443,11 @@ impl<'a> Round<'a> {
                 self.readings
                     .non_quiet
                     .retain(|(request_index, _)| part.find(*request_index).is_none());
-                self.readings.non_quiet.extend(part_readings.non_quiet);
+                if self.readings.non_quiet.is_empty() {
+                    self.readings.non_quiet = part_readings.non_quiet;
+                } else {
+                    self.readings.non_quiet.extend(part_readings.non_quiet);
+                }
                 self.readings.subscribed.extend(part_readings.subscribed);
                 *visit = None;
                 outcome = Poll::Ready(());

@@ -19,6 +19,7 @@ mod parking;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
 
 use self::parking::Parking;
@@ -77,7 +78,7 @@ impl Context {
 pub struct Sessions {
     slots_max: usize,
     partitions_max: usize,
-    sessions: HashMap<i32, Session>,
+    sessions: FxHashMap<i32, Session>,
     /// The number of partitions in all sessions.
     partitions: usize,
 }
@@ -142,7 +143,7 @@ impl Sessions {
     /// Creates an empty cache for at most `slots_max` sessions, with at most `partitions_max`
     /// partitions in all.
     pub fn within(slots_max: usize, partitions_max: usize) -> Sessions {
-        Sessions { slots_max, partitions_max, sessions: HashMap::new(), partitions: 0 }
+        Sessions { slots_max, partitions_max, sessions: FxHashMap::default(), partitions: 0 }
     }
 
     /// The number of sessions.
@@ -244,6 +245,23 @@ impl Sessions {
         let place = session.requested[index];
         if !session.order.by_place[&place].must_tell(response) {
             session.order.parking.park(place, subscription);
+        }
+    }
+
+    /// The feed of the request's session, if its partitions may be parked.
+    pub fn feed(&self, context: Context) -> Option<Arc<Feed>> {
+        self.current(context).ok()??.order.parking.feed().cloned()
+    }
+
+    /// Parks all partitions of the request. `subscribe` gets the index and the feed's key of each.
+    pub fn park_requested(
+        &mut self,
+        context: Context,
+        subscribe: impl Fn(usize, u64) -> Subscription,
+    ) {
+        let Ok(Some(session)) = self.current_mut(context) else { return };
+        for (index, &place) in session.requested.iter().enumerate() {
+            session.order.parking.park(place, subscribe(index, place));
         }
     }
 

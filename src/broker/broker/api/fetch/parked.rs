@@ -5,12 +5,18 @@
 //! it is quiet. Because of this order, every later change reaches the session's *feed*, which
 //! collects the keys of changed partitions. A waiting request begins a new round when the feed gets
 //! a key, and then includes that partition.
+//!
+//! A consumer that keeps up has all its partitions parked before any round, if they are on its own
+//! shard. Its request then waits for the feed alone, and reads only what has changed.
 
 use std::sync::Arc;
 
-use super::Readings;
+use smallvec::SmallVec;
+
 use super::asker::FetchClient;
 use super::part::{Reader, RequestedPartition, ShardPart};
+use super::quiet::Observation;
+use super::{Fetch, Readings, rights};
 use crate::broker::clients::sessions::{Context, Terms};
 use crate::broker::state::BrokerShard;
 use crate::internals::PartitionInternals;
@@ -75,6 +81,39 @@ impl FetchClient<'_> {
             may_follow: matches!(reader, Reader::Consumer(consumer) if consumer.may_read_follower),
             follower,
         })
+    }
+}
+
+impl Fetch<'_> {
+    /// Parks all partitions of a consumer's session, and returns its feed. Returns `None`, and parks
+    /// nothing, unless each awake partition is on this shard and has no news.
+    pub fn park_all(&self, request: &FetchRequest) -> Option<Arc<Feed>> {
+        let Reader::Consumer(_) = self.reader else { return None };
+        let broker = self.client.broker;
+        let end = self.reader.end();
+        let mut sessions = broker.sessions.borrow_mut();
+        let feed = sessions.feed(self.session)?;
+
+        let mut quiet = SmallVec::<[_; 4]>::new();
+        let mut awake = request.partitions.iter().zip(sessions.last_told(self.session).ok()?);
+        for group in &request.topics {
+            let topic = rights::readable_topic(broker, self.caller, request, &group.key);
+            for (params, last_told) in awake.by_ref().take(group.partitions) {
+                let location = broker.replica_location(topic.as_deref(), params.index).ok()?;
+                let partition = broker.open_partition(location.topic, location.partition)?;
+                let observation = Observation::at_end(partition.summary()?, end, params)?;
+                let reads_committed = false;
+                if last_told.must_tell(&observation.quiet_response(params.index, reads_committed)) {
+                    return None;
+                }
+                quiet.push(partition);
+            }
+        }
+        drop(awake);
+        sessions.park_requested(self.session, |request_index, key| {
+            quiet[request_index].subscribe(&feed, key, end).expect("the partition has a summary")
+        });
+        Some(feed)
     }
 }
 

@@ -21,7 +21,7 @@ use crate::shard::{Partition, ReaderEnd, Watch};
 use crate::tiered::downloads::Progress;
 use crate::units::{LeaderEpoch, Offset};
 use crate::wire::error::ErrorCode;
-use crate::wire::fetch::PartitionResponse;
+use crate::wire::fetch::{FetchPartition, PartitionResponse};
 
 /// The result of reading a part, or a whole request.
 pub struct PartReadings<R> {
@@ -78,15 +78,25 @@ impl Observation {
         end: Offset(0),
     };
 
-    fn quiet(summary: Summary, end: Offset) -> Observation {
-        Observation {
-            is_quiet: true,
+    /// The observation of a quiet partition, if its summary shows that a consumer is at its end.
+    pub fn at_end(
+        summary: Summary,
+        end: ReaderEnd,
+        params: &FetchPartition,
+    ) -> Option<Observation> {
+        let end = end.of_summary(&summary)?;
+        let is_quiet = summary.is_leader
+            && end.to_wire() == params.offset
+            && params.last_fetched_epoch == LeaderEpoch::NONE
+            && check_epoch(params.leader_epoch, summary.leader_epoch).is_ok();
+        is_quiet.then(|| Observation {
+            is_quiet,
             download: None,
             high_watermark: summary.high_watermark.to_wire(),
             last_stable: summary.last_stable.to_wire(),
             log_start: summary.log_start.to_wire(),
             end,
-        }
+        })
     }
 
     /// The observation of a partition that was read, and so is not quiet.
@@ -133,12 +143,7 @@ impl ShardPart {
             let open_partitions = broker.open_partitions(topic_partitions[0].location.topic);
             let observe = |RequestedPartition { location, params, .. }: &RequestedPartition| {
                 let summary = open_partitions.as_ref()?.get(&location.partition)?.summary()?;
-                let end = self.reader.end().of_summary(&summary)?;
-                let is_quiet = summary.is_leader
-                    && end.to_wire() == params.offset
-                    && params.last_fetched_epoch == LeaderEpoch::NONE
-                    && check_epoch(params.leader_epoch, summary.leader_epoch).is_ok();
-                is_quiet.then(|| Observation::quiet(summary, end))
+                Observation::at_end(summary, self.reader.end(), params)
             };
             for requested in topic_partitions {
                 observations.push(observe(requested).unwrap_or(Observation::NONE));

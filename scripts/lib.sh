@@ -64,10 +64,12 @@ need_test_tools() {
     cargo "$part" --version >/dev/null 2>&1 || rustup component add rustfmt clippy ||
       missing "cargo $part" "rustup component add rustfmt clippy"
   done
-  # Tests of direct writes make file systems of their own, which only root can mount.
+  # Tests of direct writes make file systems of their own, which only root can mount. Many hosts
+  # also let only root trace a server.
   if [ "$(id -u)" = 0 ]; then
     command -v mkfs.ext4 >/dev/null || install_debian e2fsprogs
     command -v mkfs.xfs >/dev/null || install_debian xfsprogs
+    command -v strace >/dev/null || install_debian strace
   fi
 }
 

@@ -5,6 +5,7 @@ use std::net::TcpStream;
 
 use uringlog::config::{AuthorizerConfig, ServerConfig, Sources};
 use uringlog::format::batch::Codec;
+use uringlog::format::journal_count::KAFKA_GUARD_NAME;
 use uringlog::format::record::{BatchBuilder, NewRecord};
 use uringlog::log::Durability;
 use uringlog::server::Server;
@@ -18,10 +19,7 @@ use crate::refusal::{lacks_io_uring, runnable};
 const ROUNDS: usize = 41;
 /// Requests in one round.
 const REQUESTS: u64 = 50;
-/// Allocations that one Produce request may cost in steady state, from its first byte to the last
-/// of its response.
-const PER_REQUEST_MAX: u64 = 3;
-/// For all requests of a round together: the index grows, and timers fire.
+/// The allocations of all requests of a round together: the index grows, and timers fire.
 const BESIDES_MAX: u64 = REQUESTS / 10;
 /// Bytes of the largest of them: nothing that grows with the log or with how long the server runs.
 /// On a slow machine the monitor takes a sample meanwhile, and copies histograms of 20 KiB.
@@ -175,6 +173,42 @@ fn the_allocations_of_a_request_do_not_grow_with_its_batches() {
 }
 
 #[test]
+fn small_durable_requests_of_many_connections_cost_no_allocations_of_their_own() {
+    const CONNECTIONS: u64 = 100;
+    let _alone = counting::alone();
+    for engine in runnable([EngineChoice::Uring, EngineChoice::PlainFile]) {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let set = ["journal.enable=true", "journal.bytes=16777216", "uringlog.plain.writes=direct"];
+        let set = set.map(String::from).into();
+        let server = start(engine, Durability::Device, 1, set, directory.path());
+        let address = server.addresses().next().expect("one shard");
+        let connect = |_| TcpStream::connect(address).expect("it listens");
+        let mut streams: Vec<_> = (0..CONNECTIONS).map(connect).collect();
+        let mut buffer = [0; 1 << 10];
+        streams[0].write_all(&create(1)).expect("the server reads");
+        receive(&mut streams[0], &mut buffer);
+        let request = produce(1, 100);
+        let round = |_| {
+            let before = counting::allocations();
+            for stream in &mut streams {
+                stream.write_all(&request).expect("the server reads");
+            }
+            for stream in &mut streams {
+                exchange(stream, &[], &mut buffer);
+            }
+            counting::allocations() - before
+        };
+        let count = counting::on_shards(|| (0..ROUNDS).map(round).min()).expect("rounds");
+        // Without the write cache, a batch keeps its frame until it is written.
+        let has_cache = directory.path().join(KAFKA_GUARD_NAME).exists();
+        let of_frames = if has_cache { 0 } else { 2 * CONNECTIONS };
+        assert!(count <= of_frames + CONNECTIONS / 2, "{engine:?}: {count} allocations");
+        drop(streams);
+        server.stop().expect("a clean stop");
+    }
+}
+
+#[test]
 fn an_authorizer_costs_no_allocation() {
     if lacks_io_uring() {
         return;
@@ -190,13 +224,12 @@ fn an_authorizer_costs_no_allocation() {
 }
 
 #[test]
-fn a_produce_request_in_steady_state_costs_a_handful_of_allocations() {
+fn a_produce_request_in_steady_state_costs_no_allocation() {
     let _alone = counting::alone();
     for engine in runnable([EngineChoice::Uring, EngineChoice::PlainFile]) {
         let (count, largest) = counting::on_shards(|| per_request(engine, Vec::new()));
         println!("{engine:?}: {count} allocations per request, of {largest} bytes at most");
-        assert!(0 < count, "the frame itself is allocated: the counter counts");
-        assert!(count <= PER_REQUEST_MAX, "{engine:?}: {count} allocations per request");
+        assert_eq!(count, 0, "{engine:?}: allocations per request");
         assert!(0 < largest && largest <= LARGEST_BYTES_MAX, "{engine:?}: {largest} bytes at once");
     }
 }

@@ -12,10 +12,12 @@ use bytes::{Bytes, BytesMut};
 use tokio::sync::oneshot;
 
 use crate::broker::api::caller::Caller;
+use crate::broker::api::produce::ProduceTable;
 use crate::broker::clients::sessions::Session;
 use crate::broker::state::BrokerShard;
 use crate::broker::{api, login};
 use crate::config::MemoryUse;
+use crate::internals::Clocks;
 use crate::net::{ConnectionInfo, Reply, Response, Service};
 use crate::units::u64_of;
 use crate::wire::control::{self, Request, TransactionRequest};
@@ -34,20 +36,34 @@ struct MovingSession {
     session: Option<Session>,
 }
 
-impl Service for BrokerShard {
+/// The Kafka protocol on one shard.
+pub struct BrokerService {
+    broker: Rc<BrokerShard>,
+    produces: Rc<ProduceTable>,
+}
+
+impl BrokerService {
+    /// Creates the service of a shard.
+    pub fn new(broker: Rc<BrokerShard>) -> Rc<BrokerService> {
+        Rc::new(BrokerService { produces: ProduceTable::new(broker.clone()), broker })
+    }
+}
+
+impl Service for BrokerService {
     fn is_pipelined(&self, frame: &[u8]) -> bool {
         matches!(frame::peek(frame), Some((key::PRODUCE, _)))
     }
 
-    fn call(self: &Rc<Self>, frame: BytesMut, connection: &ConnectionInfo) -> Reply {
+    fn call(self: &Rc<Self>, frame: BytesMut, connection: &ConnectionInfo, now: Clocks) -> Reply {
+        let broker = &self.broker;
         if !login::passes(&frame, connection) {
-            return login::respond(self, frame, connection);
+            return login::respond(broker, frame, connection);
         }
-        if self.stopping.is_paused() && !is_served_in_pause(&frame) {
+        if broker.stopping.is_paused() && !is_served_in_pause(&frame) {
             return after_pause(self.clone(), connection.clone(), frame);
         }
-        if self.shared.cluster.is_some() && api::forwarded::is_forwarded(&frame, connection) {
-            let broker = self.clone();
+        if broker.shared.cluster.is_some() && api::forwarded::is_forwarded(&frame, connection) {
+            let broker = broker.clone();
             let connection = connection.clone();
             return Reply::Later(Box::pin(api::forwarded::respond(broker, connection, frame)));
         }
@@ -60,34 +76,34 @@ impl Service for BrokerShard {
         if let Err(error) = versions::check(header.api_key, header.version) {
             return unsupported(&header, &error);
         }
-        if let Err(error) = check_elements(self, &header, &body) {
+        if let Err(error) = check_elements(broker, &header, &body) {
             return close(Some(&header), &error);
         }
 
         match header.api_key {
             key::PRODUCE => {
-                let throttle_ms = api::throttle::produced(self, &header, frame_bytes, connection);
-                api::produce::respond(self, header, throttle_ms, connection, body)
+                let throttle_ms = api::throttle::produced(broker, &header, frame_bytes, connection);
+                api::produce::respond(&self.produces, header, throttle_ms, connection, body, now)
             }
-            key::FETCH => match decode_fetch(self, &header, body) {
+            key::FETCH => match decode_fetch(broker, &header, body) {
                 Ok(request) => {
-                    let broker = self.clone();
+                    let broker = broker.clone();
                     let connection = connection.clone();
                     Reply::Later(Box::pin(api::fetch::respond(broker, header, connection, request)))
                 }
                 Err(error) => close(Some(&header), &error),
             },
             key::SHARE_FETCH | key::SHARE_ACKNOWLEDGE => {
-                share_fetch(self, header, connection, body)
+                share_fetch(broker, header, connection, body)
             }
             _ if body.len() > CONTROL_BYTES_AT_ONCE => {
-                let broker = self.clone();
+                let broker = broker.clone();
                 let connection = connection.clone();
                 Reply::Later(Box::pin(respond_to_large(broker, header, connection, body)))
             }
-            _ => match control::decode_counted(&header, body, self.invalid_ids()) {
+            _ => match control::decode_counted(&header, body, broker.invalid_ids()) {
                 Ok((request, _element_count)) => {
-                    let broker = self.clone();
+                    let broker = broker.clone();
                     let connection = connection.clone();
                     Reply::Later(Box::pin(respond(broker, header, connection, request)))
                 }
@@ -98,7 +114,7 @@ impl Service for BrokerShard {
 
     fn pack(&self, connection: &ConnectionInfo) -> Box<dyn Any + Send> {
         let id = connection.session().get();
-        let session = self.sessions.borrow_mut().remove(id);
+        let session = self.broker.sessions.borrow_mut().remove(id);
         Box::new(MovingSession { id, session })
     }
 
@@ -106,16 +122,16 @@ impl Service for BrokerShard {
         let moving = service_state.downcast::<MovingSession>().expect("a shard has packed it");
         if let MovingSession { id, session: Some(session) } = *moving {
             connection.session().set(id);
-            self.sessions.borrow_mut().adopt(id, session, self.uptime_ms());
+            self.broker.sessions.borrow_mut().adopt(id, session, self.broker.uptime_ms());
         }
     }
 
     fn ended(self: &Rc<Self>, token: u64) {
-        super::shares::acknowledge::end_connection(self, token);
+        super::shares::acknowledge::end_connection(&self.broker, token);
     }
 
     fn rejected(&self, peer: SocketAddr, reason: &str) {
-        self.log_client_fault(|| format!("{peer}: connection closed: {reason}"));
+        self.broker.log_client_fault(|| format!("{peer}: connection closed: {reason}"));
     }
 }
 
@@ -199,10 +215,14 @@ fn is_served_in_pause(frame: &[u8]) -> bool {
 /// Serves a request when the pause of a controlled shutdown is over, and reads no further request
 /// until then. If the connection closes before the leaderships have moved, the request has no
 /// effect and no response.
-fn after_pause(broker: Rc<BrokerShard>, connection: ConnectionInfo, frame: BytesMut) -> Reply {
+fn after_pause(service: Rc<BrokerService>, connection: ConnectionInfo, frame: BytesMut) -> Reply {
     Reply::Blocking(Box::pin(async move {
-        let is_open = broker.stopping.resumed().await;
-        if is_open { broker.call(frame, &connection) } else { Reply::Ready(Response::Nothing) }
+        let is_open = service.broker.stopping.resumed().await;
+        if is_open {
+            service.call(frame, &connection, Clocks::read())
+        } else {
+            Reply::Ready(Response::Nothing)
+        }
     }))
 }
 

@@ -45,7 +45,7 @@ struct Inner {
     /// The one permit for a small frame to read on. Only a budget whose frames reserve their length
     /// uses it.
     small: Semaphore,
-    /// Notified when bytes are freed and `used` is below the limit.
+    /// Notified when `used` falls below the limit.
     freed: Notify,
     /// The part of `used` that whole pipelined frames have.
     backlog: Cell<u64>,
@@ -90,6 +90,16 @@ impl Budget {
             is_small: self.inner.reserves && bytes <= SMALL_BYTES,
             budget: self,
         }
+    }
+
+    /// Charges a frame that has arrived whole, unless the budget is spent.
+    pub fn try_hold(&self, bytes: usize) -> Option<Held> {
+        let mut charge = self.open(bytes);
+        if charge.must_wait() {
+            return None;
+        }
+        charge.add(bytes);
+        Some(charge.finish())
     }
 
     /// Whether frames have to call [`Charge::reserve`].
@@ -277,8 +287,8 @@ impl Drop for Held {
             large.add_permits(1);
         }
         let left = used.get().checked_sub(self.bytes).expect("only what was added is given back");
-        used.set(left);
-        if used.get() < *limit {
+        let before = used.replace(left);
+        if left < *limit && *limit <= before {
             freed.notify_waiters();
         }
     }

@@ -42,7 +42,7 @@ pub(super) fn send_start(socket: &Socket, parts: &mut ResponseParts) {
 }
 
 /// The slice's bytes in the write cache, if none of them has been evicted.
-fn wholly_cached(slice: &ReadSlice) -> Option<CachedSuffix> {
+pub(super) fn wholly_cached(slice: &ReadSlice) -> Option<CachedSuffix> {
     let cached = slice.cached();
     (cached.start() == slice.at).then_some(cached)
 }

@@ -1,4 +1,4 @@
-//! One connection: a task that receives requests, and a task that sends their responses in order.
+//! The state of one connection, whose responses leave in the order of its requests.
 //!
 //! *Pipelined* requests (Produce) go to the service as fast as they are parsed, because group
 //! commit needs many of them at once. Every other request is a barrier, as in Kafka's muted
@@ -10,32 +10,22 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::pin::Pin;
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::task::{Context, Poll, Waker, ready};
+use std::time::Instant;
 
-use bytes::BytesMut;
-use smallvec::SmallVec;
-
-use crate::internals::EngineInternals;
-use crate::logger;
 use crate::net::budget::Held;
 use crate::net::closing::Closing;
-use crate::net::frames::{FrameError, FrameReader};
 use crate::net::info::ConnectionInfo;
 use crate::net::limits::Permit;
-use crate::net::listener_policy::Admission;
 use crate::net::memory::SocketBuffers;
-use crate::net::response::{self, Reply, Response, ResponseParts, Rest};
-use crate::net::server::{Server, Service};
-use crate::net::signal::Signal;
+use crate::net::read_ahead::ReadAhead;
+use crate::net::reply::Reply;
+use crate::net::response::Rest;
 use crate::net::transport::Transport;
-use crate::net::{LOGGER, moving};
 use crate::shard::runtime;
-use crate::units::byte_count;
-
-/// Login frames up to this size count against the usual budget. Larger ones have a budget of their
-/// own, so that anonymous clients cannot delay ordinary logins with them.
-const USUAL_TOKEN_BYTES: usize = 16 << 10;
 
 /// The shard stops reading from a connection whose unfinished requests have so many bytes. This is
 /// enough to keep a disk busy while the next plan is received. More would only be evicted from the
@@ -46,84 +36,95 @@ const UNANSWERED_BYTES_MAX: u64 = 8 << 20;
 /// is still being worked on, as happens to a Produce request that times out.
 const EARLY_MAX: usize = 1024;
 
-/// After a request that has taken so long, the shard reaps the disk's completions. The runtime
-/// would first serve all ready connections, and the device would be idle during a burst.
-const LONG_CALL: Duration = Duration::from_micros(100);
+/// A wait of one half of a connection, which is polled whenever the connection is woken.
+pub(super) type Wait = Pin<Box<dyn Future<Output = ()>>>;
 
-/// The state that the two tasks of a connection share.
+/// The state that the receiving and the sending half of a connection share.
 pub(crate) struct Connection {
     pub info: ConnectionInfo,
     pub(super) transport: Transport,
+    /// Gets the connection into the next passes.
+    waker: Waker,
     /// The connection's place within the limits. It is `None` after the end or a move.
     pub(super) permit: Cell<Option<Permit>>,
+    pub(super) head: RefCell<ReadAhead>,
+    pub(super) last_request: Cell<RequestKind>,
+    /// A request that has not taken effect yet, until the receiving half begins to wait for it.
+    pub(super) blocked: Cell<Option<Box<Pending>>>,
     /// The replies in the order of their requests.
-    queue: RefCell<VecDeque<Pending>>,
-    /// The number of responses that have not left yet, including the one that is being sent.
+    pub(super) queue: RefCell<VecDeque<Pending>>,
+    /// The number of responses that have not left yet, including those that are being sent.
     unsent: Cell<usize>,
     /// The bytes of all unfinished requests: those with unsent responses, and the early ones.
     unfinished_bytes: Cell<u64>,
     /// The number of requests that are still being worked on although their responses have left.
     early_responses: Cell<usize>,
-    /// Raised when the queue gets a reply, or when it will get no more.
-    reply_queued: Signal,
-    /// Raised when a response has left or a request has finished.
-    room_made: Signal,
-    /// Whether the receiving task has ended.
-    has_stopped_receiving: Cell<bool>,
+    /// Whether the receiving half waits for a response to leave or for a request to finish.
+    awaits_room: Cell<bool>,
+    /// Whether the queue will get no further reply.
+    pub(super) has_stopped_receiving: Cell<bool>,
     /// Whether no further response can be sent.
-    is_broken: Cell<bool>,
+    pub(super) is_broken: Cell<bool>,
     /// Whether the connection continues on another shard.
     pub(super) has_moved: Cell<bool>,
-    last_progress: Cell<Instant>,
-    in_frame: Cell<bool>,
-    /// Whether the response to a pipelined request is being sent.
+    pub(super) last_progress: Cell<Instant>,
+    pub(super) in_frame: Cell<bool>,
+    /// Whether the response to a pipelined request waits for room in the socket.
     pub is_acknowledging: Cell<bool>,
-    /// Whether the response to a pipelined request is being waited for.
-    is_storing: Cell<bool>,
-    /// Whether any response is being sent.
-    is_sending: Cell<bool>,
+    /// Whether any response is on its way into the socket.
+    pub(super) is_sending: Cell<bool>,
     /// Whether the service has a request whose reply is not in the queue yet.
-    is_calling: Cell<bool>,
-    /// Raised to end the receiving task, wherever it waits.
-    interrupted: Signal,
-    closing: Closing,
+    pub(super) is_calling: Cell<bool>,
+    pub(super) closing: Closing,
 }
 
-/// At most so many further responses join one that is being sent.
-const JOINED_MAX: usize = 255;
-
-/// The memory of the requests whose responses have joined another one.
-type Joined = SmallVec<[Held; 4]>;
+/// The properties of a request that decide how the next one is received.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum RequestKind {
+    /// The next request waits until this one's response has left.
+    Barrier,
+    /// Many more such requests may be in the socket, and are received together.
+    SmallPipelined,
+    /// The next frame is likely to be large too, and should be received without a copy.
+    LargePipelined,
+}
 
 /// A request whose response has not left yet.
-struct Pending {
-    reply: Reply,
+pub(super) struct Pending {
+    pub reply: Reply,
     /// The request's bytes, which return to the budget when the request has finished.
-    held: Held,
+    pub held: Held,
 }
 
 impl Connection {
-    pub(super) fn new(info: ConnectionInfo, transport: Transport, permit: Permit) -> Connection {
+    pub(super) fn new(
+        info: ConnectionInfo,
+        transport: Transport,
+        permit: Permit,
+        head: ReadAhead,
+        waker: Waker,
+    ) -> Connection {
         Connection {
             info,
             transport,
+            waker,
             permit: Cell::new(Some(permit)),
+            head: RefCell::new(head),
+            last_request: Cell::new(RequestKind::Barrier),
+            blocked: Cell::new(None),
             queue: RefCell::default(),
             unsent: Cell::new(0),
             unfinished_bytes: Cell::new(0),
             early_responses: Cell::new(0),
-            reply_queued: Signal::default(),
-            room_made: Signal::default(),
+            awaits_room: Cell::new(false),
             has_stopped_receiving: Cell::new(false),
             is_broken: Cell::new(false),
             has_moved: Cell::new(false),
             last_progress: Cell::new(Instant::now()),
             in_frame: Cell::new(false),
             is_acknowledging: Cell::new(false),
-            is_storing: Cell::new(false),
             is_sending: Cell::new(false),
             is_calling: Cell::new(false),
-            interrupted: Signal::default(),
             closing: Closing::default(),
         }
     }
@@ -135,11 +136,7 @@ impl Connection {
             return;
         }
         self.in_frame.set(false);
-        // A request that may have taken effect needs its response. The receiving task then ends by
-        // itself after the call.
-        if !self.is_calling.get() {
-            self.interrupted.raise();
-        }
+        self.wake();
         let connection = self.clone();
         let is_working = self.is_working() || self.is_calling.get();
         runtime::spawn(async move {
@@ -159,7 +156,9 @@ impl Connection {
 
     /// Whether the service is at work on a pipelined request.
     pub fn is_storing(&self) -> bool {
-        self.is_storing.get() || self.is_calling.get()
+        let is_next_pipelined =
+            self.queue.borrow().front().is_some_and(|next| next.held.is_backlog());
+        (is_next_pipelined && !self.is_sending.get()) || self.is_calling.get()
     }
 
     /// Whether a response is on its way into the socket.
@@ -192,75 +191,84 @@ impl Connection {
         self.wait_for_room(1).await && self.early_responses.get() == 0
     }
 
-    /// Appends the following responses to `parts`, as long as they are ready and consist of bytes
-    /// alone. One plan makes many responses due at once, and so they leave in one send.
-    fn join_due(&self, parts: &mut ResponseParts) -> Joined {
-        let mut joined = Joined::new();
-        while joined.len() < JOINED_MAX {
-            let Some(Pending { reply, held }) = self.queue.borrow_mut().pop_front() else { break };
-            match reply.by_now() {
-                Reply::Ready(Response::Parts(more)) if response::is_bytes(&more) => {
-                    let still_joinable = self.queue.borrow().len().min(JOINED_MAX - joined.len());
-                    parts.reserve(more.len() + still_joinable);
-                    parts.extend(more);
-                    joined.push(held);
-                }
-                reply => {
-                    self.queue.borrow_mut().push_front(Pending { reply, held });
-                    break;
-                }
-            }
-        }
-        joined
-    }
-
     /// Ends the connection without the responses that are due. Every wait on its socket completes.
     pub fn give_up(&self) {
         self.is_broken.set(true);
         self.transport.shut_down();
-        self.reply_queued.raise();
-        self.room_made.raise();
-        if !self.is_calling.get() {
-            self.interrupted.raise();
-        }
+        self.wake();
     }
 
-    fn push(&self, reply: Reply, held: Held) {
-        self.unsent.set(self.unsent.get() + 1);
-        self.unfinished_bytes.set(self.unfinished_bytes.get() + held.bytes());
-        self.queue.borrow_mut().push_back(Pending { reply, held });
-        self.reply_queued.raise();
+    pub(super) fn wake(&self) {
+        self.waker.wake_by_ref();
+    }
+
+    pub(super) fn context(&self) -> Context<'_> {
+        Context::from_waker(&self.waker)
+    }
+
+    /// Polls a half's wait, if it has one, and removes the wait when it is over.
+    pub(super) fn poll_wait(&self, wait: &mut Option<Wait>) -> Poll<()> {
+        if let Some(future) = wait {
+            ready!(future.as_mut().poll(&mut self.context()));
+            *wait = None;
+        }
+        Poll::Ready(())
+    }
+
+    /// Notes that bytes have come, and whether the server waits for the rest of their frame.
+    pub(super) fn note_received(&self, now: Instant, in_frame: bool) {
+        self.last_progress.set(now);
+        self.in_frame.set(in_frame);
+    }
+
+    /// Queues a reply. The connection need not be woken, because each pass that starts requests is
+    /// followed by one that polls their replies.
+    pub(super) fn push(&self, pending: Pending) {
+        self.unsent.update(|count| count + 1);
+        self.unfinished_bytes.update(|bytes| bytes + pending.held.bytes());
+        self.queue.borrow_mut().push_back(pending);
     }
 
     /// Waits until fewer than `limit` responses are unsent, and the connection is within its other
     /// limits. Returns `false` if it has broken.
-    async fn wait_for_room(&self, limit: usize) -> bool {
-        while !self.is_broken.get() && self.is_full(limit) {
-            self.room_made.raised().await;
-        }
+    pub(super) async fn wait_for_room(&self, limit: usize) -> bool {
+        poll_fn(|_| self.poll_room(limit)).await;
         !self.is_broken.get()
     }
 
-    fn is_full(&self, limit: usize) -> bool {
+    /// Polls for the event of [`Connection::wait_for_room`], which wakes the connection.
+    pub(super) fn poll_room(&self, limit: usize) -> Poll<()> {
+        let must_wait = !self.is_broken.get() && self.is_full(limit);
+        self.awaits_room.set(must_wait);
+        if must_wait { Poll::Pending } else { Poll::Ready(()) }
+    }
+
+    pub(super) fn is_full(&self, limit: usize) -> bool {
         limit <= self.unsent.get()
             || UNANSWERED_BYTES_MAX <= self.unfinished_bytes.get()
             || EARLY_MAX <= self.early_responses.get()
     }
 
-    fn note_sent(&self) {
-        self.unsent.set(self.unsent.get() - 1);
+    pub(super) fn note_sent(&self, responses: usize) {
+        self.unsent.update(|count| count - responses);
         self.transport.coalescing.response_left(self.unsent.get());
-        self.room_made.raise();
+        self.note_room();
     }
 
-    fn release(&self, held: Held) {
-        self.unfinished_bytes.set(self.unfinished_bytes.get() - held.bytes());
+    pub(super) fn release(&self, held: Held) {
+        self.unfinished_bytes.update(|bytes| bytes - held.bytes());
         drop(held);
-        self.room_made.raise();
+        self.note_room();
+    }
+
+    fn note_room(&self) {
+        if self.awaits_room.take() {
+            self.wake();
+        }
     }
 
     /// Releases the bytes of a request with an early response when the `rest` of its work is done.
-    fn release_after(self: &Rc<Self>, rest: Rest, held: Held) {
+    pub(super) fn release_after(self: &Rc<Self>, rest: Rest, held: Held) {
         self.early_responses.set(self.early_responses.get() + 1);
         let connection = self.clone();
         runtime::spawn(async move {
@@ -268,272 +276,5 @@ impl Connection {
             connection.early_responses.set(connection.early_responses.get() - 1);
             connection.release(held);
         });
-    }
-}
-
-/// Serves one connection to its end.
-pub(crate) fn start<S: Service>(server: Rc<Server<S>>, connection: Rc<Connection>, head: Vec<u8>) {
-    runtime::spawn(send_responses(server.clone(), connection.clone()));
-    runtime::spawn(receive_requests(server, connection, head));
-}
-
-/// The receiving task. `head` has the bytes that were received before the connection came here.
-async fn receive_requests<S: Service>(
-    server: Rc<Server<S>>,
-    connection: Rc<Connection>,
-    head: Vec<u8>,
-) {
-    // A receive that is dropped may swallow bytes, which would be discarded anyway.
-    tokio::select! {
-        biased;
-        () = connection.interrupted.raised() => {}
-        () = receive(&server, &connection, head) => {}
-    }
-    connection.transport.end_receiving();
-    connection.has_stopped_receiving.set(true);
-    connection.reply_queued.raise();
-}
-
-async fn receive<S: Service>(server: &Server<S>, connection: &Rc<Connection>, head: Vec<u8>) {
-    let limit = server.options.frame_bytes_max;
-    let mut reader = FrameReader::new(&connection.transport, head, &server.read_buffers, limit);
-    while !connection.is_closing() {
-        if connection.info.admission() == Admission::Refused {
-            return connection.stop_reading();
-        }
-        connection.info.unmuted().await;
-        // No limit counts the bytes that a moving connection takes along. A server with little
-        // memory therefore moves none that has read far ahead.
-        let must_stay = server.budget.reserves() && reader.is_far_ahead();
-        if !must_stay && let Some((shard, stream)) = moving::better_shard(server, connection).await
-        {
-            return moving::depart(server, connection, shard, stream, reader.into_head());
-        }
-        let (frame, held) = match next_frame(server, connection, &mut reader).await {
-            Ok(Some(frame)) => frame,
-            Ok(None) => break,
-            Err(error) => {
-                server.reject(connection.info.peer, &error);
-                server.engine.core().stats.connections_refused.add(1);
-                return connection.stop_reading();
-            }
-        };
-        connection.in_frame.set(false);
-        let is_usable = call_service(server, connection, frame, held).await;
-        if !is_usable {
-            break;
-        }
-    }
-}
-
-/// Reads the next frame, or returns `None` if the client has closed the connection. Before its
-/// login a client may send only small frames.
-async fn next_frame<S: Service>(
-    server: &Server<S>,
-    connection: &Connection,
-    reader: &mut FrameReader<'_>,
-) -> Result<Option<(BytesMut, Held)>, FrameError> {
-    let progress = |in_frame| {
-        connection.last_progress.set(Instant::now());
-        connection.in_frame.set(in_frame);
-    };
-    let Some(length) = reader.length(&progress).await? else { return Ok(None) };
-    let mut budget = &server.budget;
-    if let Admission::Pending(_) = connection.info.admission() {
-        let policy = connection.info.policy();
-        if let Some(limit) = policy.login_bytes_max
-            && limit < byte_count(length)
-        {
-            tokio::time::sleep(policy.refusal_delay).await;
-            return Err(FrameError::BeforeLogin { length, limit: limit.0 });
-        }
-        if USUAL_TOKEN_BYTES < length {
-            budget = &server.login_budget;
-        }
-    }
-    let is_pipelined = |head: &[u8]| server.service.is_pipelined(head);
-    reader.frame(length, budget, is_pipelined, progress).await.map(Some)
-}
-
-/// Hands one frame to the service, and queues its reply. Returns `false` if the connection broke.
-async fn call_service<S: Service>(
-    server: &Server<S>,
-    connection: &Rc<Connection>,
-    frame: BytesMut,
-    mut held: Held,
-) -> bool {
-    let stats = &server.engine.core().stats;
-    stats.requests.add(1);
-    let is_pipelined = server.service.is_pipelined(&frame)
-        && !matches!(connection.info.admission(), Admission::Pending(_));
-    if is_pipelined {
-        held.join_backlog();
-        connection.closing.note_producing();
-    }
-    if connection.is_working() {
-        connection.closing.note_pipelining();
-    }
-    let unsent_limit = if is_pipelined { server.options.pipeline_max } else { 1 };
-    if !connection.wait_for_room(unsent_limit).await {
-        return false;
-    }
-    connection.transport.memory.release_spliced();
-    connection.transport.coalescing.request_taken(frame.len());
-    let started = Instant::now();
-    connection.is_calling.set(true);
-    let reply = server.service.call(frame, &connection.info);
-    held.add_overhead(connection.info.state.request_memory.take());
-    let took = started.elapsed();
-    if is_pipelined {
-        stats.parse.record(took);
-    }
-    let reply = reply.unblocked().await;
-    // The requests after this one could not be answered, so they must have no effect.
-    if matches!(reply, Reply::Ready(Response::Close(_))) {
-        connection.stop_reading();
-    }
-    connection.push(reply, held);
-    connection.is_calling.set(false);
-    if LONG_CALL < took {
-        server.engine.core().enter_and_reap();
-    }
-    if is_pipelined {
-        return true;
-    }
-    // A barrier lasts until its own response has left.
-    connection.wait_for_room(1).await
-}
-
-/// The sending task. It also cleans up when the connection has ended.
-async fn send_responses<S: Service>(server: Rc<Server<S>>, connection: Rc<Connection>) {
-    while !connection.is_broken.get() {
-        let pending = connection.queue.borrow_mut().pop_front();
-        let Some(pending) = pending else {
-            if connection.has_stopped_receiving.get() {
-                break;
-            }
-            connection.reply_queued.raised().await;
-            continue;
-        };
-        respond(&server, &connection, pending).await;
-    }
-    if !connection.has_moved.get() {
-        close(&server, &connection).await;
-    }
-}
-
-/// Waits for the response to one request and sends it, together with those that can join it.
-async fn respond<S: Service>(server: &Server<S>, connection: &Rc<Connection>, pending: Pending) {
-    let Pending { reply, held } = pending;
-    let is_pipelined = held.is_backlog();
-    if !is_pipelined {
-        connection.transport.memory.room_for_response().await;
-    }
-    connection.is_storing.set(is_pipelined);
-    let response = reply.response().await;
-    connection.is_storing.set(false);
-
-    let mut joined = Joined::new();
-    let mut remaining_work = None;
-    connection.is_acknowledging.set(is_pipelined);
-    let is_sent = match response {
-        Response::Parts(mut parts) => {
-            if response::is_bytes(&parts) {
-                joined = connection.join_due(&mut parts);
-            }
-            send(server, connection, parts).await
-        }
-        Response::Early(parts, rest) => {
-            remaining_work = Some(rest);
-            send(server, connection, parts).await
-        }
-        Response::Nothing => true,
-        Response::Close(reason) => {
-            server.service.rejected(connection.info.peer, &reason);
-            server.engine.core().stats.connections_refused.add(1);
-            // Later requests may have taken effect already, and still get their responses.
-            connection.stop_reading();
-            true
-        }
-    };
-    connection.is_acknowledging.set(false);
-
-    if !is_sent && is_pipelined {
-        connection.give_up();
-    } else if !is_sent {
-        // The cause may be a file rather than the socket. No response follows this one, but the
-        // client may not have read the earlier ones yet.
-        connection.stop_reading();
-    }
-
-    match remaining_work {
-        Some(rest) => connection.release_after(rest, held),
-        None => connection.release(held),
-    }
-    connection.note_sent();
-    for held in joined {
-        connection.release(held);
-        connection.note_sent();
-    }
-}
-
-/// Closes the socket, and tells the service once the last requests have finished.
-async fn close<S: Service>(server: &Server<S>, connection: &Rc<Connection>) {
-    // Closing a socket with unread input resets it, and the client would lose its last responses.
-    // A socket pair is never reset.
-    let may_be_reset = connection.closing.has_begun() && !connection.info.policy().is_in_process;
-    if may_be_reset && !connection.is_broken.get() {
-        connection.closing.linger(&connection.transport, connection.last_progress()).await;
-    }
-    server.forget(connection);
-    server.engine.core().stats.connections_closed.add(1);
-    connection.permit.take();
-    connection.transport.shut_down();
-    let queue = std::mem::take(&mut *connection.queue.borrow_mut());
-    finish_unanswered(queue).await;
-    let token = connection.info.token().take();
-    if let Some(token) = token {
-        server.service.ended(token);
-    }
-}
-
-/// Waits for the requests of a broken connection. They get no responses, but their work goes on,
-/// and their bytes count until it is done.
-async fn finish_unanswered(queue: VecDeque<Pending>) {
-    for Pending { reply, held } in queue {
-        if let Response::Early(_, rest) = reply.response().await {
-            rest.await;
-        }
-        drop(held);
-    }
-}
-
-/// Sends one response. Returns `false` if that has failed, and the connection must be closed.
-async fn send<S: Service>(
-    server: &Server<S>,
-    connection: &Connection,
-    mut parts: ResponseParts,
-) -> bool {
-    let peer = connection.info.peer;
-    let due = Instant::now();
-    connection.last_progress.set(due);
-    let progress = || connection.last_progress.set(Instant::now());
-    connection.is_sending.set(true);
-    // The general future is large, and would otherwise be part of every connection's task.
-    let sent = match response::take_small(&mut parts) {
-        Some(bytes) => connection.transport.send(bytes).await.map_err(Into::into),
-        None => Box::pin(response::send(&connection.transport, parts, progress)).await,
-    };
-    connection.is_sending.set(false);
-    match sent {
-        Ok(()) => {
-            progress();
-            server.engine.core().stats.answer.record(connection.last_progress() - due);
-            true
-        }
-        Err(error) => {
-            logger::debug!(target: LOGGER, %peer, %error, "connection closed during an answer");
-            false
-        }
     }
 }

@@ -9,13 +9,13 @@ use std::io;
 use bytes::{Bytes, BytesMut};
 
 use crate::net::budget::{Budget, Charge, Held};
-use crate::net::read_ahead::{FIRST_READ_BYTES, LargeBuffers, ReadAhead};
+use crate::net::read_ahead::{FIRST_READ_BYTES, ReadAhead};
 use crate::net::transport::Transport;
 use crate::security::tls::HANDSHAKE_RECORD;
 use crate::units::{ByteCount, u64_of};
 
 /// Copying a frame up to this size costs less than a system call of its own.
-const SMALL_BYTES_MAX: usize = 20 << 10;
+pub const SMALL_BYTES_MAX: usize = 20 << 10;
 
 const LENGTH_BYTES: usize = size_of::<i32>();
 
@@ -67,38 +67,26 @@ pub enum FrameError {
     Socket(#[from] io::Error),
 }
 
-/// One connection's receiving side.
-pub struct FrameReader<'a> {
-    transport: &'a Transport,
-    /// The bytes of the next frames that came with an earlier read.
-    head: ReadAhead<'a>,
-    /// Whether the last frame was small and pipelined, so that more such frames may wait in the
-    /// socket.
-    expects_many: bool,
-    limit: ByteCount,
+/// Splits the first frame off, without its length, if it is whole and has at most `limit` bytes.
+pub fn split_whole(bytes: &[u8], limit: ByteCount) -> Option<(&[u8], &[u8])> {
+    let (prefix, rest) = bytes.split_first_chunk::<LENGTH_BYTES>()?;
+    let length = usize::try_from(i32::from_be_bytes(*prefix)).ok()?;
+    if limit.0 < u64_of(length) {
+        return None;
+    }
+    rest.split_at_checked(length)
 }
 
-impl<'a> FrameReader<'a> {
-    /// Makes a reader that has already received `head`. It refuses frames over `limit` bytes.
-    pub fn new(
-        transport: &'a Transport,
-        head: Vec<u8>,
-        buffers: &'a LargeBuffers,
-        limit: ByteCount,
-    ) -> FrameReader<'a> {
-        FrameReader { transport, head: ReadAhead::new(head, buffers), expects_many: false, limit }
-    }
+/// Waits for one frame of a connection.
+pub(super) struct FrameReader<'a> {
+    pub transport: &'a Transport,
+    /// The bytes of the next frames that came with an earlier read.
+    pub head: ReadAhead,
+    /// Longer frames are refused.
+    pub limit: ByteCount,
+}
 
-    /// Whether more was read ahead than a connection's own buffer holds.
-    pub fn is_far_ahead(&self) -> bool {
-        FIRST_READ_BYTES < self.head.bytes().len()
-    }
-
-    /// Returns the bytes that were received after the last frame.
-    pub fn into_head(self) -> Vec<u8> {
-        self.head.bytes().to_vec()
-    }
-
+impl FrameReader<'_> {
     /// Receives the frame whose length [`FrameReader::length`] has returned, and charges it to the
     /// budget. `progress` is called whenever bytes have come, and around a wait for the budget. Its
     /// argument says whether the server waits for the client to send the rest of a frame.
@@ -116,8 +104,11 @@ impl<'a> FrameReader<'a> {
         self.admit(length, budget, &mut charge, &is_pipelined, &progress).await?;
         let mut frame = Vec::new();
         // A large frame's last read brings the next one's length along, which saves a read each.
-        // With TLS that would cost the decryption of a whole record.
-        let reads_on = FIRST_READ_BYTES < length && !self.transport.is_encrypted();
+        // With TLS that would cost the decryption of a whole record. After a small pipelined frame,
+        // a pass receives many at once.
+        let expects_many =
+            length <= SMALL_BYTES_MAX && is_pipelined(&self.head.bytes()[LENGTH_BYTES..]);
+        let reads_on = FIRST_READ_BYTES < length && !expects_many && !self.transport.is_encrypted();
         let room = if reads_on { length + LENGTH_BYTES } else { length };
         frame.try_reserve_exact(room).map_err(|_| FrameError::NoMemory(u64_of(length)))?;
         let present = length.min(self.head.bytes().len() - LENGTH_BYTES);
@@ -144,13 +135,9 @@ impl<'a> FrameReader<'a> {
             charge.add(received - frame.len().saturating_sub(length));
         }
         if length < frame.len() {
-            self.head.own().extend_from_slice(&frame[length..]);
+            self.head = ReadAhead::short(frame[length..].to_vec());
         }
         self.transport.end_frame();
-        // TLS reads ahead by itself.
-        self.expects_many = length <= SMALL_BYTES_MAX
-            && is_pipelined(&frame[..length])
-            && !self.transport.is_encrypted();
         frame.resize(room, 0);
         // Neither conversion copies: length and capacity are equal, and nobody else has the bytes.
         let mut frame = BytesMut::from(Bytes::from(frame));
@@ -201,9 +188,8 @@ impl<'a> FrameReader<'a> {
         progress: &impl Fn(bool),
     ) -> Result<bool, FrameError> {
         while self.head.bytes().len() < bytes {
-            let head = std::mem::take(self.head.own());
-            let (received, buffer) = self.transport.receive(head).await;
-            *self.head.own() = buffer;
+            let (received, buffer) = self.transport.receive(self.head.take_for_read()).await;
+            self.head = ReadAhead::short(buffer);
             if received? == 0 {
                 if self.head.bytes().is_empty() {
                     return Ok(false);
@@ -217,15 +203,6 @@ impl<'a> FrameReader<'a> {
 
     /// Receives the length of the next frame. Returns `None` if the peer has closed the connection.
     pub async fn length(&mut self, progress: &impl Fn(bool)) -> Result<Option<usize>, FrameError> {
-        if self.expects_many && self.head.bytes().len() <= LENGTH_BYTES {
-            if self.head.bytes().len() < LENGTH_BYTES {
-                self.transport.readable().await?;
-            }
-            self.head.receive_much(self.transport)?;
-            if !self.head.bytes().is_empty() {
-                progress(true);
-            }
-        }
         if !self.fill_head(LENGTH_BYTES, progress).await? {
             return Ok(None);
         }

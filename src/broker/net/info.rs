@@ -129,6 +129,10 @@ impl ConnectionInfo {
         &self.state.session
     }
 
+    pub(super) fn is_muted(&self) -> bool {
+        self.state.muted_until.get().is_some()
+    }
+
     /// Waits until the connection may be read again.
     pub(super) async fn unmuted(&self) {
         while let Some(until) = self.state.muted_until.take() {

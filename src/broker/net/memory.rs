@@ -118,6 +118,11 @@ impl ResponseAccount {
         ResponseAccount { shard, spliced: Cell::new(0), unread: Cell::new(0) }
     }
 
+    /// Whether a response has to wait before it is built.
+    pub fn is_short(&self) -> bool {
+        self.shard.as_ref().is_some_and(|shard| !shard.has_room())
+    }
+
     /// Waits until a response may be built.
     pub async fn room_for_response(&self) {
         let Some(shard) = &self.shard else { return };

@@ -26,6 +26,7 @@ mod budget;
 mod frames;
 mod read_ahead;
 
+mod reply;
 mod response;
 
 mod cached;
@@ -40,6 +41,12 @@ mod signal;
 
 mod moving;
 
+mod receiving;
+mod sending;
+
+mod passes;
+mod ready;
+
 mod server;
 
 pub use accept::{Acceptor, Arrivals, ConnectError, Dispatcher, ListenSocket};
@@ -47,7 +54,8 @@ pub use info::ConnectionInfo;
 pub use limits::{ConnectionLimits, Excess, LimitRules, Scope};
 pub use listener_policy::{Admission, Counter, HEALTH_CLIENT_ID, ListenerPolicy};
 pub use memory::{NetworkMemory, SocketBuffers};
-pub use response::{Reply, Response, ResponsePart, ResponseParts, Rest};
+pub use reply::{Reply, Table, Ticket};
+pub use response::{Response, ResponsePart, ResponseParts, Rest};
 pub use server::{NetworkOptions, STOP_GRACE, Service, Serving, serve};
 
 /// The logger of this module. Operators configure it under this name, below that of the shards.

@@ -7,19 +7,21 @@ use crate::net::accept::Arrival;
 use crate::net::connection::Connection;
 use crate::net::server::{Server, Service};
 
+/// The other shard that serves nearly all of the connection's requests, if connections may move.
+pub(super) fn wanted_shard<S>(server: &Server<S>, connection: &Connection) -> Option<usize> {
+    let shard = connection.info.state.affinity.get().shard()?;
+    (server.options.follows && shard != server.shard).then_some(shard)
+}
+
 /// Returns the shard to which the connection should move, and a copy of its socket. All its
 /// requests have finished by then, so no request on the new shard can overtake them.
 pub(super) async fn better_shard<S>(
     server: &Server<S>,
     connection: &Connection,
 ) -> Option<(usize, TcpStream)> {
-    let affinity = &connection.info.state.affinity;
-    let shard = affinity.get().shard()?;
-    if !server.options.follows || shard == server.shard {
-        return None;
-    }
+    let shard = wanted_shard(server, connection)?;
     // The score starts anew, whether or not the move succeeds.
-    affinity.take();
+    connection.info.state.affinity.take();
     if !connection.comes_to_rest().await || !server.dispatcher.is_alive(shard) {
         return None;
     }

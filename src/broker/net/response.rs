@@ -4,10 +4,10 @@
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
-use std::task::{Context, Poll, Waker};
 
 use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
+use tokio::sync::Mutex;
 
 use crate::net::memory::Piece;
 use crate::net::transport::Transport;
@@ -16,13 +16,28 @@ use crate::ring::SendError;
 use crate::shard::runtime;
 use crate::shard::{ReadError, ReadSlice};
 use crate::tiered::slice::RemoteSlice;
-use crate::units::{byte_count, usize_of};
+use crate::units::{ByteCount, byte_count, usize_of};
 
 /// Longer responses leave in pieces, which count against the memory for responses.
-const SMALL_BYTES_MAX: usize = 16 << 10;
+pub(super) const SMALL_BYTES_MAX: usize = 16 << 10;
 
 /// The measured memory of a TLS response that is stalled with the smallest piece.
 const STALLED_TLS_RESPONSE_BYTES: usize = 16 << 10;
+
+/// The shard itself splices what is in memory, so a longer slice goes in several steps.
+const SPLICE_BYTES_MAX: ByteCount = ByteCount(2 << 20);
+
+/// The large slices that wait to be sent by a shard. All other work runs between two of them, so a
+/// producer waits for one slice, however many consumers there are.
+#[derive(Default)]
+pub struct BulkQueue(Mutex<()>);
+
+impl BulkQueue {
+    async fn wait_for_turn(&self) {
+        let _first = self.0.lock().await;
+        runtime::yield_to_reactor().await;
+    }
+}
 
 /// A piece of a response's frame.
 pub enum ResponsePart {
@@ -48,11 +63,20 @@ impl ResponsePart {
             ResponsePart::Remote(slice) => slice.length(),
         }
     }
-}
 
-/// Whether a response is bytes alone, so that others may be sent with it.
-pub(crate) fn is_bytes(parts: &ResponseParts) -> bool {
-    parts.iter().all(|part| matches!(part, ResponsePart::Bytes(_)))
+    fn try_copy(&self, buffer: &mut Vec<u8>) -> bool {
+        match self {
+            ResponsePart::Bytes(bytes) => buffer.extend_from_slice(bytes),
+            ResponsePart::Slice(slice) if !slice.is_spliced() => {
+                let Some(cached) = cached::wholly_cached(slice) else { return false };
+                for bytes in cached.parts() {
+                    buffer.extend_from_slice(bytes);
+                }
+            }
+            ResponsePart::Slice(_) | ResponsePart::Remote(_) => return false,
+        }
+        true
+    }
 }
 
 /// The pieces of one response, in order. Only one is stored inline: most responses have one, and
@@ -83,50 +107,29 @@ impl Response {
         parts.push(ResponsePart::Bytes(frame));
         Response::Parts(parts)
     }
-}
 
-/// The service's immediate result for a request: a response, or a future of one.
-pub enum Reply {
-    /// The response is complete.
-    Ready(Response),
-    /// The request has taken effect, and its response comes later. Later responses wait for it.
-    Later(Pin<Box<dyn Future<Output = Response>>>),
-    /// The request has not taken effect yet. Its connection starts no further request until this
-    /// future has returned another reply.
-    Blocking(Pin<Box<dyn Future<Output = Reply>>>),
-}
-
-impl Reply {
-    /// Turns the reply into a ready one if its response is complete by now.
-    pub(crate) fn by_now(self) -> Reply {
-        match self {
-            Reply::Ready(_) | Reply::Blocking(_) => self,
-            Reply::Later(mut response) => {
-                // No waker is needed, because the task that awaits the response polls it again.
-                let mut context = Context::from_waker(Waker::noop());
-                match response.as_mut().poll(&mut context) {
-                    Poll::Ready(response) => Reply::Ready(response),
-                    Poll::Pending => Reply::Later(response),
-                }
+    /// Appends the response to `buffer`, if it is in memory, has at most `room` bytes, and ends its
+    /// request. Returns whether it has, and then counts the records as sent.
+    pub(super) fn try_copy(&self, buffer: &mut Vec<u8>, room: usize) -> bool {
+        let parts = match self {
+            Response::Parts(parts) => parts,
+            Response::Nothing => return true,
+            Response::Early(..) | Response::Close(_) => return false,
+        };
+        let start = buffer.len();
+        let fits = parts.iter().map(ResponsePart::length).sum::<usize>() <= room;
+        if !fits || !parts.iter().all(|part| part.try_copy(buffer)) {
+            buffer.truncate(start);
+            return false;
+        }
+        for part in parts {
+            if let ResponsePart::Slice(slice) = part {
+                slice.core.stats.cache_bytes_out.add(slice.length.0);
+                slice.core.stats.slices_copied.add(1);
+                slice.count_sent();
             }
         }
-    }
-
-    /// Waits until the request has taken effect, and returns its reply.
-    pub(crate) async fn unblocked(mut self) -> Reply {
-        while let Reply::Blocking(reply) = self {
-            self = reply.await;
-        }
-        self
-    }
-
-    /// Waits for the response.
-    pub(crate) async fn response(self) -> Response {
-        match self.unblocked().await {
-            Reply::Ready(response) => response,
-            Reply::Later(response) => response.await,
-            Reply::Blocking(_) => unreachable!("a blocking reply has become another one by now"),
-        }
+        true
     }
 }
 
@@ -144,29 +147,13 @@ pub enum ResponseError {
     Read(#[from] ReadError),
 }
 
-/// Joins the parts if they are few bytes and no slices. Such a response can bypass [`send`].
-pub(crate) fn take_small(parts: &mut ResponseParts) -> Option<Bytes> {
-    let length = parts.iter().map(ResponsePart::length).sum();
-    match &mut parts[..] {
-        _ if SMALL_BYTES_MAX < length => None,
-        [ResponsePart::Bytes(only)] => Some(std::mem::take(only)),
-        several => {
-            let mut joined = Vec::with_capacity(length);
-            for part in several {
-                let ResponsePart::Bytes(bytes) = part else { return None };
-                joined.extend_from_slice(bytes);
-            }
-            Some(joined.into())
-        }
-    }
-}
-
 /// Sends a response, and calls `progress` whenever bytes have left.
 ///
 /// # Errors
 /// Any [`ResponseError`]. The frame is incomplete then, so the connection has to be closed.
 pub async fn send(
     transport: &Transport,
+    bulk: &BulkQueue,
     mut parts: ResponseParts,
     progress: impl Fn(),
 ) -> Result<(), ResponseError> {
@@ -188,8 +175,7 @@ pub async fn send(
                 if slice.is_spliced() && !transport.is_encrypted() {
                     send_gathered(transport, std::mem::take(&mut gathered), true).await?;
                     bytes = 0;
-                    if splice(transport, &mut slice, &progress).await? {
-                        progress();
+                    if splice(transport, bulk, &mut slice, &progress).await? {
                         continue;
                     }
                 }
@@ -253,15 +239,16 @@ fn unread_bytes(transport: &Transport, parts: &ResponseParts, piece: &Piece<'_>)
 /// Sends a slice from the cache and the file. Returns `false` if its rest has to be copied.
 async fn splice(
     Transport { socket, memory, .. }: &Transport,
+    bulk: &BulkQueue,
     slice: &mut ReadSlice,
     progress: impl Fn(),
 ) -> Result<bool, ResponseError> {
-    // Other tasks get their turn before a large slice. A pause after it would delay the response's
-    // last bytes, and wake the client once more.
-    if !slice.is_small() {
-        runtime::yield_to_reactor().await;
-    }
-    loop {
+    while slice.length.0 != 0 {
+        // A pause after a large slice would delay the response's last bytes, and wake the client
+        // once more. So the pause comes before it.
+        if !slice.is_small() {
+            bulk.wait_for_turn().await;
+        }
         cached::send(socket, slice, &progress).await?;
         if slice.length.0 == 0 {
             break;
@@ -269,7 +256,7 @@ async fn splice(
         if !slice.is_immutable() {
             return Ok(false);
         }
-        let in_file = slice.prefix(slice.cached().start() - slice.at);
+        let in_file = slice.prefix((slice.cached().start() - slice.at).min(SPLICE_BYTES_MAX));
         if !memory.admit_splice(in_file.length) {
             return Ok(false);
         }
@@ -279,6 +266,7 @@ async fn splice(
             None => return Ok(false),
         }
         slice.split_to(in_file.length).count_sent();
+        progress();
     }
     slice.core.stats.slices_spliced.add(1);
     Ok(true)

@@ -6,11 +6,8 @@ use rustix::io::Errno;
 
 use crate::net::response::ResponseError;
 use crate::shard::ReadSlice;
-use crate::shard::runtime::{self, Socket};
+use crate::shard::runtime::Socket;
 use crate::units::usize_of;
-
-/// Other connections get their turn between calls: a cold file holds the shard while it is read.
-const CALL_BYTES_MAX: u64 = 2 << 20;
 
 /// Sends a slice. Returns `false`, without having sent anything, if the slice has to be copied.
 pub(super) async fn send(
@@ -22,10 +19,7 @@ pub(super) async fn send(
     let mut at = slice.at.0;
     let end = (slice.at + slice.length).0;
     while at < end {
-        if slice.at.0 < at {
-            runtime::yield_to_reactor().await;
-        }
-        let count = usize_of((end - at).min(CALL_BYTES_MAX));
+        let count = usize_of(end - at);
         match rustix::fs::sendfile(socket, &file.descriptor, Some(&mut at), count) {
             Ok(0) => return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into()),
             Ok(_) | Err(Errno::INTR) => {}

@@ -6,23 +6,25 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
+use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 
-use crate::internals::EngineInternals;
-use crate::internals::SocketGuard;
+use crate::internals::{Clocks, EngineInternals, SocketGuard};
 use crate::logger;
 use crate::net::LOGGER;
 use crate::net::accept::{Arrival, Arrivals, Dispatcher};
 use crate::net::budget::Budget;
-use crate::net::connection::{self, Connection};
+use crate::net::connection::Connection;
 use crate::net::frames::FrameError;
 use crate::net::info::ConnectionInfo;
 use crate::net::listener_policy::Admission;
 use crate::net::memory::{NetworkMemory, ResponseAccount, ResponseMemory, SocketBuffers};
-use crate::net::read_ahead::LargeBuffers;
-use crate::net::response::Reply;
+use crate::net::passes;
+use crate::net::read_ahead::{KeptBytes, ReadAhead};
+use crate::net::reply::Reply;
+use crate::net::response::BulkQueue;
 use crate::net::tls_memory::TlsMemory;
 use crate::net::transport::Transport;
 use crate::shard::Engine;
@@ -37,7 +39,7 @@ pub trait Service: 'static {
 
     /// Starts a request. A pipelined one has taken effect (its batches are appended) when this
     /// returns, or when a [`Reply::Blocking`] is over; the response may come later.
-    fn call(self: &Rc<Self>, frame: BytesMut, connection: &ConnectionInfo) -> Reply;
+    fn call(self: &Rc<Self>, frame: BytesMut, connection: &ConnectionInfo, now: Clocks) -> Reply;
 
     /// Returns the state that the service of another shard needs when a connection moves there.
     fn pack(&self, _connection: &ConnectionInfo) -> Box<dyn Any + Send> {
@@ -117,7 +119,8 @@ pub(crate) struct Server<S> {
     pub budget: Budget,
     /// The budget for large frames of clients that have not logged in.
     pub login_budget: Budget,
-    pub read_buffers: LargeBuffers,
+    pub kept_bytes: KeptBytes,
+    pub bulk: BulkQueue,
     response_memory: Option<Rc<ResponseMemory>>,
     tls_memory: Option<Rc<TlsMemory>>,
     /// The buffer sizes of all connections' sockets; `None` while the kernel chooses it.
@@ -134,17 +137,12 @@ pub struct Serving<S>(Rc<Server<S>>);
 /// Serves the connections that are dispatched to this shard.
 pub fn serve<S: Service>(
     engine: &Engine,
-    Arrivals { shard, dispatcher, mut receiver }: Arrivals,
+    Arrivals { shard, dispatcher, receiver }: Arrivals,
     service: Rc<S>,
     options: NetworkOptions,
 ) -> Serving<S> {
     let server = Server::new(engine.clone(), shard, dispatcher, service, options);
-    let admitting = server.clone();
-    runtime::spawn(async move {
-        while let Some(arrival) = receiver.recv().await {
-            admitting.admit(arrival);
-        }
-    });
+    runtime::spawn(passes::run(server.clone(), receiver));
     runtime::spawn(sweep(server.clone()));
     Serving(server)
 }
@@ -226,7 +224,8 @@ impl<S: Service> Server<S> {
             options,
             budget: budget(options.frames_bytes_max),
             login_budget: budget(LOGIN_FRAMES_BYTES_MAX.min(login_share)),
-            read_buffers: LargeBuffers::default(),
+            kept_bytes: KeptBytes::default(),
+            bulk: BulkQueue::default(),
             response_memory: options.memory.map(ResponseMemory::new),
             tls_memory: options.memory.map(|shares| Rc::new(TlsMemory::new(shares.tls_records))),
             socket_buffers: Cell::new(None),
@@ -237,7 +236,8 @@ impl<S: Service> Server<S> {
         })
     }
 
-    fn admit(self: &Rc<Self>, arrival: Arrival) {
+    /// Makes a connection of an arrival, unless its socket cannot be registered.
+    pub(super) fn admit(&self, arrival: Arrival, waker: Waker) -> Option<Rc<Connection>> {
         let Arrival { stream, peer, head, tls, peer_state, permit, service_state } = arrival;
         let socket = match Socket::from_std(stream) {
             Ok(socket) => socket,
@@ -246,7 +246,8 @@ impl<S: Service> Server<S> {
                 if let Some(token) = peer_state.token {
                     self.service.ended(token);
                 }
-                return self.dispatcher.left(self.shard);
+                self.dispatcher.left(self.shard);
+                return None;
             }
         };
         let id = self.next_id.replace(self.next_id.get() + 1);
@@ -255,7 +256,8 @@ impl<S: Service> Server<S> {
         let info = ConnectionInfo::new(peer, id, Rc::downgrade(socket.descriptor()), peer_state);
         let account = ResponseAccount::new(self.response_memory.clone());
         let transport = Transport::new(socket, tls, account, self.tls_memory.clone());
-        let connection = Rc::new(Connection::new(info, transport, permit));
+        let head = ReadAhead::new(head, &self.kept_bytes);
+        let connection = Rc::new(Connection::new(info, transport, permit, head, waker));
         match service_state {
             Some(service_state) => {
                 connection.note_moved_here();
@@ -270,7 +272,7 @@ impl<S: Service> Server<S> {
         if self.is_stopping() {
             connection.stop_reading();
         }
-        connection::start(self.clone(), connection, head);
+        Some(connection)
     }
 
     pub fn is_stopping(&self) -> bool {
@@ -385,7 +387,7 @@ mod tests {
             true
         }
 
-        fn call(self: &Rc<Self>, frame: BytesMut, _connection: &ConnectionInfo) -> Reply {
+        fn call(self: &Rc<Self>, frame: BytesMut, _: &ConnectionInfo, _: Clocks) -> Reply {
             let over = self.0.borrow_mut().take().expect("the test sends one request");
             let parts = ResponseParts::from_iter([ResponsePart::Bytes(frame.freeze())]);
             let rest = Box::pin(async move { over.await.expect("the test tells") });
@@ -401,7 +403,7 @@ mod tests {
             true
         }
 
-        fn call(self: &Rc<Self>, _frame: BytesMut, _connection: &ConnectionInfo) -> Reply {
+        fn call(self: &Rc<Self>, _frame: BytesMut, _: &ConnectionInfo, _: Clocks) -> Reply {
             Reply::Later(Box::pin(std::future::pending()))
         }
     }
@@ -413,16 +415,17 @@ mod tests {
     ) -> (Rc<Server<S>>, tokio::net::TcpStream) {
         let options = EngineOptions::new(directory, EngineKind::PlainFile);
         let engine = Engine::start(options).expect("plain files need nothing");
-        let (dispatcher, _) = Dispatcher::new(&[Watchdog::default()]);
+        let (dispatcher, mut arrivals) = Dispatcher::new(&[Watchdog::default()]);
         let options =
             NetworkOptions { frames_bytes_max: ByteCount(10_000), ..NetworkOptions::default() };
-        let server = Server::new(engine, 0, dispatcher, Rc::new(service), options);
+        let Serving(server) = serve(&engine, arrivals.remove(0), Rc::new(service), options);
         let socket = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = socket.local_addr().expect("bound");
         let client = tokio::net::TcpStream::connect(address).await.expect("accepted");
         let (stream, peer) = socket.accept().expect("it has connected");
         let permit = crate::net::ConnectionLimits::default().admit(0, peer.ip(), Instant::now());
-        server.admit(Arrival::new(stream, peer, Default::default(), permit.expect("no limit")));
+        let arrival = Arrival::new(stream, peer, Default::default(), permit.expect("no limit"));
+        dispatcher.dispatch(0, arrival);
         (server, client)
     }
 

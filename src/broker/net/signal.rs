@@ -1,4 +1,4 @@
-//! A wake-up between two tasks of a connection. Unlike tokio's `Notify`, it takes no lock.
+//! A wake-up between two futures of a connection. Unlike tokio's `Notify`, it takes no lock.
 
 use std::cell::Cell;
 use std::future::poll_fn;

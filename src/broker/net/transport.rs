@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell, RefMut};
 use std::io;
 use std::rc::Rc;
+use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -23,7 +24,7 @@ const SEND_BYTES_MAX: usize = 256 << 10;
 /// however many the client has in flight, at 28 us of CPU a batch instead of 12.
 const RECEIVES_NOW_MAX: u32 = 64;
 
-/// A connection's socket and TLS session, which its receiving and its sending task share.
+/// A connection's socket and TLS session, which its receiving and its sending half share.
 pub struct Transport {
     pub socket: Socket,
     pub coalescing: WakeupCoalescing,
@@ -136,17 +137,47 @@ impl Transport {
         Ok(())
     }
 
-    /// As [`Socket::receive_now`], but also `None` once the connection has had its turn. The bytes
-    /// are not decrypted.
-    pub fn receive_now(&self, buffer: &mut Vec<u8>) -> io::Result<Option<usize>> {
-        let Some(left) = self.receives_now.get().checked_sub(1) else { return Ok(None) };
-        self.receives_now.set(left);
+    /// Whether the connection has made all non-blocking receives that it may make in a row.
+    pub fn has_had_its_turn(&self) -> bool {
+        !self.is_drained.get() && self.receives_now.get() == 0
+    }
+
+    /// Whether the next wait for bytes is coalesced, which only [`Transport::readable`] can do.
+    pub fn is_coalescing(&self) -> bool {
+        self.is_drained.get() && self.coalescing.is_due() && 0 < self.received.get()
+    }
+
+    /// Like [`Transport::readable`], without coalescing.
+    pub fn poll_readable(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.is_drained.get() {
+            ready!(self.socket.poll_readable(context))?;
+            self.is_drained.set(false);
+            self.coalescing.woken();
+            self.receives_now.set(RECEIVES_NOW_MAX);
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// As [`Socket::receive_into`]. The bytes are not decrypted.
+    pub fn receive_into(&self, buffer: &mut [u8]) -> io::Result<Option<usize>> {
+        let received = self.socket.receive_into(buffer)?;
+        self.note_receive(received, buffer.len());
+        Ok(received)
+    }
+
+    fn receive_now(&self, buffer: &mut Vec<u8>) -> io::Result<Option<usize>> {
+        let room = buffer.capacity() - buffer.len();
         let received = self.socket.receive_now(buffer)?;
-        self.is_drained.set(received != Some(0) && buffer.len() < buffer.capacity());
+        self.note_receive(received, room);
+        Ok(received)
+    }
+
+    fn note_receive(&self, received: Option<usize>, room: usize) {
+        self.receives_now.update(|left| left - 1);
+        self.is_drained.set(received.is_none_or(|bytes| 0 < bytes && bytes < room));
         if let Some(bytes) = received {
             self.received.set(bytes);
         }
-        Ok(received)
     }
 
     /// As [`Socket::send`].
@@ -226,7 +257,7 @@ impl Transport {
     /// Receives without blocking while the connection has such receives left, and through the
     /// runtime otherwise.
     async fn receive_raw(&self, mut buffer: Vec<u8>) -> (io::Result<usize>, Vec<u8>) {
-        while self.is_drained.get() || 0 < self.receives_now.get() {
+        while !self.has_had_its_turn() {
             let received = self.readable().await.and_then(|()| self.receive_now(&mut buffer));
             if let Some(received) = received.transpose() {
                 return (received, buffer);

@@ -6,6 +6,7 @@
 //! written when `uringlog.disk.timeout.ms` has passed since the stop began, they are refused and
 //! dropped.
 
+use crate::broker::service::BrokerService;
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
@@ -26,7 +27,7 @@ const IN_FLIGHT_MAX: Duration = Duration::from_secs(20);
 /// connection.
 pub(super) async fn run(
     broker: &BrokerShard,
-    serving: Serving<BrokerShard>,
+    serving: Serving<BrokerService>,
     all_disconnected: &Barrier,
 ) -> Closed {
     broker.stopping.close();
@@ -71,7 +72,7 @@ fn storing_time(disk_timeout: Duration, spent: Duration) -> Duration {
 /// Responds to the requests that were taken. Returns when the connections of all shards have ended.
 async fn finish_requests(
     broker: &BrokerShard,
-    serving: Serving<BrokerShard>,
+    serving: Serving<BrokerService>,
     all_disconnected: &Barrier,
     storing_max: Duration,
 ) {

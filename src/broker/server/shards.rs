@@ -14,6 +14,7 @@ use crate::broker::control::controller::{Controller, ControllerError};
 use crate::broker::control::{apply, opener};
 use crate::broker::files::capacity;
 use crate::broker::files::startup_state::keeps_points;
+use crate::broker::service::BrokerService;
 use crate::broker::share_state::pruning;
 use crate::broker::shares::{cuts, given_up};
 use crate::broker::state::commands::{Closed, ControllerCommand, ShardCommand};
@@ -277,7 +278,7 @@ async fn run(start: ShardStart, channel: Rc<Channel<Message>>) -> Result<Closed,
         runtime::spawn(controller.run(broker.clone()));
     }
 
-    let serving = net::serve(&engine, start.arrivals, broker.clone(), options);
+    let serving = net::serve(&engine, start.arrivals, BrokerService::new(broker.clone()), options);
     stop.notified().await;
     Ok(shard_stop::run(&broker, serving, &start.all_disconnected).await)
 }

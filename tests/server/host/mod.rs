@@ -7,6 +7,7 @@ mod few_threads;
 mod freeing;
 mod full_disk;
 mod idle;
+mod many_connections;
 mod no_io_uring;
 mod own_files;
 mod pitfalls;

@@ -11,6 +11,7 @@ pub mod mount;
 pub mod process;
 pub mod rest;
 mod sampling;
+pub mod system_calls;
 pub mod tls;
 pub mod wait;
 

@@ -23,7 +23,9 @@ mod memory;
 mod pending;
 mod responses;
 mod shard_batches;
+mod table;
 mod txn_verification;
+mod unanswered;
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -35,7 +37,9 @@ use self::acks::Acks;
 use self::append::PartitionAppend;
 use self::pending::{Pending, Pendings, WaitLimit};
 use self::shard_batches::BatchesByShard;
+pub use self::table::ProduceTable;
 use self::txn_verification::{VerificationRequest, Verified};
+use self::unanswered::{Terms, Unanswered};
 use crate::broker::api::caller::Caller;
 use crate::broker::api::leader_hints::Hints;
 use crate::broker::clients::sequence_gaps::Sequenced;
@@ -52,8 +56,7 @@ use crate::net::{ConnectionInfo, Reply, Response};
 use crate::units::PartitionId;
 use crate::wire::error::ErrorCode;
 use crate::wire::frame::RequestHeader;
-use crate::wire::produce::{PartitionResponse, ProduceFrame, ProducePartition, ProduceResponse};
-use crate::wire::topics::TopicGroups;
+use crate::wire::produce::{PartitionResponse, ProduceFrame, ProducePartition};
 use crate::wire::versions::api::PRODUCE;
 
 /// First version whose batches may be compressed with zstd.
@@ -69,18 +72,20 @@ const BATCH_MEMORY_BYTES: usize = 768;
 
 /// Appends the batches of a request.
 pub fn respond(
-    broker: &Rc<BrokerShard>,
+    table: &Rc<ProduceTable>,
     header: RequestHeader,
     throttle_ms: i32,
     connection: &ConnectionInfo,
     body: BytesMut,
+    now: Clocks,
 ) -> Reply {
+    let broker = &table.broker;
     if !broker.is_serving() {
-        let broker = broker.clone();
+        let table = table.clone();
         let connection = connection.clone();
         return Reply::Blocking(Box::pin(async move {
-            broker.served().await;
-            respond(&broker, header, throttle_ms, &connection, body)
+            table.broker.served().await;
+            respond(&table, header, throttle_ms, &connection, body, Clocks::read())
         }));
     }
 
@@ -91,21 +96,25 @@ pub fn respond(
     connection.note_memory(REQUEST_MEMORY_BYTES + BATCH_MEMORY_BYTES * frame.partitions.len());
     let timeout = Duration::from_millis(u64::try_from(frame.timeout_ms).unwrap_or(0));
     let acks = frame.acks;
-    let now = Clocks::read();
     let wait_limit = (acks != 0).then(|| WaitLimit { arrival: now.steady.into(), timeout });
     let hints = Hints::of(broker, connection);
-    let request = Request { broker: broker.clone(), header, throttle_ms, acks, wait_limit, hints };
+    let RequestHeader { version, correlation_id, client_id, .. } = header;
+    let request = Request {
+        table: table.clone(),
+        is_admin_client: client_id.as_deref() == Some(ADMIN_CLIENT_ID),
+        terms: Terms { version, correlation_id, throttle_ms, acks, wait_limit, hints },
+    };
     if !(-1..=1).contains(&acks) {
         return request.refuse(frame, ErrorCode::InvalidRequiredAcks);
     }
 
     let caller = Caller::new(broker, connection, PRODUCE);
-    match VerificationRequest::of(broker, caller, request.header.version, &frame) {
+    match VerificationRequest::of(broker, caller, version, &frame) {
         Ok(None) => request.deliver(frame, &Verified::default(), connection, now),
         Ok(Some(verification)) => {
             let connection = connection.clone();
             Reply::Blocking(Box::pin(async move {
-                let verified = verification.verify(&request.broker).await;
+                let verified = verification.verify(&request.table.broker).await;
                 request.deliver(frame, &verified, &connection, Clocks::read())
             }))
         }
@@ -115,13 +124,9 @@ pub fn respond(
 
 /// A request without its batches.
 struct Request {
-    broker: Rc<BrokerShard>,
-    header: RequestHeader,
-    throttle_ms: i32,
-    acks: i16,
-    /// This is `None` with acks=0, where no response waits.
-    wait_limit: Option<WaitLimit>,
-    hints: Hints,
+    table: Rc<ProduceTable>,
+    is_admin_client: bool,
+    terms: Terms,
 }
 
 impl Request {
@@ -131,34 +136,37 @@ impl Request {
             .iter()
             .map(|partition| Pending::from(PartitionResponse::refused(partition.index, error)))
             .collect();
-        self.reply(frame.topics, pendings, BatchesByShard::default())
+        let by_shard = BatchesByShard::default();
+        self.table.insert(Unanswered::new(self.terms, frame.topics, pendings, by_shard))
     }
 
     /// Appends each batch to its partition, or sends it to the shard that has the partition.
     fn deliver(
         self,
-        frame: ProduceFrame,
+        mut frame: ProduceFrame,
         verified: &Verified,
         connection: &ConnectionInfo,
         now: Clocks,
     ) -> Reply {
-        let broker = self.broker.clone();
+        let broker = self.table.broker.clone();
         let transaction = frame.transactional_id.is_some().then_some(verified);
         let caller = Caller::new(&broker, connection, PRODUCE);
-        let is_admin_client = self.header.client_id.as_deref() == Some(ADMIN_CLIENT_ID);
         let batch_count = frame.partitions.len();
 
         let mut pendings = Pendings::with_capacity(batch_count);
         let mut by_shard = BatchesByShard::default();
         let mut shards = SmallVec::<[_; 8]>::new();
         let mut partitions = frame.partitions.into_iter();
-        for group in &frame.topics {
+        for group in &mut frame.topics {
             let topic = match caller.topic(Operation::Write, &group.key) {
-                Ok(topic) if topic.name.is_internal() && !is_admin_client => {
+                Ok(topic) if topic.name.is_internal() && !self.is_admin_client => {
                     Err(ErrorCode::InvalidTopicException)
                 }
                 other => other,
             };
+            if let Ok(topic) = &topic {
+                self.table.detach_name(&mut group.key, topic.id);
+            }
             for left_in_topic in (0..group.partitions).rev() {
                 let partition = partitions.next().expect("the topics' counts add up");
                 if let Ok(topic) = &topic {
@@ -193,8 +201,9 @@ impl Request {
             }
         }
         connection.wants(shards.iter().copied());
-        by_shard.send(&broker, self.wait_limit);
-        let reply = self.reply(frame.topics, pendings, by_shard);
+        by_shard.send(&broker, self.terms.wait_limit);
+        let reply =
+            self.table.insert(Unanswered::new(self.terms, frame.topics, pendings, by_shard));
 
         // While another shard's mailbox is full, the socket isn't read.
         shards.retain(|shard| *shard != broker.shard && broker.peers.channel.is_full(*shard));
@@ -221,7 +230,7 @@ impl Request {
     ) -> Result<PartitionAppend, PartitionResponse> {
         let batch = RecordBatch::decode(batch).map_err(AppendError::from);
         let header = batch.as_ref().map(RecordBatch::header);
-        let version = self.header.version;
+        let version = self.terms.version;
         let name = || TopicPartition { topic: topic.name.clone(), partition: location.partition };
 
         let is_zstd = header.is_ok_and(|header| header.codec() == Ok(Codec::Zstd));
@@ -238,66 +247,15 @@ impl Request {
 
         match guard {
             Ok(guard) => {
-                let acks = Acks::of(&self.broker, self.acks);
+                let acks = Acks::of(&self.table.broker, self.terms.acks);
                 Ok(PartitionAppend { index, location, batch, guard, follows_gap, acks })
             }
             Err(refusal) => {
                 let line = || format!("{}: {refusal}", name());
-                super::transactions::log_refusal(&self.broker, refusal.code, line);
+                super::transactions::log_refusal(&self.table.broker, refusal.code, line);
                 let response = PartitionResponse::refused(index, refusal.code);
                 Err(PartitionResponse { message: Some(refusal.message), ..response })
             }
-        }
-    }
-
-    /// Responds when every batch is due or has timed out.
-    ///
-    /// The frame counts against the memory limits of the connection and the shard until its batches
-    /// are stored, even if the response has left earlier. Otherwise a producer that is faster than
-    /// the disk would fill the memory.
-    fn reply(
-        self,
-        topics: TopicGroups,
-        mut pendings: Pendings,
-        mut by_shard: BatchesByShard,
-    ) -> Reply {
-        Reply::Later(Box::pin(async move {
-            let is_due_here = pending::wait(&self.broker, &mut pendings, self.wait_limit).await;
-            let is_due_elsewhere = by_shard.wait(&mut pendings).await;
-            let has_timed_out = !is_due_here || !is_due_elsewhere;
-
-            if self.acks == 0 {
-                let mut responses = pendings.iter().map(Pending::response);
-                let failure = responses.find(|response| !response.error.is_none());
-                return failure.map_or(Response::Nothing, close_after_failure);
-            }
-            match self.encode(&topics, &pendings) {
-                Response::Parts(parts) if has_timed_out => {
-                    let memory_released = async move {
-                        pending::wait_until_released(&self.broker, pendings).await;
-                        by_shard.wait_until_released(&self.broker).await;
-                    };
-                    Response::Early(parts, Box::pin(memory_released))
-                }
-                other => other,
-            }
-        }))
-    }
-
-    fn encode(&self, topics: &TopicGroups, pendings: &[Pending]) -> Response {
-        let mut partitions: SmallVec<[_; 1]> = pendings.iter().map(Pending::response).collect();
-        let nodes = self.hints.for_produce(&self.broker, topics, &mut partitions);
-        let response = ProduceResponse {
-            version: self.header.version,
-            correlation_id: self.header.correlation_id,
-            topics,
-            partitions: &partitions,
-            nodes: &nodes,
-            throttle_ms: self.throttle_ms,
-        };
-        match response.encode_sharing(&mut self.broker.spare.borrow_mut()) {
-            Ok(frame) => Response::bytes(frame.freeze()),
-            Err(error) => Response::Close(format!("Produce: {error}")),
         }
     }
 }
@@ -309,13 +267,6 @@ fn prefetch(broker: &BrokerShard, topic: &Topic, upcoming: &[ProducePartition]) 
         let id = (topic.id, PartitionId(partition.index.cast_unsigned()));
         (id, partition.batch.len())
     }));
-}
-
-/// Closes the connection, which is the only way to report a failure to a producer with acks=0.
-fn close_after_failure(response: PartitionResponse) -> Response {
-    let PartitionResponse { index, error, message, .. } = response;
-    let detail = message.map_or_else(String::new, |message| format!(": {message}"));
-    Response::Close(format!("Produce with acks=0 failed for partition {index}: {error}{detail}"))
 }
 
 fn no_transactional_id() -> Refusal {

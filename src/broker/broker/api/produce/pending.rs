@@ -1,8 +1,8 @@
 //! Waits for a request's batches, on the shard of their partitions. A batch is *due* when its
 //! response may leave.
 //!
-//! A request waits for one batch at a time, and has one timer. Small batches share a journal
-//! record, so when the first one wakes the request, all of them are usually due.
+//! A request waits for one batch at a time. Small batches share a journal record, so when the first
+//! one wakes the request, all of them are usually due.
 //!
 //! After a timeout the client sends a batch again, although the first copy is stored in the end. So
 //! the request's timeout ends only the wait for followers, as in Kafka. The wait for the disk ends
@@ -83,7 +83,7 @@ pub async fn wait(
     // Every batch is polled, because those after the one that was waited for may be due.
     let mut are_all_due = true;
     for pending in pendings {
-        let batch_due = poll_fn(|context| pending.poll(broker, WaitFor::DiskAndFollowers, context));
+        let batch_due = poll_fn(|context| pending.poll_due(broker, context));
         if !is_ready(batch_due) {
             are_all_due = false;
         }
@@ -137,7 +137,7 @@ fn all_due(broker: &BrokerShard, pendings: &mut [Pending]) -> impl Future<Output
     let mut remaining = pendings.iter_mut().peekable();
     poll_fn(move |context| {
         while let Some(pending) = remaining.peek_mut() {
-            ready!(pending.poll(broker, WaitFor::DiskAndFollowers, context));
+            ready!(pending.poll_due(broker, context));
             remaining.next();
         }
         Poll::Ready(())
@@ -206,11 +206,14 @@ impl Pending {
         match &self.due {
             // A failure is ignored here, because the wait for the high watermark reports it too.
             Due::Replicated(committed, _) => drop(committed.only_stored().await),
-            Due::Stored(_) => {
-                poll_fn(|context| self.poll(broker, WaitFor::DiskAndFollowers, context)).await
-            }
+            Due::Stored(_) => poll_fn(|context| self.poll_due(broker, context)).await,
             Due::Now | Due::Opened(_) | Due::Elsewhere => {}
         }
+    }
+
+    /// Polls until the batch is due.
+    pub fn poll_due(&mut self, broker: &BrokerShard, context: &mut Context<'_>) -> Poll<()> {
+        self.poll(broker, WaitFor::DiskAndFollowers, context)
     }
 
     /// Polls the event that the response waits for, and makes the response final once it has come.

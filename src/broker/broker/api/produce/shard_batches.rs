@@ -4,7 +4,9 @@
 //! The partitions' shard enforces the request's time limits, so a partition that is late makes only
 //! its own batch time out.
 
+use std::pin::Pin;
 use std::rc::Rc;
+use std::task::{Context, Poll, ready};
 
 use smallvec::SmallVec;
 use tokio::sync::oneshot;
@@ -86,11 +88,16 @@ impl BatchesByShard {
         }
     }
 
-    /// Stores the other shards' responses in `pendings`. Returns `false` if a shard still holds
-    /// batches that have timed out.
-    pub async fn wait(&mut self, pendings: &mut [Pending]) -> bool {
+    /// Polls until the responses of all other shards are in `pendings`.
+    pub fn poll_responses(
+        &mut self,
+        pendings: &mut [Pending],
+        context: &mut Context<'_>,
+    ) -> Poll<()> {
         for batches in &mut self.shards {
-            let outcome = batches.call.take().expect("the shares were sent").await;
+            let Some(call) = &mut batches.call else { continue };
+            let outcome = ready!(Pin::new(call).poll(context));
+            batches.call = None;
             // The batches of an unresponsive shard keep their initial response, which is a timeout.
             let Ok(ShardResponse { responses, released }) = outcome else { continue };
             batches.released = released;
@@ -98,7 +105,12 @@ impl BatchesByShard {
                 pendings[*request_index] = response.into();
             }
         }
-        self.shards.iter().all(|batches| batches.released.is_none())
+        Poll::Ready(())
+    }
+
+    /// Whether a shard still holds batches that have timed out.
+    pub fn has_timed_out(&self) -> bool {
+        self.shards.iter().any(|batches| batches.released.is_some())
     }
 
     /// Waits until the batches that have timed out take no more memory, or until their shards are

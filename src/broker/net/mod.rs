@@ -29,6 +29,7 @@ mod read_ahead;
 mod reply;
 mod response;
 
+mod bulk;
 mod cached;
 mod sendfile;
 

@@ -11,7 +11,7 @@ use std::rc::Rc;
 pub const FIRST_READ_BYTES: usize = 512;
 
 /// While a shard's connections keep so much beyond their first reads, none reads further ahead.
-const KEPT_BYTES_MAX: usize = 64 << 10;
+const KEPT_BYTES_MAX: usize = 256 << 10;
 
 /// Counts the memory that a shard's connections keep beyond their first reads.
 #[derive(Clone, Default)]

@@ -7,8 +7,8 @@ use std::pin::Pin;
 
 use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
-use tokio::sync::Mutex;
 
+use crate::net::bulk::BulkQueue;
 use crate::net::memory::Piece;
 use crate::net::transport::Transport;
 use crate::net::{cached, sendfile};
@@ -26,18 +26,6 @@ const STALLED_TLS_RESPONSE_BYTES: usize = 16 << 10;
 
 /// The shard itself splices what is in memory, so a longer slice goes in several steps.
 const SPLICE_BYTES_MAX: ByteCount = ByteCount(2 << 20);
-
-/// The large slices that wait to be sent by a shard. All other work runs between two of them, so a
-/// producer waits for one slice, however many consumers there are.
-#[derive(Default)]
-pub struct BulkQueue(Mutex<()>);
-
-impl BulkQueue {
-    async fn wait_for_turn(&self) {
-        let _first = self.0.lock().await;
-        runtime::yield_to_reactor().await;
-    }
-}
 
 /// A piece of a response's frame.
 pub enum ResponsePart {
@@ -246,8 +234,11 @@ async fn splice(
     while slice.length.0 != 0 {
         // A pause after a large slice would delay the response's last bytes, and wake the client
         // once more. So the pause comes before it.
-        if !slice.is_small() {
-            bulk.wait_for_turn().await;
+        if !slice.is_small() && slice.is_immutable() {
+            bulk.wait_for_turn(slice.length.min(SPLICE_BYTES_MAX)).await;
+        } else if !slice.is_small() {
+            // Acknowledgements wait for the follower that gets these records.
+            runtime::yield_to_reactor().await;
         }
         cached::send(socket, slice, &progress).await?;
         if slice.length.0 == 0 {

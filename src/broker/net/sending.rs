@@ -46,6 +46,7 @@ struct Encoded {
 #[derive(Default)]
 pub(super) struct Output {
     buffer: Vec<u8>,
+    first_copy: Option<Instant>,
     first_send: Option<Instant>,
     sends: u32,
 }
@@ -90,6 +91,8 @@ impl Sender {
             }
             let pending = queue.pop_front().expect("it was polled");
             if is_copied {
+                // The sweep for idle connections may run before the send.
+                connection.last_progress.set(*output.first_copy.get_or_insert_with(Instant::now));
                 connection.release(pending.held);
                 self.encoded.count += 1;
                 self.encoded.are_pipelined = is_pipelined;
@@ -115,7 +118,7 @@ impl Sender {
             return;
         }
         let encoded = std::mem::take(&mut self.encoded);
-        connection.last_progress.set(*output.first_send.get_or_insert_with(Instant::now));
+        output.first_send.get_or_insert_with(Instant::now);
         let mut bytes = &output.buffer[encoded.range.clone()];
         if !connection.transport.is_encrypted() {
             // Sending the rest meets the same error.
@@ -144,6 +147,7 @@ impl Output {
     /// Records the mean time of the pass's sends, and empties the buffer.
     pub fn end_pass<S>(&mut self, server: &Server<S>) {
         self.buffer.clear();
+        self.first_copy = None;
         let sends = std::mem::take(&mut self.sends);
         if let Some(began) = self.first_send.take()
             && let Some(mean) = began.elapsed().checked_div(sends)
@@ -164,6 +168,9 @@ async fn send_rest<S>(
     encoded: Encoded,
 ) {
     let began = begin_sending(&connection, encoded.are_pipelined);
+    // The budget for requests limits the acknowledgements, but not the records of a small fetch.
+    let unread_bytes = if encoded.are_pipelined { 0 } else { rest.len() };
+    let _unread = connection.transport.memory.hold_unread(unread_bytes);
     let result = connection.transport.send(rest).await;
     end_sending(&server, &connection, began, result.map_err(Into::into));
     connection.note_sent(encoded.count);

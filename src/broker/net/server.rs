@@ -16,6 +16,7 @@ use crate::logger;
 use crate::net::LOGGER;
 use crate::net::accept::{Arrival, Arrivals, Dispatcher};
 use crate::net::budget::Budget;
+use crate::net::bulk::BulkQueue;
 use crate::net::connection::Connection;
 use crate::net::frames::FrameError;
 use crate::net::info::ConnectionInfo;
@@ -24,7 +25,6 @@ use crate::net::memory::{NetworkMemory, ResponseAccount, ResponseMemory, SocketB
 use crate::net::passes;
 use crate::net::read_ahead::{KeptBytes, ReadAhead};
 use crate::net::reply::Reply;
-use crate::net::response::BulkQueue;
 use crate::net::tls_memory::TlsMemory;
 use crate::net::transport::Transport;
 use crate::shard::Engine;

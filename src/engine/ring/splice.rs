@@ -493,6 +493,8 @@ impl RingDisk {
             if let Err(error) = self.splice_next(index) {
                 self.end_transfer(index, Err(error));
             }
+            // No event would come for the plans whose completions the splices have collected.
+            self.push_continuing();
         }
     }
 

@@ -1,10 +1,11 @@
 // A model of a disk, as one FUSE file to put under a loop device. scripts/dev/fs runs it.
 //
-//   model-disk FILE MIB LATENCY_US REQUESTS_PER_SECOND MB_PER_SECOND
+//   model-disk FILE MIB LATENCY_US REQUESTS_PER_SECOND MB_PER_SECOND [SEEK_US]
 //
 // A request waits for two token buckets, one of requests and one of bytes, then for the latency.
 // The latencies of requests overlap, and requests complete in the order of their arrival. The data
-// is in memory.
+// is in memory. With SEEK_US, the disk serves one request at a time and without bursts, and a
+// request that does not continue the last one takes that much longer.
 //
 // The command returns when FILE is mounted. Its child serves the file until that is unmounted.
 
@@ -60,6 +61,9 @@ struct disk {
     char *data;
     uint64_t size;
     double latency_seconds;
+    double seek_seconds;
+    // The end of the last transfer.
+    uint64_t head;
     struct bucket requests;
     struct bucket bytes;
     // A ring buffer, which the two counts index.
@@ -98,6 +102,11 @@ static void accept_transfer(struct disk *disk, uint64_t id, uint64_t position, u
         return;
     }
     double arrival = now();
+    if (0 < disk->seek_seconds) {
+        double seek = position == disk->head ? 0 : disk->seek_seconds;
+        disk->bytes.empty_at = fmax(disk->bytes.empty_at, arrival) + seek;
+        disk->head = position + bytes;
+    }
     double requests = ceil((double)bytes / REQUEST_BYTES_MAX);
     double requests_ready = take_tokens(&disk->requests, requests, arrival);
     double bytes_ready = take_tokens(&disk->bytes, bytes, arrival);
@@ -249,14 +258,16 @@ static uint64_t positive_number(const char *text) {
 }
 
 int main(int count, char **arguments) {
-    if (count != 6) {
-        errx(2, "usage: model-disk FILE MIB LATENCY_US REQUESTS_PER_SECOND MB_PER_SECOND");
+    if (count != 6 && count != 7) {
+        errx(2,
+             "usage: model-disk FILE MIB LATENCY_US REQUESTS_PER_SECOND MB_PER_SECOND [SEEK_US]");
     }
     static struct disk disk;
     disk.size = positive_number(arguments[2]) << 20;
     disk.latency_seconds = positive_number(arguments[3]) / 1e6;
     disk.requests.tokens_per_second = positive_number(arguments[4]);
     disk.bytes.tokens_per_second = positive_number(arguments[5]) * 1e6;
+    disk.seek_seconds = count == 7 ? positive_number(arguments[6]) / 1e6 : 0;
     disk.data = mmap(NULL, disk.size, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
     if (disk.data == MAP_FAILED) {
         err(1, "cannot allocate the disk's memory");

@@ -54,7 +54,8 @@ impl PartitionLog {
             has_new_log: false,
         };
         let trims_log = segment.is_preallocated();
-        segment.last_log_steps(&mut planner);
+        let is_roll = true;
+        segment.last_log_steps(&mut planner, is_roll);
         let log_steps_end = planner.steps.len();
         let creates_index_files = !segment.has_index_files();
         segment.last_index_steps(&mut planner);

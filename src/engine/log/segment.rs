@@ -514,7 +514,7 @@ impl ActiveSegment {
     /// if a later `.index` is missing.
     pub fn take_steps(&mut self, planner: &mut Planner<'_>, is_synced: bool) {
         let creates_log_for_batch = self.log == Presence::Wanted && self.size > ByteCount(0);
-        self.log_steps(planner);
+        self.log_steps(planner, creates_log_for_batch);
         if creates_log_for_batch && is_synced {
             self.new_indexes = NewIndexes::Postponed;
         } else {
@@ -559,14 +559,15 @@ impl ActiveSegment {
 
     /// Completes all files of the segment in one plan.
     pub fn closing_steps(&mut self, planner: &mut Planner<'_>) {
-        self.last_log_steps(planner);
+        let is_roll = false;
+        self.last_log_steps(planner, is_roll);
         self.last_index_steps(planner);
         self.end_snapshot_steps(planner);
     }
 
     /// Writes the last batches and aborted transactions, and trims a preallocated `.log`.
-    pub fn last_log_steps(&mut self, planner: &mut Planner<'_>) {
-        self.log_steps(planner);
+    pub fn last_log_steps(&mut self, planner: &mut Planner<'_>, is_roll: bool) {
+        self.log_steps(planner, is_roll);
         self.aborted_steps(planner);
         if self.is_preallocated() {
             self.preallocated = None;
@@ -609,7 +610,7 @@ impl ActiveSegment {
     }
 
     /// Creates the `.log` if necessary, and writes first the cached and then the pending bytes.
-    fn log_steps(&mut self, planner: &mut Planner<'_>) {
+    fn log_steps(&mut self, planner: &mut Planner<'_>, is_roll: bool) {
         if self.log == Presence::Wanted {
             self.log = Presence::Present;
             planner.create(self.files.log, self.base, FileKind::Log, self.preallocated);
@@ -617,7 +618,11 @@ impl ActiveSegment {
         }
 
         let place = || place(planner.directory, self.base, FileKind::Log);
-        planner.cache.write_steps(self.pending_location(), place, &mut planner.steps);
+        if is_roll {
+            planner.cache.roll_steps(self.pending_location(), place, &mut planner.steps);
+        } else {
+            planner.cache.write_steps(self.pending_location(), place, &mut planner.steps);
+        }
         if !self.pending.is_empty() {
             let empty_list = std::mem::take(planner.spare);
             let parts = std::mem::replace(&mut self.pending, empty_list);

@@ -36,6 +36,9 @@ use crate::units::{ByteCount, Offset, Position, Timestamp, byte_count, u64_of, u
 /// A log whose writes reach this size is *busy*, and gets chunks that hold a whole write.
 const BUSY_BYTES: usize = 512 << 10;
 
+/// In a roll, the smallest direct write is this many times as large as elsewhere.
+const ROLL_FACTOR: u64 = 32;
+
 /// The limits of a shard's write cache.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CacheLimits {
@@ -241,14 +244,26 @@ impl LogCache {
         self.push_buffered_write(file, direct_end..to.at, steps);
     }
 
+    /// Like [`LogCache::write_steps`], for one of the two files of a roll. An append waits for both
+    /// in turn, and the page cache lets each sync write the blocks and the remainder in one trip.
+    pub fn roll_steps(&self, to: Location, place: impl FnOnce() -> Place, steps: &mut Steps) {
+        let from = self.file_length(to.segment);
+        if (to.at - from).0 < ROLL_FACTOR * self.direct_bytes_min.0 {
+            self.push_buffered_write(to.file, from..to.at, steps);
+        } else {
+            self.write_steps(to, place, steps);
+        }
+    }
+
     /// Adds a step that writes a cached range through the page cache, unless the range is empty.
     fn push_buffered_write(&self, file: FileId, range: Range<Position>, steps: &mut Steps) {
         if range.is_empty() {
             return;
         }
         let at = range.start;
-        let slices = self.suffix(file, range).parts;
-        let parts: Parts = slices.into_iter().map(Bytes::from_owner).collect();
+        let cached = self.suffix(file, range);
+        assert_eq!(cached.start, at, "unwritten bytes are never evicted");
+        let parts: Parts = cached.parts.into_iter().map(Bytes::from_owner).collect();
         steps.push(Step::Write { file, at, parts });
     }
 
@@ -515,6 +530,16 @@ mod tests {
         assert_eq!(writes(0..5_000, 5_000), []);
         let after_a_start = [(false, 5_000..8_192), (true, 8_192..28_672), (false, 28_672..30_000)];
         assert_eq!(writes(5_000..30_000, 5_000), after_a_start);
+    }
+
+    #[test]
+    fn only_a_large_roll_is_written_directly() {
+        for (bytes, is_direct) in [(262_000, false), (263_000, true)] {
+            let mut steps = Steps::new();
+            let place = || Place { directory: Path::new("").into(), name: "".into() };
+            filled(0..bytes).roll_steps(location(bytes), place, &mut steps);
+            assert_eq!(matches!(steps[0], Step::WriteDirect { .. }), is_direct, "{bytes}");
+        }
     }
 
     #[test]

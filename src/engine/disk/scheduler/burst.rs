@@ -5,7 +5,6 @@
 //! been split, the next record waits briefly for as many appends as the last one had. A lone writer
 //! appends nothing while its record is in flight, and so never causes a wait.
 
-use super::depth::TIMED_LATENCY_US_MIN;
 use super::trials::Trials;
 
 /// The wait ends this part of the device's latency after the acknowledgements.
@@ -38,7 +37,7 @@ impl Burst {
     /// Notes that the only record in flight has completed.
     pub fn note_acknowledged(&mut self, count: u64, device_us: u64, now_us: u64) {
         let was_split = self.sealed < count;
-        let is_worthwhile = (was_split || self.was_whole) && TIMED_LATENCY_US_MIN <= device_us;
+        let is_worthwhile = was_split || self.was_whole;
         if is_worthwhile && self.trials.is_due() {
             self.expected = Some((count + self.newest_appends, now_us + device_us / WAIT_PARTS));
         }

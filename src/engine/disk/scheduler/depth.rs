@@ -25,8 +25,8 @@ const RETRY_US: u64 = 500_000;
 /// A usual latency that has not been seen for this long describes a device of the past.
 const USUAL_LIFE_US: u64 = 2_000_000;
 
-/// A faster device is not waited for, because a timer would cost more than it saves.
-pub const TIMED_LATENCY_US_MIN: u64 = 400;
+/// A faster device is not paced, because a timer would cost more than it saves.
+const TIMED_LATENCY_US_MIN: u64 = 400;
 /// Pacing ends after this time, so that the device can show its rate again.
 const PACING_US: u64 = 1_000_000;
 /// Paced records are this much further apart than the device has completed them.

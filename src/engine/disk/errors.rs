@@ -31,7 +31,7 @@ pub fn classify(errno: i32) -> DiskError {
 }
 
 /// Classifies an error of `rustix`.
-pub(super) fn of_errno(errno: Errno) -> DiskError {
+pub(crate) fn of_errno(errno: Errno) -> DiskError {
     classify(errno.raw_os_error())
 }
 

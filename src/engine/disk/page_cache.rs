@@ -2,20 +2,20 @@
 //! copy. The kernel's own read-ahead is turned off, because no scheduler could limit it.
 //!
 //! `POSIX_FADV_WILLNEED` allocates single pages, which costs more CPU than sending them does. So
-//! [`load`] maps an aligned range of 2 MiB and asks for a huge page. No code accesses that mapping.
+//! [`load`] maps the aligned parts of 2 MiB and asks for huge pages. No code accesses that mapping.
 //! `MADV_POPULATE_READ` loads it, and returns an error where an access would raise `SIGBUS`.
 
 use std::io::{self, IoSliceMut};
 use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::fd::{AsRawFd, BorrowedFd};
-use std::time::{Duration, Instant};
 
-use memmap2::MmapOptions;
+use memmap2::{MmapOptions, MmapRaw};
 use rustix::fs::{Advice, fadvise};
 use rustix::io::{Errno, ReadWriteFlags, pread, preadv2};
 
 use crate::disk::fs;
+use crate::sys::usage::device_reads;
 use crate::units::{Position, u64_of, usize_of};
 
 /// The size and the alignment of the ranges that load at the least cost.
@@ -32,11 +32,9 @@ const UNTESTED_END_BYTES: u64 = 12 << 10;
 
 /// The kernel may cut a `POSIX_FADV_WILLNEED` down to this length.
 const ADVICE_BYTES_MIN: usize = 128 << 10;
-/// No device loads a huge page within this time.
-const HUGE_PAGE_TIME_MIN: Duration = Duration::from_micros(100);
 
-/// The place from which [`load`] has got a range.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+/// The place from which [`load`] has got a range. For several parts, the greater one counts.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Source {
     Memory,
     Device,
@@ -68,26 +66,49 @@ pub(crate) fn has(file: BorrowedFd<'_>, range: Range<u64>) -> bool {
     samples.all(|at| read_without_waiting(file, at) == Ok(1))
 }
 
-/// Waits until the page cache has a range that is not empty.
+/// Waits until the page cache has a range.
 ///
 /// # Errors
 /// The device fails, or the file ends before the range.
 pub(crate) fn load(file: BorrowedFd<'_>, range: Range<u64>) -> io::Result<Source> {
-    let is_huge_page = range.start.is_multiple_of(HUGE_PAGE_BYTES)
-        && range.end - range.start == HUGE_PAGE_BYTES
-        && rustix::param::page_size() == SMALL_PAGE_BYTES;
-    let mut source = Source::Memory;
-    if is_huge_page {
-        let began = Instant::now();
-        if load_huge_page(file, range.start).is_ok() && HUGE_PAGE_TIME_MIN < began.elapsed() {
-            source = Source::Device;
-            // The kernel may have loaded only a part.
-            if !lacks(file, Position(range.start)..Position(range.end)) {
-                return Ok(source);
-            }
+    // On a busy processor, the device may have finished before this thread gets to wait for it.
+    let reads_before = device_reads();
+    let source = load_pages(file, range)?;
+    Ok(if device_reads() == reads_before { source } else { Source::Device })
+}
+
+/// Loads a range. The result names the device only if a read has had to wait for it.
+fn load_pages(file: BorrowedFd<'_>, range: Range<u64>) -> io::Result<Source> {
+    let whole = range.start.next_multiple_of(HUGE_PAGE_BYTES)..huge_page_start(range.end);
+    if whole.is_empty() || rustix::param::page_size() != SMALL_PAGE_BYTES {
+        return load_small_pages(file, range);
+    }
+    let mapping = map_huge_pages(file, whole.clone());
+    let mut source = load_small_pages(file, range.start..whole.start)?;
+    for at in whole.clone().step_by(usize_of(HUGE_PAGE_BYTES)) {
+        let end = at + HUGE_PAGE_BYTES;
+        // The fault loads less if its own page is in memory, or if the kernel has no huge pages.
+        let is_loaded = mapping.as_ref().is_ok_and(|mapping| fault_in(mapping, at - whole.start))
+            && [at.midpoint(end), end - 1]
+                .iter()
+                .all(|&at| read_without_waiting(file, at) == Ok(1));
+        if !is_loaded {
+            source = source.max(load_small_pages(file, at..end)?);
         }
     }
+    Ok(source.max(load_small_pages(file, whole.end..range.end)?))
+}
 
+/// The start of the huge page that holds a position.
+pub(crate) fn huge_page_start(at: u64) -> u64 {
+    at - at % HUGE_PAGE_BYTES
+}
+
+fn load_small_pages(file: BorrowedFd<'_>, range: Range<u64>) -> io::Result<Source> {
+    let mut source = Source::Memory;
+    if range.is_empty() {
+        return Ok(source);
+    }
     // The first advice makes the longest requests, and the others add what the kernel cut off.
     fadvise(file, range.start, NonZeroU64::new(range.end - range.start), Advice::WillNeed)?;
     for at in range.clone().step_by(ADVICE_BYTES_MIN).skip(1) {
@@ -106,18 +127,23 @@ pub(crate) fn load(file: BorrowedFd<'_>, range: Range<u64>) -> io::Result<Source
     Ok(source)
 }
 
-/// Faults in the first page of an aligned range, for which the kernel reads the whole huge page.
-fn load_huge_page(file: BorrowedFd<'_>, at: u64) -> io::Result<()> {
-    let length = usize_of(HUGE_PAGE_BYTES);
+/// Maps an aligned range so that a fault loads one huge page.
+fn map_huge_pages(file: BorrowedFd<'_>, range: Range<u64>) -> io::Result<MmapRaw> {
+    let length = usize_of(range.end - range.start);
     // After a hundred such faults on one open file, newer kernels read only the page that faults.
     let reopened = fs::open(format!("/proc/self/fd/{}", file.as_raw_fd()));
     let descriptor = reopened.as_ref().map_or(file.as_raw_fd(), AsRawFd::as_raw_fd);
-    let mapping = MmapOptions::new().offset(at).len(length).map_raw_read_only(descriptor)?;
+    let mapping =
+        MmapOptions::new().offset(range.start).len(length).map_raw_read_only(descriptor)?;
     drop(reopened);
     // Without this advice the kernel would read a second huge page.
     mapping.advise(memmap2::Advice::Random)?;
     mapping.advise(memmap2::Advice::HugePage)?;
-    mapping.advise_range(memmap2::Advice::PopulateRead, 0, SMALL_PAGE_BYTES)
+    Ok(mapping)
+}
+
+fn fault_in(mapping: &MmapRaw, at: u64) -> bool {
+    mapping.advise_range(memmap2::Advice::PopulateRead, usize_of(at), SMALL_PAGE_BYTES).is_ok()
 }
 
 /// Reads one byte. Returns 0 at the end of the file, and `EAGAIN` if the byte is not in memory.
@@ -149,7 +175,8 @@ mod tests {
         stop_read_ahead(file.as_fd());
         let loads_whole = |_| {
             fadvise(&file, 0, None, Advice::DontNeed).expect("its pages are evicted");
-            load_huge_page(file.as_fd(), 0).is_ok()
+            map_huge_pages(file.as_fd(), 0..HUGE_PAGE_BYTES)
+                .is_ok_and(|mapping| fault_in(&mapping, 0))
                 && !lacks(file.as_fd(), Position(0)..Position(HUGE_PAGE_BYTES))
         };
         let outcomes = Vec::from_iter((0..160).map(loads_whole));
@@ -157,6 +184,22 @@ mod tests {
         let mostly_whole =
             |part: &[bool]| part.len() < 2 * part.iter().filter(|&&whole| whole).count();
         assert_eq!(mostly_whole(&outcomes[140..]), mostly_whole(&outcomes[..20]), "{outcomes:?}");
+    }
+
+    #[test]
+    fn a_load_brings_all_of_a_range_and_knows_when_it_was_there() {
+        let mut file = tempfile::tempfile().expect("a temporary file");
+        file.write_all(&vec![1; 8 << 20]).expect("it is written");
+        file.sync_all().expect("it is synced");
+        stop_read_ahead(file.as_fd());
+        let can_tell = has(file.as_fd(), 0..1);
+        for range in [4_096..140_000, 1 << 20..7 << 20, 2 << 20..6 << 20] {
+            fadvise(&file, 0, None, Advice::DontNeed).expect("its pages are evicted");
+            let first = load(file.as_fd(), range.clone()).expect("it is there");
+            assert_eq!(has(file.as_fd(), range.clone()), can_tell);
+            let second = load(file.as_fd(), range).expect("it is there");
+            assert_eq!((first, second == Source::Memory), (Source::Device, can_tell));
+        }
     }
 
     #[test]

@@ -4,24 +4,21 @@
 //! would also evict pages that consumers need, to make room for this file.
 
 use std::io;
-use std::os::fd::AsFd;
-use std::os::unix::fs::FileExt;
+use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::sync::Arc;
 
-use rustix::fs::{Advice, OFlags, fadvise, fcntl_setfl};
-use rustix::io::Errno;
+use rustix::fs::{Advice, OFlags, fadvise, fcntl_setfl, fstat};
+use rustix::io::{Errno, pread};
 
 use crate::disk::aligned::{Aligned, BLOCK_BYTES, whole_blocks};
-use crate::disk::fs::{self, File};
-use crate::disk::page_cache;
 use crate::disk::scheduler::{Class, Scheduler};
-use crate::disk::{Disk, DiskError, Finished, Listed, Plan, Step, errors};
+use crate::disk::{Disk, DiskError, Finished, Listed, Plan, Step, errors, fs, plain};
 use crate::units::{ByteCount, Position, byte_count, u64_of, usize_of};
 
 /// A disk for one file. Each plan must be a single read, whose file handle is ignored.
 pub struct Uncached<'a> {
-    file: File,
+    file: Arc<OwnedFd>,
     is_direct: bool,
     buffer: Aligned,
     /// This function gets the length of each read beforehand. It may block to throttle the reads,
@@ -41,29 +38,31 @@ impl<'a> Uncached<'a> {
         admit: &'a dyn Fn(ByteCount) -> bool,
     ) -> Result<(Uncached<'a>, ByteCount), DiskError> {
         let file = fs::open(path).map_err(classify)?;
-        let length = ByteCount(file.metadata().map_err(classify)?.len());
-        let is_direct = fcntl_setfl(&file, OFlags::DIRECT).is_ok();
+        let (mut disk, length) = Uncached::new(Arc::new(file.into()), admit)?;
+        disk.is_direct = fcntl_setfl(&disk.file, OFlags::DIRECT).is_ok();
         // This hint serves file systems without direct reads. `DontNeed` would also drop the pages
         // that others use.
-        let _ = fadvise(&file, 0, None, Advice::NoReuse);
-        let disk = Uncached {
-            file,
-            is_direct,
-            buffer: Aligned::new(0),
-            admit,
-            finished: None,
-            scheduler: None,
-        };
+        let _ = fadvise(&disk.file, 0, None, Advice::NoReuse);
         Ok((disk, length))
     }
 
-    /// Switches to reads through the page cache, for bytes that a consumer is about to get.
-    pub fn use_page_cache(&mut self) {
-        if fcntl_setfl(&self.file, OFlags::empty()).is_ok() {
-            self.is_direct = false;
-        }
-        let _ = fadvise(&self.file, 0, None, Advice::Normal);
-        page_cache::stop_read_ahead(self.file.as_fd());
+    /// Reads an open file through the page cache instead, for bytes that a consumer is about to get.
+    /// Returns the disk with the file's length.
+    pub(crate) fn through_page_cache(
+        file: Arc<OwnedFd>,
+    ) -> Result<(Uncached<'a>, ByteCount), DiskError> {
+        Uncached::new(file, &|_| true)
+    }
+
+    fn new(
+        file: Arc<OwnedFd>,
+        admit: &'a dyn Fn(ByteCount) -> bool,
+    ) -> Result<(Uncached<'a>, ByteCount), DiskError> {
+        let length = ByteCount(fstat(&file).map_err(errors::of_errno)?.st_size.unsigned_abs());
+        let buffer = Aligned::new(0);
+        let disk =
+            Uncached { file, is_direct: false, buffer, admit, finished: None, scheduler: None };
+        Ok((disk, length))
     }
 
     /// Makes the reads background work of this scheduler.
@@ -97,10 +96,7 @@ impl<'a> Uncached<'a> {
         if self.is_direct {
             return self.read_direct(at, bytes);
         }
-        self.file.read_exact_at(bytes, at.0).map_err(|error| match error.kind() {
-            io::ErrorKind::UnexpectedEof => DiskError::UnexpectedEnd,
-            _ => classify(error),
-        })
+        plain::read_at(&self.file, at, bytes).map_err(|failure| failure.error)
     }
 
     /// Reads the whole blocks around the range into the aligned buffer, and copies the range out.
@@ -115,15 +111,15 @@ impl<'a> Uncached<'a> {
         let blocks = &mut self.buffer.memory_mut()[..end.next_multiple_of(BLOCK_BYTES)];
         let mut done = 0;
         while done < end {
-            match self.file.read_at(&mut blocks[done..], first_block_at + u64_of(done)) {
+            match pread(&self.file, &mut blocks[done..], first_block_at + u64_of(done)) {
                 Ok(0) => return Err(DiskError::UnexpectedEnd),
                 Ok(count) => done += count,
                 // The device has larger blocks, so the reads go through the page cache from now on.
-                Err(error) if self.is_direct && error.kind() == io::ErrorKind::InvalidInput => {
+                Err(Errno::INVAL) if self.is_direct => {
                     self.is_direct = false;
                     fcntl_setfl(&self.file, OFlags::empty()).map_err(errors::of_errno)?;
                 }
-                Err(error) => return Err(classify(error)),
+                Err(errno) => return Err(errors::of_errno(errno)),
             }
         }
         bytes.copy_from_slice(&blocks[start..end]);
@@ -152,6 +148,7 @@ impl Disk for Uncached<'_> {
     }
 }
 
-fn classify(error: io::Error) -> DiskError {
+/// Converts the error of a call through the standard library.
+pub(crate) fn classify(error: io::Error) -> DiskError {
     error.raw_os_error().map_or_else(errors::input_output, errors::classify)
 }

@@ -98,7 +98,7 @@ impl PartitionLog {
     }
 
     /// The offset and position of a segment's last index entry at or before `limit`.
-    fn floor_entry(
+    pub(crate) fn floor_entry(
         &self,
         segment: Offset,
         file: FileId,

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use rustc_hash::{FxHashMap, FxHashSet};
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Notify, Semaphore, oneshot};
 
 use crate::disk::faults::FaultHook;
 use crate::disk::plain::PlainDisk;
@@ -216,6 +216,8 @@ pub struct Core {
     pub(crate) reporter: Workers,
     /// The threads that check batches for readers.
     pub(super) checkers: Workers,
+    /// A check takes a permit before its descriptor, so that waiting checks hold none.
+    pub(super) check_permits: Semaphore,
     /// The remaining budget for checking batches a second time.
     pub(super) recheck_allowance: RefCell<Allowance>,
     /// The state of read-ahead for consumers that lag.
@@ -286,6 +288,7 @@ impl Engine {
             state_usage: Default::default(),
             reporter: Workers::new("losses", 1),
             checkers: Workers::new("checks", CHECKS_MAX),
+            check_permits: Semaphore::new(CHECKS_MAX),
             recheck_allowance: RefCell::default(),
             read_ahead: ReadAhead::new(),
             scheduling: Scheduling::new(scheduler),

@@ -4,8 +4,8 @@
 //! read that finds its range cold begins a *stream*, and waits until workers have loaded the range,
 //! piece by piece. While further reads continue the stream, the bytes after them are loaded too.
 //!
-//! The checks and splices that follow are ordinary reads, which find their pages in memory. So a
-//! failed load costs only speed, and the read reports the error.
+//! The worker that has loaded a piece also checks its batches, if they are not trusted yet. A
+//! failed load or check costs only speed, because the reader then makes its own.
 
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
@@ -19,13 +19,14 @@ use tokio::sync::Notify;
 
 use crate::disk::FileId;
 use crate::disk::page_cache::{self, HUGE_PAGE_BYTES, Source};
-use crate::disk::scheduler::{Class, Lag, Permit, Pieces, REQUEST_BYTES_MIN, Request};
+use crate::disk::scheduler::{Lag, Permit, REQUEST_BYTES_MIN, Request};
 use crate::disk::workers::Workers;
 use crate::shard::engine::{Core, on};
+use crate::shard::reader::{Check, GoodBatches};
 use crate::shard::supervision;
 use crate::units::{Position, u64_of};
 
-/// A stream loads at most this far ahead of its reader, and twice as far if its log outruns it.
+/// A stream loads at most this far ahead of its reader.
 const AHEAD_BYTES_MAX: u64 = 8 << 20;
 
 /// The bounds and the first value of a shard's *budget*: the bytes that all its streams together
@@ -41,8 +42,6 @@ const STREAMS_MAX: usize = 4096;
 /// The number of threads that load pieces for one shard. They mostly wait for the device.
 const LOADERS_MAX: usize = 8;
 
-/// Nothing more is loaded ahead of a reader that has been away for this long.
-const AWAY_MAX: Duration = Duration::from_secs(1);
 /// A stream is forgotten after this time without a read. A fetch of many partitions may take
 /// seconds to return to one of them.
 const IDLE_MAX: Duration = Duration::from_secs(5);
@@ -76,6 +75,34 @@ pub(super) struct PlannedRead {
     pub is_awaited: bool,
 }
 
+/// The file of a stream.
+pub(super) trait StreamFile: Clone + 'static {
+    /// Returns a descriptor for one piece. Thousands of streams may wait, and must hold none.
+    fn descriptor(&self) -> Option<Arc<OwnedFd>>;
+
+    /// Returns the check that is due once a range is in memory.
+    fn check(&self, _range: Range<Position>) -> Option<Check> {
+        None
+    }
+
+    fn note_checked(&self, _good: GoodBatches) {}
+}
+
+/// Housekeeping has its file open, and checks the batches itself.
+impl StreamFile for Arc<OwnedFd> {
+    fn descriptor(&self) -> Option<Arc<OwnedFd>> {
+        Some(self.clone())
+    }
+}
+
+/// The job of a worker.
+struct Piece {
+    descriptor: Option<Arc<OwnedFd>>,
+    range: Range<u64>,
+    permit: Option<Permit>,
+    check: Option<Check>,
+}
+
 /// Consecutive reads of one file.
 struct Stream {
     file: FileId,
@@ -97,6 +124,8 @@ struct Progress {
     goal: u64,
     /// The next piece begins here.
     started_to: u64,
+    /// The check of the next piece begins here.
+    checks_to: Position,
     /// The starts of the pieces in flight.
     loading: Vec<u64>,
     has_task: bool,
@@ -106,13 +135,12 @@ struct Progress {
 
 impl Core {
     /// Starts to load what the read lacks and what may follow it. If the read has to wait, returns
-    /// the future for that. `reopen` gives a descriptor for each piece, because thousands of
-    /// streams may wait for their permits.
-    pub(super) fn begin_load<Reopen: Fn() -> Option<Arc<OwnedFd>> + 'static>(
+    /// the future for that.
+    pub(super) fn begin_load<File: StreamFile>(
         self: &Rc<Self>,
         read: PlannedRead,
-        reopen: Reopen,
-    ) -> Option<impl Future<Output = ()> + use<Reopen>> {
+        file: File,
+    ) -> Option<impl Future<Output = ()> + use<File>> {
         let stream = self.read_ahead.stream_for(&read)?;
         let mut progress = stream.progress.borrow_mut();
         if progress.consumed == 0 && progress.last_read.start < read.range.start {
@@ -121,7 +149,7 @@ impl Core {
         progress.advance(&read, self.read_ahead.share());
         if !progress.has_task && progress.started_to < progress.goal {
             progress.has_task = true;
-            supervision::spawn(start_pieces(self.clone(), stream.clone(), reopen));
+            supervision::spawn(start_pieces(self.clone(), stream.clone(), file));
         }
         let is_loaded = read.touched_end <= progress.loaded_to();
         drop(progress);
@@ -156,6 +184,17 @@ impl ReadAhead {
         let continued =
             by_log.values().flatten().filter(|stream| 0 < stream.progress.borrow().consumed);
         self.continued_count.set(continued.count());
+    }
+
+    /// Whether a stream has begun the check of a range for a reader that has yet to get there.
+    pub fn has_checked(&self, file: FileId, range: Range<Position>) -> bool {
+        let by_log = self.streams.borrow();
+        by_log.get(&file.owner).into_iter().flatten().any(|stream| {
+            let progress = stream.progress.borrow();
+            stream.file == file
+                && progress.last_read.start < range.start.0
+                && range.end <= progress.checks_to
+        })
     }
 
     /// Each stream's part of the budget.
@@ -222,6 +261,7 @@ impl Stream {
             needed_to: start,
             goal: start,
             started_to: start - start % REQUEST_BYTES_MIN,
+            checks_to: Position(start),
             loading: Vec::new(),
             has_task: false,
             source: Source::Device,
@@ -249,9 +289,17 @@ impl Stream {
         read.range.start == 0 && progress.stored_end <= progress.needed_to
     }
 
+    /// Tests only the ends of the read. Its start has the oldest pages, unless the read before has
+    /// just used the same huge page.
     fn has_lost_pages(&self, read: &PlannedRead) -> bool {
-        let loaded_end = read.range.end.min(self.progress.borrow().loaded_to());
-        page_cache::lacks(read.descriptor.as_fd(), Position(read.range.start)..Position(loaded_end))
+        const TESTED_BYTES: u64 = 128 << 10;
+        let start = read.range.start;
+        let end = read.range.end.min(self.progress.borrow().loaded_to()).max(start);
+        let first_end = end.min(start + TESTED_BYTES);
+        let last_start = end.saturating_sub(TESTED_BYTES).max(first_end);
+        let lacks =
+            |from, to| page_cache::lacks(read.descriptor.as_fd(), Position(from)..Position(to));
+        lacks(start, first_end) || lacks(last_start, end)
     }
 }
 
@@ -264,32 +312,31 @@ impl Progress {
         self.last_read = read.range.clone();
         self.last_read_at = Instant::now();
         self.stored_end = read.stored_end;
+        self.checks_to = self.checks_to.max(Position(read.range.start));
         self.needed_to = self.needed_to.max(read.touched_end);
 
-        let ahead_max = match self.lag.class() {
-            Class::Ordinary => AHEAD_BYTES_MAX,
-            Class::Outrun => 2 * AHEAD_BYTES_MAX,
-        };
-        let ahead = (2 * self.consumed).min(ahead_max).min(share);
+        let ahead = (2 * self.consumed).min(AHEAD_BYTES_MAX).min(share);
         // The goal moves in large steps, or short reads would lead to short pieces.
-        let alignment = (ahead / 2).next_power_of_two().clamp(REQUEST_BYTES_MIN, HUGE_PAGE_BYTES);
+        let alignment =
+            (ahead / 2).next_power_of_two().clamp(REQUEST_BYTES_MIN, AHEAD_BYTES_MAX / 2);
         let goal = (self.needed_to + ahead).next_multiple_of(alignment);
         self.goal = goal.min(self.stored_end).max(self.needed_to);
     }
 
     /// The request for the next piece, if one is wanted.
     fn next_request(&self) -> Option<Request> {
-        let is_away = AWAY_MAX <= self.last_read_at.elapsed();
-        let goal = if is_away { self.needed_to } else { self.goal };
-        let end = goal.min((self.started_to + 1).next_multiple_of(HUGE_PAGE_BYTES));
-        let bytes = end.saturating_sub(self.started_to);
-        (0 < bytes).then(|| Request { bytes, class: self.lag.class(), pieces: Pieces::Overlapping })
+        let bytes = self.goal.saturating_sub(self.started_to).min(AHEAD_BYTES_MAX);
+        (0 < bytes).then(|| Request { bytes, class: self.lag.class() })
     }
 
     fn start_piece(&mut self, bytes: u64) -> Range<u64> {
         let start = self.started_to;
         self.loading.push(start);
         self.started_to += bytes;
+        // A long piece ends with a huge page, so that the next ones consist of whole ones.
+        if HUGE_PAGE_BYTES <= bytes && self.started_to < self.stored_end {
+            self.started_to = page_cache::huge_page_start(self.started_to);
+        }
         start..self.started_to
     }
 
@@ -303,40 +350,52 @@ impl Progress {
 }
 
 /// Starts one piece after the other, as the scheduler permits, until the stream is at its goal.
-async fn start_pieces(
-    core: Rc<Core>,
-    stream: Rc<Stream>,
-    reopen: impl Fn() -> Option<Arc<OwnedFd>>,
-) {
+async fn start_pieces(core: Rc<Core>, stream: Rc<Stream>, file: impl StreamFile) {
     loop {
         let Some(request) = stream.progress.borrow().next_request() else { break };
-        let permit =
+        let mut permit =
             if stream.is_awaited { None } else { Some(core.scheduler().acquire(request).await) };
-        let bytes = permit.as_ref().map_or(request.bytes, Permit::bytes);
-        let piece = stream.progress.borrow_mut().start_piece(bytes);
-        supervision::spawn(load_piece(core.clone(), stream.clone(), reopen(), piece, permit));
+        let mut progress = stream.progress.borrow_mut();
+        // Awaited pieces load side by side, and their reader goes on after the first.
+        let bytes = permit.as_ref().map_or(request.bytes.min(HUGE_PAGE_BYTES), Permit::bytes);
+        let range = progress.start_piece(bytes);
+        if let Some(permit) = &mut permit {
+            permit.shorten(range.end - range.start);
+        }
+        let check = file.check(progress.checks_to..Position(range.end));
+        if let Some(check) = &check {
+            progress.checks_to = check.until;
+        }
+        drop(progress);
+        let piece = Piece { descriptor: file.descriptor(), range, permit, check };
+        supervision::spawn(load_piece(core.clone(), stream.clone(), file.clone(), piece));
     }
     stream.progress.borrow_mut().has_task = false;
 }
 
-async fn load_piece(
-    core: Rc<Core>,
-    stream: Rc<Stream>,
-    descriptor: Option<Arc<OwnedFd>>,
-    piece: Range<u64>,
-    permit: Option<Permit>,
-) {
-    let start = piece.start;
-    let load = move || match permit {
-        Some(permit) => permit.load(descriptor?.as_fd(), piece).ok(),
-        None => page_cache::load(descriptor?.as_fd(), piece).ok(),
-    };
+async fn load_piece(core: Rc<Core>, stream: Rc<Stream>, file: impl StreamFile, piece: Piece) {
+    let start = piece.range.start;
     let ReadAhead { loaders, awaited_loaders, .. } = &core.read_ahead;
+    let workers = if stream.is_awaited { awaited_loaders } else { loaders };
     // The reader meets the same failure when it gets there, and reports it.
-    if let Some(source) = on(if stream.is_awaited { awaited_loaders } else { loaders }, load).await
-    {
+    if let Some((source, checked)) = on(workers, move || piece.run()).await {
         stream.progress.borrow_mut().source = source;
+        if let Some(good) = checked {
+            file.note_checked(good);
+        }
     }
     stream.progress.borrow_mut().loading.retain(|other| *other != start);
     stream.piece_loaded.notify_waiters();
+}
+
+impl Piece {
+    /// Loads and checks the piece. The permit ends with the load, so the device goes on meanwhile.
+    fn run(self) -> Option<(Source, Option<GoodBatches>)> {
+        let descriptor = self.descriptor?;
+        let source = match self.permit {
+            Some(permit) => permit.load(descriptor.as_fd(), self.range).ok()?,
+            None => page_cache::load(descriptor.as_fd(), self.range).ok()?,
+        };
+        Some((source, self.check.and_then(|check| check.run_ahead(descriptor))))
+    }
 }

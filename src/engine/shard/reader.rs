@@ -27,8 +27,8 @@ use crate::shard::partition::Partition;
 use crate::shard::slice::{FilePin, ReadSlice};
 use crate::shard::supervision;
 use crate::units::{ByteCount, LeaderEpoch, Offset, Position, Timestamp, byte_count, usize_of};
-pub(super) use checks::CHECKS_MAX;
 use checks::CheckOutcome;
+pub(super) use checks::{CHECKS_MAX, Check, GoodBatches};
 pub use times::find_record;
 pub(super) use trust::{Allowance, Trust};
 

@@ -1,11 +1,9 @@
 //! Connects a shard's plans with the scheduler of its directory.
 //!
-//! Most plans start at once, and are only counted as foreground. Two kinds are *held* first:
-//!
-//! - A write-out that only time has asked for waits for a permit, if other work has the device.
-//! - A housekeeping plan that reads a cold `.log`, as the cleaner's do, waits until that range is
-//!   loaded. Beside durable appends, the cleaner's output so far is written back first. Its sync
-//!   would otherwise put a whole segment into the device's queue.
+//! Most plans start at once, and are only counted as foreground. A housekeeping plan that reads a
+//! cold `.log`, as the cleaner's do, is *held* until that range is loaded. Beside durable appends,
+//! the cleaner's output so far is written back first. Its sync would otherwise put a whole segment
+//! into the device's queue.
 //!
 //! A held plan blocks the later plans of its log. So it starts as soon as an append waits for it or
 //! for space, and after [`HOLD_MAX`] in any case.
@@ -17,12 +15,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustc_hash::FxHashMap;
 use tokio::sync::Notify;
 
 use crate::disk::plain::{parts_bytes, path_of};
-use crate::disk::scheduler::{Class, Meter, Permit, Pieces, REQUEST_BYTES_MIN, Request, Scheduler};
-use crate::disk::{FileId, Finished, Lane, Place, Plan, PlanTag, Step, fs, page_cache};
+use crate::disk::scheduler::{Class, Meter, REQUEST_BYTES_MIN, Request, Scheduler};
+use crate::disk::{
+    DiskError, FileId, Finished, Lane, Place, Plan, PlanTag, Step, errors, fs, page_cache,
+};
 use crate::format::names::{FileKind, SegmentFile, Suffix};
 use crate::ring::sync_range;
 use crate::shard::engine::{Core, on};
@@ -41,8 +40,6 @@ pub(super) struct Scheduling {
     pub meter: Arc<Meter>,
     /// The one synced append whose latency is being measured, and the time of its submission.
     timed: Cell<Option<(PlanTag, u64)>>,
-    /// The permits of the plans in flight.
-    permits: RefCell<FxHashMap<PlanTag, Permit>>,
     /// Tells the held plans to look whether an append waits for them.
     pub turn_ended: Notify,
     output: RefCell<Option<Rc<Output>>>,
@@ -61,7 +58,6 @@ impl Scheduling {
             meter: scheduler.add_shard(),
             scheduler,
             timed: Cell::new(None),
-            permits: RefCell::default(),
             turn_ended: Notify::new(),
             output: RefCell::default(),
         }
@@ -86,12 +82,7 @@ impl Scheduling {
                 self.meter.add_latency(now_us - submitted_us, now_us);
             }
         }
-        let is_foreground = match plan.tag.lane {
-            Lane::Append => true,
-            Lane::WriteOut => self.permits.borrow_mut().remove(&plan.tag).is_none(),
-            Lane::Housekeeping | Lane::Read => false,
-        };
-        if is_foreground {
+        if matches!(plan.tag.lane, Lane::Append | Lane::WriteOut) {
             self.meter.add_bytes(written_bytes(plan));
         }
     }
@@ -125,33 +116,15 @@ impl Core {
     /// Submits a plan of a log or of the journal, at once or when the scheduler permits.
     pub(super) fn schedule(self: &Rc<Self>, plan: Plan) {
         match plan.tag.lane {
-            Lane::WriteOut if self.scheduler().is_busy() => self.schedule_write_out(plan),
             Lane::Housekeeping => self.schedule_housekeeping(plan),
             Lane::Append | Lane::Read | Lane::WriteOut => self.submit(plan),
         }
     }
 
-    fn schedule_write_out(self: &Rc<Self>, plan: Plan) {
-        // The journal asks for a write-out with a sync, at the pace at which it fills.
-        let has_sync = plan.steps.iter().any(|step| matches!(step, Step::Sync { .. }));
-        let is_direct = plan.steps.iter().any(|step| matches!(step, Step::WriteDirect { .. }));
-        if has_sync || !is_direct {
-            return self.submit(plan);
-        }
-        let request =
-            Request { bytes: written_bytes(&plan), class: Class::Ordinary, pieces: Pieces::Whole };
-        let core = self.clone();
-        let tag = plan.tag;
-        self.hold(plan, async move {
-            let permit = core.scheduler().acquire(request).await;
-            core.scheduling.permits.borrow_mut().insert(tag, permit);
-        });
-    }
-
     fn schedule_housekeeping(self: &Rc<Self>, plan: Plan) {
         let loaded = self.planned_read(&plan).and_then(|read| {
             let descriptor = read.descriptor.clone();
-            self.begin_load(read, move || Some(descriptor.clone()))
+            self.begin_load(read, descriptor)
         });
         let output = self.scheduling.output_of(&plan);
         let dirty = output.filter(|(output, end)| {
@@ -204,7 +177,7 @@ impl Core {
             _ => None,
         });
         let descriptor = match opening {
-            Some(place) => open(place)?,
+            Some(place) => open(place).ok()?,
             None => self.descriptor(file)?,
         };
         page_cache::stop_read_ahead(descriptor.as_fd());
@@ -224,11 +197,10 @@ impl Core {
     /// Writes the cleaner's output back up to `end`. The file is opened anew, because the kernel
     /// reports a failed write once to each open file, and the cleaner's own sync must still see it.
     async fn write_back(&self, output: &Output, end: u64) {
-        let Some(descriptor) = open(&output.place) else { return };
+        let Ok(descriptor) = open(&output.place) else { return };
         while output.written_back_to.get() < end {
             let start = output.written_back_to.get();
-            let request =
-                Request { bytes: end - start, class: Class::Ordinary, pieces: Pieces::InTurn };
+            let request = Request { bytes: end - start, class: Class::Ordinary };
             let permit = self.scheduler().acquire(request).await;
             let piece = start..start + permit.bytes();
             output.written_back_to.set(piece.end);
@@ -262,9 +234,9 @@ fn is_cleaned_log(place: &Place) -> bool {
         .is_some_and(|file| file.kind == FileKind::Log && file.suffix == Suffix::Cleaned)
 }
 
-/// Opens a file for reading. The read itself reports why that fails.
-pub(super) fn open(place: &Place) -> Option<Arc<OwnedFd>> {
+/// Opens a file for reading.
+pub(super) fn open(place: &Place) -> Result<Arc<OwnedFd>, DiskError> {
     let flags = rustix::fs::OFlags::RDONLY | rustix::fs::OFlags::NONBLOCK;
-    let file = fs::open_flags(path_of(place), flags).ok()?;
-    Some(Arc::new(file.into()))
+    let file = fs::open_flags(path_of(place), flags).map_err(errors::of_errno)?;
+    Ok(Arc::new(file.into()))
 }

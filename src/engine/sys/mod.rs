@@ -7,3 +7,4 @@ pub mod heap;
 pub mod prefetch;
 pub mod process;
 pub mod range_lock;
+pub(crate) mod usage;

@@ -11,7 +11,7 @@ use uringlog::units::u64_of;
 
 use super::cache_budget::cached;
 use crate::damage::losses::{folder, reported, segment};
-use crate::support::client::Client;
+use crate::support::client::{Client, FETCH, fetch_request};
 use crate::support::process::{Broker, Launch, directory};
 use crate::support::{ENGINES, batch, wait};
 
@@ -84,19 +84,50 @@ fn a_consumer_is_read_ahead_of_within_a_bound_and_gets_no_damage_from_there() {
         assert_eq!(fetch_range(&mut client, 0..20), Vec::from_iter(0..20));
         let consumed = 20 * batch_bytes;
         wait::until("the records after them are loaded", || consumed + 8 * MIB <= cached(&logs));
-        assert!(cached(&logs) <= consumed + 32 * MIB, "{engine}");
+        assert!(cached(&logs) <= consumed + 14 * MIB, "{engine}");
+
+        assert!(consumed / 2 < bytes_read_by(&broker, "read-ahead"), "the loaders check");
 
         let log = segment(&launch, 0);
-        log.write_all_at(b"damage", 25 * batch_bytes + 1_000).expect("it is ours");
-        let intact = Vec::from_iter((20..25).chain(26..30));
-        assert_eq!(fetch_range(&mut client, 20..30), intact, "{engine}");
+        log.write_all_at(b"damage", 52 * batch_bytes + 1_000).expect("it is ours");
+        let intact = Vec::from_iter((20..52).chain(53..57));
+        assert_eq!(fetch_range(&mut client, 20..57), intact, "{engine}");
 
         // The loads that the next fetches start reach beyond the end of the file.
-        log.set_len(40 * batch_bytes).expect("it is ours");
-        assert_eq!(fetch_range(&mut client, 30..40), Vec::from_iter(30..40), "{engine}");
-        client.fetch("topic", 0, 40, 1 << 20);
-        assert_eq!(reported(&folder(&launch))[0], "damaged 25 26");
+        log.set_len(91 * batch_bytes).expect("it is ours");
+        assert_eq!(fetch_range(&mut client, 57..91), Vec::from_iter(57..91), "{engine}");
+        client.fetch("topic", 0, 91, 1 << 20);
+        assert_eq!(reported(&folder(&launch))[0], "damaged 52 53");
     }
+}
+
+#[test]
+fn the_next_partition_of_a_fetch_loads_while_the_first_is_read() {
+    if rustix::fs::statfs(directory().path()).expect("it exists").f_type == libc::TMPFS_MAGIC {
+        return crate::skip::skip("on tmpfs the page cache is the file");
+    }
+    let launch = Launch::new("auto").set("uringlog.shards=1");
+    let broker = launch.clone().set("uringlog.scrub.bytes.per.second=0").start();
+    let mut client = broker.connect();
+    client.create("topic", 2, &[]);
+    for partition in 0..2 {
+        client.accepted("topic", partition, batch::large(0, LARGE_VALUE_BYTES));
+    }
+    let broker = broker.stop().1.start();
+    let mut client = broker.connect();
+    client.end("topic", 0);
+    client.end("topic", 1);
+    let second = [folder(&launch).with_file_name("topic-1/00000000000000000000.log")];
+    fadvise(File::open(&second[0]).expect("it is there"), 0, None, Advice::DontNeed)
+        .expect("advice");
+
+    // The first batch exceeds the request's limit, so the second partition is never read.
+    let mut request = fetch_request("topic", 0, 0, 200_000).with_max_bytes(400_000);
+    let partitions = &mut request.topics[0].partitions;
+    partitions.push(partitions[0].clone().with_partition(1));
+    let response = client.call(&request, FETCH);
+    assert!(response.responses[0].partitions[1].records.clone().unwrap_or_default().is_empty());
+    wait::until("the second partition is loaded", || 200_000 <= cached(&second));
 }
 
 #[test]
@@ -128,7 +159,7 @@ fn the_checks_of_consecutive_fetches_read_each_byte_once() {
     let broker = cold(&launch, batches);
     fetch_range(&mut broker.connect(), 0..50);
     let stored = fs::metadata(log_path(&launch)).expect("it is there").len();
-    let checked = bytes_read_by(&broker, "checks");
+    let checked = bytes_read_by(&broker, "read-ahead") + bytes_read_by(&broker, "checks");
     assert!((stored..stored + stored / 50).contains(&checked), "{checked} of {stored}");
 }
 

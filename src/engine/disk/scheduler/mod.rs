@@ -32,7 +32,6 @@ mod transfers;
 mod simulation;
 
 use std::pin::pin;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
@@ -41,7 +40,7 @@ use tokio::sync::oneshot;
 
 pub use self::lag::Lag;
 pub(crate) use self::meter::Meter;
-pub use self::queue::{Class, Pieces, REQUEST_BYTES_MIN, Request};
+pub use self::queue::{Class, REQUEST_BYTES_MIN, Request};
 use self::queue::{Grant, Queue};
 pub use self::transfers::SequentialReader;
 use self::window::Foreground;
@@ -56,8 +55,6 @@ pub struct Scheduler {
     origin: Instant,
     state: Mutex<State>,
     published: rounds::Published,
-    /// Whether a long transfer waits or is in flight.
-    is_busy: AtomicBool,
     /// Whether the appends are another process's, and so must be assumed.
     assumes_appends: bool,
 }
@@ -103,7 +100,6 @@ impl Scheduler {
             origin: Instant::now(),
             state: Mutex::default(),
             published: rounds::Published::default(),
-            is_busy: AtomicBool::new(false),
             assumes_appends,
         })
     }
@@ -118,11 +114,6 @@ impl Scheduler {
     /// The time on the scheduler's clock.
     pub fn now_us(&self) -> u64 {
         u64::try_from(self.origin.elapsed().as_micros()).expect("an uptime")
-    }
-
-    /// Whether a long transfer waits or is in flight. This takes no lock.
-    pub fn is_busy(&self) -> bool {
-        self.is_busy.load(Ordering::Relaxed)
     }
 
     /// Whether any shard has made a durable append lately.
@@ -183,7 +174,6 @@ impl Scheduler {
         loop {
             let mut state = self.lock();
             let started = state.queue.grant(self.now_us());
-            self.is_busy.store(state.queue.is_busy(), Ordering::Relaxed);
             drop(state);
 
             let Some((sender, grant)) = started else { return };
@@ -214,6 +204,12 @@ impl Permit {
     /// The bytes that may be transferred, which may be fewer than were asked for.
     pub fn bytes(&self) -> u64 {
         self.grant.bytes
+    }
+
+    /// Notes that only so many of the bytes will be transferred.
+    pub(crate) fn shorten(&mut self, bytes: u64) {
+        assert!(bytes <= self.grant.bytes);
+        self.grant.bytes = bytes;
     }
 
     /// Reports that the device has just transferred the bytes, in one trip.

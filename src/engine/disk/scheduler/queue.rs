@@ -21,26 +21,13 @@ pub enum Class {
     Outrun,
 }
 
-/// The way in which a request can be divided.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Pieces {
-    /// The request runs as a whole.
-    Whole,
-    /// The caller asks for the next piece when the last one has completed.
-    InTurn,
-    /// The caller asks for the next piece at once.
-    Overlapping,
-}
-
 /// Background work that asks for the device.
 #[derive(Clone, Copy, Debug)]
 pub struct Request {
-    /// The bytes that the caller wants to transfer.
+    /// The bytes that the caller wants to transfer. It gets a piece, and asks again for the rest.
     pub bytes: u64,
     /// The claim on the device.
     pub class: Class,
-    /// The way in which the transfer can be divided.
-    pub pieces: Pieces,
 }
 
 /// The permission to transfer some bytes of a request.
@@ -49,7 +36,6 @@ pub struct Grant {
     pub bytes: u64,
     number: u64,
     room: Room,
-    pieces: Pieces,
     start_us: u64,
     delivered_before: u64,
 }
@@ -140,14 +126,6 @@ impl<T> Queue<T> {
         }
     }
 
-    /// Whether any long transfer waits or is in flight. Whole requests do not count, or they would
-    /// keep each other waiting on a device that nothing else uses.
-    pub fn is_busy(&self) -> bool {
-        let waiting = self.waiting.iter().map(|(_, request)| request.pieces);
-        let in_flight = self.in_flight.iter().map(|grant| grant.pieces);
-        in_flight.chain(waiting).any(|pieces| pieces != Pieces::Whole)
-    }
-
     fn is_idle(&self) -> bool {
         self.waiting.is_empty() && self.in_flight.is_empty()
     }
@@ -167,21 +145,15 @@ impl<T> Queue<T> {
         let in_room = self.in_flight.iter().filter(|grant| grant.room == room);
         let used: u64 = in_room.map(Grant::cost).sum();
 
-        // Two pieces in flight keep the device busy while the next one is handed over.
-        let has_company =
-            0 < used || 1 < self.waiting.len() || request.pieces == Pieces::Overlapping;
-        let share = if has_company && 2 * WINDOW_BYTES_MIN <= limit { limit / 2 } else { limit };
-        let bytes = match request.pieces {
-            Pieces::Whole => request.bytes,
-            Pieces::InTurn | Pieces::Overlapping => {
-                request.bytes.min(share - share % REQUEST_BYTES_MIN)
-            }
-        };
+        // Two pieces in flight keep the device busy while the next one is handed over. Those of two
+        // transfers would cost a seek each.
+        let is_halved = self.waiting.len() == 1 && 2 * WINDOW_BYTES_MIN <= limit;
+        let share = if is_halved { limit / 2 } else { limit };
+        let bytes = request.bytes.min(share - share % REQUEST_BYTES_MIN);
         let grant = Grant {
             bytes,
             number: self.grants,
             room,
-            pieces: request.pieces,
             start_us: now_us,
             delivered_before: self.delivered,
         };

@@ -1,12 +1,13 @@
 //! The scheduler's rules on a simulated device, in simulated time.
 //!
 //! The device serves requests in their order, at a limited bandwidth and rate of requests, and then
-//! adds its latency. A request of the background may be seen late, as on a busy processor.
+//! adds its latency. It may have to seek from one file to another. A request of the background may
+//! be seen late, as on a busy processor.
 
 use std::collections::BTreeMap;
 
 use super::lag::Lag;
-use super::queue::{Class, Grant, Pieces, Queue, REQUEST_BYTES_MIN, Request};
+use super::queue::{Grant, Queue, REQUEST_BYTES_MIN, Request};
 use super::window::Foreground;
 
 const SECOND: u64 = 1_000_000;
@@ -17,20 +18,24 @@ struct Device {
     latency_us: u64,
     requests_per_second: u64,
     mb_per_second: u64,
+    seek_us: u64,
 }
 
 const LOCAL: Device =
-    Device { latency_us: 100, requests_per_second: 100_000, mb_per_second: 1_250 };
-const CLOUD: Device = Device { latency_us: 1_000, requests_per_second: 3_000, mb_per_second: 125 };
+    Device { latency_us: 100, requests_per_second: 100_000, mb_per_second: 1_250, seek_us: 0 };
+const CLOUD: Device =
+    Device { latency_us: 1_000, requests_per_second: 3_000, mb_per_second: 125, seek_us: 0 };
 const FAST_CLOUD: Device = Device { requests_per_second: 16_000, mb_per_second: 500, ..CLOUD };
-const CARD: Device = Device { latency_us: 2_000, requests_per_second: 500, mb_per_second: 20 };
+const CARD: Device =
+    Device { latency_us: 2_000, requests_per_second: 500, mb_per_second: 20, seek_us: 0 };
+const SPINNING: Device = Device { mb_per_second: 180, seek_us: 6_000, ..LOCAL };
 const DEVICES: [Device; 4] = [LOCAL, CLOUD, FAST_CLOUD, CARD];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Producers {
     /// Small appends are timed, but the scheduler does not see them: each could be the first.
     Unseen,
-    /// A hundred small appends a second.
+    /// A hundred small appends a second, or twenty on a disk that seeks.
     Light,
     /// Four appends of this size are always in flight.
     FullSpeed(u64),
@@ -53,6 +58,8 @@ struct World {
     queue: Queue<usize>,
     now_us: u64,
     device_free_us: u64,
+    /// The reader of the last request, or `None` after an append.
+    head: Option<usize>,
     /// The events, by their time and their number.
     events: BTreeMap<(u64, usize), Event>,
     event_count: usize,
@@ -79,6 +86,7 @@ impl World {
             queue: Queue::default(),
             now_us: 0,
             device_free_us: 0,
+            head: None,
             events: BTreeMap::new(),
             event_count: 0,
             foreground: Foreground { bytes: 0, is_appending: producers != Producers::Unseen },
@@ -134,11 +142,12 @@ impl World {
         if !matches!(self.producers, Producers::FullSpeed(_)) {
             self.append(4096);
         }
-        self.add_event(self.now_us + 10_007, Event::Tick);
+        let pause_us = if self.device.seek_us == 0 { 10_007 } else { 50_007 };
+        self.add_event(self.now_us + pause_us, Event::Tick);
     }
 
     fn append(&mut self, bytes: u64) {
-        let done_us = self.transfer(bytes);
+        let done_us = self.transfer(None, bytes);
         self.add_event(done_us, Event::Appended { bytes, since_us: self.now_us });
     }
 
@@ -153,14 +162,14 @@ impl World {
 
     fn ask(&mut self, reader: usize) {
         let class = self.lags[reader].class();
-        let request = Request { bytes: 2 * MIB, class, pieces: Pieces::Overlapping };
+        let request = Request { bytes: 8 * MIB, class };
         self.queue.push(reader, request, self.now_us, self.foreground);
     }
 
     fn start_reads(&mut self) {
         while let Some((reader, grant)) = self.queue.grant(self.now_us) {
             self.delays_us.rotate_left(1);
-            let seen_us = self.transfer(grant.bytes) + self.delays_us[0];
+            let seen_us = self.transfer(Some(reader), grant.bytes) + self.delays_us[0];
             self.add_event(seen_us, Event::Read { reader, grant });
             self.ask(reader);
         }
@@ -173,10 +182,12 @@ impl World {
     }
 
     /// Puts a request into the device's queue, and returns the time of its completion.
-    fn transfer(&mut self, bytes: u64) -> u64 {
+    fn transfer(&mut self, reader: Option<usize>, bytes: u64) -> u64 {
+        let seek_us = if self.head == reader { 0 } else { self.device.seek_us };
+        self.head = reader;
         let service_us =
             (bytes / self.device.mb_per_second).max(SECOND / self.device.requests_per_second);
-        self.device_free_us = self.device_free_us.max(self.now_us) + service_us;
+        self.device_free_us = self.device_free_us.max(self.now_us) + seek_us + service_us;
         self.device_free_us + self.device.latency_us
     }
 
@@ -191,14 +202,17 @@ impl World {
         let outcome = self.measure();
         let device = self.device;
         let percent = outcome.read_mb.iter().sum::<u64>() * 100 / device.mb_per_second;
-        let trip_us = device.latency_us + (128 << 10) / device.mb_per_second;
-        let floor_us = match self.producers {
-            Producers::Unseen if 500 < device.mb_per_second => 10_000,
-            Producers::Unseen => 5_000,
-            _ => 1_500,
+        let trip_us = device.latency_us + device.seek_us + (128 << 10) / device.mb_per_second;
+        let pieces_us = (3 * trip_us).max(1_500);
+        // Only the first append after a pause meets the longer queue of an idle disk.
+        let queue_us = if self.producers == Producers::Unseen {
+            (4 * pieces_us).max(10_000)
+        } else {
+            pieces_us
         };
+        let limit_us = queue_us + 2 * device.seek_us;
         assert!(percent_min <= percent, "{device:?}: {outcome:?}");
-        assert!(outcome.append_p99_us <= floor_us.max(3 * trip_us), "{device:?}: {outcome:?}");
+        assert!(outcome.append_p99_us <= limit_us, "{device:?}: {outcome:?}");
     }
 }
 
@@ -216,6 +230,29 @@ fn readers_alone_get_the_bandwidth_with_a_short_queue() {
     for device in [LOCAL, CLOUD, FAST_CLOUD] {
         World::new(device, Producers::Unseen, 1).check(90);
     }
+}
+
+#[test]
+fn pieces_grow_on_a_disk_that_seeks() {
+    for readers in [1, 2, 4, 16] {
+        World::new(SPINNING, Producers::Unseen, readers).check(65);
+        World::new(SPINNING, Producers::Light, readers).check(44);
+    }
+}
+
+#[test]
+fn pieces_stay_small_where_larger_ones_gain_little() {
+    let outcome = World::new(CARD, Producers::Light, 4).measure();
+    assert!(outcome.mean_piece_bytes <= 256 << 10, "{outcome:?}");
+}
+
+#[test]
+fn the_first_append_ends_the_long_queue_of_an_idle_disk() {
+    let mut world = World::new(CLOUD, Producers::Unseen, 4);
+    world.run(2);
+    world.producers = Producers::Light;
+    world.foreground.is_appending = true;
+    assert!(world.run(3).append_p99_us <= 5_000);
 }
 
 #[test]
@@ -248,7 +285,8 @@ fn the_window_follows_a_tenfold_change_in_either_direction() {
     let slow_to_answer = Device { latency_us: 10_000, ..FAST_CLOUD };
     let narrow = Device { mb_per_second: 50, ..FAST_CLOUD };
     let mut world = World::new(LOCAL, Producers::Light, 4);
-    for device in [LOCAL, CLOUD, LOCAL, FAST_CLOUD, slow_to_answer, FAST_CLOUD, narrow, FAST_CLOUD]
+    for device in
+        [LOCAL, CLOUD, LOCAL, FAST_CLOUD, slow_to_answer, FAST_CLOUD, narrow, SPINNING, CLOUD]
     {
         world.device = device;
         world.check(50);
@@ -289,16 +327,4 @@ fn a_request_that_never_completes_holds_no_share() {
     world.run(1);
     world.events.retain(|_, event| !matches!(event, Event::Read { .. }));
     world.check(60);
-}
-
-#[test]
-fn write_outs_alone_do_not_take_turns() {
-    let mut queue = Queue::default();
-    let request =
-        Request { bytes: REQUEST_BYTES_MIN, class: Class::Ordinary, pieces: Pieces::Whole };
-    (0..4).for_each(|caller| queue.push(caller, request, 0, Foreground::default()));
-    let (_, probe) = queue.grant(0).expect("the queue is empty");
-    queue.release(probe);
-    assert_eq!(std::iter::from_fn(|| queue.grant(1)).count(), 3);
-    assert!(!queue.is_busy());
 }

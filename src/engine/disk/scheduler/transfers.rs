@@ -8,7 +8,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::{Class, Permit, Pieces, Request, Scheduler};
+use super::{Class, Permit, Request, Scheduler};
 use crate::disk::page_cache::{self, Source};
 use crate::disk::writeback::SyncRange;
 use crate::units::Position;
@@ -84,7 +84,7 @@ impl Scheduler {
         mut transfer: impl FnMut(Range<u64>, Permit) -> Result<(), E>,
     ) -> Result<(), E> {
         while !range.is_empty() {
-            let request = Request { bytes: range.end - range.start, class, pieces: Pieces::InTurn };
+            let request = Request { bytes: range.end - range.start, class };
             let permit = self.acquire_blocking(request);
             let piece = range.start..range.start + permit.bytes();
             range.start = piece.end;

@@ -1,34 +1,39 @@
 //! The rule for the *window*: the bytes of background work that may be in flight.
 //!
 //! By Little's law, a device that delivers `rate` answers within `target` if at most
-//! `rate * target` bytes are in flight. The target is a little above the device's own *latency*, so
-//! the window grows while the device has bandwidth left, and stops growing once a queue forms.
+//! `rate * target` bytes are in flight. One piece may fill the whole window.
 //!
-//! The window's own queue would inflate the latency. So the latency comes from *probes*, small
-//! requests that run without other background work. A busy processor delays probes as it delays
-//! other requests, and so leaves most of the window.
-
-use crate::disk::page_cache::HUGE_PAGE_BYTES;
+//! The target follows from *probes*, pieces of the smallest size that run without other background
+//! work. A piece may take as many times as long as a probe as it raises the rate over that of a
+//! probe. So pieces grow on a disk that seeks, and stay small where small ones get the bandwidth.
 
 /// The smallest window, and the size of a probe. Smaller reads would use up the requests that a
 /// cloud volume allows before its bandwidth.
 pub const WINDOW_BYTES_MIN: u64 = 128 << 10;
 const WINDOW_BYTES_MAX: u64 = 32 << 20;
 
-/// The window is adjusted after a *round* of this many completions, or of this duration.
+/// The window is adjusted after a *round* of this many completions, or sooner if they take this
+/// long and two round trips.
 const ROUND_SAMPLES: usize = 8;
-const ROUND_US_MAX: u64 = 100_000;
+const ROUND_US_MAX: u64 = 30_000;
 
 /// A probe empties the queue, so the next one waits this long and this many round trips.
 const PROBE_EVERY_US: u64 = 250_000;
 const PROBE_EVERY_TRIPS: u64 = 16;
 
+/// The bounds of the target, in percent of a probe's latency. The lower one lets pieces show what
+/// they gain. At the upper one, a disk that seeks has three fifths of its time for transfers.
+const TARGET_PERCENT_MIN: u64 = 150;
+const TARGET_PERCENT_MAX: u64 = 250;
 /// Lower targets would cost a fast device more in wake-ups than they save its producers.
 const TARGET_US_MIN: u64 = 1_000;
-const IDLE_TARGET_US_MIN: u64 = 4_000;
+const IDLE_TARGET_US_MIN: u64 = 8_000;
 /// The most that the target exceeds the latency. Two schedulers on one device take each other's
 /// queue for latency, and would otherwise outbid each other.
-const QUEUE_US_MAX: u64 = 25_000;
+const QUEUE_US_MAX: u64 = 15_000;
+const IDLE_QUEUE_US_MAX: u64 = 60_000;
+/// Without appends, the target is this many times as long.
+const IDLE_FACTOR: u64 = 4;
 
 /// The work of the shards that does not pass through the scheduler.
 #[derive(Clone, Copy, Default, Debug)]
@@ -54,8 +59,11 @@ pub struct Window {
     bytes: u64,
     /// An estimate of the foreground's bytes in the device's queue.
     foreground_queue: u64,
-    /// The latencies of the last two probes. The lower one counts, since noise only adds time.
-    probes_us: [u64; 2],
+    /// The latencies of the last three probes. The middle one counts, since a probe may be delayed,
+    /// or may happen to need no seek.
+    probes_us: [u64; 3],
+    /// Whether `bytes` is meant for a time with appends.
+    is_beside_appends: bool,
     next_probe_us: u64,
     round: Vec<Sample>,
     round_start_us: u64,
@@ -69,7 +77,8 @@ impl Window {
         Window {
             bytes: WINDOW_BYTES_MIN,
             foreground_queue: 0,
-            probes_us: [u64::MAX; 2],
+            probes_us: [u64::MAX; 3],
+            is_beside_appends: foreground.is_appending,
             next_probe_us: now_us,
             round: Vec::new(),
             round_start_us: now_us,
@@ -97,25 +106,37 @@ impl Window {
     }
 
     pub fn record(&mut self, sample: Sample, now_us: u64, foreground: Foreground) {
+        if foreground.is_appending && !self.is_beside_appends {
+            self.bytes = (self.bytes / IDLE_FACTOR).max(WINDOW_BYTES_MIN);
+        }
+        self.is_beside_appends = foreground.is_appending;
         if sample.is_probe {
-            self.probes_us = [self.probes_us[1], sample.latency_us];
+            let [_, older_us, last_us] = self.probes_us;
+            let is_first = last_us == u64::MAX;
+            self.probes_us = if is_first {
+                [sample.latency_us; 3]
+            } else {
+                [older_us, last_us, sample.latency_us]
+            };
             self.next_probe_us = now_us + PROBE_EVERY_US.max(PROBE_EVERY_TRIPS * self.latency_us());
             return;
         }
         self.round.push(sample);
-        if ROUND_SAMPLES <= self.round.len() || self.round_start_us + ROUND_US_MAX <= now_us {
+        let end_us = self.round_start_us + ROUND_US_MAX.max(2 * sample.latency_us);
+        if ROUND_SAMPLES <= self.round.len() || end_us <= now_us {
             self.end_round(now_us, foreground);
         }
     }
 
     fn latency_us(&self) -> u64 {
-        self.probes_us[0].min(self.probes_us[1])
+        let [first, second, third] = self.probes_us;
+        third.clamp(first.min(second), first.max(second))
     }
 
     fn end_round(&mut self, now_us: u64, foreground: Foreground) {
         let trip_us = self.median(|sample| sample.latency_us);
         // A device that has become faster need not wait for the next probe.
-        self.probes_us[1] = self.probes_us[1].min(trip_us);
+        self.probes_us = self.probes_us.map(|probe_us| probe_us.min(trip_us));
         self.next_probe_us =
             self.next_probe_us.min(now_us + PROBE_EVERY_US.max(PROBE_EVERY_TRIPS * trip_us));
 
@@ -123,12 +144,13 @@ impl Window {
         let foreground_bytes = foreground.bytes - self.foreground_before;
         self.foreground_queue = foreground_bytes.saturating_mul(trip_us) / round_us;
 
-        let target_us = target_us(self.latency_us(), foreground);
-        let within_target =
-            self.median(|sample| sample.delivered * target_us / sample.latency_us.max(1));
+        let bytes_per_ms =
+            self.median(|sample| sample.delivered * 1_000 / sample.latency_us.max(1));
+        let target_us = target_us(bytes_per_ms, self.latency_us(), foreground);
+        let within_target = bytes_per_ms * target_us / 1_000;
         // Two fifths of the foreground's queue yield a good quarter of the device.
         let fair_share = self.foreground_queue * 2 / 5;
-        let wanted = for_huge_pages(within_target, foreground).max(fair_share).min(2 * self.bytes);
+        let wanted = within_target.max(fair_share).min(2 * self.bytes);
         self.bytes = wanted.clamp(WINDOW_BYTES_MIN, WINDOW_BYTES_MAX);
 
         self.round.clear();
@@ -143,20 +165,14 @@ impl Window {
     }
 }
 
-/// The time in which the device is to answer. Twice the latency keeps a device busy all the time.
-fn target_us(latency_us: u64, foreground: Foreground) -> u64 {
+/// The time in which a device with this rate and this latency of a probe is to answer.
+fn target_us(bytes_per_ms: u64, latency_us: u64, foreground: Foreground) -> u64 {
+    let gain_percent = bytes_per_ms * latency_us / 1_000 * 100 / WINDOW_BYTES_MIN;
+    let percent = gain_percent.clamp(TARGET_PERCENT_MIN, TARGET_PERCENT_MAX);
+    let target_us = latency_us * percent / 100;
     if foreground.is_appending {
-        (latency_us + (latency_us / 2).min(QUEUE_US_MAX)).max(TARGET_US_MIN)
+        target_us.clamp(TARGET_US_MIN, latency_us + QUEUE_US_MAX)
     } else {
-        (latency_us + latency_us.min(QUEUE_US_MAX)).max(IDLE_TARGET_US_MIN)
+        (IDLE_FACTOR * target_us).clamp(IDLE_TARGET_US_MIN, latency_us + IDLE_QUEUE_US_MAX)
     }
-}
-
-/// Widens the window of a fast device without appends, up to twofold. Its rate depends on pieces of
-/// a whole huge page, and the lower rate of smaller pieces would keep the window small.
-fn for_huge_pages(bytes: u64, foreground: Foreground) -> u64 {
-    if foreground.is_appending || bytes < HUGE_PAGE_BYTES {
-        return bytes;
-    }
-    bytes.max((2 * bytes).min(4 * HUGE_PAGE_BYTES))
 }

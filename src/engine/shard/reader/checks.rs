@@ -4,20 +4,21 @@
 //! bytes. Many consumers verify no checksum, and none can verify an offset or a length.
 //!
 //! [`super::trust`] decides which bytes need a check. A worker thread reads those bytes through the
-//! page cache, where the response then finds them.
+//! page cache, where the response then finds them. Cold bytes are checked ahead of their reader, by
+//! the job that loads them. Only a reader's own check reports damage.
 
 use std::ops::Range;
+use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
 use tokio::sync::oneshot;
 
-use super::{HeaderWalk, ReadError};
-use crate::disk::uncached::Uncached;
+use super::{HeaderWalk, ReadError, WINDOW_BYTES};
+use crate::disk::uncached::{Uncached, classify};
 use crate::disk::{DiskError, FileId};
 use crate::format::loss_report::LossKind;
-use crate::format::names::{FileKind, SegmentFile};
 use crate::log::OpenError;
 use crate::log::corrupt_ranges::{Boundary, CORRUPT_RANGES_MAX, CorruptRange};
 use crate::log::recovery::Scrub;
@@ -33,7 +34,7 @@ use crate::units::{ByteCount, Offset, Position};
 pub(crate) const CHECKS_MAX: usize = 4;
 
 /// The least number of bytes that a check tries to cover. A shorter check would spend more on
-/// waking a thread and opening the file than on its bytes.
+/// waking a thread than on its bytes.
 pub(super) const CHECK_BYTES_MIN: ByteCount = ByteCount(192 << 10);
 
 /// The outcome of a check, which tells the reader how to go on.
@@ -48,7 +49,7 @@ pub(super) enum CheckOutcome {
 }
 
 /// The job of a worker thread: to check a range of one segment.
-struct Check {
+pub(in crate::shard) struct Check {
     directory: Arc<Path>,
     segment: Offset,
     /// A range around the batches to check, whose ends are known to be batch boundaries.
@@ -57,7 +58,7 @@ struct Check {
     /// nearest to the batches comes first.
     entries: Vec<(Offset, Position)>,
     /// The check covers the batches that begin before this position.
-    until: Position,
+    pub until: Position,
     /// Whether the segment has room for only one more corrupt range. That range must then cover
     /// the rest of `stored`.
     is_last_corrupt_range: bool,
@@ -65,14 +66,16 @@ struct Check {
 
 /// The result that a worker thread returns for a [`Check`].
 enum CheckResult {
-    /// All batches in `range` are valid.
-    Good {
-        range: Range<Boundary>,
-        /// Whether any of the batches belongs to a transaction.
-        has_transactions: bool,
-    },
+    Good(GoodBatches),
     /// The first damage that the check has met.
     Bad(CorruptRange),
+}
+
+/// Batches that a check has found valid.
+pub(in crate::shard) struct GoodBatches {
+    pub range: Range<Boundary>,
+    /// Whether any of the batches belongs to a transaction.
+    pub has_transactions: bool,
 }
 
 impl Partition {
@@ -153,23 +156,82 @@ impl Partition {
         let check = self.needed_check(segment, file, range.clone());
         let until = check.as_ref().map_or(range.end, |check| check.until);
         let cuts = self.cell.cuts_begun();
-        self.load(segment, file, range, until).await;
+        let is_checked =
+            || self.cell.trust.borrow().is_checked(file, range.start..range.end.min(until));
+        let was_checked = check.is_some() && is_checked();
+        self.load(segment, file, range.clone(), until).await;
         if self.cell.cuts_begun() != cuts {
             return Ok(CheckOutcome::Replaced);
         }
         let Some(check) = check else {
             return Ok(CheckOutcome::Sound);
         };
+        if !was_checked && is_checked() {
+            return Ok(CheckOutcome::Sound);
+        }
 
         let (sender, receiver) = oneshot::channel();
         let partition = self.clone();
         // A separate task records the result, so the work is not lost if the reader is cancelled.
         supervision::spawn(async move {
-            let result = on(&partition.core.checkers, move || check.run()).await;
-            let outcome = partition.record_check(segment, file, result).await;
+            let outcome = partition.run_check(file, check).await;
             let _ = sender.send(outcome);
         });
         receiver.await.expect("the task lives as long as its runtime")
+    }
+
+    async fn run_check(&self, file: FileId, check: Check) -> Result<CheckOutcome, ReadError> {
+        let segment = check.segment;
+        let permit = self.core.check_permits.acquire().await;
+        if !self.cell.log().has_file(segment, file) {
+            return Ok(CheckOutcome::Replaced);
+        }
+        let descriptor = match self.descriptor(segment, file) {
+            Ok(descriptor) => descriptor,
+            // Rather than wait until the file can be opened, consumers get the bytes unchecked.
+            Err(DiskError::TooManyFiles(_) | DiskError::NotFound | DiskError::Denied(_)) => {
+                return Ok(CheckOutcome::Sound);
+            }
+            Err(error) => return Err(ReadError::Disk(error)),
+        };
+        let result = on(&self.core.checkers, move || check.run(&descriptor)).await;
+        drop(permit);
+        self.record_check(segment, file, result).await
+    }
+
+    /// Returns the check for the batches from `range.start` on that the index shows to end within
+    /// the range, unless they are trusted.
+    pub(super) fn check_ahead(
+        &self,
+        segment: Offset,
+        file: FileId,
+        range: Range<Position>,
+    ) -> Option<Check> {
+        let trust = self.cell.trust.borrow();
+        let log = self.cell.log();
+        let needs_none = trust.is_strict
+            || self.are_reads_unchecked
+            || trust.is_freshly_written((segment, range.start));
+        if needs_none || !log.is_named(segment, file) {
+            return None;
+        }
+        let mut stored = log.stored_around(segment, range.start);
+        let until = if stored.end.at <= range.end {
+            stored.end.at
+        } else {
+            // A check reads a little beyond its last header, which must not start another load.
+            let limit = Position(range.end.0.saturating_sub(WINDOW_BYTES));
+            log.floor_entry(segment, file, limit)?.1
+        };
+        if until <= range.start || trust.is_checked(file, range.start..until) {
+            return None;
+        }
+        if let Some(checked_to) = trust.checked_to(file, range.start) {
+            stored.start = checked_to;
+        }
+        let entries = log.entries_before(segment, file, stored.start.at, range.start);
+        let directory = self.cell.directory.clone();
+        Some(Check { directory, segment, stored, entries, until, is_last_corrupt_range: false })
     }
 
     /// Returns the check that a range needs, or `None` if the range is served without one.
@@ -198,6 +260,9 @@ impl Partition {
         }
 
         let was_checked = checked_to.is_some_and(|boundary| end <= boundary.at);
+        if was_checked && self.core.read_ahead.has_checked(file, start..end) {
+            return None;
+        }
         let is_trusted = is_freshly_written || was_checked;
         let mut allowance = self.core.recheck_allowance.borrow_mut();
         if is_trusted {
@@ -248,7 +313,7 @@ impl Partition {
         }
 
         match result {
-            Ok(CheckResult::Good { range, has_transactions }) => {
+            Ok(CheckResult::Good(GoodBatches { range, has_transactions })) => {
                 self.cell.trust.borrow_mut().note_checked(file, range, has_transactions);
                 Ok(CheckOutcome::Sound)
             }
@@ -259,11 +324,6 @@ impl Partition {
                 let _ = self.report(finding).await;
                 Ok(CheckOutcome::Damaged)
             }
-            // The worker could not open the file a second time. Rather than wait until it can,
-            // consumers get the bytes unchecked.
-            Err(ReadError::Disk(
-                DiskError::TooManyFiles(_) | DiskError::NotFound | DiskError::Denied(_),
-            )) => Ok(CheckOutcome::Sound),
             Err(error) => Err(error),
         }
     }
@@ -277,22 +337,43 @@ impl ReadError {
 }
 
 impl Check {
-    /// Opens the segment's `.log` and checks it. This blocks.
-    fn run(&self) -> Result<CheckResult, ReadError> {
-        let name = SegmentFile::new(self.segment, FileKind::Log);
-        let path = self.directory.join(name.to_string());
-        let (mut file, length) = Uncached::open(&path, &unpaced).map_err(ReadError::Disk)?;
-        file.use_page_cache();
+    /// Checks bytes that were just loaded, and gives up at the first doubt, because the search for
+    /// the bounds of damage reads far beyond them. This blocks.
+    pub fn run_ahead(&self, descriptor: Arc<OwnedFd>) -> Option<GoodBatches> {
+        let (mut file, length) = Uncached::through_page_cache(descriptor).ok()?;
+        if Position(length.0) < self.stored.end.at {
+            return None;
+        }
+        let load_index = || read_index(&self.directory, self.segment);
+        let scrub = Scrub::new(&mut file, self.stored.start, self.stored.end);
+        let mut scrub = scrub.with_index(self.segment, &load_index);
+        scrub.expect_end(self.until);
+        if let Some(&(last_offset, at)) = self.entries.first()
+            && !scrub.skip_to(at, last_offset).ok()?
+        {
+            return None;
+        }
+        let start = scrub.reached;
+        scrub.pass_good_before(self.until).ok()?;
+        let good =
+            GoodBatches { range: start..scrub.reached, has_transactions: scrub.has_transactions };
+        (self.until <= good.range.end.at).then_some(good)
+    }
 
+    /// Checks the segment's `.log`. This blocks.
+    fn run(&self, descriptor: &Arc<OwnedFd>) -> Result<CheckResult, ReadError> {
+        let (mut file, length) =
+            Uncached::through_page_cache(descriptor.clone()).map_err(ReadError::Disk)?;
         let result = match self.scrub(&mut file, Position(length.0)) {
             Ok(result) => result,
             Err(OpenError::Disk { error, .. }) => return Err(ReadError::Disk(error)),
             Err(_) => unreachable!("a scrub only reads"),
         };
 
-        if let CheckResult::Bad(range) = result
-            && is_whole(&self.directory, range, &unpaced)
-        {
+        let CheckResult::Bad(range) = result else { return Ok(result) };
+        // Judging damage opens further files, and is not reliable without a free descriptor.
+        descriptor.try_clone().map_err(classify).map_err(ReadError::Disk)?;
+        if is_whole(&self.directory, range, &unpaced) {
             // The device has good batches there, so only the page cache is wrong. Its pages are
             // dropped, and the next attempt reads the device.
             file.forget();
@@ -327,7 +408,10 @@ impl Check {
         let good_end = scrub.reached;
         if self.until <= good_end.at {
             let has_transactions = scrub.has_transactions;
-            return Ok(CheckResult::Good { range: good_start..good_end, has_transactions });
+            return Ok(CheckResult::Good(GoodBatches {
+                range: good_start..good_end,
+                has_transactions,
+            }));
         }
 
         // The scrub has stopped at damage. Find where the damage ends.

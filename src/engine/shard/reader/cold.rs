@@ -4,16 +4,46 @@ use std::ops::Range;
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 
-use super::WINDOW_BYTES;
-use crate::disk::{FileId, Place, page_cache};
+use super::{Check, GoodBatches, WINDOW_BYTES};
+use crate::disk::{DiskError, FileId, Place, page_cache};
 use crate::format::names::{FileKind, SegmentFile};
+use crate::log::ReadLimit;
 use crate::shard::partition::Partition;
-use crate::shard::read_ahead::PlannedRead;
+use crate::shard::read_ahead::{PlannedRead, StreamFile};
 use crate::shard::scheduling;
 use crate::units::{ByteCount, Offset, Position};
 
 /// A read is extended by at most this much to take in the batch that it ends in.
 const LAST_BATCH_BYTES_MAX: ByteCount = ByteCount(2 << 20);
+
+/// A segment's `.log`, as the stream of a reader sees it.
+#[derive(Clone)]
+struct ServedFile {
+    partition: Partition,
+    segment: Offset,
+    file: FileId,
+    /// The number of truncations that had begun at the read.
+    cuts: u64,
+}
+
+impl StreamFile for ServedFile {
+    fn descriptor(&self) -> Option<Arc<OwnedFd>> {
+        self.partition.descriptor_without_read_ahead(self.segment, self.file)
+    }
+
+    fn check(&self, range: Range<Position>) -> Option<Check> {
+        self.partition.check_ahead(self.segment, self.file, range)
+    }
+
+    fn note_checked(&self, good: GoodBatches) {
+        let cell = &self.partition.cell;
+        let is_same_file =
+            cell.cuts_begun() == self.cuts && cell.log().is_named(self.segment, self.file);
+        if is_same_file {
+            cell.trust.borrow_mut().note_checked(self.file, good.range, good.has_transactions);
+        }
+    }
+}
 
 impl Partition {
     /// Returns a handle whose reads are no background work, because acknowledgements wait for them.
@@ -27,18 +57,39 @@ impl Partition {
         if self.cell.prepared_file.get() != Some(file) && at < self.uncached_end(segment, file, at)
         {
             self.cell.prepared_file.set(Some(file));
-            self.descriptor(segment, file);
+            self.descriptor_without_read_ahead(segment, file);
         }
     }
 
-    /// A descriptor without read-ahead. A file that the disk has parked is opened by its name.
-    fn descriptor(&self, segment: Offset, file: FileId) -> Option<Arc<OwnedFd>> {
-        let descriptor = self.core.descriptor(file).or_else(|| {
-            let name = SegmentFile::new(segment, FileKind::Log).to_string().into();
-            scheduling::open(&Place { directory: self.cell.directory.clone(), name })
-        })?;
+    /// A file that the disk has parked is opened by its name.
+    pub(super) fn descriptor(
+        &self,
+        segment: Offset,
+        file: FileId,
+    ) -> Result<Arc<OwnedFd>, DiskError> {
+        if let Some(descriptor) = self.core.descriptor(file) {
+            return Ok(descriptor);
+        }
+        let name = SegmentFile::new(segment, FileKind::Log).to_string().into();
+        let descriptor = scheduling::open(&Place { directory: self.cell.directory.clone(), name })?;
+        page_cache::stop_read_ahead(descriptor.as_fd());
+        Ok(descriptor)
+    }
+
+    fn descriptor_without_read_ahead(&self, segment: Offset, file: FileId) -> Option<Arc<OwnedFd>> {
+        let descriptor = self.descriptor(segment, file).ok()?;
         page_cache::stop_read_ahead(descriptor.as_fd());
         Some(descriptor)
+    }
+
+    /// Starts to load what a read from `offset` will need, without waiting for the records. Any
+    /// error is left for that read to report.
+    pub(crate) async fn preload(&self, offset: Offset, bytes_max: ByteCount, is_awaited: bool) {
+        self.cell.between_cuts().await;
+        let Ok(Some(slice)) = self.readable_range(offset, ReadLimit::Stored).await else { return };
+        let end = slice.end.min(slice.at + bytes_max);
+        let reader = Partition { are_reads_awaited: is_awaited, ..self.clone() };
+        drop(reader.begin_load(slice.segment, slice.file, slice.at..end, end));
     }
 
     /// If `range` is cold, waits until the batches that begin before `until` are in memory.
@@ -49,13 +100,24 @@ impl Partition {
         range: Range<Position>,
         until: Position,
     ) {
+        if let Some(loaded) = self.begin_load(segment, file, range, until) {
+            loaded.await;
+        }
+    }
+
+    fn begin_load(
+        &self,
+        segment: Offset,
+        file: FileId,
+        range: Range<Position>,
+        until: Position,
+    ) -> Option<impl Future<Output = ()> + use<>> {
         let stored_end = self.uncached_end(segment, file, range.start);
         if stored_end <= range.start {
-            return;
+            return None;
         }
         self.prepare_file(segment, file, range.start);
-        let descriptor = self.core.descriptor(file).or_else(|| self.descriptor(segment, file));
-        let Some(descriptor) = descriptor else { return };
+        let descriptor = self.descriptor(segment, file).ok()?;
         let next_batch = self.cell.log().position_bound(segment, file, until).unwrap_or(stored_end);
         let touched_end =
             next_batch.clamp(until, until + LAST_BATCH_BYTES_MAX) + ByteCount(WINDOW_BYTES);
@@ -68,11 +130,8 @@ impl Partition {
             inflow: self.cell.meter.bytes_in.get(),
             is_awaited: self.are_reads_awaited,
         };
-        let partition = self.clone();
-        let reopen = move || partition.descriptor(segment, file);
-        if let Some(loaded) = self.core.begin_load(read, reopen) {
-            loaded.await;
-        }
+        let cuts = self.cell.cuts_begun();
+        self.core.begin_load(read, ServedFile { partition: self.clone(), segment, file, cuts })
     }
 
     /// The end of the bytes from `at` on that the file has and the write cache lacks.

@@ -86,6 +86,10 @@ impl Trust {
         Some(checked.to)
     }
 
+    pub(super) fn is_checked(&self, file: FileId, range: Range<Position>) -> bool {
+        self.checked.iter().any(|checked| checked.covers(file, range.start, range.end))
+    }
+
     /// Whether a range was checked, and no batch in it belongs to a transaction.
     pub(in crate::shard) fn lacks_transactions(
         &self,

@@ -74,7 +74,7 @@ impl Follower {
     }
 
     /// Whether the high watermark waits for the follower, as it does while that joins the ISR.
-    fn is_awaited(self, broker: &BrokerShard, location: Location) -> bool {
+    pub fn is_awaited(self, broker: &BrokerShard, location: Location) -> bool {
         let is_member = broker.with_leadership(location, |leadership| {
             leadership.maximal_isr().any(|member| member == self.id)
         });
@@ -200,7 +200,7 @@ impl Follower {
 
     /// Whether the throttle keeps this partition's records from the follower. A member of the ISR
     /// is never throttled, because it would drop out of the ISR.
-    fn is_throttled(self, broker: &BrokerShard, location: Location) -> bool {
+    pub fn is_throttled(self, broker: &BrokerShard, location: Location) -> bool {
         if self.is_rate_exceeded != Some(true) {
             return false;
         }

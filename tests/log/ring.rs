@@ -220,12 +220,15 @@ fn completions_beyond_the_queue_are_fetched() {
     let (mut ours, mut client) = std::os::unix::net::UnixStream::pair().expect("a pair");
     ours.set_nonblocking(true).expect("a flag");
     while std::io::Write::write(&mut ours, &[0; 4096]).is_ok() {}
+    // A hop that goes to a worker takes two entries, of which one is linked.
+    let polls =
+        |disk: &RingDisk| disk.counters().sqes.wrapping_sub(2 * disk.counters().linked_sqes);
+    let before = polls(&disk);
     for token in 0..READERS as u64 {
         disk.send_slice(FILE, Position(0), ByteCount(100), ours.as_fd(), token);
     }
     disk.enter();
-    // Two hops and a poll each, behind the two entries that made the file.
-    while disk.counters().sqes < 3 * READERS as u64 + 2 {
+    while polls(&disk).wrapping_sub(before) < READERS as u64 {
         assert!(wait(&disk, 20) && disk.reap_send().is_none());
     }
     client.read_exact(&mut [0; 1]).expect("it is full");
@@ -293,7 +296,7 @@ fn a_ring_is_dropped_in_spite_of_stalled_readers() {
         send(&mut disk, 0, 8_000_000, ours, 0);
     }
     disk.enter();
-    assert!(wait(&disk, 20), "something happens");
+    stalled[0].1.peek(&mut [0]).expect("the transfer has begun");
     assert_eq!(disk.reap_send(), None);
     drop(disk);
 }

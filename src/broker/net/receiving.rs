@@ -146,7 +146,7 @@ impl Input {
         }
     }
 
-    /// Starts the received requests that need not wait. The other bytes stay with their connections.
+    /// Starts the received requests that need not wait. The connections keep the other bytes.
     pub fn start_requests<S: Service>(&mut self, server: &Server<S>) {
         if self.received.is_empty() {
             return;

@@ -46,7 +46,7 @@ impl<'a> Uncached<'a> {
         Ok((disk, length))
     }
 
-    /// Reads an open file through the page cache instead, for bytes that a consumer is about to get.
+    /// Reads an open file through the page cache instead, for bytes that a consumer will get.
     /// Returns the disk with the file's length.
     pub(crate) fn through_page_cache(
         file: Arc<OwnedFd>,

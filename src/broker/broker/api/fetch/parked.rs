@@ -19,8 +19,9 @@ use super::quiet::Observation;
 use super::{Fetch, Readings, rights};
 use crate::broker::clients::sessions::{Context, Terms};
 use crate::broker::state::BrokerShard;
-use crate::internals::PartitionInternals;
+use crate::internals::{EngineInternals, PartitionInternals};
 use crate::shard::{Feed, Subscription};
+use crate::units::u64_of;
 use crate::wire::error::ErrorCode;
 use crate::wire::fetch::FetchRequest;
 
@@ -85,8 +86,8 @@ impl FetchClient<'_> {
 }
 
 impl Fetch<'_> {
-    /// Parks all partitions of a consumer's session, and returns its feed. Returns `None`, and parks
-    /// nothing, unless each awake partition is on this shard and has no news.
+    /// Parks all partitions of a consumer's session, and returns its feed. Returns `None`, and
+    /// parks nothing, unless each awake partition is on this shard and has no news.
     pub fn park_all(&self, request: &FetchRequest) -> Option<Arc<Feed>> {
         let Reader::Consumer(_) = self.reader else { return None };
         let broker = self.client.broker;
@@ -110,6 +111,7 @@ impl Fetch<'_> {
             }
         }
         drop(awake);
+        broker.engine.core().stats.fetch_visits.add(u64_of(quiet.len()));
         sessions.park_requested(self.session, |request_index, key| {
             quiet[request_index].subscribe(&feed, key, end).expect("the partition has a summary")
         });

@@ -22,6 +22,8 @@ use crate::support::{batch, files, wait};
 
 const REBUILT: &str = ".txnindex disagreed with the transaction markers in the log, and is rebuilt";
 
+const WITH_CLEANER: &str = "log.cleaner.enable=true";
+
 /// What [`five`] commits.
 const ODD: [&str; 3] = ["commit-1", "commit-3", "commit-5"];
 
@@ -92,8 +94,16 @@ struct Original {
 
 impl Original {
     fn written(configs: &[(&str, &str)], write: impl FnOnce(&Cluster)) -> Original {
+        Original::written_with(WITH_CLEANER, configs, write)
+    }
+
+    fn written_with(
+        setting: &str,
+        configs: &[(&str, &str)],
+        write: impl FnOnce(&Cluster),
+    ) -> Original {
         let within = directory();
-        let cluster = Cluster::new(launch(within.path()).start());
+        let cluster = Cluster::new(launch(within.path()).set(setting).start());
         cluster.broker.connect().create("topic", 1, configs);
         write(&cluster);
         let (_, launch) = cluster.broker.stop();
@@ -111,7 +121,7 @@ impl Original {
     }
 
     fn copy(&self, within: &Path) -> Launch {
-        let launch = launch(within);
+        let launch = launch(within).set(WITH_CLEANER);
         for (name, bytes) in &self.files {
             let path = launch.place().join(name);
             fs::create_dir_all(path.parent().expect("it is inside")).expect("there is room");
@@ -138,7 +148,8 @@ fn interleaved(policy: &str) -> Original {
         ("cleanup.policy", policy),
         ("min.cleanable.dirty.ratio", "0"),
     ];
-    Original::written(&configs, |cluster| {
+    // The cleaner's first look at a new topic may come after the first rolls.
+    Original::written_with("log.cleaner.enable=false", &configs, |cluster| {
         let mut one = Writer::new(cluster, "one", false);
         let mut long = Writer::new(cluster, "long", true);
         one.transact(1..3);
@@ -336,7 +347,7 @@ fn a_fetch_without_transactions_needs_no_further_descriptor() {
     let response = client.call(&request, FETCH).responses.remove(0).partitions.remove(0);
     assert_eq!(response.error_code, 0);
     assert_eq!(batch::records(&response.records.unwrap_or_default()).len(), 1);
-    assert!(0 < fault.strikes());
+    assert_eq!(fault.strikes(), 0);
 }
 
 #[test]
@@ -361,7 +372,7 @@ fn the_next_index_is_confirmed_ahead_of_a_reader_and_without_a_listing() {
 fn a_slow_confirmation_keeps_the_cleaner_from_no_other_log() {
     let Some(mut disk) = FaultyDisk::mount() else { return };
     interleaved("compact").copy(disk.below());
-    let launch = disk.launch("auto", "data").shards(1).journal(false);
+    let launch = disk.launch("auto", "data").shards(1).journal(false).set(WITH_CLEANER);
     // The fault must be dropped first, or the server could not end.
     let (broker, mut fault);
     fault = disk.fail("stall open topic-0/0+5.snapshot 0");

@@ -1,5 +1,7 @@
 //! Several kinds of state that each stay within their own limit, but do not fit together.
 
+use std::time::Duration;
+
 use kafka_protocol::messages::{ApiVersionsRequest, FindCoordinatorRequest};
 use uringlog::units::Timestamp;
 
@@ -61,7 +63,12 @@ fn growth_is_refused_while_clients_and_an_operator_go_on() {
     assert_eq!(send(&mut client, "topic", 100, sequenced(0, 1)), 0);
     assert_eq!(WITH_METADATA.commit(&mut client, 0), 0);
     // Slow clients get in, but only in place of each other.
-    let connect = || wait::for_some("a connection", || try_connect(&broker));
+    let attempt = || {
+        // The server takes more than a hundred attempts a second for a flood.
+        std::thread::sleep(Duration::from_millis(12));
+        try_connect(&broker)
+    };
+    let connect = || wait::for_some("a connection", attempt);
     let mut slow: Vec<Client> = (0..70).map(|_| connect()).collect();
     assert!(slow[0].receive().is_err());
     let mut operator = connect();

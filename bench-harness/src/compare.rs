@@ -99,6 +99,13 @@ pub fn run(before: &Path, after: &Path, only: &[String]) -> Result<(), Experimen
         method(before.machine.rounds.min(after.machine.rounds), is_paired, threshold),
     ];
     lines.extend(mismatch::lines(&before, &after));
+    for (name, run) in [("A", &before), ("B", &after)] {
+        if run.figures.iter().any(|figure| figure.is_paused) {
+            lines.push(format!(
+                "the machine was paused during {name}: see its report before you trust this"
+            ));
+        }
+    }
     lines.extend(findings(&compared));
     print_result(&lines.join("\n"))?;
 
@@ -373,6 +380,7 @@ mod tests {
 
     fn figures(name: &str, values: &[impl Into<Value> + Clone], unit: Unit) -> Vec<Figure> {
         let figure = |(round, value): (u32, &Value)| Figure {
+            is_paused: false,
             place: Place::example("uring", round),
             parameters: BTreeMap::new(),
             figure: name.to_owned(),

@@ -32,6 +32,8 @@ mod clock;
 
 mod measure;
 
+mod pauses;
+
 mod stats;
 
 mod terminal;

@@ -51,10 +51,9 @@ fn the_readme_quotes_the_published_figures_and_disk() {
         readme.split("\n## ").find(|section| section.starts_with("How fast")).expect("a section");
     let quoted = cells(section);
     let published = cells(&report);
-    assert!((1..=6).contains(&quoted.len()), "{section}");
+    assert!((1..=15).contains(&quoted.len()), "{section}");
     for (place, cell) in quoted {
-        let throughput = published.get(&place).and_then(|cell| cell.split(" (writes").next());
-        assert_eq!(throughput, Some(cell), "{place:?}");
+        assert_eq!(published.get(&place), Some(&cell), "{place:?}");
     }
 
     let machine = read("results/data/machine.json");

@@ -209,8 +209,9 @@ impl Contender<'_> {
             moved.time = measured.after;
             Ok(())
         })?;
+        recorder.vary("load", "full speed");
         record(recorder, &fast);
-        record_device(recorder, "full speed", &fast);
+        fast.record_device(recorder);
         let bytes = lead_in + fast.moved.bytes;
         let stored = brokers.iter().map(|broker| self.stored(broker, topic, bytes));
         let stored = stored.collect::<Result<Vec<u64>, ExperimentError>>()?;
@@ -231,7 +232,8 @@ impl Contender<'_> {
             moved.latency = measured.tally.latencies;
             Ok(())
         })?;
-        record_device(recorder, "paced", &paced);
+        recorder.vary("load", "paced");
+        paced.record_device(recorder);
         if 0.95 * f64_of(self.number("rate")) <= reached {
             recorder.figure(
                 "paced_cpu_per_gb",
@@ -316,13 +318,6 @@ fn record(recorder: &mut Recorder, fast: &Spent) {
     recorder.figure("machine_cpu_per_gb", per_gb(machine, fast), unit::CPU_SECONDS_PER_GB);
     recorder.figure("memory", fast.memory, MEMORY);
     recorder.figure("compiler_share", fast.compiler_cpu.div_duration_f64(fast.cpu), unit::RATIO);
-}
-
-/// The device's figures have the same names in both loads, so a parameter tells them apart.
-fn record_device(recorder: &mut Recorder, load: &str, spent: &Spent) {
-    recorder.vary("load", load);
-    spent.record_device(recorder);
-    recorder.forget("load");
 }
 
 /// The method, for the report.

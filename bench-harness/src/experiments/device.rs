@@ -1,4 +1,5 @@
 //! Counts the requests and bytes of the block device under a folder, whichever process causes them.
+//! Every turn has such a count, so it also carries the [pauses](crate::pauses) of that time.
 //!
 //! # Figures
 //!
@@ -13,8 +14,8 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
+use crate::pauses::{PauseMeter, Pauses};
 use crate::record::{Recorder, unit};
 
 /// The kernel counts sectors of this size on every device.
@@ -23,14 +24,14 @@ const SECTOR_BYTES: u64 = 512;
 /// A count that has begun.
 pub struct Meter {
     folder: PathBuf,
-    started: Instant,
+    pauses: PauseMeter,
     before: Option<Counters>,
 }
 
 /// The work of a device in one or more periods.
 #[derive(Clone, Copy, Default)]
 pub struct Traffic {
-    time: Duration,
+    pub pauses: Pauses,
     /// This is `None` if the kernel has shown no counters.
     counters: Option<Counters>,
 }
@@ -45,32 +46,37 @@ struct Counters {
 
 impl Meter {
     pub fn start(folder: &Path) -> Meter {
-        Meter { folder: folder.to_owned(), started: Instant::now(), before: Counters::read(folder) }
+        Meter {
+            folder: folder.to_owned(),
+            pauses: PauseMeter::start(),
+            before: Counters::read(folder),
+        }
     }
 
     pub fn stop(self) -> Traffic {
         let both = Counters::read(&self.folder).zip(self.before);
         let counters = both.map(|(after, before)| after.combine(before, u64::saturating_sub));
-        Traffic { time: self.started.elapsed(), counters }
+        Traffic { pauses: self.pauses.stop(), counters }
     }
 }
 
 impl Traffic {
     /// Adds a further period.
     pub fn append(&mut self, later: Traffic) {
+        self.pauses.append(later.pauses);
         let Some(counters) = later.counters else { return };
         let earlier = self.counters.unwrap_or_default();
         self.counters = Some(earlier.combine(counters, u64::saturating_add));
-        self.time += later.time;
     }
 
     pub fn record(&self, recorder: &mut Recorder, client_bytes: u64) {
+        recorder.turn(self.pauses);
         let Some(counters) = self.counters else { return };
         recorder.figure("device_reads", counters.reads, unit::COUNT.told());
         recorder.figure("device_read_bytes", counters.read_bytes, unit::BYTES.told());
         recorder.figure("device_writes", counters.writes, unit::COUNT.told());
         recorder.figure("device_written_bytes", counters.written_bytes, unit::BYTES.told());
-        recorder.figure("device_seconds", self.time.as_secs_f64(), unit::SECONDS.told());
+        recorder.figure("device_seconds", self.pauses.period.as_secs_f64(), unit::SECONDS.told());
         recorder.figure("client_bytes", client_bytes, unit::BYTES.told());
     }
 }
@@ -123,8 +129,8 @@ mod tests {
     fn periods_add_up_in_requests_and_bytes() {
         let counters = Counters::parse("   3  90   8  91   5  92   16  93  0  94  95\n");
         let mut sum = Traffic::default();
-        sum.append(Traffic { time: Duration::ZERO, counters });
-        sum.append(Traffic { time: Duration::ZERO, counters });
+        sum.append(Traffic { pauses: Pauses::default(), counters });
+        sum.append(Traffic { pauses: Pauses::default(), counters });
         let expected = Counters { reads: 6, read_bytes: 8192, writes: 10, written_bytes: 16_384 };
         assert_eq!(sum.counters, Some(expected));
     }

@@ -37,6 +37,7 @@ pub mod reads;
 pub mod scale;
 mod series;
 pub(super) mod steady;
+mod system_calls;
 mod work;
 
 use std::time::{Duration, Instant};

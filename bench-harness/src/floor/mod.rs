@@ -24,7 +24,7 @@ use crate::sys::{Op, Ring};
 use connections::Connections;
 use store::Store;
 
-const RING_ENTRIES: u32 = 1024;
+const RING_ENTRIES: u32 = 4096;
 
 /// The command line of the floor's process.
 #[derive(clap::Args)]

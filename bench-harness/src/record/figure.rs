@@ -79,6 +79,9 @@ pub struct Figure {
     pub unit: String,
     /// The direction in which the figure improves.
     pub better: Better,
+    /// Whether pauses of the machine have spoiled the figure's turn.
+    #[serde(rename = "paused", default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_paused: bool,
 }
 
 impl Figure {
@@ -116,6 +119,7 @@ mod tests {
             value: vec![0, 1028].into(),
             unit: unit::OFFSET.name.to_owned(),
             better: unit::OFFSET.better,
+            is_paused: false,
         };
         let text = to_text(&[figure.clone(), figure.clone()]);
         let expected = "[\n{\"experiment\":\"test\",\"engine\":\"uring\",\

@@ -6,11 +6,13 @@ use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
 use flate2::read::GzDecoder;
+use itertools::Itertools;
 use serde::de::DeserializeOwned;
 
 use super::latency::{self, Slice};
-use super::output::CellState;
+use super::output::{CellState, RECORD_FILE};
 use crate::failure::{DoingTo, ExperimentError};
+use crate::terminal::Terminal;
 
 const UTF_8_MARK: &[u8] = b"\xef\xbb\xbf";
 const UTF_16_MARKS: [&[u8]; 2] = [b"\xff\xfe", b"\xfe\xff"];
@@ -30,6 +32,25 @@ pub fn experiment_folders(
         }
     }
     Ok(folders)
+}
+
+/// Names the experiments that have a finished cell, but no record file.
+pub fn missing_records<'a>(run: &Path, cells: &'a [CellState]) -> Vec<&'a str> {
+    let finished = cells.iter().filter(|cell| cell.state == "done");
+    let is_missing = |experiment: &&str| {
+        let path = run.join(experiment).join(RECORD_FILE);
+        !path.exists() && !path.with_added_extension("gz").exists()
+    };
+    finished.map(|cell| cell.place.experiment.as_str()).unique().filter(is_missing).collect()
+}
+
+/// Tells the user of each record file that is missing.
+pub fn tell_missing_records(run: &Path, cells: &[CellState]) {
+    for experiment in missing_records(run, cells) {
+        let path = run.join(experiment).join(RECORD_FILE);
+        let path = path.display();
+        Terminal::new().tell(&format!("{path} is missing, and with it checks, notes and pictures"));
+    }
 }
 
 /// Reads a file that holds one JSON value.

@@ -17,7 +17,7 @@
 //!
 //! # Figures
 //!
-//! A figure in `results.json` is an object with these members, always all of them:
+//! A figure in `results.json` is an object with these members:
 //!
 //! | member | holds |
 //! |---|---|
@@ -31,6 +31,7 @@
 //! | `value` | a number, or a list of numbers (one for each segment, say); bytes are integers |
 //! | `unit` | `bytes`, `offset`, `ns`, `records/s`, ... |
 //! | `better` | `exact` (must be the same wherever it is run), `lower`, `higher`, or `none` |
+//! | `paused` | `true` if pauses of the machine have [spoiled its turn](turns); otherwise absent |
 
 pub mod figure;
 pub mod input;
@@ -40,6 +41,7 @@ pub mod machine;
 pub mod output;
 pub mod picture;
 pub mod recorder;
+pub mod turns;
 
 pub use figure::{Better, Figure, Unit, unit};
 pub use latency::Latency;

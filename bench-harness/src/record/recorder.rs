@@ -11,8 +11,10 @@ use super::latency::{self, Latency};
 use super::line::{Line, Place};
 use super::output::{Output, RECORD_FILE, SERIES_FILE, file_name, json_line};
 use super::picture::Picture;
+use super::turns::{self, Turn};
 use crate::failure::{DoingTo, ExperimentError};
 use crate::measure::f64_of;
+use crate::pauses::Pauses;
 use crate::terminal::Terminal;
 
 /// Lines are buffered up to this size, so that a measurement does not wait for a write per line.
@@ -62,6 +64,7 @@ pub struct Recorder {
     /// The buffered lines for [`SERIES_FILE`].
     series: String,
     figures: Vec<Figure>,
+    turns: Vec<Turn>,
     mismatches: Vec<String>,
     /// The number of histograms so far, which makes their file names unique.
     histograms: usize,
@@ -89,6 +92,7 @@ impl Recorder {
             record: String::new(),
             series: String::new(),
             figures: Vec::new(),
+            turns: Vec::new(),
             mismatches: Vec::new(),
             histograms: 0,
             last_flush: Instant::now(),
@@ -131,7 +135,19 @@ impl Recorder {
             value,
             unit: unit.name.to_owned(),
             better: unit.better,
+            is_paused: false,
         });
+    }
+
+    /// Records the pauses of the turn whose figures have the current engine and parameters.
+    pub fn turn(&mut self, pauses: Pauses) {
+        let place = self.place.clone();
+        self.turns.push(Turn { place, parameters: self.parameters.clone(), pauses });
+    }
+
+    /// Applies the pauses of the turns, and those of the whole cell, to the figures.
+    pub fn judge_turns(&mut self, of_cell: Pauses) {
+        turns::judge(&mut self.figures, take(&mut self.turns), of_cell);
     }
 
     /// Records a check that `measured` equals `expected`. `source` says where the expectation comes
@@ -294,6 +310,9 @@ impl Recorder {
     /// Ends the cell. Returns its figures, and an error if a write or a check has failed.
     pub fn finish(mut self) -> (Vec<Figure>, Result<(), ExperimentError>) {
         self.flush();
+        // Even an empty file shows that no record has been lost.
+        let created = self.output.append(&format!("{}/{RECORD_FILE}", self.place.experiment), "");
+        self.keep_first_error(created);
         let outcome = match self.first_error {
             Some(failure) => Err(failure),
             None if self.mismatches.is_empty() => Ok(()),

@@ -10,7 +10,8 @@ use super::page::{Page, TITLE};
 const STYLE: &str = ":root{color-scheme:light dark}\
     body{font:16px/1.5 system-ui,sans-serif;max-width:66rem;margin:1rem auto;padding:0 1rem;\
     color:#1f2328;background:#fff;overflow-wrap:break-word}h1{line-height:1.2;margin:0}\
-    h2{line-height:1.25;margin-top:2.5rem}img{max-width:100%}\
+    h2{line-height:1.25;margin-top:2.5rem}img{max-width:100%;min-width:600px}\
+    p:has(img){overflow-x:auto}\
     summary{cursor:pointer;font-size:1.5rem;font-weight:700;margin:2rem 0}\
     blockquote{margin:0;padding-left:1rem;border-left:4px solid #8886}\
     table{display:block;overflow-x:auto;border-collapse:collapse;font-size:13px;margin:1rem 0}\

@@ -39,6 +39,8 @@ pub struct RatioLine {
 pub struct Mark {
     pub ratio: Spread,
     pub verdict: Verdict,
+    /// Whether pauses of the machine have spoiled a turn of either contender.
+    pub is_paused: bool,
 }
 
 /// The result of one contender against another, in one figure.
@@ -89,6 +91,12 @@ impl Verdict {
     }
 }
 
+impl Mark {
+    fn number(&self) -> String {
+        format!("{}×{}", factor(self.ratio.median), if self.is_paused { "‡" } else { "" })
+    }
+}
+
 impl RatioChart {
     /// Returns the chart as the text of an SVG file.
     pub fn svg(&self) -> String {
@@ -118,9 +126,9 @@ impl RatioChart {
             text += &format!("\n{}\n", group.heading);
             for line in &group.lines {
                 text += &format!("  {:48}", line.label);
-                for Mark { ratio, verdict } in line.marks.iter().flatten() {
-                    let [median, min, max] = [ratio.median, ratio.min, ratio.max].map(factor);
-                    text += &format!(" {}: {median}×", verdict.word());
+                for mark @ Mark { ratio, verdict, .. } in line.marks.iter().flatten() {
+                    let [min, max] = [ratio.min, ratio.max].map(factor);
+                    text += &format!(" {}: {}", verdict.word(), mark.number());
                     // A single round has no interval, and one without width would look certain.
                     if ratio.min < ratio.max {
                         text += &format!(" ({min} to {max})");
@@ -190,7 +198,8 @@ impl Ruler {
         }
     }
 
-    fn draw_mark(&self, svg: &mut Svg, Mark { ratio, verdict }: Mark, y: f64) {
+    fn draw_mark(&self, svg: &mut Svg, mark: Mark, y: f64) {
+        let Mark { ratio, verdict, .. } = mark;
         let class = verdict.class();
         let line = format!("line {class}");
         svg.path(&line, &[(self.at(ratio.min), y), (self.at(ratio.max), y)]);
@@ -202,7 +211,7 @@ impl Ruler {
             }
         }
         svg.marker(class, (self.at(ratio.median), y), verdict.shape());
-        svg.text(class, (self.right + 7.0, y), &format!("{}×", factor(ratio.median)));
+        svg.text(class, (self.right + 7.0, y), &mark.number());
     }
 }
 

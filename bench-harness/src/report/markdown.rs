@@ -64,10 +64,16 @@ pub fn table(heads: &[&str], mut rows: Vec<Vec<String>>) -> String {
     whole_table(&used.iter().map(|at| heads[*at]).collect_vec(), rows)
 }
 
-/// Formats a table with all its columns and rows.
+/// Formats a table with all its columns and rows. Numbers align right.
 pub fn whole_table(heads: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
-    let rows: String = rows.map(|row| format!("| {} |\n", row.join(" | "))).collect();
-    format!("| {} |\n|{}\n{rows}\n", heads.join(" | "), "---|".repeat(heads.len()))
+    let rows = rows.collect_vec();
+    let is_number = |cell: &String| cell.chars().next().is_none_or(|first| first.is_ascii_digit());
+    let has_numbers =
+        |at: usize| 0 < at && rows.iter().filter_map(|row| row.get(at)).all(is_number);
+    let rule: String =
+        (0..heads.len()).map(|at| if has_numbers(at) { "--:|" } else { "---|" }).collect();
+    let rows: String = rows.iter().map(|row| format!("| {} |\n", row.join(" | "))).collect();
+    format!("| {} |\n|{rule}\n{rows}\n", heads.join(" | "))
 }
 
 /// Describes each run: its command, what is missing from it, its machine and that machine's noise.

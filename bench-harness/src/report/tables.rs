@@ -169,6 +169,7 @@ mod tests {
 
     fn figure(round: u32, value: impl Into<Value>, unit: &str) -> Figure {
         Figure {
+            is_paused: false,
             place: Place::example("uring", round),
             parameters: BTreeMap::from([("size".to_owned(), round.into())]),
             figure: "f".to_owned(),

@@ -36,8 +36,8 @@ pub const PARTS: [Part; 7] = [
     Part { experiment: "sparse-index", engines: OURS, rounds: Rounds::Cells(8), seconds: 1 },
     Part { experiment: "retention", engines: OURS, rounds: Rounds::Cells(5), seconds: 7 },
     Part { experiment: "device-limit", engines: &[], rounds: Rounds::Turns(5), seconds: 22 },
-    Part { experiment: "one-host", engines: WITH_KAFKA, rounds: Rounds::Turns(8), seconds: 440 },
-    Part { experiment: "reads", engines: WITH_KAFKA, rounds: Rounds::Turns(5), seconds: 170 },
+    Part { experiment: "one-host", engines: WITH_KAFKA, rounds: Rounds::Turns(8), seconds: 660 },
+    Part { experiment: "reads", engines: WITH_KAFKA, rounds: Rounds::Turns(5), seconds: 200 },
     Part { experiment: "catch-up", engines: WITH_KAFKA, rounds: Rounds::Turns(5), seconds: 300 },
 ];
 

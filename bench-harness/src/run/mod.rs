@@ -21,6 +21,7 @@ use crate::failure::{Doing, DoingTo, ExperimentError};
 use crate::machine::Where;
 use crate::noise::{self, Noise, PassTimes};
 use crate::parameters::{Parameters, Scale, check_keys};
+use crate::pauses::PauseMeter;
 use crate::record::machine::MachineRecord;
 use crate::record::output::{CellState, MACHINE_FILE, NOISE_FILE, RunState, State, json_line};
 use crate::record::{Figure, Output, Place, Recorder};
@@ -241,7 +242,9 @@ impl Run {
             parameters.values().clone(),
         );
         let started = Instant::now();
+        let pauses = PauseMeter::start();
         let outcome = self.carry_out(cell, parameters, &mut recorder);
+        recorder.judge_turns(pauses.stop());
         let (figures, recorded) = recorder.finish();
         self.figures.extend(figures);
 

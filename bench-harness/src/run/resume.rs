@@ -3,14 +3,17 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use itertools::Itertools;
+
 use super::CELL_PREFIX;
 use crate::failure::{DoingTo, ExperimentError};
-use crate::record::input::{experiment_folders, optional, whole};
+use crate::record::input::{experiment_folders, optional, tell_missing_records, whole};
 use crate::record::machine::MachineRecord;
 use crate::record::output::{
     MACHINE_FILE, RECORD_FILE, RESULTS_FILE, RUN_FILE, RunState, SERIES_FILE, State,
 };
 use crate::record::{Figure, Line, Output, Place};
+use crate::terminal::Terminal;
 
 /// The option that resumes a run. It is ignored when command lines are compared.
 pub const OPTION: &str = "--resume";
@@ -53,6 +56,7 @@ pub fn reopen(
     let kept: Vec<&Place> = state.cells.iter().map(|cell| &cell.place).collect();
     let mut figures: Vec<Figure> = whole(&folder.join(RESULTS_FILE))?;
     figures.retain(|figure| is_of(&figure.place, &kept));
+    tell_missing_records(folder, &state.cells);
     prune(output, &experiment_folders(folder, &state.cells)?, &kept)?;
     remove_cells(folder)?;
     output.write_figures(&figures)?;
@@ -89,9 +93,15 @@ fn prune(output: &Output, folders: &[PathBuf], kept: &[&Place]) -> Result<(), Ex
                 continue;
             }
             let mut lines = String::new();
-            for text in String::from_utf8_lossy(&bytes).lines() {
-                // A kill may have left the last line incomplete.
-                let Ok(line) = serde_json::from_str::<Line>(text) else { continue };
+            let mut damaged = Vec::new();
+            for (number, text) in (1..).zip(String::from_utf8_lossy(&bytes).lines()) {
+                if text.trim().is_empty() {
+                    continue;
+                }
+                let Ok(line) = serde_json::from_str::<Line>(text) else {
+                    damaged.push(number);
+                    continue;
+                };
                 if line.place().is_none_or(|place| is_of(place, kept)) {
                     lines += text;
                     lines.push('\n');
@@ -102,11 +112,24 @@ fn prune(output: &Output, folders: &[PathBuf], kept: &[&Place]) -> Result<(), Ex
                     }
                 }
             }
+            tell_dropped(&path.join(name), &damaged);
             let folder = path.file_name().unwrap_or_default().to_string_lossy();
             output.write(&format!("{folder}/{name}"), &lines)?;
         }
     }
     Ok(())
+}
+
+fn tell_dropped(path: &Path, lines: &[u64]) {
+    const NAMED_MAX: usize = 10;
+    if lines.is_empty() {
+        return;
+    }
+    let mut numbers = lines.iter().take(NAMED_MAX).join(", ");
+    if NAMED_MAX < lines.len() {
+        numbers += &format!(" and {} more", lines.len() - NAMED_MAX);
+    }
+    Terminal::new().tell(&format!("{}: damaged lines are dropped: {numbers}", path.display()));
 }
 
 /// Removes the working folders that killed cells have left in the output folder.

@@ -58,8 +58,8 @@ fn it_prints_its_findings_and_leaves_one_html_file() {
     let html = fs::read_to_string(&report).expect("a report");
     for part in [
         "better in 0 and worse in 0",
-        "small batches, throughput",
-        "cold reads, throughput",
+        "4 kB batches, throughput",
+        "reads from disk, throughput",
         "Segment rolling: ",
         "The sparse index: ",
         "Retention: ",
@@ -68,11 +68,11 @@ fn it_prints_its_findings_and_leaves_one_html_file() {
     }
     for part in [
         "Contents: ",
-        "a light producer beside catching up, p50",
-        "<th>the device's limit",
-        "<th>direct plain files",
-        "<th>buffered plain files",
-        "<th>one-thread plain files",
+        "a producer beside lagging consumers, p50",
+        ">the device's limit",
+        ">direct plain files",
+        ">buffered plain files",
+        ">one-thread plain files",
     ] {
         assert!(html.contains(part), "{part}");
     }

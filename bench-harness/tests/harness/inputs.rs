@@ -86,6 +86,16 @@ fn histograms_that_are_gone_or_cut_short_are_named() {
     }
 }
 
+#[test]
+fn a_missing_record_is_named() {
+    let copy = copy_of_results(str::to_owned);
+    fs::remove_file(copy.path().join("data/retention/record.jsonl")).expect("it was copied");
+    let told = said(&harness(&["report", text(copy.path())]));
+    assert!(told.contains("data/retention/record.jsonl is missing"), "{told}");
+    let page = fs::read_to_string(copy.path().join("report.md")).expect("a page");
+    assert!(page.contains("`record.jsonl` is missing: retention."), "{page}");
+}
+
 /// A link to itself stands for a folder without permissions, which root could read.
 #[test]
 fn a_folder_that_cannot_be_read_matters_only_if_the_run_has_used_it() {

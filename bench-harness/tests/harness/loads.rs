@@ -232,8 +232,8 @@ fn every_request_that_was_due_in_a_stall_pays_for_it() {
     assert!(harness.wait().expect("it ends").success());
     assert_eq!(values(&out, "produce_latency_count", &[]), [Value::from(800)]);
     // Those due in the first 50 ms waited for 350 ms, and are more than one in a hundred.
-    let p99 = numbers(&out, "produce_latency_p99", &[]);
-    assert!(3.5e8 <= p99[0], "{p99:?}");
+    let p99 = support::quantile(&out, "produce_latency.", 0.99);
+    assert!(3.5e8 <= p99, "{p99:?}");
 }
 
 #[test]
@@ -345,7 +345,9 @@ fn every_small_load_runs_against_the_floor() {
     assert!(said.contains("÷ floor"), "{said}");
     let page = fs::read_to_string(out.join("figures.md")).expect("a page");
     assert!(
-        page.contains("| figure | uringlog | the floor | uringlog against the floor |"),
+        page.contains(
+            "| figure | uringlog | a minimal broker | uringlog against a minimal broker |"
+        ),
         "{page}"
     );
     for load in ["keyed", "tiny", "wide", "spread", "alone"] {
@@ -361,10 +363,10 @@ fn every_small_load_runs_against_the_floor() {
 fn the_loads_for_slow_disks_run_by_name() {
     let folder = folder();
     let out = folder.path().join("out");
-    let set = ["shape=single,java,some,light,medium,large,bulk,myriad", "wide_partitions=3"];
+    let set = ["shape=single,java,some,light,medium,large,bulk,myriad,fleet", "wide_partitions=3"];
     succeed(&out, &["floor", "--quick", "--engines", "uring,plain-pool"], &set);
     let counts = |load: &str| numbers(&out, "produce_count", &[("load", Value::from(load))]);
-    for load in ["single", "java", "medium", "large", "bulk"] {
+    for load in ["single", "java", "medium", "large", "bulk", "fleet"] {
         assert_eq!(counts(load).iter().filter(|count| 0.0 < **count).count(), 3, "{load}");
     }
     // A turn at a fixed rate lasts 100 ms.
@@ -404,8 +406,10 @@ fn servers_that_stay_up_take_every_turn_of_every_load() {
     let folder = folder();
     let out = folder.path().join("out");
     succeed(&out, &["one-host", "--quick", "--engines", "uring"], &["turns=2"]);
-    // The floor takes part in the small batches.
-    for (load, turns) in [("large", 2), ("tail", 2), ("keyed", 4), ("paced", 2)] {
+    // The floor takes part in the 4 kB batches.
+    for (load, turns) in
+        [("large", 2), ("tail", 2), ("keyed", 4), ("tiny", 4), ("fleet", 4), ("paced", 2)]
+    {
         let costs = numbers(&out, "cpu_per_batch", &[("load", Value::from(load))]);
         assert_eq!(costs.iter().filter(|cost| 0.0 < **cost).count(), turns, "{load}");
     }
@@ -432,6 +436,7 @@ fn reads_consumes_every_batch_and_times_it_from_its_producer() {
     let of = |load: &str, figure| numbers(&out, figure, &[("load", Value::from(load))]);
     // 2 MB are stored in batches of 16 kB.
     assert_eq!(of("cold", "consumed_batches"), [125.0; 2]);
+    assert_eq!(of("restarted", "consumed_batches"), [125.0; 2]);
     // A turn at the tail lasts 105 ms with its lead-in.
     assert_eq!(of("fanout", "consumed_batches"), [3.0 * 53.0; 2]);
     assert_eq!(of("wide", "consumed_batches"), [20.0 * 42.0; 2]);
@@ -466,7 +471,7 @@ fn catch_up_measures_the_producer_and_the_consumers_alone_and_together() {
     assert_eq!(positive("both", "throughput"), 2);
     assert!(of("producer", "throughput").is_empty());
     let report = whole_report(&out);
-    assert!(report.contains("| a light producer alone, p50 |"), "{report}");
+    assert!(report.contains("| a lone producer, p50 |"), "{report}");
 
     // The kernel gives the major number 0 to a file system without a block device.
     let device = rustix::fs::stat(&out).expect("the run has made it").st_dev;
@@ -474,7 +479,7 @@ fn catch_up_measures_the_producer_and_the_consumers_alone_and_together() {
     for figure in ["device_reads", "device_read_bytes", "device_writes", "device_written_bytes"] {
         assert_eq!(positive("both", figure), if has_device { 2 } else { 0 }, "{figure}");
     }
-    let device_row = "| catching up beside a light producer, uringlog |";
+    let device_row = "| lagging consumers and a producer, uringlog |";
     assert_eq!(report.contains(device_row), has_device, "{report}");
 }
 
@@ -500,7 +505,8 @@ fn scale_offers_every_case_the_same_load() {
         let counted = values(&out, "produce_latency_count", &[("case", Value::from(case))]);
         assert_eq!(counted, [Value::from(150)], "{case}");
     }
-    assert_eq!(numbers(&out, "p99_to_base", &[("case", Value::from("base"))]), [1.0]);
+    let to_itself = numbers(&out, "p99_to_base", &[("case", Value::from("base"))]);
+    assert!(to_itself == [1.0] || (to_itself.is_empty() && support::was_paused(&out)));
     assert_eq!(values(&out, "cold_fetch_latency_count", &[]), [Value::from(30)]);
 }
 

@@ -5,6 +5,7 @@ mod host;
 mod inputs;
 mod layers;
 mod loads;
+mod pauses;
 mod phenomena;
 #[expect(dead_code, reason = "this program has no use for `runnable`")]
 #[path = "../../../tests/data/refusal.rs"]

@@ -374,7 +374,8 @@ fn retention_takes_whole_segments_in_two_stages() {
     let report = whole_report(&out);
     assert!(report.contains("00000000000000003015.log.deleted"), "the stages are listed");
     let of_appendix = report.matches("](../pictures/").count();
-    assert_eq!(of_appendix, 8, "{:?}", files(&out, ".svg"));
+    let fewest = if crate::support::was_paused(&out) { 7 } else { 8 };
+    assert!((fewest..=8).contains(&of_appendix), "{:?}", files(&out, ".svg"));
 }
 
 #[test]

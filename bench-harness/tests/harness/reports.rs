@@ -116,12 +116,12 @@ fn the_page_says_whether_the_ring_wins_loses_or_ties() {
         (
             1.05,
             "Most figures show no clear difference",
-            "(7 level, 0 undecided). In the chart it has no clear gain",
+            "wins in no row of the chart. It is level in 4 kB batches (throughput), 4 kB",
             "level: 1.05× (1.05 to 1.05)",
         ),
     ] {
         let of_rate = format!("| 1 MB batches, throughput | {cell} |");
-        let of_cost = format!("| small batches, CPU per batch | {cell} |");
+        let of_cost = format!("| 4 kB batches, CPU per batch | {cell} |");
         check(&ring_against_plain_files(factor), &[answer, counts, &of_rate, &of_cost]);
     }
 }
@@ -148,7 +148,7 @@ fn the_chart_puts_gains_right_and_losses_equally_far_left_for_rates_and_costs() 
     let distance = positions(&gains, "line c0 bold")[0] - middle;
     assert!(0 < distance);
     assert_eq!(positions(&gains, "line c0 bold"), [middle + distance; 5]);
-    assert_eq!(positions(&losses, "line c1 bold"), [middle - distance; 7]);
+    assert_eq!(positions(&losses, "line c1 bold"), [middle - distance; 5]);
 }
 
 #[test]
@@ -157,8 +157,8 @@ fn each_figure_is_judged_against_the_plain_files_that_do_best_in_it() {
     scale(&mut all, 8.0, |figure| figure["engine"] == "plain-direct" && figure["unit"] == "ns");
     let parts = [
         "| figure | uringlog | direct plain files | buffered plain files |",
-        "| small batches, throughput | worse: **0.5×**",
-        "| small batches, CPU per batch | better: **2×**",
+        "| 4 kB batches, throughput | worse: **0.5×**",
+        "| 4 kB batches, CPU per batch | better: **2×**",
     ];
     check(&all, &parts);
 }
@@ -182,7 +182,7 @@ fn a_throughput_stands_beside_the_limit_and_the_bytes_written() {
         all.push(figure);
     }
     let row = "throughput | 125 MB/s | 60 MB/s (writes 2.0×) | 900 MB/s† (writes 0.1×) |";
-    check(&all, &[row, "A throughput with † would need more"]);
+    check(&all, &[row, "| 125 MB/s | 60 MB/s | 900 MB/s† |", "A figure with † is more than"]);
 }
 
 #[test]
@@ -217,10 +217,10 @@ fn rounds_that_scatter_or_are_too_few_leave_it_undecided() {
 }
 
 #[test]
-fn the_first_screen_has_every_loss_of_the_ring() {
+fn the_first_chart_has_fixed_rows_and_the_counts_have_all_figures() {
     let is_ring_cpu = |figure: &Value| figure["engine"] == "uring" && figure["unit"] == "ns";
     let mut all = ring_against_plain_files(2.0);
-    // The whole machine's CPU is no main figure, so it appears only where the ring loses.
+    // The whole machine's CPU is no main figure, so it is only counted.
     let mut further = all.clone();
     further.retain(|figure| figure["figure"] == "cpu_per_batch");
     for figure in &mut further {
@@ -234,16 +234,26 @@ fn the_first_screen_has_every_loss_of_the_ring() {
     });
     all.append(&mut further);
 
-    let loss = "largest loss in *1 MB batches, the whole machine's CPU* (0.25× on the xfs disk)";
-    let page =
-        check(&all, &["**better in 8 and worse in 1** of 9", "(2× on the xfs disk), and", loss]);
+    let page = check(&all, &["**better in 8 and worse in 1** of 9"]);
     let blocks = Vec::from_iter(page.split("\n\n"));
     assert!(blocks[1].starts_with("Contents: [Throughput](#throughput)"), "{page}");
-    assert_eq!(blocks[2].split(". ").count(), 3, "{page}");
+    assert!(blocks[2].contains("It loses in no row of the chart."), "{page}");
     assert!(blocks[3].ends_with("](pictures/ring.svg)"), "{page}");
     let chart = picture(&all, "ring");
-    assert!(chart.contains("1 MB batches, the whole machine's CPU"), "{chart}");
-    assert!(!chart.contains("small batches, the whole machine's CPU"), "{chart}");
+    assert!(!chart.contains("the whole machine's CPU"), "{chart}");
+}
+
+#[test]
+fn the_published_page_has_narrow_tables_and_a_short_first_chart() {
+    let read = |name| fs::read_to_string(results().join(name)).expect("it is published");
+    let page = read("report.md");
+    assert!(page.lines().all(|line| line.matches('|').count() <= 7));
+    assert!(page.contains("\n|---|--:|--:|--:|--:|--:|\n"));
+    const AXIS_LABELS: usize = 3;
+    // Each row has a number for each of the two disks.
+    let numbers =
+        read("pictures/ring.svg").replace('‡', "").matches("×</text>").count() - 2 * AXIS_LABELS;
+    assert!((20..=24).contains(&numbers), "{numbers}");
 }
 
 fn device_limit(figure: &str, bytes_per_second: f64) -> Value {
@@ -268,16 +278,20 @@ fn the_page_names_what_limits_the_throughput() {
             figure["value"] = value.into();
             all.push(figure);
         }
-        check(&all, &[&format!("With small batches, {sentence}")]);
+        check(&all, &[&format!("With 4 kB batches, {sentence}")]);
     }
 }
 
 #[test]
 fn the_page_names_the_limit_of_reads_and_blames_no_device_for_warm_ones() {
     for (load, generator_busy, sentence) in [
-        ("warm", 0.95, "With warm reads, the load generator is the limit: it is 95 % busy."),
-        ("warm", 0.2, "With warm reads, no core is saturated: the server's is 50 % busy"),
-        ("cold", 0.2, "With cold reads, the device is the limit: the server's core is 50 % busy"),
+        ("warm", 0.95, "With reads from memory, the load generator is the limit: it is 95 % busy."),
+        ("warm", 0.2, "With reads from memory, no core is saturated: the server's is 50 % busy"),
+        (
+            "cold",
+            0.2,
+            "With reads from disk, the device is the limit: the server's core is 50 % busy",
+        ),
     ] {
         let mut all = ring_against_plain_files(1.0);
         all.push(device_limit("read_limit", 1e8));
@@ -300,8 +314,7 @@ fn kafka_is_compared_like_with_like_and_by_the_defaults() {
     let ratios = "| better: **20×** (20 to 20) | better: **10×** (10 to 10) | better: **8×**";
     check(&of(4.0, 2.0), &["uringlog 7.8.9 (abc1234)", "xfs with a journal, where", ratios]);
     let chart = picture(&of(4.0, 2.0), "against-kafka");
-    for parts in [["Both with syncs", "Both without", "The defaults"], [">20×<", ">10×<", ">8×<"]]
-    {
+    for parts in [["Both sync", "Neither syncs", "The defaults"], [">20×<", ">10×<", ">8×<"]] {
         assert!(parts.map(|part| chart.rfind(part).expect(part)).is_sorted(), "{chart}");
     }
 }
@@ -323,9 +336,9 @@ fn a_second_disk_gets_its_own_figures_and_is_named_as_a_loop_device_or_a_model()
     put(&path, machine.to_string());
 
     let of_image = page(run.path());
-    assert!(of_image.contains("**The result is mixed**"), "{of_image}");
-    assert!(of_image.contains("the xfs disk, uringlog is **better in 7"), "{of_image}");
-    assert!(of_image.contains("the image loop device, uringlog is **better in 0"), "{of_image}");
+    assert!(of_image.contains("**The result is mixed.**"), "{of_image}");
+    assert!(of_image.contains("the xfs disk, io_uring is **better in 7"), "{of_image}");
+    assert!(of_image.contains("the image loop device, io_uring is **better in 0"), "{of_image}");
     assert!(of_image.contains("ext4 with a journal. It is a loop device"), "{of_image}");
 
     machine["file_systems"][1]["model"] = "cloud".into();
@@ -344,7 +357,7 @@ fn what_is_missing_or_not_to_be_quoted_is_not_on_the_page() {
     for word in [
         "Kafka",
         "Java",
-        "floor",
+        "minimal broker",
         "irect I/O",
         "brokers",
         "partitions",
@@ -360,8 +373,7 @@ fn what_is_missing_or_not_to_be_quoted_is_not_on_the_page() {
             figure["better"] = "none".into();
         }
     }
-    let parts =
-        ["samples for the percentile: small batches, p99 at 50 MB/s (buffered plain files)"];
+    let parts = ["samples for the percentile: 4 kB batches, p99 at 50 MB/s (buffered plain files)"];
     assert!(!check(&all, &parts).contains("777"));
 }
 
@@ -402,7 +414,7 @@ fn the_page_of_many_runs_is_short_and_its_html_stands_alone() {
     for picture in files(out.path(), ".svg") {
         let svg = fs::read_to_string(picture).expect("a picture");
         assert!(svg.contains("abc1234") && !svg.contains("<b>") && !svg.contains("NaN"), "{svg}");
-        assert!(svg.contains(">small batches, CPU per batch<"), "{svg}");
+        assert!(svg.contains(">4 kB batches, CPU per batch<"), "{svg}");
     }
     let output = harness(&["report", text(run.path()), "--without", "misspelt"]);
     assert!(said(&output).contains("--without misspelt: no run has that"));

@@ -20,13 +20,16 @@ fn the_self_test_finds_the_delay() {
     let (out, output) = run(folder.path(), &["self-test", "--quick"]);
     assert!(output.status.success(), "{}", said(&output));
     let results = json(&out.join("results.json"));
-    let [delay, p99, max] = ["delay", "append_p99", "append_max"].map(|figure| {
-        let values = values(&results, figure, &[]);
-        assert_eq!(values.len(), 2, "{figure}");
-        values.iter().map(|value| value.as_u64().expect("nanoseconds")).collect::<Vec<_>>()
-    });
-    let stands_out = |cell: usize| p99[cell] < delay[cell] && delay[cell] <= max[cell];
-    assert!((0..2).all(stands_out), "{p99:?} {delay:?} {max:?}");
+    assert_eq!(values(&results, "delay", &[]).len(), 2);
+    for figure in
+        results.as_array().expect("a list").iter().filter(|figure| figure["figure"] == "delay")
+    {
+        let delay = figure["value"].as_f64().expect("nanoseconds");
+        let name = format!("append.{}.", figure["engine"].as_str().expect("a name"));
+        // The table's last step below the 99th percentile is 0.989.
+        let [usual, max] = [0.989, 1.0].map(|at| crate::support::quantile(&out, &name, at));
+        assert!(usual < delay && delay <= max, "{usual} {delay} {max}");
+    }
     assert_eq!(files(&out, ".svg").len(), 1);
 }
 
@@ -220,14 +223,15 @@ fn a_run_that_was_cut_short_is_completed() {
     state["state"] = "running".into();
     state["cells"].as_array_mut().expect("cells").truncate(1);
     fs::write(out.join("run.json"), state.to_string()).expect("it can be written to");
-    // An editor has saved the record with a byte order mark.
+    // An editor has saved the record with a byte order mark, an empty line and a damaged one.
     let record_path = out.join("self-test/record.jsonl");
     let whole_record = fs::read_to_string(&record_path).expect("lines");
-    fs::write(&record_path, format!("\u{feff}{whole_record}")).expect("it can be written to");
+    fs::write(&record_path, format!("\u{feff}\n{{\n{whole_record}")).expect("it can be written to");
     let text = out.to_str().expect("a path of ours");
     let again = [&["run"], &arguments[..], &["--out", text, "--resume"]].concat();
     let output = harness(&again);
     assert!(output.status.success(), "{}", said(&output));
+    assert!(said(&output).contains("record.jsonl: damaged lines are dropped: 2\n"));
     assert!(said(&output).contains("cells to run: 1,"), "{}", said(&output));
     let state = json(&out.join("run.json"));
     assert_eq!(state["state"], "complete");
@@ -276,7 +280,7 @@ fn the_figures_of_the_program_beside_the_harness_become_the_librarys_table() {
         command.arg("run").args(["embedded", "--quick", "--out"]).arg(&out);
         let output = command.output().expect("it starts");
         assert!(output.status.success(), "{}", said(&output));
-        fs::read_to_string(out.join("report.md")).expect("a report")
+        crate::support::whole_report(&out)
     };
     assert!(report_of("without").contains("-p bench-embedded --features peers"));
 

@@ -83,3 +83,23 @@ pub fn files(folder: &Path, end: &str) -> Vec<PathBuf> {
     }
     found
 }
+
+/// Reads a quantile from the histogram whose file name begins so. Unlike the figure, the histogram
+/// is there even if the machine was paused.
+pub fn quantile(out: &Path, name: &str, quantile: f64) -> f64 {
+    let path =
+        files(out, ".hgrm").into_iter().find(|path| text(path).contains(&format!("/{name}")));
+    let table = fs::read_to_string(path.expect(name)).expect("it is text");
+    let value = table.lines().find_map(|line| {
+        let mut numbers = line.split_whitespace().map_while(|word| word.parse::<f64>().ok());
+        let value = numbers.next()?;
+        (quantile <= numbers.next()?).then_some(value)
+    });
+    value.expect("the table ends with all values")
+}
+
+/// Whether pauses of the machine have cost a run tail latencies, and the pictures of those.
+pub fn was_paused(out: &Path) -> bool {
+    let results = json(&out.join("results.json"));
+    results.as_array().expect("a list").iter().any(|figure| figure["paused"] == true)
+}

@@ -76,7 +76,7 @@ pub struct Spent {
     pub machine_cpu: Duration,
     pub harness_cpu: Duration,
     pub read_bytes: u64,
-    device: Traffic,
+    pub device: Traffic,
     pub memory: u64,
     pub memory_with_cache: Option<u64>,
 }

@@ -1,7 +1,7 @@
 //! How far is each engine from the [floor](crate::floor) when batches are small?
 //!
 //! The floor and all `--engines` take turns on the first core. Every load has new servers.
-//! The loads for disks with a high latency run only if `shape` names them.
+//! `fleet` and the loads for disks with a high latency run only if `shape` names them.
 //!
 //! # Figures
 //!
@@ -10,6 +10,7 @@
 //! | figure | holds |
 //! |---|---|
 //! | `cpu_per_request`, `cpu_per_batch` | of the server's process less Java's compilers |
+//! | `calls_per_request` | [system calls](super::system_calls) |
 //! | `throughput` | bytes/s of batches |
 //! | `produce_p99` and so on | from when a request was due to its acknowledgement |
 //! | `generator_busy` | share of its core that the load generator needed |
@@ -21,6 +22,8 @@ use uringlog::client::NewTopic;
 use uringlog::ring::affinity::allowed_cores;
 
 use super::contender::{Contender, Cores, SERVER_SHARDS, Spent, run_on};
+use super::one_host::FLEET;
+use super::system_calls::SystemCalls;
 use super::work::{at_rate, create_topic};
 use crate::cell::{Context, EngineName, Experiment, Mode, rounds};
 use crate::engines::server::{FLOOR, SHARDS, Server};
@@ -58,6 +61,7 @@ const PARAMETERS: &[Parameter] = &[
         "",
         "of wide and spread; myriad has five times as many, and no other load has more",
     ),
+    FLEET,
     SERVER_SHARDS,
     number("turns", scaled(1, 1, 5), 1..=1000, "", "of each server with each load"),
     number("turn_ms", scaled(40, 2000, 2000), 10..=60_000, "ms", "2.5 times that at a fixed rate"),
@@ -67,7 +71,7 @@ const PARAMETERS: &[Parameter] = &[
 
 const SHAPES: &[&str] = &[
     "all", "keyed", "tiny", "wide", "spread", "alone", "single", "java", "some", "light", "medium",
-    "large", "bulk", "myriad",
+    "large", "bulk", "myriad", "fleet",
 ];
 /// The loads that `shape=all` stands for.
 const DEFAULT_SHAPES: &[&str] = &["keyed", "tiny", "wide", "spread", "alone"];
@@ -83,6 +87,8 @@ struct Entrant {
     server: Server,
     spent: Spent,
     warm_up_bytes: u64,
+    /// The system calls for each request of the warm-up.
+    calls: Option<f64>,
 }
 
 fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
@@ -105,8 +111,9 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
             entrant.record(recorder, &plan);
             let mut row = vec![load.to_owned(), entrant.name.to_owned()];
             for (at, own) in entrant.summary().into_iter().enumerate() {
-                let ratio = floor.map(|floor| format!("{:.2}", own / floor.summary()[at]));
-                row.extend([format!("{own:.2}"), ratio.unwrap_or_default()]);
+                let ratio = floor.and_then(|floor| Some(own? / floor.summary()[at]?));
+                let shown = |value: f64| format!("{value:.2}");
+                row.extend([own, ratio].map(|value| value.map(shown).unwrap_or_default()));
             }
             row.push(format!("{:.2}", entrant.generator_busy()));
             table.row(row);
@@ -138,6 +145,7 @@ fn plan(context: &Context, load: &str) -> Plan {
     let (connections, in_flight, partitions, batches, batch_records, record_bytes) = match load {
         "keyed" => (32, 5, wide.min(128), 1, 16, 250),
         "tiny" => (256, 1, wide.min(16), 1, 1, 200),
+        "fleet" => (context.parameters.small(FLEET.name), 1, wide.min(16), 1, 1, 200),
         "wide" => (8, 5, wide, 100, 2, 250),
         "spread" => (8, 5, wide, 20, 2, 250),
         "alone" => (1, 1, 1, 1, 1, 100_usize),
@@ -243,13 +251,23 @@ impl Entrant {
             counted: Duration::from_millis(compiling_ms + parameters.number("turn_ms") / 3),
             ..plan.clone()
         };
+        // The warm-up says nothing about the calls at a fixed rate.
+        let counter =
+            if let Pace::Rate(_) = plan.pace { None } else { SystemCalls::start(&server) };
         let measured = drive_whole(context, warm_up)?;
+        let calls = counter.and_then(|counter| counter.per_request(measured.tally.responses()));
         server.pause()?;
         if is_kafka {
             server.spread_over(cores.of_server())?;
         }
         let name = engine.map_or(FLOOR, EngineName::name);
-        Ok(Entrant { name, server, spent: Spent::default(), warm_up_bytes: measured.tally.bytes() })
+        Ok(Entrant {
+            name,
+            server,
+            spent: Spent::default(),
+            warm_up_bytes: measured.tally.bytes(),
+            calls,
+        })
     }
 
     fn record(&self, recorder: &mut Recorder, plan: &Plan) {
@@ -260,14 +278,16 @@ impl Entrant {
         recorder.figure("cpu_per_batch", cpu / f64_of(u64_of(plan.request_batches)), unit::NS);
         recorder.figure("throughput", moved.per_second(), unit::BYTES_PER_SECOND);
         recorder.figure("generator_busy", self.generator_busy(), unit::RATIO);
+        SystemCalls::record(recorder, self.calls);
         recorder.latency("produce", &moved.latency);
         self.spent.record_device(recorder);
     }
 
     /// Returns CPU time, throughput and p99 in the units of the table.
-    fn summary(&self) -> [f64; 3] {
+    fn summary(&self) -> [Option<f64>; 3] {
         let p99 = f64_of(self.spent.moved.latency.total().value_at_quantile(0.99));
-        [self.cpu_per_request_ns() / 1e3, self.spent.moved.per_second() / 1e6, p99 / 1e6]
+        let p99_ms = (!self.spent.device.pauses.is_spoiled()).then_some(p99 / 1e6);
+        [Some(self.cpu_per_request_ns() / 1e3), Some(self.spent.moved.per_second() / 1e6), p99_ms]
     }
 
     fn cpu_per_request_ns(&self) -> f64 {

@@ -6,10 +6,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use rustix::process::{Resource, getrlimit};
 use uringlog::ring::affinity::allowed_cores;
 
 use super::contender::{Cores, run_on};
 use super::steady::{self, Entrant, Servers, Turn};
+use super::system_calls::SystemCalls;
 use super::work::{IN_FLIGHT, KEYED_RECORDS, KEYED_VALUE_BYTES, keyed_batch_bytes, paced};
 use crate::cell::{Context, EngineName, Experiment, Mode};
 use crate::engines::server::{FLOOR, Server};
@@ -28,14 +30,19 @@ pub const EXPERIMENT: Experiment = Experiment {
     engines: &[],
     modes: &[Mode::Device],
     file_systems: true,
-    seconds: Scaled { quick: 10, normal: 900, full: 5000 },
+    seconds: Scaled { quick: 10, normal: 1200, full: 7000 },
     run,
 };
+
+pub const FLEET: Parameter =
+    number("fleet_producers", scaled(20, 2000, 2000), 1..=4000, "", "of the load `fleet`");
 
 const MB: u64 = 1_000_000;
 const PARAMETERS: &[Parameter] = &[
     number("producers", scaled(4, 32, 32), 1..=1000, "", "of small batches"),
     number("keyed_partitions", scaled(8, 128, 128), 1..=10_000, "", "that each of them writes to"),
+    number("tiny_producers", scaled(8, 256, 256), 1..=4000, "", "of the load `tiny`"),
+    FLEET,
     IDEMPOTENT,
     number("rate", scaled(MB, 3 * MB, 3 * MB), 100_000..=1000 * MB, "bytes/s", "for latencies"),
     number("turns", scaled(1, 8, 40), 1..=1000, "", "of each contender at full speed"),
@@ -91,6 +98,19 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
         recorder.vary("load", plan.topic.as_str());
         compare_at_full_speed(context, recorder, &cores, entrants, plan)?;
     }
+    for (load, parameter) in [("tiny", "tiny_producers"), ("fleet", FLEET.name)] {
+        let plan = single_records(context, load, context.parameters.small(parameter));
+        // A server keeps a part of its descriptors for files.
+        let files_min = 2 * u64::from(plan.connections.unsigned_abs());
+        if getrlimit(Resource::Nofile).current.is_some_and(|files| files < files_min) {
+            let text = format!("The load `{load}` is left out: it needs `ulimit -n {files_min}`.");
+            context.tell(&text);
+            recorder.note(&text);
+            continue;
+        }
+        recorder.vary("load", load);
+        compare_at_full_speed(context, recorder, &cores, &with_floor, &plan)?;
+    }
     recorder.vary("load", "paced");
     compare_at_fixed_rate(context, recorder, &with_floor, &keyed)?;
 
@@ -144,7 +164,33 @@ fn compare_at_full_speed(
         let turn = turn_at_full_speed(context, entrant, plan, last_bytes[entrant.name])?;
         last_bytes.insert(entrant.name, turn.bytes());
         Ok(turn)
-    })
+    })?;
+    for entrant in entrants {
+        recorder.as_engine(entrant.name);
+        SystemCalls::record(recorder, calls_per_request(context, entrant, plan)?);
+    }
+    Ok(())
+}
+
+/// Runs a further turn to count its system calls, if the kernel allows that.
+fn calls_per_request(
+    context: &Context,
+    entrant: &Entrant<'_>,
+    plan: &Plan,
+) -> Result<Option<f64>, ExperimentError> {
+    prepare_topic(context, entrant, plan)?;
+    let mut calls = None;
+    if let Some(counter) = SystemCalls::start(entrant.server) {
+        let turn = entrant.turn(context, &limited(context, plan))?;
+        calls = counter.per_request(turn.requests());
+    }
+    entrant.delete_topic(context, plan)?;
+    Ok(calls)
+}
+
+fn limited(context: &Context, plan: &Plan) -> Plan {
+    let requests_max = context.parameters.number("turn_bytes_max") / plan.batch_bytes();
+    Plan { pace: Pace::Closed { requests_max }, ..plan.clone() }
 }
 
 /// Runs a turn on a new topic, and deletes the topic. Memory for `expected_bytes` is touched
@@ -155,11 +201,9 @@ fn turn_at_full_speed(
     plan: &Plan,
     expected_bytes: u64,
 ) -> Result<Turn, ExperimentError> {
-    let requests_max = context.parameters.number("turn_bytes_max") / plan.batch_bytes();
-    let limited = Plan { pace: Pace::Closed { requests_max }, ..plan.clone() };
     prepare_topic(context, entrant, plan)?;
     warm::touch_and_free(expected_bytes + expected_bytes / 4);
-    let turn = entrant.turn(context, &limited)?;
+    let turn = entrant.turn(context, &limited(context, plan))?;
     entrant.delete_topic(context, plan)?;
     Ok(turn)
 }
@@ -220,6 +264,20 @@ fn keyed(context: &Context) -> Plan {
     }
 }
 
+/// Each connection has one record in flight, as the senders of a collector do.
+fn single_records(context: &Context, topic: &str, connections: i32) -> Plan {
+    Plan {
+        partitions: context.parameters.small("keyed_partitions").min(16),
+        connections,
+        reach: Reach::Keyed,
+        in_flight: 1,
+        is_idempotent: false,
+        batch_records: 1,
+        record_bytes: 184,
+        ..at_full_speed(context, topic)
+    }
+}
+
 fn large(context: &Context, topic: &str) -> Plan {
     Plan { batch_records: 990, record_bytes: 1000, ..at_full_speed(context, topic) }
 }
@@ -240,7 +298,7 @@ fn notes(context: &Context, recorder: &mut Recorder) {
         number("turns"),
     ));
     recorder.note(&format!(
-        "Small batches have {KEYED_RECORDS} keyed records and {} bytes, and {} producers each \
+        "4 kB batches have {KEYED_RECORDS} keyed records and {} bytes, and {} producers each \
          write them to all {} partitions. One producer writes the 1 MB batches to one partition. \
          With a consumer, a batch is in flight until it is consumed. A request has one \
          uncompressed batch and `acks=all`. Producers are {}, and have {IN_FLIGHT} requests in \
@@ -250,6 +308,10 @@ fn notes(context: &Context, recorder: &mut Recorder) {
         number("keyed_partitions"),
         kind_of_producers(context),
     ));
+    recorder.note(
+        "The producers of single records are not idempotent. Each has one record of 200 bytes in \
+         flight. They connect anew in each turn, which counts towards the CPU time and the calls.",
+    );
     if context.engines.contains(&EngineName::Kafka) {
         recorder.note(&format!(
             "Kafka has its default threads, socket buffers that the kernel sizes, and a heap of {} \

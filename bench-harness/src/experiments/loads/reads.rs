@@ -24,6 +24,7 @@ mod consumers;
 mod session;
 mod turn;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use uringlog::ring::affinity::allowed_cores;
@@ -31,7 +32,7 @@ use uringlog::ring::affinity::allowed_cores;
 use super::contender::Cores;
 use super::steady::{self, Entrant, Servers};
 use super::work::IN_FLIGHT;
-use crate::cell::{Context, Experiment, Mode};
+use crate::cell::{Context, Experiment, Mode, rounds};
 use crate::experiments::load::{Kind, Pace, Plan, Reach};
 use crate::experiments::warm;
 use crate::failure::ExperimentError;
@@ -54,7 +55,7 @@ pub const EXPERIMENT: Experiment = Experiment {
 
 const MB: u64 = 1_000_000;
 const PARAMETERS: &[Parameter] = &[
-    choice("load", &["all", "warm", "cold", "small", "fanout", "wide"], "which of them"),
+    choice("load", &["all", "warm", "cold", "small", "fanout", "wide", RESTARTED], "which of them"),
     number(
         "stored_bytes",
         scaled(2 * MB, 400 * MB, 400 * MB),
@@ -70,6 +71,8 @@ const PARAMETERS: &[Parameter] = &[
     number("kafka_warm_up_ms", scaled(0, 20_000, 300_000), 0..=600_000, "ms", "for each load"),
 ];
 
+/// This load comes last, because a restart undoes the warm-up.
+const RESTARTED: &str = "restarted";
 const FEW_PARTITIONS: i32 = 4;
 const FETCH_BYTES: i32 = 1 << 20;
 /// Room for one stored batch.
@@ -104,23 +107,47 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
     warm::keep_heap();
     let cores = Cores(allowed_cores());
     notes(context, recorder);
-    let servers = Servers::start(context, &cores, &[])?;
-    let entrants = servers.entrants();
+    let mut servers = Servers::start(context, &cores, &[])?;
     let chosen = context.parameters.choice("load");
-    let mut topic = None;
+    let mut topics = BTreeSet::new();
     for load in loads(context).iter().filter(|load| ["all", load.name].contains(&chosen)) {
-        let is_new = topic.replace(&load.producers.topic) != Some(&load.producers.topic);
+        recorder.vary("load", load.name);
+        let entrants = servers.entrants();
+        if topics.insert(load.producers.topic.clone()) {
+            entrants.iter().try_for_each(|entrant| prepare(context, entrant, load))?;
+        }
+        if load.name == RESTARTED {
+            servers = compare_after_restarts(context, recorder, &cores, servers, load)?;
+            continue;
+        }
         for entrant in &entrants {
-            if is_new {
-                prepare(context, entrant, load)?;
-            }
             let turn = || Ok(Turn::take(context, entrant, load)?.compiler_share());
             entrant.warm_up(context, &cores, turn)?;
         }
-        recorder.vary("load", load.name);
         compare(context, recorder, &entrants, load)?;
     }
     servers.discard()
+}
+
+/// Restarts all servers before each round, and returns the last ones.
+fn compare_after_restarts(
+    context: &Context,
+    recorder: &mut Recorder,
+    cores: &Cores,
+    mut servers: Servers,
+    load: &Load,
+) -> Result<Servers, ExperimentError> {
+    for number in (0..).take(context.parameters.length("turns")) {
+        servers = servers.restart(context, cores)?;
+        recorder.vary("turn", number);
+        let entrants = servers.entrants();
+        for at in rounds::order(entrants.len(), number) {
+            let entrant = &entrants[at];
+            recorder.as_engine(entrant.name);
+            Turn::take(context, entrant, load)?.record(recorder, entrant, load);
+        }
+    }
+    Ok(servers)
 }
 
 /// Creates the load's topic, and stores the records that it reads.
@@ -146,7 +173,7 @@ fn compare(
     })
 }
 
-fn loads(context: &Context) -> [Load; 5] {
+fn loads(context: &Context) -> [Load; 6] {
     let time = Duration::from_millis(context.parameters.number("turn_ms"));
     let plan = |topic| Plan {
         is_direct: true,
@@ -191,6 +218,7 @@ fn loads(context: &Context) -> [Load; 5] {
         stored("small", Reading::Repeatedly, 1, SMALL_FETCH_BYTES),
         at_tail("fanout", context.parameters.small("consumers"), fanout),
         at_tail("wide", 1, wide),
+        stored(RESTARTED, Reading::OnceCold, FEW_PARTITIONS, FETCH_BYTES),
     ]
 }
 
@@ -200,7 +228,8 @@ fn notes(context: &Context, recorder: &mut Recorder) {
     recorder.note(&format!(
         "Four partitions hold {} MB in batches of 16 kB. In *warm*, four consumers each read one \
          of them again and again, 1 MiB at a time. In *cold* they read once, after the files were \
-         dropped from the page cache. In *small*, one consumer fetches one batch at a time.",
+         dropped from the page cache. In *small*, one consumer fetches one batch at a time. \
+         After a restart, uringlog checks every batch that it sends, and no server is warmed up.",
         number("stored_bytes") / MB,
     ));
     recorder.note(&format!(

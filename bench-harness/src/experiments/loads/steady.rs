@@ -151,6 +151,19 @@ impl Servers {
         entrants
     }
 
+    /// Stops servers that were started without settings, and starts them on the same data.
+    pub fn restart(self, context: &Context, cores: &Cores) -> Result<Servers, ExperimentError> {
+        for (_, server) in self.0 {
+            server.resume()?;
+            server.stop()?;
+        }
+        let servers = Servers::start(context, cores, &[])?;
+        for kafka in servers.entrants().into_iter().filter(Entrant::is_kafka) {
+            kafka.server.spread_over(cores.of_server())?;
+        }
+        Ok(servers)
+    }
+
     /// Kills the servers and removes their data.
     pub fn discard(self) -> Result<(), ExperimentError> {
         self.0.into_iter().try_for_each(|(_, server)| server.discard())
@@ -357,6 +370,11 @@ impl Turn {
     /// Returns the bytes of all batches, including those of the lead-in.
     pub fn bytes(&self) -> u64 {
         self.outcome.measured.tally.bytes_ever()
+    }
+
+    /// Returns the number of requests, including those of the lead-in.
+    pub fn requests(&self) -> u64 {
+        self.outcome.measured.tally.responses()
     }
 
     pub fn compiler_share(&self) -> f64 {

@@ -5,11 +5,13 @@ use serde_json::Value;
 
 use super::contender::{
     AGAINST_PLAIN, BOTH_BY_DEFAULT, BOTH_WITH_SYNCS, BOTH_WITHOUT_SYNCS, FLOOR, KAFKA_NO_SYNC,
-    Pair, SERVERS, SYNCING_KAFKA, URINGLOG, URINGLOG_NO_SYNC, label_of,
+    MAIN, Pair, SERVERS, SYNCING_KAFKA, URINGLOG, URINGLOG_NO_SYNC, label_of,
 };
 use super::keys::{self, Key, catch_up, cluster, read, write};
 use super::row::{ExperimentFigures, Row, Scope, amount, only};
-use super::{Page, bottleneck, checks, device, device_use, experiments, growth, library, setup};
+use super::{
+    Page, bottleneck, checks, device, device_use, experiments, growth, library, pauses, setup,
+};
 use crate::record::{Line, Place};
 use crate::report::chart::{digits, unique};
 use crate::report::load::Run;
@@ -19,24 +21,28 @@ use crate::stats::{Spread, spread};
 const PAIRS: [Pair; 5] =
     [AGAINST_PLAIN, BOTH_WITH_SYNCS, BOTH_WITHOUT_SYNCS, BOTH_BY_DEFAULT, URINGLOG.against(FLOOR)];
 
-const ABOUT_WRITES: [Key; 7] = [
+const ABOUT_WRITES: [Key; 11] = [
+    write("TINY producers, system calls per request", "tiny", "calls_per_request"),
+    write("FLEET producers, system calls per request", "fleet", "calls_per_request"),
+    write("4 kB batches, system calls per request", "keyed", "calls_per_request"),
+    write("1 MB batches, system calls per request", "large", "calls_per_request"),
     // Only with a consumer does the write cache grow to its full size.
     write("1 MB batches and a consumer, resident memory", "tail", "memory"),
     write("generator's delay, p99 at RATE", "paced", "generator_late_p99"),
-    write("generator busy, small batches", "keyed", "generator_busy"),
+    write("generator busy, 4 kB batches", "keyed", "generator_busy"),
     write("generator busy, 1 MB batches", "large", "generator_busy"),
     write("generator busy, with a consumer", "tail", "generator_busy"),
-    write("Java's compilers, small batches", "keyed", "compiler_share"),
+    write("Java's compilers, 4 kB batches", "keyed", "compiler_share"),
     write("Java's compilers at RATE", "paced", "compiler_share"),
 ];
 const ABOUT_READS: [Key; 3] = [
-    read("generator busy, warm reads", "warm", "generator_busy"),
-    read("generator busy, cold reads", "cold", "generator_busy"),
+    read("generator busy, reads from memory", "warm", "generator_busy"),
+    read("generator busy, reads from disk", "cold", "generator_busy"),
     read("generator busy, many consumers", "fanout", "generator_busy"),
 ];
 const ABOUT_CATCHING_UP: [Key; 2] = [
     catch_up("generator's delay alone, p99", "producer", "generator_late_p99"),
-    catch_up("generator's delay beside catching up, p99", "both", "generator_late_p99"),
+    catch_up("generator's delay beside lagging consumers, p99", "both", "generator_late_p99"),
 ];
 const ABOUT_THREE_BROKERS: [Key; 5] = [
     cluster("three brokers, CPU at RATE", "paced_cpu_per_gb"),
@@ -76,15 +82,19 @@ pub fn add(page: &mut Page, scope: Scope) {
     for warning in setup::warnings(scope.runs) {
         page.paragraph(&format!("> {warning}"));
     }
+    let further = SERVERS.into_iter().filter(|server| !MAIN.contains(server)).collect_vec();
+    page.paragraph(&setup::contenders(scope.runs, &further));
     loads(page, scope);
     bottlenecks(page, scope);
     latencies(page, scope);
     checks::add(page, scope.runs);
-    let of_floor = ["cpu_per_request", "produce_p50", "produce_p99", "generator_busy"];
+    let of_floor =
+        ["cpu_per_request", "produce_p50", "produce_p99", "calls_per_request", "generator_busy"];
     by_load(page, scope, "floor", &of_floor);
     by_load(page, scope, "loads", &["drain_throughput", "cpu_per_gb", "memory", "client_busy"]);
     if let Some(source) = scope.experiment(library::EXPERIMENT) {
         page.paragraph("## The library");
+        library::tables(page, scope, &library::PAIRS);
         page.paragraph(&notes(source.run, library::EXPERIMENT));
     }
     method(page, scope);
@@ -197,7 +207,7 @@ fn method(page: &mut Page, scope: Scope) {
     }
     page.paragraph("## Method");
     page.paragraph(&text);
-    page.paragraph(&device_use::legend(&keys::rows(scope, &[&keys::THROUGHPUTS])));
+    page.paragraph(device_use::legend(&keys::rows(scope, &[&keys::THROUGHPUTS])));
     page.paragraph(&fenced(&unique(scope.runs.iter().map(|run| run.state.command.as_str()))));
 }
 
@@ -241,7 +251,9 @@ fn start_up(page: &mut Page, source: &ExperimentFigures) {
 /// Each round of `costs` records the same tables, and for each a note that begins with its title.
 fn costs(page: &mut Page, run: &Run) {
     let tables = Vec::from_iter(run.lines("costs").iter().filter_map(|line| match line {
-        Line::Table { place, title, columns, rows } => Some(((title, columns), place, rows)),
+        Line::Table { place, title, columns, rows } => {
+            Some(((title, columns), place, without_spoiled_tails(run, place, columns, rows)))
+        }
         _ => None,
     }));
     let notes = notes(run, "costs");
@@ -275,6 +287,24 @@ fn costs(page: &mut Page, run: &Run) {
         }
     }
     page.text.extend(notes.iter().map(|note| format!("{note}\n\n")));
+}
+
+/// Empties the columns of tail latencies, if pauses of the machine have spoiled the table's round.
+fn without_spoiled_tails(
+    run: &Run,
+    place: &Place,
+    columns: &[String],
+    rows: &[Vec<String>],
+) -> Vec<Vec<String>> {
+    let mut rows = rows.to_vec();
+    if pauses::has_spoiled(run, place) {
+        for (cell, column) in rows.iter_mut().flat_map(|row| row.iter_mut().zip(columns)) {
+            if ["p9", "max", "longest"].iter().any(|word| column.contains(word)) {
+                cell.clear();
+            }
+        }
+    }
+    rows
 }
 
 /// The text that tells a row from the others of its table.

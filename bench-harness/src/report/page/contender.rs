@@ -23,8 +23,7 @@ pub struct Pair {
 pub const URINGLOG: Contender = Contender {
     engine: "uring",
     label: "uringlog",
-    meaning: "The server on io_uring. In *device mode*, its default, it syncs before each \
-              acknowledgement.",
+    meaning: "The server as it comes: it uses io_uring, and syncs before each acknowledgement.",
 };
 const DIRECT: Contender = Contender {
     engine: "plain-direct",
@@ -52,14 +51,14 @@ const UNCACHED: Contender = Contender {
 /// No figure is recorded under this contender's engine: each row chooses one of [`PLAIN_FILES`].
 pub const BEST_PLAIN: Contender = Contender {
     engine: "best-plain",
-    label: "the best plain files",
-    meaning: "For each figure, the plain files with the best median among those in its table. \
-              Where they differ only by noise, this choice favours plain files.",
+    label: "uringlog without io_uring",
+    meaning: "The same server on *plain files*, that is, with ordinary system calls. Each figure \
+              is that of the configuration that did best in it, which favours this contender.",
 };
 pub const SYNCING_KAFKA: Contender = Contender {
     engine: "kafka",
     label: "Kafka with syncs",
-    meaning: "Apache Kafka, in device mode with `flush.messages=1`.",
+    meaning: "Apache Kafka with `flush.messages=1`: it syncs before each acknowledgement.",
 };
 pub const URINGLOG_NO_SYNC: Contender = Contender {
     engine: server::URING_NO_SYNC,
@@ -73,12 +72,14 @@ pub const KAFKA_NO_SYNC: Contender = Contender {
 };
 pub const FLOOR: Contender = Contender {
     engine: server::FLOOR,
-    label: "the floor",
-    meaning: "A minimal server that only receives, checks, syncs and stores batches. It shows the \
+    label: "a minimal broker",
+    meaning: "A program that only receives, checks, syncs and stores batches. It shows the \
               least CPU time that a durable broker needs.",
 };
 
 pub const PLAIN_FILES: [Contender; 4] = [DIRECT, BUFFERED, ONE_THREAD, UNCACHED];
+/// The columns of the page's tables. The appendix has all [`SERVERS`].
+pub const MAIN: [Contender; 4] = [URINGLOG, BEST_PLAIN, SYNCING_KAFKA, KAFKA_NO_SYNC];
 /// A table leaves out the servers that did not take part.
 pub const SERVERS: [Contender; 9] = [
     URINGLOG,

@@ -15,7 +15,8 @@ pub const FIGURE: &str = "device_seconds";
 pub const METHOD: &str = "\
     - The device's requests and bytes are the kernel's counts for the whole block device, so they \
     include the file system's journal and other programs. They are those of one round. With \
-    writes, their time includes the wait until the server is idle and the page cache is clean.\n";
+    writes, their time includes the wait until the server is idle and the page cache is clean.\n\
+    - *Writes 2.0×* means that the device wrote two bytes for each byte stored.\n";
 
 /// The heading and the figure of each column.
 const COLUMNS: [(&str, &str); 6] = [

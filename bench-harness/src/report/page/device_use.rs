@@ -67,34 +67,25 @@ impl DeviceUse {
         Some(throughput * written.max(1.0) / self.limit?)
     }
 
-    /// Returns the text that follows a contender's throughput in a table.
-    pub fn remark(&self, contender: Contender, throughput: f64) -> String {
-        let mut text = String::new();
-        if self.share_of_limit(contender, throughput).is_some_and(|share| EXCESS_MIN < share) {
-            text += "†";
-        }
-        if let Some(written) = self.written.get(contender.engine) {
-            text += &format!(" (writes {written:.1}×)");
-        }
-        text
+    /// Whether a contender's throughput needs more than the device's limit.
+    pub fn is_exceeded(&self, contender: Contender, throughput: f64) -> bool {
+        self.share_of_limit(contender, throughput).is_some_and(|share| EXCESS_MIN < share)
+    }
+
+    /// Returns the text that follows a contender's throughput in the appendix.
+    pub fn remark(&self, contender: Contender) -> String {
+        let written = self.written.get(contender.engine);
+        written.map(|written| format!(" (writes {written:.1}×)")).unwrap_or_default()
     }
 }
 
-/// Explains those remarks that the rows can have.
-pub fn legend(rows: &[Row]) -> String {
-    let mut text = String::new();
-    if rows.iter().any(|row| !row.device.written.is_empty()) {
-        text += "*Writes 2.0×* means that the device wrote two bytes for each byte stored, with \
-                 what it wrote after the load had ended. ";
+/// Explains the device's limit, if the rows have one.
+pub fn legend(rows: &[Row]) -> &'static str {
+    if rows.iter().all(|row| row.device.limit.is_none()) {
+        return "";
     }
-    if rows.iter().any(|row| row.device.limit.is_some()) {
-        text += "*The device's limit* is its rate without a server, in the same run. A throughput \
-                 with † would need more than that, given the bytes that it writes. Some of them \
-                 then reached the disk after the load: without syncs the records themselves, and \
-                 with syncs their second copy. A read with † came partly from a cache. The disk's \
-                 speed may also have changed.";
-    }
-    text
+    "*The device's limit* is the disk's speed without a server. A figure with † is more than the \
+     disk can sustain: a cache took part of the load, or the disk's speed changed."
 }
 
 /// Describes the device's part in write throughputs whose experiment counts none of its bytes.

@@ -7,10 +7,10 @@ use itertools::{Itertools, iproduct};
 use serde_json::Value;
 
 use super::contender::{
-    AGAINST_PLAIN, BEST_PLAIN, Contender, PLAIN_FILES, SERVERS, URINGLOG, label_of,
+    AGAINST_PLAIN, BEST_PLAIN, Contender, MAIN, PLAIN_FILES, URINGLOG, label_of,
 };
 use super::row::{ExperimentFigures, Only, Row, Scope, amount, only};
-use super::{Page, setup};
+use super::{Page, pauses, setup};
 use crate::measure::f64_of;
 use crate::record::Picture;
 use crate::record::latency::total;
@@ -47,6 +47,8 @@ struct Distribution {
     contender: Contender,
     request: Request,
     histogram: Histogram<u64>,
+    /// Whether pauses of the machine have spoiled all rounds.
+    is_paused: bool,
 }
 
 struct Subject {
@@ -69,8 +71,8 @@ const SUBJECTS: [Subject; 3] = [
         phenomenon_picture: "active-segment",
         latency_picture: "wire-roll-latency",
         requests: [
-            Request { latency: "wire_append_that_rolls", label: "appends that roll" },
-            Request { latency: "wire_other_append", label: "appends that do not roll" },
+            Request { latency: "wire_append_that_rolls", label: "appends that roll a segment" },
+            Request { latency: "wire_other_append", label: "other appends" },
         ],
         finding: rolling,
     },
@@ -80,8 +82,8 @@ const SUBJECTS: [Subject; 3] = [
         phenomenon_picture: "interval-trade",
         latency_picture: "fetch-latency",
         requests: [
-            Request { latency: "read_at_offset", label: "cached lookups" },
-            Request { latency: COLD, label: "cold lookups" },
+            Request { latency: "read_at_offset", label: "offset lookups in memory" },
+            Request { latency: COLD, label: "offset lookups on disk" },
         ],
         finding: index,
     },
@@ -183,7 +185,7 @@ impl Subject {
                 rows.append(&mut found_rows);
             }
             rows.extend(self.latency_rows(disk, &["p50"]));
-            page.compare(disk, &rows, &SERVERS, &[AGAINST_PLAIN]);
+            page.compare(disk, &rows, &MAIN, &[AGAINST_PLAIN]);
         }
 
         if let Some((picture, chart)) = phenomenon.and_then(|picture| drawn(source, picture)) {
@@ -279,8 +281,13 @@ fn histograms(
     for (request, contender) in iproduct!(requests.iter().copied(), contenders) {
         let mut files = files(source, request.latency, &picture.only);
         files.retain(|file| file.place.engine == contender.engine);
+        let is_spoiled = |file: &LatencyFile| pauses::has_spoiled(file.run, file.place);
+        let is_paused = files.iter().all(is_spoiled);
+        if !is_paused {
+            files.retain(|file| !is_spoiled(file));
+        }
         if let Some(histogram) = median_round(&files).filter(|histogram| !histogram.is_empty()) {
-            distributions.push(Distribution { contender, request, histogram });
+            distributions.push(Distribution { contender, request, histogram, is_paused });
         }
     }
     let Some(first) = distributions.first() else { return };
@@ -321,15 +328,17 @@ fn panels(distributions: &[Distribution], main: Request) -> Vec<Panel> {
     let most = histograms.iter().map(|histogram| histogram.max()).max().unwrap_or(1);
     let bins = bin_of(least) - 1.0..=bin_of(most) + 1.0;
 
-    for Distribution { contender, request, histogram } in distributions {
-        let name = contender.label;
+    for Distribution { contender, request, histogram, is_paused } in distributions {
+        let name = if *contender == URINGLOG { "io_uring" } else { "without io_uring" };
         let count = f64_of(histogram.len());
         let curve = |label, points| Curve { label, engine: contender.engine.to_owned(), points };
         let mut points = select::percentile_points(histogram);
         // The minimum is left out because it is down to chance. So is a curve with too few values
         // to reach the median.
         points.retain(|point| 1.0 < point.x && point.x.max(2.0) * ABOVE_MIN <= count);
-        percentiles.curves.push(curve(format!("{name}, {}", request.label), points));
+        if !is_paused {
+            percentiles.curves.push(curve(format!("{name}, {}", request.label), points));
+        }
         if *request == main {
             shares.curves.push(curve(format!("{name} (n={count})"), steps(histogram, &bins)));
         }

@@ -1,4 +1,4 @@
-//! The page's answer: three sentences and one chart that compare io_uring with plain files.
+//! The page's answer: one paragraph and one chart that compare io_uring with plain files.
 
 use itertools::Itertools;
 
@@ -6,13 +6,14 @@ use super::contender::AGAINST_PLAIN;
 use super::ratios::{self, Comparison};
 use super::row::{Row, Scope};
 use super::{Page, experiments, keys};
-use crate::report::chart::factor;
-use crate::report::intervals::{RatioChart, Verdict};
+use crate::report::intervals::{RatioChart, RatioLine, Verdict};
 use crate::report::markdown::plain;
 
-const TITLE: &str = "io_uring or plain files? uringlog against the best plain files";
-const INTRODUCTION: &str = "uringlog uses io_uring, and *the best plain files* are the same server \
-    with ordinary system calls, in the measured configuration that did best in each figure.";
+const TITLE: &str = "What does io_uring gain? uringlog with it, against uringlog without it";
+const REASONS: &str = "Both are the same server with the same files, so they are level where the \
+    disk or the network sets the pace. io_uring can gain where slow file operations, such as \
+    deletions, run beside requests. It can lose where a request waits for a kernel worker, or \
+    where the page cache saves its rival a trip to the disk.";
 
 /// The figures of one disk that both contenders have.
 struct Compared<'a> {
@@ -31,24 +32,25 @@ pub fn add(page: &mut Page, scope: Scope) {
             disks.push(Compared { disk: plain(&disk.name()), rows });
         }
     }
+    let mut sentences = vec![format!("**{}.**", answer(&disks))];
+    sentences.extend(findings(&chart));
+    sentences.push(REASONS.to_owned());
     let counts = disks.iter().map(Compared::counts).join("; on ");
-    let gain = largest(&chart, Verdict::Better, "gain");
-    let loss = largest(&chart, Verdict::Worse, "loss");
-    let answer = answer(&disks);
-    let sentences = format!(
-        "{INTRODUCTION} **{answer}**: on {counts}. In the chart it has {gain}, and {loss}."
-    );
-    page.paragraph(&sentences);
-    page.summarize(&sentences);
+    let counts =
+        format!("The chart has a fixed choice of figures. Of all that was measured on {counts}.");
+    page.paragraph(&sentences.join(" "));
+    page.summarize(&sentences.join(" "));
     page.show_ratios("ring", &chart);
+    page.paragraph(&counts);
+    page.summarize(&counts);
 }
 
 fn comparisons() -> [Comparison; 3] {
     let pair = AGAINST_PLAIN;
     [
-        Comparison { heading: "Writes", pair, rows: |disk| keys::rows(disk, &[&keys::WRITES]) },
+        Comparison { heading: "Producers", pair, rows: |disk| keys::rows(disk, &[&keys::WRITES]) },
         Comparison {
-            heading: "Reads",
+            heading: "Consumers",
             pair,
             rows: |disk| keys::rows(disk, &[&keys::READING, &keys::CATCHING_UP]),
         },
@@ -69,13 +71,13 @@ fn answer(disks: &[Compared]) -> &'static str {
         })
     };
     if is_mostly(&[Verdict::Better]) {
-        "In most figures, io_uring is better than the best plain files"
+        "In most figures, io_uring is better than ordinary system calls"
     } else if is_mostly(&[Verdict::Worse]) {
-        "In most figures, io_uring is worse than the best plain files"
+        "In most figures, io_uring is worse than ordinary system calls"
     } else if is_mostly(&[Verdict::Undecided]) {
         "Most figures need more rounds to decide"
     } else if is_mostly(&[Verdict::Level, Verdict::Undecided]) {
-        "Most figures show no clear difference between the two"
+        "Most figures show no clear difference between io_uring and ordinary system calls"
     } else {
         "The result is mixed"
     }
@@ -90,7 +92,7 @@ impl Compared<'_> {
     fn counts(&self) -> String {
         let [better, worse, level, undecided] = Verdict::ALL.map(|verdict| self.count(verdict));
         format!(
-            "{}, uringlog is **better in {better} and worse in {worse}** of {} figures ({level} \
+            "{}, io_uring is **better in {better} and worse in {worse}** of {} figures ({level} \
              level, {undecided} undecided)",
             self.disk,
             self.rows.len(),
@@ -98,21 +100,42 @@ impl Compared<'_> {
     }
 }
 
-/// Names the ratio with this verdict that is furthest from 1.
-fn largest(chart: &RatioChart, verdict: Verdict, noun: &str) -> String {
-    let mut text = format!("no clear {noun}");
-    let mut distance_max = 0.0;
-    for line in chart.groups.iter().flat_map(|group| &group.lines) {
-        for (mark, disk) in line.marks.iter().zip(&chart.columns) {
-            let Some(mark) = mark else { continue };
-            let distance = mark.ratio.median.ln().abs();
-            if mark.verdict == verdict && distance_max < distance {
-                distance_max = distance;
-                let times = factor(mark.ratio.median);
-                let disk = plain(disk);
-                text = format!("its largest {noun} in *{}* ({times}× on {disk})", line.label);
-            }
-        }
+/// Returns a sentence each on the chart's gains, level results and losses.
+fn findings(chart: &RatioChart) -> Vec<String> {
+    let openings = [
+        (Verdict::Better, "io_uring wins in"),
+        (Verdict::Level, "It is level in"),
+        (Verdict::Worse, "It loses in"),
+    ];
+    let mut sentences = Vec::new();
+    let lines = || chart.groups.iter().flat_map(|group| &group.lines);
+    let mut marks = lines().flat_map(|line| line.marks.iter().flatten());
+    if marks.all(|mark| mark.verdict == Verdict::Undecided) {
+        return sentences;
     }
-    text
+    for (verdict, opening) in openings {
+        let named = lines().filter_map(|line| name_if(chart, line, verdict)).collect_vec();
+        let list = match &named[..] {
+            [] => "no row of the chart".to_owned(),
+            [only] => only.clone(),
+            [others @ .., last] => format!("{} and {last}", others.join(", ")),
+        };
+        sentences.push(format!("{opening} {list}."));
+    }
+    sentences
+}
+
+/// Names a line if it has this verdict. One disk makes a gain or a loss, but level takes them all.
+fn name_if(chart: &RatioChart, line: &RatioLine, verdict: Verdict) -> Option<String> {
+    let agreeing =
+        line.marks.iter().positions(|mark| mark.is_some_and(|mark| mark.verdict == verdict));
+    let disks = agreeing.map(|column| plain(&chart.columns[column])).collect_vec();
+    let (load, figure) = line.label.split_once(", ")?;
+    if disks.len() == chart.columns.len() {
+        Some(format!("{load} ({figure})"))
+    } else if disks.is_empty() || verdict == Verdict::Level {
+        None
+    } else {
+        Some(format!("{load} ({figure}, on {})", disks.join(" and ")))
+    }
 }

@@ -19,36 +19,52 @@ pub const READS: &str = "reads";
 pub const CATCH_UP: &str = "catch-up";
 pub const CLUSTER: &str = "cluster";
 
-pub const SMALL: Key = write("small batches, throughput", "keyed", "throughput").main();
+pub const SMALL: Key = write("4 kB batches, throughput", "keyed", "throughput").main();
 pub const LARGE: Key = write("1 MB batches, throughput", "large", "throughput").main();
 pub const TAIL: Key = write("1 MB batches and a consumer, throughput", "tail", "throughput");
-pub const WARM: Key = read("warm reads, throughput", "warm", "throughput").main();
-pub const COLD: Key = read("cold reads, throughput", "cold", "throughput").main();
-pub const THROUGHPUTS: [Key; 5] = [SMALL, LARGE, TAIL, WARM, COLD];
+pub const WARM: Key = read("reads from memory, throughput", "warm", "throughput").main();
+pub const COLD: Key = read("reads from disk, throughput", "cold", "throughput").main();
+const TINY: Key = write("TINY producers, throughput", "tiny", "throughput");
+const FLEET: Key = write("FLEET producers, throughput", "fleet", "throughput");
+const RESTARTED: Key =
+    read("reads from disk after a restart, throughput", "restarted", "throughput");
+pub const THROUGHPUTS: [Key; 8] = [TINY, FLEET, SMALL, LARGE, TAIL, WARM, COLD, RESTARTED];
 
-pub const WRITES: [Key; 11] = [
+const FLEET_CPU: Key = write("FLEET producers, CPU per request", "fleet", "cpu_per_batch").main();
+pub const SMALL_CPU: Key = write("4 kB batches, CPU per batch", "keyed", "cpu_per_batch").main();
+const LARGE_CPU: Key = write("1 MB batches, CPU per batch", "large", "cpu_per_batch").main();
+const P50: Key = write("4 kB batches, p50 at RATE", "paced", "produce_p50");
+pub const P99: Key = write("4 kB batches, p99 at RATE", "paced", "produce_p99").main();
+pub const COSTS: [Key; 5] = [FLEET_CPU, SMALL_CPU, LARGE_CPU, P50, P99];
+
+pub const WRITES: [Key; 15] = [
+    TINY,
+    write("TINY producers, CPU per request", "tiny", "cpu_per_batch"),
+    FLEET,
+    FLEET_CPU,
     SMALL,
-    write("small batches, CPU per batch", "keyed", "cpu_per_batch").main(),
-    write("small batches, p50 at RATE", "paced", "produce_p50").main(),
-    write("small batches, p99 at RATE", "paced", "produce_p99").main(),
-    write("small batches, CPU per batch at RATE", "paced", "cpu_per_batch"),
+    SMALL_CPU,
+    P50,
+    P99,
+    write("4 kB batches, CPU per batch at RATE", "paced", "cpu_per_batch"),
     LARGE,
-    write("1 MB batches, CPU per batch", "large", "cpu_per_batch").main(),
+    LARGE_CPU,
     TAIL,
     write("1 MB batches and a consumer, CPU per batch", "tail", "cpu_per_batch"),
-    write("small batches, the whole machine's CPU", "keyed", "machine_cpu_per_gb"),
+    write("4 kB batches, the whole machine's CPU", "keyed", "machine_cpu_per_gb"),
     write("1 MB batches, the whole machine's CPU", "large", "machine_cpu_per_gb"),
 ];
 
-pub const READING: [Key; 13] = [
+pub const READING: [Key; 14] = [
     WARM,
     COLD,
+    RESTARTED,
     read("small fetches, p50", "small", "fetch_p50"),
-    read("producer to many consumers, p50", "fanout", "end_to_end_p50").main(),
+    read("producer to many consumers, p50", "fanout", "end_to_end_p50"),
     read("many consumers, CPU per fetch", "fanout", "cpu_per_response"),
     read("producer to a consumer of many partitions, p50", "wide", "end_to_end_p50"),
-    read("warm reads, the whole machine's CPU", "warm", "machine_cpu_per_gb"),
-    read("cold reads, the whole machine's CPU", "cold", "machine_cpu_per_gb"),
+    read("reads from memory, the whole machine's CPU", "warm", "machine_cpu_per_gb"),
+    read("reads from disk, the whole machine's CPU", "cold", "machine_cpu_per_gb"),
     read("small fetches, CPU per fetch", "small", "cpu_per_response"),
     read("small fetches, p99", "small", "fetch_p99"),
     read("producer to many consumers, p99", "fanout", "end_to_end_p99"),
@@ -57,16 +73,16 @@ pub const READING: [Key; 13] = [
 ];
 
 pub const CATCHING_UP: [Key; 6] = [
-    catch_up("a light producer alone, p50", "producer", "produce_p50"),
-    catch_up("a light producer alone, p99", "producer", "produce_p99"),
-    catch_up("a light producer beside catching up, p50", "both", "produce_p50"),
-    catch_up("a light producer beside catching up, p99", "both", "produce_p99").main(),
-    catch_up("catching up alone, throughput", "consumers", "throughput"),
-    catch_up("catching up beside a light producer, throughput", "both", "throughput"),
+    catch_up("a lone producer, p50", "producer", "produce_p50"),
+    catch_up("a lone producer, p99", "producer", "produce_p99"),
+    catch_up("a producer beside lagging consumers, p50", "both", "produce_p50"),
+    catch_up("a producer beside lagging consumers, p99", "both", "produce_p99").main(),
+    catch_up("lagging consumers alone, throughput", "consumers", "throughput"),
+    catch_up("lagging consumers and a producer, throughput", "both", "throughput"),
 ];
 
 pub const THREE_BROKERS: [Key; 4] = [
-    cluster("three brokers, throughput", "throughput").main(),
+    cluster("three brokers, throughput", "throughput"),
     cluster("three brokers, CPU", "cpu_per_gb"),
     cluster("three brokers, p50 at RATE", "paced_p50"),
     cluster("three brokers, p99 at RATE", "paced_p99"),
@@ -92,9 +108,10 @@ impl Key {
     pub fn row(self, scope: Scope<'_>) -> Row<'_> {
         let Some(source) = scope.experiment(self.experiment) else { return Row::default() };
         let of_load = self.load.map(|load| only("load", load).to_vec()).unwrap_or_default();
-        // A file system in memory has no cold reads.
+        // A file system in memory has no reads from disk.
         let device_reads = source.figures("read_bytes", &of_load);
-        let is_cold = self.load == Some("cold") || self.experiment == CATCH_UP;
+        let is_cold =
+            matches!(self.load, Some("cold" | "restarted")) || self.experiment == CATCH_UP;
         if is_cold && device_reads.iter().any(|figure| figure.number() == Some(0.0)) {
             return Row::default();
         }
@@ -111,6 +128,7 @@ impl Key {
         Key { figure, ..self }
     }
 
+    /// Puts the figure into the charts. The first one has room for nine besides the experiments.
     const fn main(self) -> Key {
         Key { is_main: true, ..self }
     }
@@ -128,18 +146,21 @@ impl Key {
 /// Returns the page's name for a recorded load.
 pub fn load_label<'a>(experiment: &str, load: &'a str) -> &'a str {
     match (experiment, load) {
-        (ONE_HOST, "keyed") => "small batches",
-        (ONE_HOST, "paced") => "small batches at the fixed rate",
+        (ONE_HOST, "keyed") => "4 kB batches",
+        (ONE_HOST, "paced") => "4 kB batches at the fixed rate",
         (ONE_HOST, "large") => "1 MB batches",
         (ONE_HOST, "tail") => "1 MB batches and a consumer",
-        (READS, "warm") => "warm reads",
-        (READS, "cold") => "cold reads",
+        (ONE_HOST, "tiny") => "single records from hundreds of producers",
+        (ONE_HOST, "fleet") => "single records from thousands of producers",
+        (READS, "restarted") => "reads from disk after a restart",
+        (READS, "warm") => "reads from memory",
+        (READS, "cold") => "reads from disk",
         (READS, "small") => "small fetches",
         (READS, "fanout") => "many consumers",
         (READS, "wide") => "a consumer of many partitions",
-        (CATCH_UP, "producer") => "a light producer alone",
-        (CATCH_UP, "consumers") => "catching up alone",
-        (CATCH_UP, "both") => "catching up beside a light producer",
+        (CATCH_UP, "producer") => "a lone producer",
+        (CATCH_UP, "consumers") => "lagging consumers alone",
+        (CATCH_UP, "both") => "lagging consumers and a producer",
         _ => load,
     }
 }

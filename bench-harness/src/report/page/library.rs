@@ -14,7 +14,7 @@ const STORE: Contender = Contender::library("uringlog");
 const OKAYWAL: Contender = Contender::library("okaywal");
 const RAFT_ENGINE: Contender = Contender::library("raft-engine");
 const CONTENDERS: [Contender; 3] = [STORE, OKAYWAL, RAFT_ENGINE];
-const PAIRS: [Pair; 2] = [STORE.against(OKAYWAL), STORE.against(RAFT_ENGINE)];
+pub const PAIRS: [Pair; 2] = [STORE.against(OKAYWAL), STORE.against(RAFT_ENGINE)];
 
 pub fn section(page: &mut Page, scope: Scope) {
     if scope.experiment(EXPERIMENT).is_none() {
@@ -25,13 +25,18 @@ pub fn section(page: &mut Page, scope: Scope) {
         "These logs run inside the program, without a server. Each writer waits until its append \
          is durable. The reads follow the reopening, and the rates are records a second.",
     );
+    tables(page, scope, &[]);
+}
+
+/// Adds a table for each disk, with the ratios of these pairs.
+pub fn tables(page: &mut Page, scope: Scope, pairs: &[Pair]) {
     for disk in scope.disks() {
         let appends = rows(disk, "appends", "append_rate");
         let reopening = rows(disk, "reopening after appends", "reopen_time");
         let reads = rows(disk, "reads", "read_rate");
         let cold_reads = rows(disk, "cold reads", "cold_read_rate");
         let all = [appends, reopening, reads, cold_reads].concat();
-        page.compare(disk, &all, &CONTENDERS, &PAIRS);
+        page.compare(disk, &all, &CONTENDERS, pairs);
     }
 }
 

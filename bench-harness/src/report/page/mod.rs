@@ -13,6 +13,7 @@ mod kafka;
 mod keys;
 mod library;
 mod loads;
+mod pauses;
 mod ratio;
 mod ratios;
 mod row;
@@ -25,6 +26,7 @@ use super::intervals::RatioChart;
 use super::load::Run;
 use super::markdown::{anchor, plain, plain_paragraph, table};
 use super::{Form, Layout, draw, names};
+use crate::record::input::missing_records;
 use contender::{Contender, Pair};
 use row::{Row, Scope, amount};
 
@@ -69,15 +71,16 @@ pub(super) fn of<'a>(runs: &[Run], layout: &'a Layout, note: &str) -> Page<'a> {
     if !note.is_empty() {
         page.paragraph(&format!("> {}", plain_paragraph(note)));
     }
-    for warning in setup::warnings(runs) {
+    for warning in setup::warnings(runs).into_iter().chain(pauses::warning(runs)) {
         page.paragraph(&format!("> {warning}"));
         page.summarize(&warning);
     }
 
     let contents_at = page.text.len();
     first_screen::add(&mut page, scope);
-    page.paragraph(&setup::contenders(runs));
+    page.paragraph(&setup::contenders(runs, &contender::MAIN));
     loads::throughput(&mut page, scope);
+    loads::costs(&mut page, scope);
     experiments::sections(&mut page, scope);
     loads::catching_up(&mut page, scope);
     kafka::section(&mut page, scope);
@@ -141,7 +144,11 @@ impl Page<'_> {
             };
             let mut cells = vec![row.label.clone(), limit];
             for contender in contenders {
-                cells.push(row.shown(*contender).unwrap_or_default());
+                let mut cell = row.shown(*contender).unwrap_or_default();
+                if self.is_in_appendix() && !cell.is_empty() {
+                    cell += &row.device.remark(*contender);
+                }
+                cells.push(cell);
                 if row.is_thin(*contender) {
                     let subject = format!("{} ({})", row.label, disk.with_name(contender.label));
                     self.leave_out("Too few samples for the percentile", subject);
@@ -151,6 +158,10 @@ impl Page<'_> {
             lines.push(cells);
         }
         self.text += &table(&heads.iter().map(String::as_str).collect_vec(), lines);
+    }
+
+    fn is_in_appendix(&self) -> bool {
+        self.appendix_at != 0
     }
 
     fn leave_out(&mut self, reason: &'static str, subject: String) {
@@ -182,6 +193,9 @@ impl Page<'_> {
     /// Notes what the command line asked for, and did not get.
     fn leave_out_unfinished(&mut self, runs: &[Run]) {
         for run in runs {
+            for experiment in missing_records(&run.folder, &run.state.cells) {
+                self.leave_out("Its `record.jsonl` is missing", plain(experiment));
+            }
             for note in run.state.skipped.iter().filter(|note| !note.contains("no such thing")) {
                 self.leave_out("Not run", plain(note));
             }

@@ -1,11 +1,11 @@
-//! Selects the lines of a chart of ratios: the main figures, and every other one with a loss.
+//! Makes a chart of ratios from the main figures, which no result changes.
 
 use itertools::Itertools;
 
 use super::contender::Pair;
 use super::row::{Row, Scope};
 use super::setup;
-use crate::report::intervals::{Group, Mark, RatioChart, RatioLine, Verdict};
+use crate::report::intervals::{Group, Mark, RatioChart, RatioLine};
 
 /// The figures from which a group of lines is selected.
 pub struct Comparison {
@@ -25,8 +25,8 @@ pub fn chart(title: &str, scope: Scope, comparisons: &[Comparison]) -> Option<Ra
         return None;
     }
     let subtitle = format!(
-        "The main figures and every loss, with intervals. 2× is twice the throughput, or half the \
-         time or CPU. {}",
+        "2× is twice the throughput, or half the latency or CPU time. A bar shows the uncertainty. \
+         {}",
         setup::builds(scope.runs),
     );
     let columns = disks.iter().map(|disk| disk.name()).collect();
@@ -44,17 +44,17 @@ impl Comparison {
     fn group(&self, disks: &[Scope]) -> Group {
         let by_disk = disks.iter().map(|disk| self.measured(*disk)).collect_vec();
         let mut lines = Vec::new();
-        for row in by_disk.iter().flatten().unique_by(|row| &row.label) {
+        for row in by_disk.iter().flatten().filter(|row| row.is_main).unique_by(|row| &row.label) {
             let marks = by_disk.iter().map(|rows| self.mark(rows, &row.label)).collect_vec();
-            if row.is_main || marks.iter().flatten().any(|mark| mark.verdict == Verdict::Worse) {
-                lines.push(RatioLine { label: row.label.clone(), marks });
-            }
+            lines.push(RatioLine { label: row.label.clone(), marks });
         }
         Group { heading: self.heading, lines }
     }
 
     fn mark(&self, rows: &[Row], label: &str) -> Option<Mark> {
-        let ratio = rows.iter().find(|row| row.label == label)?.ratio(self.pair)?;
-        Some(Mark { ratio: ratio.spread, verdict: ratio.verdict })
+        let row = rows.iter().find(|row| row.label == label)?;
+        let ratio = row.ratio(self.pair)?;
+        let is_paused = row.is_paused(self.pair.one) || row.is_paused(self.pair.other);
+        Some(Mark { ratio: ratio.spread, verdict: ratio.verdict, is_paused })
     }
 }

@@ -45,7 +45,7 @@ pub struct Rounds {
 #[derive(Clone, Default)]
 pub struct Row<'a> {
     pub label: String,
-    /// Whether a chart shows the figure even if it is no loss.
+    /// Whether a chart shows the figure.
     pub is_main: bool,
     pub device: DeviceUse,
     figures: Vec<&'a Figure>,
@@ -112,11 +112,15 @@ impl<'a> ExperimentFigures<'a> {
         named.filter(|figure| self.has(&figure.place, &figure.parameters, only)).collect()
     }
 
-    /// In `label`, the word RATE stands for the rate that was offered.
+    /// In `label`, RATE stands for the offered rate, and TINY and FLEET for numbers of producers.
     pub fn row(&self, label: &str, name: &str, only: &Only) -> Row<'a> {
         let mut row = Row { figures: self.figures(name, only), ..Row::default() };
         let rate = amount(row.parameter("rate").unwrap_or_default(), "bytes/s");
         row.label = label.replace("RATE", &rate);
+        for (word, parameter) in [("TINY", "tiny_producers"), ("FLEET", "fleet_producers")] {
+            let count = with_commas(row.parameter(parameter).unwrap_or_default());
+            row.label = row.label.replace(word, &count);
+        }
         row
     }
 }
@@ -171,7 +175,7 @@ impl Row<'_> {
 
     /// Returns the configuration of plain files that has the best median.
     pub fn best_plain(&self) -> Option<Contender> {
-        let sign = if self.better()? == Better::Higher { 1.0 } else { -1.0 };
+        let sign = if self.better() == Some(Better::Higher) { 1.0 } else { -1.0 };
         let scores =
             PLAIN_FILES.iter().filter_map(|plain| Some((*plain, sign * self.median(*plain)?)));
         let (best, _) = scores.max_by(|(_, one), (_, other)| one.total_cmp(other))?;
@@ -188,9 +192,7 @@ impl Row<'_> {
 
     /// Returns a contender's figure, if it may be quoted.
     pub fn get(&self, contender: Contender) -> Option<Rounds> {
-        if contender == BEST_PLAIN {
-            return self.get(self.best_plain()?);
-        }
+        let contender = self.recorded_as(contender)?;
         if self.is_thin(contender) {
             return None;
         }
@@ -209,8 +211,21 @@ impl Row<'_> {
     }
 
     pub fn shown(&self, contender: Contender) -> Option<String> {
+        let contender = self.recorded_as(contender)?;
         let median = self.median(contender)?;
-        Some(amount(median, self.unit()) + &self.device.remark(contender, median))
+        let excess = if self.device.is_exceeded(contender, median) { "†" } else { "" };
+        let pause = if self.is_paused(contender) { "‡" } else { "" };
+        Some(amount(median, self.unit()) + excess + pause)
+    }
+
+    /// Whether the figure is a throughput, and pauses of the machine have spoiled any of its turns.
+    pub fn is_paused(&self, contender: Contender) -> bool {
+        let Some(contender) = self.recorded_as(contender) else { return false };
+        self.figures_of(contender).any(|figure| figure.is_paused && figure.better == Better::Higher)
+    }
+
+    fn recorded_as(&self, contender: Contender) -> Option<Contender> {
+        if contender == BEST_PLAIN { self.best_plain() } else { Some(contender) }
     }
 
     /// Returns how many times better the pair's first contender is, if the figure is a cost or a

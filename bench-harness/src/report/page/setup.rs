@@ -2,7 +2,7 @@
 
 use itertools::Itertools;
 
-use super::contender::{BEST_PLAIN, Contender, PLAIN_FILES, SERVERS};
+use super::contender::{BEST_PLAIN, Contender, PLAIN_FILES};
 use super::ratio::ROUNDS_MIN;
 use super::row::ExperimentFigures;
 use crate::machine::{FileSystem, UNKNOWN_REVISION};
@@ -79,15 +79,17 @@ pub fn builds(runs: &[Run]) -> String {
 }
 
 /// Returns a table that explains the name of each server that took part.
-pub fn contenders(runs: &[Run]) -> String {
+pub fn contenders(runs: &[Run], servers: &[Contender]) -> String {
     let took_part = |server: &Contender| {
         runs.iter().flat_map(|run| &run.figures).any(|figure| figure.place.engine == server.engine)
     };
-    let mut servers = SERVERS.into_iter().filter(took_part).collect_vec();
-    if PLAIN_FILES.iter().any(took_part) {
-        servers.push(BEST_PLAIN);
-    }
-    let lines = servers.iter().map(|server| vec![server.label.into(), server.meaning.into()]);
+    let has_plain_files = PLAIN_FILES.iter().any(took_part);
+    let is_shown =
+        |server: &&Contender| took_part(server) || (**server == BEST_PLAIN && has_plain_files);
+    let lines = servers
+        .iter()
+        .filter(is_shown)
+        .map(|server| vec![server.label.into(), server.meaning.into()]);
     table(&["contender", "meaning"], lines.collect())
 }
 

@@ -147,7 +147,7 @@ impl Batch {
         append.check(&options)?;
 
         let Some(limit) = options.bytes_max else { return Ok(()) };
-        let size = self.log.size_with_unfinished() + u64_of(self.builder.size() - HEADER_BYTES);
+        let size = self.log.size.with_unfinished() + u64_of(self.builder.size() - HEADER_BYTES);
         if 0 < size && limit < size + u64_of(HEADER_BYTES + append.bytes_max) {
             return Err(Error::Full { size, limit });
         }

@@ -107,7 +107,7 @@ impl OpenLog {
             Error::Io(format!("the log is offline until the store is opened again: {error}"))
         });
         self.failure.replace(result.clone().err());
-        self.start.set(None);
+        self.size.forget_start();
         self.refresh().await;
         self.is_being_cut.set(false);
         self.cut_changed.notify_waiters();

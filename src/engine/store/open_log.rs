@@ -10,7 +10,7 @@ use tokio::sync::{Mutex, Notify};
 
 use super::directory::ConfigFile;
 use super::shard::Shard;
-use super::size::{Measured, Start};
+use super::size::LogSize;
 use super::write::Write;
 use super::{Error, Log, LogOptions};
 use crate::format::batch::RecordBatch;
@@ -36,8 +36,7 @@ pub(super) struct OpenLog {
     pub was_compacted: Cell<bool>,
     /// The lost offsets that recoveries have found to be in no segment.
     holes: Vec<Range<Offset>>,
-    pub measured: Cell<Option<Measured>>,
-    pub start: Cell<Option<Start>>,
+    pub size: LogSize,
     pub begun_batches: Cell<u64>,
     finished_batches: Cell<u64>,
     batch_finished: Notify,
@@ -72,13 +71,12 @@ impl OpenLog {
         partition.follow_size_when_short();
         OpenLog {
             handle,
+            size: LogSize::new(partition.clone()),
             partition,
             options: RefCell::new(config.options()),
             config,
             was_compacted: Cell::new(stored.was_compacted),
             holes,
-            measured: Cell::new(None),
-            start: Cell::new(None),
             begun_batches: Cell::new(0),
             finished_batches: Cell::new(0),
             batch_finished: Notify::new(),
@@ -95,6 +93,20 @@ impl OpenLog {
     pub fn if_usable(self: Rc<Self>) -> Result<Rc<OpenLog>, Error> {
         let failure = self.failure.borrow().clone();
         failure.map_or(Ok(self), Err)
+    }
+
+    /// Lets the handles see where the log starts and ends, and its size.
+    pub fn publish_offsets(&self) {
+        if !self.is_being_cut.get() {
+            let cursors = self.partition.cursors();
+            self.handle.publish(cursors.log_start..cursors.high_watermark, self.size.bytes());
+        }
+    }
+
+    /// Like [`OpenLog::publish_offsets`], after the start has moved or compaction has run.
+    pub async fn refresh(&self) {
+        self.size.refresh().await;
+        self.publish_offsets();
     }
 
     /// Checks that a read may start at an offset, and returns the end of the log.
@@ -181,7 +193,7 @@ impl OpenLog {
     /// Compacts all records, with the newest. No append is in flight.
     pub async fn compact_for_room(&self) -> Result<(), Error> {
         let has_room = self.partition.compact_all().await;
-        self.start.set(None);
+        self.size.forget_start();
         self.refresh().await;
         if self.partition.state() != LogState::Serving {
             return Err(self.refusal());
@@ -223,7 +235,7 @@ impl OpenLog {
     fn free_deleted(&self) {
         let Partition { core, cell, .. } = &self.partition;
         let active_bytes = cell.log().segments().last().map_or(0, |active| active.size.0);
-        let deleted_bytes = active_bytes.saturating_sub(self.size_with_unfinished());
+        let deleted_bytes = active_bytes.saturating_sub(self.size.with_unfinished());
         if ROLL_DELETED_BYTES_MIN.max(active_bytes / 2) <= deleted_bytes {
             core.change(cell, |log| log.roll_for_deletion(now()));
         }

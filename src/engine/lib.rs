@@ -73,7 +73,7 @@ pub use store::{Error, Log, LogOptions, Pending, Record, Store, StoreOptions, St
 #[doc(inline)]
 pub use self::{format::batch::Codec, log::Durability, shard::EngineKind};
 
-/// The API under the store. [`Engine`](low_level::Engine) and [`Partition`](low_level::Partition)
+/// The API under the store. [`low_level::Engine`] and [`low_level::Partition`]
 /// work on record batches, on one thread that the caller provides.
 ///
 /// All these names also exist at the crate's root.

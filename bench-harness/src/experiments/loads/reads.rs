@@ -112,6 +112,12 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
     let mut topics = BTreeSet::new();
     for load in loads(context).iter().filter(|load| ["all", load.name].contains(&chosen)) {
         recorder.vary("load", load.name);
+        if load.name == RESTARTED && !topics.is_empty() {
+            // Each restart would otherwise close and open the partitions of the other loads.
+            servers.discard()?;
+            servers = Servers::start(context, &cores, &[])?;
+            topics.clear();
+        }
         let entrants = servers.entrants();
         if topics.insert(load.producers.topic.clone()) {
             entrants.iter().try_for_each(|entrant| prepare(context, entrant, load))?;
@@ -143,6 +149,7 @@ fn compare_after_restarts(
         let entrants = servers.entrants();
         for at in rounds::order(entrants.len(), number) {
             let entrant = &entrants[at];
+            entrant.await_topic(context, &load.producers)?;
             recorder.as_engine(entrant.name);
             Turn::take(context, entrant, load)?.record(recorder, entrant, load);
         }

@@ -30,6 +30,7 @@ use super::work::create_topic;
 use crate::cell::rounds::order;
 use crate::cell::{Context, EngineName, Mode};
 use crate::engines::server::{FLOOR, KAFKA_NO_SYNC, Server, URING_NO_SYNC, block_on};
+use crate::engines::topic::await_partitions;
 use crate::engines::usage::memory_of;
 use crate::experiments::device::{Meter, Traffic};
 use crate::experiments::load::drive::drive_whole;
@@ -232,6 +233,17 @@ impl<'a> Entrant<'a> {
         let partitions = plan.partitions;
         self.server.resume()?;
         create_topic(self.server, NewTopic { name, partitions, replication_factor: 1, configs })?;
+        self.settle(context)?;
+        self.server.pause()
+    }
+
+    /// Waits until the plan's topic serves. Kafka reports its start before it leads its partitions.
+    pub fn await_topic(&self, context: &Context, plan: &Plan) -> Result<(), ExperimentError> {
+        self.server.resume()?;
+        block_on(async {
+            let client = self.server.client().await?;
+            Ok(await_partitions(&client, &self.topic(plan), 0..plan.partitions).await?)
+        })?;
         self.settle(context)?;
         self.server.pause()
     }

@@ -132,20 +132,18 @@ fn start_floor(
     Ok(Some(floor))
 }
 
-/// Returns the bytes that the last turn of the warm-up has written.
 fn warm_up(
     context: &Context,
     cores: &Cores,
     entrant: &Entrant<'_>,
     plan: &Plan,
-) -> Result<u64, ExperimentError> {
+) -> Result<(), ExperimentError> {
     let mut bytes = 0;
     entrant.warm_up(context, cores, || {
         let turn = turn_at_full_speed(context, entrant, plan, bytes)?;
         bytes = turn.bytes();
         Ok(turn.compiler_share())
-    })?;
-    Ok(bytes)
+    })
 }
 
 fn compare_at_full_speed(
@@ -156,8 +154,14 @@ fn compare_at_full_speed(
     plan: &Plan,
 ) -> Result<(), ExperimentError> {
     let mut last_bytes = BTreeMap::new();
+    let mut calls = Vec::new();
     for entrant in entrants {
-        last_bytes.insert(entrant.name, warm_up(context, cores, entrant, plan)?);
+        if entrant.is_kafka() {
+            warm_up(context, cores, entrant, plan)?;
+        }
+        let (turn, calls_per_request) = first_turn(context, entrant, plan)?;
+        last_bytes.insert(entrant.name, turn.bytes());
+        calls.push((entrant.name, calls_per_request));
     }
     let turns = context.parameters.length("turns");
     steady::compare(context, recorder, &plan.topic, entrants, turns, |entrant| {
@@ -165,27 +169,26 @@ fn compare_at_full_speed(
         last_bytes.insert(entrant.name, turn.bytes());
         Ok(turn)
     })?;
-    for entrant in entrants {
-        recorder.as_engine(entrant.name);
-        SystemCalls::record(recorder, calls_per_request(context, entrant, plan)?);
+    for (name, calls_per_request) in calls {
+        recorder.as_engine(name);
+        SystemCalls::record(recorder, calls_per_request);
     }
     Ok(())
 }
 
-/// Runs a further turn to count its system calls, if the kernel allows that.
-fn calls_per_request(
+/// Runs a turn that warms the server up. Also returns its system calls for each request, if the
+/// kernel lets them be counted.
+fn first_turn(
     context: &Context,
     entrant: &Entrant<'_>,
     plan: &Plan,
-) -> Result<Option<f64>, ExperimentError> {
+) -> Result<(Turn, Option<f64>), ExperimentError> {
     prepare_topic(context, entrant, plan)?;
-    let mut calls = None;
-    if let Some(counter) = SystemCalls::start(entrant.server) {
-        let turn = entrant.turn(context, &limited(context, plan))?;
-        calls = counter.per_request(turn.requests());
-    }
+    let counter = SystemCalls::start(entrant.server);
+    let turn = entrant.turn(context, &limited(context, plan))?;
+    let calls = counter.and_then(|counter| counter.per_request(turn.requests()));
     entrant.delete_topic(context, plan)?;
-    Ok(calls)
+    Ok((turn, calls))
 }
 
 fn limited(context: &Context, plan: &Plan) -> Plan {

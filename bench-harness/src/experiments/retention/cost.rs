@@ -99,7 +99,7 @@ pub fn run(
     }
     recorder.table(table);
     let how = match server {
-        Some(_) => "Through the server, which in device mode has uringlog's write cache on",
+        Some(_) => "Through the server, with uringlog's write cache if appends are synced",
         None => "Through the library, without a write cache",
     };
     pictures(context, recorder, &sweep, how);

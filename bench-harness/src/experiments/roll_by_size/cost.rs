@@ -219,9 +219,9 @@ pub fn through_the_wire(context: &Context, recorder: &mut Recorder) -> Result<()
         "wire-roll-latency",
         "Appends that start a new segment, and the others",
         &format!(
-            "Through the server with one shard and default settings, which in device mode include \
-             uringlog's write cache. One producer with one request in flight sends batches of \
-             {} KiB to segments of 1 MiB.",
+            "Through the server with one shard and default settings, which include uringlog's \
+             write cache if appends are synced. One producer with one request in flight sends \
+             batches of {} KiB to segments of 1 MiB.",
             point.batch_bytes().div_ceil(1024)
         ),
         Kind::percentiles(&["wire_append_that_rolls", "wire_other_append"]),

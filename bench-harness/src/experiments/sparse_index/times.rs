@@ -237,7 +237,7 @@ pub fn pictures(recorder: &mut Recorder) {
         Picture::new(
             "fetch-latency",
             "Fetches at random offsets, from the page cache and from the device",
-            "Through the server in device mode with one shard, restarted so that its write cache \
+            "Through the server with syncs and one shard, restarted so that its write cache \
              is empty. One fetch is in flight and returns one batch of ten records. Before each \
              cold one the .log file is dropped from the page cache; its index stays in memory, \
              and the host of a virtual disk may still cache the file.",

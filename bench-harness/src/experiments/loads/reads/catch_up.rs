@@ -150,7 +150,7 @@ fn consumers(context: &Context) -> Load {
 fn notes(context: &Context, recorder: &mut Recorder) {
     let number = |name: &str| context.parameters.number(name);
     recorder.note(&format!(
-        "The light producer sends {} requests a second over {CONNECTIONS} connections to four \
+        "The producer sends {} requests a second over {CONNECTIONS} connections to four \
          partitions, each with one record of {RECORD_BYTES} bytes and `acks=all`.",
         number("request_rate"),
     ));

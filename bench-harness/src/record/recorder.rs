@@ -141,8 +141,19 @@ impl Recorder {
 
     /// Records the pauses of the turn whose figures have the current engine and parameters.
     pub fn turn(&mut self, pauses: Pauses) {
+        self.add_turn(None, pauses);
+    }
+
+    /// Like [`Recorder::latency`], for a latency that was measured in a turn of its own. The
+    /// cell's preparations then neither hide a pause nor spoil the latency.
+    pub fn latency_of_turn(&mut self, name: &str, latency: &Latency, pauses: Pauses) {
+        self.latency(name, latency);
+        self.add_turn(Some(name.to_owned()), pauses);
+    }
+
+    fn add_turn(&mut self, latency: Option<String>, pauses: Pauses) {
         let place = self.place.clone();
-        self.turns.push(Turn { place, parameters: self.parameters.clone(), pauses });
+        self.turns.push(Turn { place, parameters: self.parameters.clone(), latency, pauses });
     }
 
     /// Applies the pauses of the turns, and those of the whole cell, to the figures.

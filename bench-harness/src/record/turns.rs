@@ -5,6 +5,8 @@
 //! |---|---|
 //! | `paused_stolen`, `paused_throttled`, `paused_gaps` | the three counts |
 //! | `paused_share` | the greatest of them, as a share of the turn |
+//!
+//! If a turn has measured only one latency, the latency's name precedes these names.
 
 use std::collections::BTreeMap;
 
@@ -22,6 +24,8 @@ pub const PAUSED_GAPS: &str = "paused_gaps";
 pub struct Turn {
     pub place: Place,
     pub parameters: BTreeMap<String, Value>,
+    /// The only latency that the turn has measured. Otherwise all figures of the parameters count.
+    pub latency: Option<String>,
     pub pauses: Pauses,
 }
 
@@ -39,6 +43,7 @@ pub fn judge(figures: &mut Vec<Figure>, mut turns: Vec<Turn>, of_cell: Pauses) {
         whole_cell.get_or_insert_with(|| Turn {
             place: figure.place.clone(),
             parameters: figure.parameters.clone(),
+            latency: None,
             pauses: of_cell,
         });
     }
@@ -65,14 +70,19 @@ impl Turn {
     /// A figure that lacks one of the turn's parameters sums up several turns.
     fn has(&self, figure: &Figure) -> bool {
         let agrees = |(name, value)| self.parameters.get(name) == Some(value);
-        self.place.engine == figure.place.engine && figure.parameters.iter().all(agrees)
+        let latency_of_figure = figure.figure.rsplit_once('_').map(|(latency, _quantile)| latency);
+        let is_covered = self.latency.is_none() || self.latency.as_deref() == latency_of_figure;
+        is_covered
+            && self.place.engine == figure.place.engine
+            && figure.parameters.iter().all(agrees)
     }
 
     fn figures(&self) -> [Figure; 4] {
+        let prefix = self.latency.as_ref().map(|name| format!("{name}_")).unwrap_or_default();
         let figure = |name: &str, value: f64, unit: Unit| Figure {
             place: self.place.clone(),
             parameters: self.parameters.clone(),
-            figure: name.to_owned(),
+            figure: format!("{prefix}{name}"),
             value: value.into(),
             unit: unit.name.to_owned(),
             better: Better::None,
@@ -98,6 +108,7 @@ mod tests {
         Turn {
             place: Place::example("uring", 0),
             parameters: BTreeMap::from([("turn".to_owned(), number.into())]),
+            latency: None,
             pauses: Pauses { period: Duration::from_secs(1), gaps, ..Pauses::default() },
         }
     }
@@ -117,5 +128,18 @@ mod tests {
         assert_eq!(marks("fetch_p99"), [false]);
         assert_eq!(marks("fetch_p50"), [false, true, true]);
         assert_eq!(marks(PAUSED_SHARE), [false, true, true]);
+    }
+
+    #[test]
+    fn a_latency_with_a_turn_of_its_own_is_judged_by_that_turn_alone() {
+        for (own_ms, cell_ms, kept) in [(30, 0, "read_cold_p99"), (0, 30, "read_p99")] {
+            let [template, ..] = turn(0, 0).figures();
+            let named = |name: &str| Figure { figure: name.to_owned(), ..template.clone() };
+            let mut figures = vec![named("read_p99"), named("read_cold_p99")];
+            let own = Turn { latency: Some("read".to_owned()), ..turn(0, own_ms) };
+            judge(&mut figures, vec![own], turn(0, cell_ms).pauses);
+            let names = Vec::from_iter(figures.iter().map(|figure| figure.figure.as_str()));
+            assert_eq!(names[..2], [kept, "read_paused_share"]);
+        }
     }
 }

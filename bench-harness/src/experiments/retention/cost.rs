@@ -24,6 +24,7 @@ use crate::engines::{batches, files, library};
 use crate::experiments::page_cache::sync_file_system;
 use crate::failure::{DoingTo, ExperimentError};
 use crate::measure::u64_of;
+use crate::pauses::{PauseMeter, Pauses};
 use crate::record::picture::names;
 use crate::record::{Kind, Latency, Picture, Recorder, Table, unit};
 
@@ -148,6 +149,7 @@ struct Measured {
 struct Latencies {
     append: Latency,
     fetch: Latency,
+    pauses: Pauses,
 }
 
 impl Latencies {
@@ -176,15 +178,17 @@ async fn measure(
     let busy_log = reach.topic(&busy, 1, &[("retention.ms", NO_LIMIT)]).await?;
     let mut busy = Busy::new(context, busy_log).await?;
     let until = Instant::now() + Duration::from_millis(context.parameters.number("cost_before_ms"));
+    let meter = PauseMeter::start();
     let mut turns = busy.turns(context, || until <= Instant::now()).await?;
+    let mut before = Latencies { pauses: meter.stop(), ..Latencies::default() };
+    let meter = PauseMeter::start();
     let watch = Watch::start(&old, point);
     let progress = context.progress(point.segments, "deletion while others append and fetch");
     let expiry = old.set("retention.ms", RETENTION_MS);
     let ((), later_turns) = tokio::try_join!(expiry, busy.turns(context, || watch.is_over()))?;
     turns.extend(later_turns);
     let pass = watch.end()?;
-    let mut before = Latencies::default();
-    let mut during = Latencies::default();
+    let mut during = Latencies { pauses: meter.stop(), ..Latencies::default() };
     for turn in &turns {
         let latencies = if turn.ended < pass.began { &mut before } else { &mut during };
         latencies.record(turn);
@@ -443,10 +447,10 @@ fn is_clean(directory: &Path) -> Result<bool, ExperimentError> {
 
 fn record(point: &Point, measured: &Measured, recorder: &mut Recorder, table: &mut Table) {
     let Measured { before, during, pass, .. } = measured;
-    recorder.latency("append_before_pass", &before.append);
-    recorder.latency("append_during_pass", &during.append);
-    recorder.latency("fetch_before_pass", &before.fetch);
-    recorder.latency("fetch_during_pass", &during.fetch);
+    recorder.latency_of_turn("append_before_pass", &before.append, before.pauses);
+    recorder.latency_of_turn("append_during_pass", &during.append, during.pauses);
+    recorder.latency_of_turn("fetch_before_pass", &before.fetch, before.pauses);
+    recorder.latency_of_turn("fetch_during_pass", &during.fetch, during.pauses);
     recorder.expect("segments_deleted", measured.segments_deleted, point.segments, RULE);
     recorder.figure("segments_deleted", measured.segments_deleted, unit::COUNT);
     // It varies by a few files from round to round, so `compare` must not take it as exact.

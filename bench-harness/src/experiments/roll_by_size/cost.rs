@@ -16,6 +16,7 @@ use crate::engines::{batches, files, library};
 use crate::failure::ExperimentError;
 use crate::measure;
 use crate::measure::{f64_of, u64_of};
+use crate::pauses::PauseMeter;
 use crate::record::picture::names;
 use crate::record::{Kind, Latency, Picture, Recorder, unit};
 
@@ -194,9 +195,10 @@ pub fn through_the_wire(context: &Context, recorder: &mut Recorder) -> Result<()
     let progress = context.progress(point.turns(), "rolls, through the wire");
     let mut roll = Latency::new();
     let mut other = Latency::new();
-    let directory = block_on_last_core(async {
+    let (directory, pauses) = block_on_last_core(async {
         let settings = [("segment.bytes", SEGMENT_BYTES), ("max.message.bytes", SEGMENT_BYTES)];
         let sink = Sink::wire(&server, TOPIC, 1, &settings).await?;
+        let meter = PauseMeter::start();
         for turn in 0..point.turns() {
             context.check()?;
             let batch = batches::copy(&point.batch);
@@ -208,13 +210,13 @@ pub fn through_the_wire(context: &Context, recorder: &mut Recorder) -> Result<()
             }
             progress.advance(1);
         }
-        Ok(sink.directory(0))
+        Ok((sink.directory(0), meter.stop()))
     })?;
     // The write cache is empty only once the server has stopped.
     server.stop()?;
     verify(&directory, &point)?;
-    recorder.latency("wire_append_that_rolls", &roll);
-    recorder.latency("wire_other_append", &other);
+    recorder.latency_of_turn("wire_append_that_rolls", &roll, pauses);
+    recorder.latency_of_turn("wire_other_append", &other, pauses);
     recorder.picture(Picture::new(
         "wire-roll-latency",
         "Appends that start a new segment, and the others",

@@ -17,6 +17,7 @@ use crate::engines::{batches, files};
 use crate::experiments::page_cache;
 use crate::failure::{DoingTo, ExperimentError};
 use crate::measure::u64_of;
+use crate::pauses::PauseMeter;
 use crate::record::{Kind, Latency, Picture, Recorder, Table, Unit, unit};
 
 /// The name of the topic that [`fill`] fills.
@@ -124,15 +125,27 @@ pub async fn latencies(
     let cold = offsets(number("cold_lookups"));
     timed(context, &hot, None, &read).await?;
     timed(context, &hot, None, &find).await?;
-    recorder.latency("read_at_offset", &timed(context, &hot, None, &read).await?);
-    recorder.latency("find_timestamp", &timed(context, &hot, None, &find).await?);
+    take_turn(recorder, "read_at_offset", timed(context, &hot, None, &read)).await?;
+    take_turn(recorder, "find_timestamp", timed(context, &hot, None, &find)).await?;
     let log = sink.directory(0).join(format!("{:020}.log", 0));
     page_cache::sync_file(&log)?;
     let before = page_cache::device_bytes_of(reader);
-    let latency = timed(context, &cold, Some(log.as_path()), &read).await?;
-    recorder.latency("read_at_offset_cold", &latency);
+    let cold_reads = timed(context, &cold, Some(log.as_path()), &read);
+    take_turn(recorder, "read_at_offset_cold", cold_reads).await?;
     let bytes = page_cache::device_bytes_of(reader).saturating_sub(before) / u64_of(cold.len());
     recorder.figure("read_at_offset_cold_device_bytes", bytes, unit::BYTES.told());
+    Ok(())
+}
+
+/// Runs the lookups, and records their latency with the pauses of that time.
+async fn take_turn(
+    recorder: &mut Recorder,
+    name: &str,
+    lookups: impl Future<Output = Result<Latency, ExperimentError>>,
+) -> Result<(), ExperimentError> {
+    let meter = PauseMeter::start();
+    let latency = lookups.await?;
+    recorder.latency_of_turn(name, &latency, meter.stop());
     Ok(())
 }
 

@@ -281,10 +281,9 @@ fn histograms(
     for (request, contender) in iproduct!(requests.iter().copied(), contenders) {
         let mut files = files(source, request.latency, &picture.only);
         files.retain(|file| file.place.engine == contender.engine);
-        let is_spoiled = |file: &LatencyFile| pauses::has_spoiled(file.run, file.place);
-        let is_paused = files.iter().all(is_spoiled);
+        let is_paused = files.iter().all(pauses::has_spoiled_latency);
         if !is_paused {
-            files.retain(|file| !is_spoiled(file));
+            files.retain(|file| !pauses::has_spoiled_latency(file));
         }
         if let Some(histogram) = median_round(&files).filter(|histogram| !histogram.is_empty()) {
             distributions.push(Distribution { contender, request, histogram, is_paused });

@@ -3,12 +3,13 @@
 use super::row::amount;
 use crate::record::turns::{PAUSED_GAPS, PAUSED_SHARE, PAUSED_STOLEN, PAUSED_THROTTLED};
 use crate::record::{Figure, Place};
-use crate::report::load::Run;
+use crate::report::load::{LatencyFile, Run};
 
 /// Returns the warning, if any turn was spoiled.
 pub fn warning(runs: &[Run]) -> Option<String> {
     let named = |name: &'static str| {
-        runs.iter().flat_map(|run| &run.figures).filter(move |figure| figure.figure == name)
+        let figures = runs.iter().flat_map(|run| &run.figures);
+        figures.filter(move |figure| figure.figure.ends_with(name))
     };
     let spoiled = |name| named(name).filter(|figure| figure.is_paused).filter_map(Figure::number);
     let most = amount(spoiled(PAUSED_SHARE).reduce(f64::max)?, "ratio");
@@ -34,4 +35,15 @@ pub fn warning(runs: &[Run]) -> Option<String> {
 /// Whether pauses have spoiled a measurement of this engine and round.
 pub fn has_spoiled(run: &Run, place: &Place) -> bool {
     run.figures.iter().any(|figure| figure.is_paused && figure.place == *place)
+}
+
+/// Whether pauses have spoiled the turn in which a latency was measured.
+pub fn has_spoiled_latency(file: &LatencyFile) -> bool {
+    let median = format!("{}_p50", file.latency);
+    let mut spoiled = file.run.figures.iter().filter(|figure| figure.is_paused);
+    spoiled.any(|figure| {
+        figure.figure == median
+            && figure.place == *file.place
+            && figure.parameters == *file.parameters
+    })
 }

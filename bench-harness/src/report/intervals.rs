@@ -3,7 +3,7 @@
 
 use super::chart::factor;
 use super::draw::{MARGIN, titles};
-use super::svg::{Svg, WIDTH, count};
+use super::svg::{LINE, Svg, WIDTH, count, wrapped};
 use crate::stats::Spread;
 
 const LABEL_WIDTH: f64 = 300.0;
@@ -14,6 +14,11 @@ const ROW_HEIGHT: f64 = 17.0;
 const COLUMNS_MAX: usize = 2;
 /// The factors at which an axis may end.
 const REACHES: [f64; 7] = [2.0, 4.0, 10.0, 20.0, 50.0, 100.0, 1000.0];
+const NOTE_LETTERS: usize = 105;
+const VERDICTS_NOTE: &str =
+    "Level: they differ by less than 10 %. Undecided: the repetitions scatter too much to tell.";
+const PAUSES_NOTE: &str =
+    "‡ The machine was paused during a measurement, which lowers its throughput.";
 
 /// A chart with a line for each figure, and a column for each disk.
 pub struct RatioChart {
@@ -21,6 +26,10 @@ pub struct RatioChart {
     pub subtitle: String,
     pub columns: Vec<String>,
     pub groups: Vec<Group>,
+    /// For each column, the count of verdicts among all measured figures. The list may be empty.
+    pub tallies: Vec<String>,
+    /// Sentences that stand below the chart.
+    pub notes: Vec<String>,
 }
 
 /// Lines under a common heading.
@@ -106,17 +115,34 @@ impl RatioChart {
         let columns: Vec<usize> = (0..self.columns.len()).collect();
         for side_by_side in columns.chunks(COLUMNS_MAX) {
             let bottom = self.draw_labels(&mut svg, top + ROW_HEIGHT);
+            let tallies_at = bottom + ROW_HEIGHT + 10.0;
             for (place, column) in side_by_side.iter().enumerate() {
                 let left = LABEL_WIDTH + width * count(place);
                 let ruler = Ruler { left, right: left + width - NUMBER_WIDTH, reach: self.reach() };
                 svg.text("bold middle", (ruler.at(1.0), top), &self.columns[*column]);
                 ruler.draw(&mut svg, top + ROW_HEIGHT, bottom);
                 self.draw_marks(&mut svg, *column, &ruler, top + ROW_HEIGHT);
+                if let Some(tally) = self.tallies.get(*column) {
+                    svg.text("bold middle", (ruler.at(1.0), tallies_at), tally);
+                }
             }
             draw_legend(&mut svg, bottom + 4.0);
-            top = bottom + 2.0 * ROW_HEIGHT;
+            top = tallies_at;
+            if !self.tallies.is_empty() {
+                svg.text("bold", (MARGIN, tallies_at), "All figures, with those not shown here");
+                top += ROW_HEIGHT + 6.0;
+            }
         }
-        svg.finish(&self.title, top - ROW_HEIGHT)
+        let bottom = self.draw_notes(&mut svg, top);
+        svg.finish(&self.title, bottom)
+    }
+
+    pub fn lines(&self) -> impl Iterator<Item = &RatioLine> {
+        self.groups.iter().flat_map(|group| &group.lines)
+    }
+
+    pub fn marks(&self) -> impl Iterator<Item = &Mark> {
+        self.lines().flat_map(|line| line.marks.iter().flatten())
     }
 
     /// Returns the chart as lines for a terminal.
@@ -143,9 +169,7 @@ impl RatioChart {
     /// Returns the shortest axis that holds all medians. One wide interval is not to shrink the
     /// rest of the chart.
     fn reach(&self) -> f64 {
-        let lines = self.groups.iter().flat_map(|group| &group.lines);
-        let marks = lines.flat_map(|line| line.marks.iter().flatten());
-        let factors = marks.map(|mark| mark.ratio.median.max(mark.ratio.median.recip()));
+        let factors = self.marks().map(|mark| mark.ratio.median.max(mark.ratio.median.recip()));
         let largest = factors.fold(1.0, f64::max);
         REACHES.into_iter().find(|reach| largest <= *reach).unwrap_or(largest)
     }
@@ -171,12 +195,27 @@ impl RatioChart {
         for group in &self.groups {
             y += ROW_HEIGHT;
             for line in &group.lines {
-                if let Some(mark) = line.marks[column] {
-                    ruler.draw_mark(svg, mark, y);
+                match line.marks[column] {
+                    Some(mark) => ruler.draw_mark(svg, mark, y),
+                    None => svg.text("faint", (ruler.at(1.0) + 5.0, y), "no valid figure"),
                 }
                 y += ROW_HEIGHT;
             }
         }
+    }
+
+    /// Returns the y after the last note.
+    fn draw_notes(&self, svg: &mut Svg, mut y: f64) -> f64 {
+        let mut notes = vec![VERDICTS_NOTE];
+        notes.extend(self.notes.iter().map(String::as_str));
+        if self.marks().any(|mark| mark.is_paused) {
+            notes.push(PAUSES_NOTE);
+        }
+        for line in notes.into_iter().flat_map(|note| wrapped(note, NOTE_LETTERS)) {
+            svg.text("faint", (MARGIN, y), &line);
+            y += LINE;
+        }
+        y
     }
 }
 

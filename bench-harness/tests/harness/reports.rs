@@ -116,7 +116,7 @@ fn the_page_says_whether_the_ring_wins_loses_or_ties() {
         (
             1.05,
             "Most figures show no clear difference",
-            "wins in no row of the chart. It is level in 4 kB batches (throughput), 4 kB",
+            "no row of the chart. It is level in the throughput of 4 kB batches and 1 MB batches, and",
             "level: 1.05× (1.05 to 1.05)",
         ),
     ] {
@@ -236,10 +236,11 @@ fn the_first_chart_has_fixed_rows_and_the_counts_have_all_figures() {
 
     let page = check(&all, &["**better in 8 and worse in 1** of 9"]);
     let blocks = Vec::from_iter(page.split("\n\n"));
-    assert!(blocks[1].starts_with("Contents: [Throughput](#throughput)"), "{page}");
-    assert!(blocks[2].contains("It loses in no row of the chart."), "{page}");
-    assert!(blocks[3].ends_with("](pictures/ring.svg)"), "{page}");
+    assert!(blocks[1].contains("It loses in no row of the chart."), "{page}");
+    assert!(blocks[2].ends_with("](pictures/ring.svg)"), "{page}");
+    assert!(blocks[4].starts_with("Contents: [Throughput](#throughput)"), "{page}");
     let chart = picture(&all, "ring");
+    assert!(chart.contains(">8 better, 1 worse, of 9<"), "{chart}");
     assert!(!chart.contains("the whole machine's CPU"), "{chart}");
 }
 
@@ -337,6 +338,10 @@ fn a_second_disk_gets_its_own_figures_and_is_named_as_a_loop_device_or_a_model()
 
     let of_image = page(run.path());
     assert!(of_image.contains("**The result is mixed.**"), "{of_image}");
+    let losses = "It loses, by up to 2×, on the image loop device in the throughput of 4 kB batches \
+        and 1 MB batches, in the CPU time for 4 kB batches and 1 MB batches, and in the tail \
+        latency of 4 kB batches.";
+    assert!(of_image.contains(losses), "{of_image}");
     assert!(of_image.contains("the xfs disk, io_uring is **better in 7"), "{of_image}");
     assert!(of_image.contains("the image loop device, io_uring is **better in 0"), "{of_image}");
     assert!(of_image.contains("ext4 with a journal. It is a loop device"), "{of_image}");

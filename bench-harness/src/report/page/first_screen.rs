@@ -5,11 +5,11 @@ use itertools::Itertools;
 use super::contender::AGAINST_PLAIN;
 use super::ratios::{self, Comparison};
 use super::row::{Row, Scope};
-use super::{Page, experiments, keys};
-use crate::report::intervals::{RatioChart, RatioLine, Verdict};
+use super::{Page, experiments, findings, keys};
+use crate::report::intervals::Verdict;
 use crate::report::markdown::plain;
 
-const TITLE: &str = "What does io_uring gain? uringlog with it, against uringlog without it";
+const TITLE: &str = "What does io_uring gain? The same server with it and without it";
 const REASONS: &str = "Both are the same server with the same files, so they are level where the \
     disk or the network sets the pace. io_uring can gain where slow file operations, such as \
     deletions, run beside requests. It can lose where a request waits for a kernel worker, or \
@@ -23,7 +23,7 @@ struct Compared<'a> {
 
 pub fn add(page: &mut Page, scope: Scope) {
     let comparisons = comparisons();
-    let Some(chart) = ratios::chart(TITLE, scope, &comparisons) else { return };
+    let Some(mut chart) = ratios::chart(TITLE, scope, &comparisons) else { return };
     let mut disks = Vec::new();
     for disk in scope.disks() {
         let rows =
@@ -33,11 +33,12 @@ pub fn add(page: &mut Page, scope: Scope) {
         }
     }
     let mut sentences = vec![format!("**{}.**", answer(&disks))];
-    sentences.extend(findings(&chart));
+    sentences.extend(findings::sentences(&chart));
     sentences.push(REASONS.to_owned());
     let counts = disks.iter().map(Compared::counts).join("; on ");
     let counts =
         format!("The chart has a fixed choice of figures. Of all that was measured on {counts}.");
+    chart.tallies = disks.iter().map(Compared::tally).collect();
     page.paragraph(&sentences.join(" "));
     page.summarize(&sentences.join(" "));
     page.show_ratios("ring", &chart);
@@ -89,6 +90,12 @@ impl Compared<'_> {
         ratios.filter(|ratio| ratio.verdict == verdict).count()
     }
 
+    fn tally(&self) -> String {
+        let better = self.count(Verdict::Better);
+        let worse = self.count(Verdict::Worse);
+        format!("{better} better, {worse} worse, of {}", self.rows.len())
+    }
+
     fn counts(&self) -> String {
         let [better, worse, level, undecided] = Verdict::ALL.map(|verdict| self.count(verdict));
         format!(
@@ -97,45 +104,5 @@ impl Compared<'_> {
             self.disk,
             self.rows.len(),
         )
-    }
-}
-
-/// Returns a sentence each on the chart's gains, level results and losses.
-fn findings(chart: &RatioChart) -> Vec<String> {
-    let openings = [
-        (Verdict::Better, "io_uring wins in"),
-        (Verdict::Level, "It is level in"),
-        (Verdict::Worse, "It loses in"),
-    ];
-    let mut sentences = Vec::new();
-    let lines = || chart.groups.iter().flat_map(|group| &group.lines);
-    let mut marks = lines().flat_map(|line| line.marks.iter().flatten());
-    if marks.all(|mark| mark.verdict == Verdict::Undecided) {
-        return sentences;
-    }
-    for (verdict, opening) in openings {
-        let named = lines().filter_map(|line| name_if(chart, line, verdict)).collect_vec();
-        let list = match &named[..] {
-            [] => "no row of the chart".to_owned(),
-            [only] => only.clone(),
-            [others @ .., last] => format!("{} and {last}", others.join(", ")),
-        };
-        sentences.push(format!("{opening} {list}."));
-    }
-    sentences
-}
-
-/// Names a line if it has this verdict. One disk makes a gain or a loss, but level takes them all.
-fn name_if(chart: &RatioChart, line: &RatioLine, verdict: Verdict) -> Option<String> {
-    let agreeing =
-        line.marks.iter().positions(|mark| mark.is_some_and(|mark| mark.verdict == verdict));
-    let disks = agreeing.map(|column| plain(&chart.columns[column])).collect_vec();
-    let (load, figure) = line.label.split_once(", ")?;
-    if disks.len() == chart.columns.len() {
-        Some(format!("{load} ({figure})"))
-    } else if disks.is_empty() || verdict == Verdict::Level {
-        None
-    } else {
-        Some(format!("{load} ({figure}, on {})", disks.join(" and ")))
     }
 }

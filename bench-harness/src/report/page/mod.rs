@@ -7,6 +7,7 @@ mod contender;
 mod device;
 mod device_use;
 pub mod experiments;
+mod findings;
 mod first_screen;
 mod growth;
 mod kafka;
@@ -71,13 +72,15 @@ pub(super) fn of<'a>(runs: &[Run], layout: &'a Layout, note: &str) -> Page<'a> {
     if !note.is_empty() {
         page.paragraph(&format!("> {}", plain_paragraph(note)));
     }
-    for warning in setup::warnings(runs).into_iter().chain(pauses::warning(runs)) {
-        page.paragraph(&format!("> {warning}"));
-        page.summarize(&warning);
+    for warning in setup::warnings(runs) {
+        page.warn(&warning);
+    }
+    first_screen::add(&mut page, scope);
+    if let Some(warning) = pauses::warning(runs) {
+        page.warn(&warning);
     }
 
     let contents_at = page.text.len();
-    first_screen::add(&mut page, scope);
     page.paragraph(&setup::contenders(runs, &contender::MAIN));
     loads::throughput(&mut page, scope);
     loads::costs(&mut page, scope);
@@ -108,6 +111,11 @@ impl Page<'_> {
         if !markdown.is_empty() {
             self.text += &format!("{}\n\n", markdown.trim_end());
         }
+    }
+
+    fn warn(&mut self, markdown: &str) {
+        self.paragraph(&format!("> {markdown}"));
+        self.summarize(markdown);
     }
 
     fn summarize(&mut self, markdown: &str) {

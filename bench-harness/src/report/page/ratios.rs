@@ -30,7 +30,27 @@ pub fn chart(title: &str, scope: Scope, comparisons: &[Comparison]) -> Option<Ra
         setup::builds(scope.runs),
     );
     let columns = disks.iter().map(|disk| disk.name()).collect();
-    Some(RatioChart { title: title.to_owned(), subtitle, columns, groups })
+    let models = disks.iter().filter_map(|disk| disk.file_system?.model.as_deref());
+    let notes = models.unique().map(explain_model).collect();
+    Some(RatioChart {
+        title: title.to_owned(),
+        subtitle,
+        columns,
+        groups,
+        tallies: Vec::new(),
+        notes,
+    })
+}
+
+fn explain_model(model: &str) -> String {
+    let original = match model {
+        "cloud" => "a general-purpose cloud volume",
+        "fast-cloud" => "a fast cloud volume",
+        "card" => "an SD card",
+        "spinning" => "a hard disk",
+        _ => "a real one",
+    };
+    format!("The {model} model is a simulated disk with the latency and limits of {original}.")
 }
 
 impl Comparison {

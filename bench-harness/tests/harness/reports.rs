@@ -116,7 +116,7 @@ fn the_page_says_whether_the_ring_wins_loses_or_ties() {
         (
             1.05,
             "Most figures show no clear difference",
-            "no row of the chart. It is level in the throughput of 4 kB batches and 1 MB batches, and",
+            "no row of the chart. It is level in the throughput of 4 kB batches and 1 MB batches,",
             "level: 1.05× (1.05 to 1.05)",
         ),
     ] {
@@ -237,6 +237,7 @@ fn the_first_chart_has_fixed_rows_and_the_counts_have_all_figures() {
     let page = check(&all, &["**better in 8 and worse in 1** of 9"]);
     let blocks = Vec::from_iter(page.split("\n\n"));
     assert!(blocks[1].contains("It loses in no row of the chart."), "{page}");
+    assert!(blocks[1].contains("io_uring is more often better."), "{page}");
     assert!(blocks[2].ends_with("](pictures/ring.svg)"), "{page}");
     assert!(blocks[4].starts_with("Contents: [Throughput](#throughput)"), "{page}");
     let chart = picture(&all, "ring");
@@ -338,7 +339,7 @@ fn a_second_disk_gets_its_own_figures_and_is_named_as_a_loop_device_or_a_model()
 
     let of_image = page(run.path());
     assert!(of_image.contains("**The result is mixed.**"), "{of_image}");
-    let losses = "It loses, by up to 2×, on the image loop device in the throughput of 4 kB batches \
+    let losses = "On the image loop device, it loses by up to 2× in the throughput of 4 kB batches \
         and 1 MB batches, in the CPU time for 4 kB batches and 1 MB batches, and in the tail \
         latency of 4 kB batches.";
     assert!(of_image.contains(losses), "{of_image}");

@@ -22,40 +22,45 @@ struct Finding<'a> {
     load: &'a str,
     /// The columns that have the verdict.
     disks: Vec<usize>,
+    /// The largest factor between the two contenders in those columns.
+    factor: f64,
 }
 
-/// Returns a sentence for each of the three verdicts, unless nothing is decided.
+/// The words with which a sentence states a verdict.
+struct Wording {
+    verdict: Verdict,
+    at_start: &'static str,
+    after_disks: &'static str,
+}
+
+const WORDINGS: [Wording; 3] = [
+    Wording { verdict: Verdict::Better, at_start: "io_uring wins", after_disks: "io_uring wins" },
+    Wording { verdict: Verdict::Level, at_start: "It is level", after_disks: "it is level" },
+    Wording { verdict: Verdict::Worse, at_start: "It loses", after_disks: "it loses" },
+];
+
+/// Returns at least one sentence for each of the three verdicts, unless nothing is decided.
 pub fn sentences(chart: &RatioChart) -> Vec<String> {
     if chart.marks().all(|mark| mark.verdict == Verdict::Undecided) {
         return Vec::new();
     }
-    let openings = [
-        (Verdict::Better, "io_uring wins"),
-        (Verdict::Level, "It is level"),
-        (Verdict::Worse, "It loses"),
-    ];
-    openings.map(|(verdict, opening)| sentence(chart, verdict, opening)).into()
+    WORDINGS.iter().flat_map(|wording| of_verdict(chart, wording)).collect()
 }
 
-fn sentence(chart: &RatioChart, verdict: Verdict, opening: &str) -> String {
-    let mut findings = chart.lines().filter_map(|line| finding(line, verdict)).collect_vec();
+/// Returns a sentence for each set of disks on which rows have the verdict.
+fn of_verdict(chart: &RatioChart, wording: &Wording) -> Vec<String> {
+    let mut findings =
+        chart.lines().filter_map(|line| finding(line, wording.verdict)).collect_vec();
     // One disk makes a gain or a loss, but level takes them all.
-    if verdict == Verdict::Level {
+    if wording.verdict == Verdict::Level {
         findings.retain(|finding| finding.disks.len() == chart.columns.len());
     }
     if findings.is_empty() {
-        return format!("{opening} in no row of the chart.");
+        return vec![format!("{} in no row of the chart.", wording.at_start)];
     }
-
-    let disk_sets = findings.iter().map(|finding| &finding.disks).unique();
-    let most_disks_first = disk_sets.sorted_by_key(|disks| (Reverse(disks.len()), *disks));
-    let clauses = most_disks_first.map(|disks| clause(chart, &findings, disks)).join("; ");
-    if verdict == Verdict::Level {
-        return format!("{opening} {clauses}.");
-    }
-    let ratios = chart.marks().filter(|mark| mark.verdict == verdict).map(|mark| mark.ratio.median);
-    let largest = ratios.map(|ratio| ratio.max(ratio.recip())).fold(1.0, f64::max);
-    format!("{opening}, by up to {}×, {clauses}.", factor(largest))
+    findings.sort_by_key(|finding| (Reverse(finding.disks.len()), finding.disks.clone()));
+    let by_disks = findings.chunk_by(|one, other| one.disks == other.disks);
+    by_disks.map(|findings| sentence(chart, wording, findings)).collect()
 }
 
 fn finding(line: &RatioLine, verdict: Verdict) -> Option<Finding<'_>> {
@@ -63,26 +68,36 @@ fn finding(line: &RatioLine, verdict: Verdict) -> Option<Finding<'_>> {
     let (_, quantity) = QUANTITIES.into_iter().find(|(start, _)| figure.starts_with(start))?;
     let has_verdict = |mark: &Option<Mark>| mark.is_some_and(|mark| mark.verdict == verdict);
     let disks = line.marks.iter().positions(has_verdict).collect_vec();
-    (!disks.is_empty()).then_some(Finding { quantity, load, disks })
+    let ratios = disks.iter().filter_map(|disk| Some(line.marks[*disk]?.ratio.median));
+    let factor = ratios.map(|ratio| ratio.max(ratio.recip())).reduce(f64::max)?;
+    Some(Finding { quantity, load, disks, factor })
 }
 
-/// Lists the findings that hold on exactly these disks, and names the disks unless they are all.
-fn clause(chart: &RatioChart, findings: &[Finding], disks: &[usize]) -> String {
+/// States findings that all hold on the same disks, and names the disks unless they are all.
+fn sentence(chart: &RatioChart, wording: &Wording, findings: &[Finding]) -> String {
+    let disks = &findings[0].disks;
+    let mut text = if disks.len() == chart.columns.len() {
+        wording.at_start.to_owned()
+    } else {
+        let names = disks.iter().map(|column| plain(&chart.columns[*column])).collect_vec();
+        format!("On {}, {}", listed(&names, " and "), wording.after_disks)
+    };
+    if wording.verdict != Verdict::Level {
+        let largest = findings.iter().map(|finding| finding.factor).fold(1.0, f64::max);
+        let is_one_figure = findings.len() == 1 && disks.len() == 1;
+        let bound = if is_one_figure { "" } else { "up to " };
+        text += &format!(" by {bound}{}×", factor(largest));
+    }
+
     let mut phrases = Vec::new();
     for (_, quantity) in QUANTITIES {
         let alike = findings.iter().filter(|finding| finding.quantity == quantity);
-        let loads = alike.filter(|finding| finding.disks == disks).map(|finding| finding.load);
-        let loads = loads.collect_vec();
+        let loads = alike.map(|finding| finding.load).collect_vec();
         if !loads.is_empty() {
             phrases.push(format!("in {quantity} {}", listed(&loads, " and ")));
         }
     }
-    let places = listed(&phrases, ", and ");
-    if disks.len() == chart.columns.len() {
-        return places;
-    }
-    let names = disks.iter().map(|column| plain(&chart.columns[*column])).collect_vec();
-    format!("on {} {places}", listed(&names, " and "))
+    format!("{text} {}.", listed(&phrases, ", and "))
 }
 
 fn listed(items: &[impl AsRef<str>], before_last: &str) -> String {

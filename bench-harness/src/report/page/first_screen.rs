@@ -12,8 +12,8 @@ use crate::report::markdown::plain;
 const TITLE: &str = "What does io_uring gain? The same server with it and without it";
 const REASONS: &str = "Both are the same server with the same files, so they are level where the \
     disk or the network sets the pace. io_uring can gain where slow file operations, such as \
-    deletions, run beside requests. It can lose where a request waits for a kernel worker, or \
-    where the page cache saves its rival a trip to the disk.";
+    deletions, run beside requests. But it saves hardly any system calls, because many appends \
+    share one write anyway, and it can lose where a request waits for a kernel worker.";
 
 /// The figures of one disk that both contenders have.
 struct Compared<'a> {
@@ -33,6 +33,7 @@ pub fn add(page: &mut Page, scope: Scope) {
         }
     }
     let mut sentences = vec![format!("**{}.**", answer(&disks))];
+    sentences.extend(balance(&disks));
     sentences.extend(findings::sentences(&chart));
     sentences.push(REASONS.to_owned());
     let counts = disks.iter().map(Compared::counts).join("; on ");
@@ -82,6 +83,18 @@ fn answer(disks: &[Compared]) -> &'static str {
     } else {
         "The result is mixed"
     }
+}
+
+/// Says whether the gains or the losses are more, if there are both.
+fn balance(disks: &[Compared]) -> Option<String> {
+    let count = |verdict| disks.iter().map(|disk| disk.count(verdict)).sum::<usize>();
+    let better = count(Verdict::Better);
+    let worse = count(Verdict::Worse);
+    if better == 0 || worse == 0 || better == worse {
+        return None;
+    }
+    let side = if better < worse { "worse" } else { "better" };
+    Some(format!("Where there is a difference, io_uring is more often {side}."))
 }
 
 impl Compared<'_> {

@@ -11,9 +11,9 @@ pub fn throughput(page: &mut Page, scope: Scope) {
     }
     page.heading("Throughput");
     page.paragraph(&format!(
-        "Each server has one core. A row that counts producers has one record of 200 bytes in each \
-         request. The clients can be slower than the server, above all in reads from memory; \
-         [the appendix]({}) names what limits each load.",
+        "Each server has one core. In the rows with a number of producers, each of them sends one \
+         record of 200 bytes at a time. The clients can be slower than the server, above all in \
+         those rows and in reads from memory; [the appendix]({}) names what limits each load.",
         page.layout.tables(),
     ));
     let mut all = Vec::new();

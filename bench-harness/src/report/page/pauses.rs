@@ -25,8 +25,8 @@ pub fn warning(runs: &[Run]) -> Option<String> {
     };
     Some(format!(
         "**The machine was paused** for over 2 % of the time in {} of {} measurements, and for \
-         {most} at most. {cause}. Those measurements give no latency above the median, so a chart \
-         may lack rows, and their throughputs have a ‡.",
+         {most} at most. {cause}. Those measurements have a ‡ on their throughput, and \
+         give no latency above the median, so a p99 may rest on fewer rounds or be missing.",
         spoiled(PAUSED_SHARE).count(),
         named(PAUSED_SHARE).count(),
     ))

@@ -432,6 +432,7 @@ mod tests {
             state: state.to_owned(),
             reason: None,
             seconds: 1.0,
+            lines: None,
         };
         for (state, engine, expected) in [
             ("failed", "uring", Finding::Regression),

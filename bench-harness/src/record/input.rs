@@ -60,7 +60,7 @@ pub fn whole<T: DeserializeOwned>(path: &Path) -> Result<T, ExperimentError> {
 }
 
 /// Reads a file with one JSON value a line. An absent file has no lines. The last line may be torn
-/// by a kill, and is left out then.
+/// by a kill, and is then left out with a warning.
 pub fn each_line<T: DeserializeOwned>(path: &Path) -> Result<Vec<T>, ExperimentError> {
     let bytes = optional(path)?;
     let mut parsed = Vec::new();
@@ -70,7 +70,7 @@ pub fn each_line<T: DeserializeOwned>(path: &Path) -> Result<Vec<T>, ExperimentE
         }
         match serde_json::from_slice(line.trim_ascii_end()) {
             Ok(value) => parsed.push(value),
-            Err(_) if !line.ends_with(b"\n") => {}
+            Err(_) if !line.ends_with(b"\n") => tell_dropped(path, &[number]),
             Err(error) => {
                 // The parser has seen only this line, and so calls it the first.
                 let cause = error.to_string().replace(" at line 1 column ", " at column ");
@@ -79,6 +79,19 @@ pub fn each_line<T: DeserializeOwned>(path: &Path) -> Result<Vec<T>, ExperimentE
         }
     }
     Ok(parsed)
+}
+
+/// Tells the user the numbers of the lines that are left out of a file.
+pub fn tell_dropped(path: &Path, lines: &[u64]) {
+    const NAMED_MAX: usize = 10;
+    if lines.is_empty() {
+        return;
+    }
+    let mut numbers = lines.iter().take(NAMED_MAX).join(", ");
+    if NAMED_MAX < lines.len() {
+        numbers += &format!(" and {} more", lines.len() - NAMED_MAX);
+    }
+    Terminal::new().tell(&format!("{}: damaged lines are dropped: {numbers}", path.display()));
 }
 
 /// Reads a histogram log.

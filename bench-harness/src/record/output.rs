@@ -46,6 +46,10 @@ pub struct CellState {
     pub reason: Option<String>,
     /// The duration of the cell.
     pub seconds: f64,
+    /// The number of lines that the cell has added to [`RECORD_FILE`] and [`SERIES_FILE`]. It is
+    /// unknown in a published set, and in a run of an earlier release.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lines: Option<usize>,
 }
 
 /// The content of `run.json`.

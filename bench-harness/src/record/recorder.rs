@@ -63,6 +63,7 @@ pub struct Recorder {
     record: String,
     /// The buffered lines for [`SERIES_FILE`].
     series: String,
+    line_count: usize,
     figures: Vec<Figure>,
     turns: Vec<Turn>,
     mismatches: Vec<String>,
@@ -91,6 +92,7 @@ impl Recorder {
             started: Instant::now(),
             record: String::new(),
             series: String::new(),
+            line_count: 0,
             figures: Vec::new(),
             turns: Vec::new(),
             mismatches: Vec::new(),
@@ -286,7 +288,13 @@ impl Recorder {
         self.line(Line::Picture { experiment: self.place.experiment.clone(), picture });
     }
 
+    /// Returns the number of lines that the cell has recorded so far.
+    pub fn line_count(&self) -> usize {
+        self.line_count
+    }
+
     fn line(&mut self, line: Line) {
+        self.line_count += 1;
         match line {
             Line::Sample { .. } | Line::Event { .. } | Line::Counter { .. } => {
                 self.series += &json_line(&line);

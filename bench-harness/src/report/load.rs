@@ -7,7 +7,9 @@ use serde_json::Value;
 
 use crate::failure::{DoingTo, ExperimentError};
 use crate::noise::Noise;
-use crate::record::input::{each_line, experiment_folders, histograms, whole};
+use crate::record::input::{
+    each_line, experiment_folders, histograms, tell_missing_records, whole,
+};
 use crate::record::latency::Slice;
 use crate::record::machine::MachineRecord;
 use crate::record::output::{
@@ -34,6 +36,8 @@ pub struct Run {
     pub left_out: Vec<String>,
     /// The lines of the record and series files, by experiment.
     pub lines: BTreeMap<String, Vec<Line>>,
+    /// The number of recorded lines that those files lack, for each experiment that lacks any.
+    pub lost_lines: BTreeMap<String, usize>,
 }
 
 /// Latencies as recorded: what they are of, and where their histograms are.
@@ -87,6 +91,7 @@ impl Run {
                 lines.insert(name.to_string_lossy().into_owned(), of_experiment);
             }
         }
+        let lost_lines = lost_lines(&state, &lines);
         let name = folder.canonicalize().doing_to("find", folder)?;
         let label = name.file_name().map_or_else(String::new, |file| file.to_string_lossy().into());
         Ok(Run {
@@ -98,7 +103,21 @@ impl Run {
             figures,
             left_out: Vec::new(),
             lines,
+            lost_lines,
         })
+    }
+
+    /// Tells the user of the files and lines that the run has recorded, and that are gone.
+    pub fn tell_losses(&self) {
+        tell_missing_records(&self.folder, &self.state.cells);
+        for (experiment, count) in &self.lost_lines {
+            let path = self.folder.join(experiment);
+            Terminal::new().tell(&format!(
+                "{}: {RECORD_FILE} and {SERIES_FILE} lack {count} of the recorded lines, so \
+                 checks, notes or pictures are missing",
+                path.display()
+            ));
+        }
     }
 
     /// Drops what was recorded in cells that failed, failed a check or were cut short.
@@ -146,6 +165,20 @@ impl Run {
         });
         latencies.collect()
     }
+}
+
+/// Counts, for each experiment, the lines of its finished cells that were not `found`.
+fn lost_lines(state: &RunState, found: &BTreeMap<String, Vec<Line>>) -> BTreeMap<String, usize> {
+    let mut lost = BTreeMap::<String, usize>::new();
+    for cell in state.cells.iter().filter(|cell| cell.state == "done") {
+        let count = lost.entry(cell.place.experiment.clone()).or_default();
+        *count = count.saturating_add(cell.lines.unwrap_or(0));
+    }
+    for (experiment, count) in &mut lost {
+        *count = count.saturating_sub(found.get(experiment).map_or(0, Vec::len));
+    }
+    lost.retain(|_, count| 0 < *count);
+    lost
 }
 
 /// The lines of an experiment in all runs, each with its run.

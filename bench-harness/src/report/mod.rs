@@ -22,7 +22,6 @@ use indexmap::IndexMap;
 use itertools::Itertools;
 
 use crate::failure::{DoingTo, ExperimentError};
-use crate::record::input::tell_missing_records;
 use crate::record::output::{RUN_FILE, file_name};
 use crate::record::{Line, Picture};
 use crate::registry::EXPERIMENTS;
@@ -188,9 +187,7 @@ pub fn data_of(folder: &Path) -> PathBuf {
 fn runs(options: &Options) -> Result<Vec<Run>, ExperimentError> {
     let runs = options.folders.iter().map(|folder| Run::load(&data_of(folder)));
     let mut runs = runs.collect::<Result<Vec<Run>, ExperimentError>>()?;
-    for run in &runs {
-        tell_missing_records(&run.folder, &run.state.cells);
-    }
+    runs.iter().for_each(Run::tell_losses);
     tell_apart(&mut runs);
     for what in &options.without {
         let (label, name) = what.rsplit_once('/').unwrap_or(("", what));

@@ -13,7 +13,7 @@ use super::load::Run;
 use super::page::experiments::logs;
 use crate::failure::{DoingTo, ExperimentError};
 use crate::record::output::{MACHINE_FILE, NOISE_FILE, RECORD_FILE, RESULTS_FILE, RUN_FILE};
-use crate::record::{Line, figure, latency};
+use crate::record::{Line, Output, figure, latency};
 
 /// The set's folder for its run.
 pub const DATA: &str = "data";
@@ -82,10 +82,16 @@ fn in_the_way(path: &Path) -> ExperimentError {
 /// Copies what the page needs of a run: all figures, the first round's series, and the page's
 /// histograms, each summed over its round.
 fn condense(run: &Run, to: &Path) -> Result<(), ExperimentError> {
-    for name in [RUN_FILE, MACHINE_FILE, NOISE_FILE] {
+    for name in [MACHINE_FILE, NOISE_FILE] {
         let path = run.folder.join(name);
         put(&to.join(name), &fs::read(&path).doing_to("read", &path)?)?;
     }
+    // The set keeps only a part of each cell's lines, and gzip's checksum shows their loss.
+    let mut state = run.state.clone();
+    for cell in &mut state.cells {
+        cell.lines = None;
+    }
+    Output::reopen(to).write_state(&state)?;
     pack(&to.join(RESULTS_FILE), &figure::to_text(&run.figures))?;
     let logs = logs(run);
     for log in &logs {

@@ -245,6 +245,7 @@ impl Run {
         let pauses = PauseMeter::start();
         let outcome = self.carry_out(cell, parameters, &mut recorder);
         recorder.judge_turns(pauses.stop());
+        let lines = Some(recorder.line_count());
         let (figures, recorded) = recorder.finish();
         self.figures.extend(figures);
 
@@ -265,7 +266,7 @@ impl Run {
             Destination::SingleFile => remaining.len().to_string(),
         };
         self.terminal.tell(&format!("{shown}: {state} in {seconds:.1} s{why} ({left} left)"));
-        self.state.cells.push(CellState { place, state: state.to_owned(), reason, seconds });
+        self.state.cells.push(CellState { place, state: state.to_owned(), reason, seconds, lines });
         self.output.write_figures(&self.figures)?;
         self.output.write_state(&self.state)
     }

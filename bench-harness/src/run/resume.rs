@@ -3,17 +3,19 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use itertools::Itertools;
+use serde::de::DeserializeOwned;
 
 use super::CELL_PREFIX;
 use crate::failure::{DoingTo, ExperimentError};
-use crate::record::input::{experiment_folders, optional, tell_missing_records, whole};
+use crate::noise::Noise;
+use crate::record::input::{
+    experiment_folders, optional, tell_dropped, tell_missing_records, whole,
+};
 use crate::record::machine::MachineRecord;
 use crate::record::output::{
-    MACHINE_FILE, RECORD_FILE, RESULTS_FILE, RUN_FILE, RunState, SERIES_FILE, State,
+    MACHINE_FILE, NOISE_FILE, RECORD_FILE, RESULTS_FILE, RUN_FILE, RunState, SERIES_FILE, State,
 };
 use crate::record::{Figure, Line, Output, Place};
-use crate::terminal::Terminal;
 
 /// The option that resumes a run. It is ignored when command lines are compared.
 pub const OPTION: &str = "--resume";
@@ -58,6 +60,7 @@ pub fn reopen(
     figures.retain(|figure| is_of(&figure.place, &kept));
     tell_missing_records(folder, &state.cells);
     prune(output, &experiment_folders(folder, &state.cells)?, &kept)?;
+    mend_noise(output)?;
     remove_cells(folder)?;
     output.write_figures(&figures)?;
     Ok((state, figures))
@@ -88,23 +91,13 @@ fn is_of(place: &Place, cells: &[&Place]) -> bool {
 fn prune(output: &Output, folders: &[PathBuf], kept: &[&Place]) -> Result<(), ExperimentError> {
     for path in folders {
         for name in [RECORD_FILE, SERIES_FILE] {
-            let bytes = optional(&path.join(name))?;
-            if bytes.is_empty() {
+            if optional(&path.join(name))?.is_empty() {
                 continue;
             }
             let mut lines = String::new();
-            let mut damaged = Vec::new();
-            for (number, text) in (1..).zip(String::from_utf8_lossy(&bytes).lines()) {
-                if text.trim().is_empty() {
-                    continue;
-                }
-                let Ok(line) = serde_json::from_str::<Line>(text) else {
-                    damaged.push(number);
-                    continue;
-                };
+            for (line, text) in sound_lines::<Line>(&path.join(name))? {
                 if line.place().is_none_or(|place| is_of(place, kept)) {
-                    lines += text;
-                    lines.push('\n');
+                    lines += &text;
                 } else if let Line::Latency { file, .. } = line {
                     for end in ["hlog", "hgrm"] {
                         // The file may be gone already.
@@ -112,7 +105,6 @@ fn prune(output: &Output, folders: &[PathBuf], kept: &[&Place]) -> Result<(), Ex
                     }
                 }
             }
-            tell_dropped(&path.join(name), &damaged);
             let folder = path.file_name().unwrap_or_default().to_string_lossy();
             output.write(&format!("{folder}/{name}"), &lines)?;
         }
@@ -120,16 +112,28 @@ fn prune(output: &Output, folders: &[PathBuf], kept: &[&Place]) -> Result<(), Ex
     Ok(())
 }
 
-fn tell_dropped(path: &Path, lines: &[u64]) {
-    const NAMED_MAX: usize = 10;
-    if lines.is_empty() {
-        return;
+/// Drops the damaged lines of the calibration loop, at which the report would fail after the run.
+fn mend_noise(output: &Output) -> Result<(), ExperimentError> {
+    let lines = sound_lines::<Noise>(&output.folder().join(NOISE_FILE))?;
+    output.write(NOISE_FILE, &lines.into_iter().map(|(_, text)| text).collect::<String>())
+}
+
+/// Returns the value and the text of each line that can be parsed, and names the other lines.
+fn sound_lines<T: DeserializeOwned>(path: &Path) -> Result<Vec<(T, String)>, ExperimentError> {
+    let bytes = optional(path)?;
+    let mut sound = Vec::new();
+    let mut damaged = Vec::new();
+    for (number, text) in (1..).zip(String::from_utf8_lossy(&bytes).lines()) {
+        if text.trim().is_empty() {
+            continue;
+        }
+        match serde_json::from_str(text) {
+            Ok(value) => sound.push((value, format!("{text}\n"))),
+            Err(_) => damaged.push(number),
+        }
     }
-    let mut numbers = lines.iter().take(NAMED_MAX).join(", ");
-    if NAMED_MAX < lines.len() {
-        numbers += &format!(" and {} more", lines.len() - NAMED_MAX);
-    }
-    Terminal::new().tell(&format!("{}: damaged lines are dropped: {numbers}", path.display()));
+    tell_dropped(path, &damaged);
+    Ok(sound)
 }
 
 /// Removes the working folders that killed cells have left in the output folder.

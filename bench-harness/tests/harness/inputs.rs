@@ -96,6 +96,17 @@ fn a_missing_record_is_named() {
     assert!(page.contains("`record.jsonl` is missing: retention."), "{page}");
 }
 
+#[test]
+fn a_torn_last_line_is_named() {
+    let copy = copy_of_results(str::to_owned);
+    let path = copy.path().join("data/retention/record.jsonl");
+    let content = fs::read_to_string(&path).expect("it was copied");
+    fs::write(&path, &content[..content.len() - 5]).expect("a file");
+    let told = said(&harness(&["report", text(copy.path())]));
+    let last = content.lines().count();
+    assert!(told.contains(&format!("record.jsonl: damaged lines are dropped: {last}\n")), "{told}");
+}
+
 /// A link to itself stands for a folder without permissions, which root could read.
 #[test]
 fn a_folder_that_cannot_be_read_matters_only_if_the_run_has_used_it() {

@@ -442,7 +442,9 @@ fn a_note_starts_no_list_rule_or_code() {
 fn publish(out: &Path, figures: &[Value]) -> String {
     let name = out.file_name().expect("it has one").to_string_lossy();
     let command = format!("bench-harness figures --quick --without-kafka --out {name}");
-    record(&out.join("run-figures"), figures, &command, json!([]));
+    let cell = json!({"experiment": "costs", "engine": "uring", "tier": "device", "round": 2,
+        "file_system": "xfs", "state": "done", "seconds": 1, "lines": 7});
+    record(&out.join("run-figures"), figures, &command, json!([cell]));
     let lines = [2, 3, 4].map(|number| {
         let place = json!({"experiment": "costs", "engine": "uring", "tier": "device",
             "round": number,
@@ -451,6 +453,11 @@ fn publish(out: &Path, figures: &[Value]) -> String {
         ["table", "note"].map(|kind| format!("{{\"kind\":{kind:?},{}\n", &place.to_string()[1..]))
     });
     put(&out.join("run-figures/costs/record.jsonl"), lines.concat().concat());
+    // A published set leaves this line out.
+    let counter = json!({"kind": "counter", "experiment": "costs", "engine": "uring",
+        "tier": "device", "round": 2, "file_system": "xfs", "parameters": {}, "counter": "calls",
+        "seconds": 1, "value": 1});
+    put(&out.join("run-figures/costs/series.jsonl"), format!("{counter}\n"));
     said(&harness(&["figures", "--quick", "--without-kafka", "--out", text(out), "--resume"]))
 }
 
@@ -461,7 +468,7 @@ fn publishing_replaces_the_last_set_and_nothing_else() {
     let foreign = ["differ.md", "mine/report.md", "mine/run.json"];
     foreign.iter().for_each(|name| put(&out.join(name), "text"));
     let told = publish(out, &of(4.0, 2.0));
-    assert!(told.contains("published: "), "{told}");
+    assert!(told.contains("published: ") && !told.contains("of the recorded lines"), "{told}");
     let read = |name: &str| fs::read_to_string(out.join(name)).expect(name);
     let report = read("report.md");
     let further = read("figures.md");

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::refusal::lacks_io_uring;
-use crate::support::{files, folder, harness, json, json_lines, run, said, values};
+use crate::support::{files, folder, harness, json, json_lines, run, said, text, values};
 
 #[test]
 fn the_self_test_finds_the_delay() {
@@ -227,11 +227,17 @@ fn a_run_that_was_cut_short_is_completed() {
     let record_path = out.join("self-test/record.jsonl");
     let whole_record = fs::read_to_string(&record_path).expect("lines");
     fs::write(&record_path, format!("\u{feff}\n{{\n{whole_record}")).expect("it can be written to");
+    // The kill has also torn the last line of the calibration loop.
+    let noise = fs::read_to_string(out.join("noise.jsonl")).expect("lines");
+    fs::write(out.join("noise.jsonl"), format!("{noise}{{\"wh")).expect("it can be written to");
     let text = out.to_str().expect("a path of ours");
     let again = [&["run"], &arguments[..], &["--out", text, "--resume"]].concat();
     let output = harness(&again);
     assert!(output.status.success(), "{}", said(&output));
     assert!(said(&output).contains("record.jsonl: damaged lines are dropped: 2\n"));
+    let torn = format!("noise.jsonl: damaged lines are dropped: {}\n", noise.lines().count() + 1);
+    assert!(said(&output).contains(&torn), "{}", said(&output));
+    assert!(!said(&output).contains("of the recorded lines"), "{}", said(&output));
     assert!(said(&output).contains("cells to run: 1,"), "{}", said(&output));
     let state = json(&out.join("run.json"));
     assert_eq!(state["state"], "complete");
@@ -244,6 +250,30 @@ fn a_run_that_was_cut_short_is_completed() {
     assert_eq!(latencies, 2, "{record}");
     let output = harness(&again);
     assert!(said(&output).contains("the run is complete"), "{}", said(&output));
+}
+
+#[test]
+fn lines_that_a_run_has_lost_are_named() {
+    let folder = folder();
+    let arguments = ["offsets", "--quick", "--engines", "plain-file", "--durability", "page-cache"];
+    let (out, output) = run(folder.path(), &arguments);
+    assert!(output.status.success(), "{}", said(&output));
+    assert!(!said(&output).contains("of the recorded lines"), "{}", said(&output));
+
+    for name in ["record.jsonl", "series.jsonl"] {
+        let path = out.join("offsets").join(name);
+        let whole = fs::read_to_string(&path).expect("lines");
+        let first_line = whole.split_inclusive('\n').next().expect("a line");
+        for (rest, kept) in [("", 0), (first_line, 1)] {
+            fs::write(&path, rest).expect("it can be written to");
+            let told = said(&harness(&["report", text(&out)]));
+            let lost = whole.lines().count() - kept;
+            assert!(told.contains(&format!("lack {lost} of the recorded lines")), "{told}");
+            let page = fs::read_to_string(out.join("report.md")).expect("a page");
+            assert!(page.contains("Recorded lines are missing: offsets."), "{page}");
+        }
+        fs::write(&path, whole).expect("it can be written to");
+    }
 }
 
 #[test]

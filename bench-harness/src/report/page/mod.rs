@@ -204,6 +204,9 @@ impl Page<'_> {
             for experiment in missing_records(&run.folder, &run.state.cells) {
                 self.leave_out("Its `record.jsonl` is missing", plain(experiment));
             }
+            for experiment in run.lost_lines.keys() {
+                self.leave_out("Recorded lines are missing", plain(experiment));
+            }
             for note in run.state.skipped.iter().filter(|note| !note.contains("no such thing")) {
                 self.leave_out("Not run", plain(note));
             }

@@ -85,7 +85,8 @@ pub fn legend(rows: &[Row]) -> &'static str {
         return "";
     }
     "*The device's limit* is the disk's speed without a server. A figure with † is more than the \
-     disk can sustain: a cache took part of the load, or the disk's speed changed."
+     disk can sustain: the bytes that it needs exceed the limit by over a tenth. A cache took part \
+     of the load, or the disk's speed changed."
 }
 
 /// Describes the device's part in write throughputs whose experiment counts none of its bytes.

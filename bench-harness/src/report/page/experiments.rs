@@ -291,7 +291,7 @@ fn histograms(
     }
     let Some(first) = distributions.first() else { return };
     let title = format!("The latency of {}", first.request.label);
-    let subtitle = format!("Each curve is the median round by p90; {}", setup::subtitle(source));
+    let subtitle = format!("Each curve shows one typical round; {}", setup::subtitle(source));
     let chart = Chart { title, subtitle, panels: panels(&distributions, first.request) };
     let experiment = &source.place.experiment;
     page.show(&format!("{experiment}-latency"), &chart, &picture.see);

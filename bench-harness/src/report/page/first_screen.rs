@@ -10,10 +10,11 @@ use crate::report::intervals::Verdict;
 use crate::report::markdown::plain;
 
 const TITLE: &str = "What does io_uring gain? The same server with it and without it";
-const REASONS: &str = "Both are the same server with the same files, so they are level where the \
-    disk or the network sets the pace. io_uring can gain where slow file operations, such as \
-    deletions, run beside requests. But it saves hardly any system calls, because many appends \
-    share one write anyway, and it can lose where a request waits for a kernel worker.";
+const REASONS: &str = "The two contenders are the same server with the same files, so they are \
+    level where the disk or the network sets the pace. io_uring can gain where slow file \
+    operations, such as deletions, run beside requests. But it has few system calls to save, \
+    because many appends share one write anyway, and it can make more of them. It can also lose \
+    where a request waits for a kernel worker.";
 
 /// The figures of one disk that both contenders have.
 struct Compared<'a> {
@@ -37,8 +38,10 @@ pub fn add(page: &mut Page, scope: Scope) {
     sentences.extend(findings::sentences(&chart));
     sentences.push(REASONS.to_owned());
     let counts = disks.iter().map(Compared::counts).join("; on ");
-    let counts =
-        format!("The chart has a fixed choice of figures. Of all that was measured on {counts}.");
+    let counts = format!(
+        "The chart has a fixed choice of figures, and the gains and losses named above are among \
+         those. Of all that was measured on {counts}."
+    );
     chart.tallies = disks.iter().map(Compared::tally).collect();
     page.paragraph(&sentences.join(" "));
     page.summarize(&sentences.join(" "));

@@ -11,9 +11,11 @@ pub fn throughput(page: &mut Page, scope: Scope) {
     }
     page.heading("Throughput");
     page.paragraph(&format!(
-        "Each server has one core. In the rows with a number of producers, each of them sends one \
-         record of 200 bytes at a time. The clients can be slower than the server, above all in \
-         those rows and in reads from memory; [the appendix]({}) names what limits each load.",
+        "Each server has one core. Many producers write the 4 kB batches to every partition of a \
+         large topic, and one producer writes the 1 MB batches to a single partition. In the rows \
+         with a number of producers, each of them sends one record of 200 bytes at a time. The \
+         clients can be slower than the server, above all in those rows and in reads from memory; \
+         [the appendix]({}) describes each load, and names what limits it.",
         page.layout.tables(),
     ));
     let mut all = Vec::new();

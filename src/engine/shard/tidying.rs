@@ -57,7 +57,8 @@ impl Core {
 
 impl Partition {
     /// Rolls, and compacts all records as far as the log allows. Returns `false` if a shortage of
-    /// space or descriptors has prevented that. No append may come meanwhile.
+    /// space or descriptors, or a failure of the log, has prevented that. No append may come
+    /// meanwhile.
     pub(crate) async fn compact_all(&self) -> bool {
         let Partition { core, cell, .. } = self;
         core.change(cell, |log| log.roll_unless_empty(now()));
@@ -77,6 +78,10 @@ impl Partition {
         let Partition { core, cell, .. } = self;
         let mut is_flushed = false;
         loop {
+            // A log that has resumed since the last check serves, but may have lost its roll.
+            if self.state() != LogState::Serving || cell.log().active_base() < end {
+                return false;
+            }
             if !cell.log().is_cleaning() {
                 let Some(cleanable) = cell.log().cleanable(now()) else { return true };
                 if end <= cleanable.first_dirty || cell.is_uncleanable.get() {
@@ -96,14 +101,81 @@ impl Partition {
                     core.cleaner.look_soon();
                 }
             }
-            if self.state() != LogState::Serving {
-                return false;
-            }
             core.queue_housekeeping(cell);
             if is_flushed {
                 core.run_cleaner(now());
             }
             tokio::time::sleep(POLL_EVERY).await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::task::{Context, Waker};
+
+    use super::*;
+    use crate::EngineKind;
+    use crate::disk::faults::FaultHook;
+    use crate::format::batch::Codec;
+    use crate::format::names::TopicName;
+    use crate::format::record::{BatchBuilder, NewRecord};
+    use crate::log::Durability;
+    use crate::shard::engine::{Engine, EngineOptions, PartitionSpec};
+    use crate::shard::runtime::{self, RuntimeKind};
+
+    /// Returns whether the batch is stored.
+    async fn append(partition: &Partition) -> bool {
+        let mut batch = BatchBuilder::new(Codec::None);
+        batch.push(&NewRecord { key: Some(b"key"), ..NewRecord::value(now(), b"x") });
+        let appended = partition.append(batch.build()).expect("the log serves");
+        partition.wait_for_high_watermark(appended.due).await.is_ok()
+    }
+
+    /// Runs a test on a compacted log that has one record, and whose next write finds no space.
+    fn before_a_full_disk(test: impl AsyncFnOnce(&Partition) + 'static) {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let run = runtime::run(RuntimeKind::Tokio, async move {
+            let faults = FaultHook::new();
+            let mut options = EngineOptions::new(directory.path(), EngineKind::PlainFile);
+            options.faults = Some(faults.clone());
+            let engine = Engine::start(options).expect("plain files need nothing");
+            let topic = TopicName::new("topic").expect("a name");
+            let mut spec = PartitionSpec::new(topic, Durability::PageCache);
+            spec.config.cleanup_policy.compact = true;
+            let partition = engine.create(spec).await.expect("there is room");
+            assert!(append(&partition).await);
+            faults.fail_write(1, libc::ENOSPC);
+            test(&partition).await;
+        });
+        run.expect("the runtime starts");
+    }
+
+    #[test]
+    fn a_log_that_is_read_only_does_not_count_as_compacted() {
+        before_a_full_disk(async |partition| {
+            assert!(!append(partition).await);
+            assert!(!partition.compact_all().await);
+            partition.core.resume(now());
+            assert!(partition.compact_all().await);
+        });
+    }
+
+    #[test]
+    fn the_wait_for_a_compaction_ends_when_its_roll_is_undone() {
+        before_a_full_disk(async |partition| {
+            let mut compaction = pin!(partition.compact_all());
+            assert!(compaction.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+            // The log fails and resumes before the compaction is polled again.
+            assert!(!append(partition).await);
+            // The roll may fail before or after it has created this file.
+            let _ = std::fs::remove_file(partition.directory().join("00000000000000000001.log"));
+            partition.core.resume(now());
+            assert_eq!(partition.cell.log().active_base(), Offset(0));
+
+            let has_room = tokio::time::timeout(COMPACTION_TIME_MAX, compaction).await;
+            assert_eq!(has_room, Ok(false));
+        });
     }
 }

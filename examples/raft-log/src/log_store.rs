@@ -169,8 +169,13 @@ impl<C: RaftTypeConfig> RaftLogStorage<C> for LogStore<C> {
         // share syncs. If one fails, so do the later ones, and no entry gets a wrong offset.
         let records = entries.iter().map(encode).collect::<io::Result<Vec<_>>>()?;
         let appends = Vec::from_iter(records.into_iter().map(|record| self.entries.append(record)));
-        for (entry, append) in entries.iter().zip(appends) {
-            let offset = append.await.map_err(io::Error::other)?;
+        // Every result is awaited, because `Store::close` would report the error of a dropped one.
+        let mut results = Vec::new();
+        for append in appends {
+            results.push(append.await);
+        }
+        for (entry, result) in entries.iter().zip(results) {
+            let offset = result.map_err(io::Error::other)?;
             assert_eq!(offset, entry.index(), "openraft appends consecutive entries");
         }
         callback.io_completed(Ok(()));

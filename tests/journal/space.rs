@@ -155,6 +155,23 @@ fn nobody_waits_for_a_reserve_that_covers_nothing() {
     assert!(device.produce(1..2));
 }
 
+#[test]
+fn nobody_waits_for_a_write_out_that_another_plan_holds_up() {
+    let mut device = SlowDevice::new(1, SHORT_CACHE);
+    let number = device.world.slots[0].number;
+    let now = device.world.now;
+    assert!(device.produce(0..1));
+    device.world.shards[0].change(number, |log| log.roll_unless_empty(now));
+    assert!(device.produce(0..1));
+    let finishing = device.world.shards[0].change(number, |log| log.housekeeping(now));
+    device.background.extend(finishing);
+    assert_eq!(device.background.len(), 1, "the rolled segment is being finished");
+
+    device.own_writes = 0;
+    assert!((0..200).all(|_| device.produce(0..1)));
+    assert!(0 < device.own_writes);
+}
+
 /// Produces to one log every millisecond. Returns when its first point was reached, and how many
 /// syncs the journal had asked for by then.
 fn first_point(journal_bytes: u64) -> (u64, u64) {

@@ -15,6 +15,7 @@ use uringlog::format::durable_points::RecoveryCheckpoint;
 use uringlog::format::record::{BatchBuilder, NewRecord};
 use uringlog::log::clean::RoundEnd;
 use uringlog::log::corrupt_ranges::{Boundary, CorruptRange};
+use uringlog::log::index_page::IndexKey;
 use uringlog::log::recovery::Scrub;
 use uringlog::log::{CleanupPolicy, Durability, LogConfig, LogState};
 use uringlog::units::{ByteCount, Offset, Position, Timestamp, u64_of};
@@ -296,7 +297,9 @@ fn no_bit_of_an_offset_index_lowers_the_bound_of_a_fetch() {
         let slice = store.locate(Offset(0)).expect("it has records");
         for count in 1..=COUNT.unsigned_abs() {
             let to = Position(count * u64_of(case.batch_bytes));
-            let bound = store.log.offset_bound(slice.segment, slice.file, to);
+            let page = store.index_page(&slice, IndexKey::Position(to));
+            let segment_end = store.log.offset_bound(slice.segment, slice.file, to);
+            let bound = page.offset_bound(to).unwrap_or(segment_end);
             assert!(Offset(count) <= bound, "bit {bit}, {count} batches: {bound}");
         }
     }

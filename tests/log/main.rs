@@ -19,6 +19,7 @@ mod golden;
 mod histories;
 mod index_checks;
 mod journal_segment_syncs;
+mod many_readers;
 #[path = "../data/mounting.rs"]
 mod mounting;
 #[path = "../data/panics.rs"]

@@ -5,16 +5,18 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use smallvec::smallvec;
-use uringlog::disk::{Disk, FileId, Finished, Lane, Plan, PlanTag, Step};
+use uringlog::disk::{Disk, FileId, Finished, Lane, Place, Plan, PlanTag, Step};
 use uringlog::format::batch::{BatchHeader, Codec, RecordBatch};
+use uringlog::format::names::SegmentFile;
 use uringlog::format::record::{BatchBuilder, NewRecord};
+use uringlog::log::index_page::{IndexKey, IndexPage, PageSearch};
 use uringlog::log::{
     AppendOrigin, Appended, Durability, Located, LogConfig, LogSpec, OpenError, OpenOptions,
     Opening, PartitionLog, RecoveryReport, Slice,
 };
 use uringlog::units::{
     ByteCount, LeaderEpoch, Offset, Position, ProducerEpoch, ProducerId, Sequence, Timestamp,
-    TopicId,
+    TopicId, byte_count,
 };
 
 /// Number of the log; the tests' own reads come from another owner.
@@ -156,7 +158,13 @@ impl<D: Disk> Store<D> {
         loop {
             match self.log.locate(offset).expect("in range") {
                 Located::Empty => return None,
-                Located::Slice(slice) => return Some(slice),
+                Located::Slice(mut slice) => {
+                    if !slice.exact {
+                        let page = self.index_page(&slice, IndexKey::Offset(offset));
+                        slice.narrow(&page, offset);
+                    }
+                    return Some(slice);
+                }
                 Located::Load(plan) => {
                     let finished = self.disk.run(plan);
                     let completed = self.log.complete(finished, self.now);
@@ -165,6 +173,27 @@ impl<D: Disk> Store<D> {
                 Located::Loading => panic!("no load is under way"),
             }
         }
+    }
+
+    /// The page that a slice's index file has for a key. It is empty if the file is of no use.
+    pub fn index_page(&mut self, slice: &Slice, key: IndexKey) -> IndexPage {
+        let Some(index) = self.log.index_file(slice.segment, slice.file, key) else {
+            return IndexPage::default();
+        };
+        let name = SegmentFile::new(slice.segment, index.id.kind).to_string().into();
+        let place = Place { directory: self.log.directory().clone(), name };
+        let file = FileId { owner: READER, number: 0 };
+        let tag = PlanTag { owner: READER, lane: Lane::Read, number: 0 };
+        if self.disk.run(Plan { tag, steps: smallvec![Step::Open { file, place }] }).result.is_err()
+        {
+            return IndexPage::default();
+        }
+        let page = PageSearch::new(index, key).run(|at, bytes| {
+            bytes.copy_from_slice(&self.bytes(file, at, at + byte_count(bytes.len())));
+            Ok(())
+        });
+        self.disk.run(Plan { tag, steps: smallvec![Step::Close { file }] });
+        page.unwrap_or_default()
     }
 
     /// The bytes of a slice.

@@ -88,7 +88,7 @@ pub enum MemoryUse {
     Sockets,
     /// Pages of the page cache that a shard's spliced responses keep from being reclaimed.
     Splices,
-    /// A shard's loaded indexes of sealed segments.
+    /// A shard's cached pages of the indexes of sealed segments.
     SealedIndexes,
     /// The responses that a shard holds as a follower.
     Replication,

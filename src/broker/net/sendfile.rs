@@ -7,7 +7,7 @@ use rustix::io::Errno;
 use crate::net::response::ResponseError;
 use crate::shard::ReadSlice;
 use crate::shard::runtime::Socket;
-use crate::units::usize_of;
+use crate::units::{Position, usize_of};
 
 /// Sends a slice. Returns `false`, without having sent anything, if the slice has to be copied.
 pub(super) async fn send(
@@ -15,10 +15,11 @@ pub(super) async fn send(
     slice: &ReadSlice,
     progress: impl Fn(),
 ) -> Result<bool, ResponseError> {
-    let Some(file) = slice.hold() else { return Ok(false) };
+    let Some(mut file) = slice.hold() else { return Ok(false) };
     let mut at = slice.at.0;
     let end = (slice.at + slice.length).0;
     while at < end {
+        file.load_from(Position(at)).await;
         let count = usize_of(end - at);
         match rustix::fs::sendfile(socket, &file.descriptor, Some(&mut at), count) {
             Ok(0) => return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into()),

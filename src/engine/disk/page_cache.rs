@@ -9,12 +9,14 @@ use std::io::{self, IoSliceMut};
 use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::fd::{AsRawFd, BorrowedFd};
+use std::time::Duration;
 
 use memmap2::{MmapOptions, MmapRaw};
 use rustix::fs::{Advice, fadvise};
 use rustix::io::{Errno, ReadWriteFlags, pread, preadv2};
 
 use crate::disk::fs;
+use crate::sys::residency;
 use crate::sys::usage::device_reads;
 use crate::units::{Position, u64_of, usize_of};
 
@@ -24,9 +26,13 @@ pub(crate) const HUGE_PAGE_BYTES: u64 = 2 << 20;
 /// 512 MiB, and the kernel would read that much.
 const SMALL_PAGE_BYTES: usize = 4 << 10;
 
-/// One byte in this many is tested for its presence.
+/// A range that was found in memory counts as present for this long. The kernel may evict it at any
+/// moment, and does so while a response waits for a slow reader.
+pub(crate) const PRESENT_FOR: Duration = Duration::from_millis(50);
+
+/// One byte in this many is sampled for its presence.
 const TEST_EVERY_BYTES: usize = 256 << 10;
-/// The tests avoid the end of a range. A header walk, or the remainder of a direct write, leaves
+/// The samples avoid the end of a range. A header walk, or the remainder of a direct write, leaves
 /// single pages there.
 const UNTESTED_END_BYTES: u64 = 12 << 10;
 
@@ -38,6 +44,17 @@ const ADVICE_BYTES_MIN: usize = 128 << 10;
 pub(crate) enum Source {
     Memory,
     Device,
+}
+
+/// The result of [`presence`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Presence {
+    /// The page cache has all of the range.
+    Whole,
+    /// A read of the range may wait for the device.
+    Partial,
+    /// The file system can't tell.
+    Unknown,
 }
 
 /// Turns off the kernel's read-ahead for an open file. A file system that cannot tell what the page
@@ -57,13 +74,35 @@ pub(crate) fn lacks(file: BorrowedFd<'_>, range: Range<Position>) -> bool {
     samples.any(|at| read_without_waiting(file, at) == Err(Errno::AGAIN))
 }
 
-/// Whether samples show that a range is in memory. Returns `false` if the file system can't tell.
-pub(crate) fn has(file: BorrowedFd<'_>, range: Range<u64>) -> bool {
+/// Tests every page of a range, because direct writes between buffered ones leave small holes.
+/// Where the kernel refuses that test, samples decide, and the first missing one is loaded.
+pub(crate) fn presence(file: BorrowedFd<'_>, range: Range<u64>) -> Presence {
+    if let Some(holes) = residency::holes(file, range.clone()) {
+        return if holes.is_empty() { Presence::Whole } else { Presence::Partial };
+    }
+
     let length = range.end - range.start;
     let parts = length.div_ceil(u64_of(TEST_EVERY_BYTES));
-    // Header walks leave single pages at both ends, so each sample is the middle of its part.
-    let mut samples = (0..parts).map(|part| range.start + length * (2 * part + 1) / (2 * parts));
-    samples.all(|at| read_without_waiting(file, at) == Ok(1))
+    for part in 0..parts {
+        // Header walks leave single pages at both ends, so each sample is the middle of its part.
+        match read_without_waiting(file, range.start + length * (2 * part + 1) / (2 * parts)) {
+            Ok(1) => {}
+            Err(Errno::AGAIN) => return Presence::Partial,
+            Ok(_) | Err(_) => return Presence::Unknown,
+        }
+    }
+    Presence::Whole
+}
+
+/// Fills `bytes`, and returns whether it has. It gives up rather than wait for the device, unless
+/// the file system can't tell what the page cache lacks.
+pub(crate) fn read_unless_cold(file: BorrowedFd<'_>, at: Position, bytes: &mut [u8]) -> bool {
+    let length = bytes.len();
+    let outcome = match preadv2(file, &mut [IoSliceMut::new(bytes)], at.0, ReadWriteFlags::NOWAIT) {
+        Err(Errno::OPNOTSUPP | Errno::NOSYS) => pread(file, bytes, at.0),
+        outcome => outcome,
+    };
+    outcome == Ok(length)
 }
 
 /// Waits until the page cache has a range.
@@ -73,7 +112,11 @@ pub(crate) fn has(file: BorrowedFd<'_>, range: Range<u64>) -> bool {
 pub(crate) fn load(file: BorrowedFd<'_>, range: Range<u64>) -> io::Result<Source> {
     // On a busy processor, the device may have finished before this thread gets to wait for it.
     let reads_before = device_reads();
-    let source = load_pages(file, range)?;
+    let mut source = load_pages(file, range.clone())?;
+    // That load has waited only for samples, and a hole may lie between them.
+    for hole in residency::holes(file, range).unwrap_or_default() {
+        source = source.max(load_small_pages(file, hole)?);
+    }
     Ok(if device_reads() == reads_before { source } else { Source::Device })
 }
 
@@ -192,11 +235,11 @@ mod tests {
         file.write_all(&vec![1; 8 << 20]).expect("it is written");
         file.sync_all().expect("it is synced");
         stop_read_ahead(file.as_fd());
-        let can_tell = has(file.as_fd(), 0..1);
+        let can_tell = read_without_waiting(file.as_fd(), 0) == Ok(1);
         for range in [4_096..140_000, 1 << 20..7 << 20, 2 << 20..6 << 20] {
             fadvise(&file, 0, None, Advice::DontNeed).expect("its pages are evicted");
             let first = load(file.as_fd(), range.clone()).expect("it is there");
-            assert_eq!(has(file.as_fd(), range.clone()), can_tell);
+            assert_eq!(presence(file.as_fd(), range.clone()), Presence::Whole);
             let second = load(file.as_fd(), range).expect("it is there");
             assert_eq!((first, second == Source::Memory), (Source::Device, can_tell));
         }

@@ -51,12 +51,6 @@ pub trait PartitionInternals {
         bytes_max: ByteCount,
         at_least_one: bool,
     ) -> impl Future<Output = Result<Option<ReadSlice>, ReadError>>;
-    fn preload(
-        &self,
-        offset: Offset,
-        bytes_max: ByteCount,
-        is_awaited: bool,
-    ) -> impl Future<Output = ()>;
     fn refuse_damage(&self);
     fn refuses_reads(&self) -> bool;
     fn locate_tail(
@@ -199,15 +193,6 @@ impl PartitionInternals for Partition {
     #[inline]
     fn refuses_reads(&self) -> bool {
         Partition::refuses_reads(self)
-    }
-
-    fn preload(
-        &self,
-        offset: Offset,
-        bytes_max: ByteCount,
-        is_awaited: bool,
-    ) -> impl Future<Output = ()> {
-        Partition::preload(self, offset, bytes_max, is_awaited)
     }
 
     #[inline]

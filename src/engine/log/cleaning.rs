@@ -722,7 +722,7 @@ impl SealedSegment {
             is_log_durable: true,
             last_record: None,
             is_loading: false,
-            loaded: None,
+            indexes: None,
         }
     }
 }

@@ -23,7 +23,7 @@ pub struct Completed {
     /// The new state, if the log went out of service. Appends that were not acknowledged fail.
     pub stopped: Option<LogState>,
     /// The base offsets of sealed segments whose flush has completed. Their indexes are still in
-    /// memory, and [`PartitionLog::unload`] may now be called for them.
+    /// memory, until [`PartitionLog::drop_indexes`] or [`PartitionLog::unload`].
     pub sealed: SmallVec<[Offset; 1]>,
     /// The range of offsets whose segments compaction has replaced with one segment.
     pub swapped: Option<(Offset, Offset)>,

@@ -1,20 +1,22 @@
 //! Translates an offset into the byte range that a fetch may send.
 //!
 //! This module does no I/O. A sealed segment must be *loaded* before it is read, which means that
-//! its `.log` is open and its indexes are in memory. If it is not, the caller gets a plan to run.
+//! its `.log` is open. If it is not, the caller gets a plan to run.
+//!
+//! The results rest on the index entries that the log has in memory. Most sealed segments have
+//! none, and their reader narrows a range with a page of the index file (`index_page`).
 
 use std::cmp::Ordering;
 
-use bytes::{Bytes, BytesMut};
-
 use super::complete::Completed;
+use super::index_page::{IndexPage, index_offset, index_position};
 use super::partition::{LogState, PartitionLog, Target};
-use super::segment::{Loaded, SealedSegment, place, relative};
+use super::segment::{SealedSegment, place};
 use crate::disk::plan::Steps;
-use crate::disk::{DiskError, FileId, Finished, Lane, Plan, Step};
+use crate::disk::{FileId, Finished, Lane, Plan, Step};
 use crate::format::index;
-use crate::format::names::{FileKind, SegmentFile};
-use crate::units::{ByteCount, Offset, Position, usize_of};
+use crate::format::names::FileKind;
+use crate::units::{ByteCount, Offset, Position};
 
 /// The number of batch starts that [`Notes`] remembers in addition to the newest.
 const NOTES_MAX: usize = 32;
@@ -60,6 +62,20 @@ pub struct Slice {
     /// offsets up to the next segment are then missing: compaction has removed them, or recovery
     /// has reported them as lost.
     pub next_segment: Option<Offset>,
+}
+
+impl Slice {
+    /// Moves the start forward to the entry that a page of the segment's index has for `offset`.
+    /// The entry may be wrong, so the caller must compare it with the batch there.
+    pub fn narrow(&mut self, page: &IndexPage, offset: Offset) {
+        if let Some(entry) = page.floor_by_offset(offset)
+            && self.at < entry.at
+            && entry.at < self.end
+        {
+            self.at = entry.at;
+            self.exact = entry.last_offset == offset;
+        }
+    }
 }
 
 /// Why an offset can't be read.
@@ -250,8 +266,8 @@ impl PartitionLog {
             return load;
         }
         let segment = &self.sealed[number];
-        let (file, indexes) = segment.readable().expect("it was just loaded");
-        let start = self.read_start(segment.base, file, &indexes.offsets, offset);
+        let file = segment.log.expect("it is loaded");
+        let start = self.read_start(segment.base, file, segment.offset_index(), offset);
         let slice = Slice {
             segment: segment.base,
             file,
@@ -274,7 +290,7 @@ impl PartitionLog {
         if let Some(at) = self.notes.start_of(offset, file) {
             return ReadStart { at, exact: true };
         }
-        let relative_offset = relative(segment, offset).unwrap_or(u32::MAX);
+        let relative_offset = index_offset(segment, offset);
         match index::floor_by_offset(offset_index, relative_offset) {
             Some(entry) => ReadStart {
                 at: Position(u64::from(entry.position)),
@@ -306,7 +322,7 @@ impl PartitionLog {
             current_file = Some(self.active.files.log);
         } else {
             let Some(sealed) = self.sealed_floor_segment(slice.segment) else { return from };
-            offset_index = sealed.loaded_offset_index();
+            offset_index = sealed.offset_index();
             size = sealed.size;
             current_file = sealed.log;
         }
@@ -319,7 +335,7 @@ impl PartitionLog {
         if limit >= end {
             return end;
         }
-        let entry = index::floor_by_position(offset_index, to_index_position(limit));
+        let entry = index::floor_by_position(offset_index, index_position(limit));
         let indexed_start = entry.map_or(Position(0), |entry| Position(u64::from(entry.position)));
         let noted_start = self.notes.floor(slice.file, limit).unwrap_or(Position(0));
         indexed_start.max(noted_start).max(from)
@@ -332,16 +348,21 @@ impl PartitionLog {
         file: FileId,
         to: Position,
     ) -> Option<Position> {
-        if self.open_log(segment) != Some(file) {
-            return None;
-        }
-        let offset_index = if segment == self.active.base {
-            self.active.index.offsets.as_slice()
-        } else {
-            self.sealed_floor_segment(segment)?.loaded_offset_index()
-        };
-        let entry = index::upper_position(offset_index, to_index_position(to))?;
+        let offset_index = self.offset_index_in_memory(segment, file);
+        let entry = index::upper_position(offset_index, index_position(to))?;
         Some(Position(entry.position.into()))
+    }
+
+    /// The offset index of a segment that still has this `.log`. It is empty if it is only in its
+    /// file.
+    pub(super) fn offset_index_in_memory(&self, segment: Offset, file: FileId) -> &[u8] {
+        if self.open_log(segment) != Some(file) {
+            return &[];
+        }
+        if segment == self.active.base {
+            return &self.active.index.offsets;
+        }
+        self.sealed_floor_segment(segment).map_or(&[], SealedSegment::offset_index)
     }
 
     /// Returns an offset that is greater than that of every record before `to` in a segment
@@ -354,50 +375,14 @@ impl PartitionLog {
             // Compaction has replaced the file.
             return self.cursors().next;
         }
-        let position = to_index_position(to);
-        if segment == self.active.base {
-            let entry = index::upper_position(&self.active.index.offsets, position);
-            return entry.map_or(self.cursors().next, |entry| entry.offset(segment));
+        let offset_index = self.offset_index_in_memory(segment, file);
+        if let Some(entry) = index::upper_position(offset_index, index_position(to)) {
+            return entry.offset(segment);
         }
-
-        // The index of a sealed segment may be damaged, so the bound comes from the second entry at
-        // or after `to`. The entries are in order, so the bound holds even if one of the two is
-        // wrong.
-        let Some(sealed) = self.sealed_floor_segment(segment) else { return self.cursors().next };
-        let offset_index = sealed.loaded_offset_index();
-        let first = index::upper_position(offset_index, position);
-        let second =
-            first.and_then(|first| index::upper_position(offset_index, first.position + 1));
-        second.map_or(sealed.next_base, |entry| entry.offset(segment))
-    }
-
-    /// The last entry at or before `limit` in the offset index of a sealed segment. Startup accepts
-    /// that index without reading it, so the caller must check that the batch at the entry's
-    /// position has the entry's offset.
-    pub(crate) fn sealed_entry(
-        &self,
-        segment: Offset,
-        file: FileId,
-        limit: Position,
-    ) -> Option<(Offset, Position)> {
-        if segment == self.active.base {
-            return None;
+        match self.sealed_number_of_base(segment) {
+            Some(number) => self.sealed[number].next_base,
+            None => self.cursors().next,
         }
-        let (current_file, indexes) = self.sealed_floor_segment(segment)?.readable()?;
-        if current_file != file {
-            return None;
-        }
-        let entry = index::floor_by_position(&indexes.offsets, to_index_position(limit))?;
-        Some((entry.offset(segment), Position(entry.position.into())))
-    }
-
-    /// Whether the load of a segment has found an index file with bytes but no usable entries.
-    pub(crate) fn has_refused_index(&self, segment: Offset) -> bool {
-        let Some(sealed) = self.sealed_floor_segment(segment) else { return false };
-        let Some(indexes) = &sealed.loaded else { return false };
-        let refused_offset_index = sealed.index_bytes > 0 && indexes.offsets.is_empty();
-        let refused_time_index = sealed.time_index_bytes > 0 && indexes.times.is_empty();
-        refused_offset_index || refused_time_index
     }
 
     /// Remembers that the batch with `offset` starts exactly at `at`, for the fetch that follows.
@@ -406,7 +391,7 @@ impl PartitionLog {
     }
 
     /// The `.log` of the segment with this base offset, if that file is open.
-    pub(super) fn open_log(&self, segment: Offset) -> Option<FileId> {
+    pub(crate) fn open_log(&self, segment: Offset) -> Option<FileId> {
         if segment == self.active.base {
             return Some(self.active.files.log);
         }
@@ -418,7 +403,7 @@ impl PartitionLog {
     /// [`Located::Load`] with a plan that loads the segment, or [`Located::Loading`].
     pub(super) fn ensure_loaded(&mut self, number: usize) -> Option<Located> {
         let segment = &self.sealed[number];
-        if segment.readable().is_some() {
+        if segment.log.is_some() {
             return None;
         }
         if segment.is_loading || self.is_swapping(segment.base) {
@@ -426,86 +411,35 @@ impl PartitionLog {
         }
 
         let base = segment.base;
-        let index_bytes = segment.index_bytes;
-        let time_index_bytes = segment.time_index_bytes;
-        let mut steps = Steps::new();
-        if segment.log.is_none() {
-            let file = self.new_file();
-            steps.push(Step::Open { file, place: place(&self.directory, base, FileKind::Log) });
-        }
-        self.push_index_load(&mut steps, base, FileKind::Index, index_bytes);
-        self.push_index_load(&mut steps, base, FileKind::TimeIndex, time_index_bytes);
-
-        if steps.is_empty() {
-            // The `.log` is open already, and both indexes are empty.
-            self.sealed[number].set_loaded(None, Loaded::default());
-            return None;
-        }
-        self.sealed[number].is_loading = true;
-        Some(Located::Load(Plan { tag: self.tag(Lane::Read, base.0), steps }))
-    }
-
-    /// Adds the steps that read a whole index file, unless the index is empty.
-    fn push_index_load(&mut self, steps: &mut Steps, base: Offset, kind: FileKind, length: u32) {
-        if length == 0 {
-            return;
-        }
         let file = self.new_file();
-        let bytes = BytesMut::zeroed(usize_of(u64::from(length)));
-        steps.push(Step::Open { file, place: place(&self.directory, base, kind) });
-        steps.push(Step::Read { file, at: Position(0), bytes });
-        steps.push(Step::Close { file });
+        let open = Step::Open { file, place: place(&self.directory, base, FileKind::Log) };
+        self.sealed[number].is_loading = true;
+        let tag = self.tag(Lane::Read, base.0);
+        Some(Located::Load(Plan { tag, steps: Steps::from_iter([open]) }))
     }
 
     /// Applies the outcome of a plan from [`PartitionLog::ensure_loaded`].
     pub(super) fn complete_load(&mut self, finished: Finished) -> Completed {
         let Finished { plan, result } = finished;
-        let successful_steps = match result {
-            Ok(()) => &plan.steps[..],
-            Err(failure) => &plan.steps[..failure.step],
-        };
-
+        let file = if result.is_ok() { opened(&plan.steps).next() } else { None };
         let Some(number) = self.sealed_number_of_base(Offset(plan.tag.number)) else {
             // Retention has deleted the segment meanwhile.
-            self.housekeeping.close_later(opened(successful_steps));
+            self.housekeeping.close_later(file.into_iter());
             return Completed::default();
         };
         let segment = &mut self.sealed[number];
-        if segment.trust.is_load_stale {
-            // A rebuild has replaced the indexes that the plan has read. The readers load again.
-            segment.trust.is_load_stale = false;
-            segment.is_loading = false;
-            self.housekeeping.close_later(opened(successful_steps));
-            return Completed::default();
-        }
-        if let Err(failure) = result {
-            self.housekeeping.close_later(opened(successful_steps));
-            return self.load_failed(number, &plan.steps[..=failure.step], failure.error);
-        }
-
-        segment.apply_load(plan);
-        Completed::default()
+        segment.is_loading = false;
+        segment.log = segment.log.or(file);
+        Completed { load_failed: result.err().map(|failure| failure.error), ..Completed::default() }
     }
 
-    /// Handles a load that has failed at the last of `steps`. If an index is missing or too short,
-    /// the segment is read without indexes until the rebuild. Any other error fails the read.
-    fn load_failed(&mut self, number: usize, steps: &[Step], error: DiskError) -> Completed {
-        let segment = &mut self.sealed[number];
-        segment.is_loading = false;
-        let failed_file = steps.iter().rev().find_map(|step| match step {
-            Step::Open { place, .. } => SegmentFile::parse(&place.name),
-            _ => None,
-        });
-        if let Some(file) = failed_file
-            && file.kind != FileKind::Log
-            && matches!(error, DiskError::NotFound | DiskError::UnexpectedEnd)
-        {
-            segment.index_bytes = 0;
-            segment.time_index_bytes = 0;
-            self.rebuild_indexes(file.base, &[file.kind]);
-            return Completed::default();
+    /// Drops the indexes of a flushed segment from memory. Its `.log` stays open.
+    pub fn drop_indexes(&mut self, segment: Offset) {
+        let Some(number) = self.sealed_number_of_base(segment) else { return };
+        let sealed = &mut self.sealed[number];
+        if sealed.unflushed.is_none() {
+            sealed.indexes = None;
         }
-        Completed { load_failed: Some(error), ..Completed::default() }
     }
 
     /// Drops a sealed segment's indexes from memory, and returns the plan that closes its `.log`.
@@ -516,7 +450,7 @@ impl PartitionLog {
         if sealed.unflushed.is_some() || sealed.is_loading {
             return None;
         }
-        sealed.loaded = None;
+        sealed.indexes = None;
         let file = sealed.log.take()?;
         let steps = Steps::from_iter([Step::Close { file }]);
         Some(Plan { tag: self.tag(Lane::Read, u64::MAX), steps })
@@ -536,74 +470,15 @@ impl Target {
 }
 
 impl SealedSegment {
-    /// The open `.log` and the indexes, if the segment is loaded.
-    pub(super) fn readable(&self) -> Option<(FileId, &Loaded)> {
-        self.log.zip(self.loaded.as_deref())
+    /// The offset index, or an empty one if it is only in its file.
+    pub(super) fn offset_index(&self) -> &[u8] {
+        self.indexes.as_ref().map_or(&[], |indexes| &indexes.offsets)
     }
 
-    /// The offset index, or an empty one if the segment is not loaded.
-    fn loaded_offset_index(&self) -> &[u8] {
-        match &self.loaded {
-            Some(indexes) => &indexes.offsets,
-            None => &[],
-        }
+    /// The time index, or an empty one if it is only in its file.
+    pub(super) fn time_index(&self) -> &[u8] {
+        self.indexes.as_ref().map_or(&[], |indexes| &indexes.times)
     }
-
-    fn set_loaded(&mut self, opened_log: Option<FileId>, indexes: Loaded) {
-        self.is_loading = false;
-        self.log = self.log.or(opened_log);
-        self.loaded = Some(Box::new(indexes));
-    }
-
-    /// Takes over the file and the buffers of a successful load. An invalid index is replaced by an
-    /// empty one, since a scan from the start of the segment finds every batch, only more slowly.
-    fn apply_load(&mut self, plan: Plan) {
-        let mut steps = plan.steps.into_iter();
-        let mut opened_log = None;
-        // If the `.log` was closed, the first step has opened it.
-        if self.log.is_none()
-            && let Some(Step::Open { file, .. }) = steps.next()
-        {
-            opened_log = Some(file);
-        }
-
-        // The plan has one read for each index that is not empty.
-        let mut buffers = steps.filter_map(|step| match step {
-            Step::Read { bytes, .. } => Some(bytes.freeze()),
-            _ => None,
-        });
-        let offset_file = if self.index_bytes > 0 { buffers.next() } else { None };
-        let time_file = if self.time_index_bytes > 0 { buffers.next() } else { None };
-        let indexes = Loaded {
-            offsets: valid_offset_index(&offset_file.unwrap_or_default(), self.size),
-            times: valid_time_index(&time_file.unwrap_or_default()),
-        };
-        self.set_loaded(opened_log, indexes);
-    }
-}
-
-/// Returns the used part of an offset index file. The result is empty if the entries are out of
-/// order or point beyond the end of the `.log`.
-fn valid_offset_index(file: &Bytes, log_size: ByteCount) -> Bytes {
-    let entries = file.slice(..index::offset_index_used(file));
-    let last_entry = index::offset_entries(&entries).next_back();
-    let is_within_log = last_entry.is_none_or(|entry| u64::from(entry.position) < log_size.0);
-    if is_within_log && index::check_offset_index(&entries).is_ok() {
-        entries
-    } else {
-        Bytes::new()
-    }
-}
-
-/// Returns the used part of a time index file. The result is empty if the entries are out of order.
-fn valid_time_index(file: &Bytes) -> Bytes {
-    let entries = file.slice(..index::time_index_used(file));
-    if index::check_time_index(&entries).is_ok() { entries } else { Bytes::new() }
-}
-
-/// Converts a position to the 32 bits of an index entry, saturating.
-fn to_index_position(position: Position) -> u32 {
-    u32::try_from(position.0).unwrap_or(u32::MAX)
 }
 
 /// The files that these steps open and do not close.

@@ -63,6 +63,8 @@ mod leading;
 
 pub mod locate;
 
+pub mod index_page;
+
 pub mod corrupt_ranges;
 
 mod stored;

@@ -423,7 +423,7 @@ impl PartitionLog {
         self.check_serving().err()
     }
 
-    /// The memory that the indexes of a sealed segment take, if they are loaded.
+    /// The memory that the indexes of a sealed segment take, if its `.log` is open.
     pub fn loaded_bytes(&self, base: Offset) -> Option<ByteCount> {
         self.sealed_with_base(base)?.loaded_bytes()
     }
@@ -562,10 +562,10 @@ impl PartitionLog {
 }
 
 impl SealedSegment {
-    /// The memory that the segment's indexes take, or `None` while they are not loaded.
+    /// The memory that the segment's indexes take, or `None` while its `.log` is closed.
     fn loaded_bytes(&self) -> Option<ByteCount> {
-        let loaded = self.loaded.as_ref()?;
-        Some(byte_count(loaded.offsets.len() + loaded.times.len()))
+        let bytes = self.offset_index().len() + self.time_index().len();
+        self.log.map(|_| byte_count(bytes))
     }
 
     /// The segment as retention sees it.

@@ -33,7 +33,7 @@ pub struct Scan {
     pub segment: Offset,
     /// The segment's open `.log`.
     pub file: FileId,
-    /// The start of the first batch to examine.
+    /// The start of the first batch to examine, by the index entries that the log has in memory.
     pub from: Position,
     /// The readable end of the segment.
     pub to: Position,
@@ -61,16 +61,6 @@ struct SearchedSegment<'a> {
     size: ByteCount,
     offset_index: &'a [u8],
     time_index: &'a [u8],
-}
-
-/// The entry of a time index from which a scan starts.
-pub(crate) struct StartEntry {
-    pub timestamp: Timestamp,
-    pub offset: Offset,
-    /// A position before the first batch with that timestamp. It comes from the preceding entry,
-    /// because this entry is the one in doubt. If the preceding entry is wrong instead, its offset
-    /// is still before this entry's, so the position is early enough in both cases.
-    pub verify_from: Position,
 }
 
 impl PartitionLog {
@@ -102,30 +92,6 @@ impl PartitionLog {
     pub(crate) fn sealed_of(&self, scan: &Scan) -> Option<SegmentInfo> {
         let number = self.sealed_number_of_base(scan.segment)?;
         Some(self.sealed[number].info())
-    }
-
-    /// Lets the caller verify the time index entry that determined the start of a scan in a sealed
-    /// segment.
-    pub(crate) fn time_entry_of(&self, scan: &Scan) -> Option<StartEntry> {
-        let base = scan.segment;
-        let number = self.sealed_number_of_base(base)?;
-        let (_, indexes) = self.sealed[number].readable()?;
-        let entry = index::floor_by_timestamp(&indexes.times, scan.timestamp.0)?;
-
-        let previous_entry = index::floor_by_timestamp(&indexes.times, entry.timestamp - 1);
-        let previous_offset = previous_entry.map_or(base, |previous| previous.offset(base));
-        let verify_from = floor_position(&indexes.offsets, base, previous_offset);
-
-        let entry_offset = entry.offset(base);
-        if entry_offset <= scan.offset_min {
-            // The scan starts from the log start offset, and does not depend on the entry.
-            return None;
-        }
-        Some(StartEntry {
-            timestamp: Timestamp(entry.timestamp),
-            offset: entry_offset,
-            verify_from,
-        })
     }
 
     /// Searches for the first record with the largest timestamp among the readable records. A
@@ -210,13 +176,12 @@ impl PartitionLog {
                 time_index: &self.active.index.times,
             };
         };
-        let (file, indexes) = sealed.readable().expect("it was just loaded");
         SearchedSegment {
             base: sealed.base,
-            file,
+            file: sealed.log.expect("it is loaded"),
             size: sealed.size,
-            offset_index: &indexes.offsets,
-            time_index: &indexes.times,
+            offset_index: sealed.offset_index(),
+            time_index: sealed.time_index(),
         }
     }
 }

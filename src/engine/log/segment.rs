@@ -727,11 +727,7 @@ impl ActiveSegment {
             is_log_durable: false,
             last_record: None,
             is_loading: false,
-            // The indexes stay in memory, because consumers often lag only a little behind a roll.
-            loaded: Some(Box::new(Loaded {
-                offsets: Bytes::copy_from_slice(&self.index.offsets),
-                times: Bytes::copy_from_slice(&self.index.times),
-            })),
+            indexes: Some(Box::new(self.index.clone())),
         }
     }
 
@@ -785,8 +781,8 @@ pub(super) fn snapshot_steps(file: FileId, place: Place, bytes: Bytes) -> [Step;
     ]
 }
 
-/// A segment that takes no more appends. It needs less than a kilobyte of memory while its indexes
-/// are not loaded.
+/// A segment that takes no more appends. It needs less than a kilobyte of memory once it has
+/// dropped its indexes.
 #[derive(Debug)]
 pub(super) struct SealedSegment {
     pub base: Offset,
@@ -813,9 +809,11 @@ pub(super) struct SealedSegment {
     /// The newest record of the commit journal that may have data of this segment. Until the
     /// journal has dropped that record, a replay would write into the segment again.
     pub last_record: Option<u64>,
-    /// Whether a plan that loads the indexes is in flight.
+    /// Whether a plan that opens the `.log` is in flight.
     pub is_loading: bool,
-    pub loaded: Option<Box<Loaded>>,
+    /// The indexes from the time as the active segment. Their files are complete only after the
+    /// flush, and from then on readers can search the files.
+    pub indexes: Option<Box<IndexBytes>>,
 }
 
 const _: () = assert!(size_of::<SealedSegment>() < 512);
@@ -825,13 +823,6 @@ const _: () = assert!(size_of::<SealedSegment>() < 512);
 pub(super) struct Extras {
     pub snapshot: bool,
     pub txn_index: bool,
-}
-
-/// Both indexes of a sealed segment, which stay in memory until the segment is unloaded.
-#[derive(Debug, Default)]
-pub(super) struct Loaded {
-    pub offsets: Bytes,
-    pub times: Bytes,
 }
 
 /// Converts the length of an index to 32 bits.

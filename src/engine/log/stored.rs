@@ -5,6 +5,7 @@
 use std::ops::Range;
 
 use super::corrupt_ranges::Boundary;
+use super::index_page::{IndexPage, IndexedBatch, index_position};
 use super::partition::{LogState, PartitionLog};
 use super::retention::SegmentInfo;
 use crate::disk::FileId;
@@ -72,44 +73,44 @@ impl PartitionLog {
         start..end
     }
 
-    /// Returns a sample of the index entries that lie after `after` and at or before `at`, as pairs
-    /// of offset and position. The sample runs backwards from `at`, and each entry is at least
-    /// twice as far from `at` as the previous entry.
+    /// Returns a sample of the index entries that lie within `range`, or at its end. The sample
+    /// runs backwards from that end, and each entry is at least twice as far from it as the
+    /// previous entry. The entries come from memory, or else from `page`.
     pub(crate) fn entries_before(
         &self,
         segment: Offset,
         file: FileId,
-        after: Position,
-        at: Position,
-    ) -> Vec<(Offset, Position)> {
+        page: &IndexPage,
+        range: Range<Position>,
+    ) -> Vec<IndexedBatch> {
         let mut entries = Vec::new();
-        let mut limit = at;
-        while let Some((offset, position)) = self.floor_entry(segment, file, limit) {
-            if position <= after {
+        let mut limit = range.end;
+        while let Some(entry) = self.floor_entry(segment, file, page, limit) {
+            if entry.at <= range.start {
                 break;
             }
-            entries.push((offset, position));
+            entries.push(entry);
 
-            let distance = at.0.saturating_sub(position.0);
-            let Some(next_limit) = position.0.checked_sub(distance + 1) else { break };
+            let distance = range.end.0.saturating_sub(entry.at.0);
+            let Some(next_limit) = entry.at.0.checked_sub(distance + 1) else { break };
             limit = Position(next_limit);
         }
         entries
     }
 
-    /// The offset and position of a segment's last index entry at or before `limit`.
+    /// A segment's last index entry at or before `limit`, from memory or else from `page`.
     pub(crate) fn floor_entry(
         &self,
         segment: Offset,
         file: FileId,
+        page: &IndexPage,
         limit: Position,
-    ) -> Option<(Offset, Position)> {
-        if segment != self.active.base {
-            return self.sealed_entry(segment, file, limit);
+    ) -> Option<IndexedBatch> {
+        let offset_index = self.offset_index_in_memory(segment, file);
+        match index::floor_by_position(offset_index, index_position(limit)) {
+            Some(entry) => Some(IndexedBatch::of(segment, entry)),
+            None => page.floor_by_position(limit),
         }
-        let limit = u32::try_from(limit.0).unwrap_or(u32::MAX);
-        let entry = index::floor_by_position(&self.active.index.offsets, limit)?;
-        Some((entry.offset(segment), Position(entry.position.into())))
     }
 
     /// The sealed segment with this base, if the plan that ends its `.log` has completed.

@@ -81,6 +81,7 @@ pub use setup::{RingOptions, SetupFlags};
 pub(crate) use shared_descriptor::SharedDescriptor;
 pub(crate) use socket_set::SocketSet;
 #[doc(hidden)]
+pub(crate) use splice::SpliceRange;
 pub use splice::{SendError, SendFinished, SpliceFile, TRANSFERS_MAX};
 #[doc(hidden)]
 pub use writeback::sync_range;

@@ -9,8 +9,8 @@
 //! peer stalls for ever ends when the caller shuts the socket down.
 //!
 //! The ring passes each splice to a kernel worker, which only pays if the splice waits for the
-//! device. So the ring's own thread makes the system calls for a hop that it has just found in
-//! memory, and also if the kernel can start no worker.
+//! device. So the ring's own thread makes the system calls if the whole range is in memory, and
+//! also if the kernel can start no worker.
 //!
 //! # Sharing the pipes
 //!
@@ -70,6 +70,15 @@ impl From<FileId> for SpliceFile {
     }
 }
 
+/// The bytes that a transfer sends.
+pub(crate) struct SpliceRange {
+    pub file: SpliceFile,
+    pub at: Position,
+    pub length: ByteCount,
+    /// The time until which the range counts as in memory, if a test has found it there.
+    pub in_memory_until: Option<Instant>,
+}
+
 /// The outcome of a transfer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SendFinished {
@@ -113,6 +122,7 @@ struct Transfer {
     /// The file as the caller has named it.
     file: SpliceFile,
     source: SpliceFile<FileSlot>,
+    filler: Filler,
     /// The position in the file of the next byte that goes into a pipe.
     at: u64,
     /// The bytes of the range that have not gone into a pipe yet.
@@ -128,6 +138,17 @@ struct Transfer {
     waits_for_socket: bool,
     /// The number of transient failures since the socket last took bytes.
     retries: u32,
+}
+
+/// The thread that moves a transfer's bytes from the file into pipes.
+#[derive(Clone, Copy, Debug)]
+enum Filler {
+    /// The range has yet to be tested.
+    Undecided,
+    /// The range was found in memory, so the ring's own thread does it until this time.
+    OwnThread { until: Instant },
+    /// A part of the range may be only on the device, so a kernel worker does it.
+    Worker,
 }
 
 /// The next action of a transfer.
@@ -400,11 +421,17 @@ impl RingDisk {
         socket: BorrowedFd<'_>,
         token: u64,
     ) {
+        let source = SpliceRange { file: file.into(), at, length, in_memory_until: None };
+        self.send_range(source, socket, token);
+    }
+
+    /// Like [`RingDisk::send_slice`], for a caller that may have tested the range already.
+    pub(crate) fn send_range(&mut self, range: SpliceRange, socket: BorrowedFd<'_>, token: u64) {
+        let SpliceRange { file, at, length, in_memory_until } = range;
         if let Err(error) = self.check_can_send(socket) {
             self.report_send(token, Err(error));
             return;
         }
-        let file = file.into();
         let source = match self.pin_source(file.clone()) {
             Ok(source) => source,
             Err(error) => {
@@ -418,6 +445,7 @@ impl RingDisk {
             socket: socket.as_raw_fd(),
             file,
             source,
+            filler: in_memory_until.map_or(Filler::Undecided, |until| Filler::OwnThread { until }),
             at: at.0,
             bytes_in_file: length.0,
             bytes_in_pipe: 0,

@@ -20,7 +20,7 @@ use crate::shard::journals::nonce;
 use crate::shard::partition::PartitionCell;
 use crate::shard::retention_log::RetentionLog;
 use crate::shard::runtime;
-use crate::units::{Offset, Timestamp, u64_of};
+use crate::units::{Timestamp, u64_of};
 
 /// The interval between checks for due work. Delays of deletion and flushing have this resolution.
 const TICK_INTERVAL: Duration = Duration::from_millis(200);
@@ -325,28 +325,10 @@ impl Core {
         if let Some((from, to)) = completed.swapped {
             self.sealed.borrow_mut().forget_range(cell.number, from, to);
         }
-        // Readers are often still in the segment that was just sealed, so its files stay open and
-        // its indexes stay in memory.
-        if !completed.sealed.is_empty() {
-            self.note_loaded(cell, &completed.sealed);
-        }
-    }
-
-    /// Counts loaded segments of a log against the shard's limits. If that exceeds the limits, the
-    /// least recently read segments are unloaded.
-    pub(crate) fn note_loaded(&self, cell: &PartitionCell, segments: &[Offset]) {
-        for &segment in segments {
-            self.note_segment(cell, segment);
-        }
-        let evicted = self.sealed.borrow_mut().over_limit();
-        for (log_number, segment) in evicted {
-            self.unload(log_number, segment);
-        }
-    }
-
-    fn note_segment(&self, cell: &PartitionCell, segment: Offset) {
-        if let Some(bytes) = cell.log().loaded_bytes(segment) {
-            self.sealed.borrow_mut().note(cell.number, segment, bytes);
+        // Readers are often still in a segment that was just sealed, so its `.log` stays open.
+        for &segment in &completed.sealed {
+            cell.log_mut().drop_indexes(segment);
+            self.note_loaded(cell, segment);
         }
     }
 
@@ -466,21 +448,6 @@ impl Core {
             }
         }
     }
-
-    /// Unloads a sealed segment that is over the shard's limits, unless a response still needs it.
-    fn unload(&self, log_number: u32, segment: Offset) {
-        let Some(cell) = self.cell(log_number) else { return };
-        let is_pinned = cell.pins.borrow().values().any(|pinned| pinned.segment == segment);
-        if is_pinned {
-            // Put the segment back in the list of loaded segments. Otherwise it would never be
-            // closed.
-            self.note_segment(&cell, segment);
-            return;
-        }
-        if let Some(plan) = cell.log_mut().unload(segment) {
-            self.submit(plan);
-        }
-    }
 }
 
 #[cfg(test)]
@@ -498,7 +465,7 @@ mod tests {
     use crate::shard::hosting::ShardSetup;
     use crate::shard::runtime::{self, RuntimeKind};
     use crate::shard::storage::EngineKind;
-    use crate::units::ByteCount;
+    use crate::units::{ByteCount, Offset};
 
     const ENOSPC: i32 = 28;
 

@@ -42,7 +42,7 @@ use crate::shard::maintenance::Maintenance;
 use crate::shard::partition::{Partition, PartitionCell};
 use crate::shard::pending_writes::PendingWrites;
 use crate::shard::read_ahead::ReadAhead;
-use crate::shard::reader::{Allowance, CHECKS_MAX};
+use crate::shard::reader::{Allowance, CHECKS_MAX, IndexCache};
 use crate::shard::records::Records;
 use crate::shard::recovery::{LastStop, Recovered};
 use crate::shard::rest::Rest;
@@ -74,7 +74,7 @@ pub struct EngineOptions {
     pub retention_check_ms: u64,
     /// The delay before the first retention pass (`log.initial.task.delay.ms`).
     pub first_retention_ms: u64,
-    /// The limit on the memory for loaded indexes of sealed segments, in the whole shard.
+    /// The limit on the memory for cached pages of sealed segments' indexes, in the whole shard.
     pub sealed_index_bytes_max: ByteCount,
     /// The number of sealed segments whose files may be open at a time.
     pub sealed_files_max: usize,
@@ -106,7 +106,7 @@ impl EngineOptions {
             splice_bytes_min: ByteCount(128 << 10),
             retention_check_ms: 300_000,
             first_retention_ms: 30_000,
-            sealed_index_bytes_max: ByteCount(32 << 20),
+            sealed_index_bytes_max: ByteCount(8 << 20),
             // The rest of the ring's file table is for active segments.
             sealed_files_max: 1024,
             files_max: 1 << 20,
@@ -189,8 +189,10 @@ pub struct Core {
     pub pending_writes: RefCell<PendingWrites>,
     /// The shard's counters and histograms.
     pub stats: Stats,
-    /// The sealed segments whose files are open and whose indexes are loaded.
+    /// The sealed segments whose files are open.
     pub(crate) sealed: RefCell<SealedFiles>,
+    /// The pages that readers have read from the indexes of sealed segments.
+    pub(super) index_cache: RefCell<IndexCache>,
     /// The descriptors that are lent to other shards.
     pub(crate) loans: RefCell<Loans>,
     /// For each plan in flight, the files that it was to close but that a response still needs.
@@ -214,7 +216,7 @@ pub struct Core {
     /// The thread that writes loss reports. There is only one, so that a second attempt at a report
     /// runs after the first.
     pub(crate) reporter: Workers,
-    /// The threads that check batches for readers.
+    /// The threads that check batches and search indexes for readers.
     pub(super) checkers: Workers,
     /// A check takes a permit before its descriptor, so that waiting checks hold none.
     pub(super) check_permits: Semaphore,
@@ -255,7 +257,8 @@ impl Engine {
     ) -> Result<Engine, EngineError> {
         let mut storage = open_storage(&options)?;
         let completions = storage.below().completions().map_err(EngineError::Runtime)?;
-        let sealed = SealedFiles::new(options.sealed_index_bytes_max, options.sealed_files_max);
+        let sealed = SealedFiles::new(options.sealed_files_max);
+        let index_cache = IndexCache::new(options.sealed_index_bytes_max);
         let core = Rc::new(Core {
             options,
             storage: RefCell::new(storage),
@@ -275,6 +278,7 @@ impl Engine {
             pending_writes: RefCell::default(),
             stats: Stats::default(),
             sealed: RefCell::new(sealed),
+            index_cache: RefCell::new(index_cache),
             loans: RefCell::default(),
             spared: RefCell::default(),
             stopped: Cell::new(false),
@@ -863,7 +867,7 @@ impl Core {
         self.splices.borrow_mut().insert(token, splice);
 
         let ring = storage.below().ring().expect("it has pipes");
-        ring.send_slice(slice.source(), slice.at, slice.length, socket.as_fd(), token);
+        ring.send_range(slice.splice_range(), socket.as_fd(), token);
         drop(storage);
         // Reaping starts the splice, and completes it if its bytes are in memory.
         self.reap();

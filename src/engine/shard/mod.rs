@@ -8,6 +8,7 @@
 
 mod background_tasks;
 mod backlog;
+mod blocking_read;
 mod channel;
 mod cleaner;
 pub(crate) mod coordinator_log;
@@ -26,7 +27,6 @@ pub(crate) mod hosting;
 mod journal;
 pub mod journals;
 mod leading;
-mod lent;
 pub(crate) mod losses;
 mod mailbox;
 mod maintenance;

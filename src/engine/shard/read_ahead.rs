@@ -7,7 +7,7 @@
 //! The worker that has loaded a piece also checks its batches, if they are not trusted yet. A
 //! failed load or check costs only speed, because the reader then makes its own.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::ops::Range;
 use std::os::fd::{AsFd, OwnedFd};
 use std::rc::Rc;
@@ -18,7 +18,7 @@ use rustc_hash::FxHashMap;
 use tokio::sync::Notify;
 
 use crate::disk::FileId;
-use crate::disk::page_cache::{self, HUGE_PAGE_BYTES, Source};
+use crate::disk::page_cache::{self, HUGE_PAGE_BYTES, Presence, Source};
 use crate::disk::scheduler::{Lag, Permit, REQUEST_BYTES_MIN, Request};
 use crate::disk::workers::Workers;
 use crate::shard::engine::{Core, on};
@@ -45,6 +45,10 @@ const LOADERS_MAX: usize = 8;
 /// A stream is forgotten after this time without a read. A fetch of many partitions may take
 /// seconds to return to one of them.
 const IDLE_MAX: Duration = Duration::from_secs(5);
+
+/// A read of at least this many bytes is likely to be spliced, so each of its pages is tested. A
+/// shorter one is only sampled, because its copy notices any missing page.
+const TESTED_BYTES_MIN: u64 = 128 << 10;
 
 /// The read-ahead of one shard.
 pub(super) struct ReadAhead {
@@ -73,6 +77,8 @@ pub(super) struct PlannedRead {
     pub inflow: u64,
     /// Whether acknowledgements wait for the read, so that it is no background work.
     pub is_awaited: bool,
+    /// The result of testing each page of `range`, if that was necessary.
+    pub presence: OnceCell<Presence>,
 }
 
 /// The file of a stream.
@@ -81,7 +87,7 @@ pub(super) trait StreamFile: Clone + 'static {
     fn descriptor(&self) -> Option<Arc<OwnedFd>>;
 
     /// Returns the check that is due once a range is in memory.
-    fn check(&self, _range: Range<Position>) -> Option<Check> {
+    async fn check(&self, _range: Range<Position>) -> Option<Check> {
         None
     }
 
@@ -138,23 +144,24 @@ impl Core {
     /// the future for that.
     pub(super) fn begin_load<File: StreamFile>(
         self: &Rc<Self>,
-        read: PlannedRead,
+        read: &PlannedRead,
         file: File,
     ) -> Option<impl Future<Output = ()> + use<File>> {
-        let stream = self.read_ahead.stream_for(&read)?;
+        let stream = self.read_ahead.stream_for(read)?;
         let mut progress = stream.progress.borrow_mut();
         if progress.consumed == 0 && progress.last_read.start < read.range.start {
             self.read_ahead.continued_count.update(|count| count + 1);
         }
-        progress.advance(&read, self.read_ahead.share());
+        progress.advance(read, self.read_ahead.share());
         if !progress.has_task && progress.started_to < progress.goal {
             progress.has_task = true;
             supervision::spawn(start_pieces(self.clone(), stream.clone(), file));
         }
-        let is_loaded = read.touched_end <= progress.loaded_to();
+        let touched_end = read.touched_end;
+        let is_loaded = touched_end <= progress.loaded_to();
         drop(progress);
         (!is_loaded).then_some(async move {
-            while stream.progress.borrow().loaded_to() < read.touched_end {
+            while stream.progress.borrow().loaded_to() < touched_end {
                 stream.piece_loaded.notified().await;
             }
         })
@@ -243,6 +250,10 @@ impl PlannedRead {
     /// A short read is tested together with the bytes after it. A header walk may have loaded all
     /// of it, and a run of such reads needs read-ahead most.
     fn is_cold(&self) -> bool {
+        if TESTED_BYTES_MIN <= self.range.end - self.range.start {
+            let test = || page_cache::presence(self.descriptor.as_fd(), self.range.clone());
+            return *self.presence.get_or_init(test) == Presence::Partial;
+        }
         let end = self.range.end.max(self.range.start + REQUEST_BYTES_MIN).min(self.stored_end);
         page_cache::lacks(self.descriptor.as_fd(), Position(self.range.start)..Position(end))
     }
@@ -355,18 +366,18 @@ async fn start_pieces(core: Rc<Core>, stream: Rc<Stream>, file: impl StreamFile)
         let Some(request) = stream.progress.borrow().next_request() else { break };
         let mut permit =
             if stream.is_awaited { None } else { Some(core.scheduler().acquire(request).await) };
-        let mut progress = stream.progress.borrow_mut();
         // Awaited pieces load side by side, and their reader goes on after the first.
         let bytes = permit.as_ref().map_or(request.bytes.min(HUGE_PAGE_BYTES), Permit::bytes);
-        let range = progress.start_piece(bytes);
+        let range = stream.progress.borrow_mut().start_piece(bytes);
         if let Some(permit) = &mut permit {
             permit.shorten(range.end - range.start);
         }
-        let check = file.check(progress.checks_to..Position(range.end));
+        let checks_to = stream.progress.borrow().checks_to;
+        let check = file.check(checks_to..Position(range.end)).await;
         if let Some(check) = &check {
-            progress.checks_to = check.until;
+            let mut progress = stream.progress.borrow_mut();
+            progress.checks_to = progress.checks_to.max(check.until);
         }
-        drop(progress);
         let piece = Piece { descriptor: file.descriptor(), range, permit, check };
         supervision::spawn(load_piece(core.clone(), stream.clone(), file.clone(), piece));
     }

@@ -7,11 +7,16 @@
 mod checks;
 mod cold;
 mod entries;
+mod index_cache;
+mod index_lookup;
 mod replay;
 mod tail;
 mod times;
 mod trust;
 
+use std::ops::Range;
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
@@ -20,15 +25,18 @@ use tokio::sync::oneshot;
 use crate::disk::{DiskError, FileId, Lane, Plan, PlanTag, Step};
 use crate::format::batch::BatchHeader;
 use crate::format::scan::{self, Scan, Window};
+use crate::log::index_page::{IndexKey, IndexPage};
 use crate::log::producers::Ended;
 use crate::log::{Located, ReadLimit, Slice};
 use crate::shard::engine::{Core, now};
 use crate::shard::partition::Partition;
 use crate::shard::slice::{FilePin, ReadSlice};
-use crate::shard::supervision;
+use crate::shard::storage::{EngineKind, Storage};
+use crate::shard::{blocking_read, supervision};
 use crate::units::{ByteCount, LeaderEpoch, Offset, Position, Timestamp, byte_count, usize_of};
 use checks::CheckOutcome;
 pub(super) use checks::{CHECKS_MAX, Check, GoodBatches};
+pub(super) use index_cache::IndexCache;
 pub use times::find_record;
 pub(super) use trust::{Allowance, Trust};
 
@@ -76,6 +84,10 @@ struct FirstBatch {
     /// The bytes in which the batch's header was found. They are empty if no walk was needed.
     window: HeaderWindow,
     pin: FilePin,
+    /// The end of the bytes that were loaded and checked for the read.
+    checked_end: Position,
+    /// The time until which those bytes count as in the page cache, if they were found there.
+    in_memory_until: Option<Instant>,
 }
 
 impl Partition {
@@ -152,6 +164,7 @@ impl Partition {
         let log = self.cell.log();
         let pin = slice.pin().expect("a slice of this partition");
         let end = log.offset_bound(pin.segment, pin.file, slice.at + slice.length);
+        let end = slice.offset_bound.map_or(end, |bound| bound.min(end));
         // The reader never sees a marker in a corrupt range. If that marker's transaction were
         // listed, the reader would also skip the later transactions of the same producer.
         let from = log.offset_past_corruption(offset.max(pin.segment));
@@ -165,19 +178,27 @@ impl Partition {
         bytes_max: ByteCount,
         at_least_one: bool,
     ) -> Result<Option<ReadSlice>, ReadError> {
-        let FirstBatch { slice, at, window, pin } = first;
+        let FirstBatch { slice, at, window, pin, checked_end, in_memory_until } = first;
         let readable = slice.end - at;
-        let length = if readable <= bytes_max {
-            readable
-        } else {
-            self.aligned_length(&slice, at, window, bytes_max, at_least_one).await?
-        };
+        let mut length = readable;
+        let mut offset_bound = None;
+        if bytes_max < readable {
+            let key = IndexKey::Position(at + bytes_max);
+            let page = self.index_page(slice.segment, slice.file, key).await;
+            let wanted = at..at + bytes_max;
+            length = self.aligned_length(&slice, &page, wanted, window, at_least_one).await?;
+            offset_bound = page.offset_bound(at + length);
+        }
         if length.0 == 0 {
             return Ok(None);
         }
 
         let mut batches = ReadSlice::new(pin, at, length);
         batches.is_limited = length < readable;
+        batches.offset_bound = offset_bound;
+        if at + length <= checked_end {
+            batches.in_memory_until = in_memory_until;
+        }
         Ok(Some(batches))
     }
 
@@ -219,19 +240,24 @@ impl Partition {
         bytes_to_serve: ByteCount,
     ) -> Result<Option<FirstBatch>, ReadError> {
         loop {
-            let Some(slice) = self.readable_range(offset, limit).await? else { return Ok(None) };
+            let Some(mut slice) = self.readable_range(offset, limit).await? else {
+                return Ok(None);
+            };
             let segment = slice.segment;
             let file = slice.file;
             let pin = FilePin::new(self, segment, file);
 
-            // A position from a sealed segment's index may be wrong, so a walk must confirm it.
-            let is_position_known =
-                slice.exact && self.unchecked_entry_at(segment, file, slice.at).is_none();
+            let is_position_known = slice.exact;
             let mut trace = WalkTrace { start: slice.at, window: HeaderWindow::default() };
             let search_result = if is_position_known {
                 Ok(Some(slice.at))
             } else {
-                self.walk_to_offset(&slice, offset, &mut trace).await
+                let page = self.index_page(segment, file, IndexKey::Offset(offset)).await;
+                if !self.cell.log().has_file(segment, file) {
+                    continue;
+                }
+                slice.narrow(&page, offset);
+                self.walk_to_offset(&slice, &page, offset, &mut trace).await
             };
 
             // Damage may have misled the walk, so the check covers the batches that the walk has
@@ -245,8 +271,8 @@ impl Partition {
                 Err(error) if !error.shows_damage() => return Err(error),
                 Ok(None) | Err(_) => slice.end,
             };
-            let outcome = self.check(segment, file, trace.start..check_end).await?;
-            if outcome != CheckOutcome::Sound {
+            let checked = self.check(segment, file, trace.start..check_end).await?;
+            if checked.outcome != CheckOutcome::Sound {
                 continue;
             }
 
@@ -258,7 +284,14 @@ impl Partition {
                 if !is_position_known {
                     self.cell.log_mut().note(offset, file, at);
                 }
-                return Ok(Some(FirstBatch { slice, at, window: trace.window, pin }));
+                return Ok(Some(FirstBatch {
+                    slice,
+                    at,
+                    window: trace.window,
+                    pin,
+                    checked_end: check_end,
+                    in_memory_until: checked.in_memory_until,
+                }));
             }
 
             // The offset lies in a gap at the end of this segment.
@@ -288,7 +321,8 @@ impl Partition {
         }
     }
 
-    /// Runs the plan that loads a sealed segment's index and opens its file.
+    /// Runs the plan that opens a sealed segment's `.log`. The file stays open until the caller
+    /// next waits, which leaves it the time to pin the file.
     ///
     /// A separate task completes the load, because the caller may be cancelled while other readers
     /// wait for the same segment.
@@ -301,22 +335,21 @@ impl Partition {
             let segment = Offset(finished.plan.tag.number);
             // A failed plan is not always a failed load: retention may have deleted the segment.
             let load_error = partition.cell.log_mut().complete(finished, now()).load_failed;
-            if partition.cell.log().has_refused_index(segment) {
-                partition.note_wrong_index(segment);
-            }
+            // Without this pin, the loads of other readers could close the file again before the
+            // caller runs, and that could repeat for ever.
+            let file = partition.cell.log().open_log(segment);
+            let pin = file.map(|file| FilePin::new(&partition, segment, file));
 
             partition.cell.loaded.notify_waiters();
-            partition.core.note_loaded(&partition.cell, &[segment]);
+            partition.core.note_loaded(&partition.cell, segment);
             partition.core.enter_and_reap();
             partition.note_failed_load(segment, load_error).await;
             // The caller may have been cancelled.
-            let _ = sender.send(load_error);
+            let _ = sender.send(load_error.map_or(Ok(pin), Err));
         });
 
-        match receiver.await.expect("the task lives as long as its runtime") {
-            Some(error) => Err(ReadError::Disk(error)),
-            None => Ok(()),
-        }
+        let outcome = receiver.await.expect("the task lives as long as its runtime");
+        outcome.map(drop).map_err(ReadError::Disk)
     }
 
     /// Walks from the start of `slice` to the first batch that reaches `offset`, and returns that
@@ -324,13 +357,15 @@ impl Partition {
     async fn walk_to_offset(
         &self,
         slice: &Slice,
+        page: &IndexPage,
         offset: Offset,
         trace: &mut WalkTrace,
     ) -> Result<Option<Position>, ReadError> {
         let known_start = self.cell.log().sound_from(slice.segment, slice.at).at;
         let range = slice.at..slice.end;
+        trace.start = slice.at;
         self.prepare_file(slice.segment, slice.file, slice.at);
-        let mut walk = self.begin_walk(slice.segment, slice.file, range, known_start).await?;
+        let mut walk = self.begin_walk(slice.segment, slice.file, page, range, known_start).await?;
         trace.start = walk.at;
         let mut loaded_to = walk.at + ByteCount(2 * WINDOW_BYTES);
         let mut expected_base = (walk.at == Position(0)).then_some(slice.segment);
@@ -358,23 +393,24 @@ impl Partition {
         Ok(None)
     }
 
-    /// Returns the length of the whole batches from `start` on that fit into `bytes_max`. `window`
-    /// has the bytes that were read in the search for `start`.
+    /// Returns the length of the whole batches that lie in `wanted`, which begins with a batch.
+    /// `window` has the bytes that were read in the search for that batch.
     async fn aligned_length(
         &self,
         slice: &Slice,
-        start: Position,
+        page: &IndexPage,
+        wanted: Range<Position>,
         window: HeaderWindow,
-        bytes_max: ByteCount,
         at_least_one: bool,
     ) -> Result<ByteCount, ReadError> {
-        let limit = start + bytes_max;
+        let Range { start, end: limit } = wanted;
         // The walk begins at the last index entry before the limit, so it costs one small read. A
         // few more whole batches may fit after that entry, unless the index has an entry for each
         // batch.
-        let last_indexed = self.cell.log().align_end(slice, start, limit);
-        let range = last_indexed.max(start)..slice.end;
-        let mut walk = self.begin_walk(slice.segment, slice.file, range, start).await?;
+        let last_known = self.cell.log().align_end(slice, start, limit);
+        let last_indexed = page.floor_by_position(limit).map_or(start, |entry| entry.at);
+        let range = last_known.max(last_indexed).max(start)..slice.end;
+        let mut walk = self.begin_walk(slice.segment, slice.file, page, range, start).await?;
         if walk.at == start {
             // Reuse the bytes that were read. A new window would reach into a further page, and
             // wait for the device once more.
@@ -429,6 +465,34 @@ impl Core {
             return Ok(bytes);
         }
 
+        if self.options.kind == EngineKind::PlainFile
+            && let Some(descriptor) = self.plain_descriptor(file).await
+        {
+            return blocking_read::read(descriptor, at, bytes).await.map_err(ReadError::Disk);
+        }
+        self.read_by_plan(file, at, bytes).await
+    }
+
+    /// Returns the descriptor of a plain file, because a plan would wait for the device on the
+    /// shard's thread.
+    async fn plain_descriptor(&self, file: FileId) -> Option<Arc<OwnedFd>> {
+        let share = || match self.storage.borrow_mut().below() {
+            Storage::Plain(plain) => plain.share(file),
+            Storage::Ring(_) => None,
+        };
+        if share().is_none() {
+            // The disk has parked the file. A read of no bytes opens it again.
+            self.read_by_plan(file, Position(0), BytesMut::new()).await.ok()?;
+        }
+        share()
+    }
+
+    async fn read_by_plan(
+        &self,
+        file: FileId,
+        at: Position,
+        bytes: BytesMut,
+    ) -> Result<BytesMut, ReadError> {
         let mut finished = self.run(self.reader_plan(Step::Read { file, at, bytes })).await;
         finished.result.map_err(|failure| ReadError::Disk(failure.error))?;
         match finished.plan.steps.pop() {

@@ -8,7 +8,7 @@
 //! A held plan blocks the later plans of its log. So it starts as soon as an append waits for it or
 //! for space, and after [`HOLD_MAX`] in any case.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::ops::Range;
 use std::os::fd::{AsFd, OwnedFd};
 use std::rc::Rc;
@@ -122,10 +122,8 @@ impl Core {
     }
 
     fn schedule_housekeeping(self: &Rc<Self>, plan: Plan) {
-        let loaded = self.planned_read(&plan).and_then(|read| {
-            let descriptor = read.descriptor.clone();
-            self.begin_load(read, descriptor)
-        });
+        let read = self.planned_read(&plan);
+        let loaded = read.and_then(|read| self.begin_load(&read, read.descriptor.clone()));
         let output = self.scheduling.output_of(&plan);
         let dirty = output.filter(|(output, end)| {
             output.written_back_to.get() < *end && self.scheduler().has_appends()
@@ -191,6 +189,7 @@ impl Core {
             stored_end: length,
             inflow: 0,
             is_awaited: false,
+            presence: OnceCell::new(),
         })
     }
 

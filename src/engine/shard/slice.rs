@@ -10,18 +10,20 @@
 
 use std::collections::HashMap;
 use std::ops::Range;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
+use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::disk::{DiskError, FileId, Plan, PlanTag, Step, plain};
+use crate::disk::page_cache::{self, PRESENT_FOR, Presence};
+use crate::disk::{DiskError, FileId, Plan, PlanTag, Step};
 use crate::log::{CachedSuffix, WeakSuffix};
-use crate::ring::SpliceFile;
-use crate::shard::engine::{Core, Engine};
-use crate::shard::lent;
+use crate::ring::{SpliceFile, SpliceRange};
+use crate::shard::blocking_read;
+use crate::shard::engine::{Core, Engine, on};
 use crate::shard::partition::{Partition, PartitionCell};
 use crate::shard::reader::{ReadError, fill_start};
 use crate::shard::storage::{EngineKind, Storage};
@@ -44,6 +46,10 @@ pub struct ReadSlice {
     /// Only a slice that reaches beyond the high watermark has this flag. It is set when a
     /// truncation begins, which may change the file in place.
     cut_flag: Option<CutFlag>,
+    /// The time until which the slice counts as in the page cache, if its reader has found it there.
+    pub(super) in_memory_until: Option<Instant>,
+    /// An offset beyond the slice's records, if a page of the segment's index has shown one.
+    pub(super) offset_bound: Option<Offset>,
 }
 
 #[derive(Clone)]
@@ -70,6 +76,7 @@ pub struct LentSlice {
     at: Position,
     length: ByteCount,
     cut_flag: Option<CutFlag>,
+    in_memory_until: Option<Instant>,
 }
 
 /// The descriptor of a slice's file. While this value exists, the shard does not *park* the file,
@@ -77,6 +84,8 @@ pub struct LentSlice {
 pub struct HeldFile<'a> {
     slice: &'a ReadSlice,
     pub descriptor: Arc<OwnedFd>,
+    /// The time until which the rest of the slice counts as in the page cache.
+    in_memory_until: Option<Instant>,
 }
 
 /// The files that a shard has lent. All lent slices of one file share a descriptor.
@@ -91,7 +100,7 @@ pub(crate) struct SparedFiles {
     files: Vec<FileId>,
 }
 
-/// Keeps a segment's file open and its index loaded.
+/// Keeps a segment's `.log` open.
 pub(crate) struct FilePin {
     partition: Partition,
     pub segment: Offset,
@@ -100,8 +109,10 @@ pub(crate) struct FilePin {
 
 /// The state of a file that has at least one pin.
 pub(crate) struct Pinned {
-    pub segment: Offset,
+    segment: Offset,
     pin_count: u32,
+    /// Whether the list of open sealed segments has dropped the file. The last pin puts it back.
+    is_eviction_deferred: bool,
     /// Whether the log regards the file as closed. The last pin then closes it.
     is_close_deferred: bool,
 }
@@ -109,7 +120,20 @@ pub(crate) struct Pinned {
 impl ReadSlice {
     pub(crate) fn new(pin: FilePin, at: Position, length: ByteCount) -> ReadSlice {
         let core = pin.partition.core.clone();
-        ReadSlice { core, origin: Origin::Own(pin), at, length, is_limited: false, cut_flag: None }
+        ReadSlice::of(core, Origin::Own(pin), at, length)
+    }
+
+    fn of(core: Rc<Core>, origin: Origin, at: Position, length: ByteCount) -> ReadSlice {
+        ReadSlice {
+            core,
+            origin,
+            at,
+            length,
+            is_limited: false,
+            cut_flag: None,
+            in_memory_until: None,
+            offset_bound: None,
+        }
     }
 
     /// Makes the slice's reads fail after a truncation, if it reaches beyond the high watermark.
@@ -179,13 +203,16 @@ impl ReadSlice {
     async fn read_origin(&self, mut buffer: BytesMut) -> Result<BytesMut, ReadError> {
         match &self.origin {
             Origin::Own(pin) => self.core.read_file(pin.file, self.at, buffer).await,
-            Origin::Lent(loan) if self.core.options.kind == EngineKind::Ring => {
-                lent::read(loan.file.clone(), self.at, buffer).await.map_err(ReadError::Disk)
+            Origin::Lent(loan) => {
+                let is_plain = self.core.options.kind == EngineKind::PlainFile;
+                if is_plain && page_cache::read_unless_cold(loan.file.as_fd(), self.at, &mut buffer)
+                {
+                    return Ok(buffer);
+                }
+                blocking_read::read(loan.file.clone(), self.at, buffer)
+                    .await
+                    .map_err(ReadError::Disk)
             }
-            Origin::Lent(loan) => match plain::read_at(&loan.file, self.at, &mut buffer) {
-                Ok(()) => Ok(buffer),
-                Err(failure) => Err(ReadError::Disk(failure.error)),
-            },
         }
     }
 
@@ -224,7 +251,7 @@ impl ReadSlice {
         !self.is_small() || (is_lent && self.core.options.kind == EngineKind::Ring)
     }
 
-    /// Returns the slice's file, for system calls that may wait for the device. Returns `None` with
+    /// Returns the slice's file, for system calls on the shard's thread. Returns `None` with
     /// io_uring, and if the shard has no room to keep the file open.
     pub fn hold(&self) -> Option<HeldFile<'_>> {
         let mut storage = self.core.storage.borrow_mut();
@@ -240,14 +267,20 @@ impl ReadSlice {
             }
             Origin::Lent(loan) => loan.file.clone(),
         };
-        Some(HeldFile { slice: self, descriptor })
+        Some(HeldFile { slice: self, descriptor, in_memory_until: self.in_memory_until })
     }
 
-    /// Returns the file in the form that a splice takes.
-    pub(crate) fn source(&self) -> SpliceFile {
-        match &self.origin {
+    /// Returns the slice in the form that a splice takes.
+    pub(crate) fn splice_range(&self) -> SpliceRange {
+        let file = match &self.origin {
             Origin::Own(pin) => SpliceFile::Own(pin.file),
             Origin::Lent(loan) => SpliceFile::Lent(loan.file.clone()),
+        };
+        SpliceRange {
+            file,
+            at: self.at,
+            length: self.length,
+            in_memory_until: self.in_memory_until,
         }
     }
 
@@ -264,11 +297,10 @@ impl ReadSlice {
         assert!(length <= self.length);
         ReadSlice {
             origin: self.origin.clone(),
-            at: self.at,
             length,
-            is_limited: self.is_limited,
             core: self.core.clone(),
             cut_flag: self.cut_flag.clone(),
+            ..*self
         }
     }
 
@@ -287,7 +319,13 @@ impl ReadSlice {
         let file = self.core.loan_of(pin.file, files_max)?;
         let sent = pin.partition.cell.meter.bytes_out.clone();
         let loan = Loan { file, cached: self.cached().downgrade(), sent };
-        Some(LentSlice { loan, at: self.at, length: self.length, cut_flag: self.cut_flag.clone() })
+        Some(LentSlice {
+            loan,
+            at: self.at,
+            length: self.length,
+            cut_flag: self.cut_flag.clone(),
+            in_memory_until: self.in_memory_until,
+        })
     }
 }
 
@@ -296,6 +334,23 @@ impl LentSlice {
     pub fn narrow(self, range: Range<usize>) -> LentSlice {
         assert!(byte_count(range.end) <= self.length);
         LentSlice { at: self.at + byte_count(range.start), length: byte_count(range.len()), ..self }
+    }
+}
+
+impl HeldFile<'_> {
+    /// Waits until the slice is in the page cache from `at` on, so that a system call need not wait
+    /// for the device. That call meets any error of the load again.
+    pub async fn load_from(&mut self, at: Position) {
+        if self.in_memory_until.is_some_and(|until| Instant::now() < until) {
+            return;
+        }
+        let rest = at.0..(self.slice.at + self.slice.length).0;
+        if page_cache::presence(self.descriptor.as_fd(), rest.clone()) == Presence::Partial {
+            let descriptor = self.descriptor.clone();
+            let load = move || page_cache::load(descriptor.as_fd(), rest);
+            let _ = on(&self.slice.core.read_ahead.loaders, load).await;
+        }
+        self.in_memory_until = Some(Instant::now() + PRESENT_FOR);
     }
 }
 
@@ -310,9 +365,13 @@ impl Drop for HeldFile<'_> {
 impl Engine {
     /// Takes a slice that another shard has lent, so that this shard can send it.
     pub(crate) fn borrow_slice(&self, slice: LentSlice) -> ReadSlice {
-        let LentSlice { loan, at, length, cut_flag } = slice;
+        let LentSlice { loan, at, length, cut_flag, in_memory_until } = slice;
         let origin = Origin::Lent(Rc::new(loan));
-        ReadSlice { origin, at, length, is_limited: false, core: self.core.clone(), cut_flag }
+        ReadSlice {
+            cut_flag,
+            in_memory_until,
+            ..ReadSlice::of(self.core.clone(), origin, at, length)
+        }
     }
 }
 
@@ -391,15 +450,25 @@ impl Core {
             return;
         }
 
-        let must_close = pinned.is_close_deferred;
-        pins.remove(&file);
-        if must_close {
+        let pinned = pins.remove(&file).expect("it was just found");
+        if pinned.is_close_deferred {
             self.submit(self.reader_plan(Step::Close { file }));
+        } else if pinned.is_eviction_deferred {
+            self.sealed.borrow_mut().note(cell.number, pinned.segment);
         }
     }
 }
 
 impl PartitionCell {
+    /// If a file is pinned, makes its last pin return it to the list of open sealed segments, and
+    /// returns `true`.
+    pub(super) fn defer_eviction(&self, file: FileId) -> bool {
+        let mut pins = self.pins.borrow_mut();
+        let Some(pinned) = pins.get_mut(&file) else { return false };
+        pinned.is_eviction_deferred = true;
+        true
+    }
+
     /// If a file is pinned, makes its last pin close it and returns `true`.
     ///
     /// The caller then holds a pin too, and must release it. A plan needs that pin, because it may
@@ -416,8 +485,12 @@ impl PartitionCell {
 impl FilePin {
     pub fn new(partition: &Partition, segment: Offset, file: FileId) -> FilePin {
         let mut pins = partition.cell.pins.borrow_mut();
-        let pinned =
-            pins.entry(file).or_insert(Pinned { segment, pin_count: 0, is_close_deferred: false });
+        let pinned = pins.entry(file).or_insert(Pinned {
+            segment,
+            pin_count: 0,
+            is_eviction_deferred: false,
+            is_close_deferred: false,
+        });
         pinned.pin_count += 1;
         FilePin { partition: partition.clone(), segment, file }
     }

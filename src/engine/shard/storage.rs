@@ -1,11 +1,12 @@
 //! The disk on which a shard runs its plans: an io_uring ring, or plain system calls.
 
 use std::io;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 use std::rc::Rc;
 
-use crate::disk::plain::{PlainDisk, entry_length, read_at};
+use crate::disk::page_cache::read_unless_cold;
+use crate::disk::plain::{PlainDisk, entry_length};
 use crate::disk::writeback::WritebackPriority;
 use crate::disk::{Aligned, Disk, DiskError, FileId, Finished, Lane, Listed, Plan};
 use crate::ring::{RingDisk, sync_range};
@@ -52,14 +53,14 @@ impl Storage {
         }
     }
 
-    /// Tries to fill `bytes` without a plan, and returns whether it has. The ring succeeds only if
-    /// it need not wait for the device. A plain disk may block.
+    /// Tries to fill `bytes` without a plan, and returns whether it has. It does not wait for the
+    /// device, except with plain files on a file system that can't tell what is in memory.
     pub fn read_at_once(&self, file: FileId, at: Position, bytes: &mut [u8]) -> bool {
         match self {
             Storage::Ring(ring) => ring.read_cached(file, at, bytes),
-            Storage::Plain(plain) => {
-                plain.share(file).is_some_and(|descriptor| read_at(&descriptor, at, bytes).is_ok())
-            }
+            Storage::Plain(plain) => plain
+                .share(file)
+                .is_some_and(|descriptor| read_unless_cold(descriptor.as_fd(), at, bytes)),
         }
     }
 

@@ -7,4 +7,5 @@ pub mod heap;
 pub mod prefetch;
 pub mod process;
 pub mod range_lock;
+pub(crate) mod residency;
 pub(crate) mod usage;

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use uringlog::disk::sim::{SimDisk, SimOptions};
 use uringlog::disk::{Disk, FileId, Lane, Place, Plan, PlanTag, Step};
 use uringlog::format::journal::{
@@ -15,6 +15,7 @@ use uringlog::format::names::SegmentFile;
 use uringlog::format::properties::DirectoryId;
 use uringlog::format::{durable_points, journal_count};
 use uringlog::log::clean::{OffsetMap, RoundOptions};
+use uringlog::log::index_page::{IndexKey, PageSearch};
 use uringlog::log::producers::Marker;
 use uringlog::log::{
     CleanupPolicy, Located, LogSpec, LogState, OpenOptions, Opening, PartitionLog, TimestampSearch,
@@ -275,6 +276,11 @@ impl Running {
                 assert!(slice.at <= slice.end, "{slice:?}");
                 let end = self.log.align_end(&slice, slice.at, slice.at + ByteCount(300));
                 self.log.offset_bound(slice.segment, slice.file, end);
+                for key in
+                    [IndexKey::Offset(offset), IndexKey::Position(end), IndexKey::Timestamp(THEN)]
+                {
+                    self.search_index(slice.segment, slice.file, key);
+                }
             }
         }
         let time = Timestamp(THEN.0 + dice.below(5_000) as i64);
@@ -285,6 +291,27 @@ impl Running {
                 _ => {}
             }
         }
+    }
+
+    /// Whatever an index file holds, a search ends, and a page that it finds covers its key.
+    fn search_index(&mut self, segment: Offset, log: FileId, key: IndexKey) {
+        let Some(index) = self.log.index_file(segment, log, key) else { return };
+        let name = SegmentFile::new(segment, index.id.kind).to_string().into();
+        let place = Place { directory: self.log.directory().clone(), name };
+        let file = FileId { owner: u32::MAX, number: 0 };
+        let tag = PlanTag { owner: file.owner, lane: Lane::Read, number: 0 };
+        let mut run = |step| self.disk.run(Plan { tag, steps: [step].into_iter().collect() });
+        assert_eq!(run(Step::Open { file, place }).result, Ok(()));
+        let page = PageSearch::new(index, key).run(|at, buffer| {
+            let finished = run(Step::Read { file, at, bytes: BytesMut::zeroed(buffer.len()) });
+            finished.result.map_err(|failure| failure.error)?;
+            if let Step::Read { bytes, .. } = &finished.plan.steps[0] {
+                buffer.copy_from_slice(bytes);
+            }
+            Ok(())
+        });
+        run(Step::Close { file });
+        assert!(page.ok().is_none_or(|page| page.compare(key).is_eq()));
     }
 
     fn settle(&mut self) {

@@ -5,7 +5,9 @@ use std::fs::{self, File};
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
+use std::time::Duration;
 
+use kafka_protocol::messages::FetchRequest;
 use rustix::fs::{Advice, fadvise};
 use uringlog::units::u64_of;
 
@@ -18,6 +20,8 @@ use crate::support::{ENGINES, batch, wait};
 const MIB: u64 = 1 << 20;
 const LARGE_VALUE_BYTES: usize = 500_000;
 const LARGE_BATCHES: u64 = 100;
+/// A stalled client reads nothing for this long.
+const STALL: Duration = Duration::from_millis(100);
 
 /// A server that has just started on one segment of these batches, with none in the page cache.
 fn cold(launch: &Launch, batches: impl Iterator<Item = Vec<u8>>) -> Broker {
@@ -57,13 +61,18 @@ fn fetch_range(client: &mut Client, range: Range<i64>) -> Vec<i64> {
 
 /// The bytes that the server's threads of this name have read by system call.
 fn bytes_read_by(broker: &Broker, name: &str) -> u64 {
+    io_count(broker, name, "rchar: ")
+}
+
+/// The sum of one of the kernel's I/O counters over the server's threads of this name.
+fn io_count(broker: &Broker, name: &str, counter: &str) -> u64 {
     let mut total = 0;
     for task in fs::read_dir(format!("/proc/{}/task", broker.pid())).expect("it runs") {
         let path = task.expect("a thread").path();
         let read = |file| fs::read_to_string(path.join(file)).unwrap_or_default();
         if read("comm").trim() == name {
             let counters = read("io");
-            let bytes = counters.lines().find_map(|line| line.strip_prefix("rchar: "));
+            let bytes = counters.lines().find_map(|line| line.strip_prefix(counter));
             total += bytes.map_or(0, |bytes| bytes.parse().expect("a number"));
         }
     }
@@ -101,33 +110,58 @@ fn a_consumer_is_read_ahead_of_within_a_bound_and_gets_no_damage_from_there() {
     }
 }
 
+/// Leaves a segment in the page cache but for 48 KiB of each MiB, as direct writes between buffered
+/// ones do. Returns the bytes that are missing.
+fn cache_with_holes(log: &File) -> u64 {
+    const HOLE: Range<u64> = 20 << 10..68 << 10;
+    fadvise(log, 0, None, Advice::DontNeed).expect("advice");
+    fadvise(log, 0, None, Advice::Random).expect("advice");
+    let length = log.metadata().expect("it is open").len();
+    let mut missing_bytes = 0;
+    for at in (0..length).step_by(4 << 10) {
+        if HOLE.contains(&(at % MIB)) {
+            missing_bytes += 4 << 10;
+        } else {
+            log.read_exact_at(&mut [0], at).expect("it is there");
+        }
+    }
+    missing_bytes
+}
+
 #[test]
-fn the_next_partition_of_a_fetch_loads_while_the_first_is_read() {
+fn the_shard_leaves_the_holes_of_a_cached_file_to_other_threads() {
     if rustix::fs::statfs(directory().path()).expect("it exists").f_type == libc::TMPFS_MAGIC {
         return crate::skip::skip("on tmpfs the page cache is the file");
     }
-    let launch = Launch::new("auto").set("uringlog.shards=1");
-    let broker = launch.clone().set("uringlog.scrub.bytes.per.second=0").start();
-    let mut client = broker.connect();
-    client.create("topic", 2, &[]);
-    for partition in 0..2 {
-        client.accepted("topic", partition, batch::large(0, LARGE_VALUE_BYTES));
-    }
-    let broker = broker.stop().1.start();
-    let mut client = broker.connect();
-    client.end("topic", 0);
-    client.end("topic", 1);
-    let second = [folder(&launch).with_file_name("topic-1/00000000000000000000.log")];
-    fadvise(File::open(&second[0]).expect("it is there"), 0, None, Advice::DontNeed)
-        .expect("advice");
+    for engine in ENGINES {
+        let launch = Launch::new(engine);
+        let broker = cold(&launch, large_batches());
+        let mut client = broker.connect();
+        let log = File::open(log_path(&launch)).expect("it is there");
+        let from_device = || io_count(&broker, "shard-0", "read_bytes: ");
+        // Once the batches are checked, no check loads the holes in passing.
+        fetch_range(&mut client, 0..100);
+        fetch_range(&mut client, 0..100);
 
-    // The first batch exceeds the request's limit, so the second partition is never read.
-    let mut request = fetch_request("topic", 0, 0, 200_000).with_max_bytes(400_000);
-    let partitions = &mut request.topics[0].partitions;
-    partitions.push(partitions[0].clone().with_partition(1));
-    let response = client.call(&request, FETCH);
-    assert!(response.responses[0].partitions[1].records.clone().unwrap_or_default().is_empty());
-    wait::until("the second partition is loaded", || 200_000 <= cached(&second));
+        let missing_bytes = cache_with_holes(&log);
+        let before = from_device();
+        assert_eq!(fetch_range(&mut client, 0..100), Vec::from_iter(0..100));
+        let read = from_device() - before;
+        assert!(read < missing_bytes / 8, "{engine}: {read} of {missing_bytes}");
+
+        // The holes appear while a response waits for its client.
+        let request = fetch_request("topic", 0, 0, 50 << 20).with_max_bytes(50 << 20);
+        client.post(&request, FETCH).expect("it is sent");
+        client.stream().peek(&mut [0]).expect("the response begins");
+        std::thread::sleep(STALL);
+        let missing_bytes = cache_with_holes(&log);
+        let before = from_device();
+        let response = client.collect::<FetchRequest>(FETCH).expect("the response ends");
+        let records = response.responses[0].partitions[0].records.clone().unwrap_or_default();
+        assert_eq!(batch::records(&records).len(), 100);
+        let read = from_device() - before;
+        assert!(read < missing_bytes / 8, "{engine}, stalled: {read} of {missing_bytes}");
+    }
 }
 
 #[test]
@@ -170,9 +204,11 @@ fn a_fetch_of_one_small_batch_reads_one_window_of_headers() {
     let broker = cold(&launch, std::iter::repeat_n(batch::large(0, 1_000), 40));
     let mut client = broker.connect();
     // No index entry names this batch, so the server walks to it.
-    let before = bytes_read_by(&broker, "shard-0");
+    // A window that is not in memory is read by another thread.
+    let bytes_read = || bytes_read_by(&broker, "shard-0") + bytes_read_by(&broker, "blocking");
+    let before = bytes_read();
     let records = client.fetch("topic", 0, 18, 1).records.unwrap_or_default();
     assert_eq!(batch::records(&records)[0].0, 18);
-    let read = bytes_read_by(&broker, "shard-0") - before;
+    let read = bytes_read() - before;
     assert!((WINDOW_BYTES..2 * WINDOW_BYTES).contains(&read), "{read}");
 }

@@ -153,9 +153,11 @@ fn scans(
 async fn hot(context: &Context, filled: &Filled) -> Result<Latency, ExperimentError> {
     let contents = &filled.sealed[0];
     let count = context.parameters.number("hot_lookups");
-    // The first one loads the segment.
-    look_up(&filled.partition, contents.base).await?;
     let offsets = targets(count, range(contents, filled), context.seed);
+    // A first pass opens the segment, and reads the pages of its index.
+    for &offset in &offsets {
+        look_up(&filled.partition, offset).await?;
+    }
     let one = async |offset: u64| look_up(&filled.partition, offset).await;
     timed(context, &offsets, None, &one).await
 }

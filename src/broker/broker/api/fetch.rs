@@ -10,7 +10,6 @@
 //!   last stable offset, and is also told the aborted transactions among the records that it gets.
 //! - A `quiet` partition has neither records nor an error for the reader, and is only compared with
 //!   its log. A `parked` partition is a quiet one that a session's requests skip altogether.
-//! - While a read waits for the device, `preload` starts the loads of the next partitions.
 //! - `remote` reads the offsets before the local start from the bucket.
 //! - In a cluster, `leader` serves followers, and `follower` says when a replica serves consumers.
 //!
@@ -38,7 +37,6 @@ mod leader;
 mod limits;
 mod parked;
 mod part;
-mod preload;
 mod quiet;
 mod remote;
 mod rights;

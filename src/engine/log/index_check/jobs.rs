@@ -386,12 +386,12 @@ impl Mismatch {
 }
 
 impl SealedSegment {
-    /// Drops the loaded indexes, and sets how many bytes of each index the next read loads.
-    fn set_index_lengths(&mut self, index_bytes: u32, time_index_bytes: u32) {
+    /// Outdates what readers have of the indexes, and sets how many bytes of each file they may use.
+    pub(in crate::log) fn set_index_lengths(&mut self, index_bytes: u32, time_index_bytes: u32) {
         self.index_bytes = index_bytes;
         self.time_index_bytes = time_index_bytes;
-        self.loaded = None;
-        self.trust.is_load_stale = self.is_loading;
+        self.indexes = None;
+        self.trust.index_version = self.trust.index_version.wrapping_add(1);
     }
 }
 

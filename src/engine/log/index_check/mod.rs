@@ -41,8 +41,9 @@ pub(super) struct IndexTrust {
     is_unread: bool,
     /// Whether a comparison has left the files unchanged, so that another one would be useless.
     is_compared: bool,
-    /// Whether the index files have changed since the read that is loading them was planned.
-    pub is_load_stale: bool,
+    /// The number of times that the indexes were replaced or given up. Pages that were read before
+    /// are of no use afterwards.
+    pub index_version: u32,
     rebuild_retry: Option<RebuildRetry>,
     /// The error with which the last check was given up.
     failure: Option<DiskError>,

@@ -667,6 +667,6 @@ fn sealed_segment(
         is_log_durable: true,
         last_record: None,
         is_loading: false,
-        loaded: None,
+        indexes: None,
     }
 }

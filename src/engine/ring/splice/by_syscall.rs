@@ -2,11 +2,12 @@
 //! non-blocking, so that thread waits only for pages of the file that are not in memory.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::time::Instant;
 
 use rustix::pipe::{SpliceFlags, splice};
 
-use super::{Action, SendError, SpliceFile, Transfer};
-use crate::disk::page_cache;
+use super::{Action, Filler, SendError, SpliceFile, Transfer};
+use crate::disk::page_cache::{self, PRESENT_FOR, Presence};
 use crate::ring::disk::RingDisk;
 use crate::units::usize_of;
 
@@ -35,8 +36,7 @@ impl RingDisk {
             },
         };
         let transfer = self.transfers.get(index);
-        let hop = transfer.at..transfer.at + transfer.hop_bytes();
-        if has_workers && !page_cache::has(descriptor.as_fd(), hop) {
+        if has_workers && transfer.needs_worker(&descriptor) {
             return Ok(false);
         }
         transfer.fill(&descriptor);
@@ -46,6 +46,23 @@ impl RingDisk {
 }
 
 impl Transfer {
+    /// Decides for all bytes that are still in the file. Only a transfer that takes long, as to a
+    /// slow reader, decides again.
+    fn needs_worker(&mut self, file: &OwnedFd) -> bool {
+        let now = Instant::now();
+        match self.filler {
+            Filler::Worker => return true,
+            Filler::OwnThread { until } if now < until => return false,
+            Filler::OwnThread { .. } | Filler::Undecided => {}
+        }
+        let presence = page_cache::presence(file.as_fd(), self.at..self.at + self.bytes_in_file);
+        self.filler = match presence {
+            Presence::Whole => Filler::OwnThread { until: now + PRESENT_FOR },
+            Presence::Partial | Presence::Unknown => Filler::Worker,
+        };
+        presence != Presence::Whole
+    }
+
     fn fill(&mut self, file: &OwnedFd) {
         let pipe = self.pipe();
         let length = usize_of(self.hop_bytes());

@@ -21,6 +21,7 @@ use crate::disk::{DiskError, FileId};
 use crate::format::loss_report::LossKind;
 use crate::log::OpenError;
 use crate::log::corrupt_ranges::{Boundary, CORRUPT_RANGES_MAX, CorruptRange};
+use crate::log::index_page::{IndexKey, IndexPage, IndexedBatch};
 use crate::log::recovery::Scrub;
 use crate::shard::damage::Finding;
 use crate::shard::engine::on;
@@ -48,6 +49,13 @@ pub(super) enum CheckOutcome {
     Replaced,
 }
 
+/// The state of a range that was loaded and checked for a reader.
+pub(super) struct Checked {
+    pub outcome: CheckOutcome,
+    /// The time until which the range counts as in the page cache, if it was found there.
+    pub in_memory_until: Option<Instant>,
+}
+
 /// The job of a worker thread: to check a range of one segment.
 pub(in crate::shard) struct Check {
     directory: Arc<Path>,
@@ -56,7 +64,7 @@ pub(in crate::shard) struct Check {
     stored: Range<Boundary>,
     /// Index entries at which the check may begin instead of at the start of `stored`. The entry
     /// nearest to the batches comes first.
-    entries: Vec<(Offset, Position)>,
+    entries: Vec<IndexedBatch>,
     /// The check covers the batches that begin before this position.
     pub until: Position,
     /// Whether the segment has room for only one more corrupt range. That range must then cover
@@ -152,24 +160,34 @@ impl Partition {
         segment: Offset,
         file: FileId,
         range: Range<Position>,
-    ) -> Result<CheckOutcome, ReadError> {
-        let check = self.needed_check(segment, file, range.clone());
-        let until = check.as_ref().map_or(range.end, |check| check.until);
+    ) -> Result<Checked, ReadError> {
         let cuts = self.cell.cuts_begun();
+        let page = self.page_before(segment, file, range.start).await;
+        let check = self.needed_check(segment, file, &page, range.clone());
+        drop(page);
+        let until = check.as_ref().map_or(range.end, |check| check.until);
         let is_checked =
             || self.cell.trust.borrow().is_checked(file, range.start..range.end.min(until));
         let was_checked = check.is_some() && is_checked();
-        self.load(segment, file, range.clone(), until).await;
-        if self.cell.cuts_begun() != cuts {
-            return Ok(CheckOutcome::Replaced);
-        }
-        let Some(check) = check else {
-            return Ok(CheckOutcome::Sound);
-        };
-        if !was_checked && is_checked() {
-            return Ok(CheckOutcome::Sound);
-        }
+        let in_memory_until = self.load(segment, file, range.clone(), until).await;
 
+        let outcome = match check {
+            _ if self.cell.cuts_begun() != cuts => CheckOutcome::Replaced,
+            Some(check) if was_checked || !is_checked() => self.spawn_check(file, check).await?,
+            Some(_) | None => CheckOutcome::Sound,
+        };
+        Ok(Checked { outcome, in_memory_until })
+    }
+
+    /// Returns the page of the index with the entries at which a check of `at` may begin.
+    async fn page_before(&self, segment: Offset, file: FileId, at: Position) -> IndexPage {
+        if at == Position(0) {
+            return IndexPage::default();
+        }
+        self.index_page(segment, file, IndexKey::Position(at)).await
+    }
+
+    async fn spawn_check(&self, file: FileId, check: Check) -> Result<CheckOutcome, ReadError> {
         let (sender, receiver) = oneshot::channel();
         let partition = self.clone();
         // A separate task records the result, so the work is not lost if the reader is cancelled.
@@ -201,35 +219,44 @@ impl Partition {
 
     /// Returns the check for the batches from `range.start` on that the index shows to end within
     /// the range, unless they are trusted.
-    pub(super) fn check_ahead(
+    pub(super) async fn check_ahead(
         &self,
         segment: Offset,
         file: FileId,
         range: Range<Position>,
     ) -> Option<Check> {
-        let trust = self.cell.trust.borrow();
-        let log = self.cell.log();
-        let needs_none = trust.is_strict
-            || self.are_reads_unchecked
-            || trust.is_freshly_written((segment, range.start));
-        if needs_none || !log.is_named(segment, file) {
+        let needs_none = {
+            let trust = self.cell.trust.borrow();
+            trust.is_strict
+                || self.are_reads_unchecked
+                || trust.is_freshly_written((segment, range.start))
+        };
+        if needs_none {
             return None;
         }
-        let mut stored = log.stored_around(segment, range.start);
-        let until = if stored.end.at <= range.end {
-            stored.end.at
+        let stored_end = self.cell.log().stored_around(segment, range.start).end.at;
+        let until = if stored_end <= range.end {
+            stored_end
         } else {
             // A check reads a little beyond its last header, which must not start another load.
             let limit = Position(range.end.0.saturating_sub(WINDOW_BYTES));
-            log.floor_entry(segment, file, limit)?.1
+            let page = self.page_before(segment, file, limit).await;
+            self.cell.log().floor_entry(segment, file, &page, limit)?.at
         };
-        if until <= range.start || trust.is_checked(file, range.start..until) {
+        let page = self.page_before(segment, file, range.start).await;
+
+        let trust = self.cell.trust.borrow();
+        let log = self.cell.log();
+        let mut stored = log.stored_around(segment, range.start);
+        let until = until.min(stored.end.at);
+        let has_unchecked = range.start < until && !trust.is_checked(file, range.start..until);
+        if !has_unchecked || !log.is_named(segment, file) {
             return None;
         }
         if let Some(checked_to) = trust.checked_to(file, range.start) {
             stored.start = checked_to;
         }
-        let entries = log.entries_before(segment, file, stored.start.at, range.start);
+        let entries = log.entries_before(segment, file, &page, stored.start.at..range.start);
         let directory = self.cell.directory.clone();
         Some(Check { directory, segment, stored, entries, until, is_last_corrupt_range: false })
     }
@@ -238,7 +265,13 @@ impl Partition {
     ///
     /// Bytes are *trusted* if this process has written or checked them. They are checked again only
     /// while the shard's *allowance*, a budget of bytes for each period, lasts.
-    fn needed_check(&self, segment: Offset, file: FileId, range: Range<Position>) -> Option<Check> {
+    fn needed_check(
+        &self,
+        segment: Offset,
+        file: FileId,
+        page: &IndexPage,
+        range: Range<Position>,
+    ) -> Option<Check> {
         let start = range.start;
         let trust = self.cell.trust.borrow();
         let is_freshly_written = trust.is_freshly_written((segment, start));
@@ -279,8 +312,8 @@ impl Partition {
             stored.start = checked_to;
         }
 
-        let entries = log.entries_before(segment, file, stored.start.at, start);
-        let from = entries.first().map_or(stored.start.at, |&(_, position)| position);
+        let entries = log.entries_before(segment, file, page, stored.start.at..start);
+        let from = entries.first().map_or(stored.start.at, |entry| entry.at);
         let until = end.max(from + CHECK_BYTES_MIN).min(stored.end.at);
         if is_trusted && !allowance.try_spend(until - from) {
             return None;
@@ -348,7 +381,7 @@ impl Check {
         let scrub = Scrub::new(&mut file, self.stored.start, self.stored.end);
         let mut scrub = scrub.with_index(self.segment, &load_index);
         scrub.expect_end(self.until);
-        if let Some(&(last_offset, at)) = self.entries.first()
+        if let Some(&IndexedBatch { last_offset, at }) = self.entries.first()
             && !scrub.skip_to(at, last_offset).ok()?
         {
             return None;
@@ -397,7 +430,7 @@ impl Check {
         scrub.expect_end(self.until);
 
         // Begin at the nearest index entry that agrees with the file.
-        for &(last_offset, at) in &self.entries {
+        for &IndexedBatch { last_offset, at } in &self.entries {
             if at < readable_end && scrub.skip_to(at, last_offset)? {
                 break;
             }

@@ -1,13 +1,16 @@
 //! Has the bytes of a read loaded beforehand if they are *cold*, that is, only on the device.
 
+use std::cell::OnceCell;
 use std::ops::Range;
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
+use std::time::Instant;
 
 use super::{Check, GoodBatches, WINDOW_BYTES};
-use crate::disk::{DiskError, FileId, Place, page_cache};
+use crate::disk::page_cache::{self, PRESENT_FOR, Presence};
+use crate::disk::{DiskError, FileId, Place};
 use crate::format::names::{FileKind, SegmentFile};
-use crate::log::ReadLimit;
+use crate::log::index_page::IndexKey;
 use crate::shard::partition::Partition;
 use crate::shard::read_ahead::{PlannedRead, StreamFile};
 use crate::shard::scheduling;
@@ -31,8 +34,8 @@ impl StreamFile for ServedFile {
         self.partition.descriptor_without_read_ahead(self.segment, self.file)
     }
 
-    fn check(&self, range: Range<Position>) -> Option<Check> {
-        self.partition.check_ahead(self.segment, self.file, range)
+    async fn check(&self, range: Range<Position>) -> Option<Check> {
+        self.partition.check_ahead(self.segment, self.file, range).await
     }
 
     fn note_checked(&self, good: GoodBatches) {
@@ -82,56 +85,64 @@ impl Partition {
         Some(descriptor)
     }
 
-    /// Starts to load what a read from `offset` will need, without waiting for the records. Any
-    /// error is left for that read to report.
-    pub(crate) async fn preload(&self, offset: Offset, bytes_max: ByteCount, is_awaited: bool) {
-        self.cell.between_cuts().await;
-        let Ok(Some(slice)) = self.readable_range(offset, ReadLimit::Stored).await else { return };
-        let end = slice.end.min(slice.at + bytes_max);
-        let reader = Partition { are_reads_awaited: is_awaited, ..self.clone() };
-        drop(reader.begin_load(slice.segment, slice.file, slice.at..end, end));
-    }
-
     /// If `range` is cold, waits until the batches that begin before `until` are in memory.
+    ///
+    /// If a test has found all of `range` in the page cache, returns the time until which the
+    /// sender of those bytes may rely on that.
     pub(super) async fn load(
         &self,
         segment: Offset,
         file: FileId,
         range: Range<Position>,
         until: Position,
-    ) {
-        if let Some(loaded) = self.begin_load(segment, file, range, until) {
-            loaded.await;
-        }
-    }
-
-    fn begin_load(
-        &self,
-        segment: Offset,
-        file: FileId,
-        range: Range<Position>,
-        until: Position,
-    ) -> Option<impl Future<Output = ()> + use<>> {
+    ) -> Option<Instant> {
         let stored_end = self.uncached_end(segment, file, range.start);
         if stored_end <= range.start {
             return None;
         }
-        self.prepare_file(segment, file, range.start);
-        let descriptor = self.descriptor(segment, file).ok()?;
-        let next_batch = self.cell.log().position_bound(segment, file, until).unwrap_or(stored_end);
+        let cuts = self.cell.cuts_begun();
+        let next_batch = if until < stored_end {
+            self.next_indexed_batch(segment, file, until).await.unwrap_or(stored_end)
+        } else {
+            stored_end
+        };
         let touched_end =
             next_batch.clamp(until, until + LAST_BATCH_BYTES_MAX) + ByteCount(WINDOW_BYTES);
+
+        self.prepare_file(segment, file, range.start);
         let read = PlannedRead {
             file,
-            descriptor,
+            descriptor: self.descriptor(segment, file).ok()?,
             range: range.start.0..range.end.min(stored_end).max(range.start).0,
             touched_end: touched_end.min(stored_end).0,
             stored_end: stored_end.0,
             inflow: self.cell.meter.bytes_in.get(),
             is_awaited: self.are_reads_awaited,
+            presence: OnceCell::new(),
         };
-        let cuts = self.cell.cuts_begun();
-        self.core.begin_load(read, ServedFile { partition: self.clone(), segment, file, cuts })
+        let served_file = ServedFile { partition: self.clone(), segment, file, cuts };
+        let loaded = self.core.begin_load(&read, served_file);
+        let is_in_memory = range.end <= stored_end && read.presence.get() == Some(&Presence::Whole);
+        // Thousands of readers may wait, and must hold no descriptor.
+        drop(read);
+        if let Some(loaded) = loaded {
+            loaded.await;
+        }
+        is_in_memory.then(|| Instant::now() + PRESENT_FOR)
+    }
+
+    /// The first position at or after `at` at which a batch begins, according to the index.
+    async fn next_indexed_batch(
+        &self,
+        segment: Offset,
+        file: FileId,
+        at: Position,
+    ) -> Option<Position> {
+        let page = self.index_page(segment, file, IndexKey::Position(at)).await;
+        match page.ceiling_by_position(at) {
+            Some(entry) => Some(entry.at),
+            None => self.cell.log().position_bound(segment, file, at),
+        }
     }
 
     /// The end of the bytes from `at` on that the file has and the write cache lacks.

@@ -9,35 +9,26 @@ use std::time::Duration;
 use super::{HeaderWalk, ReadError};
 use crate::disk::FileId;
 use crate::log::TimestampScan;
+use crate::log::index_page::{IndexKey, IndexPage, IndexedTime};
 use crate::logger;
 use crate::shard::partition::Partition;
 use crate::units::{Offset, Position, Timestamp};
 
 /// A search that waits for the check of an index polls at this interval, because a log that resumes
 /// serving drops its checks without waking anybody.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 impl Partition {
-    /// If the index of a sealed segment has an entry for exactly this position, returns its offset.
-    pub(super) fn unchecked_entry_at(
-        &self,
-        segment: Offset,
-        file: FileId,
-        at: Position,
-    ) -> Option<Offset> {
-        let (offset, position) = self.cell.log().sealed_entry(segment, file, at)?;
-        (position == at).then_some(offset)
-    }
-
     /// Begins a header walk over a range.
     ///
-    /// If the range starts at an index entry, the entry is compared with the batch there. That
+    /// If the range starts at an entry of `page`, the entry is compared with the batch there. That
     /// costs no extra read, since the walk keeps its window. If the entry is wrong, the walk begins
     /// at an earlier one, but never before `known_start`, where a batch is known to begin.
     pub(super) async fn begin_walk(
         &self,
         segment: Offset,
         file: FileId,
+        page: &IndexPage,
         range: Range<Position>,
         known_start: Position,
     ) -> Result<HeaderWalk<'_>, ReadError> {
@@ -47,7 +38,7 @@ impl Partition {
             if at <= known_start || range.end <= at {
                 return Ok(walk);
             }
-            let Some(entry_offset) = self.unchecked_entry_at(segment, file, at) else {
+            let Some(entry) = page.floor_by_position(at).filter(|entry| entry.at == at) else {
                 return Ok(walk);
             };
 
@@ -57,7 +48,7 @@ impl Partition {
                 Err(error) => return Err(error),
             };
             let is_entry_right =
-                base_offset.is_some_and(|base| segment <= base && base <= entry_offset);
+                base_offset.is_some_and(|base| segment <= base && base <= entry.last_offset);
             if is_entry_right {
                 // Rewind, so that the caller gets the first batch too.
                 walk.at = at;
@@ -68,9 +59,8 @@ impl Partition {
             // All entries may be wrong, so each attempt goes back twice as far as the last one.
             let distance = range.start - at;
             let limit = Position(at.0.saturating_sub(distance.0 + 1));
-            let earlier_entry = self.cell.log().sealed_entry(segment, file, limit);
-            at = match earlier_entry {
-                Some((_, position)) => position.max(known_start),
+            at = match page.floor_by_position(limit) {
+                Some(earlier) => earlier.at.max(known_start),
                 None => known_start,
             };
         }
@@ -103,29 +93,69 @@ impl Partition {
         }
     }
 
-    /// Returns the position at which a search by time begins.
+    /// Begins the walk of a search by time.
     ///
-    /// In a sealed segment, the start of `scan` comes from an entry of the time index. The entry is
-    /// right if its batch is the first one with its timestamp, and the search then begins at that
-    /// batch. Otherwise it begins at the start of the segment.
-    pub(super) async fn search_start(&self, scan: &TimestampScan) -> Result<Position, ReadError> {
-        let Some(entry) = self.cell.log().time_entry_of(scan) else {
-            return Ok(scan.from);
+    /// In a sealed segment, the time index has an entry for the search's target. The entry is right
+    /// if its batch is the first one with its timestamp, and the search then begins at that batch.
+    /// Otherwise it begins at the start of the segment.
+    pub(super) async fn begin_search(
+        &self,
+        scan: &TimestampScan,
+    ) -> Result<HeaderWalk<'_>, ReadError> {
+        let key = IndexKey::Timestamp(scan.timestamp);
+        let page = self.index_page(scan.segment, scan.file, key).await;
+        let entry = page.floor_by_timestamp(scan.timestamp);
+        // A scan from the log start offset does not depend on the entry.
+        let Some(entry) = entry.filter(|entry| scan.offset_min < entry.offset) else {
+            return self.begin_walk_before(scan, scan.offset_min).await;
         };
 
-        let segment = scan.segment;
-        let skip_damage = |at| self.cell.log().position_past_corruption(segment, at);
-        let from = skip_damage(entry.verify_from);
+        // The preceding entry gives a position before the first batch with that timestamp. If that
+        // entry is the wrong one, its offset is still before this entry's.
+        let previous = page.floor_by_timestamp(Timestamp(entry.timestamp.0 - 1));
+        let previous_offset = previous.map_or(scan.segment, |previous| previous.offset);
+        let walk = self.begin_walk_before(scan, previous_offset).await?;
+        match self.confirm_time_entry(scan, entry, walk).await? {
+            Some(at) => Ok(HeaderWalk::new(&self.core, scan.file, at, scan.to)),
+            // A damaged batch does not show that the entry is wrong, and the search may not need
+            // that batch.
+            None => self.begin_walk_before(scan, entry.offset).await,
+        }
+    }
+
+    /// Begins a walk over a scan's range, at the last indexed batch at or before `offset`.
+    async fn begin_walk_before(
+        &self,
+        scan: &TimestampScan,
+        offset: Offset,
+    ) -> Result<HeaderWalk<'_>, ReadError> {
+        let TimestampScan { segment, file, .. } = *scan;
+        let page = if segment < offset {
+            self.index_page(segment, file, IndexKey::Offset(offset)).await
+        } else {
+            IndexPage::default()
+        };
+        let indexed = page.floor_by_offset(offset).map_or(scan.from, |entry| entry.at);
+        let from = self.cell.log().position_past_corruption(segment, indexed.min(scan.to));
         let known_start = self.cell.log().sound_from(segment, from).at;
-        let mut walk = self.begin_walk(segment, scan.file, from..scan.to, known_start).await?;
+        self.begin_walk(segment, file, &page, from..scan.to, known_start).await
+    }
+
+    /// Walks up to the batch of an entry of the time index, and returns the position at which the
+    /// search begins. Returns `None` if the walk meets damage.
+    async fn confirm_time_entry(
+        &self,
+        scan: &TimestampScan,
+        entry: IndexedTime,
+        mut walk: HeaderWalk<'_>,
+    ) -> Result<Option<Position>, ReadError> {
+        let segment = scan.segment;
         loop {
-            walk.at = skip_damage(walk.at);
+            walk.at = self.cell.log().position_past_corruption(segment, walk.at);
             let (header, at) = match walk.next().await {
                 Ok(Some(batch)) => batch,
-                Ok(None) => return Ok(scan.to),
-                // A damaged batch does not show that the entry is wrong, and the search may not
-                // need that batch.
-                Err(ReadError::Corrupt { .. }) => return Ok(scan.from),
+                Ok(None) => return Ok(Some(scan.to)),
+                Err(ReadError::Corrupt { .. }) => return Ok(None),
                 Err(error) => return Err(error),
             };
 
@@ -137,13 +167,13 @@ impl Partition {
             } else {
                 let is_entry_batch_lost = Some(entry.offset) < header.base();
                 if header.max_timestamp == entry.timestamp || is_entry_batch_lost {
-                    return Ok(at);
+                    return Ok(Some(at));
                 }
             }
 
             // The batch contradicts the entry.
             self.note_wrong_index(segment);
-            return Ok(Position(0));
+            return Ok(Some(Position(0)));
         }
     }
 

@@ -125,11 +125,7 @@ impl Partition {
     async fn begin_scan(&self, range: TimestampScan) -> Result<BatchScan<'_>, ReadError> {
         self.core.sealed.borrow_mut().touch(self.cell.number, range.segment);
         let pin = FilePin::new(self, range.segment, range.file);
-
-        let from = self.search_start(&range).await?;
-        let from = self.cell.log().position_past_corruption(range.segment, from);
-        let known_start = self.cell.log().sound_from(range.segment, from).at;
-        let walk = self.begin_walk(range.segment, range.file, from..range.to, known_start).await?;
+        let walk = self.begin_search(&range).await?;
         Ok(BatchScan { partition: self, range, checked_to: walk.at, walk, _pin: pin })
     }
 }
@@ -201,8 +197,8 @@ impl BatchScan<'_> {
             // A check stops at a corrupt range, so the batches after that range need a new one.
             if has_skipped_damage || *checked_to <= start {
                 let until = range.to.min(start + CHECK_BYTES_MIN);
-                let outcome = partition.check(range.segment, range.file, start..until).await?;
-                if outcome == CheckOutcome::Damaged {
+                let checked = partition.check(range.segment, range.file, start..until).await?;
+                if checked.outcome == CheckOutcome::Damaged {
                     *checked_to = start;
                     continue;
                 }

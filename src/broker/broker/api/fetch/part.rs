@@ -1,12 +1,10 @@
 //! One shard's part of a Fetch: its partitions are read, and waited for, on that shard.
 
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use futures_util::future::{Either, select};
 
 use super::leader::{self, Follower};
 use super::limits::{Limits, ReadLimit};
@@ -150,7 +148,6 @@ impl ShardPart {
         let mut limits = self.limits;
         let mut non_quiet = Vec::new();
         let is_first_read = self.is_first_read.swap(false, Ordering::Relaxed);
-        let mut preloaded_to = 0;
         for (index, requested) in self.partitions.iter().enumerate() {
             if observations[index].is_quiet {
                 continue;
@@ -160,16 +157,7 @@ impl ShardPart {
                 continue;
             }
             let limit = limits.for_partition(&requested.params);
-            let read = pin!(self.read_partition(broker, requested, limit));
-            let preload = async {
-                Box::pin(self.preload(broker, &observations, index, &mut preloaded_to, limits))
-                    .await;
-            };
-            // The other partitions load only while this read waits, and never hold it up.
-            let outcome = match select(read, pin!(preload)).await {
-                Either::Left((outcome, _)) => outcome,
-                Either::Right(((), read)) => read.await,
-            };
+            let outcome = self.read_partition(broker, requested, limit).await;
             let reading =
                 outcome.unwrap_or_else(|code| Reading::refused(requested.params.index, code));
             limits.charge(reading.length());

@@ -1,7 +1,8 @@
-//! Reads a file that another shard has lent, for a connection that can't use splice (TLS).
+//! Reads a file that no ring can read: one of the plain-file engine, or one that another shard has
+//! lent.
 //!
-//! This shard's ring doesn't know the file. So the bytes that are in the page cache are read at
-//! once, and another thread does a blocking read for the rest.
+//! The bytes that are in the page cache are read at once, and another thread does a blocking read
+//! for the rest.
 
 use std::io::IoSliceMut;
 use std::os::fd::OwnedFd;

@@ -1,0 +1,96 @@
+//! Gets a reader the page of a sealed segment's index that it needs: from the shard's cache, or
+//! through a worker thread that searches the file.
+//!
+//! An index only shortens a walk over batch headers. So whatever keeps a lookup from its page gives
+//! it an empty one, and the read goes on.
+
+use std::os::fd::{AsFd, OwnedFd};
+use std::path::Path;
+
+use super::entries::POLL_INTERVAL;
+use crate::disk::uncached::classify;
+use crate::disk::{DiskError, FileId, fs, page_cache, plain};
+use crate::format::names::SegmentFile;
+use crate::log::index_page::{IndexFile, IndexKey, IndexPage, PageError, PageSearch};
+use crate::shard::engine::on;
+use crate::shard::partition::Partition;
+use crate::units::Offset;
+
+impl Partition {
+    /// Returns the page that covers a key. It is empty for an index that the log has in memory.
+    pub(super) async fn index_page(
+        &self,
+        segment: Offset,
+        log: FileId,
+        key: IndexKey,
+    ) -> IndexPage {
+        loop {
+            let Some(file) = self.cell.log().index_file(segment, log, key) else {
+                return IndexPage::default();
+            };
+            let search = match self.core.index_cache.borrow_mut().find(file, key) {
+                Ok(page) => return page,
+                Err(search) => search,
+            };
+            // The search is boxed, because it is rare and a read's future is moved.
+            if let Some(page) = Box::pin(self.search_index(log, key, file, search)).await {
+                return page;
+            }
+        }
+    }
+
+    /// Runs a search on a worker. Returns `None` if the file was replaced meanwhile.
+    async fn search_index(
+        &self,
+        log: FileId,
+        key: IndexKey,
+        file: IndexFile,
+        search: Box<PageSearch>,
+    ) -> Option<IndexPage> {
+        let directory = self.cell.directory.clone();
+        let result = on(&self.core.checkers, move || search_file(&directory, file, *search)).await;
+
+        let segment = file.segment.base;
+        let current_id = || self.cell.log().index_file(segment, log, key).map(|file| file.id);
+        let is_current = || current_id() == Some(file.id);
+        if is_current() && !self.cell.log().is_named(segment, log) {
+            // The cleaner or a truncation is renaming the files, so the name may have led to
+            // another index. The renaming ends soon, unless the disk is full.
+            let _ = tokio::time::timeout(POLL_INTERVAL, self.cell.loaded.notified()).await;
+            return is_current().then(IndexPage::default);
+        }
+        if !is_current() {
+            return None;
+        }
+
+        match result {
+            Ok(page) => {
+                self.core.index_cache.borrow_mut().insert(file.id, page.clone());
+                return Some(page);
+            }
+            Err(PageError::Wrong) => {
+                self.note_wrong_index(segment);
+                self.core.index_cache.borrow_mut().refuse(file.id);
+            }
+            Err(PageError::Disk(DiskError::NotFound | DiskError::UnexpectedEnd)) => {
+                self.cell.log_mut().note_missing_index(&file);
+            }
+            // The next lookup tries again, for example once there is a free descriptor.
+            Err(PageError::Disk(_)) => {}
+        }
+        Some(IndexPage::default())
+    }
+}
+
+/// Opens an index file, and runs a search in it. This blocks.
+fn search_file(
+    directory: &Path,
+    file: IndexFile,
+    search: PageSearch,
+) -> Result<IndexPage, PageError> {
+    let name = SegmentFile::new(file.segment.base, file.id.kind).to_string();
+    let opened = fs::open(directory.join(name)).map_err(classify).map_err(PageError::Disk)?;
+    let descriptor = OwnedFd::from(opened);
+    page_cache::stop_read_ahead(descriptor.as_fd());
+    search.run(|at, bytes| plain::read_at(&descriptor, at, bytes).map_err(|failure| failure.error))
+}

@@ -114,19 +114,49 @@ fn a_parked_file_outlives_its_name_and_follows_its_directory() {
     let root = tempfile::tempdir().expect("a temporary directory");
     let folder = root.path().join("a");
     std::fs::create_dir(&folder).expect("it is ours");
-    let mut disk = Reopening::new(PlainDisk::new(4, None), 4);
-    made(&mut disk, &folder, 0..10);
+    let mut disk = Reopening::new(PlainDisk::new(8, None), 8);
+    made(&mut disk, &folder, 0..20);
     let changes = [
         Step::Remove { place: place(&folder, 0) },
         Step::Rename { from: place(&folder, 2), to: place(&folder, 1) },
         Step::Rename { from: place(root.path(), "a"), to: place(root.path(), "b") },
     ];
     assert_eq!(disk.run(plan(0, changes)).result, Ok(()));
-    for number in (0..10).rev() {
+    for number in (0..20).rev() {
         let finished = disk.run(plan(0, [read(FileId { owner: 0, number })]));
         let Step::Read { bytes, .. } = &finished.plan.steps[0] else { panic!("a read") };
         assert_eq!((finished.result, &bytes[..]), (Ok(()), &number.to_be_bytes()[..]));
     }
+}
+
+/// A stalled response keeps the files of deleted and truncated segments open.
+#[test]
+fn files_without_a_name_take_a_quarter_of_the_room_and_the_oldest_go_first() {
+    let root = tempfile::tempdir().expect("a temporary directory");
+    let file = |number| FileId { owner: 0, number };
+    let mut disk = Reopening::new(PlainDisk::new(8, None), 8);
+    for number in 0..20 {
+        made(&mut disk, root.path(), number..number + 1);
+        if number == 0 {
+            assert!(disk.hold(file(0)));
+        }
+        if number % 2 == 0 {
+            let remove = Step::Remove { place: place(root.path(), number) };
+            assert_eq!(disk.run(plan(0, [remove])).result, Ok(()));
+        } else {
+            assert!(disk.forget_name(file(number)));
+        }
+    }
+    made(&mut disk, root.path(), 20..40);
+
+    let mut is_readable = |number: &u32| disk.run(plan(0, [read(file(*number))])).result.is_ok();
+    let readable: Vec<u32> = (0..40).filter(&mut is_readable).collect();
+    assert_eq!(readable, Vec::from_iter([0].into_iter().chain(19..40)));
+
+    disk.release(file(0));
+    let closes = (0..40).map(|number| Step::Close { file: file(number) });
+    assert_eq!(disk.run(plan(0, closes)).result, Ok(()));
+    assert_eq!(disk.below().files_open(), 0);
 }
 
 #[test]

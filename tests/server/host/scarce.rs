@@ -1,8 +1,13 @@
 //! Hosts that allow few open files, or no large pipes: slower, but everything is served.
 
+use kafka_protocol::messages::DeleteRecordsRequest;
+use kafka_protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsTopic,
+};
+
 use crate::host::places::{can_change_user, public_binary};
 use crate::support::batch::{consume, large};
-use crate::support::client::Client;
+use crate::support::client::{Client, FETCH, fetch_request, text};
 use crate::support::load::Load;
 use crate::support::process::{Launch, directory};
 use crate::support::{ENGINES, wait};
@@ -32,6 +37,68 @@ fn more_partitions_are_served_than_files_may_be_open() {
         let (stopped, _) = broker.stop();
         assert!(stopped.status.success(), "{}", stopped.output);
         assert!(stopped.output.contains("128 open files are allowed"), "{}", stopped.output);
+    }
+}
+
+/// Asks for more bytes of the topic "large" than a socket holds, and then for the first batch of
+/// each partition of "wide". Returns once the response has begun, without reading it.
+fn stall(client: &mut Client, partitions: i32) {
+    let mut request = fetch_request("large", 0, 0, 32 << 20);
+    for partition in 0..partitions {
+        request.topics.extend(fetch_request("wide", partition, 0, 1 << 20).topics);
+    }
+    client.post(&request, FETCH).expect("the server reads");
+    client.stream().peek(&mut [0]).expect("the server answers");
+}
+
+fn delete_first_records(client: &mut Client, topic: &str, partitions: i32) {
+    let first_of =
+        |index| DeleteRecordsPartition::default().with_partition_index(index).with_offset(1);
+    let topic = DeleteRecordsTopic::default()
+        .with_name(text(topic).into())
+        .with_partitions((0..partitions).map(first_of).collect());
+    let request = DeleteRecordsRequest::default().with_topics(vec![topic]).with_timeout_ms(30_000);
+    let response = client.call(&request, 2);
+    assert!(response.topics[0].partitions.iter().all(|partition| partition.error_code == 0));
+}
+
+#[test]
+fn a_stalled_response_of_deleted_segments_leaves_files_for_other_clients() {
+    const PARTITIONS: i32 = 80;
+    for engine in ENGINES {
+        let launch = Launch::new(engine)
+            .shards(1)
+            .set("uringlog.ring.files.max=64")
+            .set("log.initial.task.delay.ms=0")
+            .set("log.retention.check.interval.ms=100");
+        let broker = launch.start();
+        let mut client = broker.connect();
+        client.create("large", 1, &[]);
+        for seed in 0..12 {
+            client.accepted("large", 0, large(seed, 1_000_000));
+        }
+        let configs = [("internal.segment.bytes", "1500"), ("file.delete.delay.ms", "0")];
+        client.create("wide", PARTITIONS, &configs);
+        for partition in 0..PARTITIONS {
+            client.accepted("wide", partition, large(0, 1_000));
+        }
+
+        let mut stalled = broker.connect();
+        stall(&mut stalled, PARTITIONS);
+        for partition in 0..PARTITIONS {
+            client.accepted("wide", partition, large(1, 1_000));
+        }
+        delete_first_records(&mut client, "wide", PARTITIONS);
+        for partition in 0..PARTITIONS {
+            let first = launch.place().join(format!("wide-{partition}/{:020}.log", 0));
+            let renamed = first.with_extension("log.deleted");
+            wait::until("the segment is unlinked", || !first.exists() && !renamed.exists());
+        }
+
+        for partition in 0..PARTITIONS {
+            client.accepted("wide", partition, large(2, 1_000));
+            assert_eq!(consume(&mut client, "wide", partition, 1).len(), 2, "{engine}");
+        }
     }
 }
 

@@ -117,7 +117,8 @@ impl<D: Disk> Reopening<D> {
     }
 
     /// Prevents a file from being reopened by name, because another disk may give that name to
-    /// another file. From now on the file is never parked. If it is parked already, its steps fail.
+    /// another file. Like a removed file, it is parked from now on only if too many files have lost
+    /// their names. Once it is parked, its steps fail.
     ///
     /// Returns `false`, and does nothing, while the file is being parked or reopened.
     pub fn forget_name(&mut self, file: FileId) -> bool {

@@ -2,8 +2,12 @@
 //! needs them), and the names by which they can be reopened.
 //!
 //! The file to park is chosen with the clock algorithm, also called second chance.
+//!
+//! A file that has lost its name is *unlinked*. It can't be reopened, so the clock passes over it.
+//! But a stalled response keeps such a file for as long as its client likes. So while there are too
+//! many unlinked files, the oldest of them is parked first, and its steps fail from then on.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -18,6 +22,9 @@ pub(super) type FileIds = SmallVec<[FileId; 8]>;
 
 /// The lower bound for range queries on [`Table::names`].
 const SMALLEST_ID: FileId = FileId { owner: 0, number: 0 };
+
+/// When room is short, one in this many of the inner disk's files may be unlinked.
+const FILES_PER_UNLINKED: usize = 4;
 
 /// The reason why a step can't be submitted to the inner disk now.
 #[derive(Clone, Copy, Debug)]
@@ -50,6 +57,9 @@ pub(super) struct Table {
     /// parking.
     clock: BTreeMap<u64, FileId>,
     last_clock_key: u64,
+    /// The open files that are unlinked, in the order in which they lost their names.
+    unlinked: VecDeque<FileId>,
+    unlinked_max: usize,
     /// The number of further files that the inner disk can open. Files that are about to be opened
     /// are already subtracted.
     room: usize,
@@ -95,6 +105,8 @@ impl Table {
             names: BTreeSet::new(),
             clock: BTreeMap::new(),
             last_clock_key: 0,
+            unlinked: VecDeque::new(),
+            unlinked_max: room / FILES_PER_UNLINKED,
             room,
         }
     }
@@ -240,8 +252,17 @@ impl Table {
 
     fn record_unlink(&mut self, place: &Place) {
         for id in self.files_at(place) {
-            self.set_place(id, None);
+            self.unlink(id);
         }
+    }
+
+    /// Takes a file's name away.
+    fn unlink(&mut self, id: FileId) {
+        let file = self.file_mut(id);
+        if file.state == State::Open && file.place.is_some() {
+            self.unlinked.push_back(id);
+        }
+        self.set_place(id, None);
     }
 
     /// Keeps a file from being parked. Returns `false` if it is not open on the inner disk.
@@ -277,6 +298,7 @@ impl Table {
         self.set_place(id, None);
         let file = self.files.remove(&id).expect("only known files are named");
         self.clock.remove(&file.clock_key);
+        self.unlinked.retain(|unlinked| *unlinked != id);
     }
 
     /// Implements [`Reopening::forget_name`](super::Reopening::forget_name).
@@ -285,7 +307,7 @@ impl Table {
         if file.state == State::InTransition {
             return false;
         }
-        self.set_place(id, None);
+        self.unlink(id);
         true
     }
 
@@ -293,6 +315,35 @@ impl Table {
     /// it, or `None` if no file can be parked now.
     pub fn begin_parking(&mut self, step: &Step) -> Option<(FileId, Steps)> {
         let needed_files = self.files_needed_by(step);
+        let id = match self.take_excess_unlinked(&needed_files) {
+            Some(id) => id,
+            None => self.take_from_clock(&needed_files)?,
+        };
+
+        let file = self.file_mut(id);
+        file.state = State::InTransition;
+        let mut steps = Steps::new();
+        if file.is_dirty {
+            steps.push(Step::Sync { file: id });
+        }
+        steps.push(Step::Close { file: id });
+        Some((id, steps))
+    }
+
+    /// If too many files are unlinked, chooses the oldest of them that nobody is using.
+    fn take_excess_unlinked(&mut self, needed_files: &[FileId]) -> Option<FileId> {
+        if self.unlinked.len() <= self.unlinked_max {
+            return None;
+        }
+        let is_unused = |id: &FileId| self.files[id].users == 0 && !needed_files.contains(id);
+        let index = self.unlinked.iter().position(is_unused)?;
+        let id = self.unlinked.remove(index)?;
+        self.clock.remove(&self.files[&id].clock_key);
+        Some(id)
+    }
+
+    /// Chooses a file that has a name and was not used recently.
+    fn take_from_clock(&mut self, needed_files: &[FileId]) -> Option<FileId> {
         // The clock goes round twice, because the first round only clears a file's `was_used`.
         for _ in 0..2 * self.clock.len() {
             let (_, id) = self.clock.pop_first()?;
@@ -307,14 +358,7 @@ impl Table {
                 self.push_to_clock(id);
                 continue;
             }
-
-            file.state = State::InTransition;
-            let mut steps = Steps::new();
-            if file.is_dirty {
-                steps.push(Step::Sync { file: id });
-            }
-            steps.push(Step::Close { file: id });
-            return Some((id, steps));
+            return Some(id);
         }
         None
     }

@@ -3,12 +3,16 @@
 import random
 import socket
 
-from system.shares.checks import drain, has_nothing, offsets
+from system.shares.checks import drain, has_nothing, is_unanswered, offsets
 from system.support import lib, sharing
-from system.support.cases import equal, full_case
+from system.support.cases import case, equal, full_case
 from system.support.sharing import Error, acks_of
 
 BUDGET = 128 << 20
+# A shard may lend a sixteenth of the process's descriptors.
+OPEN_FILES = 128
+LENT_FILES = OPEN_FILES // 16
+BATCH_BYTES = 900_000
 
 
 def small_server(trial):
@@ -19,6 +23,47 @@ def check_peak(server):
     peak = server.memory_bytes("VmHWM")
     print(f"  the server took at most {peak >> 20} MiB")
     assert peak < BUDGET
+
+
+def server_with_few_files(trial, *settings):
+    server = trial.server(*settings)
+    server.wrapper = ["prlimit", f"--nofile={OPEN_FILES}"]
+    return server.start()
+
+
+def session_with_backlog(server, partitions):
+    """Returns a queue with one large batch in each partition, and a session that has loaded it."""
+    queue = server.queue(partitions=server.topic(partitions))
+    session = queue.session()
+    has_nothing(session)
+    for partition in queue.partitions:
+        server.append(partition, [bytes(BATCH_BYTES)])
+    return queue, session
+
+
+@case
+def consumers_go_on_while_stalled_ones_hold_all_lent_files_and_copies(trial):
+    server = server_with_few_files(trial, f"uringlog.memory.bytes.max={BUDGET}")
+    for _ in range(4):
+        _, stalled = session_with_backlog(server, 12)
+        stalled.connection.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+        stalled.send_fetch()
+        assert not is_unanswered(stalled, lib.DEADLINE_S)
+    queue, session = session_with_backlog(server, 3)
+    taken = [session.fetch().ok().deliveries for _ in queue.partitions]
+    equal([len(deliveries) for deliveries in taken], [1, 1, 1])
+
+
+@case
+def an_answer_holds_no_more_copies_than_its_allowance(trial):
+    allowance = 16 << 20
+    queue, session = session_with_backlog(server_with_few_files(trial), 40)
+    first = session.fetch().ok().deliveries
+    assert 0 < len(first) <= LENT_FILES + allowance // BATCH_BYTES, len(first)
+    session.settle(first)
+    taken = first + drain(queue, 1, session)
+    equal(sorted(delivery.partition for delivery in taken), queue.partitions)
+    assert all(delivery.value == bytes(BATCH_BYTES) for delivery in taken)
 
 
 @full_case

@@ -47,6 +47,8 @@ pub struct Fetcher {
     /// The bytes that the fetch may still return. Its first batch is returned even if that is
     /// larger.
     pub bytes_left: u64,
+    /// The bytes that the fetch may still copy into memory, where they stay until the client reads.
+    pub copy_bytes_left: u64,
     /// The bytes that the fetch still waits for. While this is above zero, the fetch acquires
     /// nothing, and only subtracts the bytes that it finds.
     pub bytes_lacking: u64,
@@ -200,12 +202,19 @@ impl Fetcher {
     ) -> Result<(), Miss> {
         let _alone = loaded.reading.lock().await;
         let mut rest = Offset(0)..self.end_of(partition);
-        let is_committed = self.demand.config.is_committed;
         for _ in 0..READS_MAX {
             let Some(wanted) = self.wanted(broker, loaded, rest.clone()) else { break };
-            let bytes_max = ByteCount(self.bytes_left.min(READ_BYTES_MAX));
             rest.start = wanted.start;
-            let read = Read { broker, partition, wanted, end: rest.end, bytes_max, is_committed };
+            let read = Read {
+                broker,
+                partition,
+                wanted,
+                end: rest.end,
+                bytes_max: ByteCount(self.bytes_left.min(READ_BYTES_MAX)),
+                copy_bytes_max: ByteCount(self.copy_bytes_left),
+                is_first: !self.demand.has_records,
+                is_committed: self.demand.config.is_committed,
+            };
             if self.bytes_lacking != 0 {
                 let bytes_max = ByteCount(self.bytes_lacking);
                 let found = Read { bytes_max, ..read }.measure().await;
@@ -229,18 +238,32 @@ impl Fetcher {
                     let now = uptime(broker);
                     let acquired = &mut delivery.acquired;
                     let sent = self.take(state, batches, &mut rest, now, acquired);
-                    delivery.batches.extend(sent.map(|range| bytes.narrow(range)));
+                    if let Some(range) = sent {
+                        self.charge_copy(&bytes);
+                        delivery.batches.push(bytes.narrow(range));
+                    }
                     Ok(rest.start)
                 }
                 ReadOutcome::Gap(end) => {
                     state.pass_over(rest.start..end);
                     Ok(end)
                 }
+                ReadOutcome::ResponseFull => {
+                    self.demand.records_left = 0;
+                    Ok(rest.end)
+                }
             });
             loaded.work.notify_one();
             rest.start = next.unwrap_or(Ok(rest.end))?;
         }
         Ok(())
+    }
+
+    /// Counts a copy whole, because any part of it keeps all of it in memory.
+    fn charge_copy(&mut self, transfer: &Transfer) {
+        if let Transfer::Copied(bytes) = transfer {
+            self.copy_bytes_left = self.copy_bytes_left.saturating_sub(u64_of(bytes.len()));
+        }
     }
 
     /// Acquires from the batches at the start of `rest`, and archives the offsets that have no

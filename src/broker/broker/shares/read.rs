@@ -7,8 +7,9 @@ use bytes::BytesMut;
 
 use super::batches::{Batch, Walk};
 use crate::broker::clients::copies::Transfer;
+use crate::broker::process_memory;
 use crate::broker::state::BrokerShard;
-use crate::internals::PartitionInternals;
+use crate::internals::{LentSlice, PartitionInternals};
 use crate::log::{self, Cause};
 use crate::shard::{Partition, ReadError, ReadSlice};
 use crate::tiered::downloads::Miss;
@@ -29,6 +30,10 @@ pub struct Read<'a> {
     pub end: Offset,
     /// The limit for all but the first batch.
     pub bytes_max: ByteCount,
+    /// The bytes that the response may still hold as copies.
+    pub copy_bytes_max: ByteCount,
+    /// Whether the response has no records yet. It then gets one batch, however short memory is.
+    pub is_first: bool,
     pub is_committed: bool,
 }
 
@@ -38,6 +43,8 @@ pub enum ReadOutcome {
     Batches(Vec<Batch>, Transfer),
     /// The log has no batch before this offset.
     Gap(Offset),
+    /// The batches would have to be copied, and the response has no memory left for them.
+    ResponseFull,
 }
 
 impl Read<'_> {
@@ -45,42 +52,60 @@ impl Read<'_> {
         if self.is_remote() {
             return Box::pin(self.download()).await;
         }
-        let mut located = self.locate(self.wanted.end, self.bytes_max).await?;
-        if located.is_none() {
-            located = self.locate(self.end, ByteCount(0)).await?;
-        }
-        let Some(slice) = located else {
+        let Some(slice) = self.locate_wanted(self.bytes_max).await? else {
             // An active segment has no gaps but its corrupt ranges.
             let log = self.partition.cell().log();
             let may_lack = log.is_complete(Offset(self.end.0 - 1)) || log.has_corrupt_ranges();
             return may_lack.then_some(ReadOutcome::Gap(self.end)).ok_or(Miss::Pending);
         };
-        let aborted =
-            self.is_committed.then(|| self.partition.aborted_in(self.wanted.start, &slice));
-        let mut walk = Walk::new(usize_of(slice.length.0), &aborted.unwrap_or_default());
-        let transfer = self.transfer(slice, &mut walk).await?;
-        Ok(ReadOutcome::Batches(walk.batches, transfer))
+        self.transfer(slice).await
     }
 
     /// As for a Fetch, a small slice is copied if there is memory, and any other is lent, which
-    /// means that it is sent from its file.
-    async fn transfer(&self, slice: ReadSlice, walk: &mut Walk) -> Result<Transfer, Miss> {
+    /// means that it is sent from its file. When slow readers hold all files that may be lent, the
+    /// other readers go on with copies, and get smaller responses.
+    async fn transfer(&self, slice: ReadSlice) -> Result<ReadOutcome, Miss> {
         let shared = &self.broker.shared;
-        let allowance = self.broker.shared.copies.allowance();
-        if (!slice.is_small() || allowance < slice.length.0)
-            && let Some(lent) = slice.lend(shared.lent_files_max)
-        {
-            walk.read(slice).await.map_err(|error| self.miss(error))?;
-            return Ok(Transfer::Lent(lent));
+        // Other responses may have used up the allowance for copies since this one began.
+        let allowance = self.copy_bytes_max.min(ByteCount(shared.copies.allowance()));
+        let copy_fits = slice.length <= allowance;
+        let prefers_copy = copy_fits && slice.is_small();
+        if !prefers_copy && let Some(lent) = slice.lend(shared.lent_files_max) {
+            return self.read_headers(slice, lent).await;
         }
-        if allowance == 0 {
+        if copy_fits {
+            return self.copy(slice).await;
+        }
+        if !self.is_first {
+            return Ok(ReadOutcome::ResponseFull);
+        }
+        // A first batch may exceed the allowance, but must not get the process killed.
+        if allowance.0 == 0 && process_memory::is_measured_full(&shared.config.memory) {
             return Err(Miss::Pending);
         }
-        let charge = shared.copies.charge(slice.length);
+        let shorter = self.locate_wanted(allowance).await?.ok_or(Miss::Pending)?;
+        self.copy(shorter).await
+    }
+
+    async fn read_headers(&self, slice: ReadSlice, lent: LentSlice) -> Result<ReadOutcome, Miss> {
+        let mut walk = self.begin_walk(&slice);
+        walk.read(slice).await.map_err(|error| self.miss(error))?;
+        Ok(ReadOutcome::Batches(walk.batches, Transfer::Lent(lent)))
+    }
+
+    async fn copy(&self, slice: ReadSlice) -> Result<ReadOutcome, Miss> {
+        let mut walk = self.begin_walk(&slice);
+        let charge = self.broker.shared.copies.charge(slice.length);
         let bytes = slice.read_into(BytesMut::zeroed(usize_of(slice.length.0))).await;
         let bytes = charge.attach(bytes.map_err(|error| self.miss(error))?);
         walk.take(&bytes);
-        Ok(Transfer::Copied(bytes))
+        Ok(ReadOutcome::Batches(walk.batches, Transfer::Copied(bytes)))
+    }
+
+    fn begin_walk(&self, slice: &ReadSlice) -> Walk {
+        let aborted =
+            self.is_committed.then(|| self.partition.aborted_in(self.wanted.start, slice));
+        Walk::new(usize_of(slice.length.0), &aborted.unwrap_or_default())
     }
 
     /// The bytes up to the end of the log or to the read's limit, or `None` if a wait would bring
@@ -89,6 +114,14 @@ impl Read<'_> {
         let slice = self.locate(self.end, self.bytes_max).await.ok()??;
         let bytes = if slice.is_limited { self.bytes_max } else { slice.length };
         (!slice.is_of_complete_segment()).then_some(bytes)
+    }
+
+    /// Locates the batches that end within the wanted offsets, or else the first batch alone.
+    async fn locate_wanted(&self, bytes_max: ByteCount) -> Result<Option<ReadSlice>, Miss> {
+        match self.locate(self.wanted.end, bytes_max).await? {
+            Some(slice) => Ok(Some(slice)),
+            None => self.locate(self.end, ByteCount(0)).await,
+        }
     }
 
     async fn locate(&self, end: Offset, bytes_max: ByteCount) -> Result<Option<ReadSlice>, Miss> {

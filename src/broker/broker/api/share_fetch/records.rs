@@ -157,6 +157,7 @@ impl Call<'_> {
                 span_max: SPAN_MAX,
             },
             bytes_left: bytes_max.min(broker.shared.config.fetch_bytes_max.0),
+            copy_bytes_left: broker.shared.copies.allowance(),
             bytes_lacking: 0,
             has_met_loading: false,
         })

@@ -11,7 +11,7 @@ use crate::disk::plain::PlainDisk;
 use crate::format::loss_report::Loss;
 use crate::log::producers::Ended;
 use crate::log::recovery::{Confirmation, LostMarker, TxnIndexCheck};
-use crate::log::{OpenError, PartitionLog};
+use crate::log::{self, Cause, OpenError, PartitionLog};
 use crate::logger;
 use crate::shard::engine::on;
 use crate::shard::losses::LossReport;
@@ -26,6 +26,8 @@ pub(super) const CONFIRMATIONS_MAX: usize = 2;
 
 /// The number of files that one confirmation may have open.
 const FILES_MAX: usize = 4;
+
+const CLOSED: ReadError = ReadError::Log(log::ReadError::Offline(Cause::Closed));
 
 impl Partition {
     /// Locates batches like [`Partition::locate`], for a reader of committed records. The read
@@ -154,8 +156,12 @@ impl Partition {
     async fn confirm_segment(&self, segment: Offset) -> Result<(), ReadError> {
         let cuts_before = self.cell.between_cuts().await;
         let Some(check) = self.cell.log().txn_index_check(segment) else {
-            self.cell.log().check_readable()?;
-            return Ok(());
+            let log = self.cell.log();
+            log.check_readable()?;
+            // A truncation that the engine's stop has cut off leaves the log paused. The caller
+            // would try the same segment again and again, without ever yielding.
+            let is_unconfirmed = log.first_unconfirmed(segment) == Some(segment);
+            return if is_unconfirmed { Err(CLOSED) } else { Ok(()) };
         };
 
         let result = self.run_index_check(&check, cuts_before).await;
@@ -237,4 +243,55 @@ impl Partition {
 fn run_blocking(check: &TxnIndexCheck) -> Result<Confirmation, OpenError> {
     let ask_coordinator = super::coordinator_log::beside(&check.directory);
     check.run(&mut PlainDisk::new(FILES_MAX, None), Some(&ask_coordinator))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+    use crate::format::batch::Codec;
+    use crate::format::names::TopicName;
+    use crate::format::record::{BatchBuilder, NewRecord};
+    use crate::log::Durability;
+    use crate::shard::engine::{Engine, EngineOptions, PartitionSpec, now};
+    use crate::shard::runtime::{self, RuntimeKind};
+    use crate::shard::storage::EngineKind;
+    use crate::units::Timestamp;
+
+    /// A truncation that meets the engine's stop lets the reads go on, and leaves its log paused.
+    #[test]
+    fn a_segment_that_cannot_be_checked_is_tried_once() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let run = runtime::run(RuntimeKind::Tokio, async move {
+            let open = async || {
+                let options = EngineOptions::new(directory.path(), EngineKind::PlainFile);
+                let engine = Engine::start(options).expect("plain files need nothing");
+                let topic = TopicName::new("topic").expect("a name");
+                let mut spec = PartitionSpec::new(topic, Durability::PageCache);
+                spec.config.segment_ms = 1;
+                let partition = engine.open_or_create(spec).await.expect("opened");
+                (engine, partition)
+            };
+            let (engine, partition) = open().await;
+            for number in 1..=2 {
+                let mut batch = BatchBuilder::new(Codec::None);
+                batch.push(&NewRecord::value(Timestamp(now().0 + 1_000 * number), b"x"));
+                let appended = partition.append(batch.build()).expect("serving");
+                partition.wait_for_high_watermark(appended.due).await.expect("written");
+            }
+            assert_eq!(engine.close().await, []);
+
+            let (engine, partition) = open().await;
+            let number = partition.cell.number;
+            engine.core.in_turn(|logs| logs.begin_truncation(number)).expect("serving");
+            let was_tried = Cell::new(false);
+            let next_segment = move |log: &PartitionLog| {
+                let is_repeated = was_tried.replace(true);
+                if is_repeated { None } else { log.first_unconfirmed(Offset(0)) }
+            };
+            assert_eq!(partition.confirm(next_segment).await, Err(CLOSED));
+        });
+        run.expect("a runtime");
+    }
 }

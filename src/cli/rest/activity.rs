@@ -16,6 +16,10 @@ use super::gateway::Limits;
 /// The timeout for a request's line and headers, and for the TLS handshake.
 const HEAD_TIME_MAX: Duration = Duration::from_secs(10);
 
+/// The longest pause of a client whose response holds memory that other requests lack. By then its
+/// stream has freed what it can, and the streams that wait for memory have not given up yet.
+const PAUSE_WHILE_SHORT_MAX: Duration = Duration::from_secs(3);
+
 /// A handle to a connection's state, shared by its socket, its requests and the port.
 #[derive(Clone)]
 pub(super) struct Activity(Arc<Mutex<State>>);
@@ -66,8 +70,12 @@ impl State {
     }
 
     /// Names the event that the connection waits for, if the wait has timed out.
-    pub fn overdue(&self, limits: &Limits) -> Option<&'static str> {
+    /// `is_memory_short` says that requests lack the memory that responses hold.
+    pub fn overdue(&self, limits: &Limits, is_memory_short: bool) -> Option<&'static str> {
         if let Some(blocked_since) = self.write_blocked_since {
+            if is_memory_short && PAUSE_WHILE_SHORT_MAX < blocked_since.elapsed() {
+                return Some("the client to read, while memory is short");
+            }
             let has_timed_out = limits.send_timeout < blocked_since.elapsed();
             return has_timed_out.then_some("the client to read");
         }

@@ -135,6 +135,12 @@ impl Gateway {
         self.limits.in_flight_bytes_max / 2 < taken
     }
 
+    /// Whether readers hold more of the reserved memory than writers do.
+    pub(super) fn do_readers_hold_most(&self) -> bool {
+        let taken = self.shared.traffic.in_flight_bytes.load(Ordering::Relaxed);
+        taken / 2 < self.shared.readers_bytes.load(Ordering::Relaxed)
+    }
+
     /// Takes one of the permits that limit the number of streams with `follow=true`.
     pub(super) fn admit_follower(&self) -> Result<OwnedSemaphorePermit, RestError> {
         self.shared.follower_permits.clone().try_acquire_owned().map_err(|_| {

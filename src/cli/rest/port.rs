@@ -77,7 +77,8 @@ impl RestPort {
         let in_progress = gateway.shared.in_progress.clone();
         let router = router(gateway.clone());
         let tasks = JoinSet::new();
-        let connections = Connections { gateway, router, tasks, open: Vec::new() };
+        let connections =
+            Connections { gateway, router, tasks, open: Vec::new(), memory_refusals: 0 };
         let work = move || runtime.block_on(connections.serve(arrivals));
         let thread = crate::threads::spawn("rest", work)?;
         Ok(RestPort { server_phase, in_progress, thread })
@@ -125,6 +126,8 @@ struct Connections {
     router: Router,
     tasks: JoinSet<()>,
     open: Vec<OpenConnection>,
+    /// The count of refused reservations at the last sweep.
+    memory_refusals: u64,
 }
 
 struct OpenConnection {
@@ -242,10 +245,15 @@ impl Connections {
     }
 
     /// Closes idle links, and the connections that have timed out.
-    fn sweep(&self) {
+    fn sweep(&mut self) {
         self.gateway.shared.links.sweep();
+
+        let refusals = self.gateway.shared.traffic.memory_refusals.load(Ordering::Relaxed);
+        let has_refused = self.memory_refusals < refusals;
+        self.memory_refusals = refusals;
+        let is_memory_short = has_refused && self.gateway.do_readers_hold_most();
         for OpenConnection { task, activity, peer, .. } in &self.open {
-            let overdue = activity.state().overdue(&self.gateway.limits);
+            let overdue = activity.state().overdue(&self.gateway.limits, is_memory_short);
             if let Some(what) = overdue {
                 logger::info!(%peer, "REST connection closed: it waited too long for {what}");
                 task.abort();

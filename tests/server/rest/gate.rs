@@ -260,6 +260,37 @@ fn a_reader_that_takes_nothing_is_dropped_and_holds_no_memory() {
 }
 
 #[test]
+fn a_reader_that_takes_nothing_gives_way_to_one_that_lacks_its_memory() {
+    let (broker, port) = start(&[
+        "uringlog.rest.send.timeout.ms=3600000",
+        "uringlog.rest.in.flight.bytes.max=4000000",
+    ]);
+    let write = |path: &str, bytes: usize| {
+        let response = post(port, path, "application/octet-stream", vec![b'x'; bytes]);
+        assert_eq!(response.status, 200, "{}", response.text());
+    };
+    write("/topics/large", 1_000_000);
+    for _ in 0..16 {
+        write("/topics/t", 700_000);
+    }
+    // Readers may take 3 MB. The stalled one holds two records, and the other needs its own twice.
+    let mut stalled = Http::open(port);
+    stalled.request("GET", "/topics/t/records?from=0&format=binary", &[], b"");
+    assert_eq!(stalled.head().status, 200);
+    wait::until("it holds two records", || 1_400_000 < broker.gauge("rest_in_flight_bytes"));
+
+    let is_served = || {
+        let mut reader = Http::open(port);
+        let path = "/topics/large/records?from=0&format=binary";
+        reader.request("GET", path, &[("Connection", "close")], b"");
+        reader.head().status == 200 && 1_000_000 < reader.rest().len()
+    };
+    wait::until("the other reader is served in its place", || {
+        is_served() && broker.gauge("rest_connections") == 0
+    });
+}
+
+#[test]
 fn a_large_record_for_many_followers_takes_no_more_than_the_limit_and_leaves_room_to_write() {
     // With this threshold glibc returns each freed response, so the peak counts only live memory.
     let launch = Launch::new("uring").wrapped(["env", "MALLOC_MMAP_THRESHOLD_=131072"]);

@@ -388,8 +388,11 @@ impl Transfers {
             return Ok(PipeRequest::Granted);
         }
         loop {
-            let pipe =
-                self.pipes.take().map_err(|errno| SendError::NoPipe(errno.raw_os_error()))?;
+            let pipe = self.pipes.take().map_err(|errno| {
+                // No transfer has a pipe to pass on, so the next waiter must try for itself.
+                self.ready.extend(self.waiting_for_pipe.pop_front());
+                SendError::NoPipe(errno.raw_os_error())
+            })?;
             if let Some(pipe) = pipe {
                 self.get(index).pipe = Some(pipe);
                 return Ok(PipeRequest::Granted);

@@ -2,8 +2,8 @@
 //!
 //! A slice stays readable whatever becomes of its segment, because a deletion only unlinks the
 //! file. On the segment's own shard, the slice *pins* the file: a plan's `Close` of that file is
-//! put off until the last pin is gone. A slice that is *lent* to another shard has a descriptor of
-//! its own.
+//! put off until the last pin is gone. Only a shard that is short of files closes a deleted one
+//! earlier (`disk/reopening`). A slice that is *lent* to another shard has a descriptor of its own.
 //!
 //! The end of a slice may be in the write cache and not yet in the file. A slice looks in the cache
 //! first, at the moment when it is read. It keeps nothing in the cache from being evicted.

@@ -1,5 +1,6 @@
 //! Nothing is removed on the word of an index, and a wrong one is rebuilt.
 
+mod aborted;
 mod unread;
 
 use std::collections::BTreeMap;
@@ -15,7 +16,6 @@ use uringlog::format::durable_points::RecoveryCheckpoint;
 use uringlog::format::record::{BatchBuilder, NewRecord};
 use uringlog::log::clean::RoundEnd;
 use uringlog::log::corrupt_ranges::{Boundary, CorruptRange};
-use uringlog::log::index_page::IndexKey;
 use uringlog::log::recovery::Scrub;
 use uringlog::log::{CleanupPolicy, Durability, LogConfig, LogState};
 use uringlog::units::{ByteCount, Offset, Position, Timestamp, u64_of};
@@ -285,24 +285,6 @@ fn an_entry_that_points_past_damage_skips_no_batch_before_it() {
         case.open_with(&case.path(0, "index"), |bytes| bytes[20..].copy_from_slice(&wrong));
     store.log.hide(CorruptRange { segment: Offset(0), from: before(10), to: before(11) });
     assert_eq!(store.read_from(Offset(9))[..2], [(9, 9), (11, 11)]);
-}
-
-/// Aborted transactions beyond the bound are not listed, so their records would show.
-#[test]
-fn no_bit_of_an_offset_index_lowers_the_bound_of_a_fetch() {
-    let case = Case::rising();
-    let path = case.path(0, "index");
-    for bit in 0..8 * case.files[&path].len() {
-        let mut store = case.open_with(&path, |bytes| bytes[bit / 8] ^= 1 << (bit % 8));
-        let slice = store.locate(Offset(0)).expect("it has records");
-        for count in 1..=COUNT.unsigned_abs() {
-            let to = Position(count * u64_of(case.batch_bytes));
-            let page = store.index_page(&slice, IndexKey::Position(to));
-            let segment_end = store.log.offset_bound(slice.segment, slice.file, to);
-            let bound = page.offset_bound(to).unwrap_or(segment_end);
-            assert!(Offset(count) <= bound, "bit {bit}, {count} batches: {bound}");
-        }
-    }
 }
 
 #[test]

@@ -143,7 +143,7 @@ impl PartitionLog {
         })
     }
 
-    /// Handles an index file that is missing or too short. The segment is read without indexes
+    /// Handles an index file that is missing, too short or unreadable. The segment is read without indexes
     /// until they are rebuilt.
     pub fn note_missing_index(&mut self, file: &IndexFile) {
         let Some(number) = self.sealed_number_of_base(file.segment.base) else { return };
@@ -211,14 +211,6 @@ impl IndexPage {
     pub fn ceiling_by_position(&self, to: Position) -> Option<IndexedBatch> {
         let entry = index::upper_position(&self.entries, index_position(to))?;
         Some(IndexedBatch::of(self.base, entry))
-    }
-
-    /// Returns an offset that is greater than that of every record before `to`. It comes from the
-    /// second entry at or after `to`, so it holds even if one of the two entries is wrong.
-    pub fn offset_bound(&self, to: Position) -> Option<Offset> {
-        let first = self.ceiling_by_position(to)?;
-        let second = self.ceiling_by_position(Position(first.at.0 + 1))?;
-        Some(second.last_offset)
     }
 
     /// The last entry of a time index whose timestamp is at most `target`.

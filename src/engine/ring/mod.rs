@@ -80,8 +80,8 @@ pub use links::Links;
 pub use setup::{RingOptions, SetupFlags};
 pub(crate) use shared_descriptor::SharedDescriptor;
 pub(crate) use socket_set::SocketSet;
-#[doc(hidden)]
 pub(crate) use splice::SpliceRange;
+#[doc(hidden)]
 pub use splice::{SendError, SendFinished, SpliceFile, TRANSFERS_MAX};
 #[doc(hidden)]
 pub use writeback::sync_range;

@@ -90,6 +90,14 @@ struct FirstBatch {
     in_memory_until: Option<Instant>,
 }
 
+/// The end of the batches that fit into a read.
+struct AlignedEnd {
+    at: Position,
+    /// An offset that is greater than that of every record before `at`. It comes from a header,
+    /// because a wrong index could hide aborted transactions.
+    offset_bound: Option<Offset>,
+}
+
 impl Partition {
     /// Locates whole batches of one segment, beginning with the batch that holds `offset`. They
     /// take at most `bytes_max` bytes, but with `at_least_one` the first batch may have any size.
@@ -186,8 +194,12 @@ impl Partition {
             let key = IndexKey::Position(at + bytes_max);
             let page = self.index_page(slice.segment, slice.file, key).await;
             let wanted = at..at + bytes_max;
-            length = self.aligned_length(&slice, &page, wanted, window, at_least_one).await?;
-            offset_bound = page.offset_bound(at + length);
+            let end = self.aligned_end(&slice, &page, wanted, window, at_least_one).await?;
+            length = end.at - at;
+            // For the active segment, the bound comes from the index, as in Kafka.
+            if slice.next_segment.is_some() {
+                offset_bound = end.offset_bound;
+            }
         }
         if length.0 == 0 {
             return Ok(None);
@@ -393,22 +405,22 @@ impl Partition {
         Ok(None)
     }
 
-    /// Returns the length of the whole batches that lie in `wanted`, which begins with a batch.
+    /// Returns the end of the whole batches that lie in `wanted`, which begins with a batch.
     /// `window` has the bytes that were read in the search for that batch.
-    async fn aligned_length(
+    async fn aligned_end(
         &self,
         slice: &Slice,
         page: &IndexPage,
         wanted: Range<Position>,
         window: HeaderWindow,
         at_least_one: bool,
-    ) -> Result<ByteCount, ReadError> {
+    ) -> Result<AlignedEnd, ReadError> {
         let Range { start, end: limit } = wanted;
-        // The walk begins at the last index entry before the limit, so it costs one small read. A
-        // few more whole batches may fit after that entry, unless the index has an entry for each
-        // batch.
-        let last_known = self.cell.log().align_end(slice, start, limit);
-        let last_indexed = page.floor_by_position(limit).map_or(start, |entry| entry.at);
+        // The walk begins at the last index entry before the limit, so it costs one small read. It
+        // thus sees at least one header, and only those that the check of the read has covered.
+        let last_byte = Position(limit.0.saturating_sub(1));
+        let last_known = self.cell.log().align_end(slice, start, last_byte);
+        let last_indexed = page.floor_by_position(last_byte).map_or(start, |entry| entry.at);
         let range = last_known.max(last_indexed).max(start)..slice.end;
         let mut walk = self.begin_walk(slice.segment, slice.file, page, range, start).await?;
         if walk.at == start {
@@ -417,19 +429,32 @@ impl Partition {
             walk.window = window;
         }
 
-        let mut end = walk.at;
+        let mut end = AlignedEnd { at: walk.at, offset_bound: None };
+        let mut next_offset = None;
         while let Some((header, at)) = walk.next().await? {
+            let after_batch = header.last_offset().map(|last_offset| last_offset + 1);
+            end.offset_bound = after_batch;
+
             let batch_end = at + header.size;
             let may_exceed_limit = at_least_one && at == start;
             if limit < batch_end && !may_exceed_limit {
                 break;
             }
-            end = batch_end;
+            end.at = batch_end;
+            next_offset = after_batch;
             if limit <= batch_end {
                 break;
             }
         }
-        Ok(end - start)
+
+        // The reader's next fetch then needs no walk, however sparse the index is.
+        if let Some(next_offset) = next_offset
+            && end.at < slice.end
+            && !self.are_reads_unchecked
+        {
+            self.cell.log_mut().note(next_offset, slice.file, end.at);
+        }
+        Ok(end)
     }
 }
 

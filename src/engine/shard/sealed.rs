@@ -32,7 +32,7 @@ pub struct SealedFiles {
 impl Core {
     /// Counts a sealed segment's `.log` as open, and closes other files that exceed the limit.
     pub(crate) fn note_loaded(&self, cell: &PartitionCell, segment: Offset) {
-        if cell.log().loaded_bytes(segment).is_none() {
+        if cell.log().open_log(segment).is_none() {
             return;
         }
         self.sealed.borrow_mut().note(cell.number, segment);

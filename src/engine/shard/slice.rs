@@ -48,7 +48,7 @@ pub struct ReadSlice {
     cut_flag: Option<CutFlag>,
     /// The time until which the slice counts as in the page cache, if its reader has found it there.
     pub(super) in_memory_until: Option<Instant>,
-    /// An offset beyond the slice's records, if a page of the segment's index has shown one.
+    /// An offset beyond the slice's records, if its reader has seen one in a batch's header.
     pub(super) offset_bound: Option<Offset>,
 }
 

@@ -74,7 +74,6 @@ impl Indexes {
         let page = page_of(IndexKey::Position(at));
         assert_eq!(page.floor_by_position(at), offsets.floor_by_position(at));
         assert_eq!(page.ceiling_by_position(at), offsets.ceiling_by_position(at));
-        assert_eq!(page.offset_bound(at), offsets.offset_bound(at));
 
         let target = time_of(relative_offset);
         let page = page_of(IndexKey::Timestamp(target));

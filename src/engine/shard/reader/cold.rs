@@ -123,12 +123,13 @@ impl Partition {
         let served_file = ServedFile { partition: self.clone(), segment, file, cuts };
         let loaded = self.core.begin_load(&read, served_file);
         let is_in_memory = range.end <= stored_end && read.presence.get() == Some(&Presence::Whole);
+        let in_memory_until = is_in_memory.then(|| Instant::now() + PRESENT_FOR);
         // Thousands of readers may wait, and must hold no descriptor.
         drop(read);
         if let Some(loaded) = loaded {
             loaded.await;
         }
-        is_in_memory.then(|| Instant::now() + PRESENT_FOR)
+        in_memory_until
     }
 
     /// The first position at or after `at` at which a batch begins, according to the index.

@@ -24,6 +24,7 @@ impl Partition {
         log: FileId,
         key: IndexKey,
     ) -> IndexPage {
+        let mut has_waited = false;
         loop {
             let Some(file) = self.cell.log().index_file(segment, log, key) else {
                 return IndexPage::default();
@@ -32,6 +33,17 @@ impl Partition {
                 Ok(page) => return page,
                 Err(search) => search,
             };
+            if !self.cell.log().is_named(segment, log) {
+                // The cleaner or a truncation is renaming the files. That ends soon, unless a full
+                // disk has stopped it.
+                if has_waited || !self.cell.log().is_in_flight() {
+                    return IndexPage::default();
+                }
+                let renamed = tokio::time::timeout(POLL_INTERVAL, self.cell.loaded.notified());
+                let _ = Box::pin(renamed).await;
+                has_waited = true;
+                continue;
+            }
             // The search is boxed, because it is rare and a read's future is moved.
             if let Some(page) = Box::pin(self.search_index(log, key, file, search)).await {
                 return page;
@@ -39,7 +51,7 @@ impl Partition {
         }
     }
 
-    /// Runs a search on a worker. Returns `None` if the file was replaced meanwhile.
+    /// Runs a search on a worker. Returns `None` if the file was replaced or renamed meanwhile.
     async fn search_index(
         &self,
         log: FileId,
@@ -51,15 +63,8 @@ impl Partition {
         let result = on(&self.core.checkers, move || search_file(&directory, file, *search)).await;
 
         let segment = file.segment.base;
-        let current_id = || self.cell.log().index_file(segment, log, key).map(|file| file.id);
-        let is_current = || current_id() == Some(file.id);
-        if is_current() && !self.cell.log().is_named(segment, log) {
-            // The cleaner or a truncation is renaming the files, so the name may have led to
-            // another index. The renaming ends soon, unless the disk is full.
-            let _ = tokio::time::timeout(POLL_INTERVAL, self.cell.loaded.notified()).await;
-            return is_current().then(IndexPage::default);
-        }
-        if !is_current() {
+        let current_id = self.cell.log().index_file(segment, log, key).map(|file| file.id);
+        if current_id != Some(file.id) || !self.cell.log().is_named(segment, log) {
             return None;
         }
 
@@ -72,11 +77,9 @@ impl Partition {
                 self.note_wrong_index(segment);
                 self.core.index_cache.borrow_mut().refuse(file.id);
             }
-            Err(PageError::Disk(DiskError::NotFound | DiskError::UnexpectedEnd)) => {
-                self.cell.log_mut().note_missing_index(&file);
-            }
             // The next lookup tries again, for example once there is a free descriptor.
-            Err(PageError::Disk(_)) => {}
+            Err(PageError::Disk(DiskError::TooManyFiles(_) | DiskError::Transient(_))) => {}
+            Err(PageError::Disk(_)) => self.cell.log_mut().note_missing_index(&file),
         }
         Some(IndexPage::default())
     }

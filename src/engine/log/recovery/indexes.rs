@@ -19,10 +19,16 @@ use crate::log::mismatches::Mismatch;
 use crate::log::segment::{Extras, IndexBytes, RecoveredSegment};
 use crate::units::{ByteCount, Offset, Position, Timestamp, byte_count, u64_of};
 
+/// The number of entries at the end of an index that are checked without a walk.
+const LAST_ENTRIES_MAX: u64 = 512;
+
 impl Examination<'_, '_> {
-    /// Whether the indexes of a segment that is not walked are ordered and within its bounds. They
-    /// are read only after an unclean stop, and only if no durable point covers them. The check is
-    /// cheap; Kafka omits it and keeps a corrupt index.
+    /// Whether the indexes of a segment that is not walked end in entries that are ordered and
+    /// within its bounds. They are read only after an unclean stop, and only if no durable point
+    /// covers them. Kafka omits this check and keeps a corrupt index.
+    ///
+    /// Whole indexes are half a percent of the log, which is too much for a start. So the earlier
+    /// entries are left to the readers and the scrubber, as they are after a clean stop.
     pub(super) fn are_indexes_valid(
         &mut self,
         base: Offset,
@@ -32,9 +38,9 @@ impl Examination<'_, '_> {
         if self.clean || self.is_covered_by_point(base) {
             return Ok(true);
         }
-        let IndexBytes { offsets, times } = self.read_indexes(base, segment)?;
-        let have_only_entries = segment.index_bytes == Some(byte_count(offsets.len()))
-            && segment.time_index_bytes == Some(byte_count(times.len()));
+        let IndexBytes { offsets, times } = self.read_last_entries(base, segment)?;
+        let have_only_entries = index::offset_index_used(&offsets) == offsets.len()
+            && index::time_index_used(&times) == times.len();
         let are_ordered =
             index::check_offset_index(&offsets).is_ok() && index::check_time_index(&times).is_ok();
 
@@ -47,6 +53,23 @@ impl Examination<'_, '_> {
             .last()
             .is_none_or(|entry| u64::from(entry.relative_offset) < offset_count);
         Ok(have_only_entries && are_ordered && are_offsets_in_bounds && are_times_in_bounds)
+    }
+
+    /// Reads the last entries of both index files, which must not end inside an entry.
+    fn read_last_entries(
+        &mut self,
+        base: Offset,
+        segment: ListedSegment,
+    ) -> Result<IndexBytes, OpenError> {
+        let mut read_end = |kind: FileKind, length: Option<ByteCount>, entry_bytes: usize| {
+            let file_bytes = length.unwrap_or_default().0;
+            let read_bytes = file_bytes.min(LAST_ENTRIES_MAX * u64_of(entry_bytes));
+            let name = SegmentFile::new(base, kind).to_string();
+            self.files.read_range(&name, file_bytes - read_bytes, read_bytes)
+        };
+        let offsets = read_end(FileKind::Index, segment.index_bytes, OFFSET_ENTRY_BYTES)?;
+        let times = read_end(FileKind::TimeIndex, segment.time_index_bytes, TIME_ENTRY_BYTES)?;
+        Ok(IndexBytes { offsets: offsets.into(), times: times.into() })
     }
 
     /// Whether a segment with an empty time index may have timestamps. Only its first and last

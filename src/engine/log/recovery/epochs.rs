@@ -69,10 +69,40 @@ impl PartitionLog {
         &self,
         files: &mut Files<'_>,
     ) -> Result<Option<LeaderEpochs>, OpenError> {
-        if self.epochs_match_batches(files)? {
+        if self.epochs_match_batches(files, &self.epochs)? {
             return Ok(None);
         }
-        self.epochs_of_batches(files).map(Some)
+        if let Some(completed) = self.with_deleted_epochs(files)?
+            && self.epochs_match_batches(files, &completed)?
+        {
+            return Ok(Some(completed));
+        }
+        self.epochs_of_batches(files, None).map(Some)
+    }
+
+    /// Returns the recorded epochs, preceded by those of the batches before them. Returns `None` if
+    /// there are no such batches.
+    ///
+    /// Retention writes the epochs before it renames the expired segments, so a kill between the
+    /// two leaves such batches. That must not make a start read the rest of the log.
+    fn with_deleted_epochs(
+        &self,
+        files: &mut Files<'_>,
+    ) -> Result<Option<LeaderEpochs>, OpenError> {
+        let Some(&first_recorded) = self.epochs.entries().first() else { return Ok(None) };
+        if first_recorded.start <= self.local_start() {
+            return Ok(None);
+        }
+
+        let mut epochs = self.epochs_of_batches(files, Some(first_recorded.epoch))?;
+        if epochs.latest().is_none_or(|latest| latest.epoch != first_recorded.epoch) {
+            // No batch has that epoch, so the file is wrong in more than its beginning.
+            return Ok(None);
+        }
+        for entry in &self.epochs.entries()[1..] {
+            epochs.assign(entry.epoch, entry.start);
+        }
+        Ok(Some(epochs))
     }
 
     /// Replaces the recorded epochs, and reports the difference unless a crash explains it.
@@ -96,15 +126,19 @@ impl PartitionLog {
         self.housekeeping.has_new_epochs = true;
     }
 
-    /// Whether the batches have the recorded epochs on both sides of each recent change of the
-    /// epoch, and at the log's end. In a replica, the first batch is checked too.
-    fn epochs_match_batches(&self, files: &mut Files<'_>) -> Result<bool, OpenError> {
+    /// Whether the batches have these epochs on both sides of each recent change of the epoch, and
+    /// at the log's end. In a replica, the first batch is checked too.
+    fn epochs_match_batches(
+        &self,
+        files: &mut Files<'_>,
+        epochs: &LeaderEpochs,
+    ) -> Result<bool, OpenError> {
         let local_offsets = self.local_start()..self.cursors().log_end;
         // If a replica's `leader-epoch-checkpoint` lacked the epochs of the log's tail, it may lack
         // earlier ones too.
         let is_file_stale = self.is_replica() && self.housekeeping.has_new_epochs;
         let epoch_count = if is_file_stale { usize::MAX } else { EPOCHS_CHECKED_MAX };
-        let newest_epochs = self.epochs.entries().iter().rev().take(epoch_count);
+        let newest_epochs = epochs.entries().iter().rev().take(epoch_count);
 
         let mut boundaries: Vec<Offset> = newest_epochs.map(|entry| entry.start).collect();
         boundaries.push(local_offsets.end);
@@ -117,18 +151,19 @@ impl PartitionLog {
             let before_boundary = Offset(boundary.0.saturating_sub(1));
             for offset in [before_boundary, boundary] {
                 if local_offsets.contains(&offset) {
-                    all_match &= self.epochs_match_around(files, offset)?;
+                    all_match &= self.epochs_match_around(files, epochs, offset)?;
                 }
             }
         }
         Ok(all_match)
     }
 
-    /// Whether the batches around an offset have the recorded epochs. If a replica's segment begins
-    /// with a gap that contains the offset, the check continues in the previous segment.
+    /// Whether the batches around an offset have these epochs. If a replica's segment begins with a
+    /// gap that contains the offset, the check continues in the previous segment.
     fn epochs_match_around(
         &self,
         files: &mut Files<'_>,
+        epochs: &LeaderEpochs,
         mut offset: Offset,
     ) -> Result<bool, OpenError> {
         let local_start = self.local_start();
@@ -140,7 +175,7 @@ impl PartitionLog {
             self.read_headers(files, segment, from, |batch| {
                 for batch_offset in [batch.first, batch.last] {
                     if batch_offset >= local_start {
-                        all_match &= self.epochs.epoch_of(batch_offset) == Some(batch.epoch);
+                        all_match &= epochs.epoch_of(batch_offset) == Some(batch.epoch);
                     }
                 }
                 if batch.first <= offset {
@@ -163,8 +198,16 @@ impl PartitionLog {
         Ok(all_match)
     }
 
-    /// Derives the leader epochs from all batch headers.
-    fn epochs_of_batches(&self, files: &mut Files<'_>) -> Result<LeaderEpochs, OpenError> {
+    /// Derives the leader epochs from the batch headers. The scan ends early if it finds where
+    /// `last_epoch` or a later epoch begins.
+    fn epochs_of_batches(
+        &self,
+        files: &mut Files<'_>,
+        last_epoch: Option<LeaderEpoch>,
+    ) -> Result<LeaderEpochs, OpenError> {
+        let is_complete = |epochs: &LeaderEpochs| {
+            last_epoch.is_some_and(|last| epochs.latest().is_some_and(|entry| last <= entry.epoch))
+        };
         let mut epochs = LeaderEpochs::default();
         // A batch is judged only when the batch after it is known.
         let mut previous_batch: Option<BatchEpoch> = None;
@@ -174,8 +217,15 @@ impl PartitionLog {
                     self.add_epoch_of(previous, Some(batch.epoch), &mut epochs);
                 }
                 previous_batch = Some(batch);
-                ControlFlow::Continue(())
+                if is_complete(&epochs) {
+                    ControlFlow::Break(())
+                } else {
+                    ControlFlow::Continue(())
+                }
             })?;
+            if is_complete(&epochs) {
+                return Ok(self.with_remote_epochs(epochs));
+            }
         }
         if let Some(last_batch) = previous_batch {
             self.add_epoch_of(last_batch, None, &mut epochs);

@@ -1,16 +1,16 @@
 //! Clean starts and stops with very many sealed segments in one partition (pitfalls C10 and E4).
 //!
-//! The segments are copies of one that the server wrote: rolling so often would take 100 GB.
+//! The harness writes the segments itself: rolling so often would take 100 GB.
 
 use std::fs;
 use std::path::Path;
 use std::time::Instant;
 
-use uringlog::Offset;
-use uringlog::format::names::{FileKind, SegmentFile};
+use uringlog::now;
 
 use super::scene::TOPIC;
 use super::startup::{drop_cache, fresh, stored, timed_start};
+use crate::aged::History;
 use crate::cell::Context;
 use crate::engines::server::Server;
 use crate::engines::usage::Usage;
@@ -35,6 +35,8 @@ const STARTS: [Start; 3] = [
     Start { name: "no-snapshots", is_cold: false, lacks_snapshots: true },
 ];
 
+const VALUE_BYTES: usize = 100;
+
 const FIGURES: [&str; 5] = ["all_ready", "first_ack", "stop", "memory_per_segment", "descriptors"];
 
 /// Times each kind of start `startup_repeats` times.
@@ -48,7 +50,7 @@ pub fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentE
     let (server, _) = start()?;
     let bare = usage(&server)?;
     server.stop()?;
-    multiply(&folder, sealed)?;
+    write_segments(&folder, sealed)?;
     let title = format!("a clean start with {sealed} sealed segments: seconds, bytes, count");
     let mut table = Table::new(&title, &[&["case"][..], &FIGURES].concat());
     let repeats = context.parameters.number("startup_repeats");
@@ -93,23 +95,17 @@ fn usage(server: &Server) -> Result<Usage, ExperimentError> {
     Usage::of(server.pid()).ok_or_else(|| ExperimentError::Wrong("the server has ended".to_owned()))
 }
 
-/// Copies a segment of one record to each further offset. No checksum covers a batch's offset.
-fn multiply(folder: &Path, copies: u64) -> Result<(), ExperimentError> {
-    let path = |base, kind| folder.join(SegmentFile::new(Offset(base), kind).to_string());
-    let mut files = Vec::new();
-    for kind in [FileKind::Log, FileKind::Index, FileKind::TimeIndex, FileKind::Snapshot] {
-        let original = path(u64::from(kind == FileKind::Snapshot), kind);
-        files.push((kind, fs::read(&original).doing_to("read", &original)?));
-    }
-    for base in 1..=copies {
-        // The first file is the `.log`, which begins with its batch's base offset.
-        let (_, log_bytes) = &mut files[0];
-        log_bytes[..size_of::<u64>()].copy_from_slice(&base.to_be_bytes());
-        for (kind, bytes) in &files {
-            let copy = path(base, *kind);
-            fs::write(&copy, bytes).doing_to("write", &copy)?;
-        }
-    }
+/// Replaces the log with `sealed` segments and an active one, each with one record.
+fn write_segments(folder: &Path, sealed: u64) -> Result<(), ExperimentError> {
+    let history = History {
+        sealed_segments: sealed,
+        segment_batches: 1,
+        active_batches: 1,
+        value_bytes: VALUE_BYTES,
+        began: now(),
+        step_ms: 0,
+    };
+    history.write(folder).doing_to("write", folder)?;
     sync_file_system(folder)
 }
 

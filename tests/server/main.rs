@@ -1,6 +1,8 @@
 //! The real binary, driven over raw sockets: what clients and hosts do wrong, what a kill leaves
 //! behind, what the counters say. `api::broker` runs in this process, and `wire` has no server.
 
+#[path = "../data/aged.rs"]
+mod aged;
 mod api;
 #[path = "../data/archives.rs"]
 mod archives;
@@ -12,6 +14,7 @@ mod monitor;
 mod mounting;
 #[path = "../data/panics.rs"]
 mod panics;
+mod real_size;
 #[path = "../data/refusal.rs"]
 mod refusal;
 mod rest;

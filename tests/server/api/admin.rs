@@ -39,7 +39,7 @@ const ELECTION_NOT_NEEDED: i16 = 84;
 const NO_REASSIGNMENT_IN_PROGRESS: i16 = 85;
 
 /// Kinds of things that have configs.
-const OF_TOPIC: i8 = 2;
+pub const OF_TOPIC: i8 = 2;
 const OF_BROKER: i8 = 4;
 const OF_LOGGERS: i8 = 8;
 
@@ -54,7 +54,7 @@ const FROM_LOGGER: i8 = 6;
 /// Kafka's number of a type.
 const LIST: i8 = 7;
 
-const SET: i8 = 0;
+pub const SET: i8 = 0;
 const DELETE: i8 = 1;
 
 fn name(name: &str) -> TopicName {

@@ -4,6 +4,7 @@
 pub mod batch;
 pub mod cgroup;
 pub mod client;
+pub mod controller;
 pub mod faulty_disk;
 pub mod files;
 pub mod load;

@@ -363,6 +363,25 @@ impl Broker {
         number.parse().expect("it is a number")
     }
 
+    /// The bytes that its system calls have read. Splices and reads through io_uring do not count.
+    pub fn bytes_read(&self) -> u64 {
+        let counters = fs::read_to_string(format!("/proc/{}/io", self.pid()));
+        let counters = counters.expect("the process is there");
+        let number = counters.lines().find_map(|line| line.strip_prefix("rchar: "));
+        number.expect("a field of it").parse().expect("it is a number")
+    }
+
+    /// The CPU time that it has taken, in hundredths of a second.
+    pub fn cpu_ticks(&self) -> u64 {
+        // The user time and the system time are the 12th and 13th field after the program's name.
+        const USER_TIME_AT: usize = 11;
+        let stat = fs::read_to_string(format!("/proc/{}/stat", self.pid()));
+        let stat = stat.expect("the process is there");
+        let (_, fields) = stat.rsplit_once(')').expect("the name is in parentheses");
+        let times = fields.split_whitespace().skip(USER_TIME_AT).take(2);
+        times.map(|ticks| ticks.parse::<u64>().expect("it is a number")).sum()
+    }
+
     /// How many descriptors it has open.
     pub fn descriptors(&self) -> usize {
         let entries = fs::read_dir(format!("/proc/{}/fd", self.pid()));

@@ -13,6 +13,7 @@ use uringlog::format::names;
 use uringlog::units::{Offset, PartitionId};
 
 use super::directory::{Aged, TOPIC, folder};
+use super::reads::bytes_to_serve;
 use super::server::{self, Limits, Step};
 use super::starts::checked_start;
 use crate::support::client::text;
@@ -22,6 +23,9 @@ use crate::support::{ENGINES, files, sampled, wait};
 
 /// The bytes that the follower must have of each partition before it is stopped.
 const COPIED_BYTES: u64 = 512 << 10;
+
+/// The bytes that may be on their way when the follower stops: a response for each of its shards.
+const UNSTORED_BYTES_MAX: u64 = 2 * (10 << 20);
 
 const LEADER: i32 = 1;
 const FOLLOWER: i32 = 2;
@@ -58,7 +62,7 @@ fn copy_and_stop(aged: &Aged, limits: Limits, leading: &Launch, following: &Laun
     follower_step.end(aged, &follower, follower.gauge("log_size_bytes") * 2);
     server::stop(follower);
     let copied_bytes: u64 = files::logs(following.place()).values().sum();
-    leader_step.end(aged, &leader, copied_bytes * 3 / 2);
+    leader_step.end(aged, &leader, bytes_to_serve(copied_bytes + UNSTORED_BYTES_MAX));
     server::await_idle(&leader);
     server::stop(leader);
 

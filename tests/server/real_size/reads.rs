@@ -36,8 +36,9 @@ const OFFSET_COMMIT: i16 = 9;
 const LIST_OFFSETS: i16 = 7;
 const MAX_TIMESTAMP: i64 = -3;
 
-/// The bytes that a lookup by time may read besides batches: pages of both indexes.
-const LOOKUP_BYTES_MAX: u64 = 256 << 10;
+/// The bytes that a lookup by time may read besides its batches: pages of both indexes, and the
+/// neighbouring batches, whose checksums are verified along with them.
+const LOOKUP_BYTES_MAX: u64 = 512 << 10;
 
 /// The bytes that may be read to confirm a segment's largest timestamp, besides its last batches.
 pub const CONFIRMATION_BYTES_MAX: u64 = 64 << 10;
@@ -65,7 +66,8 @@ pub fn replay_beside_a_producer(aged: &Aged, launch: &Launch) {
         }
         consumers.into_iter().map(|consumer| consumer.join().expect("the consumer ends")).sum()
     });
-    step.end(aged, &broker, served_bytes * 3 / 2);
+    println!("  the consumers have got {} KiB", served_bytes >> 10);
+    step.end(aged, &broker, bytes_to_serve(served_bytes));
     server::await_idle(&broker);
 
     server::stop_during(broker, FETCH, |number| {
@@ -104,6 +106,12 @@ pub fn look_up_times(aged: &Aged, launch: &Launch) {
     // After a start, the lookups have to confirm the timestamps of the segments again.
     let broker = server::start(aged, launch);
     server::stop_during(broker, LIST_OFFSETS, |round| lookup_request(aged, ROUNDS + round));
+}
+
+/// The bytes that a server may read to serve `served_bytes`. It reads them once for their
+/// checksums, and `sendfile` counts as a read too. Half as much again is for indexes and headers.
+pub fn bytes_to_serve(served_bytes: u64) -> u64 {
+    served_bytes * 5 / 2
 }
 
 /// Commits offsets of the group that lie all over the sealed segments.

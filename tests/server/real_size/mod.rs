@@ -63,6 +63,22 @@ fn one_partition_of_many_segments() {
     });
 }
 
+/// Most partitions of each Fetch find the response full, and their segments do not stay open.
+#[test]
+fn a_replay_of_more_partitions_than_open_files() {
+    let aged = Aged::write(Shape {
+        partitions: 1_000,
+        sealed_segments: 2,
+        segment_bytes: 128 << 20,
+        batch_bytes: 4_200,
+    });
+    for engine in ENGINES {
+        let launch = Limits::Scarce.apply(Launch::new(engine));
+        aged.create_topic(&launch);
+        reads::replay_beside_a_producer(&aged, &launch);
+    }
+}
+
 /// Runs all steps on a directory of this shape.
 fn operate(shape: Shape) {
     let _disk = DISK.lock().unwrap_or_else(PoisonError::into_inner);

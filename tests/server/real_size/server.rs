@@ -145,8 +145,9 @@ impl Step {
 
         assert!(bytes_read <= needed_bytes + OTHER_BYTES_MAX, "{name}: {bytes_read} bytes read");
         assert!(memory_kib << 10 <= self.memory_bytes_max, "{name}: {memory_kib} KiB of memory");
-        // A partition has the three files of its active segment, and may have a reader.
-        let descriptors_max = 600 + 5 * aged.partitions().len();
+        // A partition has the three files of its active segment. A step reads up to three of its
+        // sealed segments, which may stay open.
+        let descriptors_max = 600 + 6 * aged.partitions().len();
         assert!(descriptors <= descriptors_max, "{name}: {descriptors} descriptors");
     }
 }

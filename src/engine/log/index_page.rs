@@ -143,8 +143,8 @@ impl PartitionLog {
         })
     }
 
-    /// Handles an index file that is missing, too short or unreadable. The segment is read without indexes
-    /// until they are rebuilt.
+    /// Handles an index file that is missing, too short or unreadable. The segment is read without
+    /// indexes until they are rebuilt.
     pub fn note_missing_index(&mut self, file: &IndexFile) {
         let Some(number) = self.sealed_number_of_base(file.segment.base) else { return };
         self.sealed[number].set_index_lengths(0, 0);

@@ -46,7 +46,7 @@ pub struct ReadSlice {
     /// Only a slice that reaches beyond the high watermark has this flag. It is set when a
     /// truncation begins, which may change the file in place.
     cut_flag: Option<CutFlag>,
-    /// The time until which the slice counts as in the page cache, if its reader has found it there.
+    /// The time until which the slice counts as in the page cache, if it was found there.
     pub(super) in_memory_until: Option<Instant>,
     /// An offset beyond the slice's records, if its reader has seen one in a batch's header.
     pub(super) offset_bound: Option<Offset>,

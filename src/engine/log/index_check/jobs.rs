@@ -386,7 +386,7 @@ impl Mismatch {
 }
 
 impl SealedSegment {
-    /// Outdates what readers have of the indexes, and sets how many bytes of each file they may use.
+    /// Outdates the pages that readers have, and sets how many bytes of each index they may use.
     pub(in crate::log) fn set_index_lengths(&mut self, index_bytes: u32, time_index_bytes: u32) {
         self.index_bytes = index_bytes;
         self.time_index_bytes = time_index_bytes;

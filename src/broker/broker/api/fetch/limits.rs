@@ -4,6 +4,11 @@ use super::part::Reading;
 use crate::units::ByteCount;
 use crate::wire::fetch::{FetchPartition, FetchRequest};
 
+/// A response counts as full once the first batches of so many partitions have not fitted into the
+/// rest of it. Finding a batch's size may take an opening and a read from the device, which a
+/// request for a thousand lagging partitions would otherwise pay for each of them.
+const MISFITS_MAX: u32 = 8;
+
 /// The limit for the read of one partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ReadLimit {
@@ -18,13 +23,15 @@ pub struct Limits {
     pub bytes_min: ByteCount,
     pub bytes_left: ByteCount,
     pub bytes_used: ByteCount,
+    /// The number of partitions whose first batch was larger than `bytes_left`.
+    pub misfits: u32,
 }
 
 impl Limits {
     pub fn new(request: &FetchRequest, broker_bytes_max: ByteCount) -> Limits {
         let bytes_left = limit_from_wire(request.bytes_max).min(broker_bytes_max);
         let bytes_min = limit_from_wire(request.bytes_min).min(bytes_left);
-        Limits { bytes_min, bytes_left, bytes_used: ByteCount(0) }
+        Limits { bytes_min, bytes_left, bytes_used: ByteCount(0), misfits: 0 }
     }
 
     /// The limit for the next partition. Until some partition has given records, the first batch is
@@ -37,6 +44,17 @@ impl Limits {
     pub fn charge(&mut self, length: ByteCount) {
         self.bytes_left = ByteCount(self.bytes_left.0.saturating_sub(length.0));
         self.bytes_used += length;
+    }
+
+    /// Charges the records of a partition that was read with [`Limits::for_partition`].
+    pub fn charge_reading<R>(&mut self, reading: &Reading<R>) {
+        if reading.length().0 == 0 && reading.reached_limit == Some(self.bytes_left) {
+            self.misfits += 1;
+        }
+        self.charge(reading.length());
+        if MISFITS_MAX <= self.misfits {
+            self.bytes_left = ByteCount(0);
+        }
     }
 
     /// Whether a request with these readings is answered without any further wait.
@@ -81,6 +99,7 @@ mod tests {
             bytes_min: ByteCount(100),
             bytes_left: ByteCount(500),
             bytes_used: ByteCount(0),
+            misfits: 0,
         };
         let refused = || Reading::<()>::refused(0, ErrorCode::OffsetOutOfRange);
         let found = |bytes| {
@@ -105,6 +124,7 @@ mod tests {
             bytes_min: ByteCount(1),
             bytes_left: ByteCount(1_500),
             bytes_used: ByteCount(0),
+            misfits: 0,
         };
         assert_eq!(limits.for_partition(&PARAMS), limit(1_000, true));
         limits.charge(ByteCount(0));

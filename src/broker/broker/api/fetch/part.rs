@@ -160,7 +160,7 @@ impl ShardPart {
             let outcome = self.read_partition(broker, requested, limit).await;
             let reading =
                 outcome.unwrap_or_else(|code| Reading::refused(requested.params.index, code));
-            limits.charge(reading.length());
+            limits.charge_reading(&reading);
             observations[index] = Observation::of(&reading);
             non_quiet.push((requested.request_index, reading));
         }

@@ -16,7 +16,7 @@ use rustix::fs::{Advice, fadvise};
 use rustix::io::{Errno, ReadWriteFlags, pread, preadv2};
 
 use crate::disk::fs;
-use crate::sys::residency;
+use crate::sys::residency::Residency;
 use crate::sys::usage::device_reads;
 use crate::units::{Position, u64_of, usize_of};
 
@@ -77,8 +77,17 @@ pub(crate) fn lacks(file: BorrowedFd<'_>, range: Range<Position>) -> bool {
 /// Tests every page of a range, because direct writes between buffered ones leave small holes.
 /// Where the kernel refuses that test, samples decide, and the first missing one is loaded.
 pub(crate) fn presence(file: BorrowedFd<'_>, range: Range<u64>) -> Presence {
-    if let Some(holes) = residency::holes(file, range.clone()) {
-        return if holes.is_empty() { Presence::Whole } else { Presence::Partial };
+    presence_by(Residency::of(file).as_ref(), file, range)
+}
+
+/// Like [`presence`], for a caller that keeps the result of [`Residency::of`].
+pub(crate) fn presence_by(
+    residency: Option<&Residency>,
+    file: BorrowedFd<'_>,
+    range: Range<u64>,
+) -> Presence {
+    if let Some(residency) = residency {
+        return if residency.holes(range).is_empty() { Presence::Whole } else { Presence::Partial };
     }
 
     let length = range.end - range.start;
@@ -114,7 +123,8 @@ pub(crate) fn load(file: BorrowedFd<'_>, range: Range<u64>) -> io::Result<Source
     let reads_before = device_reads();
     let mut source = load_pages(file, range.clone())?;
     // That load has waited only for samples, and a hole may lie between them.
-    for hole in residency::holes(file, range).unwrap_or_default() {
+    let holes = Residency::of(file).map(|residency| residency.holes(range));
+    for hole in holes.unwrap_or_default() {
         source = source.max(load_small_pages(file, hole)?);
     }
     Ok(if device_reads() == reads_before { source } else { Source::Device })

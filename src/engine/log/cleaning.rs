@@ -721,6 +721,7 @@ impl SealedSegment {
             is_seal_complete: true,
             is_log_durable: true,
             last_record: None,
+            earlier_log: None,
             is_loading: false,
             indexes: None,
         }

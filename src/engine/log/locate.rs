@@ -399,6 +399,11 @@ impl PartitionLog {
         self.sealed[number].log
     }
 
+    /// The handle that a sealed segment's `.log` had before [`PartitionLog::unload`].
+    pub(crate) fn earlier_log(&self, segment: Offset) -> Option<FileId> {
+        self.sealed[self.sealed_number_of_base(segment)?].earlier_log
+    }
+
     /// Returns `None` if the sealed segment with this index can be read now. Otherwise it returns
     /// [`Located::Load`] with a plan that loads the segment, or [`Located::Loading`].
     pub(super) fn ensure_loaded(&mut self, number: usize) -> Option<Located> {
@@ -452,6 +457,7 @@ impl PartitionLog {
         }
         sealed.indexes = None;
         let file = sealed.log.take()?;
+        sealed.earlier_log = Some(file);
         let steps = Steps::from_iter([Step::Close { file }]);
         Some(Plan { tag: self.tag(Lane::Read, u64::MAX), steps })
     }

@@ -726,6 +726,7 @@ impl ActiveSegment {
             is_seal_complete: false,
             is_log_durable: false,
             last_record: None,
+            earlier_log: None,
             is_loading: false,
             indexes: Some(Box::new(self.index.clone())),
         }
@@ -799,6 +800,8 @@ pub(super) struct SealedSegment {
     pub extras: Extras,
     /// The handle of the `.log`, while that file is open.
     pub log: Option<FileId>,
+    /// The handle that the same `.log` had before it was last closed.
+    pub earlier_log: Option<FileId>,
     /// The files that the flush after the roll has yet to sync and close.
     pub unflushed: Option<SegmentFiles>,
     /// Whether the plan that ends the `.log` has completed. The other files are complete only after

@@ -763,6 +763,7 @@ impl Core {
 
     /// Submits a plan whose outcome goes to its log.
     pub(crate) fn submit(&self, mut plan: Plan) {
+        self.read_ahead.note_submission(&plan);
         self.spare_pinned(&mut plan);
         self.pending_writes.borrow_mut().begin(plan.tag);
         self.scheduling.note_submission(&plan);

@@ -17,13 +17,14 @@ use std::time::{Duration, Instant};
 use rustc_hash::FxHashMap;
 use tokio::sync::Notify;
 
-use crate::disk::FileId;
 use crate::disk::page_cache::{self, HUGE_PAGE_BYTES, Presence, Source};
 use crate::disk::scheduler::{Lag, Permit, REQUEST_BYTES_MIN, Request};
 use crate::disk::workers::Workers;
+use crate::disk::{FileId, Plan, Step};
 use crate::shard::engine::{Core, on};
 use crate::shard::reader::{Check, GoodBatches};
 use crate::shard::supervision;
+use crate::sys::residency::Residency;
 use crate::units::{Position, u64_of};
 
 /// A stream loads at most this far ahead of its reader.
@@ -50,6 +51,10 @@ const IDLE_MAX: Duration = Duration::from_secs(5);
 /// shorter one is only sampled, because its copy notices any missing page.
 const TESTED_BYTES_MIN: u64 = 128 << 10;
 
+/// The number of files whose mappings a shard keeps for further tests. Making one costs several
+/// times as much as the test.
+const MAPPINGS_MAX: usize = 64;
+
 /// The read-ahead of one shard.
 pub(super) struct ReadAhead {
     /// The streams, by the number of their log.
@@ -58,6 +63,8 @@ pub(super) struct ReadAhead {
     /// The number of streams that have had a second read, and so are read ahead of.
     continued_count: Cell<usize>,
     budget: Cell<u64>,
+    /// The mappings of the files that were tested since the last tick.
+    mappings: RefCell<FxHashMap<FileId, Residency>>,
     pub loaders: Workers,
     /// These threads load what acknowledgements wait for.
     awaited_loaders: Workers,
@@ -176,12 +183,14 @@ impl ReadAhead {
             continued_count: Cell::new(0),
             awaited_loaders: Workers::new("read-ahead", LOADERS_MAX),
             budget: Cell::new(BUDGET_BYTES_FIRST),
+            mappings: RefCell::default(),
             loaders: Workers::new("read-ahead", LOADERS_MAX),
         }
     }
 
-    /// Forgets the streams whose readers are gone.
+    /// Forgets the streams whose readers are gone, and all mappings.
     pub fn expire(&self) {
+        self.mappings.borrow_mut().clear();
         let mut by_log = self.streams.borrow_mut();
         by_log.retain(|_, streams| {
             streams.retain(|stream| !stream.progress.borrow().is_idle());
@@ -191,6 +200,20 @@ impl ReadAhead {
         let continued =
             by_log.values().flatten().filter(|stream| 0 < stream.progress.borrow().consumed);
         self.continued_count.set(continued.count());
+    }
+
+    /// Drops the mappings of the files that a plan closes. Otherwise the shard would be the one to
+    /// free the blocks of a deleted file, which takes long.
+    pub fn note_submission(&self, plan: &Plan) {
+        let mut mappings = self.mappings.borrow_mut();
+        if mappings.is_empty() {
+            return;
+        }
+        for step in &plan.steps {
+            if let Step::Close { file } = step {
+                mappings.remove(file);
+            }
+        }
     }
 
     /// Whether a stream has begun the check of a range for a reader that has yet to get there.
@@ -218,7 +241,7 @@ impl ReadAhead {
             // Only a stream that has reached warm bytes is tested, since a test loads a cold page.
             let progress = known[index].progress.borrow();
             let would_wait = progress.loaded_to() < read.touched_end;
-            if would_wait && progress.source == Source::Memory && !read.is_cold() {
+            if would_wait && progress.source == Source::Memory && !self.is_cold(read) {
                 return None;
             }
             if !known[index].has_lost_pages(read) {
@@ -227,7 +250,7 @@ impl ReadAhead {
                 return Some(known[index].clone());
             }
             self.budget.update(|budget| (budget / 2).max(BUDGET_BYTES_MIN));
-        } else if !read.is_cold() {
+        } else if !self.is_cold(read) {
             return None;
         }
 
@@ -244,18 +267,28 @@ impl ReadAhead {
         }
         Some(stream)
     }
-}
 
-impl PlannedRead {
-    /// A short read is tested together with the bytes after it. A header walk may have loaded all
+    /// A short read is sampled together with the bytes after it. A header walk may have loaded all
     /// of it, and a run of such reads needs read-ahead most.
-    fn is_cold(&self) -> bool {
-        if TESTED_BYTES_MIN <= self.range.end - self.range.start {
-            let test = || page_cache::presence(self.descriptor.as_fd(), self.range.clone());
-            return *self.presence.get_or_init(test) == Presence::Partial;
+    fn is_cold(&self, read: &PlannedRead) -> bool {
+        if TESTED_BYTES_MIN <= read.range.end - read.range.start {
+            return *read.presence.get_or_init(|| self.presence(read)) == Presence::Partial;
         }
-        let end = self.range.end.max(self.range.start + REQUEST_BYTES_MIN).min(self.stored_end);
-        page_cache::lacks(self.descriptor.as_fd(), Position(self.range.start)..Position(end))
+        let end = read.range.end.max(read.range.start + REQUEST_BYTES_MIN).min(read.stored_end);
+        page_cache::lacks(read.descriptor.as_fd(), Position(read.range.start)..Position(end))
+    }
+
+    fn presence(&self, read: &PlannedRead) -> Presence {
+        let descriptor = read.descriptor.as_fd();
+        let mut mappings = self.mappings.borrow_mut();
+        let residency = mappings.remove(&read.file).or_else(|| Residency::of(descriptor));
+        let presence = page_cache::presence_by(residency.as_ref(), descriptor, read.range.clone());
+        if let Some(residency) = residency
+            && mappings.len() < MAPPINGS_MAX
+        {
+            mappings.insert(read.file, residency);
+        }
+        presence
     }
 }
 

@@ -347,9 +347,12 @@ impl Partition {
             let segment = Offset(finished.plan.tag.number);
             // A failed plan is not always a failed load: retention may have deleted the segment.
             let load_error = partition.cell.log_mut().complete(finished, now()).load_failed;
+            let file = partition.cell.log().open_log(segment);
+            if let Some((earlier, file)) = partition.cell.log().earlier_log(segment).zip(file) {
+                partition.cell.trust.borrow_mut().note_reopened(earlier, file);
+            }
             // Without this pin, the loads of other readers could close the file again before the
             // caller runs, and that could repeat for ever.
-            let file = partition.cell.log().open_log(segment);
             let pin = file.map(|file| FilePin::new(&partition, segment, file));
 
             partition.cell.loaded.notify_waiters();

@@ -15,8 +15,8 @@ use crate::units::{u64_of, usize_of};
 /// The number of pages that one call asks about.
 const PAGES_PER_CALL: usize = 1024;
 
-/// No segment has a page this far after any of its bytes.
-const BEYOND_END_BYTES: u64 = 4 << 30;
+/// The length of each mapping. No segment is half as long.
+const MAPPED_BYTES: u64 = 4 << 30;
 
 /// Whether the process may call `mincore`. A seccomp filter can refuse it.
 static IS_ALLOWED: LazyLock<bool> = LazyLock::new(|| {
@@ -24,44 +24,56 @@ static IS_ALLOWED: LazyLock<bool> = LazyLock::new(|| {
     unsafe { libc::mincore(std::ptr::null_mut(), 0, [0].as_mut_ptr()) == 0 }
 });
 
-/// Returns the parts of a range that are not in memory, in order. Returns `None` if the kernel
-/// refuses the call or cannot map the file.
-///
-/// For a file that the user may not write, the kernel reports every page as present, even beyond
-/// the file's end. The whole range then counts as missing.
-pub(crate) fn holes(file: BorrowedFd<'_>, range: Range<u64>) -> Option<Vec<Range<u64>>> {
-    if !*IS_ALLOWED {
-        return None;
-    }
-    let page_bytes = u64_of(rustix::param::page_size());
-    let start = range.start - range.start % page_bytes;
-    let tested_bytes = (range.end - start).next_multiple_of(page_bytes);
-    let length = usize_of(tested_bytes + BEYOND_END_BYTES);
-    let mapping =
-        MmapOptions::new().offset(start).len(length).map_raw_read_only(file.as_raw_fd()).ok()?;
+/// A mapping of a file, which is never accessed and serves only for questions about its pages. Like
+/// a descriptor, it keeps a deleted file on the disk.
+pub(crate) struct Residency {
+    mapping: MmapRaw,
+    /// For a file that the user may not write, the kernel reports every page as present.
+    is_hidden: bool,
+}
 
-    let mut states = [0; PAGES_PER_CALL];
-    let mut holes: Vec<Range<u64>> = Vec::new();
-    for first in (0..tested_bytes).step_by(PAGES_PER_CALL * usize_of(page_bytes)) {
-        let count = usize_of((tested_bytes - first) / page_bytes).min(PAGES_PER_CALL);
-        read_states(&mapping, first, &mut states[..count]).ok()?;
-        for page in (0..count).filter(|&page| !is_present(states[page])) {
-            let page_start = start + first + u64_of(page) * page_bytes;
-            let hole = page_start.max(range.start)..(page_start + page_bytes).min(range.end);
-            match holes.last_mut() {
-                Some(previous) if previous.end == hole.start => previous.end = hole.end,
-                _ => holes.push(hole),
+impl Residency {
+    /// Returns `None` if the kernel refuses `mincore` or cannot map the file.
+    pub fn of(file: BorrowedFd<'_>) -> Option<Residency> {
+        if !*IS_ALLOWED {
+            return None;
+        }
+        let length = usize_of(MAPPED_BYTES);
+        let mapping = MmapOptions::new().len(length).map_raw_read_only(file.as_raw_fd()).ok()?;
+        let mut beyond_end = [0];
+        read_states(&mapping, MAPPED_BYTES - page_bytes(), &mut beyond_end).ok()?;
+        Some(Residency { mapping, is_hidden: is_present(beyond_end[0]) })
+    }
+
+    /// Returns the parts of a range that may not be in memory, in order.
+    pub fn holes(&self, range: Range<u64>) -> Vec<Range<u64>> {
+        if self.is_hidden || MAPPED_BYTES < range.end {
+            return vec![range];
+        }
+        let page_bytes = page_bytes();
+        let start = range.start - range.start % page_bytes;
+        let mut states = [0; PAGES_PER_CALL];
+        let mut holes: Vec<Range<u64>> = Vec::new();
+        for first in (start..range.end).step_by(PAGES_PER_CALL * usize_of(page_bytes)) {
+            let count = usize_of((range.end - first).div_ceil(page_bytes)).min(PAGES_PER_CALL);
+            if read_states(&self.mapping, first, &mut states[..count]).is_err() {
+                return vec![range];
+            }
+            for page in (0..count).filter(|&page| !is_present(states[page])) {
+                let page_start = first + u64_of(page) * page_bytes;
+                let hole = page_start.max(range.start)..(page_start + page_bytes).min(range.end);
+                match holes.last_mut() {
+                    Some(previous) if previous.end == hole.start => previous.end = hole.end,
+                    _ => holes.push(hole),
+                }
             }
         }
+        holes
     }
+}
 
-    if holes.is_empty() {
-        read_states(&mapping, u64_of(length) - page_bytes, &mut states[..1]).ok()?;
-        if is_present(states[0]) {
-            holes.push(range);
-        }
-    }
-    Some(holes)
+fn page_bytes() -> u64 {
+    u64_of(rustix::param::page_size())
 }
 
 /// Fills `states` with one byte for each page of the mapping from `at` on.

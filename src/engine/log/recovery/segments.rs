@@ -666,6 +666,7 @@ fn sealed_segment(
         is_seal_complete: true,
         is_log_durable: true,
         last_record: None,
+        earlier_log: None,
         is_loading: false,
         indexes: None,
     }

@@ -43,7 +43,7 @@ pub(crate) struct Trust {
 }
 
 /// Batches of one file that a check has found valid. A segment gets another [`FileId`] when it is
-/// cleaned or opened again, so its old ranges no longer match.
+/// cleaned, so its old ranges no longer match.
 struct CheckedRange {
     file: FileId,
     from: Position,
@@ -125,6 +125,13 @@ impl Trust {
             self.checked.remove(0);
         }
         self.checked.push(merged);
+    }
+
+    /// Keeps the checked ranges of a file that was closed, and is open again under another handle.
+    pub(super) fn note_reopened(&mut self, earlier: FileId, file: FileId) {
+        for checked in self.checked.iter_mut().filter(|checked| checked.file == earlier) {
+            checked.file = file;
+        }
     }
 
     pub(super) fn is_tail(&self, position: LogPosition) -> bool {

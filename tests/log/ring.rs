@@ -134,7 +134,7 @@ fn ranges_at_odd_positions_arrive_whole() {
     drop(ours);
     assert!(reader.join().expect("the reader ends") == expected);
     assert_eq!((disk.sends_in_flight(), disk.pipes_open()), (0, 1));
-    assert!(20 < disk.counters().splices);
+    assert!(20 < disk.counters().splices + disk.inline_splices());
 }
 
 #[test]

@@ -29,13 +29,15 @@
 //! - Before a step that runs as a system call because io_uring has no operation for it.
 //! - Before a step that a test's fault hook intercepts.
 //!
-//! Buffered I/O gains nothing from a ring, so three kinds of it bypass the ring (`Writes`):
+//! Buffered I/O gains nothing from a ring, so four kinds of it bypass the ring:
 //!
-//! - Appends without a sync are written by `pwritev`.
+//! - Appends without a sync are written by `pwritev` (`Writes`).
 //! - Small reads of cached pages are done by `preadv2`.
 //! - Background syncs of many dirty pages run on a thread pool.
+//! - Cached ranges go to sockets by `splice(2)`.
 //!
-//! `RingDisk::send_slice` splices a range of a file through a pipe to a socket.
+//! `RingDisk::send_slice` splices a range of a file through a pipe to a socket. Only a range
+//! that may wait for the device is spliced by entries of the ring.
 
 mod admission;
 mod buffers;

@@ -313,6 +313,8 @@ pub(crate) struct Transfers {
     pipes: Pipes,
     /// Until this time, splices are system calls.
     workerless_until: Option<Instant>,
+    /// The number of `splice(2)` calls so far.
+    inline_splices: u64,
 }
 
 /// The outcome of a transfer's request for a pipe.
@@ -334,6 +336,7 @@ impl Transfers {
             finished: VecDeque::new(),
             pipes: Pipes::new(pipes_max),
             workerless_until: None,
+            inline_splices: 0,
         }
     }
 

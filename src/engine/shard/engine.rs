@@ -441,7 +441,11 @@ impl Engine {
         stats.space_waits.set(self.core.logs.borrow().space_waits());
         stats.timer_visits.set(self.core.logs.borrow().timer_visits());
         stats.direct_bytes.set(self.core.storage.borrow_mut().below().direct_bytes());
-        self.core.stats.snapshot(ring, self.core.journal_stats())
+        let mut snapshot = stats.snapshot(ring, self.core.journal_stats());
+        if let Some(ring) = self.core.storage.borrow_mut().below().ring() {
+            snapshot.inline_splices = ring.inline_splices();
+        }
+        snapshot
     }
 
     /// The number of descriptors in the engine's cache of open files.

@@ -141,6 +141,8 @@ macro_rules! stats {
             pub ring: Option<RingCounters>,
             /// The commit journal's statistics, or `None` if the shard has no journal.
             pub journal: Option<JournalStats>,
+            /// The splices that the ring's thread has made by system call.
+            pub(super) inline_splices: u64,
         }
 
         impl ShardStats {
@@ -168,6 +170,7 @@ macro_rules! stats {
                     ),)*],
                     stages: vec![$((stringify!($stage), self.$stage.copy()),)*],
                     ring,
+                    inline_splices: 0,
                     journal,
                 }
             }
@@ -299,9 +302,9 @@ impl ShardStats {
         counts.extend([
             ("ring_chains", "Groups of linked io_uring entries submitted.", ring.chains),
             ("ring_linked_sqes", "Entries that were linked to a successor.", ring.linked_sqes),
-            ("ring_sqes", "io_uring entries submitted for files.", ring.sqes),
-            ("ring_enters", "Calls of io_uring_enter for files.", ring.enters),
-            ("ring_splices", "Entries that moved bytes by splice.", ring.splices),
+            ("ring_sqes", "Entries submitted to the shard's io_uring.", ring.sqes),
+            ("ring_enters", "Calls of io_uring_enter by the shard.", ring.enters),
+            ("ring_splices", "Splices that were entries of io_uring.", ring.splices),
             ("ring_syncs", "Syncs of files and directories.", ring.syncs),
             (
                 "ring_short_writes",
@@ -311,7 +314,11 @@ impl ShardStats {
             ("ring_punts", "Entries seen to be handed to a kernel worker.", ring.punts),
             ("ring_inline_plans", "Writes by system call instead of io_uring.", ring.inline_plans),
             ("ring_waited", "Operations that waited for a free slot.", ring.waited),
-            ("ring_inline_sends", "Always 0: ring_splices counts cached ranges too.", 0),
+            (
+                "ring_inline_sends",
+                "Splices by system call instead of io_uring.",
+                self.inline_splices,
+            ),
             ("ring_durable_writes", "Durable writes in place.", ring.durable_writes),
             ("ring_fixed_writes", "Of these, from a registered buffer.", ring.fixed_writes),
             ("ring_thread_writes", "Always 0: io_uring makes all durable writes.", 0),

@@ -219,19 +219,19 @@ fn cached_ranges_are_spliced_however_many_come_in_a_row() {
     }
     let stored = fs::read(&log).expect("the segment");
     for batches in [1; 20].into_iter().chain([10]) {
-        let splices = broker.count("ring_splices");
+        let splices = broker.count("ring_inline_sends");
         let length = stored.len() / 10 * batches;
         let bytes_out = broker.count("bytes_out") + u64::try_from(length).expect("small");
         let response = client.fetch("topic", 0, 0, i32::try_from(length).expect("small"));
         assert!(response.records.expect("records") == stored[..length]);
         wait::until("each byte is counted once", || broker.count("bytes_out") == bytes_out);
-        assert!(splices < broker.count("ring_splices"));
+        assert!(splices < broker.count("ring_inline_sends"));
     }
-    assert_eq!(broker.count("ring_inline_sends"), 0);
+    assert_eq!(broker.count("ring_splices"), 0, "no cached range needs a kernel worker");
 }
 
-/// `hops` are the entries of the ring that one response takes at the least.
-fn check_spliced(engine: &str, hops: u64) {
+/// `splices_min` is the number of `splice(2)` calls that the ring's thread makes for one response.
+fn check_spliced(engine: &str, splices_min: u64) {
     let broker = Launch::new(engine).start();
     let mut client = broker.connect();
     client.create("topic", 1, &[]);
@@ -245,8 +245,10 @@ fn check_spliced(engine: &str, hops: u64) {
     // After a start nothing is in the write cache.
     let broker = broker.stop().1.start();
     let mut client = broker.connect();
-    let counts =
-        || ["slices_spliced", "slices_copied", "ring_splices"].map(|counter| broker.count(counter));
+    let counts = || {
+        ["slices_spliced", "slices_copied", "ring_inline_sends"]
+            .map(|counter| broker.count(counter))
+    };
     let before = counts();
     for _ in 0..10 {
         let response = client.fetch("topic", 0, 0, 2 << 20);
@@ -259,5 +261,5 @@ fn check_spliced(engine: &str, hops: u64) {
     let [spliced, copied, splices] = counts();
     assert_eq!(spliced - before[0], 10, "every answer's records are one slice, spliced");
     assert_eq!(copied, before[1], "nothing was read and sent");
-    assert!(10 * hops <= splices - before[2]);
+    assert!(10 * splices_min <= splices - before[2]);
 }

@@ -58,10 +58,11 @@ fn the_ring_writes_large_records_too() {
     let request = produce_request("topic", 0, batch::large(1, 40_000).into(), -1);
     // The first batch of a partition makes files, and goes past the journal.
     drop(client.call(&request, PRODUCE));
-    let before = broker.count("ring_durable_writes");
+    let writes = broker.count("ring_durable_writes");
+    let entries = broker.count("ring_sqes");
     (0..3).for_each(|_| drop(client.call(&request, PRODUCE)));
-    assert!(before + 3 <= broker.count("ring_durable_writes"));
-    assert_eq!(broker.count("ring_thread_writes"), 0);
+    assert!(writes + 3 <= broker.count("ring_durable_writes"));
+    assert!(entries + 3 <= broker.count("ring_sqes"));
 }
 
 #[test]

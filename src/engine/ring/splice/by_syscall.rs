@@ -12,6 +12,12 @@ use crate::ring::disk::RingDisk;
 use crate::units::usize_of;
 
 impl RingDisk {
+    /// The number of splices that were system calls. `RingCounters::splices` counts the others.
+    #[doc(hidden)]
+    pub fn inline_splices(&self) -> u64 {
+        self.transfers.inline_splices
+    }
+
     /// Drains the transfer's pipe unless its fill has failed, and takes the action that follows.
     pub(super) fn drain_by_syscall(&mut self, index: usize) {
         let transfer = self.transfers.get(index);
@@ -19,7 +25,7 @@ impl RingDisk {
         if action == Action::Drain {
             transfer.drain();
             action = transfer.apply_results();
-            self.counters.splices += 1;
+            self.transfers.inline_splices += 1;
         }
         self.continue_transfer(index, action);
     }
@@ -40,7 +46,7 @@ impl RingDisk {
             return Ok(false);
         }
         transfer.fill(&descriptor);
-        self.counters.splices += 1;
+        self.transfers.inline_splices += 1;
         Ok(true)
     }
 }

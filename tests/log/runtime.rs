@@ -1,13 +1,58 @@
 //! The network edge, without a server.
 
 use std::cell::Cell;
-use std::io::Write;
+use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::rc::Rc;
 
-use uringlog::runtime::{self, RuntimeKind, Socket};
+use uringlog::runtime::{self, AcceptRing, Listener, RuntimeKind, Socket};
 
-use crate::refusal::runnable;
+use crate::refusal::{lacks_io_uring, runnable};
+
+/// The response is too long for a direct send, so tokio-uring's ring carries it.
+#[test]
+fn a_listener_accepts_and_its_socket_receives_and_sends() {
+    const RESPONSE_BYTES: usize = 1 << 20;
+    for kind in runnable([RuntimeKind::Uring, RuntimeKind::Tokio]) {
+        let bound = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let address = bound.local_addr().expect("it is bound");
+        let mut client = TcpStream::connect(address).expect("it listens");
+        let client_address = client.local_addr().expect("it is connected");
+        client.write_all(b"ping").expect("it has room");
+        let reader = std::thread::spawn(move || client.read_to_end(&mut Vec::new()));
+        let work = async {
+            let listener = Listener::from_std(kind, bound).expect("a listener");
+            assert_eq!(matches!(listener, Listener::Tokio(_)), kind == RuntimeKind::Tokio);
+            let (socket, peer) = listener.accept().await.expect("one has connected");
+            assert_eq!(peer, client_address);
+            assert_eq!(socket.receive(Vec::with_capacity(16)).await.1, b"ping");
+            socket.send(vec![7; RESPONSE_BYTES].into()).await.expect("the client reads");
+            socket.shut_down();
+        };
+        runtime::run(kind, work).expect("this host has io_uring");
+        assert_eq!(reader.join().expect("the reader ends").ok(), Some(RESPONSE_BYTES), "{kind:?}");
+    }
+}
+
+#[test]
+fn an_accept_that_finds_no_connection_does_not_take_the_next_one() {
+    if lacks_io_uring() {
+        return;
+    }
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let address = listener.local_addr().expect("it is bound");
+    listener.set_nonblocking(true).expect("an option");
+    let mut ring = AcceptRing::new().expect("this host has io_uring");
+    for _ in 0..2 {
+        let mut client = TcpStream::connect(address).expect("it listens");
+        client.write_all(b"x").expect("it has room");
+        let (mut stream, peer) = ring.accept(&listener).expect("one has connected");
+        assert_eq!(Some(peer), client.local_addr().ok());
+        stream.read_exact(&mut [0]).expect("the byte arrives");
+        let error = ring.accept(&listener).expect_err("nobody else has connected");
+        assert_eq!(error.kind(), ErrorKind::WouldBlock);
+    }
+}
 
 /// With `yield_now` in its place, tokio-uring would submit the receive only after the work.
 #[test]

@@ -25,6 +25,7 @@ use crate::net::limits::{ConnectionLimits, Excess, Permit};
 use crate::net::listener_policy::{ListenerPolicy, PeerState};
 use crate::net::tls_session::TlsSession;
 use crate::shard::Watchdog;
+use crate::shard::runtime::{AcceptRing, RuntimeKind};
 
 /// A shard that is silent for longer gets no connection while another one can take it.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
@@ -245,7 +246,7 @@ pub struct Acceptor {
 }
 
 impl Acceptor {
-    /// Accepts at these sockets, within the limits.
+    /// Accepts at these sockets, within the limits. `runtime` says whether tokio-uring accepts.
     ///
     /// # Errors
     /// No thread or no descriptor is left.
@@ -253,6 +254,7 @@ impl Acceptor {
         sockets: Vec<ListenSocket>,
         dispatcher: Dispatcher,
         limits: ConnectionLimits,
+        runtime: RuntimeKind,
     ) -> io::Result<Acceptor> {
         for socket in &sockets {
             socket.listener.set_nonblocking(true)?;
@@ -260,8 +262,12 @@ impl Acceptor {
         let (stopped, stop) = io::pipe()?;
         let has_tls = sockets.iter().any(|socket| socket.policy.tls.is_some());
         let handshakes = if has_tls { Some(handshake::start(dispatcher.clone())?) } else { None };
-        let accept_loop = AcceptLoop { dispatcher, limits, handshakes, held: Vec::new() };
-        let thread = crate::threads::spawn("accept", move || accept_loop.run(&sockets, &stopped))?;
+        let thread = crate::threads::spawn("accept", move || {
+            // `accept(2)` costs no more than the ring, so a refused ring needs no warning.
+            let ring = if runtime == RuntimeKind::Uring { AcceptRing::new().ok() } else { None };
+            let accept_loop = AcceptLoop { dispatcher, limits, handshakes, ring, held: Vec::new() };
+            accept_loop.run(&sockets, &stopped);
+        })?;
         Ok(Acceptor { running: Some((stop, thread)) })
     }
 }
@@ -280,6 +286,7 @@ struct AcceptLoop {
     dispatcher: Dispatcher,
     limits: ConnectionLimits,
     handshakes: Option<Handshakes>,
+    ring: Option<AcceptRing>,
     held: Vec<HeldConnection>,
 }
 
@@ -329,7 +336,11 @@ impl AcceptLoop {
     }
 
     fn accept(&mut self, socket: &ListenSocket) {
-        let (stream, peer) = match socket.listener.accept() {
+        let accepted = match &mut self.ring {
+            Some(ring) => ring.accept(&socket.listener),
+            None => socket.listener.accept(),
+        };
+        let (stream, peer) = match accepted {
             Ok(accepted) => accepted,
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
             Err(error) => {

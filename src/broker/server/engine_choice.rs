@@ -1,72 +1,66 @@
-//! Chooses between io_uring and plain system calls, for the files and for the sockets.
+//! Chooses between io_uring and plain system calls, for the shards and for accepting.
 
 use crate::config::ServerConfig;
 use crate::internals::memlock;
 use crate::logger;
+use crate::ring::RingOptions;
 use crate::ring::probe::probe;
-use crate::ring::{RingOptions, SetupFlags};
 use crate::server::lifecycle::{EngineChoice, LOGGER, ServerOptions, StartError};
 use crate::shard::EngineKind;
-use crate::shard::runtime::{self, RuntimeKind};
+use crate::shard::runtime::{AcceptRing, RuntimeKind};
 use crate::units::{u64_of, usize_of};
 
 /// The number of completion entries that the storage ring has for each submission entry.
 const CQ_ENTRIES_PER_ENTRY: u32 = 4;
 
-/// The engine that runs, and the runtime of the network side.
+/// The engine that runs, and the way in which connections are accepted.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ChosenEngine {
     pub kind: EngineKind,
-    pub runtime: RuntimeKind,
+    /// Whether tokio-uring accepts. The shards always run on plain tokio.
+    pub accept_runtime: RuntimeKind,
     /// Whether a shard that gets no ring takes plain files.
     pub may_fall_back: bool,
 }
 
-/// Chooses the engine and the runtime, and adapts the settings to that choice. Where locked memory
-/// is short, the sockets lose their ring first, and then the ring for files becomes smaller.
+/// Chooses the engine, and adapts the settings to that choice. Where locked memory is short, the
+/// ring for accepting is left out first, and then the shards' rings become smaller.
 pub(super) fn choose(options: &mut ServerOptions) -> Result<ChosenEngine, StartError> {
-    let config = &mut options.config;
-    let shards = u64_of(options.shards);
-    let features = probe().ring.and_then(|features| memlock::check_room(shards).map(|()| features));
-    let kind = match (options.engine, &features) {
-        (EngineChoice::Auto | EngineChoice::Uring, Ok(_)) => EngineKind::Ring,
-        (EngineChoice::PlainFile, _) => EngineKind::PlainFile,
-        (EngineChoice::Uring, Err(error)) => {
-            return Err(StartError::Refused { reason: error.to_string() });
-        }
-        (EngineChoice::Auto, Err(error)) => {
-            config.fall_back_to_plain_files();
-            let summary = config.plain_files_summary();
-            logger::warn!(target: LOGGER, "{error}. Serving with plain files instead ({summary})");
-            EngineKind::PlainFile
-        }
+    let may_fall_back = options.engine == EngineChoice::Auto;
+    let plain_files = ChosenEngine {
+        kind: EngineKind::PlainFile,
+        accept_runtime: RuntimeKind::Tokio,
+        may_fall_back,
     };
-
-    let mut room = memlock::room_for_rings() / shards;
-    if kind == EngineKind::Ring {
-        let ring = ring_options(config).within(room);
-        if ring.entries < config.ring_entries {
-            logger::warn!(target: LOGGER, "{}", memlock::shortened_warning(ring.entries));
-        }
-        config.ring_entries = ring.entries;
-        room = room.saturating_sub(ring.locked_bytes());
+    if options.engine == EngineChoice::PlainFile {
+        return Ok(plain_files);
     }
 
-    // The network's ring requires all setup flags, and has no fallback for Linux 5.19.
-    let suits_sockets = features
-        .is_ok_and(|features| features.socket_reads_wait && features.flags == SetupFlags::All);
-    let runtime = if !suits_sockets {
-        RuntimeKind::Tokio
-    } else if room < runtime::network_ring_bytes() {
-        logger::warn!(target: LOGGER, "{}", runtime::EPOLL_WARNING);
-        RuntimeKind::Tokio
-    } else {
-        RuntimeKind::Uring
-    };
-    Ok(ChosenEngine { kind, runtime, may_fall_back: options.engine == EngineChoice::Auto })
+    let config = &mut options.config;
+    let shards = u64_of(options.shards);
+    if let Err(error) = probe().ring.and_then(|_| memlock::check_room(shards)) {
+        if !may_fall_back {
+            return Err(StartError::Refused { reason: error.to_string() });
+        }
+        config.fall_back_to_plain_files();
+        let summary = config.plain_files_summary();
+        logger::warn!(target: LOGGER, "{error}. Serving with plain files instead ({summary})");
+        return Ok(plain_files);
+    }
+
+    let room = memlock::room_for_rings();
+    let ring = ring_options(config).within(room / shards);
+    if ring.entries < config.ring_entries {
+        logger::warn!(target: LOGGER, "{}", memlock::shortened_warning(ring.entries));
+    }
+    config.ring_entries = ring.entries;
+
+    let has_room = shards * ring.locked_bytes() + AcceptRing::locked_bytes() <= room;
+    let accept_runtime = if has_room { RuntimeKind::Uring } else { RuntimeKind::Tokio };
+    Ok(ChosenEngine { kind: EngineKind::Ring, accept_runtime, may_fall_back })
 }
 
-/// The settings of each shard's ring for files.
+/// The settings of each shard's ring.
 pub(super) fn ring_options(config: &ServerConfig) -> RingOptions {
     let defaults = RingOptions::default();
     RingOptions {

@@ -330,8 +330,8 @@ impl Server {
         if shared.listeners.have_tls_or_sasl() || joining.is_some() {
             limits.hold();
         }
-        let acceptor =
-            Acceptor::start(sockets, dispatcher.clone(), limits).map_err(StartError::Accept)?;
+        let acceptor = Acceptor::start(sockets, dispatcher.clone(), limits, chosen.accept_runtime)
+            .map_err(StartError::Accept)?;
         let background_tasks =
             BackgroundTasks::prepare(&shared.config).map_err(StartError::Thread)?;
 

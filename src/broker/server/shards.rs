@@ -31,6 +31,7 @@ use crate::server::cores::{self, Claim};
 use crate::server::engine_choice::{ChosenEngine, ring_options};
 use crate::server::lifecycle::StartError;
 use crate::server::{shard_stop, write_cache};
+use crate::shard::runtime::RuntimeKind;
 use crate::shard::{
     Channel, EngineError, EngineOptions, Inbox, JournalFile, Mailbox, ThreadOptions, runtime,
 };
@@ -178,7 +179,7 @@ impl Shards {
             };
             let core = shards.claims.get(shard).map(|claim| claim.core);
             let options =
-                ThreadOptions { name: format!("shard-{shard}"), core, runtime: chosen.runtime };
+                ThreadOptions { name: format!("shard-{shard}"), core, runtime: RuntimeKind::Tokio };
             let group = shared.log_dir().storage.threads.clone();
             let thread = start_shard_thread(options, group, move || {
                 let channel = Rc::new(channel);

@@ -1,10 +1,10 @@
 //! The async runtime of a shard and its sockets, on top of either tokio-uring or plain tokio.
 //!
-//! Where io_uring works, a shard runs on tokio-uring, and accept, receive and send are operations
-//! of tokio-uring's ring. This *network ring* is separate from the ring for files. Where io_uring
-//! is refused, tokio-uring cannot start, and the same calls go to plain tokio. Nothing outside this
-//! module depends on the choice. A build without the feature `tokio-uring` always uses plain
-//! tokio.
+//! The server's shards and those of a `Store` run on plain tokio, so their only ring is the
+//! engine's. A program on the low-level API may choose [`RuntimeKind::Uring`] instead. Its accepts,
+//! its receives and its long sends are then operations of tokio-uring's ring, the *network ring*,
+//! which is separate from the engine's. A build without the feature `tokio-uring` always uses plain
+//! tokio. The server uses tokio-uring only to accept, on a thread of its own (`AcceptRing`).
 //!
 //! Both runtimes mostly use epoll to wait for data on an empty socket. The thread sleeps in epoll
 //! anyway, so a receive through the ring would be a detour.
@@ -14,6 +14,9 @@
 //!
 //! - A receive that is dropped may lose bytes, so a `select` may race it only against a stop.
 //! - A connection is ended by `shutdown(2)`, which completes all operations that wait on it.
+
+#[cfg(feature = "tokio-uring")]
+mod accept_ring;
 
 use std::cell::Cell;
 use std::future::{Future, poll_fn};
@@ -40,6 +43,10 @@ use crate::ring::memlock;
 use crate::ring::{SharedDescriptor, set_receive_low_water, undelivered_bytes};
 use crate::shard::supervision::{self, Task};
 
+#[cfg(feature = "tokio-uring")]
+#[doc(hidden)]
+pub use self::accept_ring::AcceptRing;
+
 // The names of release 0.1.0, which stay usable.
 pub use self::{RuntimeKind as EdgeKind, yield_to_reactor as give_way};
 
@@ -48,7 +55,7 @@ pub use self::{RuntimeKind as EdgeKind, yield_to_reactor as give_way};
 pub enum RuntimeKind {
     /// tokio-uring, or plain tokio in a build without the feature `tokio-uring`.
     Uring,
-    /// Plain tokio, for hosts that refuse io_uring.
+    /// Plain tokio, whose sockets use epoll and system calls. The engine may still use io_uring.
     Tokio,
 }
 
@@ -56,10 +63,10 @@ pub enum RuntimeKind {
 const NETWORK_SQ_ENTRIES: u32 = 1024;
 const NETWORK_CQ_ENTRIES: u32 = 8 * NETWORK_SQ_ENTRIES;
 
-/// The warning for an operator whose shards do without the network ring.
+/// The warning for a program that has asked for [`RuntimeKind::Uring`] and gets plain tokio.
 #[doc(hidden)]
 pub const EPOLL_WARNING: &str = "locked memory is short, so sockets use epoll instead of io_uring; \
-    a higher limit (ulimit -l, systemd: LimitMEMLOCK=) saves some CPU";
+    a higher limit (ulimit -l, systemd: LimitMEMLOCK=) makes room for their ring";
 
 /// Responses up to this size are sent by a direct system call, because a send through the ring
 /// waits until the thread has nothing else to do. For the pieces of a long response that wait is

@@ -14,6 +14,7 @@ mod pitfalls;
 pub mod places;
 mod readers;
 mod renamed;
+mod ring_calls;
 mod scarce;
 mod small_disk;
 mod small_memory;

@@ -291,7 +291,7 @@ fn a_server_starts_with_the_rings_that_the_kernel_still_grants() {
     };
     let cases = [
         ("uring", 32, "queues of 32 entries"),
-        ("plain-file", 64, "sockets use epoll"),
+        ("plain-file", 0, "engine plain-file"),
         ("auto", 0, "Serving with plain files"),
     ];
     for (engine, entries, announcement) in cases {

@@ -5,6 +5,8 @@ use kafka_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
 };
 
+use rustix::process::{Pid, Resource, Rlimit, prlimit};
+
 use crate::host::places::{can_change_user, public_binary};
 use crate::support::batch::{consume, large};
 use crate::support::client::{Client, FETCH, fetch_request, text};
@@ -157,4 +159,23 @@ os.execv(sys.argv[1], sys.argv[1:])"
     client.accepted("topic", 0, large(1, 900_000));
     assert_eq!(consume(&mut client, "topic", 0, 0)[0].1.len(), 900_000);
     assert_eq!(broker.count("slices_spliced"), 0, "fs.pipe-user-pages-soft has its default");
+}
+
+/// An accept by the ring needs three descriptors for a moment.
+#[test]
+fn a_connection_is_served_with_the_last_free_descriptors() {
+    let broker = Launch::new("uring").start();
+    let pid = Pid::from_raw(i32::try_from(broker.pid()).expect("a process id"));
+    let mut clients = Vec::new();
+    for free_count in [3, 2, 1] {
+        let is_free = |number: &u64| {
+            std::fs::symlink_metadata(format!("/proc/{}/fd/{number}", broker.pid())).is_err()
+        };
+        let limit = (0..).filter(is_free).nth(free_count);
+        let limits = Rlimit { current: limit, maximum: Some(1_024) };
+        prlimit(pid, Resource::Nofile, limits).expect("the server is ours");
+        let mut client = broker.connect();
+        client.try_metadata(None).expect("the server answers");
+        clients.push(client);
+    }
 }

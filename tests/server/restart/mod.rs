@@ -4,6 +4,7 @@ mod draining;
 mod kept_files;
 mod kills;
 mod metadata_snapshots;
+mod ports;
 mod recorded_settings;
 mod released;
 mod resent_batches;

@@ -53,7 +53,8 @@ pub struct Features {
     pub all_in_chains: bool,
     /// The operations whose failure cancels the rest of a chain.
     pub links: Links,
-    /// Whether a read of an empty non-blocking socket waits for data, as the network code needs.
+    /// Whether a read of an empty non-blocking socket waits for data. Only the sockets of
+    /// `RuntimeKind::Uring` read through a ring.
     pub socket_reads_wait: bool,
 }
 

@@ -59,9 +59,9 @@ fn features(found: &Features) -> Vec<RingFeature> {
             works: found.socket_reads_wait,
             is_needed: false,
             detail: if found.socket_reads_wait {
-                "connections are served by tokio-uring".to_owned()
+                "a read of an empty socket waits; the server receives by epoll and recv".to_owned()
             } else {
-                "a read of an empty socket fails at once; connections are served by plain tokio"
+                "a read of an empty socket fails at once; the server receives by epoll and recv"
                     .to_owned()
             },
         },
@@ -142,7 +142,7 @@ mod tests {
         };
         let lines = check(few, [false, true, false, false]);
         assert!(lines[0].detail.contains("COOP_TASKRUN"));
-        assert!(lines[3].detail.contains("plain tokio"));
+        assert!(lines[3].detail.contains("fails at once"));
     }
 
     #[test]

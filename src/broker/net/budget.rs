@@ -14,10 +14,10 @@
 //! little memory cannot afford. There a frame *reserves* its length before it is read. A few slow
 //! senders can then hold the whole budget, so small frames also have a permit of their own.
 
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::rc::Rc;
 
-use tokio::sync::{Notify, Semaphore, SemaphorePermit};
+use tokio::sync::{Notify, Semaphore};
 
 use crate::units::{ByteCount, u64_of};
 
@@ -81,28 +81,18 @@ impl Budget {
     }
 
     /// Opens an empty charge for a frame that announces so many bytes.
-    pub fn open(&self, bytes: usize) -> Charge<'_> {
-        Charge {
-            held: self.held(),
-            reserved: 0,
-            permit: RefCell::new(None),
-            is_large: LARGE_BYTES < bytes,
-            is_small: self.inner.reserves && bytes <= SMALL_BYTES,
-            budget: self,
-        }
+    pub fn open(&self, bytes: usize) -> Charge {
+        let size = match bytes {
+            ..=SMALL_BYTES if self.inner.reserves => Size::Small,
+            ..=LARGE_BYTES => Size::Usual,
+            _ => Size::Large,
+        };
+        let held =
+            Held { budget: self.clone(), bytes: 0, permit: Cell::new(None), is_backlog: false };
+        Charge { held, reserved: 0, size }
     }
 
-    /// Charges a frame that has arrived whole, unless the budget is spent.
-    pub fn try_hold(&self, bytes: usize) -> Option<Held> {
-        let mut charge = self.open(bytes);
-        if charge.must_wait() {
-            return None;
-        }
-        charge.add(bytes);
-        Some(charge.finish())
-    }
-
-    /// Whether frames have to call [`Charge::reserve`].
+    /// Whether frames reserve their length.
     pub fn reserves(&self) -> bool {
         self.inner.reserves
     }
@@ -121,33 +111,48 @@ impl Budget {
     pub fn is_backlogged(&self) -> bool {
         self.inner.limit <= self.inner.backlog.get()
     }
+}
 
-    fn held(&self) -> Held {
-        Held { budget: self.clone(), bytes: 0, has_large_permit: false, is_backlog: false }
+impl Inner {
+    fn permits(&self, size: Size) -> &Semaphore {
+        match size {
+            Size::Small => &self.small,
+            Size::Usual => &self.overdraft,
+            Size::Large => &self.large,
+        }
     }
 }
 
+/// The class of a frame, which decides the permit that it waits for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Size {
+    Small,
+    Usual,
+    Large,
+}
+
 /// The part of the budget that a frame holds while it is being received.
-pub struct Charge<'a> {
+pub struct Charge {
     held: Held,
     /// The part of `held` that has yet to arrive.
     reserved: usize,
-    permit: RefCell<Option<SemaphorePermit<'a>>>,
-    is_large: bool,
-    is_small: bool,
-    budget: &'a Budget,
+    size: Size,
 }
 
-impl Charge<'_> {
+impl Charge {
     /// Whether the frame has to wait for room or a permit before it takes more bytes.
     pub fn must_wait(&self) -> bool {
-        let inner = &self.budget.inner;
-        self.reserved == 0 && inner.limit <= inner.used.get() && self.permit.borrow().is_none()
+        let inner = &self.held.budget.inner;
+        self.reserved == 0 && inner.limit <= inner.used.get() && self.held.permit.get().is_none()
+    }
+
+    pub fn reserves(&self) -> bool {
+        self.held.budget.reserves()
     }
 
     /// Waits until a frame of this kind may take more bytes from its socket.
     pub async fn wait(&self, is_pipelined: bool) {
-        let _counted = Waiting::begin(&self.budget.inner.waiting);
+        let _counted = Waiting::begin(&self.held.budget.inner.waiting);
         if is_pipelined {
             self.admit_pipelined().await;
         } else {
@@ -155,10 +160,10 @@ impl Charge<'_> {
         }
     }
 
-    /// Counts a frame's bytes before they arrive. A large frame reserves only its beginning, since
-    /// a slow sender would hold too much.
+    /// Counts a frame's bytes before they arrive, if the budget's frames reserve. A large frame
+    /// reserves only its beginning, since a slow sender would hold too much.
     pub fn reserve(&mut self, length: usize) {
-        let reserved = length.min(LARGE_BYTES);
+        let reserved = if self.reserves() { length.min(LARGE_BYTES) } else { 0 };
         self.add(reserved);
         self.reserved = reserved;
     }
@@ -166,19 +171,12 @@ impl Charge<'_> {
     /// Waits until this frame has the permit, or the budget has room again. The holder of the
     /// permit may be slow, so the others must not wait for it once there is room.
     async fn admit(&self) {
-        let inner = &self.budget.inner;
-        let permits = if self.is_large {
-            &inner.large
-        } else if self.is_small {
-            &inner.small
-        } else {
-            &inner.overdraft
-        };
+        let inner = &self.held.budget.inner;
         while self.must_wait() {
             tokio::select! {
-                permit = permits.acquire() => {
-                    let permit = permit.expect("the semaphore is never closed");
-                    *self.permit.borrow_mut() = Some(permit);
+                permit = inner.permits(self.size).acquire() => {
+                    permit.expect("the semaphore is never closed").forget();
+                    self.held.permit.set(Some(self.size));
                 }
                 () = inner.freed.notified() => {}
             }
@@ -188,16 +186,16 @@ impl Charge<'_> {
     /// Waits until a pipelined frame may read on. It gives up its permit while there is a backlog.
     async fn admit_pipelined(&self) {
         self.admit().await;
-        while self.budget.is_backlogged() {
-            self.permit.take();
-            self.budget.inner.drained.notified().await;
+        while self.held.budget.is_backlogged() {
+            self.held.return_permit();
+            self.held.budget.inner.drained.notified().await;
             self.admit().await;
         }
     }
 
     /// Counts bytes that arrived.
     pub fn add(&mut self, bytes: usize) {
-        let inner = &self.budget.inner;
+        let inner = &self.held.budget.inner;
         let unreserved = bytes.saturating_sub(self.reserved);
         self.reserved -= bytes - unreserved;
         inner.used.set(inner.used.get() + u64_of(unreserved));
@@ -205,12 +203,9 @@ impl Charge<'_> {
     }
 
     /// Ends the charge of a whole frame. Its bytes count until the returned value is dropped.
-    pub fn finish(mut self) -> Held {
-        if self.is_large
-            && let Some(permit) = self.permit.take()
-        {
-            permit.forget();
-            self.held.has_large_permit = true;
+    pub fn finish(self) -> Held {
+        if self.size != Size::Large {
+            self.held.return_permit();
         }
         self.held
     }
@@ -236,8 +231,8 @@ impl Drop for Waiting<'_> {
 pub struct Held {
     budget: Budget,
     bytes: u64,
-    /// Whether the frame holds the permit of large frames, which it returns when it is dropped.
-    has_large_permit: bool,
+    /// The permit to read on, which the frame returns when it is dropped at the latest.
+    permit: Cell<Option<Size>>,
     is_backlog: bool,
 }
 
@@ -272,20 +267,24 @@ impl Held {
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
+
+    fn return_permit(&self) {
+        if let Some(size) = self.permit.take() {
+            self.budget.inner.permits(size).add_permits(1);
+        }
+    }
 }
 
 impl Drop for Held {
     fn drop(&mut self) {
-        let Inner { limit, used, freed, large, backlog, drained, .. } = &*self.budget.inner;
+        let Inner { limit, used, freed, backlog, drained, .. } = &*self.budget.inner;
         if self.is_backlog {
             let before = backlog.replace(backlog.get() - self.bytes);
             if backlog.get() < *limit && *limit <= before {
                 drained.notify_waiters();
             }
         }
-        if self.has_large_permit {
-            large.add_permits(1);
-        }
+        self.return_permit();
         let left = used.get().checked_sub(self.bytes).expect("only what was added is given back");
         let before = used.replace(left);
         if left < *limit && *limit <= before {

@@ -10,13 +10,13 @@
 //! Many idle clients never look at their sockets. A connection that shows no sign of an unread
 //! response is therefore closed after a short silence.
 
-use std::cell::Cell;
+use std::rc::Rc;
+use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use crate::backoff::Backoff;
-use crate::net::signal::Signal;
+use crate::net::connection::Wait;
 use crate::net::transport::Transport;
-use crate::shard::runtime::Socket;
 
 /// The silence after which a client that has always waited for its response counts as idle.
 const SILENCE: Duration = Duration::from_millis(200);
@@ -34,75 +34,77 @@ const LINGER_MAX: Duration = Duration::from_secs(1);
 /// The pause between two checks of the socket.
 const POLL_BACKOFF: Backoff = Backoff::from_millis(10, 80);
 
-/// The buffer for discarded input. It is small, because all connections may close at once.
-const DISCARD_BYTES: usize = 4 << 10;
-
-/// The facts that decide when one connection may be closed.
+/// The facts about a client that decide when its connection may be closed.
 #[derive(Default)]
-pub(super) struct Closing {
-    /// Whether the connection takes no further request.
-    has_begun: Cell<bool>,
-    has_produced: Cell<bool>,
+pub(super) struct ClientHabits {
+    /// Whether the client has sent a request that it must not repeat.
+    has_produced: bool,
     /// Whether a request has ever come while another was unanswered.
-    has_pipelined: Cell<bool>,
+    has_pipelined: bool,
     /// Whether the client was sending when the closing began, or later. If so, the client never
     /// counts as idle.
-    is_sending: Cell<bool>,
-    has_peer_ended: Cell<bool>,
-    peer_ended: Signal,
+    is_sending: bool,
 }
 
-impl Closing {
-    /// Begins the closing. Returns `false` if it has begun before.
-    pub fn begin(&self) -> bool {
-        !self.has_begun.replace(true)
+/// The time from a connection's last response until its socket may be closed.
+pub(super) struct Linger {
+    /// At first this closes the sending half. Then it is the pause before the next check.
+    wait: Wait,
+    /// The time at which the sending half was closed, and the length of the last pause.
+    pauses: Option<(Instant, Duration)>,
+}
+
+impl ClientHabits {
+    pub fn note_request(&mut self, is_pipelined: bool, has_unanswered: bool) {
+        self.has_produced |= is_pipelined;
+        self.has_pipelined |= has_unanswered;
     }
 
-    pub fn has_begun(&self) -> bool {
-        self.has_begun.get()
+    pub fn note_closing(&mut self, has_unanswered: bool) {
+        self.is_sending = has_unanswered && self.has_pipelined;
     }
 
-    /// Notes a request that the client must not repeat.
-    pub fn note_producing(&self) {
-        self.has_produced.set(true);
+    /// Notes input that has come after the closing began.
+    pub fn note_late_input(&mut self) {
+        self.is_sending = true;
     }
 
-    /// Notes that a request has come while another was unanswered.
-    pub fn note_pipelining(&self) {
-        self.has_pipelined.set(true);
-    }
-
-    /// Discards input until the client closes. `is_working` says whether responses are due. TLS
-    /// records are not decrypted, since nothing more is read from the session.
-    pub async fn discard(&self, socket: &Socket, is_working: bool) {
-        self.is_sending.set(is_working && self.has_pipelined.get());
-        let mut buffer = Vec::with_capacity(DISCARD_BYTES);
-        while let (Ok(1..), mut filled) = socket.receive(buffer).await {
-            self.is_sending.set(true);
-            filled.clear();
-            buffer = filled;
-        }
-        self.has_peer_ended.set(true);
-        self.peer_ended.raise();
-    }
-
-    /// Closes the sending half after the last response, and returns when the socket may be closed.
-    pub async fn linger(&self, transport: &Transport, last_progress: Instant) {
-        transport.end_sending().await;
-        let silence = if self.has_pipelined.get() { SILENCE_OF_PIPELINING } else { SILENCE };
+    /// Whether the client is unlikely to have a response left to read.
+    fn is_finished(&self, transport: &Transport) -> bool {
+        let silence = if self.has_pipelined { SILENCE_OF_PIPELINING } else { SILENCE };
+        let is_idle = !self.is_sending && silence <= transport.last_progress.get().elapsed();
         // The FIN counts as one byte, which a host that is gone never acknowledges.
-        let is_delivered = || transport.socket.undelivered_bytes() <= 1;
-        let longest = if self.has_produced.get() { LINGER_OF_PRODUCER_MAX } else { LINGER_MAX };
-        let end = Instant::now() + longest;
-        let mut pause = POLL_BACKOFF.first;
-        while Instant::now() < end {
-            // The wait comes before the check, so that `discard` has seen any input that is there.
-            let _ = tokio::time::timeout(pause, self.peer_ended.raised()).await;
-            pause = POLL_BACKOFF.after(pause);
-            let is_idle = !self.is_sending.get() && silence <= last_progress.elapsed();
-            if self.has_peer_ended.get() || (is_idle && is_delivered()) {
-                return;
-            }
+        is_idle && transport.socket.undelivered_bytes() <= 1
+    }
+}
+
+impl Linger {
+    pub fn new(transport: Rc<Transport>) -> Linger {
+        Linger { wait: Box::pin(async move { transport.end_sending().await }), pauses: None }
+    }
+
+    /// The result is ready when the socket may be closed.
+    pub fn poll(
+        &mut self,
+        context: &mut Context<'_>,
+        transport: &Transport,
+        habits: &ClientHabits,
+        has_peer_ended: bool,
+    ) -> Poll<()> {
+        let longest = if habits.has_produced { LINGER_OF_PRODUCER_MAX } else { LINGER_MAX };
+        while !(has_peer_ended && self.pauses.is_some()) {
+            ready!(self.wait.as_mut().poll(context));
+            // A pause comes before the first check, so that any input has been seen by then.
+            let (began, pause) = match self.pauses {
+                None => (Instant::now(), POLL_BACKOFF.first),
+                Some((began, _)) if longest <= began.elapsed() || habits.is_finished(transport) => {
+                    break;
+                }
+                Some((began, pause)) => (began, POLL_BACKOFF.after(pause)),
+            };
+            self.pauses = Some((began, pause));
+            self.wait = Box::pin(tokio::time::sleep(pause));
         }
+        Poll::Ready(())
     }
 }

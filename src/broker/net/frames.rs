@@ -1,26 +1,27 @@
-//! Receives frames: a small first read, and then reads into a buffer of the frame's full size.
+//! Frames on their way in. One that has come whole with a first read is copied out of it. Any other
+//! is received into a buffer of its full size.
 //!
-//! The large buffer is not touched before bytes arrive, so a frame that is only announced costs
-//! address space, not memory; and a large batch is never copied on its way from the socket, except
-//! for what was [read ahead](super::read_ahead).
+//! That buffer is not touched before bytes arrive, so a frame that is only announced costs address
+//! space, not memory; and a large batch is never copied on its way from the socket, except for what
+//! was [read ahead](super::read_ahead).
 
 use std::io;
 
 use bytes::{Bytes, BytesMut};
 
 use crate::net::budget::{Budget, Charge, Held};
-use crate::net::read_ahead::{FIRST_READ_BYTES, ReadAhead};
-use crate::net::transport::Transport;
+use crate::net::read_ahead::FIRST_READ_BYTES;
+use crate::net::transport::Destination;
 use crate::security::tls::HANDSHAKE_RECORD;
 use crate::units::{ByteCount, u64_of};
 
 /// Copying a frame up to this size costs less than a system call of its own.
 pub const SMALL_BYTES_MAX: usize = 20 << 10;
 
-const LENGTH_BYTES: usize = size_of::<i32>();
+pub const LENGTH_BYTES: usize = size_of::<i32>();
 
-/// The first so many bytes of a frame tell whether it is pipelined.
-const KIND_BYTES: usize = 4;
+/// The memory of a copied frame is a multiple of this size, so that similar frames can reuse it.
+const FRAME_STEP_BYTES: usize = 512;
 
 /// The first bytes of each HTTP method, and of the preface of HTTP/2.
 const HTTP_STARTS: [&[u8; LENGTH_BYTES]; 10] =
@@ -57,7 +58,7 @@ pub enum FrameError {
     #[error("the peer closed the connection {missing} bytes before a frame's end")]
     Cut {
         /// The number of bytes that never came.
-        missing: u64,
+        missing: usize,
     },
     /// A buffer of this size cannot be allocated.
     #[error("no memory for a frame of {0} bytes")]
@@ -67,154 +68,168 @@ pub enum FrameError {
     Socket(#[from] io::Error),
 }
 
-/// Splits the first frame off, without its length, if it is whole and has at most `limit` bytes.
-pub fn split_whole(bytes: &[u8], limit: ByteCount) -> Option<(&[u8], &[u8])> {
-    let (prefix, rest) = bytes.split_first_chunk::<LENGTH_BYTES>()?;
-    let length = usize::try_from(i32::from_be_bytes(*prefix)).ok()?;
-    if limit.0 < u64_of(length) {
-        return None;
+/// A frame whose length is known, and whose bytes count against a budget as they come.
+pub(super) struct PartialFrame {
+    length: usize,
+    /// The bytes so far. The memory is allocated only for a frame that does not come whole.
+    buffer: Vec<u8>,
+    charge: Charge,
+    is_pipelined: bool,
+    /// The bytes of the next frame that the last receive may bring along.
+    extra_bytes: usize,
+}
+
+/// A frame without its length, and its bytes in the budget.
+pub(super) struct WholeFrame {
+    pub bytes: BytesMut,
+    pub held: Held,
+}
+
+/// The memory of the last pipelined frame. The write cache copies a batch when it is appended, so
+/// this memory is usually free again for the next frame.
+#[derive(Default)]
+pub(super) struct FrameMemory {
+    spare: BytesMut,
+    capacity: usize,
+}
+
+/// Returns the length of the frame at the start of `bytes`, or `None` if it has yet to come.
+///
+/// # Errors
+/// The length is beyond `limit`, or the bytes belong to another protocol.
+pub fn announced_length(bytes: &[u8], limit: ByteCount) -> Result<Option<usize>, FrameError> {
+    let Some(prefix) = bytes.first_chunk::<LENGTH_BYTES>() else { return Ok(None) };
+    let length = i32::from_be_bytes(*prefix);
+    match usize::try_from(length) {
+        // A TLS record's header reads as a length near 352 MiB, which is refused whatever the limit.
+        _ if matches!(prefix, [HANDSHAKE_RECORD, 3, 0..=3, _]) => Err(FrameError::Tls),
+        Ok(bytes) if u64_of(bytes) <= limit.0 => Ok(Some(bytes)),
+        _ if HTTP_STARTS.contains(&prefix) => Err(FrameError::Http),
+        _ => Err(FrameError::Length { length, limit: limit.0 }),
     }
-    rest.split_at_checked(length)
 }
 
-/// Waits for one frame of a connection.
-pub(super) struct FrameReader<'a> {
-    pub transport: &'a Transport,
-    /// The bytes of the next frames that came with an earlier read.
-    pub head: ReadAhead,
-    /// Longer frames are refused.
-    pub limit: ByteCount,
+/// The number of bytes that the frame with this beginning, or else its length, lacks.
+pub fn missing_after(head: &[u8]) -> usize {
+    let length = announced_length(head, ByteCount(u64::MAX)).ok().flatten();
+    LENGTH_BYTES + length.unwrap_or(0) - head.len()
 }
 
-impl FrameReader<'_> {
-    /// Receives the frame whose length [`FrameReader::length`] has returned, and charges it to the
-    /// budget. `progress` is called whenever bytes have come, and around a wait for the budget. Its
-    /// argument says whether the server waits for the client to send the rest of a frame.
-    ///
-    /// # Errors
-    /// Any [`FrameError`], after which the connection must be closed.
-    pub async fn frame(
-        &mut self,
+impl PartialFrame {
+    pub fn new(
         length: usize,
         budget: &Budget,
-        is_pipelined: impl Fn(&[u8]) -> bool,
-        progress: impl Fn(bool),
-    ) -> Result<(BytesMut, Held), FrameError> {
-        let mut charge = budget.open(length);
-        self.admit(length, budget, &mut charge, &is_pipelined, &progress).await?;
-        let mut frame = Vec::new();
+        is_pipelined: bool,
+        is_encrypted: bool,
+    ) -> PartialFrame {
         // A large frame's last read brings the next one's length along, which saves a read each.
         // With TLS that would cost the decryption of a whole record. After a small pipelined frame,
         // a pass receives many at once.
-        let expects_many =
-            length <= SMALL_BYTES_MAX && is_pipelined(&self.head.bytes()[LENGTH_BYTES..]);
-        let reads_on = FIRST_READ_BYTES < length && !expects_many && !self.transport.is_encrypted();
-        let room = if reads_on { length + LENGTH_BYTES } else { length };
-        frame.try_reserve_exact(room).map_err(|_| FrameError::NoMemory(u64_of(length)))?;
-        let present = length.min(self.head.bytes().len() - LENGTH_BYTES);
-        frame.extend_from_slice(&self.head.bytes()[LENGTH_BYTES..LENGTH_BYTES + present]);
-        self.head.consume(LENGTH_BYTES + present);
-        charge.add(present);
-        if present < length {
-            progress(true);
+        let expects_many = is_pipelined && length <= SMALL_BYTES_MAX;
+        let reads_on = FIRST_READ_BYTES < length && !expects_many && !is_encrypted;
+        let extra_bytes = if reads_on { LENGTH_BYTES } else { 0 };
+        PartialFrame {
+            length,
+            buffer: Vec::new(),
+            charge: budget.open(length),
+            is_pipelined,
+            extra_bytes,
         }
-        while frame.len() < length {
-            if charge.must_wait() {
-                // The shard keeps the client waiting, so the frame does not count as stalled.
-                progress(false);
-                charge.wait(is_pipelined(&frame)).await;
-                progress(true);
-            }
-            let (received, buffer) = self.transport.receive(frame).await;
-            frame = buffer;
-            let received = received?;
-            if received == 0 {
-                return Err(FrameError::Cut { missing: u64_of(length - frame.len()) });
-            }
-            progress(frame.len() < length);
-            charge.add(received - frame.len().saturating_sub(length));
-        }
-        if length < frame.len() {
-            self.head = ReadAhead::short(frame[length..].to_vec());
-        }
-        self.transport.end_frame();
-        frame.resize(room, 0);
-        // Neither conversion copies: length and capacity are equal, and nobody else has the bytes.
-        let mut frame = BytesMut::from(Bytes::from(frame));
-        frame.truncate(length);
-        Ok((frame, charge.finish()))
     }
 
-    /// Waits until the frame may take memory.
-    async fn admit(
+    /// Lets the frame take its first bytes, unless it has to [wait](PartialFrame::wait_for_budget).
+    pub fn try_admit(&mut self) -> bool {
+        // A connection has many pipelined requests in memory, but only one of the others.
+        let counts =
+            FIRST_READ_BYTES < self.length || (self.is_pipelined && self.charge.reserves());
+        if counts && self.must_wait() {
+            return false;
+        }
+        self.charge.reserve(self.length);
+        true
+    }
+
+    pub fn must_wait(&self) -> bool {
+        self.charge.must_wait()
+    }
+
+    /// Waits until the frame may take more bytes. A new frame reserves at once, before the other
+    /// frames that were woken with it look at the budget.
+    pub async fn wait_for_budget(&mut self) {
+        self.charge.wait(self.is_pipelined).await;
+        if self.buffer.is_empty() {
+            self.charge.reserve(self.length);
+        }
+    }
+
+    pub fn missing_bytes(&self) -> usize {
+        self.length - self.buffer.len()
+    }
+
+    pub fn is_whole(&self) -> bool {
+        self.missing_bytes() == 0
+    }
+
+    /// Takes what the frame lacks from the start of `bytes`. Returns the frame if it is whole.
+    pub fn fill(
         &mut self,
-        length: usize,
-        budget: &Budget,
-        charge: &mut Charge<'_>,
-        is_pipelined: &impl Fn(&[u8]) -> bool,
-        progress: &impl Fn(bool),
-    ) -> Result<(), FrameError> {
-        if budget.reserves() {
-            // A frame that is only announced reserves nothing.
-            self.fill_head(FIRST_READ_BYTES.min(LENGTH_BYTES + length), progress).await?;
-            let is_pipelined =
-                is_pipelined(&self.head.bytes()[LENGTH_BYTES..][..length.min(KIND_BYTES)]);
-            if self.transport.is_encrypted() {
-                progress(false);
-                self.transport.begin_frame(length).await;
+        bytes: &mut &[u8],
+        memory: &mut FrameMemory,
+    ) -> Result<Option<BytesMut>, FrameError> {
+        let (taken, rest) = bytes.split_at(bytes.len().min(self.missing_bytes()));
+        *bytes = rest;
+        self.charge.add(taken.len());
+        if self.buffer.is_empty() {
+            if taken.len() == self.length {
+                return Ok(Some(if self.is_pipelined { memory.copy(taken) } else { taken.into() }));
             }
-            // A connection has many pipelined requests in memory, but only one of the others.
-            if charge.must_wait() && (is_pipelined || FIRST_READ_BYTES < length) {
-                progress(false);
-                charge.wait(is_pipelined).await;
-            }
-            charge.reserve(length);
-        } else if charge.must_wait() {
-            self.fill_head(LENGTH_BYTES + length.min(KIND_BYTES), progress).await?;
-            // A frame that was read ahead as a whole never reaches the wait in `frame`.
-            if FIRST_READ_BYTES < length {
-                progress(false);
-                charge.wait(is_pipelined(&self.head.bytes()[LENGTH_BYTES..])).await;
-            }
+            let reserved = self.buffer.try_reserve_exact(self.length + self.extra_bytes);
+            reserved.map_err(|_| FrameError::NoMemory(u64_of(self.length)))?;
         }
-        Ok(())
-    }
-
-    /// Receives until `head` has so many bytes. Returns `false` if the peer closes between two
-    /// frames.
-    async fn fill_head(
-        &mut self,
-        bytes: usize,
-        progress: &impl Fn(bool),
-    ) -> Result<bool, FrameError> {
-        while self.head.bytes().len() < bytes {
-            let (received, buffer) = self.transport.receive(self.head.take_for_read()).await;
-            self.head = ReadAhead::short(buffer);
-            if received? == 0 {
-                if self.head.bytes().is_empty() {
-                    return Ok(false);
-                }
-                return Err(FrameError::Cut { missing: u64_of(bytes - self.head.bytes().len()) });
-            }
-            progress(true);
-        }
-        Ok(true)
-    }
-
-    /// Receives the length of the next frame. Returns `None` if the peer has closed the connection.
-    pub async fn length(&mut self, progress: &impl Fn(bool)) -> Result<Option<usize>, FrameError> {
-        if !self.fill_head(LENGTH_BYTES, progress).await? {
+        self.buffer.extend_from_slice(taken);
+        if !self.is_whole() {
             return Ok(None);
         }
-        let prefix = self.head.bytes().first_chunk::<LENGTH_BYTES>().expect("four bytes are there");
-        let length = i32::from_be_bytes(*prefix);
-        match usize::try_from(length) {
-            // A TLS record's header reads as a length near 352 MiB, which is refused whatever the
-            // limit is.
-            _ if matches!(prefix, [HANDSHAKE_RECORD, 3, 0..=3, _]) => Err(FrameError::Tls),
-            Ok(bytes) if u64_of(bytes) <= self.limit.0 => Ok(Some(bytes)),
-            _ if HTTP_STARTS.contains(&prefix) => Err(FrameError::Http),
-            _ => Err(FrameError::Length { length, limit: self.limit.0 }),
+
+        let mut buffer = std::mem::take(&mut self.buffer);
+        buffer.resize(self.length + self.extra_bytes, 0);
+        // Neither conversion copies: length and capacity are equal, and nobody else has the bytes.
+        let mut frame = BytesMut::from(Bytes::from(buffer));
+        frame.truncate(self.length);
+        Ok(Some(frame))
+    }
+
+    /// The place for the frame's next receive.
+    pub fn destination(&mut self) -> Destination<'_> {
+        assert!(self.length <= self.buffer.capacity(), "the first bytes have made the buffer");
+        Destination::Spare(&mut self.buffer)
+    }
+
+    /// Charges a receive into [`PartialFrame::destination`], and returns the next frame's bytes.
+    pub fn note_received(&mut self, count: usize) -> Vec<u8> {
+        let next = self.buffer.split_off(self.length.min(self.buffer.len()));
+        self.charge.add(count - next.len());
+        next
+    }
+
+    /// Ends the charge of the frame that [`PartialFrame::fill`] has returned.
+    pub fn finish(self, bytes: BytesMut) -> WholeFrame {
+        let mut held = self.charge.finish();
+        if self.is_pipelined {
+            held.join_backlog();
         }
+        WholeFrame { bytes, held }
+    }
+}
+
+impl FrameMemory {
+    fn copy(&mut self, frame: &[u8]) -> BytesMut {
+        // A short frame in a long buffer would hold memory that the budget does not count.
+        let capacity = frame.len().next_multiple_of(FRAME_STEP_BYTES);
+        if capacity != self.capacity || !self.spare.try_reclaim(capacity) {
+            *self = FrameMemory { spare: BytesMut::with_capacity(capacity), capacity };
+        }
+        self.spare.extend_from_slice(frame);
+        self.spare.split()
     }
 }

@@ -134,10 +134,11 @@ impl ConnectionInfo {
     }
 
     /// Waits until the connection may be read again.
-    pub(super) async fn unmuted(&self) {
+    pub(super) async fn unmuted(self) -> std::io::Result<()> {
         while let Some(until) = self.state.muted_until.take() {
             tokio::time::sleep_until(until.into()).await;
         }
+        Ok(())
     }
 }
 

@@ -108,6 +108,11 @@ impl ResponseMemory {
         u64_of(self.waiting.borrow().len())
     }
 
+    #[cfg(test)]
+    pub fn is_unused(&self) -> bool {
+        self.gathered.get() + self.spliced.get() + self.unread.get() == 0
+    }
+
     fn has_room(&self) -> bool {
         self.unread.get() < self.portions.unread.0
     }
@@ -185,11 +190,6 @@ impl ResponseAccount {
 }
 
 impl Piece<'_> {
-    /// Whether a memory budget counts this piece.
-    pub fn is_limited(&self) -> bool {
-        self.charged_to.is_some()
-    }
-
     /// Whether the memory is so nearly spent that pieces cannot shrink any further.
     pub fn is_smallest(&self) -> bool {
         u64_of(self.bytes) == PIECE_BYTES_MIN

@@ -38,10 +38,9 @@ mod info;
 mod closing;
 
 mod connection;
-mod signal;
 
-mod moving;
-
+mod input;
+mod output;
 mod receiving;
 mod sending;
 
@@ -49,6 +48,9 @@ mod passes;
 mod ready;
 
 mod server;
+
+#[cfg(test)]
+mod tests;
 
 pub use accept::{Acceptor, Arrivals, ConnectError, Dispatcher, ListenSocket};
 pub use info::ConnectionInfo;

@@ -31,6 +31,11 @@ impl KeptBytes {
     pub fn has_room(&self) -> bool {
         self.0.get() < KEPT_BYTES_MAX
     }
+
+    #[cfg(test)]
+    pub fn is_unused(&self) -> bool {
+        self.0.get() == 0
+    }
 }
 
 impl ReadAhead {
@@ -57,13 +62,6 @@ impl ReadAhead {
         if self.bytes().is_empty() {
             *self = ReadAhead::default();
         }
-    }
-
-    /// Moves the bytes to a buffer for a first read, which they must not fill.
-    pub fn take_for_read(&mut self) -> Vec<u8> {
-        let mut buffer = Vec::with_capacity(FIRST_READ_BYTES);
-        buffer.extend_from_slice(std::mem::take(self).bytes());
-        buffer
     }
 }
 

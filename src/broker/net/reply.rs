@@ -73,12 +73,12 @@ impl Reply {
         }
     }
 
-    /// Waits until the request has taken effect, and returns its reply.
-    pub(crate) async fn unblocked(mut self) -> Reply {
+    /// Polls until the request has taken effect.
+    pub(super) fn poll_unblocked(&mut self, context: &mut Context<'_>) -> Poll<()> {
         while let Reply::Blocking(reply) = self {
-            self = reply.await;
+            *self = ready!(reply.as_mut().poll(context));
         }
-        self
+        Poll::Ready(())
     }
 
     /// Waits for the response.

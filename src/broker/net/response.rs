@@ -27,6 +27,9 @@ const STALLED_TLS_RESPONSE_BYTES: usize = 16 << 10;
 /// The shard itself splices what is in memory, so a longer slice goes in several steps.
 const SPLICE_BYTES_MAX: ByteCount = ByteCount(2 << 20);
 
+/// After so many copied bytes, a response lets the shard's other work run.
+const COPIED_BYTES_MAX: usize = 256 << 10;
+
 /// A piece of a response's frame.
 pub enum ResponsePart {
     /// Bytes as they are.
@@ -135,7 +138,7 @@ pub enum ResponseError {
     Read(#[from] ReadError),
 }
 
-/// Sends a response, and calls `progress` whenever bytes have left.
+/// Sends a response.
 ///
 /// # Errors
 /// Any [`ResponseError`]. The frame is incomplete then, so the connection has to be closed.
@@ -143,7 +146,6 @@ pub async fn send(
     transport: &Transport,
     bulk: &BulkQueue,
     mut parts: ResponseParts,
-    progress: impl Fn(),
 ) -> Result<(), ResponseError> {
     // A follower that keeps up gets all that is produced, and all of it from the write cache.
     let is_uncommitted =
@@ -154,25 +156,21 @@ pub async fn send(
     // A slow reader holds no more of the records in memory than this.
     let piece = transport.memory.piece();
     let _unread = transport.memory.hold_unread(unread_bytes(transport, &parts, &piece));
-    // Small parts are gathered, and leave together once they fill a piece.
-    let mut gathered = ResponseParts::with_capacity(parts.len());
-    let mut bytes = 0;
+    let mut gathered =
+        Gathered { transport, bulk, parts: ResponseParts::new(), bytes: 0, copied: 0 };
     for part in parts {
         let part = match part {
             ResponsePart::Slice(mut slice) => {
                 if slice.is_spliced() && !transport.is_encrypted() {
-                    send_gathered(transport, std::mem::take(&mut gathered), true).await?;
-                    bytes = 0;
-                    if splice(transport, bulk, &mut slice, &progress).await? {
+                    gathered.send_before_splice().await?;
+                    if splice(transport, bulk, &mut slice).await? {
                         continue;
                     }
                 }
                 // A slice that isn't spliced goes in pieces, whatever its size.
                 while piece.bytes < usize_of(slice.length.0) {
-                    gathered.push(ResponsePart::Slice(slice.split_to(byte_count(piece.bytes))));
-                    send_gathered(transport, std::mem::take(&mut gathered), false).await?;
-                    progress();
-                    bytes = 0;
+                    gathered.push(slice.split_to(byte_count(piece.bytes)).into());
+                    gathered.send().await?;
                 }
                 ResponsePart::Slice(slice)
             }
@@ -182,32 +180,61 @@ pub async fn send(
                     break taken;
                 }
                 gathered.push(taken);
-                send_gathered(transport, std::mem::take(&mut gathered), false).await?;
-                progress();
-                bytes = 0;
+                gathered.send().await?;
             },
             ResponsePart::Bytes(mut rest) => {
                 // Pieces show a slow reader's progress, and keep TLS's copy small.
-                while piece.is_limited() && piece.bytes < rest.len() {
+                while piece.bytes < rest.len() {
                     gathered.push(ResponsePart::Bytes(rest.split_to(piece.bytes)));
-                    send_gathered(transport, std::mem::take(&mut gathered), false).await?;
-                    progress();
-                    bytes = 0;
+                    gathered.send().await?;
                 }
                 ResponsePart::Bytes(rest)
             }
         };
-        bytes += part.length();
         gathered.push(part);
-        if piece.bytes <= bytes {
-            send_gathered(transport, std::mem::take(&mut gathered), false).await?;
-            progress();
-            bytes = 0;
+        if piece.bytes <= gathered.bytes {
+            gathered.send().await?;
         }
     }
-    send_gathered(transport, gathered, false).await?;
-    progress();
-    Ok(())
+    gathered.send().await
+}
+
+/// The small parts of a response, which leave together once they fill a piece.
+struct Gathered<'a> {
+    transport: &'a Transport,
+    bulk: &'a BulkQueue,
+    parts: ResponseParts,
+    bytes: usize,
+    /// The bytes that have left since the shard's other work last had its turn.
+    copied: usize,
+}
+
+impl Gathered<'_> {
+    fn push(&mut self, part: ResponsePart) {
+        self.bytes += part.length();
+        self.parts.push(part);
+    }
+
+    async fn send(&mut self) -> Result<(), ResponseError> {
+        if self.parts.is_empty() {
+            return Ok(());
+        }
+        // A client that reads fast never fills its socket, so nothing else would end the turn.
+        if COPIED_BYTES_MAX <= self.copied {
+            self.bulk.wait_for_turn(byte_count(std::mem::take(&mut self.copied))).await;
+        }
+        self.copied += std::mem::take(&mut self.bytes);
+        self.transport.send(gather(std::mem::take(&mut self.parts)).await?).await?;
+        self.transport.note_progress();
+        Ok(())
+    }
+
+    /// Lets the kernel join the parts with the bytes that follow by splice.
+    async fn send_before_splice(&mut self) -> Result<(), ResponseError> {
+        self.bytes = 0;
+        let bytes = gather(std::mem::take(&mut self.parts)).await?;
+        Ok(self.transport.socket.send_before_splice(bytes).await?)
+    }
 }
 
 /// The memory of a response that neither its connection's allowance nor its piece covers.
@@ -226,11 +253,12 @@ fn unread_bytes(transport: &Transport, parts: &ResponseParts, piece: &Piece<'_>)
 
 /// Sends a slice from the cache and the file. Returns `false` if its rest has to be copied.
 async fn splice(
-    Transport { socket, memory, .. }: &Transport,
+    transport: &Transport,
     bulk: &BulkQueue,
     slice: &mut ReadSlice,
-    progress: impl Fn(),
 ) -> Result<bool, ResponseError> {
+    let Transport { socket, memory, .. } = transport;
+    let progress = || transport.note_progress();
     while slice.length.0 != 0 {
         // A pause after a large slice would delay the response's last bytes, and wake the client
         // once more. So the pause comes before it.
@@ -263,28 +291,13 @@ async fn splice(
     Ok(true)
 }
 
-/// Sends the parts in one call. `splice_follows` lets the kernel join them with the next bytes.
-async fn send_gathered(
-    transport: &Transport,
-    parts: ResponseParts,
-    splice_follows: bool,
-) -> Result<(), ResponseError> {
-    let Some(bytes) = gather(parts).await? else { return Ok(()) };
-    if splice_follows {
-        transport.socket.send_before_splice(bytes).await?;
-    } else {
-        transport.send(bytes).await?;
-    }
-    Ok(())
-}
-
 /// Joins the parts into one buffer, reading the slices. A single part of bytes is not copied.
-async fn gather(mut parts: ResponseParts) -> Result<Option<Bytes>, ResponseError> {
+async fn gather(mut parts: ResponseParts) -> Result<Bytes, ResponseError> {
     if parts.len() <= 1 {
         return match parts.pop() {
-            None => Ok(None),
-            Some(ResponsePart::Bytes(bytes)) => Ok(Some(bytes)),
-            Some(ResponsePart::Slice(slice)) => Ok(Some(read(&slice, None).await?.freeze())),
+            None => Ok(Bytes::new()),
+            Some(ResponsePart::Bytes(bytes)) => Ok(bytes),
+            Some(ResponsePart::Slice(slice)) => Ok(read(&slice, None).await?.freeze()),
             Some(ResponsePart::Remote(_)) => unreachable!("`send` has turned it into bytes"),
         };
     }
@@ -301,7 +314,7 @@ async fn gather(mut parts: ResponseParts) -> Result<Option<Bytes>, ResponseError
         // The regions are neighbours, so joining them again copies nothing.
         done.unsplit(region);
     }
-    Ok(Some(done.freeze()))
+    Ok(done.freeze())
 }
 
 /// Reads a slice that leaves as bytes, and counts it.

@@ -1,260 +1,286 @@
 //! The sending half of a connection: from a reply in its queue to the socket. This half also cleans
 //! up when the connection has ended.
 //!
-//! The small responses that are due together leave in one send of a pass. Any other response gets a
-//! future, and so do the bytes that the socket has no room for.
+//! The small responses that are due together leave with the [`Output`] of a pass. Any other
+//! response gets a future, and so do the bytes that the socket has no room for.
 
 use std::collections::VecDeque;
-use std::ops::Range;
-use std::rc::Rc;
+use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
 use bytes::Bytes;
-use rustix::net::SendFlags;
 
 use crate::internals::EngineInternals;
 use crate::logger;
 use crate::net::LOGGER;
-use crate::net::connection::{Connection, Pending, Wait};
+use crate::net::budget::Held;
+use crate::net::closing::Linger;
+use crate::net::connection::{Connection, Course, Pending, Wait};
+use crate::net::output::Output;
+use crate::net::receiving::Receiving;
 use crate::net::reply::Reply;
-use crate::net::response::{self, Response, ResponseError, SMALL_BYTES_MAX};
+use crate::net::response::{self, Response, ResponseError, Rest, SMALL_BYTES_MAX};
 use crate::net::server::{Server, Service};
 
-/// Once a pass has encoded so many bytes, its further connections send theirs at once.
-const OUTPUT_BYTES_MAX: usize = 48 << 10;
-
-/// The sending half of one connection.
-#[derive(Default)]
-pub(super) struct Sender {
-    wait: Option<Wait>,
-    encoded: Encoded,
-    /// Whether the first reply of the queue has waited for the memory to build its response.
-    has_room: bool,
-    /// Whether no further response follows `wait`.
-    is_ending: bool,
+/// The state of a connection's sending half.
+pub(super) enum Sending {
+    /// The half waits for the first reply of the queue, or for a request.
+    Idle,
+    /// The first reply is not polled until there is memory to build its response.
+    AwaitingMemory(Wait),
+    /// The first reply has had its turn for memory, and is building its response.
+    Building,
+    /// These responses are in the output of the current pass.
+    Encoded(Responses),
+    /// A future is sending responses, and may wait for the client or for a file.
+    Writing(Box<Writing>),
+    /// The last response has left, and the client gets the time to read it.
+    Lingering(Box<Linger>),
+    /// The socket is closed, and the requests that have got no response are still being worked on.
+    Finishing(Wait),
+    Ended,
 }
 
-/// One connection's responses in the [`Output`].
-#[derive(Default)]
-struct Encoded {
-    range: Range<usize>,
+/// Consecutive responses that leave together.
+#[derive(Clone, Copy)]
+pub(super) struct Responses {
     count: usize,
     are_pipelined: bool,
 }
 
-/// The small responses of all connections in a pass.
-#[derive(Default)]
-pub(super) struct Output {
-    buffer: Vec<u8>,
-    first_copy: Option<Instant>,
-    first_send: Option<Instant>,
-    sends: u32,
+pub(super) struct Writing {
+    sent: Wait<Result<(), ResponseError>>,
+    responses: Responses,
+    began: Instant,
+    /// The request's bytes, unless they were released when the response was copied.
+    held: Option<Held>,
+    rest: Option<Rest>,
 }
 
-impl Sender {
-    /// Puts the small responses that are due into `output`, or begins to send another response.
-    pub fn encode<S: Service>(
+impl Connection {
+    /// Advances the sending half until it has to wait, or has put responses into `output`.
+    pub fn poll_sending<S: Service>(
         &mut self,
-        server: &Rc<Server<S>>,
-        connection: &Rc<Connection>,
+        server: &Server<S>,
+        index: usize,
         output: &mut Output,
-    ) {
-        let start = output.buffer.len();
-        while connection.poll_wait(&mut self.wait).is_ready() && !self.is_ending {
-            let mut queue = connection.queue.borrow_mut();
-            let is_over = connection.has_stopped_receiving.get() && !connection.is_working();
-            if is_over || connection.is_broken.get() {
-                self.is_ending = true;
-                if !connection.has_moved.get() {
-                    self.wait = Some(Box::pin(close(server.clone(), connection.clone())));
+    ) -> Poll<()> {
+        loop {
+            let mut context = Context::from_waker(&self.waker);
+            match &mut self.sending {
+                Sending::Idle | Sending::Building => {
+                    if self.must_end() {
+                        self.begin_end(server);
+                    } else {
+                        ready!(self.take_due(server, index, output));
+                    }
                 }
-                continue;
+                Sending::AwaitingMemory(wait) => {
+                    ready!(wait.as_mut().poll(&mut context));
+                    self.sending = Sending::Building;
+                }
+                Sending::Writing(writing) => {
+                    let result = ready!(writing.sent.as_mut().poll(&mut context));
+                    self.end_writing(server, result);
+                }
+                Sending::Lingering(linger) => {
+                    let has_peer_ended = matches!(self.receiving, Receiving::Stopped);
+                    ready!(linger.poll(
+                        &mut context,
+                        &self.transport,
+                        &self.habits,
+                        has_peer_ended
+                    ));
+                    self.close(server);
+                }
+                Sending::Finishing(wait) => {
+                    ready!(wait.as_mut().poll(&mut context));
+                    self.sending = Sending::Ended;
+                    let token = self.info.token().take();
+                    if let Some(token) = token {
+                        server.service.ended(token);
+                    }
+                }
+                Sending::Encoded(_) | Sending::Ended => return Poll::Ready(()),
             }
+        }
+    }
 
-            let Some(Pending { reply, held }) = queue.front_mut() else { break };
-            let is_pipelined = held.is_backlog();
-            if !is_pipelined && !self.has_room && connection.transport.memory.is_short() {
-                self.has_room = true;
-                self.wait = Some(Box::pin(room_for_response(connection.clone())));
-                continue;
+    /// Ends the state [`Sending::Encoded`]. The socket has had no room for `unsent`, or has failed.
+    pub fn note_output_sent(&mut self, unsent: &[u8]) {
+        let Sending::Encoded(responses) = std::mem::replace(&mut self.sending, Sending::Idle)
+        else {
+            unreachable!("the output has bytes of this connection");
+        };
+        if unsent.is_empty() {
+            return self.note_sent(responses.count);
+        }
+
+        let transport = self.transport.clone();
+        let unsent = Bytes::copy_from_slice(unsent);
+        let sent = Box::pin(async move {
+            // The budget for requests limits acknowledgements, but not the records of a small fetch.
+            let unread_bytes = if responses.are_pipelined { 0 } else { unsent.len() };
+            let _unread = transport.memory.hold_unread(unread_bytes);
+            Ok(transport.socket.send(unsent).await?)
+        });
+        self.begin_writing(Writing {
+            sent,
+            responses,
+            began: Instant::now(),
+            held: None,
+            rest: None,
+        });
+        self.wake();
+    }
+
+    /// Whether the sending half is between responses, and no further one can follow.
+    pub fn must_end(&self) -> bool {
+        let has_answered_all = self.has_stopped_receiving() && !self.is_working();
+        matches!(self.sending, Sending::Idle | Sending::Building)
+            && (has_answered_all || self.course == Course::Broken)
+    }
+
+    /// Whether a response is on its way into the socket.
+    pub fn is_sending(&self) -> bool {
+        matches!(self.sending, Sending::Writing(_))
+    }
+
+    /// Whether the response to a pipelined request waits for room in the socket.
+    pub fn is_acknowledging(&self) -> bool {
+        matches!(&self.sending, Sending::Writing(writing) if writing.responses.are_pipelined)
+    }
+
+    /// Copies the small responses that are due to `output`, or else begins the first response.
+    fn take_due<S: Service>(
+        &mut self,
+        server: &Server<S>,
+        index: usize,
+        output: &mut Output,
+    ) -> Poll<()> {
+        let Some(first) = self.queue.front() else { return Poll::Pending };
+        let are_pipelined = first.held.is_backlog();
+        if !are_pipelined && matches!(self.sending, Sending::Idle) {
+            assert!(self.queue.len() == 1, "a barrier is alone in the queue");
+            self.sending = Sending::Building;
+            if self.transport.memory.is_short() {
+                let transport = self.transport.clone();
+                let room = async move { transport.memory.room_for_response().await };
+                self.sending = Sending::AwaitingMemory(Box::pin(room));
+                return Poll::Ready(());
             }
-            let response = reply.poll_response(&mut connection.context());
-            self.has_room = response.is_none();
-            let Some(response) = response else { break };
+        }
 
+        let start = output.buffer.len();
+        let mut count = 0;
+        while let Some(pending) = self.queue.front_mut()
+            && let Some(response) =
+                pending.reply.poll_response(&mut Context::from_waker(&self.waker))
+        {
             let room = SMALL_BYTES_MAX - (output.buffer.len() - start);
-            let is_copied = response.try_copy(&mut output.buffer, room);
-            if !is_copied && self.encoded.count != 0 {
+            if response.try_copy(&mut output.buffer, room) {
+                let pending = self.queue.pop_front().expect("it was polled");
+                self.release(pending.held, None);
+                count += 1;
+            } else if count == 0 {
+                self.respond(server);
+                return Poll::Ready(());
+            } else {
                 // The earlier responses have to leave first.
-                connection.wake();
+                self.wake();
                 break;
             }
-            let pending = queue.pop_front().expect("it was polled");
-            if is_copied {
-                // The sweep for idle connections may run before the send.
-                connection.last_progress.set(*output.first_copy.get_or_insert_with(Instant::now));
-                connection.release(pending.held);
-                self.encoded.count += 1;
-                self.encoded.are_pipelined = is_pipelined;
-            } else {
-                self.wait = Some(Box::pin(respond(server.clone(), connection.clone(), pending)));
+        }
+        if count == 0 {
+            return Poll::Pending;
+        }
+        self.sending = Sending::Encoded(Responses { count, are_pipelined });
+        output.add(index, self, start);
+        Poll::Ready(())
+    }
+
+    /// Carries out the first response, which is due and does not fit into the output of a pass.
+    fn respond<S: Service>(&mut self, server: &Server<S>) {
+        let Some(Pending { reply: Reply::Ready(response), held }) = self.queue.pop_front() else {
+            unreachable!("the response is due");
+        };
+        let (parts, rest) = match response {
+            Response::Parts(parts) => (parts, None),
+            Response::Early(parts, rest) => (parts, Some(rest)),
+            Response::Nothing => unreachable!("it takes no room"),
+            Response::Close(reason) => {
+                server.service.rejected(self.info.peer, &reason);
+                server.engine.core().stats.connections_refused.add(1);
+                // Later requests may have taken effect already, and still get their responses.
+                self.stop_reading();
+                self.sending = Sending::Idle;
+                self.release(held, None);
+                return self.note_sent(1);
             }
-        }
-        self.encoded.range = start..output.buffer.len();
-        if OUTPUT_BYTES_MAX < output.buffer.len() {
-            self.send(server, connection, output);
-            output.buffer.truncate(start);
-        }
+        };
+        let transport = self.transport.clone();
+        let bulk = server.bulk.clone();
+        self.begin_writing(Writing {
+            sent: Box::pin(async move { response::send(&transport, &bulk, parts).await }),
+            responses: Responses { count: 1, are_pipelined: held.is_backlog() },
+            began: Instant::now(),
+            held: Some(held),
+            rest,
+        });
     }
 
-    /// Sends the responses that [`Sender::encode`] has put into `output`.
-    pub fn send<S: Service>(
-        &mut self,
-        server: &Rc<Server<S>>,
-        connection: &Rc<Connection>,
-        output: &mut Output,
-    ) {
-        if self.encoded.count == 0 {
-            return;
+    fn begin_writing(&mut self, writing: Writing) {
+        self.transport.last_progress.set(writing.began);
+        self.sending = Sending::Writing(Box::new(writing));
+    }
+
+    /// A failure closes the connection.
+    fn end_writing<S>(&mut self, server: &Server<S>, result: Result<(), ResponseError>) {
+        let Sending::Writing(writing) = std::mem::replace(&mut self.sending, Sending::Idle) else {
+            unreachable!("the future was just polled");
+        };
+        let Writing { responses, began, held, rest, .. } = *writing;
+        if let Some(held) = held {
+            self.release(held, rest);
         }
-        let encoded = std::mem::take(&mut self.encoded);
-        output.first_send.get_or_insert_with(Instant::now);
-        let mut bytes = &output.buffer[encoded.range.clone()];
-        if !connection.transport.is_encrypted() {
-            // Sending the rest meets the same error.
-            let _ = connection.transport.socket.send_now(&mut bytes, SendFlags::empty());
-        }
-        if bytes.is_empty() {
-            output.sends += u32::from(!encoded.range.is_empty());
-            connection.note_sent(encoded.count);
+        self.note_sent(responses.count);
+
+        let Err(error) = result else {
+            self.transport.note_progress();
+            return server
+                .engine
+                .core()
+                .stats
+                .answer
+                .record(self.transport.last_progress.get() - began);
+        };
+        let peer = self.info.peer;
+        logger::debug!(target: LOGGER, %peer, %error, "connection closed during an answer");
+        if responses.are_pipelined {
+            self.give_up();
         } else {
-            let rest = Bytes::copy_from_slice(bytes);
-            self.wait =
-                Some(Box::pin(send_rest(server.clone(), connection.clone(), rest, encoded)));
-        }
-        if connection.poll_wait(&mut self.wait).is_ready() && connection.has_stopped_receiving.get()
-        {
-            connection.wake();
+            // The cause may be a file rather than the socket. No response follows this one, but the
+            // client may not have read the earlier ones yet.
+            self.stop_reading();
         }
     }
 
-    pub fn is_done(&self) -> bool {
-        self.is_ending && self.wait.is_none()
-    }
-}
-
-impl Output {
-    /// Records the mean time of the pass's sends, and empties the buffer.
-    pub fn end_pass<S>(&mut self, server: &Server<S>) {
-        self.buffer.clear();
-        self.first_copy = None;
-        let sends = std::mem::take(&mut self.sends);
-        if let Some(began) = self.first_send.take()
-            && let Some(mean) = began.elapsed().checked_div(sends)
-        {
-            server.engine.core().stats.answer.record_many(mean, sends.into());
+    fn begin_end<S>(&mut self, server: &Server<S>) {
+        // Closing a socket with unread input resets it, and the client would lose its last
+        // responses. A socket pair is never reset.
+        if self.course == Course::Closing && !self.info.policy().is_in_process {
+            self.sending = Sending::Lingering(Box::new(Linger::new(self.transport.clone())));
+        } else {
+            self.close(server);
         }
     }
-}
 
-async fn room_for_response(connection: Rc<Connection>) {
-    connection.transport.memory.room_for_response().await;
-}
-
-async fn send_rest<S>(
-    server: Rc<Server<S>>,
-    connection: Rc<Connection>,
-    rest: Bytes,
-    encoded: Encoded,
-) {
-    let began = begin_sending(&connection, encoded.are_pipelined);
-    // The budget for requests limits the acknowledgements, but not the records of a small fetch.
-    let unread_bytes = if encoded.are_pipelined { 0 } else { rest.len() };
-    let _unread = connection.transport.memory.hold_unread(unread_bytes);
-    let result = connection.transport.send(rest).await;
-    end_sending(&server, &connection, began, result.map_err(Into::into));
-    connection.note_sent(encoded.count);
-}
-
-/// Carries out a response that is due, and that a pass cannot send.
-async fn respond<S: Service>(server: Rc<Server<S>>, connection: Rc<Connection>, pending: Pending) {
-    let Pending { reply: Reply::Ready(response), held } = pending else {
-        unreachable!("the response is due");
-    };
-    let (parts, remaining_work) = match response {
-        Response::Parts(parts) => (Some(parts), None),
-        Response::Early(parts, rest) => (Some(parts), Some(rest)),
-        Response::Nothing => (None, None),
-        Response::Close(reason) => {
-            server.service.rejected(connection.info.peer, &reason);
-            server.engine.core().stats.connections_refused.add(1);
-            // Later requests may have taken effect already, and still get their responses.
-            connection.stop_reading();
-            (None, None)
-        }
-    };
-    if let Some(parts) = parts {
-        let began = begin_sending(&connection, held.is_backlog());
-        let progress = || connection.last_progress.set(Instant::now());
-        let result = response::send(&connection.transport, &server.bulk, parts, progress).await;
-        end_sending(&server, &connection, began, result);
-    }
-    match remaining_work {
-        Some(rest) => connection.release_after(rest, held),
-        None => connection.release(held),
-    }
-    connection.note_sent(1);
-}
-
-/// Marks the connection as waiting for its client, and returns the time.
-fn begin_sending(connection: &Connection, is_pipelined: bool) -> Instant {
-    connection.is_sending.set(true);
-    connection.is_acknowledging.set(is_pipelined);
-    connection.last_progress.set(Instant::now());
-    connection.last_progress()
-}
-
-/// Ends what [`begin_sending`] has begun. A failure closes the connection.
-fn end_sending<S>(
-    server: &Server<S>,
-    connection: &Rc<Connection>,
-    began: Instant,
-    result: Result<(), ResponseError>,
-) {
-    connection.is_sending.set(false);
-    let is_pipelined = connection.is_acknowledging.take();
-    let Err(error) = result else {
-        connection.last_progress.set(Instant::now());
-        return server.engine.core().stats.answer.record(connection.last_progress() - began);
-    };
-    let peer = connection.info.peer;
-    logger::debug!(target: LOGGER, %peer, %error, "connection closed during an answer");
-    if is_pipelined {
-        connection.give_up();
-    } else {
-        // The cause may be a file rather than the socket. No response follows this one, but the
-        // client may not have read the earlier ones yet.
-        connection.stop_reading();
-    }
-}
-
-/// Closes the socket, and tells the service once the last requests have finished.
-async fn close<S: Service>(server: Rc<Server<S>>, connection: Rc<Connection>) {
-    // Closing a socket with unread input resets it, and the client would lose its last responses.
-    // A socket pair is never reset.
-    let may_be_reset = connection.closing.has_begun() && !connection.info.policy().is_in_process;
-    if may_be_reset && !connection.is_broken.get() {
-        connection.closing.linger(&connection.transport, connection.last_progress()).await;
-    }
-    server.forget(&connection);
-    server.engine.core().stats.connections_closed.add(1);
-    connection.permit.take();
-    connection.transport.shut_down();
-    let queue = std::mem::take(&mut *connection.queue.borrow_mut());
-    finish_unanswered(queue).await;
-    let token = connection.info.token().take();
-    if let Some(token) = token {
-        server.service.ended(token);
+    fn close<S>(&mut self, server: &Server<S>) {
+        server.unregister(self);
+        server.engine.core().stats.connections_closed.add(1);
+        self.give_up();
+        self.sending =
+            Sending::Finishing(Box::pin(finish_unanswered(std::mem::take(&mut self.queue))));
     }
 }
 

@@ -2,28 +2,29 @@
 
 use std::any::Any;
 use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
-use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
+use slab::Slab;
 
-use crate::internals::{Clocks, EngineInternals, SocketGuard};
+use crate::internals::{Clocks, EngineInternals};
 use crate::logger;
 use crate::net::LOGGER;
 use crate::net::accept::{Arrival, Arrivals, Dispatcher};
 use crate::net::budget::Budget;
 use crate::net::bulk::BulkQueue;
-use crate::net::connection::Connection;
+use crate::net::connection::{Connection, Course, Registration};
 use crate::net::frames::FrameError;
 use crate::net::info::ConnectionInfo;
+use crate::net::limits::Permit;
 use crate::net::listener_policy::Admission;
 use crate::net::memory::{NetworkMemory, ResponseAccount, ResponseMemory, SocketBuffers};
 use crate::net::passes;
 use crate::net::read_ahead::{KeptBytes, ReadAhead};
+use crate::net::ready::ReadyList;
 use crate::net::reply::Reply;
 use crate::net::tls_memory::TlsMemory;
 use crate::net::transport::Transport;
@@ -110,7 +111,7 @@ const LOGIN_FRAMES_BYTES_MAX: ByteCount = ByteCount(8 << 20);
 /// The interval between two searches for idle connections.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-pub(crate) struct Server<S> {
+pub(super) struct Server<S> {
     pub engine: Engine,
     pub shard: usize,
     pub dispatcher: Dispatcher,
@@ -120,19 +121,21 @@ pub(crate) struct Server<S> {
     /// The budget for large frames of clients that have not logged in.
     pub login_budget: Budget,
     pub kept_bytes: KeptBytes,
-    pub bulk: BulkQueue,
-    response_memory: Option<Rc<ResponseMemory>>,
-    tls_memory: Option<Rc<TlsMemory>>,
+    pub bulk: Rc<BulkQueue>,
+    pub response_memory: Option<Rc<ResponseMemory>>,
+    pub tls_memory: Option<Rc<TlsMemory>>,
     /// The buffer sizes of all connections' sockets; `None` while the kernel chooses it.
     socket_buffers: Cell<Option<SocketBuffers>>,
-    connections: RefCell<HashMap<u64, Rc<Connection>>>,
-    socket_guards: RefCell<HashMap<u64, SocketGuard>>,
+    /// All connections, by their indexes on the ready list. Only the passes add and remove them.
+    pub connections: RefCell<Slab<Connection>>,
+    /// The number of connections that are neither closed nor moved.
+    open_count: Cell<usize>,
     next_id: Cell<u64>,
     stopping: Cell<bool>,
 }
 
 /// The connections of a shard, while they are served.
-pub struct Serving<S>(Rc<Server<S>>);
+pub struct Serving<S>(pub(super) Rc<Server<S>>);
 
 /// Serves the connections that are dispatched to this shard.
 pub fn serve<S: Service>(
@@ -161,28 +164,25 @@ impl<S: Service> Serving<S> {
         let began = Instant::now();
         let mut deadline = began + grace;
         server.stopping.set(true);
-        for connection in server.all() {
-            connection.stop_reading();
-        }
-        while !server.connections.borrow().is_empty() && Instant::now() < deadline {
-            let is_storing = server.connections.borrow().values().any(|open| open.is_storing());
+        server.for_each_open(Connection::stop_reading);
+        while 0 < server.open_count.get() && Instant::now() < deadline {
+            let mut is_storing = false;
+            server.for_each_open(|connection| is_storing |= connection.is_storing());
             let extends = is_storing && began.elapsed() < storing_max;
             tokio::time::sleep(STOP_LOOK_EVERY).await;
             if extends {
                 deadline = Instant::now() + grace;
             }
         }
-        let left = server.all();
-        for connection in &left {
+        let mut unanswered = Vec::new();
+        server.for_each_open(|connection| {
             connection.give_up();
-        }
-        if grace.is_zero() {
-            return;
-        }
-        let mut unanswered = left.iter().filter(|connection| connection.is_working());
-        if let Some(first) = unanswered.next() {
-            let peer = first.info.peer;
-            let others = unanswered.count();
+            unanswered.extend(connection.is_working().then_some(connection.info.peer));
+        });
+        if let Some(peer) = unanswered.first()
+            && !grace.is_zero()
+        {
+            let others = unanswered.len() - 1;
             let seconds = grace.as_secs();
             logger::warn!(
                 target: LOGGER, %peer, others,
@@ -225,19 +225,19 @@ impl<S: Service> Server<S> {
             budget: budget(options.frames_bytes_max),
             login_budget: budget(LOGIN_FRAMES_BYTES_MAX.min(login_share)),
             kept_bytes: KeptBytes::default(),
-            bulk: BulkQueue::default(),
+            bulk: Rc::default(),
             response_memory: options.memory.map(ResponseMemory::new),
             tls_memory: options.memory.map(|shares| Rc::new(TlsMemory::new(shares.tls_records))),
             socket_buffers: Cell::new(None),
             connections: RefCell::default(),
-            socket_guards: RefCell::default(),
+            open_count: Cell::new(0),
             next_id: Cell::new(0),
             stopping: Cell::new(false),
         })
     }
 
     /// Makes a connection of an arrival, unless its socket cannot be registered.
-    pub(super) fn admit(&self, arrival: Arrival, waker: Waker) -> Option<Rc<Connection>> {
+    pub(super) fn admit(&self, arrival: Arrival, ready: &ReadyList) {
         let Arrival { stream, peer, head, tls, peer_state, permit, service_state } = arrival;
         let socket = match Socket::from_std(stream) {
             Ok(socket) => socket,
@@ -246,52 +246,46 @@ impl<S: Service> Server<S> {
                 if let Some(token) = peer_state.token {
                     self.service.ended(token);
                 }
-                self.dispatcher.left(self.shard);
-                return None;
+                return self.dispatcher.left(self.shard);
             }
         };
         let id = self.next_id.replace(self.next_id.get() + 1);
         let guard = self.dispatcher.sockets(self.shard).insert(socket.descriptor().clone());
-        self.socket_guards.borrow_mut().insert(id, guard);
+        let registration = Registration { permit, _socket: guard };
         let info = ConnectionInfo::new(peer, id, Rc::downgrade(socket.descriptor()), peer_state);
         let account = ResponseAccount::new(self.response_memory.clone());
         let transport = Transport::new(socket, tls, account, self.tls_memory.clone());
         let head = ReadAhead::new(head, &self.kept_bytes);
-        let connection = Rc::new(Connection::new(info, transport, permit, head, waker));
+        let readiness = ready.readiness(self.connections.borrow().vacant_key());
+        let mut connection = Connection::new(info, transport, registration, head, readiness);
         match service_state {
             Some(service_state) => {
-                connection.note_moved_here();
+                // The connection may have produced on the other shard.
+                connection.habits.note_request(true, false);
                 self.service.unpack(&connection.info, service_state);
             }
             None => self.engine.core().stats.connections_opened.add(1),
         }
-        self.connections.borrow_mut().insert(id, connection.clone());
+        self.open_count.update(|count| count + 1);
         self.size_socket_buffers(&connection);
         // A connection that has moved here may still have responses on their way to its client, so
         // a stop closes it in order.
-        if self.is_stopping() {
+        if self.stopping.get() {
             connection.stop_reading();
         }
-        Some(connection)
-    }
-
-    pub fn is_stopping(&self) -> bool {
-        self.stopping.get()
+        connection.wake();
+        self.connections.borrow_mut().insert(connection);
     }
 
     /// Divides the share for socket buffers anew, now that there is one more connection.
     fn size_socket_buffers(&self, newest: &Connection) {
-        let connections = self.connections.borrow();
         let Some(memory) = self.options.memory else { return };
-        let size = SocketBuffers::of(memory.sockets, connections.len());
+        let size = SocketBuffers::of(memory.sockets, self.open_count.get());
         let previous_size = self.socket_buffers.replace(size);
         let Some(size) = size else { return };
-        if previous_size == Some(size) {
-            newest.size_buffers(size);
-        } else {
-            for connection in connections.values() {
-                connection.size_buffers(size);
-            }
+        size.apply(&newest.transport.socket);
+        if previous_size != Some(size) {
+            self.for_each_open(|connection| size.apply(&connection.transport.socket));
         }
     }
 
@@ -304,39 +298,43 @@ impl<S: Service> Server<S> {
         self.engine.core().stats.memory_waiting_requests.set(waiting);
         self.engine.core().stats.memory_wait_seconds.add(u64::from(0 < waiting));
     }
+}
 
-    /// Removes a connection that has ended or has moved to another shard.
-    pub fn forget(&self, connection: &Connection) {
-        self.connections.borrow_mut().remove(&connection.info.id);
-        self.socket_guards.borrow_mut().remove(&connection.info.id);
+impl<S> Server<S> {
+    /// Stops counting a connection that is closed or moves. Returns its place within the limits.
+    pub fn unregister(&self, connection: &mut Connection) -> Permit {
+        self.open_count.update(|count| count - 1);
         self.dispatcher.left(self.shard);
+        connection.registration.take().expect("a connection ends once").permit
     }
 
-    fn all(&self) -> Vec<Rc<Connection>> {
-        self.connections.borrow().values().cloned().collect()
+    fn for_each_open(&self, mut visit: impl FnMut(&mut Connection)) {
+        for (_, connection) in self.connections.borrow_mut().iter_mut() {
+            if connection.registration.is_some() {
+                visit(connection);
+            }
+        }
     }
 }
 
 /// Closes idle and stalled connections, and updates the statistics, once a second.
 async fn sweep<S: Service>(server: Rc<Server<S>>) {
-    while !server.is_stopping() {
+    while !server.stopping.get() {
         tokio::time::sleep(LOOK_EVERY).await;
         let refused = server.dispatcher.refused.swap(0, Ordering::Relaxed);
         server.engine.core().stats.connections_refused.add(refused);
         server.count_waiting();
-        for connection in server.all() {
-            close_if_inactive(&server, &connection);
-        }
+        server.for_each_open(|connection| close_if_inactive(&server, connection));
     }
 }
 
-fn close_if_inactive<S: Service>(server: &Server<S>, connection: &Rc<Connection>) {
+fn close_if_inactive<S: Service>(server: &Server<S>, connection: &mut Connection) {
     // A connection that is closing ends by itself, unless its client takes no responses.
-    if connection.is_closing() && !connection.is_sending() {
+    if connection.course != Course::Open && !connection.is_sending() {
         return;
     }
     let peer = connection.info.peer;
-    let silence = connection.last_progress().elapsed();
+    let silence = connection.transport.last_progress.get().elapsed();
     let is_idle =
         Duration::from_millis(server.options.idle_ms) < silence && !connection.is_storing();
     let stalled = is_stalled(server, connection);
@@ -362,9 +360,9 @@ fn is_stalled<S>(server: &Server<S>, connection: &Connection) -> bool {
     let transport = &connection.transport;
     let is_spent = server.options.frames_bytes_max <= server.budget.used();
     let holds_up = (is_spent && connection.is_in_frame())
-        || (server.budget.is_backlogged() && connection.is_acknowledging.get())
+        || (server.budget.is_backlogged() && connection.is_acknowledging())
         || (connection.is_sending() && transport.holds_scarce_record());
-    (holds_up && STALLED_FRAME < connection.last_progress().elapsed())
+    (holds_up && STALLED_FRAME < connection.transport.last_progress.get().elapsed())
         || transport.silence_in_scarce_record().is_some_and(|silence| STALLED_FRAME < silence)
 }
 
@@ -457,7 +455,8 @@ mod tests {
             let mut response = [0; 4];
             client.read_exact(&mut response).await.expect("answered");
             assert_eq!(response, [1, 2, 3, 4]);
-            while server.all().iter().any(|connection| connection.is_working()) {
+            while server.connections.borrow().iter().any(|(_, connection)| connection.is_working())
+            {
                 tokio::task::yield_now().await;
             }
             assert_eq!(server.budget.used(), ByteCount(4), "the answer has left, the bytes stay");

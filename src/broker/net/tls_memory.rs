@@ -61,4 +61,10 @@ impl TlsMemory {
     pub fn waiting(&self) -> u64 {
         self.waiting.get()
     }
+
+    /// Each permit has a handle of its semaphore.
+    #[cfg(test)]
+    pub fn is_unused(&self) -> bool {
+        Arc::strong_count(&self.records) == 1 && Arc::strong_count(&self.streams) == 1
+    }
 }

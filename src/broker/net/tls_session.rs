@@ -7,10 +7,12 @@
 
 use std::io::{self, BufRead, Read, Write};
 
+use bytes::{BufMut, Bytes};
 use rustls::ServerConnection;
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::net::tls_memory::{STREAMING_BYTES, TlsMemory};
+use crate::net::transport::Received;
 
 /// The size of a TLS record's header: type, version and length.
 const HEADER_BYTES: usize = 5;
@@ -18,39 +20,21 @@ const HEADER_BYTES: usize = 5;
 /// A record up to this size needs no permit.
 pub(super) const SMALL_RECORD_BYTES_MAX: usize = 2 << 10;
 
-/// The size of the receive buffer of a connection that may be idle.
+/// A session may keep so many received bytes without a permit.
 const RECEIVE_BYTES_MIN: usize = 1 << 10;
 
 pub struct TlsSession {
     connection: ServerConnection,
-    /// Records as they came; those before `fed` have been given to rustls.
-    received: Vec<u8>,
-    fed: usize,
-    /// The number of bytes after `fed` that rustls may get. They reach to the end of a record, even
-    /// if that end has not been received yet.
+    /// The received bytes that rustls has not got yet. Usually there are none.
+    kept: Bytes,
+    /// The number of further bytes that rustls may get. They reach to the end of a record, even if
+    /// that end has not been received yet.
     admitted: usize,
+    /// Whether all plaintext has been taken, and `kept` has at most a part of a header.
+    needs_records: bool,
     record_permit: Option<OwnedSemaphorePermit>,
-    /// The permit for `received` to be a large buffer.
+    /// The permit for `kept` to be long.
     stream_permit: Option<OwnedSemaphorePermit>,
-    /// Whether encrypted records are still being sent. The socket may then have taken only a part
-    /// of a record, so no other record, such as `close_notify`, may be written.
-    pub(super) is_sending: bool,
-}
-
-/// The outcome of [`TlsSession::decrypt`].
-pub(super) enum Decrypted {
-    /// The number of plaintext bytes that were added. It is 0 at the end of the stream.
-    Text(usize),
-    NeedsBytes,
-    NeedsPermit,
-}
-
-/// The outcome of [`TlsSession::feed`].
-enum Feed {
-    /// rustls has taken more bytes.
-    Progress,
-    NeedsBytes,
-    NeedsPermit,
 }
 
 /// A source that has nothing yet.
@@ -61,84 +45,73 @@ impl TlsSession {
         connection.set_buffer_limit(None);
         let mut session = Box::new(TlsSession {
             connection,
-            received: Vec::new(),
-            fed: 0,
+            kept: Bytes::new(),
             admitted: 0,
+            needs_records: false,
             record_permit: None,
             stream_permit: None,
-            is_sending: false,
         });
         session.shrink();
         session
     }
 
-    /// Decrypts the received records into the spare capacity of `buffer`. Large records need a
-    /// permit if `is_limited`.
+    /// The most bytes that the records for so much plaintext take, if they are long.
+    pub(super) fn records_bytes(text_bytes: usize) -> usize {
+        // A record of 16 KiB adds less than 32 bytes.
+        text_bytes + text_bytes / 512 + 32
+    }
+
+    pub(super) fn needs_records(&self) -> bool {
+        self.needs_records
+    }
+
+    /// Returns the number of bytes to receive for `wanted` bytes of plaintext. Under a budget, more
+    /// than the rest of the current record needs a permit, because the session may have to keep it.
+    pub(super) fn room(&mut self, wanted: usize, memory: Option<&TlsMemory>) -> usize {
+        let least = (self.admitted + HEADER_BYTES).clamp(RECEIVE_BYTES_MIN, STREAMING_BYTES);
+        let useful = TlsSession::records_bytes(wanted).clamp(least, STREAMING_BYTES);
+        let Some(memory) = memory else { return useful };
+        if least < useful {
+            self.stream_permit = memory.stream();
+        }
+        if self.stream_permit.is_some() { useful } else { least }
+    }
+
+    /// Copies the kept bytes to the start of `room`, and returns their number.
+    pub(super) fn copy_kept(&self, room: &mut [u8]) -> usize {
+        assert!(self.needs_records);
+        room[..self.kept.len()].copy_from_slice(&self.kept);
+        self.kept.len()
+    }
+
+    /// Decrypts as much as `text` has room for, and keeps the other records. `fresh` begins with
+    /// the [kept](TlsSession::copy_kept) bytes, or else is empty.
     pub(super) fn decrypt(
         &mut self,
-        buffer: &mut Vec<u8>,
-        is_limited: bool,
-    ) -> io::Result<Decrypted> {
-        let before = buffer.len();
-        while buffer.len() < buffer.capacity() {
-            let wanted = buffer.capacity() - buffer.len();
-            let mut reader = self.connection.reader();
-            match reader.fill_buf() {
-                Ok([]) => break,
-                Ok(text) => {
-                    let count = text.len().min(wanted);
-                    buffer.extend_from_slice(&text[..count]);
-                    reader.consume(count);
-                }
-                Err(error) if error.kind() != io::ErrorKind::WouldBlock => return Err(error),
-                Err(_) => match self.feed(wanted, is_limited)? {
-                    Feed::Progress => {}
-                    // The caller gets the plaintext so far before it has to wait for more.
-                    Feed::NeedsBytes | Feed::NeedsPermit if before < buffer.len() => break,
-                    Feed::NeedsBytes => return Ok(Decrypted::NeedsBytes),
-                    Feed::NeedsPermit => return Ok(Decrypted::NeedsPermit),
-                },
-            }
-        }
-        Ok(Decrypted::Text(buffer.len() - before))
-    }
+        fresh: &[u8],
+        text: &mut impl BufMut,
+        memory: Option<&TlsMemory>,
+    ) -> io::Result<Received> {
+        let kept = std::mem::take(&mut self.kept);
+        let mut records = if fresh.is_empty() { &kept[..] } else { fresh };
+        let room = text.remaining_mut();
+        let obstacle = self.fill(text, &mut records, memory)?;
+        self.needs_records = obstacle == Some(Received::Nothing);
 
-    /// Returns the buffer into which the caller receives the next records. The buffer begins with
-    /// the bytes that rustls has not got yet, which are at most a part of a header.
-    ///
-    /// The buffer is large if much data is expected and `memory` permits that. `wanted` is the
-    /// number of plaintext bytes that the caller asks for.
-    pub(super) fn room(&mut self, wanted: usize, memory: Option<&TlsMemory>) -> Vec<u8> {
-        let mut previous = std::mem::take(&mut self.received);
-        // If the last receive has filled its buffer, the socket probably has more.
-        let was_filled = !previous.is_empty() && previous.len() == previous.capacity();
-        let wants_stream = RECEIVE_BYTES_MIN < wanted || was_filled;
-        if !wants_stream {
-            self.stream_permit = None;
-        } else if self.stream_permit.is_none() {
-            self.stream_permit = memory.and_then(TlsMemory::stream);
-        }
-
-        let may_stream = memory.is_none() || self.stream_permit.is_some();
-        let capacity = if wants_stream && may_stream {
-            STREAMING_BYTES
+        let is_long = RECEIVE_BYTES_MIN < records.len();
+        self.kept = if is_long && fresh.is_empty() {
+            kept.slice_ref(records)
         } else {
-            (self.admitted + HEADER_BYTES).max(RECEIVE_BYTES_MIN)
+            Bytes::copy_from_slice(records)
         };
-
-        previous.drain(..self.fed);
-        self.fed = 0;
-        if previous.capacity() == capacity {
-            return previous;
+        if !is_long {
+            self.stream_permit = None;
         }
-        let mut room = Vec::with_capacity(capacity);
-        room.extend_from_slice(&previous);
-        room
-    }
-
-    /// Takes the buffer of [`TlsSession::room`] back.
-    pub(super) fn receive(&mut self, records: Vec<u8>) {
-        self.received = records;
+        // The caller gets the plaintext so far before it meets the obstacle.
+        Ok(match room - text.remaining_mut() {
+            0 => obstacle.expect("the text has room"),
+            count => Received::Bytes(count),
+        })
     }
 
     pub(super) fn has_record_permit(&self) -> bool {
@@ -158,65 +131,90 @@ impl TlsSession {
             return;
         }
         self.shrink();
-        if self.stream_permit.is_none() {
-            self.received.drain(..std::mem::take(&mut self.fed));
-            self.received.shrink_to(RECEIVE_BYTES_MIN);
-        }
         self.record_permit = None;
     }
 
     /// Frees what was received. Nothing is decrypted afterwards.
     pub(super) fn end_receiving(&mut self) {
-        self.received = Vec::new();
-        self.fed = 0;
+        self.kept = Bytes::new();
+        self.needs_records = true;
         self.stream_permit = None;
         self.release_records();
     }
 
-    /// Encrypts plaintext, and returns the TLS records to send.
-    pub(super) fn encrypt(&mut self, text: &[u8]) -> io::Result<Vec<u8>> {
-        self.is_sending = true;
-        self.connection.writer().write_all(text)?;
-        // A record of 16 KiB adds less than 32 bytes.
-        let mut records = Vec::with_capacity(text.len() + text.len() / 512 + 32);
+    /// Encrypts plaintext, whose records [`TlsSession::take_records`] returns.
+    pub(super) fn encrypt(&mut self, text: &[u8]) -> io::Result<()> {
+        self.connection.writer().write_all(text)
+    }
+
+    /// Appends the records that are to be sent.
+    pub(super) fn take_records(&mut self, records: &mut Vec<u8>) -> io::Result<()> {
         while self.connection.wants_write() {
-            self.connection.write_tls(&mut records)?;
+            self.connection.write_tls(records)?;
         }
-        Ok(records)
+        Ok(())
     }
 
     /// The record that ends the stream.
     pub(super) fn close_notify(&mut self) -> io::Result<Vec<u8>> {
         self.connection.send_close_notify();
-        self.encrypt(&[])
+        let mut records = Vec::new();
+        self.take_records(&mut records)?;
+        Ok(records)
     }
 
-    /// Gives rustls more bytes, or says what is missing for that.
-    fn feed(&mut self, wanted: usize, is_limited: bool) -> io::Result<Feed> {
-        let unfed = &self.received[self.fed..];
-        // Admit records until their size reaches `wanted`. A record is longer than its plaintext,
-        // so the caller needs at least a part of every record that is admitted.
-        while self.admitted < wanted {
-            let header = unfed.get(self.admitted..).and_then(<[u8]>::first_chunk::<HEADER_BYTES>);
-            let Some(&[.., high, low]) = header else { break };
-            let length = usize::from(u16::from_be_bytes([high, low]));
-            if is_limited && SMALL_RECORD_BYTES_MAX < length && self.record_permit.is_none() {
-                if self.admitted == 0 {
-                    return Ok(Feed::NeedsPermit);
+    /// Decrypts until `text` is full, or else returns what is in the way of more plaintext.
+    fn fill(
+        &mut self,
+        text: &mut impl BufMut,
+        records: &mut &[u8],
+        memory: Option<&TlsMemory>,
+    ) -> io::Result<Option<Received>> {
+        while text.has_remaining_mut() {
+            let mut reader = self.connection.reader();
+            match reader.fill_buf() {
+                Ok([]) => return Ok(Some(Received::End)),
+                Ok(plain) => {
+                    let count = plain.len().min(text.remaining_mut());
+                    text.put_slice(&plain[..count]);
+                    reader.consume(count);
+                    continue;
                 }
-                break;
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                Err(error) => return Err(error),
             }
-            self.admitted += HEADER_BYTES + length;
+
+            if self.admitted == 0 && !self.admit_record(records, memory) {
+                return Ok(Some(Received::NeedsPermit));
+            }
+            let mut admitted = &records[..self.admitted.min(records.len())];
+            if admitted.is_empty() {
+                return Ok(Some(Received::Nothing));
+            }
+            let count = self.connection.read_tls(&mut admitted)?;
+            *records = &records[count..];
+            self.admitted -= count;
+            self.connection.process_new_packets().map_err(io::Error::other)?;
         }
-        let mut bytes = &unfed[..self.admitted.min(unfed.len())];
-        if bytes.is_empty() {
-            return Ok(Feed::NeedsBytes);
+        Ok(None)
+    }
+
+    /// Lets rustls have the next record, if its header has come. Returns `false` if the record has
+    /// to wait for a permit.
+    fn admit_record(&mut self, records: &[u8], memory: Option<&TlsMemory>) -> bool {
+        let Some(&[.., high, low]) = records.first_chunk::<HEADER_BYTES>() else { return true };
+        let length = usize::from(u16::from_be_bytes([high, low]));
+        if let Some(memory) = memory
+            && SMALL_RECORD_BYTES_MAX < length
+            && self.record_permit.is_none()
+        {
+            self.record_permit = memory.free_record();
+            if self.record_permit.is_none() {
+                return false;
+            }
         }
-        let count = self.connection.read_tls(&mut bytes)?;
-        self.fed += count;
-        self.admitted -= count;
-        self.connection.process_new_packets().map_err(io::Error::other)?;
-        Ok(Feed::Progress)
+        self.admitted = HEADER_BYTES + length;
+        true
     }
 
     /// Makes rustls shrink its buffer, by a read that yields nothing. rustls shrinks its empty

@@ -6,12 +6,12 @@ use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
+use bytes::{BufMut, Bytes};
 use rustix::net::SendFlags;
 
 use crate::net::memory::ResponseAccount;
-use crate::net::tls_memory::TlsMemory;
-use crate::net::tls_session::{Decrypted, SMALL_RECORD_BYTES_MAX, TlsSession};
+use crate::net::tls_memory::{STREAMING_BYTES, TlsMemory};
+use crate::net::tls_session::{SMALL_RECORD_BYTES_MAX, TlsSession};
 use crate::net::wakeup_coalescing::WakeupCoalescing;
 use crate::shard::runtime::Socket;
 
@@ -19,29 +19,43 @@ use crate::shard::runtime::Socket;
 /// twice, and from blocking the shard.
 const SEND_BYTES_MAX: usize = 256 << 10;
 
-/// A connection makes so many non-blocking receives in a row before others get their turn. The
-/// ring's receives complete only once a turn. With those alone each plan would get one batch,
-/// however many the client has in flight, at 28 us of CPU a batch instead of 12.
-const RECEIVES_NOW_MAX: u32 = 64;
-
 /// A connection's socket and TLS session, which its receiving and its sending half share.
 pub struct Transport {
     pub socket: Socket,
     pub coalescing: WakeupCoalescing,
     pub(super) memory: ResponseAccount,
+    /// The time at which bytes last moved in either direction.
+    pub last_progress: Cell<Instant>,
     is_encrypted: bool,
     /// The session. It is `None` in plain text, and after the connection has moved on.
     tls: RefCell<Option<Box<TlsSession>>>,
     /// The shard's permits for TLS records, or `None` without a memory budget.
     tls_memory: Option<Rc<TlsMemory>>,
-    /// The start of the current receive, if the session holds a permit for records.
+    /// The start of the wait for the client, if the session holds a permit for records.
     receiving_since: Cell<Option<Instant>>,
-    /// The number of non-blocking receives that are left. See [`RECEIVES_NOW_MAX`].
-    receives_now: Cell<u32>,
     /// Whether the last receive has emptied the socket, so that another would find nothing.
     is_drained: Cell<bool>,
     /// The bytes of the last receive. A coalesced wait resets it to 0.
     received: Cell<usize>,
+}
+
+/// The place for received bytes.
+pub(super) enum Destination<'a> {
+    Slice(&'a mut [u8]),
+    /// The spare capacity of a buffer, which need not be initialized.
+    Spare(&'a mut Vec<u8>),
+}
+
+/// The outcome of a receive.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Received {
+    /// So many bytes have come, which is at least one.
+    Bytes(usize),
+    Nothing,
+    /// The next TLS record is large, and needs [`Transport::permit_records`].
+    NeedsPermit,
+    /// The client has closed its half.
+    End,
 }
 
 impl Transport {
@@ -57,11 +71,11 @@ impl Transport {
             socket,
             coalescing,
             memory,
+            last_progress: Instant::now().into(),
             is_encrypted,
             tls: tls.into(),
             tls_memory,
             receiving_since: None.into(),
-            receives_now: 0.into(),
             is_drained: false.into(),
             received: 0.into(),
         }
@@ -77,27 +91,51 @@ impl Transport {
         self.tls.take()
     }
 
-    /// As [`Socket::receive`].
-    pub async fn receive(&self, mut buffer: Vec<u8>) -> (io::Result<usize>, Vec<u8>) {
-        if self.is_encrypted {
-            return (self.receive_encrypted(&mut buffer).await, buffer);
-        }
-        self.receive_raw(buffer).await
+    pub fn note_progress(&self) {
+        self.last_progress.set(Instant::now());
     }
 
-    /// Waits for the TLS record permit, if a frame of this length needs it. A frame must get the
-    /// permit before its share of the budget, or frames that have one of the two would wait for
-    /// each other.
-    pub async fn begin_frame(&self, length: usize) {
-        if self.is_encrypted && SMALL_RECORD_BYTES_MAX < length {
-            self.permit_records().await;
+    /// Takes plaintext, with at most one system call and without waiting. TLS records pass through
+    /// `scratch`.
+    pub(super) fn receive(
+        &self,
+        destination: Destination<'_>,
+        scratch: &mut Vec<u8>,
+    ) -> io::Result<Received> {
+        match destination {
+            _ if !self.is_encrypted => self.receive_raw(destination),
+            Destination::Slice(mut text) => self.receive_encrypted(&mut text, scratch),
+            Destination::Spare(buffer) => {
+                let room = buffer.capacity() - buffer.len();
+                self.receive_encrypted(&mut buffer.limit(room), scratch)
+            }
         }
+    }
+
+    /// Takes bytes from the socket without decrypting them.
+    pub(super) fn discard(&self, scratch: &mut Vec<u8>) -> io::Result<Received> {
+        scratch.resize(STREAMING_BYTES, 0);
+        self.receive_raw(Destination::Slice(scratch))
+    }
+
+    /// Takes the permit for TLS records, if the rest of a frame of this length needs it. Returns
+    /// `false` if the connection has to wait for the permit.
+    pub fn try_permit_frame(&self, length: usize) -> bool {
+        !self.is_encrypted || length <= SMALL_RECORD_BYTES_MAX || self.try_permit_records()
+    }
+
+    /// Waits for the permit to hold large TLS records.
+    pub async fn permit_records(self: Rc<Self>) -> io::Result<()> {
+        let memory = self.tls_memory.as_ref().expect("without a budget no permit is needed");
+        let permit = memory.record().await;
+        self.tls().permit_records(permit);
+        Ok(())
     }
 
     /// Returns the TLS record permit, unless part of a record is still held.
     pub fn end_frame(&self) {
-        if self.is_encrypted {
-            self.tls().release_records();
+        if let Some(tls) = self.tls.borrow_mut().as_mut() {
+            tls.release_records();
         }
     }
 
@@ -115,69 +153,49 @@ impl Transport {
             && self.tls.borrow().as_ref().is_some_and(|tls| tls.has_record_permit())
     }
 
-    /// How long the current receive has waited for the client. Returns `None` unless the connection
+    /// How long the connection has waited for the client. Returns `None` unless the connection
     /// [holds](Transport::holds_scarce_record) a permit that others wait for.
     pub fn silence_in_scarce_record(&self) -> Option<Duration> {
         let since = self.receiving_since.get()?;
         self.holds_scarce_record().then(|| since.elapsed())
     }
 
-    /// Waits until bytes may have come, if the last receive has emptied the socket.
-    pub async fn readable(&self) -> io::Result<()> {
-        if self.is_drained.take() {
-            // If the last coalesced wait has brought nothing, any byte ends this wait.
-            if self.coalescing.is_due() && 0 < self.received.take() {
-                self.coalescing.take(&self.socket).await?;
-            } else {
-                self.socket.readable().await?;
-                self.coalescing.woken();
-            }
-            self.receives_now.set(RECEIVES_NOW_MAX);
-        }
-        Ok(())
-    }
-
-    /// Whether the connection has made all non-blocking receives that it may make in a row.
-    pub fn has_had_its_turn(&self) -> bool {
-        !self.is_drained.get() && self.receives_now.get() == 0
-    }
-
-    /// Whether the next wait for bytes is coalesced, which only [`Transport::readable`] can do.
+    /// Whether the next wait for bytes is [coalesced](Transport::coalesce).
     pub fn is_coalescing(&self) -> bool {
-        self.is_drained.get() && self.coalescing.is_due() && 0 < self.received.get()
+        // If the last coalesced wait has brought nothing, any byte ends the next wait.
+        self.coalescing.is_due() && 0 < self.received.get() && self.needs_event()
     }
 
-    /// Like [`Transport::readable`], without coalescing.
+    /// Waits for many bytes, a response or a short time.
+    pub async fn coalesce(self: Rc<Self>) -> io::Result<()> {
+        self.is_drained.set(false);
+        self.received.set(0);
+        self.coalescing.take(&self.socket).await
+    }
+
+    /// Polls until a receive may bring bytes.
     pub fn poll_readable(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.is_drained.get() {
+        if self.needs_event() {
+            let has_permit = self.tls.borrow().as_ref().is_some_and(|tls| tls.has_record_permit());
+            if has_permit && self.receiving_since.get().is_none() {
+                self.receiving_since.set(Some(Instant::now()));
+            }
             ready!(self.socket.poll_readable(context))?;
             self.is_drained.set(false);
             self.coalescing.woken();
-            self.receives_now.set(RECEIVES_NOW_MAX);
         }
         Poll::Ready(Ok(()))
     }
 
-    /// As [`Socket::receive_into`]. The bytes are not decrypted.
-    pub fn receive_into(&self, buffer: &mut [u8]) -> io::Result<Option<usize>> {
-        let received = self.socket.receive_into(buffer)?;
-        self.note_receive(received, buffer.len());
-        Ok(received)
-    }
-
-    fn receive_now(&self, buffer: &mut Vec<u8>) -> io::Result<Option<usize>> {
-        let room = buffer.capacity() - buffer.len();
-        let received = self.socket.receive_now(buffer)?;
-        self.note_receive(received, room);
-        Ok(received)
-    }
-
-    fn note_receive(&self, received: Option<usize>, room: usize) {
-        self.receives_now.update(|left| left - 1);
-        self.is_drained.set(received.is_none_or(|bytes| 0 < bytes && bytes < room));
-        if let Some(bytes) = received {
-            self.received.set(bytes);
+    /// With TLS, replaces the plaintext from `start` on by its records.
+    pub fn encrypt_end(&self, buffer: &mut Vec<u8>, start: usize) -> io::Result<()> {
+        if !self.is_encrypted {
+            return Ok(());
         }
+        let mut tls = self.tls();
+        tls.encrypt(&buffer[start..])?;
+        buffer.truncate(start);
+        tls.take_records(buffer)
     }
 
     /// As [`Socket::send`].
@@ -187,9 +205,11 @@ impl Transport {
         }
         while !bytes.is_empty() {
             // The last piece is freed before the wait for a slow reader.
-            let records = self.tls().encrypt(&bytes.split_to(bytes.len().min(SEND_BYTES_MAX)))?;
+            let length = bytes.len().min(SEND_BYTES_MAX);
+            self.tls().encrypt(&bytes.split_to(length))?;
+            let mut records = Vec::with_capacity(TlsSession::records_bytes(length));
+            self.tls().take_records(&mut records)?;
             self.socket.send(records.into()).await?;
-            self.tls().is_sending = false;
         }
         Ok(())
     }
@@ -204,66 +224,69 @@ impl Transport {
         let _ = rustix::net::shutdown(&self.socket, rustix::net::Shutdown::Write);
     }
 
-    /// Ends the connection, with TLS's `close_notify` if that can leave at once.
-    pub fn shut_down(&self) {
-        if let Some(tls) = self.tls.borrow_mut().as_mut()
-            && !tls.is_sending
-        {
+    /// Sends TLS's `close_notify`, if it can leave at once.
+    pub fn notify_close(&self) {
+        if let Some(tls) = self.tls.borrow_mut().as_mut() {
             let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
             // A peer that misses it sees the end of the stream all the same.
             let _ = rustix::net::send(&self.socket, &tls.close_notify().unwrap_or_default(), flags);
         }
-        self.socket.shut_down();
     }
 
     fn tls(&self) -> RefMut<'_, Box<TlsSession>> {
         RefMut::map(self.tls.borrow_mut(), |tls| tls.as_mut().expect("it moves only when idle"))
     }
 
-    async fn permit_records(&self) {
-        if let Some(memory) = &self.tls_memory
-            && !self.tls().has_record_permit()
+    /// Whether neither the socket nor the TLS session has anything left.
+    fn needs_event(&self) -> bool {
+        self.is_drained.get() && self.tls.borrow().as_ref().is_none_or(|tls| tls.needs_records())
+    }
+
+    fn try_permit_records(&self) -> bool {
+        let Some(memory) = &self.tls_memory else { return true };
+        let mut tls = self.tls();
+        if !tls.has_record_permit()
+            && let Some(permit) = memory.free_record()
         {
-            let permit = match memory.free_record() {
-                Some(permit) => permit,
-                // The future is large, and would otherwise be part of every connection's task.
-                None => Box::pin(memory.record()).await,
-            };
-            self.tls().permit_records(permit);
+            tls.permit_records(permit);
         }
+        tls.has_record_permit()
     }
 
-    async fn receive_encrypted(&self, buffer: &mut Vec<u8>) -> io::Result<usize> {
-        loop {
-            let decrypted = self.tls().decrypt(buffer, self.tls_memory.is_some())?;
-            match decrypted {
-                Decrypted::Text(count) => return Ok(count),
-                Decrypted::NeedsPermit => self.permit_records().await,
-                Decrypted::NeedsBytes => {
-                    let wanted = buffer.capacity() - buffer.len();
-                    let room = self.tls().room(wanted, self.tls_memory.as_deref());
-                    self.receiving_since.set(self.tls().has_record_permit().then(Instant::now));
-                    let (count, records) = self.receive_raw(room).await;
-                    self.receiving_since.set(None);
-                    self.tls().receive(records);
-                    if count? == 0 {
-                        return Ok(0);
-                    }
-                }
+    fn receive_encrypted(
+        &self,
+        text: &mut impl BufMut,
+        scratch: &mut Vec<u8>,
+    ) -> io::Result<Received> {
+        let memory = self.tls_memory.as_deref();
+        let mut tls = self.tls();
+        if !tls.needs_records() {
+            let received = tls.decrypt(&[], text, memory)?;
+            if received != Received::Nothing || self.is_drained.get() {
+                return Ok(received);
             }
         }
+
+        scratch.resize(STREAMING_BYTES, 0);
+        let room = &mut scratch[..tls.room(text.remaining_mut(), memory)];
+        let kept = tls.copy_kept(room);
+        let received = self.receive_raw(Destination::Slice(&mut room[kept..]))?;
+        let count = if let Received::Bytes(count) = received { count } else { 0 };
+        let decrypted = tls.decrypt(&room[..kept + count], text, memory)?;
+        Ok(if received == Received::End { received } else { decrypted })
     }
 
-    /// Receives without blocking while the connection has such receives left, and through the
-    /// runtime otherwise.
-    async fn receive_raw(&self, mut buffer: Vec<u8>) -> (io::Result<usize>, Vec<u8>) {
-        while !self.has_had_its_turn() {
-            let received = self.readable().await.and_then(|()| self.receive_now(&mut buffer));
-            if let Some(received) = received.transpose() {
-                return (received, buffer);
+    fn receive_raw(&self, destination: Destination<'_>) -> io::Result<Received> {
+        let (room, received) = match destination {
+            Destination::Slice(slice) => (slice.len(), self.socket.receive_into(slice)?),
+            Destination::Spare(buffer) => {
+                (buffer.capacity() - buffer.len(), self.socket.receive_now(buffer)?)
             }
-        }
-        self.receives_now.set(RECEIVES_NOW_MAX);
-        self.socket.receive(buffer).await
+        };
+        self.is_drained.set(received.is_none_or(|bytes| 0 < bytes && bytes < room));
+        let Some(bytes) = received else { return Ok(Received::Nothing) };
+        self.received.set(bytes);
+        self.receiving_since.set(None);
+        Ok(if bytes == 0 { Received::End } else { Received::Bytes(bytes) })
     }
 }

@@ -271,9 +271,9 @@ impl RingDisk {
             self.submit_and_wait(0);
         }
         // SAFETY: the entries point into memory that a slot or transfer owns, and neither moves nor
-        // frees before the last completion of these entries (see `Slot`). The exception is the
-        // timespec of the fault timer. It lies on the stack of `start_fault_timer`, which submits
-        // its entry before it returns.
+        // frees before the last completion of these entries (see `Slot`). There are two
+        // exceptions. `start_fault_timer` has a timespec on its stack, and submits its entry before
+        // it returns. `send_all` borrows its bytes and sockets until the last send has completed.
         unsafe { self.ring.submission().push_multiple(entries) }.expect("room was made");
         self.unsubmitted += entries.len();
         self.counters.sqes += u64_of(entries.len());
@@ -320,6 +320,19 @@ impl RingDisk {
         );
     }
 
+    /// Passes the index and result of each completed send to `take`, and returns their number. All
+    /// other completions stay for [`RingDisk::handle_completions`].
+    pub(super) fn take_send_results(&mut self, mut take: impl FnMut(usize, i32)) -> usize {
+        self.drain_completion_queue();
+        let count_before = self.completions.len();
+        self.completions.retain(|completion| {
+            let Ticket::Send { index } = Ticket::decode(completion.user_data) else { return true };
+            take(index, completion.result);
+            false
+        });
+        count_before - self.completions.len()
+    }
+
     /// Handles all completions that have arrived. They are dequeued one by one, so that a panic
     /// leaves the rest for [`Drop`].
     pub(super) fn handle_completions(&mut self) {
@@ -352,6 +365,7 @@ impl RingDisk {
             Ticket::Lend => self.lend_result = Some(result),
             Ticket::Eventfd => self.reap_offloaded(),
             Ticket::Cancel | Ticket::Wake => {}
+            Ticket::Send { .. } => unreachable!("`send_all` takes these completions"),
         }
     }
 

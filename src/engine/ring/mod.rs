@@ -58,6 +58,7 @@ mod off_chain;
 mod offload;
 mod outcome;
 mod pipes;
+mod sends;
 mod setup;
 mod shared_descriptor;
 mod slots;
@@ -79,6 +80,8 @@ pub(crate) use extents::{is_unwritten, stays_unwritten};
 #[doc(hidden)]
 pub use inline::Writes;
 pub use links::Links;
+#[doc(hidden)]
+pub use sends::Outgoing;
 pub use setup::{RingOptions, SetupFlags};
 pub(crate) use shared_descriptor::SharedDescriptor;
 pub(crate) use socket_set::SocketSet;

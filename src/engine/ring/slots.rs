@@ -272,6 +272,8 @@ pub(crate) enum Ticket {
     Lend,
     /// The poll of the eventfd that the thread pool signals when it has finished a step.
     Eventfd,
+    /// One send of a batch.
+    Send { index: usize },
 }
 
 // From its highest bit down, `user_data` has 8 bits for the kind of ticket, 32 for the index of the
@@ -293,6 +295,7 @@ impl Ticket {
             Ticket::Wake => (7, 0, 0),
             Ticket::Lend => (8, 0, 0),
             Ticket::Eventfd => (9, 0, 0),
+            Ticket::Send { index } => (10, index, 0),
         };
         assert!(u64_of(index) <= INDEX_MASK);
         assert!(u64_of(member) <= MEMBER_MASK);
@@ -315,6 +318,7 @@ impl Ticket {
             7 => Ticket::Wake,
             8 => Ticket::Lend,
             9 => Ticket::Eventfd,
+            10 => Ticket::Send { index },
             _ => panic!("the kernel returned a ticket of unknown kind {kind}"),
         }
     }

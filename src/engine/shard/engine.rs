@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use rustc_hash::{FxHashMap, FxHashSet};
+use rustix::net::SendFlags;
 use tokio::sync::{Notify, Semaphore, oneshot};
 
 use crate::disk::faults::FaultHook;
@@ -30,7 +31,7 @@ use crate::log::{
     RecoveryReport,
 };
 use crate::logger;
-use crate::ring::{RingDisk, RingOptions, SendError, Writes, limits};
+use crate::ring::{Outgoing, RingDisk, RingOptions, SendError, Writes, limits};
 use crate::shard::background_tasks::{self, BackgroundTasks};
 use crate::shard::cleaner::{Cleaner, CleanerOptions};
 use crate::shard::data_directory::{DataDirectory, DirectoryOptions, Stop};
@@ -877,6 +878,26 @@ impl Core {
         // Reaping starts the splice, and completes it if its bytes are in memory.
         self.reap();
         Some(receiver)
+    }
+
+    /// Gives each socket as many of its bytes as it has room for. A failure leaves them unsent, and
+    /// the next send meets it again.
+    pub fn send_without_waiting(&self, sends: &mut [Outgoing<'_>]) {
+        let mut storage = self.storage.borrow_mut();
+        // A lone send costs less as a system call.
+        if 1 < sends.len()
+            && let Some(ring) = storage.below().ring()
+        {
+            self.stats.ring_sends.add(ring.send_all(sends));
+            drop(storage);
+            // No event would come for the completions that the batch has collected.
+            return self.reap();
+        }
+        let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
+        for send in sends.iter_mut().filter(|send| !send.unsent.is_empty()) {
+            let taken = rustix::net::send(send.socket, send.unsent, flags).unwrap_or(0);
+            send.unsent = &send.unsent[taken..];
+        }
     }
 
     /// Returns a new token, which identifies one read or splice.

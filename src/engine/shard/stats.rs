@@ -210,6 +210,8 @@ stats! {
         index_faults,
         #[doc = "Requests received."]
         requests,
+        #[doc = "Sends that were entries of the ring, in a batch with others."]
+        ring_sends,
         #[doc = "Connections accepted."]
         connections_opened,
         #[doc = "Connections ended."]

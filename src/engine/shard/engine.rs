@@ -305,7 +305,7 @@ impl Engine {
         }
 
         supervision::spawn(turn::flusher(core.clone()));
-        let completions = runtime::watch(completions).map_err(EngineError::Runtime)?;
+        let completions = runtime::watch_readable(completions).map_err(EngineError::Runtime)?;
         supervision::spawn(turn::reaper(core.clone(), completions));
         supervision::spawn(write_behind::run(core.clone()));
         supervision::spawn(background_tasks::run(core.clone()));

@@ -557,6 +557,13 @@ pub fn watch<T: AsRawFd>(descriptor: T) -> io::Result<AsyncFd<T>> {
     AsyncFd::with_interest(descriptor, Interest::READABLE | Interest::WRITABLE)
 }
 
+/// Like [`watch`], for a descriptor that is always writable. Otherwise each of its wake-ups would
+/// end an `epoll_wait`, even if it is no longer readable by then.
+#[expect(deprecated, reason = "as for `watch`")]
+pub(super) fn watch_readable(descriptor: OwnedFd) -> io::Result<AsyncFd<OwnedFd>> {
+    AsyncFd::with_interest(descriptor, Interest::READABLE)
+}
+
 fn is_interrupted(error: &io::Error) -> bool {
     error.raw_os_error().map(without_restart_code) == Some(libc::EINTR)
 }

@@ -14,11 +14,12 @@ use tokio::sync::oneshot;
 use crate::broker::api::caller::Caller;
 use crate::broker::api::produce::ProduceTable;
 use crate::broker::clients::sessions::Session;
-use crate::broker::state::BrokerShard;
+use crate::broker::state::{BrokerShard, peers};
 use crate::broker::{api, login};
 use crate::config::MemoryUse;
 use crate::internals::Clocks;
 use crate::net::{ConnectionInfo, Reply, Response, Service};
+use crate::shard::runtime;
 use crate::units::u64_of;
 use crate::wire::control::{self, Request, TransactionRequest};
 use crate::wire::error::WireError;
@@ -46,6 +47,13 @@ impl BrokerService {
     /// Creates the service of a shard.
     pub fn new(broker: Rc<BrokerShard>) -> Rc<BrokerService> {
         Rc::new(BrokerService { produces: ProduceTable::new(broker.clone()), broker })
+    }
+
+    /// Serves the calls and the batches that other shards send. Never returns.
+    pub async fn serve_shards(self: Rc<Self>) {
+        let produces = self.produces.clone();
+        runtime::spawn(async move { produces.respond_to_shards().await });
+        peers::serve_calls(&self.broker, |transfer| self.produces.receive(transfer)).await;
     }
 }
 

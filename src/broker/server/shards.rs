@@ -273,13 +273,14 @@ async fn run(start: ShardStart, channel: Rc<Channel<Message>>) -> Result<Closed,
     runtime::spawn(given_up::search_deleted(broker.clone()));
     runtime::spawn(cuts::check_after_start(broker.clone()));
     runtime::spawn(tiering::run(broker.clone()));
-    runtime::spawn(peers::serve_calls(broker.clone()));
+    let service = BrokerService::new(broker.clone());
+    runtime::spawn(service.clone().serve_shards());
     runtime::spawn(peers::watch(broker.clone()));
     if let Some(controller) = start.controller_start {
         runtime::spawn(controller.run(broker.clone()));
     }
 
-    let serving = net::serve(&engine, start.arrivals, BrokerService::new(broker.clone()), options);
+    let serving = net::serve(&engine, start.arrivals, service, options);
     stop.notified().await;
     Ok(shard_stop::run(&broker, serving, &start.all_disconnected).await)
 }

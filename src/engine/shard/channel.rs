@@ -29,11 +29,18 @@ const ASLEEP: u8 = 1;
 /// A bundle has arrived since the shard last checked its inbox.
 const HAS_MESSAGES: u8 = 2;
 
+/// The messages of one turn for one recipient.
+struct Bundle<M> {
+    messages: Vec<M>,
+    /// The number of messages that were sent, including those that were merged into others.
+    count: usize,
+}
+
 /// The part of a shard's channel that the other shards use. They all write to it, so it has a cache
 /// line of its own.
 #[repr(align(128))]
 struct Endpoint<M> {
-    bundles: mpsc::Sender<Vec<M>>,
+    bundles: mpsc::Sender<Bundle<M>>,
     /// The number of messages in the inbox.
     queued_messages: AtomicUsize,
     /// [`AWAKE`], [`ASLEEP`] or [`HAS_MESSAGES`].
@@ -48,9 +55,11 @@ pub struct Channel<M> {
     shard: usize,
     /// The endpoints of all shards, by index.
     endpoints: Arc<[Endpoint<M>]>,
-    inbox: mpsc::Receiver<Vec<M>>,
+    inbox: mpsc::Receiver<Bundle<M>>,
     /// The messages of this turn, by recipient.
-    outbox: RefCell<Vec<Vec<M>>>,
+    outbox: RefCell<Vec<Bundle<M>>>,
+    /// The emptied vector of the last bundle that arrived, for the next bundle that leaves.
+    spare: Cell<Vec<M>>,
     has_outgoing: Cell<bool>,
     /// Whether [`Channel::receive`] is waiting for a wake-up.
     is_idle: Cell<bool>,
@@ -60,6 +69,12 @@ pub struct Channel<M> {
     pub bundles: Count,
     /// The number of bundles whose recipient had to be woken.
     pub wakeups: Count,
+}
+
+impl<M> Bundle<M> {
+    fn empty() -> Bundle<M> {
+        Bundle { messages: Vec::new(), count: 0 }
+    }
 }
 
 impl<M: 'static> Channel<M> {
@@ -85,7 +100,8 @@ impl<M: 'static> Channel<M> {
                 shard,
                 endpoints: endpoints.clone(),
                 inbox,
-                outbox: RefCell::new((0..shards).map(|_| Vec::new()).collect()),
+                outbox: RefCell::new((0..shards).map(|_| Bundle::empty()).collect()),
+                spare: Cell::default(),
                 has_outgoing: Cell::new(false),
                 is_idle: Cell::new(false),
                 messages: Count::default(),
@@ -98,14 +114,25 @@ impl<M: 'static> Channel<M> {
 
     /// Queues a message for shard `to`. It leaves once the tasks that are ready have run.
     pub fn send(&self, to: usize, message: M) {
-        self.outbox.borrow_mut()[to].push(message);
+        self.send_merged(to, |unsent| unsent.push(message));
+    }
+
+    /// Like [`Channel::send`], but `add` gets the unsent messages for shard `to`, and may merge its
+    /// message into the last one. It still counts as a message of its own.
+    pub fn send_merged(&self, to: usize, add: impl FnOnce(&mut Vec<M>)) {
+        let bundle = &mut self.outbox.borrow_mut()[to];
+        if bundle.count == 0 {
+            bundle.messages = self.spare.take();
+        }
+        add(&mut bundle.messages);
+        bundle.count += 1;
         self.has_outgoing.set(true);
     }
 
     /// Whether at least [`CHANNEL_MESSAGES_MAX`] messages wait for shard `to`.
     pub fn is_full(&self, to: usize) -> bool {
         let in_inbox = self.endpoints[to].queued_messages.load(Ordering::Relaxed);
-        let in_outbox = self.outbox.borrow()[to].len();
+        let in_outbox = self.outbox.borrow()[to].count;
         in_inbox + in_outbox >= CHANNEL_MESSAGES_MAX
     }
 
@@ -127,11 +154,12 @@ impl<M: 'static> Channel<M> {
             // Only the bundles that are there now are handled before the yield, so that a steady
             // stream of messages does not starve the shard's own sockets.
             bundles.extend(self.inbox.try_iter());
-            for bundle in bundles.drain(..) {
-                endpoint.queued_messages.fetch_sub(bundle.len(), Ordering::Relaxed);
-                for message in bundle {
+            for mut bundle in bundles.drain(..) {
+                endpoint.queued_messages.fetch_sub(bundle.count, Ordering::Relaxed);
+                for message in bundle.messages.drain(..) {
                     handle(message);
                 }
+                self.spare.set(bundle.messages);
             }
             runtime::yield_to_reactor().await;
         }
@@ -186,14 +214,14 @@ impl<M: 'static> Channel<M> {
         self.has_outgoing.set(false);
 
         let mut outbox = self.outbox.borrow_mut();
-        for (messages, recipient) in outbox.iter_mut().zip(self.endpoints.iter()) {
-            if messages.is_empty() {
+        for (unsent, recipient) in outbox.iter_mut().zip(self.endpoints.iter()) {
+            if unsent.count == 0 {
                 continue;
             }
-            let bundle = std::mem::take(messages);
-            self.messages.add(u64_of(bundle.len()));
+            let bundle = std::mem::replace(unsent, Bundle::empty());
+            self.messages.add(u64_of(bundle.count));
             self.bundles.add(1);
-            recipient.queued_messages.fetch_add(bundle.len(), Ordering::Relaxed);
+            recipient.queued_messages.fetch_add(bundle.count, Ordering::Relaxed);
             // This fails only if the recipient is gone, which its watchdog reports.
             let _ = recipient.bundles.send(bundle);
 
@@ -229,7 +257,7 @@ mod tests {
         assert!(!other.change_state(AWAKE, ASLEEP), "and doesn't fall asleep over its mail");
         assert!(other.change_state(HAS_MESSAGES, ASLEEP));
         assert_eq!((turn(3..5), turn(5..6)), (1, 1));
-        let bundles: Vec<_> = other.inbox.try_iter().collect();
+        let bundles: Vec<_> = other.inbox.try_iter().map(|bundle| bundle.messages).collect();
         assert_eq!(bundles, [vec![0, 1, 2], vec![3, 4], vec![5]]);
     }
 
@@ -243,6 +271,19 @@ mod tests {
         assert!(!one.is_full(1));
         one.send(1, 0);
         assert!(one.is_full(1));
+    }
+
+    #[test]
+    fn merged_messages_count_like_separate_ones() {
+        let [one, _other] = pair();
+        one.send(1, 0);
+        for _ in 1..CHANNEL_MESSAGES_MAX {
+            one.send_merged(1, |unsent| unsent[0] += 1);
+        }
+        assert!(one.is_full(1));
+        one.send_bundles();
+        assert!(one.is_full(1));
+        assert_eq!(one.messages.get(), u64_of(CHANNEL_MESSAGES_MAX));
     }
 
     /// Nothing else wakes these two shards, so one lost wake-up would stop both.

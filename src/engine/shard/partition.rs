@@ -721,8 +721,11 @@ impl Future for HighWatermarkWait {
         let waker = context.waker();
         let is_registered = self.waker.as_ref().is_some_and(|earlier| earlier.will_wake(waker));
         if !is_registered {
+            // The earlier waker would stay queued for as long as the high watermark stands still.
+            if let Some(earlier) = self.waker.replace(waker.clone()) {
+                self.cell.waiting.borrow_mut().forget_ack(self.due, &earlier);
+            }
             self.cell.waiting.borrow_mut().for_ack(self.due, waker);
-            self.waker = Some(waker.clone());
         }
         Poll::Pending
     }

@@ -21,9 +21,13 @@ mod append;
 mod gaps;
 mod memory;
 mod pending;
+mod ready_keys;
+mod received_parts;
 mod responses;
+mod sent_parts;
 mod shard_batches;
 mod table;
+mod transfer;
 mod txn_verification;
 mod unanswered;
 
@@ -36,6 +40,7 @@ use smallvec::SmallVec;
 use self::acks::Acks;
 use self::append::PartitionAppend;
 use self::pending::{Pending, Pendings, WaitLimit};
+use self::sent_parts::RequestParts;
 use self::shard_batches::BatchesByShard;
 pub use self::table::ProduceTable;
 use self::txn_verification::{VerificationRequest, Verified};
@@ -136,8 +141,8 @@ impl Request {
             .iter()
             .map(|partition| Pending::from(PartitionResponse::refused(partition.index, error)))
             .collect();
-        let by_shard = BatchesByShard::default();
-        self.table.insert(Unanswered::new(self.terms, frame.topics, pendings, by_shard))
+        let parts = RequestParts::default();
+        self.table.insert(Unanswered::new(self.terms, frame.topics, pendings, parts))
     }
 
     /// Appends each batch to its partition, or sends it to the shard that has the partition.
@@ -154,7 +159,7 @@ impl Request {
         let batch_count = frame.partitions.len();
 
         let mut pendings = Pendings::with_capacity(batch_count);
-        let mut by_shard = BatchesByShard::default();
+        let mut by_shard = BatchesByShard::new(batch_count);
         let mut shards = SmallVec::<[_; 8]>::new();
         let mut partitions = frame.partitions.into_iter();
         for group in &mut frame.topics {
@@ -192,7 +197,7 @@ impl Request {
                     }
                     match self.check_batch(partition, topic, location, transaction, follows_gap) {
                         Ok(append) if location.shard == broker.shard => append.append(&broker, now),
-                        Ok(append) => by_shard.add(&broker, append, request_index, batch_count),
+                        Ok(append) => by_shard.add(&broker, append, request_index),
                         Err(refusal) => refusal.into(),
                     }
                 };
@@ -201,9 +206,8 @@ impl Request {
             }
         }
         connection.wants(shards.iter().copied());
-        by_shard.send(&broker, self.terms.wait_limit);
-        let reply =
-            self.table.insert(Unanswered::new(self.terms, frame.topics, pendings, by_shard));
+        let parts = by_shard.send(&self.table.transfers, &self.table.sent, self.terms.wait_limit);
+        let reply = self.table.insert(Unanswered::new(self.terms, frame.topics, pendings, parts));
 
         // While another shard's mailbox is full, the socket isn't read.
         shards.retain(|shard| *shard != broker.shard && broker.peers.channel.is_full(*shard));

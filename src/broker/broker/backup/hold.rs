@@ -18,7 +18,7 @@ use crate::broker::metadata::placement::shard_of;
 use crate::broker::metadata::registration::Role;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::commands::ShardCommand;
-use crate::broker::state::peers::Message;
+use crate::broker::state::peers::Call;
 use crate::internals::EngineInternals;
 use crate::log::LogState;
 use crate::shard::{Mailbox, runtime};
@@ -233,7 +233,7 @@ pub fn send(
     shard: &Mailbox<ShardCommand>,
     call: impl FnOnce(&Rc<BrokerShard>) + Send + 'static,
 ) -> Result<(), HoldError> {
-    let message: Message = Box::new(call);
+    let message: Call = Box::new(call);
     shard.send_blocking(ShardCommand::Look(message)).map_err(|_| HoldError::Unanswered)
 }
 

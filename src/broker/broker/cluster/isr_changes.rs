@@ -7,7 +7,7 @@ use crate::broker::cluster::agent::{Agent, CallError};
 use crate::broker::metadata::placement::shard_of;
 use crate::broker::state::commands::ShardCommand;
 use crate::broker::state::outage::Outage;
-use crate::broker::state::peers::Message;
+use crate::broker::state::peers::Call;
 use crate::client::ControllerClient;
 use crate::replica::leader::{Change, Committed, Outcome};
 use crate::shard::Mailbox;
@@ -90,7 +90,7 @@ async fn deliver_to_shards(outcomes: Vec<Outcome>, shards: &[Mailbox<ShardComman
         by_shard.entry(shard_of(topic, partition, shards.len())).or_default().push(outcome);
     }
     for (shard, shard_outcomes) in by_shard {
-        let settle: Message = Box::new(move |broker| {
+        let settle: Call = Box::new(move |broker| {
             for outcome in &shard_outcomes {
                 broker.settle_isr_change(outcome);
             }

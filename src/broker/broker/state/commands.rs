@@ -10,7 +10,7 @@ use crate::broker::files::directory::{PartitionKey, PartitionReport};
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::metadata::new_topics::NewTopic;
-use crate::broker::state::peers::Message;
+use crate::broker::state::peers::Call;
 use crate::format::kraft::MetadataRecord;
 use crate::log::{JournalError, RecoveryReport};
 use crate::shard::{JournalFile, ShardStats};
@@ -111,7 +111,7 @@ pub enum ShardCommand {
         response: oneshot::Sender<ShardStats>,
     },
     /// Runs a closure that returns at once. It does not wait for earlier commands to finish.
-    Look(Message),
+    Look(Call),
     /// Sends the responses that are due, and closes everything in order. The shard's thread returns
     /// the outcome.
     Stop,

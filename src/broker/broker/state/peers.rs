@@ -25,7 +25,15 @@ use crate::shard::{Channel, Watchdog, runtime};
 pub const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 /// A closure that is sent to a shard, and runs on that shard's thread.
-pub type Message = Box<dyn FnOnce(&Rc<BrokerShard>) + Send>;
+pub type Call = Box<dyn FnOnce(&Rc<BrokerShard>) + Send>;
+
+/// A message from one shard to another.
+pub enum Message {
+    /// A call, or the outcome of one.
+    Call(Call),
+    /// The plain data that [`Peers::gather`] has collected. Its type belongs to a higher layer.
+    Gathered(Box<dyn Any + Send>),
+}
 
 /// The other shard does not respond. It may still run the call when it is back.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -152,7 +160,28 @@ impl Peers {
 
     /// Runs a closure on another shard, without waiting for it.
     pub fn tell(&self, shard: usize, message: impl FnOnce(&Rc<BrokerShard>) + Send + 'static) {
-        self.channel.send(shard, Box::new(message));
+        self.channel.send(shard, Message::Call(Box::new(message)));
+    }
+
+    /// Lets `add` put an item into the last unsent message for another shard, if that is a `T`.
+    /// Otherwise `begin` makes a new message. So items and calls keep their order. Neither closure
+    /// may send anything.
+    pub fn gather<T: Any + Send>(
+        &self,
+        shard: usize,
+        begin: impl FnOnce() -> Box<T>,
+        add: impl FnOnce(&mut T),
+    ) {
+        self.channel.send_merged(shard, |unsent| {
+            if let Some(Message::Gathered(last)) = unsent.last_mut()
+                && let Some(gathered) = last.downcast_mut()
+            {
+                return add(gathered);
+            }
+            let mut gathered = begin();
+            add(&mut gathered);
+            unsent.push(Message::Gathered(gathered));
+        });
     }
 
     /// Whether a shard has been silent for too long.
@@ -216,10 +245,14 @@ impl<T> Future for Asked<T> {
 
 /// Runs the calls of other shards, but only once this shard serves. Before that, a topic that the
 /// shard does not show yet would seem deleted, and a transaction would be finished without its
-/// marker.
-pub async fn serve_calls(broker: Rc<BrokerShard>) {
+/// marker. The messages of [`Peers::gather`] go to `receive_gathered`.
+pub async fn serve_calls(broker: &Rc<BrokerShard>, receive_gathered: impl Fn(Box<dyn Any + Send>)) {
     broker.served().await;
-    broker.peers.channel.receive(|message| message(&broker)).await;
+    let handle = |message| match message {
+        Message::Call(call) => call(broker),
+        Message::Gathered(gathered) => receive_gathered(gathered),
+    };
+    broker.peers.channel.receive(handle).await;
 }
 
 /// Updates this shard's watchdog periodically, and fails the calls to unresponsive shards.

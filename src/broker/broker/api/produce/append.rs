@@ -17,18 +17,29 @@ use crate::log::{AppendError, AppendOrigin};
 use crate::shard::Partition;
 use crate::wire::produce::PartitionResponse;
 
-/// A batch that is ready to be appended. The connection's shard has checked its CRC, and it is
-/// still a slice of the request's frame.
-pub struct PartitionAppend {
+/// A batch whose CRC is checked, or the reason why it is invalid.
+pub type CheckedBatch = Result<RecordBatch, AppendError>;
+
+/// A batch that is ready to be appended. The connection's shard has checked its CRC. `B` is another
+/// type only on the way between shards.
+pub struct PartitionAppend<B = CheckedBatch> {
     pub index: i32,
     pub location: Location,
     /// Invalid batches are forwarded too: the error response needs the log start offset.
-    pub batch: Result<RecordBatch, AppendError>,
+    pub batch: B,
     /// The guard exists if the transaction's coordinator has verified the batch.
     pub guard: Option<VerificationGuard>,
     /// Whether the connection's shard has refused the producer's previous batch.
     pub follows_gap: bool,
     pub acks: Acks,
+}
+
+impl<B> PartitionAppend<B> {
+    /// Changes the form in which the batch is held.
+    pub fn map_batch<C>(self, convert: impl FnOnce(B) -> C) -> PartitionAppend<C> {
+        let PartitionAppend { index, location, batch, guard, follows_gap, acks } = self;
+        PartitionAppend { index, location, batch: convert(batch), guard, follows_gap, acks }
+    }
 }
 
 impl PartitionAppend {

@@ -2,7 +2,9 @@
 //!
 //! Nearly all requests are answered long before their timeouts, so they share one coarse timer. A
 //! request that outlasts it, or whose timeout is too short for it, goes on with a timer of its own.
+//! The shared timer also serves the parts of requests that this shard has sent and received.
 
+use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
@@ -11,6 +13,9 @@ use std::time::Duration;
 use rustc_hash::FxHashMap;
 use slab::Slab;
 
+use super::received_parts::ReceivedParts;
+use super::sent_parts::SentParts;
+use super::transfer::{Transfer, Transfers};
 use super::unanswered::Unanswered;
 use crate::broker::state::BrokerShard;
 use crate::net::{Reply, Table, Ticket};
@@ -23,11 +28,16 @@ use crate::wire::topics::TopicKey;
 const TICK: Duration = Duration::from_millis(400);
 /// A request relies on the shared timer for so many ticks, of which the first may come at once.
 const TICKS_MAX: u32 = 2;
+/// A timeout that is nearer than this needs a timer of its own.
+pub const SHARED_TIMER_SPAN: Duration = TICK.saturating_mul(TICKS_MAX);
 
 /// The Produce requests of one shard that are not answered yet.
 pub struct ProduceTable {
     pub(super) broker: Rc<BrokerShard>,
     entries: RefCell<Slab<Entry>>,
+    pub(super) transfers: Rc<Transfers>,
+    pub(super) sent: Rc<SentParts>,
+    received: ReceivedParts,
     /// The names of the topics that were written to since the last tick.
     names: RefCell<FxHashMap<TopicId, StrBytes>>,
     has_timer: Cell<bool>,
@@ -44,12 +54,30 @@ struct Entry {
 impl ProduceTable {
     /// Creates the empty table of a shard.
     pub fn new(broker: Rc<BrokerShard>) -> Rc<ProduceTable> {
+        let transfers = Rc::new(Transfers::new(broker.clone()));
         Rc::new(ProduceTable {
+            received: ReceivedParts::new(broker.clone(), transfers.clone()),
             broker,
             entries: RefCell::default(),
+            transfers,
+            sent: Rc::default(),
             names: RefCell::default(),
             has_timer: Cell::new(false),
         })
+    }
+
+    /// Takes the batches and results that another shard's table has sent.
+    pub fn receive(self: &Rc<Self>, message: Box<dyn Any + Send>) {
+        let mut transfer = message.downcast::<Transfer>().expect("only transfers are gathered");
+        self.sent.receive(&mut transfer);
+        self.received.receive(&mut transfer);
+        self.transfers.recycle(transfer);
+        self.start_timer();
+    }
+
+    /// Sends other shards the results of their batches. Never returns.
+    pub async fn respond_to_shards(&self) {
+        self.received.respond_when_due().await;
     }
 
     /// Replaces a topic's name by a shared copy. As a slice of the frame, the name would keep the
@@ -62,31 +90,44 @@ impl ProduceTable {
 
     pub(super) fn insert(self: &Rc<Self>, request: Unanswered) -> Reply {
         let is_urgent =
-            request.terms.wait_limit.is_some_and(|limit| limit.timeout < TICKS_MAX * TICK);
+            request.terms.wait_limit.is_some_and(|limit| limit.timeout < SHARED_TIMER_SPAN);
         let ticks_left = if is_urgent { 0 } else { TICKS_MAX };
         let key = self.entries.borrow_mut().insert(Entry { request, ticks_left, waker: None });
+        self.start_timer();
+        Reply::Waiting(Ticket::new(self.clone(), key))
+    }
+
+    fn start_timer(self: &Rc<Self>) {
         if !self.has_timer.replace(true) {
             runtime::spawn(self.clone().run_timer());
         }
-        Reply::Waiting(Ticket::new(self.clone(), key))
     }
 
     async fn run_timer(self: Rc<Self>) {
         loop {
             tokio::time::sleep(TICK).await;
             self.names.take();
-            let mut entries = self.entries.borrow_mut();
-            entries.shrink_to_fit();
-            if entries.is_empty() {
+            self.transfers.free_spares();
+            self.tick_entries();
+            self.sent.tick(&self.broker.peers);
+            self.received.tick();
+            if self.entries.borrow().is_empty() && self.sent.is_empty() && self.received.is_empty()
+            {
                 return self.has_timer.set(false);
             }
-            for (_, entry) in entries.iter_mut() {
-                entry.ticks_left = entry.ticks_left.saturating_sub(1);
-                if entry.ticks_left == 0
-                    && let Some(waker) = entry.waker.take()
-                {
-                    waker.wake();
-                }
+        }
+    }
+
+    /// Wakes the requests that need timers of their own, and frees unused memory.
+    fn tick_entries(&self) {
+        let mut entries = self.entries.borrow_mut();
+        entries.shrink_to_fit();
+        for (_, entry) in entries.iter_mut() {
+            entry.ticks_left = entry.ticks_left.saturating_sub(1);
+            if entry.ticks_left == 0
+                && let Some(waker) = entry.waker.take()
+            {
+                waker.wake();
             }
         }
     }

@@ -11,7 +11,7 @@ use std::task::{Context, Poll, ready};
 use smallvec::SmallVec;
 
 use super::pending::{self, Pending, Pendings, WaitLimit};
-use super::shard_batches::BatchesByShard;
+use super::sent_parts::RequestParts;
 use crate::broker::api::leader_hints::Hints;
 use crate::broker::state::BrokerShard;
 use crate::net::Response;
@@ -37,7 +37,8 @@ pub struct Unanswered {
     pendings: Pendings,
     /// The number of batches at the start of `pendings` that wait for nothing on this shard.
     due_count: usize,
-    by_shard: BatchesByShard,
+    /// The batches on other shards.
+    parts: RequestParts,
 }
 
 impl Unanswered {
@@ -45,9 +46,9 @@ impl Unanswered {
         terms: Terms,
         topics: TopicGroups,
         pendings: Pendings,
-        by_shard: BatchesByShard,
+        parts: RequestParts,
     ) -> Unanswered {
-        Unanswered { terms, topics, pendings, due_count: 0, by_shard }
+        Unanswered { terms, topics, pendings, due_count: 0, parts }
     }
 
     /// Polls until this shard's batches are due and the other shards have responded.
@@ -56,7 +57,7 @@ impl Unanswered {
             ready!(pending.poll_due(broker, context));
             self.due_count += 1;
         }
-        self.by_shard.poll_responses(&mut self.pendings, context)
+        self.parts.poll_responses(&mut self.pendings, context)
     }
 
     /// Responds when every batch is due or has timed out.
@@ -64,7 +65,7 @@ impl Unanswered {
         if pending::wait(&broker, &mut self.pendings, self.terms.wait_limit).await {
             self.due_count = self.pendings.len();
         }
-        poll_fn(|context| self.by_shard.poll_responses(&mut self.pendings, context)).await;
+        poll_fn(|context| self.parts.poll_responses(&mut self.pendings, context)).await;
         self.respond(&broker)
     }
 
@@ -75,15 +76,15 @@ impl Unanswered {
             let failure = responses.find(|response| !response.error.is_none());
             return failure.map_or(Response::Nothing, close_after_failure);
         }
-        let has_timed_out = self.due_count < self.pendings.len() || self.by_shard.has_timed_out();
+        let has_timed_out = self.due_count < self.pendings.len() || self.parts.has_timed_out();
         match self.encode(broker) {
-            Response::Parts(parts) if has_timed_out => {
+            Response::Parts(response) if has_timed_out => {
                 let broker = broker.clone();
                 let memory_released = async move {
                     pending::wait_until_released(&broker, self.pendings).await;
-                    self.by_shard.wait_until_released(&broker).await;
+                    self.parts.wait_until_released().await;
                 };
-                Response::Early(parts, Box::pin(memory_released))
+                Response::Early(response, Box::pin(memory_released))
             }
             other => other,
         }

@@ -1,7 +1,8 @@
 //! How often the shards of a broker in this process allocate while they serve Produce requests.
 
 use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::ops::Range;
 
 use uringlog::config::{AuthorizerConfig, ServerConfig, Sources};
 use uringlog::format::batch::Codec;
@@ -12,6 +13,7 @@ use uringlog::server::Server;
 use uringlog::server::{EngineChoice, Listen, ServerOptions};
 use uringlog::shard::now;
 
+use crate::certificate::Certificate;
 use crate::counting;
 use crate::refusal::{lacks_io_uring, runnable};
 
@@ -27,6 +29,22 @@ const LARGEST_BYTES_MAX: u64 = 20 << 10;
 /// On a busy machine a timer of the shard fires during every request of 240 batches.
 /// One allocation for each batch of only one shard would add 90.
 const LONG_REQUEST_EXTRA_MAX: u64 = 18;
+/// The allocations that TLS adds to a request.
+const TLS_ALLOCATIONS_MAX: u64 = 10;
+
+/// A client's connection, with or without TLS.
+trait Stream: Read + Write {}
+
+impl<S: Read + Write> Stream for S {}
+
+/// The configuration of a server, and the number of its clients.
+#[derive(Clone, Copy, Debug)]
+struct Deployment {
+    engine: EngineChoice,
+    shards: usize,
+    has_tls: bool,
+    connections: u64,
+}
 
 fn start(
     engine: EngineChoice,
@@ -71,15 +89,16 @@ fn create(partitions: u8) -> Vec<u8> {
     frame(19, 2, &[&topic[..], &rest].concat())
 }
 
-/// Produce 8 to the first partitions of "t", acks 1: one small batch for each.
-fn produce(partitions: u8, value_bytes: usize) -> Vec<u8> {
+/// Produce 8 to some partitions of "t", acks 1: one small batch for each.
+fn produce(partitions: Range<u8>, value_bytes: usize) -> Vec<u8> {
     let mut builder = BatchBuilder::new(Codec::None);
     builder.push(&NewRecord::value(now(), &vec![1; value_bytes]));
     let batch = builder.build();
     let mut body = vec![0xff, 0xff, 0, 1, 0, 0, 0x75, 0x30];
-    body.extend_from_slice(&[0, 0, 0, 1, 0, 1, b't', 0, 0, 0, partitions]);
+    let count = partitions.end - partitions.start;
+    body.extend_from_slice(&[0, 0, 0, 1, 0, 1, b't', 0, 0, 0, count]);
     let size = i32::try_from(batch.as_bytes().len()).expect("small");
-    for partition in 0..partitions {
+    for partition in partitions {
         body.extend_from_slice(&[0, 0, 0, partition]);
         body.extend_from_slice(&size.to_be_bytes());
         body.extend_from_slice(batch.as_bytes());
@@ -88,7 +107,7 @@ fn produce(partitions: u8, value_bytes: usize) -> Vec<u8> {
 }
 
 /// Reads one response into memory that is there already; its length.
-fn receive(stream: &mut TcpStream, buffer: &mut [u8]) -> usize {
+fn receive(stream: &mut impl Stream, buffer: &mut [u8]) -> usize {
     let mut size = [0; 4];
     stream.read_exact(&mut size).expect("the server answers");
     let size = usize::try_from(i32::from_be_bytes(size)).expect("an answer has a size");
@@ -99,7 +118,7 @@ fn receive(stream: &mut TcpStream, buffer: &mut [u8]) -> usize {
 /// Where the error code stands in the response to [`produce`].
 const ERROR_AT: usize = 4 + 4 + 2 + 1 + 4 + 4;
 
-fn exchange(stream: &mut TcpStream, request: &[u8], buffer: &mut [u8]) {
+fn exchange(stream: &mut impl Stream, request: &[u8], buffer: &mut [u8]) {
     stream.write_all(request).expect("the server reads");
     receive(stream, buffer);
     assert_eq!(buffer[ERROR_AT..ERROR_AT + 2], [0, 0], "the batch is accepted");
@@ -114,7 +133,7 @@ fn per_request(engine: EngineChoice, settings: Vec<String>) -> (u64, u64) {
     let mut buffer = [0; 1 << 10];
     stream.write_all(&create(1)).expect("the server reads");
     receive(&mut stream, &mut buffer);
-    let request = produce(1, 1_000);
+    let request = produce(0..1, 1_000);
     let mut round = |_| {
         let before = counting::allocations();
         for _ in 0..REQUESTS {
@@ -143,7 +162,7 @@ fn of_many_batches(durability: Durability, shards: usize) -> [u64; 2] {
     stream.write_all(&create(240)).expect("the server reads");
     receive(&mut stream, &mut buffer);
     let counts = [60, 240].map(|batches| {
-        let request = produce(batches, 10);
+        let request = produce(0..batches, 10);
         let counts = (0..2 * ROUNDS).map(|_| {
             let before = counting::allocations();
             exchange(&mut stream, &request, &mut buffer);
@@ -172,39 +191,92 @@ fn the_allocations_of_a_request_do_not_grow_with_its_batches() {
     }
 }
 
-#[test]
-fn small_durable_requests_of_many_connections_cost_no_allocations_of_their_own() {
-    const CONNECTIONS: u64 = 100;
-    let _alone = counting::alone();
-    for engine in runnable([EngineChoice::Uring, EngineChoice::PlainFile]) {
-        let directory = tempfile::tempdir().expect("a temporary directory");
-        let set = ["journal.enable=true", "journal.bytes=16777216", "uringlog.plain.writes=direct"];
-        let set = set.map(String::from).into();
-        let server = start(engine, Durability::Device, 1, set, directory.path());
-        let address = server.addresses().next().expect("one shard");
-        let connect = |_| TcpStream::connect(address).expect("it listens");
-        let mut streams: Vec<_> = (0..CONNECTIONS).map(connect).collect();
-        let mut buffer = [0; 1 << 10];
-        streams[0].write_all(&create(1)).expect("the server reads");
-        receive(&mut streams[0], &mut buffer);
-        let request = produce(1, 100);
-        let round = |_| {
-            let before = counting::allocations();
+/// Starts a server with a journal, and connects its clients.
+fn deploy(deployment: Deployment, directory: &std::path::Path) -> (Server, Vec<Box<dyn Stream>>) {
+    let set = ["journal.enable=true", "journal.bytes=16777216", "uringlog.plain.writes=direct"];
+    let mut set: Vec<String> = set.map(String::from).into();
+    let keys = tempfile::tempdir().expect("a temporary directory");
+    let tls_address = free_address();
+    let certificate = deployment.has_tls.then(|| Certificate::new(keys.path(), tls_address.port()));
+    if let Some(certificate) = &certificate {
+        set.extend_from_slice(&certificate.settings);
+    }
+    let server = start(deployment.engine, Durability::Device, deployment.shards, set, directory);
+
+    let plain_address = server.addresses().next().expect("a listener");
+    let address = if deployment.has_tls { tls_address } else { plain_address };
+    let connect = |_| -> Box<dyn Stream> {
+        let stream = TcpStream::connect(address).expect("it listens");
+        stream.set_nodelay(true).expect("a TCP socket");
+        match &certificate {
+            Some(certificate) => Box::new(certificate.encrypt(stream)),
+            None => Box::new(stream),
+        }
+    };
+    let streams = (0..deployment.connections).map(connect).collect();
+    (server, streams)
+}
+
+fn free_address() -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    listener.local_addr().expect("it is bound")
+}
+
+/// Checks the allocations of the cheapest round, in which each connection writes to two partitions
+/// in turn. With two shards, half of the requests are for the other shard, and no connection moves.
+fn check_small_requests(deployment: Deployment) {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let (server, mut streams) = deploy(deployment, directory.path());
+    let mut buffer = [0; 1 << 10];
+    streams[0].write_all(&create(2)).expect("the server reads");
+    receive(&mut streams[0], &mut buffer);
+
+    let requests = [produce(0..1, 100), produce(1..2, 100)];
+    let round = |_| {
+        let before = counting::allocations();
+        for request in &requests {
             for stream in &mut streams {
-                stream.write_all(&request).expect("the server reads");
+                stream.write_all(request).expect("the server reads");
             }
             for stream in &mut streams {
                 exchange(stream, &[], &mut buffer);
             }
-            counting::allocations() - before
-        };
-        let count = counting::on_shards(|| (0..ROUNDS).map(round).min()).expect("rounds");
-        // Without the write cache, a batch keeps its frame until it is written.
-        let has_cache = directory.path().join(KAFKA_GUARD_NAME).exists();
-        let of_frames = if has_cache { 0 } else { 2 * CONNECTIONS };
-        assert!(count <= of_frames + CONNECTIONS / 2, "{engine:?}: {count} allocations");
-        drop(streams);
-        server.stop().expect("a clean stop");
+        }
+        counting::allocations() - before
+    };
+    let count = counting::on_shards(|| (0..ROUNDS).map(round).min()).expect("rounds");
+
+    // Without the write cache, a batch keeps its frame until it is written.
+    let has_cache = directory.path().join(KAFKA_GUARD_NAME).exists();
+    let of_frame = if has_cache { 0 } else { 2 };
+    let of_tls = if deployment.has_tls { TLS_ALLOCATIONS_MAX } else { 0 };
+    let request_count = 2 * deployment.connections;
+    let count_max = (of_frame + of_tls) * request_count + request_count / 4;
+    println!("{deployment:?}: {count} allocations for {request_count} requests");
+    assert!(count <= count_max, "{deployment:?}: {count} allocations");
+    drop(streams);
+    server.stop().expect("a clean stop");
+}
+
+#[test]
+fn small_durable_requests_of_many_connections_cost_no_allocations_of_their_own() {
+    let _alone = counting::alone();
+    for engine in runnable([EngineChoice::Uring, EngineChoice::PlainFile]) {
+        for shards in [1, 2] {
+            for connections in [100, 1] {
+                check_small_requests(Deployment { engine, shards, has_tls: false, connections });
+            }
+        }
+    }
+}
+
+#[test]
+fn tls_adds_few_allocations_to_a_small_request() {
+    let _alone = counting::alone();
+    for engine in runnable([EngineChoice::Uring, EngineChoice::PlainFile]) {
+        for shards in [1, 2] {
+            check_small_requests(Deployment { engine, shards, has_tls: true, connections: 100 });
+        }
     }
 }
 

@@ -4,6 +4,8 @@
 mod allocations;
 #[path = "../data/archives.rs"]
 mod archives;
+#[path = "../data/certificate.rs"]
+mod certificate;
 mod counting;
 mod damaged_input;
 #[path = "../data/refusal.rs"]

@@ -12,7 +12,9 @@ use uringlog::disk::faults::FaultHook;
 use uringlog::server::{EngineChoice, Listen, Server, ServerOptions};
 
 use crate::size::sized;
-use crate::support::client::{Client, FETCH, PRODUCE, fetch_request, only, produce_request};
+use crate::support::client::{
+    Client, FETCH, PRODUCE, encode, fetch_request, only, produce_request, text,
+};
 use crate::support::load::Random;
 use crate::support::process::{Broker, Launch};
 use crate::support::{ENGINES, batch, hosts, sampled, wait};
@@ -342,26 +344,52 @@ fn a_late_partition_makes_only_its_own_batch_time_out_on_any_shard() {
     let mut client = Client::open(server.addresses().next().expect("a port").port());
     client.create(TOPIC, 2, &[]);
     client.create("unsynced", 2, &[("flush.messages", "1000000")]);
-    let mut request = produce_all(2, |_| batch::of(&["a"])).with_timeout_ms(300);
+    let mut request = produce_all(2, |_| batch::of(&["a"]));
     let name = produce_request("unsynced", 0, Vec::new().into(), -1).topic_data.remove(0).name;
     request.topic_data.push(request.topic_data[0].clone().with_name(name));
     faults.hold_syncs();
     // On a busy machine the other shard may miss its time to answer, so the request is repeated.
     let mut sent = 0;
-    wait::until("only the batches that wait for a sync time out", || {
-        sent += 1;
-        let topics = client.call(&request, PRODUCE).responses;
-        let errors = topics
-            .iter()
-            .flat_map(|topic| &topic.partition_responses)
-            .map(|partition| partition.error_code);
-        errors.eq([TIMED_OUT, TIMED_OUT, 0, 0])
-    });
+    // With the longer timeout the batches rely on the shards' shared timers at first.
+    for timeout_ms in [300, 1500] {
+        request.timeout_ms = timeout_ms;
+        wait::until("only the batches that wait for a sync time out", || {
+            sent += 1;
+            let topics = client.call(&request, PRODUCE).responses;
+            let errors = topics
+                .iter()
+                .flat_map(|topic| &topic.partition_responses)
+                .map(|partition| partition.error_code);
+            errors.eq([TIMED_OUT, TIMED_OUT, 0, 0])
+        });
+    }
     faults.release_syncs();
     assert_eq!(
         [0, 1].map(|partition| client.accepted(TOPIC, partition, batch::of(&["b"]))),
         [sent; 2]
     );
+    drop(client);
+    server.stop().expect("in order");
+}
+
+#[test]
+fn a_late_partition_delays_no_request_that_crossed_in_the_same_message() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let faults = FaultHook::new();
+    let server = with_faults(EngineChoice::Auto, &directory, &faults);
+    let mut client = Client::open(server.addresses().next().expect("a port").port());
+    client.create(TOPIC, 2, &[]);
+    client.create("unsynced", 2, &[("flush.messages", "1000000")]);
+    let late = produce_all(2, |_| batch::of(&["a"])).with_timeout_ms(i32::MAX);
+    let mut prompt = late.clone();
+    prompt.topic_data[0].name = text("unsynced").into();
+
+    faults.hold_syncs();
+    let frames = [&prompt, &late].map(|request| encode(request, PRODUCE, 0));
+    client.send(&frames.concat()).expect("sent");
+    assert_eq!(produced(&mut client), [(0, 0); 2]);
+    faults.release_syncs();
+    assert_eq!(produced(&mut client), [(0, 0); 2]);
     drop(client);
     server.stop().expect("in order");
 }

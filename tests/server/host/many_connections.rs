@@ -1,14 +1,25 @@
 //! The passes over a shard's connections: what a request costs, and that all connections are served
 //! however their bytes arrive.
 
-use std::io::Write;
+use std::io::{Read, Write};
 use std::net::Shutdown;
 
 use kafka_protocol::messages::ProduceRequest;
 
 use crate::support::client::{Client, PRODUCE, acknowledgement, encode, only, produce_request};
 use crate::support::process::{Broker, Launch};
+use crate::support::tls::TlsPort;
 use crate::support::{ENGINES, batch, system_calls};
+
+/// The connections of the tests that count system calls with TLS or two shards.
+const CONNECTIONS: u64 = 100;
+/// One of many requests takes a receive and a send.
+const PLAIN_CALLS_MAX: u64 = 2;
+/// The system calls of one of many requests with TLS.
+const TLS_CALLS_MAX: u64 = 2;
+/// The calls that each shard makes in a round for all requests together: it waits for events,
+/// writes its journal and wakes the other shard.
+const SHARED_CALLS_MAX: u64 = 75;
 
 fn started(engine: &str) -> Broker {
     let broker = Launch::new(engine).journal(true).start();
@@ -50,6 +61,66 @@ fn a_request_costs_few_system_calls() {
             assert!(2 * REQUESTS <= count, "only {count} calls were seen");
             counts.push(count);
         }
+    }
+}
+
+/// Each connection writes to both partitions in turn. With two shards, half of the requests are for
+/// the other shard, and no connection moves.
+fn write_to_both_partitions(streams: &mut [impl Read + Write]) {
+    for partition in 0..2 {
+        let request = produce_request("topic", partition, batch::of(&["x"]).into(), -1);
+        let frame = encode(&request, PRODUCE, 0);
+        for stream in &mut *streams {
+            stream.write_all(&frame).expect("the server reads");
+        }
+        for stream in &mut *streams {
+            let response = acknowledgement(stream).expect("the server answers");
+            assert_eq!(only(response.expect("the connection is open")).error_code, 0);
+        }
+    }
+}
+
+/// Checks that a request takes at most `request_calls_max` system calls of its own.
+fn check_system_calls<S: Read + Write>(
+    launch: Launch,
+    shards: u16,
+    connect: impl Fn(&Broker) -> S,
+    request_calls_max: u64,
+) {
+    const REQUESTS: u64 = 2 * CONNECTIONS;
+    let broker = launch.journal(true).shards(shards).start();
+    broker.connect().create("topic", 2, &[]);
+    let mut streams: Vec<_> = (0..CONNECTIONS).map(|_| connect(&broker)).collect();
+    write_to_both_partitions(&mut streams);
+    if crate::refusal::lacks_io_uring() || broker.gauge("write_cache_bytes") == 0 {
+        return crate::skip::skip("the counts are those of the ring with its write cache");
+    }
+
+    let calls_max = request_calls_max * REQUESTS + SHARED_CALLS_MAX * u64::from(shards);
+    let mut counts = Vec::new();
+    // Timers only ever add calls, so the cheapest round counts.
+    while counts.last().is_none_or(|&count| calls_max < count) {
+        assert!(counts.len() < 40, "{shards} shards: {counts:?}");
+        let work = || write_to_both_partitions(&mut streams);
+        let Some(count) = system_calls::during(&broker, work) else { return };
+        assert!(REQUESTS <= count, "only {count} calls were seen");
+        counts.push(count);
+    }
+    println!("{shards} shards: {counts:?} system calls for {REQUESTS} requests");
+}
+
+#[test]
+fn a_request_for_another_shard_costs_no_further_system_calls() {
+    let connect = |broker: &Broker| broker.connect().stream().try_clone().expect("a descriptor");
+    check_system_calls(Launch::new("auto"), 2, connect, PLAIN_CALLS_MAX);
+}
+
+#[test]
+fn a_request_with_tls_costs_few_system_calls() {
+    for shards in [1, 2] {
+        let tls = TlsPort::new();
+        let connect = |_: &Broker| tls.connect().expect("a handshake");
+        check_system_calls(tls.add_to(Launch::new("auto")), shards, connect, TLS_CALLS_MAX);
     }
 }
 

@@ -270,7 +270,8 @@ impl Broker {
             if self.child.try_wait().expect("it is ours").is_some() {
                 return Some(false);
             }
-            let mut client = Client::try_open(*self.ports.last().expect("a shard")).ok()?;
+            // A server with several listeners has no ports for its other shards.
+            let mut client = Client::try_open(self.ports[0]).ok()?;
             client.try_metadata(None).ok()?;
             // What it says of its start comes later, and is read by a thread of its own.
             self.output.text().contains("ready: ").then_some(true)

@@ -88,7 +88,7 @@ pub(super) struct WholeFrame {
 /// The memory of the last pipelined frame. The write cache copies a batch when it is appended, so
 /// this memory is usually free again for the next frame.
 #[derive(Default)]
-pub(super) struct FrameMemory {
+pub(crate) struct FrameMemory {
     spare: BytesMut,
     capacity: usize,
 }
@@ -223,7 +223,8 @@ impl PartialFrame {
 }
 
 impl FrameMemory {
-    fn copy(&mut self, frame: &[u8]) -> BytesMut {
+    /// Copies the bytes, to the memory of the last copy if nobody has kept that.
+    pub(crate) fn copy(&mut self, frame: &[u8]) -> BytesMut {
         // A short frame in a long buffer would hold memory that the budget does not count.
         let capacity = frame.len().next_multiple_of(FRAME_STEP_BYTES);
         if capacity != self.capacity || !self.spare.try_reclaim(capacity) {

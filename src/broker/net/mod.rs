@@ -53,6 +53,7 @@ mod server;
 mod tests;
 
 pub use accept::{Acceptor, Arrivals, ConnectError, Dispatcher, ListenSocket};
+pub(crate) use frames::FrameMemory;
 pub use info::ConnectionInfo;
 pub use limits::{ConnectionLimits, Excess, LimitRules, Scope};
 pub use listener_policy::{Admission, Counter, HEALTH_CLIENT_ID, ListenerPolicy};

@@ -7,7 +7,6 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
-use bytes::BytesMut;
 use slab::Slab;
 use tokio::time::Instant;
 
@@ -20,10 +19,8 @@ use crate::broker::state::BrokerShard;
 use crate::format::batch::RecordBatch;
 use crate::internals::Clocks;
 use crate::log::AppendError;
+use crate::net::FrameMemory;
 use crate::shard::runtime;
-
-/// The buffer for a copied batch has a multiple of this size.
-const BUFFER_STEP_BYTES: usize = 512;
 
 /// The received parts whose batches are not due yet.
 pub struct ReceivedParts {
@@ -31,7 +28,8 @@ pub struct ReceivedParts {
     transfers: Rc<Transfers>,
     parts: RefCell<Slab<ReceivedPart>>,
     ready: ReadyKeys,
-    buffer: RefCell<BatchBuffer>,
+    /// The memory for the batches that were copied into their transfers.
+    buffer: RefCell<FrameMemory>,
 }
 
 struct ReceivedPart {
@@ -42,14 +40,6 @@ struct ReceivedPart {
     pendings: Pendings,
     /// The number of batches at the start of `pendings` that are due.
     due_count: usize,
-}
-
-/// The memory for a batch that was copied into its transfer. The next batch reuses it, unless the
-/// log has kept the last one.
-#[derive(Default)]
-struct BatchBuffer {
-    spare: BytesMut,
-    capacity: usize,
 }
 
 impl ReceivedParts {
@@ -192,18 +182,6 @@ impl ReceivedPart {
 
     fn has_batches_not_due(&self) -> bool {
         self.due_count < self.pendings.len()
-    }
-}
-
-impl BatchBuffer {
-    fn copy(&mut self, batch: &[u8]) -> BytesMut {
-        // A short batch in a long buffer would hold memory that the budget does not count.
-        let capacity = batch.len().next_multiple_of(BUFFER_STEP_BYTES);
-        if capacity != self.capacity || !self.spare.try_reclaim(capacity) {
-            *self = BatchBuffer { spare: BytesMut::with_capacity(capacity), capacity };
-        }
-        self.spare.extend_from_slice(batch);
-        self.spare.split()
     }
 }
 

@@ -29,8 +29,8 @@ const LARGEST_BYTES_MAX: u64 = 20 << 10;
 /// On a busy machine a timer of the shard fires during every request of 240 batches.
 /// One allocation for each batch of only one shard would add 90.
 const LONG_REQUEST_EXTRA_MAX: u64 = 18;
-/// The allocations that TLS adds to a request.
-const TLS_ALLOCATIONS_MAX: u64 = 10;
+/// TLS adds two allocations to a request: rustls makes one for each record.
+const TLS_ALLOCATIONS_MAX: u64 = 2;
 
 /// A client's connection, with or without TLS.
 trait Stream: Read + Write {}

@@ -80,7 +80,11 @@ impl ClientHabits {
 
 impl Linger {
     pub fn new(transport: Rc<Transport>) -> Linger {
-        Linger { wait: Box::pin(async move { transport.end_sending().await }), pauses: None }
+        let wait = Box::pin(async move {
+            // A client that never reads would keep TLS's `close_notify` waiting for ever.
+            let _ = tokio::time::timeout(LINGER_OF_PRODUCER_MAX, transport.end_sending()).await;
+        });
+        Linger { wait, pauses: None }
     }
 
     /// The result is ready when the socket may be closed.

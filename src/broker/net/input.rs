@@ -19,7 +19,7 @@ use crate::net::receiving::{Receiving, Work};
 use crate::net::reply::Reply;
 use crate::net::server::{Server, Service};
 use crate::net::transport::{Destination, Received};
-use crate::units::byte_count;
+use crate::units::{byte_count, usize_of};
 
 /// A producer of small requests gets a read of this size, which usually brings all of them.
 const LONG_READ_BYTES: usize = 64 << 10;
@@ -44,6 +44,14 @@ pub(super) struct Input {
     /// The indexes of the connections that may start requests, with their parts of `buffer`.
     due: Vec<(usize, Range<usize>)>,
     frames: FrameMemory,
+    pub intake: Intake,
+}
+
+/// Counts the received bytes and the pipelined requests that have started.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Intake {
+    pub bytes: usize,
+    pub requests: usize,
 }
 
 impl Input {
@@ -52,23 +60,22 @@ impl Input {
         INPUT_BYTES < self.filled + LONG_READ_BYTES
     }
 
-    /// Receives at most once, without waiting, and returns the number of bytes.
+    /// Receives at most once, without waiting.
     pub fn take_from<S: Service>(
         &mut self,
         server: &Server<S>,
         index: usize,
         connection: &mut Connection,
         work: Work,
-    ) -> usize {
+    ) {
         if work == Work::Start {
-            self.due.push((index, 0..0));
-            return 0;
+            return self.due.push((index, 0..0));
         }
         let start = self.filled;
         match self.receive(server, connection) {
             Ok(Received::Bytes(count)) => {
                 self.due.push((index, start..self.filled));
-                return count;
+                self.intake.bytes += count;
             }
             Ok(Received::Nothing) => {}
             Ok(Received::NeedsPermit) => {
@@ -80,7 +87,6 @@ impl Input {
             Ok(Received::End) => connection.stop_receiving(Receiving::Stopped),
             Err(error) => connection.reject(server, &error.into()),
         }
-        0
     }
 
     /// Starts the requests that need not wait. The connections keep the other bytes.
@@ -113,6 +119,7 @@ impl Input {
             connection.head = head;
         }
         self.filled = 0;
+        self.intake.requests += usize_of(pipelined_count.into());
         note_started(server, pipelined_count, now.steady);
     }
 

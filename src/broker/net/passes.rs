@@ -17,16 +17,18 @@ use tokio::sync::mpsc::UnboundedReceiver;
 
 use crate::net::accept::Arrival;
 use crate::net::connection::RequestKind;
-use crate::net::input::Input;
+use crate::net::input::{Input, Intake};
 use crate::net::output::Output;
 use crate::net::ready::ReadyList;
 use crate::net::server::{Server, Service};
 use crate::shard::runtime;
 
-/// The most connections in a group. After so many, the other tasks and new events get their turn.
+/// The most connections in a group.
 pub(super) const GROUP_CONNECTIONS_MAX: usize = 64;
-/// So many received bytes count like one more connection.
-const BYTES_PER_CONNECTION: usize = 128 << 10;
+/// The other tasks and new events get their turn after a whole group, or after so many bytes or
+/// requests.
+const BYTES_MAX: usize = 8 << 20;
+const REQUESTS_MAX: usize = 2048;
 /// The most responses to other requests than Produce that are built before they are sent.
 const BARRIERS_MAX: usize = 16;
 
@@ -38,6 +40,8 @@ struct Passes<S> {
     group: Vec<usize>,
     input: Input,
     output: Output,
+    /// The number of connections that were served since the last turn of the other tasks.
+    served: usize,
 }
 
 /// Serves the connections that arrive, for as long as the runtime lasts.
@@ -49,31 +53,41 @@ pub(super) async fn run<S: Service>(server: Rc<Server<S>>, arrivals: UnboundedRe
         group: Vec::new(),
         input: Input::default(),
         output: Output::default(),
+        served: 0,
     };
-    let mut served = 0;
     loop {
         poll_fn(|context| {
             passes.take_group(context);
             if passes.group.is_empty() {
-                served = 0;
+                passes.begin_count();
                 return Poll::Pending;
             }
             Poll::Ready(())
         })
         .await;
 
-        let received_bytes = passes.receive().await;
+        passes.receive().await;
         passes.respond().await;
 
-        served += passes.group.len() + received_bytes / BYTES_PER_CONNECTION;
-        if GROUP_CONNECTIONS_MAX <= served {
-            served = 0;
+        passes.served += passes.group.len();
+        if passes.has_had_its_turn() {
+            passes.begin_count();
             tokio::task::yield_now().await;
         }
     }
 }
 
 impl<S: Service> Passes<S> {
+    fn has_had_its_turn(&self) -> bool {
+        let Intake { bytes, requests } = self.input.intake;
+        GROUP_CONNECTIONS_MAX <= self.served || BYTES_MAX <= bytes || REQUESTS_MAX <= requests
+    }
+
+    fn begin_count(&mut self) {
+        self.served = 0;
+        self.input.intake = Intake::default();
+    }
+
     fn take_group(&mut self, context: &mut Context<'_>) {
         while let Poll::Ready(Some(arrival)) = self.arrivals.poll_recv(context) {
             self.server.admit(arrival, &self.ready);
@@ -82,10 +96,9 @@ impl<S: Service> Passes<S> {
         self.ready.take(GROUP_CONNECTIONS_MAX, &mut self.group, context);
     }
 
-    /// Receives once from each connection, and starts the requests. Returns the number of bytes.
-    async fn receive(&mut self) -> usize {
+    /// Receives once from each connection, and starts the requests.
+    async fn receive(&mut self) {
         let server = &*self.server;
-        let mut received_bytes = 0;
         for &index in &self.group {
             renew_budget().await;
             let mut connections = server.connections.borrow_mut();
@@ -95,11 +108,10 @@ impl<S: Service> Passes<S> {
             let connection = &mut connections[index];
             connection.readiness.reset();
             if let Poll::Ready(work) = connection.poll_receiving(server) {
-                received_bytes += self.input.take_from(server, index, connection, work);
+                self.input.take_from(server, index, connection, work);
             }
         }
         self.input.start_requests(server, &mut server.connections.borrow_mut());
-        received_bytes
     }
 
     /// Sends the acknowledgements first, because other responses take much longer to build.

@@ -32,6 +32,8 @@ pub struct TlsSession {
     admitted: usize,
     /// Whether all plaintext has been taken, and `kept` has at most a part of a header.
     needs_records: bool,
+    /// The fault that has followed the last plaintext.
+    failure: Option<io::Error>,
     record_permit: Option<OwnedSemaphorePermit>,
     /// The permit for `kept` to be long.
     stream_permit: Option<OwnedSemaphorePermit>,
@@ -48,6 +50,7 @@ impl TlsSession {
             kept: Bytes::new(),
             admitted: 0,
             needs_records: false,
+            failure: None,
             record_permit: None,
             stream_permit: None,
         });
@@ -92,10 +95,20 @@ impl TlsSession {
         text: &mut impl BufMut,
         memory: Option<&TlsMemory>,
     ) -> io::Result<Received> {
+        if let Some(failure) = self.failure.take() {
+            return Err(failure);
+        }
         let kept = std::mem::take(&mut self.kept);
         let mut records = if fresh.is_empty() { &kept[..] } else { fresh };
         let room = text.remaining_mut();
-        let obstacle = self.fill(text, &mut records, memory)?;
+        let obstacle = match self.fill(text, &mut records, memory) {
+            Ok(obstacle) => obstacle,
+            Err(failure) if text.remaining_mut() == room => return Err(failure),
+            Err(failure) => {
+                self.failure = Some(failure);
+                None
+            }
+        };
         self.needs_records = obstacle == Some(Received::Nothing);
 
         let is_long = RECEIVE_BYTES_MIN < records.len();

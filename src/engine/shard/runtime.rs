@@ -404,7 +404,8 @@ impl Socket {
         poll_fn(|context| self.stream.poll_readable(context)).await
     }
 
-    /// Polls for the event of [`Socket::readable`]. The caller must heed [`is_ring_starved`].
+    /// Polls for the event of [`Socket::readable`]. On [`RuntimeKind::Uring`], the caller must
+    /// heed [`is_ring_starved`].
     #[doc(hidden)]
     pub fn poll_readable(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.stream.poll_readable(context)
@@ -413,8 +414,7 @@ impl Socket {
     /// Waits until `count` bytes have arrived, the stream has ended, or `otherwise` completes.
     /// Fewer bytes do not wake the thread, but the call may return early.
     ///
-    /// Call this right after the socket was found empty. The future must not be cancelled, because
-    /// it has to reset the socket's `SO_RCVLOWAT`.
+    /// Call this right after the socket was found empty.
     #[doc(hidden)]
     pub async fn await_bytes(&self, count: u16, otherwise: impl Future) -> io::Result<()> {
         if is_ring_starved() {
@@ -425,13 +425,12 @@ impl Socket {
             return Ok(());
         }
 
-        let result = tokio::select! {
+        let _reset = LowWaterReset(self.descriptor());
+        tokio::select! {
             biased;
             readiness = poll_fn(|context| self.stream.poll_readable(context)) => readiness,
             _ = otherwise => Ok(()),
-        };
-        set_receive_low_water(self.descriptor(), 1)?;
-        result
+        }
     }
 
     /// Sends all of `bytes`.
@@ -542,6 +541,16 @@ impl Socket {
                 other => return (other, buffer),
             }
         }
+    }
+}
+
+/// Lets one byte wake a socket's reader again, however the wait for more has ended.
+struct LowWaterReset<'a>(&'a OwnedFd);
+
+impl Drop for LowWaterReset<'_> {
+    fn drop(&mut self) {
+        // The same call has just succeeded with another value.
+        let _ = set_receive_low_water(self.0, 1);
     }
 }
 

@@ -13,12 +13,8 @@ use crate::support::{ENGINES, batch, system_calls};
 
 /// The connections of the tests that count system calls with TLS or two shards.
 const CONNECTIONS: u64 = 100;
-/// One of many requests takes a receive and a send.
-const PLAIN_CALLS_MAX: u64 = 2;
-/// The system calls of one of many requests with TLS.
-const TLS_CALLS_MAX: u64 = 2;
 /// The calls that each shard makes in a round for all requests together: it waits for events,
-/// writes its journal and wakes the other shard.
+/// writes its journal, sends batches of responses and wakes the other shard.
 const SHARED_CALLS_MAX: u64 = 75;
 
 fn started(engine: &str) -> Broker {
@@ -48,8 +44,8 @@ fn a_request_costs_few_system_calls() {
     if crate::refusal::lacks_io_uring() || broker.gauge("write_cache_bytes") == 0 {
         return crate::skip::skip("the counts are those of the ring with its write cache");
     }
-    // A lone request takes nine calls, and one of many takes a receive and a send.
-    for (connections, calls_max) in [(1, 9 * REQUESTS + 150), (REQUESTS, 2 * REQUESTS + 150)] {
+    // A lone request takes six calls, and one of many takes only its receive.
+    for (connections, calls_max) in [(1, 6 * REQUESTS + 150), (REQUESTS, REQUESTS + 150)] {
         let mut clients: Vec<_> = (0..connections).map(|_| broker.connect()).collect();
         exchange(&mut clients);
         let mut counts = Vec::new();
@@ -58,7 +54,7 @@ fn a_request_costs_few_system_calls() {
             assert!(counts.len() < 40, "{connections} connections: {counts:?}");
             let work = || (0..REQUESTS / connections).for_each(|_| exchange(&mut clients));
             let Some(count) = system_calls::during(&broker, work) else { return };
-            assert!(2 * REQUESTS <= count, "only {count} calls were seen");
+            assert!(REQUESTS <= count, "only {count} calls were seen");
             counts.push(count);
         }
     }
@@ -80,12 +76,11 @@ fn write_to_both_partitions(streams: &mut [impl Read + Write]) {
     }
 }
 
-/// Checks that a request takes at most `request_calls_max` system calls of its own.
+/// Checks that a request takes no system call of its own but its receive.
 fn check_system_calls<S: Read + Write>(
     launch: Launch,
     shards: u16,
     connect: impl Fn(&Broker) -> S,
-    request_calls_max: u64,
 ) {
     const REQUESTS: u64 = 2 * CONNECTIONS;
     let broker = launch.journal(true).shards(shards).start();
@@ -96,7 +91,7 @@ fn check_system_calls<S: Read + Write>(
         return crate::skip::skip("the counts are those of the ring with its write cache");
     }
 
-    let calls_max = request_calls_max * REQUESTS + SHARED_CALLS_MAX * u64::from(shards);
+    let calls_max = REQUESTS + SHARED_CALLS_MAX * u64::from(shards);
     let mut counts = Vec::new();
     // Timers only ever add calls, so the cheapest round counts.
     while counts.last().is_none_or(|&count| calls_max < count) {
@@ -112,15 +107,15 @@ fn check_system_calls<S: Read + Write>(
 #[test]
 fn a_request_for_another_shard_costs_no_further_system_calls() {
     let connect = |broker: &Broker| broker.connect().stream().try_clone().expect("a descriptor");
-    check_system_calls(Launch::new("auto"), 2, connect, PLAIN_CALLS_MAX);
+    check_system_calls(Launch::new("auto"), 2, connect);
 }
 
 #[test]
-fn a_request_with_tls_costs_few_system_calls() {
+fn a_request_with_tls_costs_no_further_system_calls() {
     for shards in [1, 2] {
         let tls = TlsPort::new();
         let connect = |_: &Broker| tls.connect().expect("a handshake");
-        check_system_calls(tls.add_to(Launch::new("auto")), shards, connect, TLS_CALLS_MAX);
+        check_system_calls(tls.add_to(Launch::new("auto")), shards, connect);
     }
 }
 

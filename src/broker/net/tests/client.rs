@@ -49,6 +49,9 @@ pub struct Client {
     /// The plaintext of all responses, of which `received` bytes have come.
     expected: Vec<u8>,
     received: usize,
+    /// Whether the client closes its half before it has all responses. The end of the stream wakes
+    /// the connection, and would hide a lost wake-up.
+    ends_early: bool,
     has_reset: bool,
 }
 
@@ -83,6 +86,7 @@ impl Client {
             expected: requests.iter().flat_map(|request| request.response()).collect(),
             received: 0,
             requests,
+            ends_early: random.percent(30),
             has_reset: false,
         }
     }
@@ -130,13 +134,14 @@ impl Client {
         let Some(stream) = &mut self.stream else { return false };
         let rest = &self.outgoing[self.written..];
         if rest.is_empty() {
+            if self.ends_early || self.received == self.expected.len() {
+                // The call fails if the server has closed first.
+                let _ = stream.shutdown(std::net::Shutdown::Write);
+            }
             return false;
         }
         let Ok(count) = stream.write(&rest[..rest.len().min(bytes_max)]) else { return false };
         self.written += count;
-        if self.written == self.outgoing.len() {
-            stream.shutdown(std::net::Shutdown::Write).expect("it is connected");
-        }
         true
     }
 
@@ -176,4 +181,19 @@ impl Client {
         }
         text
     }
+}
+
+#[test]
+fn a_bad_tls_record_costs_none_of_the_requests_that_came_with_it() {
+    let (_ours, theirs) = UnixStream::pair().expect("a pair");
+    let mut client = Client::new(0, theirs, &mut Random(1));
+    let requests = client.outgoing.clone();
+    let mut session = client.shake_hands();
+    // This record of application data is too short to be decrypted.
+    client.outgoing.extend([23, 3, 3, 0, 1, 0]);
+
+    let mut text = Vec::new();
+    assert!(session.decrypt(&client.outgoing, &mut text, None).is_ok());
+    assert!(text == requests);
+    assert!(session.decrypt(&[], &mut text, None).is_err());
 }

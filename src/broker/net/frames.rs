@@ -101,7 +101,7 @@ pub fn announced_length(bytes: &[u8], limit: ByteCount) -> Result<Option<usize>,
     let Some(prefix) = bytes.first_chunk::<LENGTH_BYTES>() else { return Ok(None) };
     let length = i32::from_be_bytes(*prefix);
     match usize::try_from(length) {
-        // A TLS record's header reads as a length near 352 MiB, which is refused whatever the limit.
+        // A TLS record's header reads as a length near 352 MiB. It is refused under any limit.
         _ if matches!(prefix, [HANDSHAKE_RECORD, 3, 0..=3, _]) => Err(FrameError::Tls),
         Ok(bytes) if u64_of(bytes) <= limit.0 => Ok(Some(bytes)),
         _ if HTTP_STARTS.contains(&prefix) => Err(FrameError::Http),

@@ -119,7 +119,7 @@ impl Connection {
         let transport = self.transport.clone();
         let unsent = Bytes::copy_from_slice(unsent);
         let sent = Box::pin(async move {
-            // The budget for requests limits acknowledgements, but not the records of a small fetch.
+            // The budget for requests limits acknowledgements, but not a small fetch's records.
             let unread_bytes = if responses.are_pipelined { 0 } else { unsent.len() };
             let _unread = transport.memory.hold_unread(unread_bytes);
             Ok(transport.socket.send(unsent).await?)

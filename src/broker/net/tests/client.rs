@@ -161,7 +161,7 @@ impl Client {
         true
     }
 
-    /// Checks that each request that has started was answered, and that all have unless a stop came.
+    /// Checks that each started request was answered, and that all started unless a stop came.
     pub fn check_answered(&self, started: usize, has_stopped: bool) {
         if self.has_reset {
             return;

@@ -1,8 +1,9 @@
 //! Drives the passes of two shards on one thread, over sockets whose other ends follow a seeded
 //! script. There is no broker, no port and no handshake thread.
 //!
-//! The script splits frames anywhere, leaves sockets unread until sends are short or refused, resets
-//! connections, fills the budget, holds replies back, moves connections and stops the shards.
+//! The script splits frames anywhere, leaves sockets unread until sends are short or refused,
+//! resets connections, fills the budget, holds replies back, moves connections and stops the
+//! shards.
 
 mod client;
 mod service;

@@ -22,7 +22,7 @@ const OTHER_BYTES_MAX: u64 = 4 << 20;
 const IDLE_TIME: Duration = Duration::from_millis(300);
 const IDLE_TICKS_MAX: u64 = 3;
 
-/// What the host allows the server.
+/// The limits that the host sets for the server.
 #[derive(Clone, Copy, Debug)]
 pub enum Limits {
     Default,

@@ -10,6 +10,7 @@ import argparse
 import itertools
 import json
 import random
+import re
 import shutil
 import subprocess
 import tempfile
@@ -43,6 +44,8 @@ LOADED = (
 THROTTLE = ("--rate", "1MB")
 # The short form has each once, in this order.
 KINDS = ("plain", "killed", "throttled", "throttled and killed", "server killed", "server down")
+LEFTOVER = re.compile(r"/(passing-\d+-\d): no topic of this broker")
+LEFTOVER_ADVICE = "to take such records over"
 
 
 class Backups:
@@ -139,7 +142,19 @@ class Backups:
         self.report.equal(f"{name}: the exit status of its server", self.restorer.stop(), 0)
         lines = self.restorer.log.read_text().splitlines()
         loud = [it for it in lines if any(word in it for word in ("not clean", "WARN", "ERROR"))]
+        loud = self.without_leftovers(loud)
         self.report.equal(f"{name}: it starts as cleanly stopped, without warnings", loud, [])
+
+    def without_leftovers(self, warnings):
+        """Drops the warnings about folders that the original has named as well.
+
+        A kill in the middle of a topic's deletion leaves its folders, and a copy has them too.
+        """
+        leftovers = set(LEFTOVER.findall(self.server.log.read_text()))
+        kept = [line for line in warnings if leftovers.isdisjoint(LEFTOVER.findall(line))]
+        if kept == warnings:
+            return warnings
+        return [line for line in kept if LEFTOVER_ADVICE not in line]
 
     def restore_in_kafka(self, name):
         self.copy()

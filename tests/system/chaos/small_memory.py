@@ -12,13 +12,12 @@ import random
 import re
 import subprocess
 import threading
-import time
-from pathlib import Path
 
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from system.support import reading
+from system.support.cgroups import MemoryGroup, patiently
 
 DISK_BYTES = 4 << 30
 # Seconds that the disk works, and that it stalls.
@@ -69,13 +68,8 @@ class Pressure:
     def __init__(self, broker, mib, undo):
         self.broker, self.undo, self.stalls = broker, undo, 0
         self.ends, self.sent = multiprocessing.Event(), multiprocessing.Value("q", -1)
-        self.is_first_version = Path("/sys/fs/cgroup/memory").is_dir()
-        root = Path("/sys/fs/cgroup/memory" if self.is_first_version else "/sys/fs/cgroup")
-        self.group = root / f"uringlog-chaos-{os.getpid()}"
-        self.group.mkdir()
-        undo.callback(patiently, ["rmdir", self.group])
-        limit = "memory.limit_in_bytes" if self.is_first_version else "memory.max"
-        (self.group / limit).write_text(str(mib << 20))
+        self.group = MemoryGroup(mib)
+        undo.callback(self.group.remove)
         broker.data.mkdir(parents=True)
         image = broker.work / "disk"
         with image.open("wb") as file:
@@ -84,8 +78,7 @@ class Pressure:
         subprocess.run(["mount", "-o", "loop", image, broker.data], check=True)
         undo.callback(patiently, ["umount", broker.data])
         undo.callback(broker.kill)
-        enter = f'echo $$ > {self.group}/cgroup.procs && exec "$@"'
-        broker.wrapper, broker.verbosity = ["sh", "-c", enter, "sh"], 1
+        broker.wrapper, broker.verbosity = self.group.wrapper, 1
         broker.settings += SETTINGS
         self.producer = multiprocessing.Process(
             target=produce, args=(broker.bootstrap, self.ends, self.sent))
@@ -114,9 +107,7 @@ class Pressure:
         self.ends.set()
         self.staller.join()
         self.producer.join()
-        events = "memory.oom_control" if self.is_first_version else "memory.events"
-        kills = re.search(r"^oom_kill (\d+)", (self.group / events).read_text(), re.MULTILINE)
-        report.equal("kills for lack of memory", int(kills[1]), 0)
+        report.equal("kills for lack of memory", self.group.kills(), 0)
         sent = self.sent.value
         if report.check("all further records acknowledged", sent >= 0):
             wanted = {it % KEYS: it for it in range(max(sent - KEYS, 0), sent)}
@@ -127,12 +118,3 @@ class Pressure:
         report.step(f"{self.stalls} stalls, {sent} keyed records, {rounds} rounds of compaction")
         report.check("the disk stalled and the cleaner worked", self.stalls > 0 and rounds > 0,
                      "run it for longer")
-
-
-def patiently(command):
-    """The kernel holds a killed server's files and cgroup for a moment."""
-    for _ in range(300):
-        if subprocess.run(command, capture_output=True, check=False).returncode == 0:
-            return
-        time.sleep(0.1)
-    subprocess.run(command, check=True)

@@ -109,9 +109,9 @@ pub enum AppendError {
     InvalidTimestamp(RecordErrors),
     /// POLICY_VIOLATION (44): the partition cannot keep state for one more producer.
     #[error(
-        "the partition or its shard already remembers {limit} idempotent producers, the limit; use \
-         fewer producers, or accept that a retry may store records twice: switch idempotence off, \
-         or lower producer.id.expiration.ms"
+        "the partition or its shard already remembers {limit} idempotent producers, the limit, and \
+         none is idle; use fewer producers, or accept that a retry may store records twice: switch \
+         idempotence off, or lower producer.id.expiration.ms to less than ten minutes"
     )]
     TooManyProducers {
         /// `PRODUCERS_MAX`, or the limit that the shard's share

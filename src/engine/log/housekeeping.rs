@@ -392,6 +392,16 @@ impl PartitionLog {
         self.producers.forget_outdated(now, self.config.producer_expiration_ms);
     }
 
+    /// Forgets up to `count` idle producers, and keeps so many last writers.
+    pub(crate) fn forget_idle_producers(
+        &mut self,
+        count: usize,
+        last_writers: usize,
+        now: Timestamp,
+    ) {
+        self.producers.forget_idle(count, last_writers, now);
+    }
+
     /// Sets whether the files of deleted segments are unlinked without waiting for
     /// `file.delete.delay.ms`. Either way, a reader that has such a file open can go on reading.
     pub fn skip_delete_delay(&mut self, skips: bool) {

@@ -77,6 +77,8 @@ pub struct Logs {
     throttle: throttle::Throttle,
     /// The sum of all [`Entry::usage`].
     usage: Usage,
+    /// See [`Logs::take_forgotten_producers`].
+    forgotten_producers: Option<usage::ForgottenProducers>,
     /// The sum of the claims in [`Entry::size`].
     space_claim: SpaceClaim,
     /// The logs that had a whole segment beyond their size limit when a timer last visited them.

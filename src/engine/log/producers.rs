@@ -14,7 +14,7 @@
 //! A transactional batch may always continue its producer's open transaction. To begin a
 //! transaction in this partition, the batch must have been verified with the coordinator.
 
-mod eviction;
+pub(crate) mod eviction;
 
 mod recall;
 
@@ -22,6 +22,7 @@ mod saved;
 
 use std::collections::BTreeMap;
 
+use self::eviction::SearchPause;
 use super::error::AppendError;
 use crate::format::aborted::{self, AbortedTransaction};
 use crate::format::batch::BatchHeader;
@@ -35,10 +36,6 @@ const BATCHES_REMEMBERED: usize = 5;
 /// The most producers that one partition remembers, which take about 20 MB. Kafka has no limit, so
 /// short-lived producers (one a second makes 86,400 a day) may take its whole heap.
 pub const PRODUCERS_MAX: usize = 100_000;
-
-/// The number of producers that are forgotten at once when a replayed log has more than
-/// [`PRODUCERS_MAX`].
-const FORGOTTEN_AT_ONCE: usize = PRODUCERS_MAX / 8;
 
 const COORDINATOR_EPOCH_NONE: i32 = -1;
 const EPOCH_NONE: ProducerEpoch = ProducerEpoch(-1);
@@ -218,10 +215,9 @@ pub struct Producers {
     // The map is ordered, so that the same history always gives the same state. Also, the keys come
     // from clients, which could exploit the weakness of a fixed hash function.
     producers: BTreeMap<ProducerId, Producer>,
-    /// The number of producers that [`Producers::forget_oldest`] has removed.
+    /// See [`Producers::forgotten`].
     forgotten: u64,
-    /// The time at which the full table was last searched for outdated producers.
-    searched_at: Option<Timestamp>,
+    search_pause: SearchPause,
     transactions: Transactions,
     /// The [`Producer::arrival`] of the next new producer.
     arrivals: u64,
@@ -404,7 +400,7 @@ impl Producers {
             return None;
         }
         if self.producers.len() >= PRODUCERS_MAX && !self.is_known(header.producer_id) {
-            self.forget_oldest();
+            self.force_room(now);
         }
 
         let producer = self.producers.entry(header.producer_id).or_insert(Producer::UNKNOWN);
@@ -513,10 +509,15 @@ impl Producers {
         self.producers.is_empty()
     }
 
-    /// Returns the number of producers that were forgotten because a replayed log had more than
-    /// [`PRODUCERS_MAX`].
+    /// Returns the number of producers that were forgotten to make room, and that the shard has not
+    /// taken into its count yet.
     pub fn forgotten(&self) -> u64 {
         self.forgotten
+    }
+
+    /// Returns [`Self::forgotten`], and resets it.
+    pub(super) fn take_forgotten(&mut self) -> u64 {
+        std::mem::take(&mut self.forgotten)
     }
 
     /// Returns a producer's epoch and last sequence. The sequence is -1 if the epoch has no batch
@@ -927,8 +928,8 @@ mod tests {
 
         // A replay takes it, and forgets those that wrote longest ago.
         partition.replay(of(limit));
-        assert_eq!(partition.producers.forgotten(), crate::units::u64_of(FORGOTTEN_AT_ONCE));
-        assert_eq!(partition.producers.len(), PRODUCERS_MAX - FORGOTTEN_AT_ONCE + 1);
+        assert_eq!(partition.producers.forgotten(), 12_500);
+        assert_eq!(partition.producers.len(), 87_501);
         assert!(partition.producers.is_known(ProducerId(0)));
         assert!(!partition.producers.is_known(ProducerId(1)));
         assert!(partition.producers.is_known(ProducerId(limit - 1)));

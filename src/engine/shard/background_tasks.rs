@@ -83,6 +83,7 @@ pub async fn run(core: Rc<Core>) {
         if !core.is_stopped() {
             core.start_due_housekeeping(now());
             core.retain_oversized(now());
+            core.report_forgotten_producers();
         }
     }
 }

@@ -214,6 +214,7 @@ pub struct Core {
     pub workers: Workers,
     /// The shard's use of its limits on producer state.
     pub(crate) state_usage: super::state_limits::StateUsage,
+    pub(super) producer_usage: super::producer_limit::ProducerUsage,
     /// The thread that writes loss reports. There is only one, so that a second attempt at a report
     /// runs after the first.
     pub(crate) reporter: Workers,
@@ -291,6 +292,7 @@ impl Engine {
             // Two more threads are for the files at the top of the data directory.
             workers: Workers::new("opening", super::opening::OPENINGS_MAX + 2),
             state_usage: Default::default(),
+            producer_usage: Default::default(),
             reporter: Workers::new("losses", 1),
             checkers: Workers::new("checks", CHECKS_MAX),
             check_permits: Semaphore::new(CHECKS_MAX),

@@ -33,6 +33,7 @@ mod maintenance;
 pub(crate) mod opening;
 pub(crate) mod partition;
 mod pending_writes;
+mod producer_limit;
 mod read_ahead;
 pub(crate) mod reader;
 pub(crate) mod recovery;

@@ -1,6 +1,6 @@
 //! Limits on the memory that a shard's partitions hold together: the indexes of their active
-//! segments, their lists of segments, and their producers. Only a server with a memory budget has
-//! these limits.
+//! segments, their lists of segments, and their [producers](super::producer_limit). Only a server
+//! with a memory budget has these limits.
 //!
 //! An active segment's indexes are always in memory, while a sealed segment's can be dropped and
 //! read again. So the segments with the largest indexes are rolled early.
@@ -13,12 +13,12 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 use crate::format::batch::BatchHeader;
-use crate::log::AppendError;
 use crate::log::log_manager::Usage;
+use crate::log::producers::eviction::ProducerLimit;
 use crate::shard::engine::{Core, Engine, now};
 use crate::shard::partition::Partition;
 use crate::shard::supervision;
-use crate::units::{ByteCount, ProducerId};
+use crate::units::ByteCount;
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
@@ -44,10 +44,6 @@ pub struct StateLimits {
 /// A shard's use of its limits.
 #[derive(Default)]
 pub(crate) struct StateUsage {
-    /// The limit on producers. It is `None` on a shard without limits.
-    producers_max: Cell<Option<usize>>,
-    /// The number of producers at the last check, plus those that were admitted since.
-    producers: Cell<usize>,
     /// Whether the last check has found as many segments as the shard may have.
     is_out_of_segments: Cell<bool>,
     /// Starts the next check before its interval has passed.
@@ -57,7 +53,7 @@ pub(crate) struct StateUsage {
 impl Engine {
     /// Enforces the limits from now on.
     pub(crate) fn limit_state(&self, limits: StateLimits) {
-        self.core.state_usage.producers_max.set(Some(limits.producers_max));
+        self.core.producer_usage.limit.set(Some(ProducerLimit(limits.producers_max)));
         supervision::spawn(enforce_limits(self.core.clone(), limits));
     }
 }
@@ -70,23 +66,6 @@ impl Core {
 }
 
 impl Partition {
-    /// Counts the producer of a batch against the shard's limit, if it is new to this partition.
-    ///
-    /// # Errors
-    /// [`AppendError::TooManyProducers`].
-    pub(crate) fn admit_producer(&self, id: ProducerId) -> Result<(), AppendError> {
-        let usage = &self.core.state_usage;
-        let Some(limit) = usage.producers_max.get() else { return Ok(()) };
-        if id <= ProducerId::NONE || self.producer_state(id).is_some() {
-            return Ok(());
-        }
-        if limit <= usage.producers.get() {
-            return Err(AppendError::TooManyProducers { limit });
-        }
-        usage.producers.update(|count| count + 1);
-        Ok(())
-    }
-
     /// Whether a producer's batch needs a new segment while the shard is at its limit of segments.
     pub(crate) fn lacks_segment_for(&self, batch: &BatchHeader) -> bool {
         self.core.state_usage.is_out_of_segments.get() && self.cell.log().would_roll(batch, now())
@@ -109,28 +88,11 @@ async fn enforce_limits(core: Rc<Core>, limits: StateLimits) {
             return;
         }
 
-        let mut usage = core.usage();
-        // Outdated producers are removed at three quarters of the limit already, because a refusal
-        // is fatal to most producers.
-        if limits.producers_max / 4 * 3 <= usage.producers {
-            forget_outdated_producers(&core);
-            usage = core.usage();
-        }
-
-        core.state_usage.producers.set(usage.producers);
+        core.check_producers();
+        let usage = core.usage();
         core.state_usage.is_out_of_segments.set(limits.segments_max <= usage.segments);
         if limits.active_index_bytes_max < usage.active_index_bytes {
             roll_largest(&core, usage.active_index_bytes, limits.active_index_bytes_max);
-        }
-    }
-}
-
-fn forget_outdated_producers(core: &Core) {
-    let now = now();
-    for cell in core.cells() {
-        let expiration_ms = cell.log().config().producer_expiration_ms;
-        if cell.log().producers().has_outdated(now, expiration_ms) {
-            cell.log_mut().forget_outdated_producers(now);
         }
     }
 }

@@ -252,6 +252,8 @@ stats! {
         memory_rolls,
         #[doc = "Fetch requests that polled, for lack of memory to wait on their partitions."]
         memory_polls,
+        #[doc = "Idle producers that were forgotten before their expiry, to make room."]
+        producers_forgotten,
     }
     levels {
         #[doc = "Memory of the write cache."]

@@ -52,7 +52,7 @@ fn an_open_transaction_outlasts_more_producers_than_are_remembered() {
 }
 
 #[test]
-fn only_producers_that_kafka_would_have_forgotten_make_room_for_new_ones() {
+fn producers_of_recent_records_and_the_last_writers_make_no_room_for_new_ones() {
     // The last writers have old records too, but they may be an import that still retries.
     let of = |id| idempotent_at(id, 0, 1, if id <= 2 || 99_990 < id { OLD } else { START });
     let mut leader = elected(0, (1..).take(PRODUCERS_MAX - 1).map(of));
@@ -63,6 +63,22 @@ fn only_producers_that_kafka_would_have_forgotten_make_room_for_new_ones() {
         outcomes,
         [None, None, Some(AppendError::TooManyProducers { limit: PRODUCERS_MAX })]
     );
+    assert_eq!(abort(&mut leader, 1), Ok(vec![Offset(0)]));
+}
+
+#[test]
+fn a_follower_and_a_leader_forget_idle_producers_and_keep_an_earlier_recent_one() {
+    let hour_ago = Timestamp(START.0 - 3_600_000);
+    let of = |id| idempotent_at(id, 0, 1, if id == 1 { START } else { hour_ago });
+    let mut leader = elected(0, (1..).take(PRODUCERS_MAX).map(of));
+    let mut append = |id| leader.log.append(of(id), AppendOrigin::Unverified, START);
+    for id in 200_000..213_000 {
+        assert!(!append(id).expect("idle producers make room").duplicate);
+    }
+    assert!(append(1).expect("a retry").duplicate);
+    assert!(append(25_002).expect("a retry").duplicate);
+    assert!(!append(25_001).expect("a very late retry").duplicate);
+    assert_eq!(leader.log.producers().forgotten(), 25_000);
     assert_eq!(abort(&mut leader, 1), Ok(vec![Offset(0)]));
 }
 

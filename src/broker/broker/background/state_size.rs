@@ -1,11 +1,12 @@
 //! Keeps a shard's part of the [estimate of all state](crate::broker::process_memory) up to date.
+//! While the process is full, idle producers give up their memory.
 
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::broker::metadata::memory;
-use crate::broker::process_memory::{Estimate, StateSize};
+use crate::broker::process_memory::{self, Estimate, StateSize};
 use crate::broker::state::BrokerShard;
 use crate::config::MemoryUse;
 use crate::internals::EngineInternals;
@@ -13,6 +14,9 @@ use crate::units::u64_of;
 
 /// State grows by a few megabytes at most in this time.
 const COUNT_EVERY: Duration = Duration::from_millis(100);
+
+/// The interval between searches for idle producers in a full process.
+const RELEASE_EVERY: Duration = Duration::from_secs(1);
 
 /// The number of this broker's replicas. Counting them visits all partitions of a cluster.
 #[derive(Default)]
@@ -26,6 +30,7 @@ pub async fn run(broker: Rc<BrokerShard>) {
     let shared = &broker.shared;
     let mut estimate = Estimate::default();
     let mut replicas = Replicas::default();
+    let mut last_release = Instant::now();
     while shared.config.memory.bytes.is_some() && !shared.is_stopping.load(Ordering::Relaxed) {
         let mut size = if broker.shard == 0 {
             shared_state(&broker, &mut replicas)
@@ -34,7 +39,19 @@ pub async fn run(broker: Rc<BrokerShard>) {
         };
         size.other_bytes += u64_of(own_bytes(&broker));
         estimate.set(size);
+        if RELEASE_EVERY <= last_release.elapsed() {
+            last_release = Instant::now();
+            release_producers_if_full(&broker);
+        }
         tokio::time::sleep(COUNT_EVERY).await;
+    }
+}
+
+/// Dead producers would otherwise keep out new producers and groups, even below their own limit.
+fn release_producers_if_full(broker: &BrokerShard) {
+    let core = broker.engine.core();
+    if core.usage().producers > 0 && process_memory::is_full(&broker.shared.config.memory) {
+        core.release_idle_producers();
     }
 }
 

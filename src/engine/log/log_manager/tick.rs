@@ -5,6 +5,7 @@
 
 use super::Logs;
 use super::entries::{Activity, Scope, Timer};
+use super::usage::ForgottenProducers;
 use crate::log::LogState;
 use crate::units::Timestamp;
 
@@ -69,6 +70,7 @@ impl Logs {
     fn visit_for_housekeeping(&mut self, scope: Scope, now: Timestamp) {
         self.entries.visit(Timer::Housekeeping, scope, |entry| {
             self.usage.recount(entry);
+            ForgottenProducers::collect(&mut self.forgotten_producers, &mut entry.log);
             self.space_claim.recount(entry);
             let log = &entry.log;
             let number = log.number();

@@ -16,7 +16,31 @@ pub struct Usage {
     pub active_index_bytes: ByteCount,
 }
 
+/// The producers that the logs have forgotten to make room.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ForgottenProducers {
+    pub count: u64,
+    /// The number of the last log that has forgotten any.
+    pub last_log: u32,
+}
+
+impl ForgottenProducers {
+    /// Moves a log's count into the shard's `total`.
+    pub(super) fn collect(total: &mut Option<ForgottenProducers>, log: &mut PartitionLog) {
+        let count = log.producers.take_forgotten();
+        if count > 0 {
+            let earlier = total.map_or(0, |total| total.count);
+            *total = Some(ForgottenProducers { count: earlier + count, last_log: log.number() });
+        }
+    }
+}
+
 impl Logs {
+    /// Takes the count of forgotten producers, as of the last tick.
+    pub(crate) fn take_forgotten_producers(&mut self) -> Option<ForgottenProducers> {
+        self.forgotten_producers.take()
+    }
+
     /// Returns the usage of all logs. Only the logs that were changed since the last tick are
     /// counted anew.
     pub fn usage(&self) -> Usage {

@@ -69,6 +69,21 @@ fn settings_say_where_they_come_from() {
 }
 
 #[test]
+fn a_retention_limit_without_its_unit_is_set_with_a_warning() {
+    let server = Serving::start();
+    for (line, warning) in [
+        ("topic create t -c retention.ms=7", "warning: retention.ms=7 counts milliseconds"),
+        ("topic alter t -c retention.bytes=50", "warning: retention.bytes=50 counts bytes"),
+        ("config set brokers log.retention.ms=8", "warning: log.retention.ms=8 counts"),
+    ] {
+        let said = server.say(line);
+        assert!(said.err.contains(warning), "{line}: {}", said.err);
+        said.fine();
+    }
+    assert_eq!(server.say("topic alter t -c retention.ms=7s -c retention.bytes=-1").err, "");
+}
+
+#[test]
 fn a_cluster_is_its_brokers() {
     let server = Serving::start();
     let cluster = server.json("cluster describe");

@@ -59,6 +59,7 @@ mod source;
 pub mod span;
 mod table;
 mod tiering;
+mod tiny_retention;
 mod topic;
 mod topic_list;
 mod topic_settings;
@@ -109,6 +110,7 @@ pub use retention::Retention;
 pub use security::is_secret;
 pub use source::Origin;
 pub use tiering::{Tiering, TieringError};
+pub use tiny_retention::tiny_retention_warning;
 pub use topic::{TopicConfigError, TopicConfigs};
 pub use value::TypeCode;
 
@@ -499,6 +501,7 @@ impl ServerConfig {
         faults.dyn_sort_by(|left, right| left.origin().cmp(&right.origin()));
 
         notes.warnings.extend(config.shadowed());
+        notes.warnings.extend(config.tiny_retention_warnings());
         notes.warnings.extend(share_settings::contradictions(&config));
         notes.warnings.extend(security::unused_setting_warnings(&config));
         notes.warnings.extend(authorizer::super_user_warning(&config));

@@ -14,8 +14,8 @@ use crate::coordinator::group::progress::Progress;
 use crate::internals::EngineInternals;
 use crate::internals::PartitionInternals;
 use crate::internals::Traffic;
-use crate::log::LogState;
 use crate::log::retention::{RetentionView, SegmentInfo};
+use crate::log::{LogConfig, LogState};
 use crate::monitor::limits::{self, Usage};
 use crate::monitor::mismatches::Mismatches;
 use crate::monitor::replicas::{self, Counts, Replica};
@@ -287,7 +287,9 @@ fn figures_of_open(partition: &Partition, now: Timestamp) -> Figures {
     }
     let bytes = segments[remote_count..].iter().map(|segment| segment.size.0).sum();
     let view = RetentionView { segments: &segments, high_watermark, log_start };
-    let segments = Segments::of(view, remote_count, log.config(), now);
+    let segment_bytes = partition.cell().expected_segment_bytes();
+    let config = LogConfig { segment_bytes, ..log.config().clone() };
+    let segments = Segments::of(view, remote_count, &config, now);
     Figures {
         state,
         cause,

@@ -7,10 +7,12 @@ use std::str::FromStr;
 use serde_json::{Value, json};
 
 use super::command::{self, CommandError};
-use super::output::{Cell, Table, Tone, left};
+use super::output::{self, Cell, Table, Tone, left};
 use super::{args, misspelt};
 use crate::client::{Alteration, Client, ClientError, Resource, Setting};
-use crate::config::{dynamic_equivalent, is_secret, read_properties, without_unit};
+use crate::config::{
+    dynamic_equivalent, is_secret, read_properties, tiny_retention_warning, without_unit,
+};
 use crate::format::names::TopicName;
 use crate::wire::error::ErrorCode;
 
@@ -111,10 +113,14 @@ fn alterations_to_set(
     Ok(settings.into_iter().map(|(name, value)| Alteration::Set(name, value)).collect())
 }
 
-/// Converts durations and sizes with units to the plain numbers that brokers accept.
+/// Converts durations and sizes with units to the plain numbers that brokers accept. Warns of a
+/// retention limit that seems to lack its unit.
 pub(super) fn without_units(
     settings: &[(String, String)],
 ) -> Result<Vec<(String, String)>, CommandError> {
+    for warning in settings.iter().filter_map(|(name, value)| tiny_retention_warning(name, value)) {
+        output::say(&format!("warning: {warning}"));
+    }
     let convert = |(name, value): &(String, String)| match without_unit(name, value) {
         Ok(plain) => Ok((name.clone(), plain)),
         Err(why) => Err(CommandError::Usage(format!("invalid value for {name:?}: {why}"))),

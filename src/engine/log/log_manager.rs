@@ -40,6 +40,7 @@ pub use self::completion::Moved;
 pub use self::entries::{DroppedSummary, Summary};
 use self::entries::{Entries, Entry, Listed};
 pub(crate) use self::size_limits::SpaceClaim;
+pub use self::size_limits::expected_segment_bytes;
 pub use self::sync_scheduler::SyncPolicy;
 use self::throttle::Admission;
 pub use self::usage::Usage;

@@ -163,6 +163,13 @@ impl PartitionCell {
         }
     }
 
+    /// The size at which the active segment is expected to roll. It is `segment.bytes` unless the
+    /// disk is short of space.
+    pub fn expected_segment_bytes(&self) -> ByteCount {
+        let expected = self.logs.borrow().expected_segment_bytes(self.number);
+        expected.unwrap_or_else(|| self.log().config().segment_bytes)
+    }
+
     /// Borrows the log for a change that stages nothing. Other changes use [`Core::change`].
     pub fn log_mut(&self) -> Changing<'_, PartitionLog> {
         match self.removed.get() {

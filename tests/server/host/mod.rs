@@ -8,6 +8,7 @@ mod freeing;
 mod full_disk;
 mod idle;
 mod many_connections;
+mod mounts;
 mod no_io_uring;
 mod own_files;
 mod pitfalls;

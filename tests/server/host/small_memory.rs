@@ -4,6 +4,7 @@ mod clients;
 mod connections;
 mod coordinators;
 mod metadata;
+mod producers;
 mod settings;
 mod storage;
 mod together;

@@ -164,3 +164,20 @@ fn producer_ids_count_for_each_partition() {
     let fact = "partition t-1 has 80000 of 100000 producer ids";
     check_warned(&broker, fact, "producer.id.expiration.ms");
 }
+
+#[test]
+fn tiny_retention_limits_are_logged_when_they_are_set_and_at_a_start() {
+    let broker = Launch::new("auto").set("log.retention.bytes=50").start();
+    let mut client = broker.connect();
+    client.create("tiny", 1, &[("retention.ms", "7")]);
+    client.create("usual", 1, &[("retention.ms", "60000")]);
+    let (first_run, launch) = broker.stop();
+    let second_run = launch.start().stop().0;
+    for output in [first_run.output, second_run.output] {
+        for warning in ["log.retention.bytes=50 counts bytes", "topic tiny: retention.ms=7 counts"]
+        {
+            assert_eq!(output.matches(warning).count(), 1, "{output}");
+        }
+        assert!(!output.contains("retention.ms=60000"), "{output}");
+    }
+}

@@ -9,17 +9,18 @@ use std::sync::Arc;
 
 use tokio::sync::Notify;
 
-use crate::broker::control::{folders, log_loader, replicas, roles, tiered_losses};
+use crate::broker::control::{
+    folders, log_loader, replicas, retention_warnings, roles, tiered_losses,
+};
 use crate::broker::files::checkpoints::Folder;
 use crate::broker::files::directory::{PartitionKey, PartitionReport};
-use crate::broker::files::tiered;
+use crate::broker::files::{deletion, tiered};
 use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::metadata::placement::shard_of;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::commands::{Applied, Closed, Phase, ShardCommand};
 use crate::broker::state::openings::Id;
 use crate::broker::state::replicas::Past;
-use crate::disk::DiskError;
 use crate::internals::EngineInternals;
 use crate::internals::PartitionInternals;
 use crate::internals::fs;
@@ -164,6 +165,7 @@ impl BrokerShard {
         if self.shard == 0 {
             self.shared.listeners.show(image.settings().clone());
             self.warn_of_unreachable_batch_limits(&image);
+            retention_warnings::log(&self.image(), &image, self.shared.node);
         }
         self.show(image);
     }
@@ -348,7 +350,7 @@ impl BrokerShard {
         for (partition, open) in self.take(topic.id) {
             match folders::retire(self, &(topic.name.clone(), partition), &open).await {
                 Ok(()) => {}
-                Err(EngineError::Disk { error: DiskError::NoSpace, .. }) => {
+                Err(EngineError::Disk { error, .. }) if deletion::needs_removal(error) => {
                     to_discard.push(partition)
                 }
                 Err(error) => applied.failed.push((topic.id, partition, error.to_string())),

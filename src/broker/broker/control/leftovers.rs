@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use crate::broker::control::folders;
 use crate::broker::control::load_failure::LoadFailure;
+use crate::broker::files::deletion;
 use crate::broker::files::directory::{
     DirectoryError, PartitionFolder, PartitionKey, folder_in, is_of_topic, look_into, name_aside,
     warn_left_alone,
@@ -275,7 +276,7 @@ fn put_aside(
     let is_stray = !is_disposable(folder, image);
     let state = if is_stray { DirectoryState::Stray } else { DirectoryState::Deleted };
     let to = from.with_file_name(name_aside(key, state));
-    match fs::rename(&from, &to) {
+    match deletion::move_aside(&from, &to) {
         Ok(()) => Ok(is_stray.then_some(to)),
         Err(error) => Err(FolderError::NotMovedAside { folder: from, error }),
     }

@@ -25,6 +25,8 @@ pub(crate) mod replicas;
 
 mod retries;
 
+mod retention_warnings;
+
 pub mod apply;
 
 pub mod metadata_log;

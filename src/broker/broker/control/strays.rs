@@ -9,6 +9,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use crate::broker::control::folders;
+use crate::broker::files::deletion;
 use crate::broker::files::directory::{
     DirectoryError, PartitionKey, folder_in, is_of_topic, name_aside, warn_left_alone,
 };
@@ -116,7 +117,7 @@ pub(super) fn occupant(
 pub(super) fn put_aside(root: &Path, key: &PartitionKey) -> Result<PathBuf, DirectoryError> {
     let path = folder_in(root, key);
     let to = root.join(name_aside(key, DirectoryState::Stray));
-    fs::rename(&path, &to).map_err(|error| DirectoryError::File { path, error })?;
+    deletion::move_aside(&path, &to).map_err(|error| DirectoryError::File { path, error })?;
     Ok(to)
 }
 

@@ -140,7 +140,7 @@ pub fn run(options: &ExplainOptions, out: &mut dyn Write) -> Result<(), ExplainE
         Err(error) => writeln!(out, "Bucket\n  {error}")?,
     }
     writeln!(out)?;
-    outlook::roll(&segments, &config, options.now, out)
+    outlook::roll(&folder, &segments, &config, options.now, out)
 }
 
 /// The folder that the user's path stands for.

@@ -12,9 +12,11 @@ use crate::disk::log_file::read_whole;
 use crate::format::checkpoint;
 use crate::format::index::{OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES};
 use crate::format::names::{CLUSTER_METADATA, PartitionDirectory};
+use crate::internals::fs;
 use crate::log::LogConfig;
+use crate::log::log_manager::expected_segment_bytes;
 use crate::log::retention::{self, RetentionView, SegmentInfo};
-use crate::units::{Offset, Timestamp, u64_of};
+use crate::units::{ByteCount, Offset, Timestamp, u64_of};
 
 /// The most expired segments that are listed individually.
 const LISTED_MAX: usize = 10;
@@ -88,7 +90,14 @@ pub fn retention(
     } else {
         show_expiry_by_time(remaining, config, now, out)?;
     }
-    show_expiry_by_size(remaining, config, out)
+    show_expiry_by_size(folder, remaining, config, out)
+}
+
+/// The size at which the active segment rolls, given the free space of the folder's disk.
+fn roll_bytes(folder: &Path, active: &Segment, config: &LogConfig) -> u64 {
+    let disk = fs::statvfs(folder).ok().filter(|disk| disk.f_blocks != 0);
+    let free = disk.map_or(u64::MAX, |disk| disk.f_bavail.saturating_mul(disk.f_frsize));
+    expected_segment_bytes(config, None, ByteCount(active.bytes()), ByteCount(free)).0
 }
 
 fn is_metadata_log(folder: &Path) -> bool {
@@ -158,6 +167,7 @@ fn show_expiry_by_time(
 
 /// Shows when `retention.bytes` deletes the oldest of the segments that have not expired.
 fn show_expiry_by_size(
+    folder: &Path,
     remaining: &[Segment],
     config: &LogConfig,
     out: &mut dyn Write,
@@ -168,7 +178,11 @@ fn show_expiry_by_size(
     };
     let oldest = &remaining[0];
     let log_bytes: u64 = remaining.iter().map(Segment::bytes).sum();
-    let bytes_until_deletion = (limit.0 + oldest.bytes()).saturating_sub(log_bytes);
+    // Only the later segments count against the limit, so an active segment has to fill up first.
+    let is_active = remaining.len() == 1;
+    let final_bytes = if is_active { roll_bytes(folder, oldest, config) } else { 0 };
+    let bytes_until_deletion =
+        (limit.0 + final_bytes.max(oldest.bytes())).saturating_sub(log_bytes);
     writeln!(
         out,
         "  by size: the log has {} bytes; segment {} is deleted after {} more bytes, when the \
@@ -215,6 +229,7 @@ struct RollLimits {
 /// # Errors
 /// [`ExplainError::Output`].
 pub fn roll(
+    folder: &Path,
     segments: &[Segment],
     config: &LogConfig,
     now: i64,
@@ -228,14 +243,7 @@ pub fn roll(
     }
     writeln!(out, "The active segment, {base}, rolls before the next batch that")?;
 
-    let bytes_left = config.segment_bytes.0.saturating_sub(active.bytes());
-    writeln!(
-        out,
-        "  - is larger than {} bytes (segment.bytes is {}, and {} are used), or",
-        grouped(bytes_left),
-        grouped(config.segment_bytes.0),
-        grouped(active.bytes()),
-    )?;
+    let bytes_left = show_size_limit(folder, active, config, out)?;
 
     let segment_ms = i64::try_from(config.segment_ms).unwrap_or(i64::MAX);
     if let Some(first_batch) = first_batch_with_timestamp(active) {
@@ -284,6 +292,30 @@ pub fn roll(
     };
     writeln!(out, "  {}", forecast_roll(active, limits, now))?;
     Ok(())
+}
+
+/// Shows the size of the batch that rolls the active segment, and returns the bytes that still fit.
+fn show_size_limit(
+    folder: &Path,
+    active: &Segment,
+    config: &LogConfig,
+    out: &mut dyn Write,
+) -> Result<u64, ExplainError> {
+    let roll_bytes = roll_bytes(folder, active, config);
+    let bytes_left = roll_bytes.saturating_sub(active.bytes());
+    let limit = if roll_bytes < config.segment_bytes.0 {
+        "this disk is short of space, so the limit"
+    } else {
+        "segment.bytes"
+    };
+    writeln!(
+        out,
+        "  - is larger than {} bytes ({limit} is {}, and {} are used), or",
+        grouped(bytes_left),
+        grouped(roll_bytes),
+        grouped(active.bytes()),
+    )?;
+    Ok(bytes_left)
 }
 
 /// Returns the first batch of a segment, unless that batch has no timestamp.

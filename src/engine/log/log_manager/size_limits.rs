@@ -9,7 +9,7 @@
 
 use super::Logs;
 use super::entries::Entry;
-use crate::log::PartitionLog;
+use crate::log::{LogConfig, PartitionLog};
 use crate::units::{ByteCount, Offset};
 
 /// Space is short for a log if the disk has room for fewer than this many of its segments.
@@ -55,7 +55,37 @@ struct SealedSize {
     largest: ByteCount,
 }
 
+/// Predicts the size at which an active segment of `size` bytes rolls, if it alone uses up the
+/// `free` space. `local_limit` is the limit on the local segments of a tiered log.
+pub fn expected_segment_bytes(
+    config: &LogConfig,
+    local_limit: Option<ByteCount>,
+    size: ByteCount,
+    free: ByteCount,
+) -> ByteCount {
+    let Some(limit) = size_limit(config, local_limit) else { return config.segment_bytes };
+    let growth_until_short = free.0.saturating_sub(FREE_SEGMENTS_MIN * config.segment_bytes.0);
+    let size_when_short = ByteCount(size.0.saturating_add(growth_until_short));
+    size_when_short.clamp(segment_bytes_for(config, limit), config.segment_bytes)
+}
+
+fn size_limit(config: &LogConfig, local_limit: Option<ByteCount>) -> Option<ByteCount> {
+    let limit = local_limit.or(config.retention_bytes)?;
+    (config.cleanup_policy.delete && limit <= LIMIT_MAX).then_some(limit)
+}
+
+fn segment_bytes_for(config: &LogConfig, limit: ByteCount) -> ByteCount {
+    let bytes = (limit.0 / SEGMENTS_PER_LIMIT).max(SEGMENT_BYTES_MIN);
+    ByteCount(bytes).min(config.segment_bytes)
+}
+
 impl Logs {
+    /// Returns a log's [`expected_segment_bytes`], if the log exists and the free space is known.
+    pub(crate) fn expected_segment_bytes(&self, number: u32) -> Option<ByteCount> {
+        let Entry { log, local_limit, .. } = self.entries.get(number)?;
+        Some(expected_segment_bytes(&log.config, *local_limit, log.active.size, self.free_space?))
+    }
+
     /// Tells the logs the free space of their disk. Until the first call, space is never short.
     pub(crate) fn set_free_space(&mut self, bytes: ByteCount) {
         self.free_space = Some(bytes);
@@ -98,9 +128,10 @@ impl Entry {
 
     fn short_segment_bytes(&self, free: Option<ByteCount>) -> Option<ByteCount> {
         let own_size = self.size.follows_size.then_some(self.size.sealed.bytes);
-        let limit = self.size_limit().into_iter().chain(own_size).min()?;
+        let limit =
+            size_limit(&self.log.config, self.local_limit).into_iter().chain(own_size).min()?;
         let is_short = free?.0 / FREE_SEGMENTS_MIN < self.log.config.segment_bytes.0;
-        is_short.then(|| self.segment_bytes_for(limit))
+        is_short.then(|| segment_bytes_for(&self.log.config, limit))
     }
 
     /// Whether `retention.bytes` lets the oldest segment go. The claim must be up to date.
@@ -110,22 +141,13 @@ impl Entry {
         u128::from(limit.0) + u128::from(oldest.size.0) <= self.size.claim.used_bytes
     }
 
-    fn size_limit(&self) -> Option<ByteCount> {
-        let config = &self.log.config;
-        let limit = self.local_limit.or(config.retention_bytes)?;
-        (config.cleanup_policy.delete && limit <= LIMIT_MAX).then_some(limit)
-    }
-
-    fn segment_bytes_for(&self, limit: ByteCount) -> ByteCount {
-        let bytes = (limit.0 / SEGMENTS_PER_LIMIT).max(SEGMENT_BYTES_MIN);
-        ByteCount(bytes).min(self.log.config.segment_bytes)
-    }
-
     fn measure_claim(&mut self) -> SpaceClaim {
-        let Some(limit) = self.size_limit() else { return SpaceClaim::default() };
+        let Some(limit) = size_limit(&self.log.config, self.local_limit) else {
+            return SpaceClaim::default();
+        };
         self.size.sealed.update(&self.log);
         let used = self.size.sealed.bytes + self.log.active.size;
-        let segment_bytes = self.segment_bytes_for(limit);
+        let segment_bytes = segment_bytes_for(&self.log.config, limit);
         let largest = segment_bytes.max(self.size.sealed.largest).max(self.log.active.size);
         let bytes_max = u128::from(limit.0 + largest.0);
         let rolls_early = segment_bytes < self.log.config.segment_bytes;
@@ -163,5 +185,25 @@ impl SealedSize {
             let largest = log.sealed.iter().map(|segment| segment.size).max().unwrap_or_default();
             *self = SealedSize { bytes, largest, ..current };
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::Durability;
+
+    #[test]
+    fn a_segment_is_expected_to_roll_when_space_becomes_short() {
+        let unlimited = LogConfig::defaults(Durability::PageCache);
+        let limited = LogConfig { retention_bytes: Some(ByteCount(40 << 20)), ..unlimited.clone() };
+        let expected_mib = |config, free_mib: u64| {
+            let size = ByteCount(1 << 20);
+            expected_segment_bytes(config, None, size, ByteCount(free_mib << 20)).0 >> 20
+        };
+        assert_eq!(expected_mib(&unlimited, 300), 1024);
+        assert_eq!(expected_mib(&limited, 300), 10);
+        assert_eq!(expected_mib(&limited, 2048 + 500), 501);
+        assert_eq!(expected_mib(&limited, 4000), 1024);
     }
 }

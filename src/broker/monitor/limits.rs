@@ -481,10 +481,15 @@ impl fmt::Display for Usage {
             Place::Group(name) => format!("group {:?}", bounded(name)),
             Place::Named(words) => words.clone(),
         };
+        let condition = if [PRODUCER_IDS, SHARD_PRODUCER_IDS].contains(&self.limit) {
+            " unless idle ones can be forgotten"
+        } else {
+            ""
+        };
         write!(
             f,
             "At {}% of a limit: {place} has {used} of {max} {things}, and further ones are refused \
-             at the limit. {remedy}",
+             at the limit{condition}. {remedy}",
             used.saturating_mul(100) / max
         )
     }

@@ -138,6 +138,8 @@ class Backups:
         self.check_history(name, self.restorer.bootstrap)
         self.report.equal(f"{name}: the exit status of its server", self.restorer.stop(), 0)
         lines = self.restorer.log.read_text().splitlines()
+        # The low limit of this topic is deliberate.
+        lines = [line for line in lines if "topic brief: retention.bytes=50000 counts" not in line]
         loud = [it for it in lines if any(word in it for word in ("not clean", "WARN", "ERROR"))]
         self.report.equal(f"{name}: it starts as cleanly stopped, without warnings", loud, [])
 

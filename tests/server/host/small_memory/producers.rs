@@ -107,17 +107,17 @@ fn the_last_writers_of_many_partitions_do_not_fill_a_shard() {
     }
 }
 
-/// All state may take 48 MiB. The producers take 29 MiB, and the connections 22 MiB.
+/// All state may take 48 MiB. The producers take 18 MiB, and the connections 31 MiB.
 #[test]
 fn dead_producers_give_up_their_memory_when_all_state_together_is_at_its_limit() {
     let launch = Launch::new("auto").shards(1).set("uringlog.memory.bytes.max=134217728");
     let broker = launch.with(&["--durability", "page-cache"]).start();
     let mut client = broker.connect();
     client.create("topic", 1, &[]);
-    write_and_die(&mut client, 0, 0..60_000);
+    write_and_die(&mut client, 0, 0..37_000);
     raise_nofile();
     let connect = |_| TcpStream::connect(("127.0.0.1", broker.ports()[0])).expect("it listens");
-    let connections = Vec::from_iter((0..1400).map(connect));
+    let connections = Vec::from_iter((0..2000).map(connect));
     wait::until("some are forgotten", || broker.output().contains(WARNING));
     drop(connections);
 }

@@ -40,6 +40,7 @@ pub use self::completion::Moved;
 pub use self::entries::{DroppedSummary, Summary};
 use self::entries::{Entries, Entry, Listed};
 pub(crate) use self::size_limits::SpaceClaim;
+pub use self::size_limits::expected_segment_bytes;
 pub use self::sync_scheduler::SyncPolicy;
 use self::throttle::Admission;
 pub use self::usage::Usage;
@@ -77,6 +78,8 @@ pub struct Logs {
     throttle: throttle::Throttle,
     /// The sum of all [`Entry::usage`].
     usage: Usage,
+    /// See [`Logs::take_forgotten_producers`].
+    forgotten_producers: Option<usage::ForgottenProducers>,
     /// The sum of the claims in [`Entry::size`].
     space_claim: SpaceClaim,
     /// The logs that had a whole segment beyond their size limit when a timer last visited them.

@@ -277,7 +277,7 @@ fn figures_of_open(partition: &Partition, now: Timestamp) -> Figures {
     let high_watermark = log.cursors().high_watermark;
     let mut segments = log.remote_segments();
     let remote_count = segments.len();
-    for mut segment in log.segments() {
+    for mut segment in log.stored_segments() {
         // If the largest timestamp has not been read yet, the file's modification time serves as
         // an estimate. Retention uses that time for a segment without a timestamp.
         if segment.largest_timestamp == SegmentInfo::UNREAD {

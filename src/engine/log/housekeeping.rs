@@ -284,7 +284,7 @@ impl PartitionLog {
     /// The time at which the oldest local segment will have outlived `retention.ms`.
     pub(crate) fn next_expiry(&self) -> Option<Timestamp> {
         self.config.retention_ms?;
-        let segments = Vec::from_iter(self.segments());
+        let segments = Vec::from_iter(self.stored_segments());
         retention::next_expiry(self.retention_view(&segments), &self.config)
     }
 
@@ -304,8 +304,7 @@ impl PartitionLog {
             return Retained::default();
         }
 
-        let local_segments: Vec<SegmentInfo> =
-            self.segments().map(|segment| self.without_refused(segment)).collect();
+        let local_segments: Vec<SegmentInfo> = self.stored_segments().collect();
         let remote_segments = self.remote_segments();
         // The segments that only the bucket has are the oldest, so they expire first.
         if !remote_segments.is_empty() {

@@ -242,9 +242,10 @@ impl PartitionLog {
         self.state
     }
 
-    /// The total size of all `.log` files, including staged batches.
+    /// The total size of all `.log` files, including staged batches but not refused ones.
     pub fn size(&self) -> ByteCount {
-        ByteCount(self.segments().map(|segment| segment.size.0).sum())
+        let bytes: u64 = self.segments().map(|segment| segment.size.0).sum();
+        ByteCount(bytes - self.refused_bytes().0)
     }
 
     /// Whether the segment with this base lies before the segment of the high watermark. Such a
@@ -286,6 +287,26 @@ impl PartitionLog {
     /// All segments, oldest first; the last one is active.
     pub fn segments(&self) -> impl Iterator<Item = SegmentInfo> + '_ {
         self.segments_from(0)
+    }
+
+    /// Like [`PartitionLog::segments`], but without the batches after the log end. Those have
+    /// failed or may still fail, so no record must be deleted on their account.
+    pub fn stored_segments(&self) -> impl Iterator<Item = SegmentInfo> + '_ {
+        let end = self.boundaries.end();
+        self.segments().map(move |mut segment| {
+            // While the log serves, the staged offsets keep their segment from being deleted.
+            if self.state != LogState::Serving {
+                segment.next_base = segment.next_base.min(end.next);
+            }
+            if end.segment < segment.base {
+                segment.size = ByteCount(0);
+                segment.largest_timestamp = Timestamp::NONE;
+            } else if end.segment == segment.base && end.at.0 < segment.size.0 {
+                segment.size = ByteCount(end.at.0);
+                segment.largest_timestamp = end.largest.timestamp;
+            }
+            segment
+        })
     }
 
     /// Like [`PartitionLog::segments`], but without the first `skipped` sealed segments.
@@ -448,6 +469,20 @@ impl PartitionLog {
         if self.state != LogState::Serving {
             return ByteCount(0);
         }
+        self.bytes_from(segment, at)
+    }
+
+    /// The size of the batches that failed when the log went out of service. Its segments count
+    /// them until it resumes.
+    pub(super) fn refused_bytes(&self) -> ByteCount {
+        if self.state == LogState::Serving {
+            return ByteCount(0);
+        }
+        let end = self.boundaries.end();
+        self.bytes_from(end.segment, end.at)
+    }
+
+    fn bytes_from(&self, segment: Offset, at: Position) -> ByteCount {
         let sealed = self.sealed.iter().rev().take_while(|sealed| segment <= sealed.base);
         let sealed_bytes: u64 = sealed.map(|sealed| sealed.size.0).sum();
         ByteCount((sealed_bytes + self.active.size.0).saturating_sub(at.0))

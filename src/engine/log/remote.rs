@@ -232,7 +232,7 @@ impl PartitionLog {
     pub fn locally_expired_end(&self, retention: LocalRetention, now: Timestamp) -> Offset {
         // An eviction loses no records, so a timestamp in the future must not delay it. A timestamp
         // that is not yet read from the time index also compares as later than `now`.
-        let mut segments: Vec<SegmentInfo> = self.segments().collect();
+        let mut segments: Vec<SegmentInfo> = self.stored_segments().collect();
         for segment in &mut segments {
             if now < segment.largest_timestamp {
                 segment.largest_timestamp = Timestamp::NONE;

@@ -12,7 +12,6 @@ use super::producers::Producers;
 use super::recovery::OpenError;
 use super::recovery::files::Files;
 use super::replication::Replication;
-use super::retention::SegmentInfo;
 use super::segment::{ActiveSegment, Beginning};
 use crate::disk::plan::{Parts, Steps};
 use crate::disk::{Disk, DiskError, Lane, Place, Plan, Step};
@@ -163,18 +162,6 @@ impl PartitionLog {
         self.inherit_mismatches(&old_log);
         self.housekeeping
             .close_deleted(old_log.boundaries.end().segment, old_log.open_files().collect());
-    }
-
-    /// Removes from a segment's description the batches that failed when the log went out of
-    /// service.
-    pub(super) fn without_refused(&self, segment: SegmentInfo) -> SegmentInfo {
-        let end = self.boundaries.end();
-        if self.state == LogState::Serving {
-            return segment;
-        }
-        let next_base = segment.next_base.min(end.next);
-        let size = if segment.base < end.next { segment.size } else { ByteCount(0) };
-        SegmentInfo { next_base, size, ..segment }
     }
 }
 

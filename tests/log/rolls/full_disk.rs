@@ -1,15 +1,15 @@
-//! A log is closed or retired after the disk has filled at any write of a roll.
+//! A log is closed, retired or retained after the disk has filled at any write of a roll.
 
 use std::path::Path;
 
 use uringlog::disk::faults::FaultHook;
 use uringlog::disk::sim::{SimDisk, SimOptions};
 use uringlog::disk::{Disk, Place};
-use uringlog::log::LogState;
-use uringlog::units::ByteCount;
+use uringlog::log::{LocalRetention, LogConfig, LogState};
+use uringlog::units::{ByteCount, Offset};
 
 use super::Roll;
-use crate::support::{KILLED, START, Store};
+use crate::support::{KILLED, START, Store, batch};
 
 /// The event between the failed write and the log's last plan.
 #[derive(Clone, Copy, Debug)]
@@ -86,6 +86,36 @@ fn a_stop_on_a_full_disk_keeps_the_log_end() {
         let (_, report) = opened.expect("there is room");
         assert!(acknowledged_end <= report.log_end, "{roll:?}: {report}");
     });
+}
+
+#[test]
+fn size_limits_count_neither_staged_nor_refused_batches() {
+    for roll in [Roll::BySize, Roll::PageCache] {
+        // The second batch begins a new segment.
+        for (bytes, is_refused) in [(1_000, false), (1_000, true), (3_000, false), (3_000, true)] {
+            let faults = FaultHook::new();
+            let options = SimOptions { faults: Some(faults.clone()), ..SimOptions::default() };
+            let mut store = roll.staged(options);
+            store.settle();
+            let stored = store.log.size();
+            let limit = Some(store.log.segments().last().expect("it has two").size + ByteCount(1));
+            store.log.reconfigure(LogConfig { retention_bytes: limit, ..roll.spec().config });
+
+            store.append(batch(1, bytes, START));
+            if is_refused {
+                faults.fail_write(1, libc::ENOSPC);
+                store.settle();
+                assert!(matches!(store.log.state(), LogState::ReadOnly(_)));
+                assert_eq!(store.log.size(), stored);
+            }
+            let local = LocalRetention { ms: None, bytes: limit };
+            assert_eq!(store.log.locally_expired_end(local, START), Offset(0));
+            assert_eq!(store.log.retain(START).segments, 0, "{roll:?}, {bytes}, {is_refused}");
+
+            store.settle();
+            assert_eq!(store.log.retain(START).segments == 0, is_refused);
+        }
+    }
 }
 
 #[test]

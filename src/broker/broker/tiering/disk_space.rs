@@ -30,8 +30,9 @@ pub(super) fn crowded_end(job: &Job) -> Offset {
     }
     job.look(|log| {
         let Some(second) = log.segments().nth(1) else { return Offset(0) };
-        let step_bytes = (log.size().0 / 4).min(STEP_BYTES_MAX);
-        let kept = ByteCount(log.size().0 - step_bytes);
+        let stored_bytes: u64 = log.stored_segments().map(|segment| segment.size.0).sum();
+        let step_bytes = (stored_bytes / 4).min(STEP_BYTES_MAX);
+        let kept = ByteCount(stored_bytes - step_bytes);
         let end = log.locally_expired_end(LocalRetention { ms: None, bytes: Some(kept) }, now());
         second.base.max(end)
     })

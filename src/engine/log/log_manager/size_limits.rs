@@ -124,13 +124,14 @@ impl Entry {
     fn measure_claim(&mut self) -> SpaceClaim {
         let Some(limit) = self.size_limit() else { return SpaceClaim::default() };
         self.size.sealed.update(&self.log);
-        let used = self.size.sealed.bytes + self.log.active.size;
+        let all_bytes = self.size.sealed.bytes + self.log.active.size;
+        let used = all_bytes.0.saturating_sub(self.log.refused_bytes().0);
         let segment_bytes = self.segment_bytes_for(limit);
         let largest = segment_bytes.max(self.size.sealed.largest).max(self.log.active.size);
         let bytes_max = u128::from(limit.0 + largest.0);
         let rolls_early = segment_bytes < self.log.config.segment_bytes;
         let transition_bytes = if rolls_early { u128::from(limit.0 + segment_bytes.0) } else { 0 };
-        SpaceClaim { used_bytes: used.0.into(), bytes_max, transition_bytes }
+        SpaceClaim { used_bytes: used.into(), bytes_max, transition_bytes }
     }
 }
 

@@ -111,7 +111,7 @@ impl TruncationJob {
     /// Truncates the files and recovers the log, blocking for several syncs. Without a durable
     /// point before the cut, the job reads the batch headers of the segment that is cut. For a cut
     /// below the high watermark, the job copies the part of that segment that is kept. A job
-    /// that has found no space may run again.
+    /// that has lacked space or descriptors may run again.
     ///
     /// # Errors
     /// The disk has failed, or the log is damaged before the cut and has lost more than intended.

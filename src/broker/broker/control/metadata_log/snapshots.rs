@@ -297,7 +297,7 @@ impl Upkeep {
 
         // The two snapshots may be far apart after a kill between the two writes of a pair, or
         // after Kafka has run on the directory.
-        let segments: Vec<_> = self.partition.cell().log().segments().collect();
+        let segments: Vec<_> = self.partition.cell().log().stored_segments().collect();
         let bytes_between: u64 = segments
             .iter()
             .filter(|segment| fallback_end < segment.next_base && segment.next_base <= newest_end)

@@ -115,17 +115,19 @@ pub fn is_symlink(path: impl AsRef<Path>) -> bool {
     symlink_metadata(path).is_ok_and(|metadata| metadata.is_symlink())
 }
 
-/// Replaces a file durably, by way of a temporary file whose name ends in `suffix`.
+/// Replaces a file durably, by way of a temporary file whose name ends in `suffix`. A lack of
+/// descriptors leaves the file as it was.
 pub fn replace(path: &Path, suffix: &str, bytes: &[u8]) -> Result<()> {
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(suffix);
     // A copy of the directory may have left a read-only file or a link under that name.
     let _ = remove_file(&temporary);
+    let directory = open(path.parent().expect("a file has its directory"))?;
     let mut file = create(&temporary)?;
     file.write_all(bytes)?;
     file.sync_all()?;
     rename(&temporary, path)?;
-    sync_directory(path.parent().expect("a file has its directory"))
+    directory.sync_all()
 }
 
 /// Makes the names in a directory durable.

@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::disk::Disk;
 use crate::disk::fs::{self, File};
 use crate::disk::uncached::Uncached;
+use crate::disk::{Disk, DiskError, errors};
 use crate::format::loss_report::{self, Entry, Extent, FILE_NAME, Loss, LossKind};
 use crate::format::names::{FileKind, SegmentFile};
 use crate::log::corrupt_ranges::{Boundary, CorruptRange};
@@ -67,7 +67,22 @@ impl LossReport {
         {
             logger::warn!("{}: {error}; earlier losses are not known", path.display());
         }
+        LossReport::parse(path, bytes)
+    }
 
+    /// Like [`LossReport::load`], but a lack of descriptors is an error.
+    pub(crate) fn try_load(directory: &Path) -> io::Result<LossReport> {
+        let path = directory.join(FILE_NAME);
+        let mut bytes = Vec::new();
+        if let Err(error) = read_report(&path, &mut bytes)
+            && errors::of_io(&error).is_some_and(DiskError::is_shortage)
+        {
+            return Err(error);
+        }
+        Ok(LossReport::parse(path, bytes))
+    }
+
+    fn parse(path: PathBuf, mut bytes: Vec<u8>) -> LossReport {
         let corrected_lines = loss_report::correct(&mut bytes);
         if corrected_lines > 0 {
             logger::warn!(

@@ -62,9 +62,9 @@ type RecordedCut = Option<Result<(), Box<dyn std::error::Error>>>;
 /// Adds to a job what only the caller of a truncation knows.
 type AdjustJob = Box<dyn FnOnce(&mut TruncationJob)>;
 
-/// Runs when a step of a truncation has found no space, and says whether to repeat the step.
-/// Otherwise the log goes offline.
-pub(crate) type MakeRoom = Rc<dyn Fn() -> Pin<Box<dyn Future<Output = bool>>>>;
+/// Runs when a step of a truncation has lacked space or descriptors, and says whether to repeat the
+/// step. Otherwise the log goes offline.
+pub(crate) type MakeRoom = Rc<dyn Fn(DiskError) -> Pin<Box<dyn Future<Output = bool>>>>;
 
 /// A truncation with what its caller adds.
 struct Request {
@@ -75,7 +75,7 @@ struct Request {
 
 impl Request {
     fn new(truncation: Truncation) -> Request {
-        let make_room: MakeRoom = Rc::new(|| Box::pin(async { false }));
+        let make_room: MakeRoom = Rc::new(|_| Box::pin(async { false }));
         Request { truncation, adjust: Box::new(|_| {}), make_room }
     }
 }
@@ -295,23 +295,34 @@ impl Partition {
                 Ok(truncated) => break truncated,
                 Err(error) => error,
             };
-            let lacks_space = matches!(error.cause, Cause::Write { error: DiskError::NoSpace, .. });
-            if !lacks_space || !make_room().await {
+            let may_repeat = match error.cause {
+                Cause::Write { error, .. } => error.is_shortage() && make_room(error).await,
+                _ => false,
+            };
+            if !may_repeat {
                 return Err(OfflineReason { cause: error.cause, message: error.to_string() });
             }
         };
 
+        while let Err(error) = self.move_in(&truncated).await {
+            if !error.is_shortage() || !make_room(error).await {
+                return Err(OfflineReason::from_disk_error("opening its last segment", error));
+            }
+        }
+        Ok(truncated)
+    }
+
+    /// Opens the files of a truncated log on the shard's disk, either all or none.
+    async fn move_in(&self, truncated: &TruncatedLog) -> Result<(), DiskError> {
         let Finished { plan, result } = self.core.run(truncated.log.move_in()).await;
-        let Err(StepFailure { step: failed_step, error, .. }) = result else {
-            return Ok(truncated);
-        };
+        let Err(StepFailure { step: failed_step, error, .. }) = result else { return Ok(()) };
 
         // Close the files that the steps before the failure have opened.
         if 0 < failed_step {
             let closes = left_open(&plan.steps[..failed_step]);
             self.core.run(Plan { tag: plan.tag, steps: closes }).await;
         }
-        Err(OfflineReason::from_disk_error("opening its last segment", error))
+        Err(error)
     }
 
     /// Updates the durable points and checkpoints. One from before the cut would mark the removed
@@ -336,8 +347,11 @@ impl Partition {
 
     async fn update_root_files(&self, name: PartitionName, make_room: &MakeRoom) -> RecordedCut {
         while let Err(error) = self.core.void_points(name).await {
-            let lacks_space = matches!(error, OpenError::Disk { error: DiskError::NoSpace, .. });
-            if !lacks_space || !make_room().await {
+            let may_repeat = match error {
+                OpenError::Disk { error, .. } => error.is_shortage() && make_room(error).await,
+                _ => false,
+            };
+            if !may_repeat {
                 return Some(Err(format!("writing durable-points: {error}").into()));
             }
         }

@@ -2,9 +2,9 @@
 //! may leave any of them. So a cut is first noted in the log's config, and whoever opens a log with
 //! such a note completes the cut. No append is stored before the note is gone.
 //!
-//! A lack of room refuses a cut only before the note. After it, a step that finds no space borrows
-//! from the reserve. If that has no more, the cut *stalls*: its caller has its result, and the log
-//! answers with `DiskFull` until the step succeeds.
+//! A lack of space or descriptors refuses a cut only before the note. After it, a step that finds
+//! no space borrows from the reserve. If that has no more, or the step lacks descriptors, the cut
+//! *stalls*: its caller has its result, and the log's calls fail until the step succeeds.
 
 use std::cell::RefCell;
 use std::io;
@@ -17,14 +17,14 @@ use std::time::Duration;
 use super::Error;
 use super::open_log::OpenLog;
 use super::shard::Shard;
-use crate::disk::fs;
 use crate::disk::plain::PlainDisk;
 use crate::disk::reserve::{Loan, Need};
+use crate::disk::{DiskError, fs};
 use crate::format::journal::PartitionName;
 use crate::format::store::{CONFIG_NAME, Cut, StoredConfig};
 use crate::format::{clean_shutdown, loss_report, stored};
 use crate::log::recovery::truncate_files;
-use crate::log::{AppendError, Truncation};
+use crate::log::{AppendError, LogState, Truncation};
 use crate::shard::durable_points::DurablePoints;
 use crate::shard::engine::on;
 use crate::shard::losses::LossReport;
@@ -91,8 +91,9 @@ impl OpenLog {
         let loan = Rc::new(RefCell::new(shard.reserve.loan(Need::Freeing, "a cut of a log")));
         self.sync_files(&loan).await?;
         let noted = self.store(shard, move |config| config.extras.cut = Some(cut)).await;
-        let config = self.config.clone();
-        if noted.is_err() && on(&shard.openers, move || config.is_as_on_disk()).await {
+        if let Err(error) = &noted
+            && self.is_config_unchanged(shard, error).await
+        {
             return noted;
         }
 
@@ -106,6 +107,7 @@ impl OpenLog {
         let result = result.map_err(|error| {
             Error::Io(format!("the log is offline until the store is opened again: {error}"))
         });
+        self.is_cut_stalled.set(false);
         self.failure.replace(result.clone().err());
         self.size.forget_start();
         self.refresh().await;
@@ -123,9 +125,19 @@ impl OpenLog {
     }
 
     pub async fn until_cut_stalls(&self) {
-        while !matches!(*self.failure.borrow(), Some(Error::DiskFull(_))) {
+        while !self.is_cut_stalled.get() {
             self.cut_changed.notified().await;
         }
+    }
+
+    /// Whether a write of the config that has failed with this error has left the file as it was.
+    async fn is_config_unchanged(&self, shard: &Shard, error: &Error) -> bool {
+        // Such a write ends before its rename, and the file could not be read now.
+        if matches!(error.shortage(), Some(DiskError::TooManyFiles(_))) {
+            return true;
+        }
+        let config = self.config.clone();
+        on(&shard.openers, move || config.is_as_on_disk()).await
     }
 
     /// Brings the log into service, with all its records synced in its own files.
@@ -138,9 +150,13 @@ impl OpenLog {
         Ok(())
     }
 
-    /// Runs when a step of a noted cut has found no space. Returns whether to try the step again.
-    async fn make_room(&self, cut: Cut, loan: &RefCell<Loan>) -> bool {
-        if loan.borrow_mut().extend() {
+    /// Runs when a step of a noted cut has met a shortage. Returns whether to try the step again.
+    async fn make_room(&self, cut: Cut, loan: &RefCell<Loan>, shortage: DiskError) -> bool {
+        if matches!(self.partition.state(), LogState::Offline(_)) {
+            return false;
+        }
+        let lacks_space = shortage == DiskError::NoSpace;
+        if lacks_space && loan.borrow_mut().extend() {
             return true;
         }
         if self.is_being_deleted.get() || self.handle.queue().is_closed() {
@@ -149,13 +165,19 @@ impl OpenLog {
         if let Cut::Restart(offset) = cut {
             self.handle.publish(offset..offset, 0);
         }
-        self.failure.replace(Some(Error::DiskFull("a cut of the log waits for room".to_owned())));
+        let failure = if lacks_space {
+            Error::DiskFull("a cut of the log waits for room".to_owned())
+        } else {
+            Error::Io(format!("a cut of the log waits for descriptors: {shortage}"))
+        };
+        self.failure.replace(Some(failure));
+        self.is_cut_stalled.set(true);
         self.cut_changed.notify_waiters();
         tokio::time::sleep(STALL_PAUSE).await;
         true
     }
 
-    /// Repeats a step of a noted cut for as long as it lacks room.
+    /// Repeats a step of a noted cut for as long as it lacks space or descriptors.
     async fn with_room<T>(
         &self,
         cut: Cut,
@@ -164,7 +186,10 @@ impl OpenLog {
     ) -> Result<T, Error> {
         loop {
             let result = step().await;
-            if !matches!(result, Err(Error::DiskFull(_))) || !self.make_room(cut, loan).await {
+            let Some(shortage) = result.as_ref().err().and_then(Error::shortage) else {
+                return result;
+            };
+            if !self.make_room(cut, loan, shortage).await {
                 return result;
             }
         }
@@ -197,9 +222,9 @@ impl OpenLog {
         loan: &Rc<RefCell<Loan>>,
     ) -> Result<(), Error> {
         let borrower = (self.clone(), loan.clone());
-        let make_room: MakeRoom = Rc::new(move || {
+        let make_room: MakeRoom = Rc::new(move |shortage| {
             let (log, loan) = borrower.clone();
-            Box::pin(async move { log.make_room(cut, &loan).await })
+            Box::pin(async move { log.make_room(cut, &loan, shortage).await })
         });
         let truncate = async || {
             self.sync_files(loan).await?;
@@ -218,9 +243,12 @@ impl OpenLog {
         let cell = &self.partition.cell;
         self.partition.core.change(cell, |log| log.become_leader(log.leader_epoch(), now()));
 
-        let folder = cell.directory.clone();
-        let forgotten = on(&shard.openers, move || forget_losses(&folder, cut)).await;
-        forgotten.map_err(|error| Error::from_file(&cell.directory, &error))?;
+        let forget = async || {
+            let folder = cell.directory.clone();
+            let forgotten = on(&shard.openers, move || forget_losses(&folder, cut)).await;
+            forgotten.map_err(|error| Error::from_file(&cell.directory, &error))
+        };
+        self.with_room(cut, loan, forget).await?;
         self.with_room(cut, loan, async || self.store(shard, StoredConfig::end_cut).await).await
     }
 }
@@ -260,15 +288,17 @@ pub fn complete_cut(
 /// Removes a report of losses beyond the cut, for which the next opening would skip offsets.
 /// Earlier losses are found again, because every gap in such a log is one.
 fn forget_losses(folder: &Path, cut: Cut) -> io::Result<()> {
-    if Some(cut.end()) < LossReport::load(folder).furthest_offset() {
+    if Some(cut.end()) < LossReport::try_load(folder)?.furthest_offset() {
         remove(folder, loss_report::FILE_NAME)?;
     }
     Ok(())
 }
 
 fn remove(folder: &Path, name: &str) -> io::Result<()> {
+    // A lack of descriptors must not come between the removal and its sync.
+    let directory = fs::open(folder)?;
     match fs::remove_file(folder.join(name)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => removed.and_then(|()| fs::sync_directory(folder)),
+        removed => removed.and_then(|()| directory.sync_all()),
     }
 }

@@ -182,6 +182,16 @@ impl Error {
         }
     }
 
+    /// The cause of the failure, if space or descriptors have run out.
+    pub(super) fn shortage(&self) -> Option<DiskError> {
+        let (Error::Io(message) | Error::DiskFull(message)) = self else { return None };
+        // A log that lacks descriptors refuses calls with `DiskFull` too.
+        match errors::of_message(message) {
+            Some(cause) if cause.is_shortage() => Some(cause),
+            _ => matches!(self, Error::DiskFull(_)).then_some(DiskError::NoSpace),
+        }
+    }
+
     /// Makes an I/O failure of a message that ends with its cause.
     pub(super) fn from_message(message: String) -> Error {
         match errors::of_message(&message) {

@@ -50,7 +50,8 @@ pub(super) struct OpenLog {
     /// Whether a cut is changing the files, and the signal that this has begun, stalled or ended.
     pub is_being_cut: Cell<bool>,
     pub cut_changed: Notify,
-    /// The error of all calls while a cut waits for room, or only the next opening can complete it.
+    pub is_cut_stalled: Cell<bool>,
+    /// The error of all calls while a cut is stalled, or only the next opening can complete it.
     pub failure: RefCell<Option<Error>>,
 }
 
@@ -86,6 +87,7 @@ impl OpenLog {
             compacted_for_room: Cell::new(None),
             is_being_cut: Cell::new(false),
             cut_changed: Notify::new(),
+            is_cut_stalled: Cell::new(false),
             failure: RefCell::default(),
         }
     }

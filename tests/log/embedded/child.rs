@@ -37,6 +37,7 @@ pub enum Role {
     Fork,
     Panic,
     FewDescriptors,
+    CutWithoutDescriptors,
     LittleLockedMemory,
 }
 
@@ -183,6 +184,7 @@ fn carry_out(task: Task) {
         Role::Fork => forks::run(&task),
         Role::Panic => panics::run(&task),
         Role::FewDescriptors => shortages::keep_to_descriptors(&task),
+        Role::CutWithoutDescriptors => shortages::cut_without_descriptors(&task),
         Role::LittleLockedMemory => shortages::keep_to_locked_memory(&task),
     }
 }

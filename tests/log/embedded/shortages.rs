@@ -1,11 +1,15 @@
 //! A store keeps to its share of the descriptors and of the locked memory, from opening to close.
+//! A cut outlasts a moment without descriptors.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::process::Command;
+use std::thread;
+use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use uringlog::{Log, LogOptions, Record, Store, StoreOptions};
+use uringlog::disk::faults::FaultHook;
+use uringlog::{Error, Log, LogOptions, Record, Store, StoreOptions};
 
 use super::child::{self, Role, Task};
 use super::guest::status_bytes;
@@ -16,6 +20,11 @@ const LOGS: usize = 150;
 #[test]
 fn a_store_needs_only_a_quarter_of_the_descriptors() {
     child::run_on_both_engines(Role::FewDescriptors);
+}
+
+#[test]
+fn a_cut_without_descriptors_changes_nothing_or_finishes_later() {
+    child::run_on_both_engines(Role::CutWithoutDescriptors);
 }
 
 #[test]
@@ -45,9 +54,7 @@ pub fn keep_to_descriptors(task: &Task) {
     // The copy of this file may be newer than the copies of the segments.
     let _ = fs::remove_file(task.directory.join("durable-points"));
 
-    let limit = Rlimit { current: Some(DESCRIPTORS), ..getrlimit(Resource::Nofile) };
-    setrlimit(Resource::Nofile, limit).expect("a lower limit");
-    let mut taken: Vec<_> = std::iter::from_fn(|| File::open("/dev/null").ok()).collect();
+    let mut taken = take_descriptors();
     taken.truncate(taken.len() - DESCRIPTORS as usize / 4);
 
     for _ in 0..2 {
@@ -61,6 +68,74 @@ pub fn keep_to_descriptors(task: &Task) {
         }
         store.close().wait().expect("the store closes");
     }
+}
+
+pub fn cut_without_descriptors(task: &Task) {
+    let faults = FaultHook::new();
+    let options = StoreOptions::new().faults(faults.clone());
+    let store = Store::open_with(&task.directory, options).wait().expect("the store opens");
+    let options = LogOptions::new().truncatable(true).segment_bytes(1 << 20);
+    let log = store.create("log", options).wait().expect("it is created");
+    let mut ids = Vec::new();
+    let mut outcomes = Vec::new();
+
+    for (round, free) in (0..).zip([0, 0, 1, 1, 2, 2, 3, 3, 4, 4]) {
+        for _ in 0..4 {
+            log.append(Record::from(vec![round; 300_000])).wait().expect("it is stored");
+            ids.push(round);
+        }
+        let restarts = round % 2 == 1;
+        let end = log.end() - 3;
+        let mut taken = take_descriptors();
+        taken.truncate(taken.len() - free);
+        let result = if restarts { log.restart_at(end) } else { log.truncate(end) }.wait();
+        drop(taken);
+        match &result {
+            Ok(()) => ids.truncate(if restarts { 0 } else { ids.len() - 3 }),
+            Err(error) => assert!(error.to_string().to_lowercase().contains("too many open files")),
+        }
+        outcomes.push(result.is_ok());
+        check_in_service(&log, &mut ids);
+    }
+    assert!(outcomes.contains(&true) && outcomes.contains(&false), "{outcomes:?}");
+
+    // The descriptors run out at one of the cut's syncs, after its note is durable.
+    for passed_syncs in 0..6 {
+        let end = log.end();
+        log.append(Record::new([99])).wait().expect("it is stored");
+        faults.delay_syncs(1, Duration::from_millis(10));
+        let cut = log.truncate(end);
+        child::wait_until("the note", || log.end() == end);
+        thread::sleep(passed_syncs * Duration::from_millis(10));
+        let taken = take_descriptors();
+        faults.end_delays();
+        assert_eq!(cut.wait(), Ok(()));
+        drop(taken);
+        check_in_service(&log, &mut ids);
+    }
+
+    store.close().wait().expect("the store closes");
+    let store = task.open_store();
+    check_in_service(&store.log("log").wait().expect("it is there"), &mut ids);
+}
+
+/// Waits until the log takes an append, and compares the first byte of each record with `ids`.
+fn check_in_service(log: &Log, ids: &mut Vec<u8>) {
+    child::wait_until("an append", || match log.append(Record::new([100])).wait() {
+        Ok(_) => true,
+        Err(Error::Io(message)) if message.contains("offline") => panic!("{message}"),
+        Err(_) => false,
+    });
+    ids.push(100);
+    let records = log.range(..).blocking().map(|record| record.expect("it is readable"));
+    assert_eq!(Vec::from_iter(records.map(|record| record.value.expect("a value")[0])), *ids);
+}
+
+/// Lowers the limit on descriptors, and takes all that are left.
+fn take_descriptors() -> Vec<File> {
+    let limit = Rlimit { current: Some(DESCRIPTORS), ..getrlimit(Resource::Nofile) };
+    setrlimit(Resource::Nofile, limit).expect("a lower limit");
+    std::iter::from_fn(|| File::open("/dev/null").ok()).collect()
 }
 
 pub fn keep_to_locked_memory(task: &Task) {

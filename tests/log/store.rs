@@ -8,6 +8,7 @@ mod limits;
 mod losses;
 mod management;
 mod reads;
+mod resumptions;
 
 use std::path::Path;
 

@@ -40,8 +40,10 @@ pub struct Tail {
     cuts: u64,
     /// Whether the stream moves on with the log's start, which it does until its first item.
     seeks_start: bool,
-    /// The first item, if a cut has undercut the reader since its last stream.
-    missed_cut: Option<Error>,
+    /// Whether the stream has yet to look for the note of an earlier one.
+    may_resume: bool,
+    /// Whether the reader has got a record, from this stream or from one that it resumes.
+    has_records: bool,
     resumptions: Arc<Resumptions>,
 }
 
@@ -56,12 +58,10 @@ impl Tail {
     /// A stream with an `end` does not go beyond the log's present end either.
     pub(super) fn new(log: &Log, beginning: Beginning, end: Option<u64>) -> Tail {
         let cuts = log.cuts().count();
-        let (from, known_cuts) = match beginning {
-            Beginning::At(from) => (from, log.resumptions().take(from, end.is_some())),
-            Beginning::Start => (log.start(), None),
+        let from = match beginning {
+            Beginning::At(from) => from,
+            Beginning::Start => log.start(),
         };
-        let lowest_cut = known_cuts.and_then(|count| log.cuts().lowest_since(count));
-        let missed_cut = lowest_cut.filter(|end| *end < from);
         // A range that begins beyond the log's end keeps one offset, whose read fails.
         let log_end = log.end();
         let is_beyond_log = log_end < from && beginning != Beginning::Start;
@@ -76,7 +76,8 @@ impl Tail {
             follows_batch: false,
             cuts,
             seeks_start: beginning == Beginning::Start,
-            missed_cut: missed_cut.map(|end| Error::Truncated { offset: from, end }),
+            may_resume: beginning != Beginning::Start,
+            has_records: false,
             resumptions: log.resumptions().clone(),
         };
         tail.begin_read();
@@ -96,7 +97,7 @@ impl Tail {
             match Pin::new(&mut self).poll_next(&mut Context::from_waker(Waker::noop())) {
                 Poll::Ready(item) => item,
                 Poll::Pending if self.log.liveness().threads.is_current() => {
-                    self.stop();
+                    self.fail(&Error::WouldDeadlock);
                     Some(Err(Error::WouldDeadlock))
                 }
                 Poll::Pending => block_on(self.next()),
@@ -134,11 +135,6 @@ impl Tail {
         self.pending_read = None;
     }
 
-    fn stop(&mut self) {
-        self.move_to(0);
-        self.end = Some(0);
-    }
-
     /// Ends the stream, and notes where its reader should go on.
     fn fail(&mut self, error: &Error) {
         let next_offset = self.chunk.next_offset;
@@ -147,11 +143,37 @@ impl Tail {
             Error::Overtaken { start, .. } => *start,
             _ => next_offset,
         };
-        // No other log has cuts, so no other reader needs to hear of them.
-        if self.log.liveness().check().is_ok() && self.log.options().is_truncatable {
+        // This error tells a follower to discard records, so it counts as having some.
+        let is_follower = self.end.is_none();
+        self.has_records |= is_follower && matches!(error, Error::Truncated { .. });
+        self.leave_note(offset);
+        self.move_to(0);
+        self.end = Some(0);
+    }
+
+    /// Lets the stream that resumes at this offset report the cuts that this one has not seen.
+    fn leave_note(&self, offset: u64) {
+        // Only a truncatable log has cuts, and only a reader with records needs to hear of them.
+        let is_open = self.log.liveness().check().is_ok();
+        if self.has_records && is_open && self.log.options().is_truncatable {
             self.resumptions.add(offset, self.cuts, self.end.is_some());
         }
-        self.stop();
+    }
+
+    /// Takes the note of the reader's last stream, and fails if a later cut has undercut it.
+    /// This waits for the first poll, because `tail = log.follow(next)` drops the old stream last.
+    fn resume(&mut self) -> Result<(), Error> {
+        let offset = self.chunk.next_offset;
+        // In a forked child, a thread of the parent may hold the locks.
+        if !std::mem::take(&mut self.may_resume) || !self.log.liveness().process.is_current() {
+            return Ok(());
+        }
+        let Some(resumed) = self.resumptions.take(offset, self.end.is_some(), self.log.cuts())
+        else {
+            return Ok(());
+        };
+        self.has_records = true;
+        resumed.missed_cut.map_or(Ok(()), |end| Err(Error::Truncated { offset, end }))
     }
 
     /// Takes new cuts into account, and returns whether there were any.
@@ -176,9 +198,7 @@ impl Tail {
         &mut self,
         context: &mut Context<'_>,
     ) -> Poll<Result<Option<StoredRecord>, Error>> {
-        if let Some(error) = self.missed_cut.take() {
-            return Poll::Ready(Err(error));
-        }
+        self.resume()?;
         while !self.is_beyond_end(self.chunk.next_offset) {
             self.follow_cuts()?;
             match self.chunk.next() {
@@ -221,7 +241,10 @@ impl Stream for Tail {
         let item = ready!(self.poll_record(context));
         self.seeks_start = false;
         let error = match item {
-            Ok(record) => return Poll::Ready(record.map(Ok)),
+            Ok(record) => {
+                self.has_records |= record.is_some();
+                return Poll::Ready(record.map(Ok));
+            }
             Err(error) => error,
         };
         let has_had_all = self.chunk.next_offset == self.log.end();
@@ -232,6 +255,15 @@ impl Stream for Tail {
         }
         let is_orderly_end = error == Error::Closed && has_had_all;
         Poll::Ready((!is_orderly_end).then_some(Err(error)))
+    }
+}
+
+impl Drop for Tail {
+    fn drop(&mut self) {
+        // A range has an end, and so has a stream that has failed and left its note.
+        if self.end.is_none() {
+            self.leave_note(self.chunk.next_offset);
+        }
     }
 }
 

@@ -21,6 +21,11 @@ impl Follower {
         Follower { tail: Some(log.follow(next)), log, next, records: BTreeMap::new() }
     }
 
+    /// Drops the stream, as a timeout would. The next step resumes.
+    pub fn pause(&mut self) {
+        self.tail = None;
+    }
+
     /// Takes the records that are ready, up to the first error.
     pub fn step(&mut self) {
         let tail = self.tail.get_or_insert_with(|| self.log.follow(self.next));

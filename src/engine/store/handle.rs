@@ -84,7 +84,7 @@ impl Store {
     /// [`Error::AlreadyExists`], [`Error::InvalidName`], [`Error::InvalidOption`].
     pub fn create(&self, name: impl AsRef<str>, options: LogOptions) -> Pending<Log> {
         let name = name.as_ref().to_owned();
-        self.0.control.run(move |catalog| catalog.create(&name, options))
+        self.0.control.change_logs(move |catalog| catalog.create(&name, options))
     }
 
     /// Returns a log, and creates it first if needed. A log that exists keeps its stored options;
@@ -94,7 +94,7 @@ impl Store {
     /// [`Error::InvalidName`], [`Error::InvalidOption`], and those of [`Store::log`].
     pub fn open_or_create(&self, name: impl AsRef<str>, options: LogOptions) -> Pending<Log> {
         let name = name.as_ref().to_owned();
-        self.0.control.run(move |catalog| catalog.open_or_create(&name, options))
+        self.0.control.change_logs(move |catalog| catalog.open_or_create(&name, options))
     }
 
     /// Deletes a log and its files, durably. Its handles fail with [`Error::NotFound`] from then
@@ -104,7 +104,7 @@ impl Store {
     /// [`Error::NotFound`].
     pub fn delete(&self, name: impl AsRef<str>) -> Pending<()> {
         let name = name.as_ref().to_owned();
-        self.0.control.run(move |catalog| catalog.delete(&name))
+        self.0.control.change_logs(move |catalog| catalog.delete(&name))
     }
 
     /// Finishes the appends in flight, completes the files and unlocks the directory. Later calls
@@ -112,9 +112,9 @@ impl Store {
     ///
     /// # Errors
     /// [`Error::Io`] or [`Error::DiskFull`] if a file could not be completed, and
-    /// [`Error::Poisoned`]; the next opening then recovers the store. The error of a call whose
-    /// result was dropped, unless a [flush](Log::flush) has reported it. The directory is unlocked
-    /// all the same.
+    /// [`Error::Poisoned`]; the next opening then recovers the store. The error of a change to
+    /// the store or to a log whose result was dropped, unless a [flush](Log::flush) has reported
+    /// it. The directory is unlocked all the same.
     pub fn close(&self) -> Pending<()> {
         self.0.control.close().with_guard(self.clone())
     }

@@ -62,7 +62,7 @@ impl Ledger {
         }
     }
 
-    fn next_number(&self) -> u64 {
+    pub fn next_number(&self) -> u64 {
         self.next_number.fetch_add(1, Ordering::SeqCst)
     }
 

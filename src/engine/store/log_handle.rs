@@ -31,7 +31,8 @@ pub struct Log {
     shared: Arc<Shared>,
     /// The number of the log's dropped calls that had failed when this handle was made.
     earlier_failures: u64,
-    /// The number of such failures that this handle need not report, from its first flush on.
+    /// The number of such failures that this handle reports only if no other has, from its first
+    /// flush on.
     watermark: OnceLock<Arc<AtomicU64>>,
     resumptions: OnceLock<Arc<Resumptions>>,
 }
@@ -48,6 +49,8 @@ struct Shared {
     size: AtomicU64,
     options: Mutex<LogOptions>,
     ledger: Ledger,
+    /// The number of calls of [`Log::configure`] that the control thread has yet to finish.
+    running_configures: AtomicU64,
     backlog: backlog::Part,
     cuts: CutHistory,
 }
@@ -116,9 +119,10 @@ impl Log {
     /// Waits until all earlier appends are durable, with [`PageCache`](crate::Durability) too.
     ///
     /// # Errors
-    /// The error of an earlier append, cut or deletion on any handle of this log, if its result was
-    /// dropped and it has failed since this handle was made. Once you have received that error, the
-    /// handle's next flush does not repeat it. [`Error::Io`] if the log is offline.
+    /// The error of an earlier append, cut, [`Log::delete_before`] or [`Log::configure`] on any
+    /// handle of this log, if its result was dropped. Each handle that existed at the time of the
+    /// failure returns the error once. A newer handle returns it only if no flush has done so yet.
+    /// [`Error::Io`] if the log is offline.
     pub fn flush(&self) -> Pending<()> {
         self.change(Change::Flush)
     }
@@ -160,8 +164,11 @@ impl Log {
 
     /// Streams the records from the offset `from` on, and waits at the end for more.
     ///
-    /// After [`Error::Truncated`] or [`Error::Overtaken`], call this on the same handle with the
-    /// error's `end` or `start`. The new stream then also reports the cuts in between.
+    /// If a stream has returned records and then fails or is dropped, call this on the same handle
+    /// with the next offset, or with the error's `end` or `start`. The new stream begins with
+    /// [`Error::Truncated`] if a cut has meanwhile removed records before that offset.
+    ///
+    /// A handle tells its followers apart only by their offsets, so give each a clone of its own.
     pub fn follow(&self, from: u64) -> Tail {
         Tail::new(self, Beginning::At(from), None)
     }
@@ -198,8 +205,9 @@ impl Log {
     ///
     /// # Errors
     /// [`Error::InsideBatch`], [`Error::Overtaken`], [`Error::BeyondEnd`], [`Error::DiskFull`], and
-    /// [`Error::Damaged`] for the record before the cut change nothing. After [`Error::Io`], the
-    /// next opening has the whole cut or none of it.
+    /// [`Error::Damaged`] for the record before the cut change nothing. Neither does an
+    /// [`Error::Io`] for a lack of file descriptors. After any other, the next opening has the
+    /// whole cut or none of it.
     pub fn truncate(&self, offset: u64) -> Pending<()> {
         self.change(Change::Cut(Cut::Truncate(Offset(offset))))
     }
@@ -218,8 +226,22 @@ impl Log {
     /// # Errors
     /// [`Error::InvalidOption`].
     pub fn configure(&self, options: LogOptions) -> Pending<()> {
+        if let Err(error) = self.liveness().check() {
+            return Pending::failed(error);
+        }
         let log = self.clone();
-        self.shared.control.run(move |catalog| catalog.configure(&log, options))
+        let number = self.ledger().next_number();
+        let failed_log = self.clone();
+        let note_unseen = Arc::new(move |error| failed_log.ledger().unseen.add(number, error));
+
+        let control = &self.shared.control;
+        self.shared.running_configures.fetch_add(1, Ordering::SeqCst);
+        let pending = control.change(note_unseen, move |catalog| catalog.configure(&log, options));
+        let shared = self.shared.clone();
+        control.post(move |_| {
+            shared.running_configures.fetch_sub(1, Ordering::SeqCst);
+        });
+        pending
     }
 }
 
@@ -242,6 +264,7 @@ impl Log {
             size: AtomicU64::new(0),
             options: Mutex::new(options),
             ledger: Ledger::default(),
+            running_configures: AtomicU64::new(0),
             backlog: backlog::Part::default(),
             cuts: CutHistory::default(),
         }))
@@ -305,7 +328,15 @@ impl Log {
             }
             Change::DeleteBefore(_) | Change::Cut(_) => Ticket::new(self, 0),
         };
-        self.shared.queue.write(Write::Change(change, ticket));
+        let write = Write::Change(change, ticket);
+        let is_configuring = 0 < self.shared.running_configures.load(Ordering::SeqCst);
+        if is_configuring && matches!(change, Change::Flush) {
+            // The flush needs the result of the `configure`, and no shard may wait for that.
+            let queue = self.shared.queue.clone();
+            self.shared.control.post(move |_| queue.write(write));
+        } else {
+            self.shared.queue.write(write);
+        }
         pending
     }
 

@@ -10,6 +10,7 @@ use tokio::sync::oneshot;
 use super::Error;
 use super::ledger::Receipt;
 use super::liveness::Liveness;
+use super::unseen::NoteUnseen;
 use crate::disk::thread_group::{self, GroupId};
 use crate::sys::process::Process;
 use crate::tasks;
@@ -37,6 +38,8 @@ pub struct Pending<T> {
     guard: Option<Box<dyn Send + Sync>>,
     /// A write has this until the caller has received its result.
     receipt: Option<Receipt>,
+    /// A change to the catalog has this in place of a receipt.
+    note_unseen: Option<NoteUnseen>,
 }
 
 impl<T> Pending<T> {
@@ -52,6 +55,7 @@ impl<T> Pending<T> {
             threads,
             guard: None,
             receipt: None,
+            note_unseen: None,
         };
         (Reply { sender: Some(sender) }, pending)
     }
@@ -69,6 +73,11 @@ impl<T> Pending<T> {
 
     pub(super) fn with_receipt(mut self, receipt: Receipt) -> Pending<T> {
         self.receipt = Some(receipt);
+        self
+    }
+
+    pub(super) fn with_note_unseen(mut self, note_unseen: NoteUnseen) -> Pending<T> {
+        self.note_unseen = Some(note_unseen);
         self
     }
 
@@ -105,6 +114,7 @@ impl<T> Future for Pending<T> {
         let result =
             ready!(Pin::new(receiver).poll(context)).expect("a reply always sends a result");
         self.guard = None;
+        self.note_unseen = None;
         if let Some(receipt) = self.receipt.take()
             && result.is_err()
         {
@@ -127,6 +137,13 @@ impl<T> Drop for Pending<T> {
             std::mem::forget(self.result.take());
             std::mem::forget(self.guard.take());
             std::mem::forget(self.receipt.take());
+            std::mem::forget(self.note_unseen.take());
+        }
+        if let (Some(note_unseen), Some(receiver)) = (&self.note_unseen, &mut self.result) {
+            receiver.close();
+            if let Ok(Err(error)) = receiver.try_recv() {
+                note_unseen(error);
+            }
         }
         if let (Some(receipt), Some(receiver)) = (&self.receipt, &mut self.result) {
             receiver.close();

@@ -1,8 +1,10 @@
-//! The failures of a log's calls whose results were dropped.
+//! The failures of calls whose results were dropped. Each log keeps those of its own calls, and the
+//! store keeps those of creations and deletions.
 //!
 //! The log counts these failures, and each handle knows the count up to which its flushes have
-//! reported them. A report counts only once the caller has received it. A flush says nothing about
-//! later calls, so their failures are counted only after it.
+//! reported them. A flush reports the failures beyond that count, and all that were reported to
+//! nobody. A report counts only once the caller has received it. A flush says nothing about later
+//! calls, so their failures are counted only after it.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -35,6 +37,9 @@ struct RunningFlush {
     later: Option<(u64, Error)>,
 }
 
+/// Records the failure of a call to the control thread, if its result was dropped.
+pub(super) type NoteUnseen = Arc<dyn Fn(Error) + Send + Sync>;
+
 /// The failures that one flush reports.
 pub(super) struct Report {
     /// The count up to which the flush's handle has reported.
@@ -57,8 +62,9 @@ impl Unseen {
     }
 
     pub fn begin_flush(&self, number: u64, watermark: Arc<AtomicU64>) -> Report {
-        self.lock().flushes.push(RunningFlush { number, later: None });
-        let from = watermark.load(Ordering::SeqCst);
+        let mut state = self.lock();
+        state.flushes.push(RunningFlush { number, later: None });
+        let from = watermark.load(Ordering::SeqCst).min(state.reported);
         Report { watermark, from, to: AtomicU64::new(from) }
     }
 
@@ -88,9 +94,7 @@ impl Unseen {
         let to = report.to.load(Ordering::SeqCst);
         report.watermark.fetch_max(to, Ordering::SeqCst);
         let mut state = self.lock();
-        if report.from <= state.reported {
-            state.reported = state.reported.max(to);
-        }
+        state.reported = state.reported.max(to);
     }
 
     /// Fails if a failure was reported to nobody.

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::task::{Context, Wake, Waker};
 
 use uringlog::disk::faults::FaultHook;
-use uringlog::{Error, Pending, StoreOptions};
+use uringlog::{Durability, Error, Pending, StoreOptions};
 
 use super::*;
 
@@ -46,6 +46,103 @@ fn each_handle_reports_once_what_has_failed_since_it_was_made() {
 }
 
 #[test]
+fn a_new_handle_reports_what_nobody_has_heard_of_and_takes_it_from_no_other() {
+    let directory = directory();
+    let store = open(directory.path());
+    let writer = create(&store, "log", LogOptions::new());
+    for _ in 0..2 {
+        fail_unseen(&writer);
+        drop(writer.clone().flush());
+        let later = store.log("log").wait().expect("it is there");
+        assert!(is_invalid(later.flush().wait()));
+        assert_eq!(later.flush().wait(), Ok(()));
+        assert_eq!(writer.clone().flush().wait(), Ok(()));
+    }
+    assert!(is_invalid(writer.flush().wait()));
+    assert_eq!(writer.flush().wait(), Ok(()));
+    assert_eq!(store.close().wait(), Ok(()));
+}
+
+#[test]
+fn a_flush_waits_for_a_dropped_configure_and_reports_its_failure() {
+    let directory = directory();
+    let (store, faults) = open_with_faults(directory.path());
+    let log = create(&store, "log", LogOptions::new());
+    let invalid = LogOptions::new().truncatable(true);
+
+    // The control thread is held up in a creation, until a read has passed the flush.
+    faults.hold_syncs();
+    let creation = store.create("other", LogOptions::new());
+    let earlier = log.flush();
+    drop(log.configure(invalid.clone()));
+    let flush = log.flush();
+    log.last().wait().expect("it needs no sync");
+    faults.release_syncs();
+    creation.wait().expect("it is created");
+    assert_eq!(earlier.wait(), Ok(()));
+    assert!(matches!(flush.wait(), Err(Error::InvalidOption(_))));
+
+    assert!(log.configure(invalid).wait().is_err());
+    drop(log.configure(LogOptions::new().max_bytes(MIB)));
+    let flush = log.flush();
+    assert_eq!(store.close().wait(), Ok(()));
+    assert_eq!(flush.wait(), Ok(()));
+}
+
+#[test]
+fn the_close_reports_a_dropped_change_to_the_logs() {
+    type Call = fn(&Store, &Log) -> Box<dyn Send>;
+    let calls: [(Call, ErrorKind); 4] = [
+        (|store, _| Box::new(store.create("log", LogOptions::new())), ErrorKind::AlreadyExists),
+        (|store, _| Box::new(store.open_or_create("", LogOptions::new())), ErrorKind::InvalidInput),
+        (|store, _| Box::new(store.delete("other")), ErrorKind::NotFound),
+        (
+            |_, log| Box::new(log.configure(log.options().truncatable(true))),
+            ErrorKind::InvalidInput,
+        ),
+    ];
+    let directory = directory();
+    for (call, kind) in calls {
+        for is_dropped_late in [false, true] {
+            let store = open(directory.path());
+            let log = store.open_or_create("log", LogOptions::new()).wait().expect("it opens");
+            let result = call(&store, &log);
+            if is_dropped_late {
+                store.list().wait().expect("it runs after the call");
+            }
+            drop(result);
+            assert_eq!(store.close().wait().map_err(|error| error.kind()), Err(kind));
+        }
+    }
+
+    let store = open(directory.path());
+    assert!(store.delete("other").wait().is_err());
+    drop(store.log("other"));
+    drop(store.delete("log"));
+    assert_eq!(store.close().wait(), Ok(()));
+}
+
+#[test]
+fn retention_does_not_count_an_append_that_has_found_no_space() {
+    let directory = directory();
+    let (store, faults) = open_with_faults(directory.path());
+    let options = LogOptions::new().retention_bytes(500_000).durability(Durability::PageCache);
+    let log = create(&store, "log", options);
+    for _ in 0..11 {
+        log.append(Record::from(vec![7; 100_000])).wait().expect("it is stored");
+    }
+    log.flush().wait().expect("they are synced");
+    faults.fail_write(1, libc::ENOSPC);
+    let refused = log.append(Record::from(vec![7; 600_000])).wait();
+    assert!(matches!(refused, Err(Error::DiskFull(_))), "{refused:?}");
+
+    // A close applies retention.
+    drop(store);
+    let store = open(directory.path());
+    assert_eq!(store.log("log").wait().expect("it is there").start(), 0);
+}
+
+#[test]
 fn a_flush_leaves_the_failure_of_a_later_call_to_the_next() {
     let directory = directory();
     let (store, faults) = open_with_faults(directory.path());
@@ -65,11 +162,6 @@ fn the_close_reports_what_nobody_has_heard_of() {
     let store = open(directory.path());
     let log = create(&store, "log", LogOptions::new().max_bytes(MIB));
     fail_unseen(&log);
-    let later = log.clone();
-    for _ in 0..2 {
-        drop(later.append(Record::new("behind the failure")));
-    }
-    assert!(matches!(later.flush().wait(), Err(Error::AfterFailure(_))));
     drop(log.flush());
     assert!(is_invalid(store.close().wait()));
 

@@ -75,6 +75,9 @@ impl Subject {
         if random.one_in(2) {
             self.follower.step();
         }
+        if random.one_in(4) {
+            self.follower.pause();
+        }
     }
 
     /// With room on the disk, the log takes appends again, and its follower ends with its records.
@@ -125,7 +128,8 @@ impl Subject {
         !has_failed
     }
 
-    /// Drops the results. Each of two handles must learn from its flush whether all are stored.
+    /// Drops the results. A handle that is made after them must learn from its flush whether all
+    /// are stored, and then each of two older handles.
     fn append_and_drop(&mut self, filler: &Filler<'_>, random: &mut Random) {
         let entries = self.new_entries(random);
         self.model.doubtful.extend(&entries);
@@ -134,7 +138,11 @@ impl Subject {
         for entry in &entries {
             drop(handles[1].append(entry.record()));
         }
-        let results = handles.each_ref().map(|handle| handle.flush().wait());
+        // A flush whose result is dropped reports nothing, and a read gives failures some time.
+        drop(self.log.flush());
+        let _ = self.log.last().wait();
+        let later = self.log.clone();
+        let results = [&later, &handles[0], &handles[1]].map(|handle| handle.flush().wait());
 
         let are_stored = self.log.end() == self.model.end + entries.len() as u64;
         let burst_bytes = entries.iter().map(|entry| entry.stored_bytes()).sum();

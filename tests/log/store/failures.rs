@@ -136,10 +136,9 @@ fn retention_does_not_count_an_append_that_has_found_no_space() {
     let refused = log.append(Record::from(vec![7; 600_000])).wait();
     assert!(matches!(refused, Err(Error::DiskFull(_))), "{refused:?}");
 
-    // A close applies retention.
-    drop(store);
-    let store = open(directory.path());
-    assert_eq!(store.log("log").wait().expect("it is there").start(), 0);
+    // A deletion runs retention at once, before the log has resumed.
+    log.delete_before(0).wait().expect("it needs no space");
+    assert_eq!(log.start(), 0);
 }
 
 #[test]

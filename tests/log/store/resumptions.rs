@@ -55,6 +55,7 @@ fn a_follower_that_times_out_without_news_still_hears_of_a_cut() {
         assert_eq!(first(log.follow(8)), Ok(8));
         (0..3).for_each(|_| poll_in_vain(log.follow(9)));
         rewrite(log, 2);
+        append_numbers(log, 9..10);
         assert_eq!(first(log.follow(9)), Err(Error::Truncated { offset: 9, end: 2 }));
     });
 }

@@ -254,7 +254,17 @@ fn unsupported(header: &RequestHeader, error: &WireError) -> Reply {
         let frame = control::api_versions_unsupported(header.correlation_id);
         return Reply::Ready(send_or_close(frame));
     }
-    close(None, error)
+    let Some(range) = versions::find(header.api_key) else { return close(None, error) };
+    let (age, remedy) = if header.version < range.served_min {
+        ("old", "upgrade it, or remove a setting that pins it to an old version of Kafka")
+    } else {
+        ("new", "let it ask for the versions, or set it to an earlier version of Kafka")
+    };
+    Reply::Ready(Response::Close(format!(
+        "the client is too {age}: it sent {} version {}, and this server has versions {} to {}; \
+         {remedy}",
+        range.name, header.version, range.served_min, range.max
+    )))
 }
 
 /// Sends an encoded response, or closes the connection if the encoding has failed.

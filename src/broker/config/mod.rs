@@ -104,7 +104,7 @@ pub use notes::Notes;
 pub use prefixed::{HTTP_LISTENER, ListenerSettings};
 pub use providers::{PlaceholderError, Providers};
 pub use quantity::{UnitError, parse_size, without_unit};
-pub use rest::{RestConfig, RestLimits};
+pub use rest::{COPIES_OF_A_BODY, RestConfig, RestLimits};
 pub use retention::Retention;
 pub use security::is_secret;
 pub use source::Origin;

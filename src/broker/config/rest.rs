@@ -25,7 +25,7 @@ const SEND: &str = "uringlog.rest.send.timeout.ms";
 const IDLE: &str = "uringlog.rest.idle.timeout.ms";
 
 /// A request is in memory as it was sent, decompressed, and as batches.
-pub(super) const COPIES_OF_A_BODY: usize = 3;
+pub const COPIES_OF_A_BODY: usize = 3;
 
 pub(super) const REST: &[Setting] = &[
     setting(

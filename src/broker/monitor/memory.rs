@@ -14,6 +14,9 @@ const LOGGER: &str = "uringlog::broker::monitor::memory";
 /// the log name it again.
 const REMEMBERED: Duration = Duration::from_secs(60);
 
+/// Waits for memory are ascribed to slow senders for this long after those were last seen.
+const ASCRIBED: Duration = Duration::from_secs(5);
+
 /// The process stays below this part of the budget even when all of its buffers are full.
 const NEAR_PERCENT: u64 = 90;
 
@@ -21,6 +24,8 @@ const NEAR_PERCENT: u64 = 90;
 #[derive(Default)]
 pub struct Shortages {
     requests: Shortage,
+    spills: Shortage,
+    refused_spills: Shortage,
     fetches: Shortage,
     rest: Shortage,
     process: Shortage,
@@ -42,8 +47,11 @@ impl Shortages {
             None => format!("raise {setting}"),
         };
 
+        let slow_senders = self.update_slow_senders(survey);
+        let are_senders_slow =
+            self.spills.was_seen_within(ASCRIBED) || self.refused_spills.was_seen_within(ASCRIBED);
         let have_waited = self.requests.update_count(survey.counter_total("memory_wait_seconds"));
-        let requests = self.requests.report(have_waited, || {
+        let requests = self.requests.report(have_waited && !are_senders_slow, || {
             let setting = "uringlog.frames.bytes.max";
             let limit = config.frames_bytes_max;
             format!(
@@ -83,8 +91,37 @@ impl Shortages {
         });
         let coordinator_shortages = survey.shared.coordinator_memory.shortages();
         coordinator_shortages
+            .chain(slow_senders.into_iter().flatten())
             .chain([requests, fetches, rest, process].into_iter().flatten())
             .collect()
+    }
+
+    fn update_slow_senders(&mut self, survey: &Survey) -> [Option<String>; 2] {
+        let cause = || {
+            let limit = Mebibytes(survey.shared.config.frames_bytes_max.0);
+            format!("slow senders have filled a shard's {limit} for requests")
+        };
+        let has_spilled = self.spills.update_count(survey.counter_total("memory_spills"));
+        let spills = self.spills.report(has_spilled, || {
+            format!(
+                "Clients wait a moment for memory: {}, so their uploads go on in a temporary \
+                 file. To avoid that, let them send smaller batches, or give the server more \
+                 memory.",
+                cause()
+            )
+        });
+
+        let refusals = survey.counter_total("memory_spills_refused");
+        let was_refused = self.refused_spills.update_count(refusals);
+        let refused_spills = self.refused_spills.report(was_refused, || {
+            format!(
+                "Clients wait for memory: {}, and the data directory has no room for their \
+                 uploads. Free disk space, let them send smaller batches, or give the server \
+                 more memory.",
+                cause()
+            )
+        });
+        [spills, refused_spills]
     }
 }
 
@@ -96,10 +133,14 @@ impl Shortage {
         has_risen
     }
 
+    fn was_seen_within(&self, time: Duration) -> bool {
+        self.last_seen.is_some_and(|seen_at| seen_at.elapsed() < time)
+    }
+
     /// Returns the sentence if the shortage is present or recent, and logs it if the shortage is
     /// new.
     fn report(&mut self, is_present: bool, sentence: impl FnOnce() -> String) -> Option<String> {
-        let is_recent = self.last_seen.is_some_and(|seen_at| seen_at.elapsed() < REMEMBERED);
+        let is_recent = self.was_seen_within(REMEMBERED);
         if !is_present && !is_recent {
             return None;
         }

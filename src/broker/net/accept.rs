@@ -348,6 +348,9 @@ impl AcceptLoop {
                 return std::thread::sleep(ACCEPT_RETRY);
             }
         };
+        // As in Kafka, the kernel's settings time the probes. Without them, a host that is gone is
+        // only noticed later.
+        let _ = rustix::net::sockopt::set_socket_keepalive(&stream, true);
         let now = Instant::now();
         let arrival = match self.limits.admit(socket.policy.number, peer.ip(), now) {
             Ok(permit) => Arrival::new(stream, peer, socket.policy.clone(), permit),

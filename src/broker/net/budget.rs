@@ -12,7 +12,8 @@
 //!
 //! Each receiving connection can take one frame before the budget notices, which a server with
 //! little memory cannot afford. There a frame *reserves* its length before it is read. A few slow
-//! senders can then hold the whole budget, so small frames also have a permit of their own.
+//! senders can then hold the whole budget, so small frames also have a permit of their own, and the
+//! shard [spills](super::slow_senders) frames when others wait.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -51,6 +52,10 @@ struct Inner {
     backlog: Cell<u64>,
     /// Notified when the backlog falls below the limit.
     drained: Notify,
+    /// Whether incomplete frames have to leave the budget.
+    is_spilling: Cell<bool>,
+    /// Notified when `is_spilling` is set.
+    spill_began: Notify,
 }
 
 impl Budget {
@@ -76,6 +81,8 @@ impl Budget {
             freed: Notify::new(),
             backlog: Cell::new(0),
             drained: Notify::new(),
+            is_spilling: Cell::new(false),
+            spill_began: Notify::new(),
         };
         Budget { inner: Rc::new(inner) }
     }
@@ -89,7 +96,31 @@ impl Budget {
         };
         let held =
             Held { budget: self.clone(), bytes: 0, permit: Cell::new(None), is_backlog: false };
-        Charge { held, reserved: 0, size }
+        Charge { held, reserved: 0, size, needs_permit: false }
+    }
+
+    /// Opens a charge for a spilled frame. A large one always waits for its permit, because it does
+    /// not return in steps that the budget could stop.
+    pub fn reopen(&self, bytes: usize) -> Charge {
+        Charge { needs_permit: LARGE_BYTES < bytes, ..self.open(bytes) }
+    }
+
+    pub fn is_spilling(&self) -> bool {
+        self.inner.is_spilling.get()
+    }
+
+    pub fn set_spilling(&self, is_spilling: bool) {
+        self.inner.is_spilling.set(is_spilling);
+        if is_spilling {
+            self.inner.spill_began.notify_waiters();
+        }
+    }
+
+    /// Waits until incomplete frames have to leave the budget.
+    pub async fn spilling(&self) {
+        while !self.is_spilling() {
+            self.inner.spill_began.notified().await;
+        }
     }
 
     /// Whether frames reserve their length.
@@ -137,13 +168,21 @@ pub struct Charge {
     /// The part of `held` that has yet to arrive.
     reserved: usize,
     size: Size,
+    /// Whether the frame waits for its permit even while the budget has room.
+    needs_permit: bool,
 }
 
 impl Charge {
     /// Whether the frame has to wait for room or a permit before it takes more bytes.
     pub fn must_wait(&self) -> bool {
         let inner = &self.held.budget.inner;
-        self.reserved == 0 && inner.limit <= inner.used.get() && self.held.permit.get().is_none()
+        self.reserved == 0
+            && (inner.limit <= inner.used.get() || self.needs_permit)
+            && self.held.permit.get().is_none()
+    }
+
+    pub fn budget(&self) -> &Budget {
+        &self.held.budget
     }
 
     pub fn reserves(&self) -> bool {

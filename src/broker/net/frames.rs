@@ -12,7 +12,7 @@ use bytes::{Bytes, BytesMut};
 use crate::net::budget::{Budget, Charge, Held};
 use crate::net::read_ahead::FIRST_READ_BYTES;
 use crate::net::transport::Destination;
-use crate::security::tls::HANDSHAKE_RECORD;
+use crate::security::tls::{HANDSHAKE_RECORD, PROXY_FAULT, PROXY_STARTS};
 use crate::units::{ByteCount, u64_of};
 
 /// Copying a frame up to this size costs less than a system call of its own.
@@ -54,6 +54,9 @@ pub enum FrameError {
     /// The client has sent an HTTP request.
     #[error("HTTP on the Kafka port; use the port of --rest for records or of --http for status")]
     Http,
+    /// A proxy has sent its header in front of the first frame.
+    #[error("{PROXY_FAULT}")]
+    ProxyProtocol,
     /// The peer left in the middle of a frame.
     #[error("the peer closed the connection {missing} bytes before a frame's end")]
     Cut {
@@ -63,6 +66,9 @@ pub enum FrameError {
     /// A buffer of this size cannot be allocated.
     #[error("no memory for a frame of {0} bytes")]
     NoMemory(u64),
+    /// The file for the frames of slow senders has failed.
+    #[error("its request arrives slowly, and a temporary file in the data directory failed: {0}")]
+    Spill(io::Error),
     /// The socket failed.
     #[error("receiving failed: {0}")]
     Socket(#[from] io::Error),
@@ -105,6 +111,7 @@ pub fn announced_length(bytes: &[u8], limit: ByteCount) -> Result<Option<usize>,
         _ if matches!(prefix, [HANDSHAKE_RECORD, 3, 0..=3, _]) => Err(FrameError::Tls),
         Ok(bytes) if u64_of(bytes) <= limit.0 => Ok(Some(bytes)),
         _ if HTTP_STARTS.contains(&prefix) => Err(FrameError::Http),
+        _ if PROXY_STARTS.contains(&prefix) => Err(FrameError::ProxyProtocol),
         _ => Err(FrameError::Length { length, limit: limit.0 }),
     }
 }
@@ -162,6 +169,14 @@ impl PartialFrame {
         }
     }
 
+    pub fn budget(&self) -> &Budget {
+        self.charge.budget()
+    }
+
+    pub fn length(&self) -> usize {
+        self.length
+    }
+
     pub fn missing_bytes(&self) -> usize {
         self.length - self.buffer.len()
     }
@@ -183,8 +198,7 @@ impl PartialFrame {
             if taken.len() == self.length {
                 return Ok(Some(if self.is_pipelined { memory.copy(taken) } else { taken.into() }));
             }
-            let reserved = self.buffer.try_reserve_exact(self.length + self.extra_bytes);
-            reserved.map_err(|_| FrameError::NoMemory(u64_of(self.length)))?;
+            self.buffer = self.allocate()?;
         }
         self.buffer.extend_from_slice(taken);
         if !self.is_whole() {
@@ -197,6 +211,38 @@ impl PartialFrame {
         let mut frame = BytesMut::from(Bytes::from(buffer));
         frame.truncate(self.length);
         Ok(Some(frame))
+    }
+
+    /// Makes an empty buffer for the whole frame.
+    pub fn allocate(&self) -> Result<Vec<u8>, FrameError> {
+        let mut buffer = Vec::new();
+        let reserved = buffer.try_reserve_exact(self.length + self.extra_bytes);
+        reserved.map_err(|_| FrameError::NoMemory(u64_of(self.length)))?;
+        Ok(buffer)
+    }
+
+    /// Takes the bytes so far out to be spilled. They count until [`PartialFrame::release`].
+    pub fn take_bytes(&mut self) -> Vec<u8> {
+        std::mem::take(&mut self.buffer)
+    }
+
+    /// Returns a spilled frame's bytes and permit to the budget.
+    pub fn release(&mut self) {
+        self.charge = self.budget().open(self.length);
+    }
+
+    /// Waits until a spilled frame, of which so many bytes have come, may return to memory.
+    pub async fn readmit(&mut self, bytes: usize) {
+        let mut charge = self.budget().reopen(self.length);
+        charge.wait(self.is_pipelined).await;
+        charge.reserve(self.length);
+        charge.add(bytes);
+        self.charge = charge;
+    }
+
+    /// Takes the bytes of a readmitted frame back, in a buffer from [`PartialFrame::allocate`].
+    pub fn restore(&mut self, bytes: Vec<u8>) {
+        self.buffer = bytes;
     }
 
     /// The place for the frame's next receive.

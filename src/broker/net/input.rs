@@ -15,7 +15,7 @@ use crate::net::frames::{
 };
 use crate::net::listener_policy::Admission;
 use crate::net::read_ahead::{FIRST_READ_BYTES, ReadAhead};
-use crate::net::receiving::{Receiving, Work};
+use crate::net::receiving::{MaySpill, Receiving, Work};
 use crate::net::reply::Reply;
 use crate::net::server::{Server, Service};
 use crate::net::transport::{Destination, Received};
@@ -77,10 +77,8 @@ impl Input {
                 self.due.push((index, start..self.filled));
                 self.intake.bytes += count;
             }
-            Ok(Received::Nothing) => {}
-            Ok(Received::NeedsPermit) => {
-                connection.wait_for(connection.transport.clone().permit_records())
-            }
+            Ok(Received::Nothing | Received::Incomplete(_)) => {}
+            Ok(Received::NeedsPermit) => connection.wait_for_tls_permit(server),
             Ok(Received::End) if connection.is_in_frame() => {
                 connection.reject(server, &FrameError::Cut { missing: connection.missing_bytes() });
             }
@@ -250,7 +248,7 @@ impl Connection {
         // that have one of the two would wait for each other.
         if start.len() < length && !self.transport.try_permit_frame(length) {
             self.receiving = Receiving::HasBytes;
-            self.wait_for(self.transport.clone().permit_records());
+            self.wait_for_tls_permit(server);
             return Ok(());
         }
 
@@ -263,7 +261,7 @@ impl Connection {
         *bytes = &bytes[LENGTH_BYTES..];
         self.receiving = Receiving::InFrame(frame);
         if !is_admitted {
-            self.wait_for_budget();
+            self.wait_for_budget(server, MaySpill::Yes);
         }
         Ok(())
     }

@@ -25,6 +25,7 @@ mod budget;
 
 mod frames;
 mod read_ahead;
+mod spill_file;
 
 mod reply;
 mod response;
@@ -43,6 +44,7 @@ mod input;
 mod output;
 mod receiving;
 mod sending;
+mod slow_senders;
 
 mod passes;
 mod ready;
@@ -61,6 +63,7 @@ pub use memory::{NetworkMemory, SocketBuffers};
 pub use reply::{Reply, Table, Ticket};
 pub use response::{Response, ResponsePart, ResponseParts, Rest};
 pub use server::{NetworkOptions, STOP_GRACE, Service, Serving, serve};
+pub use spill_file::{DiskRoom, Extent, SpillFile};
 
 /// The logger of this module. Operators configure it under this name, below that of the shards.
 const LOGGER: &str = "uringlog::shard::net";

@@ -31,12 +31,15 @@ pub(super) enum Receiving {
     HasBytes,
     /// The budget has admitted a frame, whose rest is in the head or has yet to come.
     InFrame(PartialFrame),
+    /// The shard has begun to spill while a frame waited for the budget.
+    Displaced(PartialFrame),
     /// A frame waits until the connection has room for another request.
     Whole(WholeFrame),
     /// The service has a request that has not taken effect yet. It may do so at any moment, so this
     /// state lasts even if the connection ends.
     Calling(Box<Pending>),
-    /// A quota, a limit on memory or the coalescing of wake-ups holds up the state that follows.
+    /// A quota, a limit on memory or the coalescing of wake-ups holds up the state that follows. A
+    /// spilled frame arrives in this state too.
     Waiting(Wait<Result<Receiving, FrameError>>),
     /// The connection goes to this shard when all its responses have left. No request there can
     /// then overtake an earlier one.
@@ -54,6 +57,14 @@ pub(super) enum Work {
     Start,
 }
 
+/// Whether a frame's wait for the budget ends when the shard spills.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum MaySpill {
+    Yes,
+    /// All of the frame has come, so it waits only for memory.
+    No,
+}
+
 /// The reason why a connection cannot begin its next frame.
 pub(super) enum Obstacle {
     Barrier,
@@ -67,6 +78,9 @@ impl Connection {
     /// Advances the receiving half until it has work for a pass, or has to wait.
     pub fn poll_receiving<S: Service>(&mut self, server: &Server<S>) -> Poll<Work> {
         loop {
+            if self.must_spill() {
+                self.spill(server);
+            }
             let mut context = Context::from_waker(&self.waker);
             match &mut self.receiving {
                 Receiving::NeedsBytes | Receiving::HasBytes => {
@@ -82,7 +96,10 @@ impl Connection {
                 Receiving::InFrame(frame) if frame.is_whole() || !self.head.bytes().is_empty() => {
                     break;
                 }
-                Receiving::InFrame(frame) if frame.must_wait() => self.wait_for_budget(),
+                Receiving::InFrame(frame) if frame.must_wait() => {
+                    self.wait_for_budget(server, MaySpill::Yes);
+                }
+                Receiving::Displaced(_) => self.wait_for_budget(server, MaySpill::No),
                 Receiving::InFrame(_) | Receiving::Discarding => {
                     if ready!(self.poll_socket(server)) {
                         return Poll::Ready(Work::Receive);
@@ -177,14 +194,27 @@ impl Connection {
     }
 
     /// Lets the partial frame take no more bytes until the budget has room for it.
-    pub fn wait_for_budget(&mut self) {
-        self.wait(async |current| {
-            let Receiving::InFrame(mut frame) = current else {
+    pub fn wait_for_budget<S>(&mut self, server: &Server<S>, may_spill: MaySpill) {
+        server.note_memory_wait();
+        self.wait(async move |current| {
+            let (Receiving::InFrame(mut frame) | Receiving::Displaced(mut frame)) = current else {
                 unreachable!("only a frame is charged")
             };
-            frame.wait_for_budget().await;
-            Ok(Receiving::InFrame(frame))
+            let budget = frame.budget().clone();
+            tokio::select! {
+                biased;
+                () = frame.wait_for_budget() => Ok(Receiving::InFrame(frame)),
+                () = budget.spilling(), if may_spill == MaySpill::Yes => {
+                    Ok(Receiving::Displaced(frame))
+                }
+            }
         });
+    }
+
+    /// Resumes the current state when the connection may hold large TLS records.
+    pub fn wait_for_tls_permit<S>(&mut self, server: &Server<S>) {
+        server.note_memory_wait();
+        self.wait_for(self.transport.clone().permit_records());
     }
 
     /// Queues the reply of a request that has taken effect.

@@ -3,6 +3,7 @@
 use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -26,6 +27,8 @@ use crate::net::passes;
 use crate::net::read_ahead::{KeptBytes, ReadAhead};
 use crate::net::ready::ReadyList;
 use crate::net::reply::Reply;
+use crate::net::slow_senders::{self, Spill};
+use crate::net::spill_file::DiskRoom;
 use crate::net::tls_memory::TlsMemory;
 use crate::net::transport::Transport;
 use crate::shard::Engine;
@@ -92,8 +95,8 @@ impl Default for NetworkOptions {
 }
 
 /// While the budget is spent, a connection whose frame makes no progress for this long is closed,
-/// so that it can't keep the others waiting. So is one that does not read its responses while the
-/// backlog fills the budget.
+/// so that it can't keep the others waiting, unless the shard can spill. So is one that does not
+/// read its responses while the backlog fills the budget.
 const STALLED_FRAME: Duration = Duration::from_secs(10);
 
 /// While responses wait for memory, a client that takes nothing of a large one for this long is
@@ -124,6 +127,8 @@ pub(super) struct Server<S> {
     pub bulk: Rc<BulkQueue>,
     pub response_memory: Option<Rc<ResponseMemory>>,
     pub tls_memory: Option<Rc<TlsMemory>>,
+    /// The place for slow frames, or `None` without a memory budget.
+    pub spill: Option<Rc<Spill>>,
     /// The buffer sizes of all connections' sockets; `None` while the kernel chooses it.
     socket_buffers: Cell<Option<SocketBuffers>>,
     /// All connections, by their indexes on the ready list. Only the passes add and remove them.
@@ -137,16 +142,21 @@ pub(super) struct Server<S> {
 /// The connections of a shard, while they are served.
 pub struct Serving<S>(pub(super) Rc<Server<S>>);
 
-/// Serves the connections that are dispatched to this shard.
+/// Serves the connections that are dispatched to this shard. Under a memory budget, slow requests
+/// may arrive in a temporary file in `directory`.
 pub fn serve<S: Service>(
     engine: &Engine,
+    directory: &Path,
     Arrivals { shard, dispatcher, receiver }: Arrivals,
     service: Rc<S>,
     options: NetworkOptions,
 ) -> Serving<S> {
-    let server = Server::new(engine.clone(), shard, dispatcher, service, options);
+    let server = Server::new(engine.clone(), directory, shard, dispatcher, service, options);
     runtime::spawn(passes::run(server.clone(), receiver));
     runtime::spawn(sweep(server.clone()));
+    if let Some(spill) = server.spill.clone() {
+        runtime::spawn(slow_senders::watch(server.clone(), spill));
+    }
     Serving(server)
 }
 
@@ -200,6 +210,8 @@ impl<S: Service> Server<S> {
             | FrameError::BeforeLogin { .. }
             | FrameError::Tls
             | FrameError::Http
+            | FrameError::ProxyProtocol
+            | FrameError::Spill(_)
             | FrameError::NoMemory(_) => self.service.rejected(peer, &error.to_string()),
             FrameError::Cut { .. } | FrameError::Socket(_) => {
                 logger::info!(target: LOGGER, %peer, %error, "connection closed");
@@ -209,6 +221,7 @@ impl<S: Service> Server<S> {
 
     fn new(
         engine: Engine,
+        directory: &Path,
         shard: usize,
         dispatcher: Dispatcher,
         service: Rc<S>,
@@ -216,18 +229,21 @@ impl<S: Service> Server<S> {
     ) -> Rc<Server<S>> {
         let budget = if options.memory.is_some() { Budget::reserving } else { Budget::new };
         let login_share = options.memory.map_or(ByteCount(u64::MAX), |shares| shares.logins);
+        let frames_budget = budget(options.frames_bytes_max);
+        let spill = options.memory.map(|_| Spill::new(directory.to_owned(), frames_budget.clone()));
         Rc::new(Server {
             engine,
             shard,
             dispatcher,
             service,
             options,
-            budget: budget(options.frames_bytes_max),
+            budget: frames_budget,
             login_budget: budget(LOGIN_FRAMES_BYTES_MAX.min(login_share)),
             kept_bytes: KeptBytes::default(),
             bulk: Rc::default(),
             response_memory: options.memory.map(ResponseMemory::new),
             tls_memory: options.memory.map(|shares| Rc::new(TlsMemory::new(shares.tls_records))),
+            spill: spill.map(Rc::new),
             socket_buffers: Cell::new(None),
             connections: RefCell::default(),
             open_count: Cell::new(0),
@@ -308,7 +324,14 @@ impl<S> Server<S> {
         connection.registration.take().expect("a connection ends once").permit
     }
 
-    fn for_each_open(&self, mut visit: impl FnMut(&mut Connection)) {
+    /// Notes that a frame begins to wait for the budget, or for a permit for TLS records.
+    pub fn note_memory_wait(&self) {
+        if let Some(spill) = &self.spill {
+            spill.note_wait();
+        }
+    }
+
+    pub fn for_each_open(&self, mut visit: impl FnMut(&mut Connection)) {
         for (_, connection) in self.connections.borrow_mut().iter_mut() {
             if connection.registration.is_some() {
                 visit(connection);
@@ -359,11 +382,15 @@ fn close_if_inactive<S: Service>(server: &Server<S>, connection: &mut Connection
 fn is_stalled<S>(server: &Server<S>, connection: &Connection) -> bool {
     let transport = &connection.transport;
     let is_spent = server.options.frames_bytes_max <= server.budget.used();
-    let holds_up = (is_spent && connection.is_in_frame())
+    let can_spill = server.spill.as_ref().is_some_and(|spill| spill.room.get() == DiskRoom::Enough);
+    let is_harmless = can_spill && (connection.is_in_frame() || transport.may_pause_in_record());
+    let is_silent_in_record =
+        transport.silence_in_scarce_record().is_some_and(|silence| STALLED_FRAME < silence);
+    let holds_up = (is_spent && connection.is_in_frame() && !can_spill)
         || (server.budget.is_backlogged() && connection.is_acknowledging())
         || (connection.is_sending() && transport.holds_scarce_record());
     (holds_up && STALLED_FRAME < connection.transport.last_progress.get().elapsed())
-        || transport.silence_in_scarce_record().is_some_and(|silence| STALLED_FRAME < silence)
+        || (is_silent_in_record && !is_harmless)
 }
 
 #[cfg(test)]
@@ -408,7 +435,7 @@ mod tests {
 
     /// A server with 10,000 bytes for frames, and its one client.
     async fn connected<S: Service>(
-        directory: &std::path::Path,
+        directory: &Path,
         service: S,
     ) -> (Rc<Server<S>>, tokio::net::TcpStream) {
         let options = EngineOptions::new(directory, EngineKind::PlainFile);
@@ -416,7 +443,8 @@ mod tests {
         let (dispatcher, mut arrivals) = Dispatcher::new(&[Watchdog::default()]);
         let options =
             NetworkOptions { frames_bytes_max: ByteCount(10_000), ..NetworkOptions::default() };
-        let Serving(server) = serve(&engine, arrivals.remove(0), Rc::new(service), options);
+        let Serving(server) =
+            serve(&engine, directory, arrivals.remove(0), Rc::new(service), options);
         let socket = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = socket.local_addr().expect("bound");
         let client = tokio::net::TcpStream::connect(address).await.expect("accepted");

@@ -4,6 +4,9 @@
 //! budget for requests comes too late: each waiting producer would hold a record twice. Instead a
 //! connection waits for a permit before it takes a large record from its socket. Small requests
 //! need none, and are served while producers wait.
+//!
+//! A slow sender can keep its permit for long in the middle of a record. So only half of the
+//! permits go to records that have not come whole. Other such records wait in their sockets.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -25,6 +28,7 @@ const RECORDS_PER_STREAM: u64 = 4;
 /// A shard's permits. A connection that moves keeps those that it has.
 pub(super) struct TlsMemory {
     records: Arc<Semaphore>,
+    incomplete_records: Arc<Semaphore>,
     streams: Arc<Semaphore>,
     waiting: Cell<u64>,
 }
@@ -34,8 +38,10 @@ impl TlsMemory {
     pub fn new(share: ByteCount) -> TlsMemory {
         let group = RECORDS_PER_STREAM * RECORD_BYTES + u64_of(STREAMING_BYTES);
         let streams = (share.0 / group).max(1);
+        let records = usize_of(streams * RECORDS_PER_STREAM);
         TlsMemory {
-            records: Arc::new(Semaphore::new(usize_of(streams * RECORDS_PER_STREAM))),
+            records: Arc::new(Semaphore::new(records)),
+            incomplete_records: Arc::new(Semaphore::new(records / 2)),
             streams: Arc::new(Semaphore::new(usize_of(streams))),
             waiting: Cell::new(0),
         }
@@ -52,6 +58,11 @@ impl TlsMemory {
         self.records.clone().try_acquire_owned().ok()
     }
 
+    /// The further permit to begin a large record whose end has not come, if one is free.
+    pub fn incomplete_record(&self) -> Option<OwnedSemaphorePermit> {
+        self.incomplete_records.clone().try_acquire_owned().ok()
+    }
+
     /// The permit for a buffer of [`STREAMING_BYTES`], if one is free. It only saves system calls.
     pub fn stream(&self) -> Option<OwnedSemaphorePermit> {
         self.streams.clone().try_acquire_owned().ok()
@@ -65,6 +76,7 @@ impl TlsMemory {
     /// Each permit has a handle of its semaphore.
     #[cfg(test)]
     pub fn is_unused(&self) -> bool {
-        Arc::strong_count(&self.records) == 1 && Arc::strong_count(&self.streams) == 1
+        let semaphores = [&self.records, &self.incomplete_records, &self.streams];
+        semaphores.into_iter().all(|semaphore| Arc::strong_count(semaphore) == 1)
     }
 }

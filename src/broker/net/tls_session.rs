@@ -35,6 +35,10 @@ pub struct TlsSession {
     /// The fault that has followed the last plaintext.
     failure: Option<io::Error>,
     record_permit: Option<OwnedSemaphorePermit>,
+    /// The permit for the admitted record to lack bytes that the socket may not have either.
+    incomplete_permit: Option<OwnedSemaphorePermit>,
+    /// Whether the socket has the rest of the next record.
+    is_record_queued: bool,
     /// The permit for `kept` to be long.
     stream_permit: Option<OwnedSemaphorePermit>,
 }
@@ -52,6 +56,8 @@ impl TlsSession {
             needs_records: false,
             failure: None,
             record_permit: None,
+            incomplete_permit: None,
+            is_record_queued: false,
             stream_permit: None,
         });
         session.shrink();
@@ -131,6 +137,20 @@ impl TlsSession {
         self.record_permit.is_some()
     }
 
+    pub(super) fn has_incomplete_permit(&self) -> bool {
+        self.incomplete_permit.is_some()
+    }
+
+    /// Notes that the socket has the bytes that [`Received::Incomplete`] has asked for.
+    pub(super) fn note_record_queued(&mut self) {
+        self.is_record_queued = true;
+    }
+
+    /// Keeps further bytes of a record that is [incomplete](Received::Incomplete).
+    pub(super) fn keep(&mut self, bytes: &[u8]) {
+        self.kept = [&self.kept, bytes].concat().into();
+    }
+
     pub(super) fn permit_records(&mut self, permit: OwnedSemaphorePermit) {
         self.record_permit = Some(permit);
     }
@@ -197,8 +217,10 @@ impl TlsSession {
                 Err(error) => return Err(error),
             }
 
-            if self.admitted == 0 && !self.admit_record(records, memory) {
-                return Ok(Some(Received::NeedsPermit));
+            if self.admitted == 0
+                && let Err(obstacle) = self.admit_record(records, memory)
+            {
+                return Ok(Some(obstacle));
             }
             let mut admitted = &records[..self.admitted.min(records.len())];
             if admitted.is_empty() {
@@ -207,27 +229,37 @@ impl TlsSession {
             let count = self.connection.read_tls(&mut admitted)?;
             *records = &records[count..];
             self.admitted -= count;
+            if self.admitted == 0 {
+                self.incomplete_permit = None;
+            }
             self.connection.process_new_packets().map_err(io::Error::other)?;
         }
         Ok(None)
     }
 
-    /// Lets rustls have the next record, if its header has come. Returns `false` if the record has
-    /// to wait for a permit.
-    fn admit_record(&mut self, records: &[u8], memory: Option<&TlsMemory>) -> bool {
-        let Some(&[.., high, low]) = records.first_chunk::<HEADER_BYTES>() else { return true };
+    /// Lets rustls have the next record, if its header has come. The error is what the record has
+    /// to wait for.
+    fn admit_record(&mut self, records: &[u8], memory: Option<&TlsMemory>) -> Result<(), Received> {
+        let Some(&[.., high, low]) = records.first_chunk::<HEADER_BYTES>() else { return Ok(()) };
         let length = usize::from(u16::from_be_bytes([high, low]));
         if let Some(memory) = memory
             && SMALL_RECORD_BYTES_MAX < length
-            && self.record_permit.is_none()
         {
-            self.record_permit = memory.free_record();
-            if self.record_permit.is_none() {
-                return false;
+            let lacking = (HEADER_BYTES + length).saturating_sub(records.len());
+            let mut incomplete_permit = None;
+            if 0 < lacking && !self.is_record_queued {
+                let lacking = u16::try_from(lacking).expect("the header has come");
+                let permit = memory.incomplete_record().ok_or(Received::Incomplete(lacking))?;
+                incomplete_permit = Some(permit);
             }
+            if self.record_permit.is_none() {
+                self.record_permit = Some(memory.free_record().ok_or(Received::NeedsPermit)?);
+            }
+            self.incomplete_permit = incomplete_permit;
+            self.is_record_queued = false;
         }
         self.admitted = HEADER_BYTES + length;
-        true
+        Ok(())
     }
 
     /// Makes rustls shrink its buffer, by a read that yields nothing. rustls shrinks its empty

@@ -14,6 +14,7 @@ use crate::net::tls_memory::{STREAMING_BYTES, TlsMemory};
 use crate::net::tls_session::{SMALL_RECORD_BYTES_MAX, TlsSession};
 use crate::net::wakeup_coalescing::WakeupCoalescing;
 use crate::shard::runtime::Socket;
+use crate::units::usize_of;
 
 /// The bytes that are encrypted at a time. The limit keeps a large response from being in memory
 /// twice, and from blocking the shard.
@@ -35,6 +36,8 @@ pub struct Transport {
     receiving_since: Cell<Option<Instant>>,
     /// Whether the last receive has emptied the socket, so that another would find nothing.
     is_drained: Cell<bool>,
+    /// The bytes that the next TLS record lacks, while the socket wakes the shard only for those.
+    awaited_bytes: Cell<Option<u16>>,
     /// The bytes of the last receive. A coalesced wait resets it to 0.
     received: Cell<usize>,
 }
@@ -54,6 +57,9 @@ pub(super) enum Received {
     Nothing,
     /// The next TLS record is large, and needs [`Transport::permit_records`].
     NeedsPermit,
+    /// The next TLS record is large, and lacks so many bytes. [`Transport::poll_readable`] waits
+    /// for all of them.
+    Incomplete(u16),
     /// The client has closed its half.
     End,
 }
@@ -77,6 +83,7 @@ impl Transport {
             tls_memory,
             receiving_since: None.into(),
             is_drained: false.into(),
+            awaited_bytes: None.into(),
             received: 0.into(),
         }
     }
@@ -88,6 +95,7 @@ impl Transport {
 
     /// Takes the TLS session out for another shard, with the bytes that were received and not read.
     pub fn depart(&self) -> Option<Box<TlsSession>> {
+        self.end_record_wait();
         self.tls.take()
     }
 
@@ -102,14 +110,23 @@ impl Transport {
         destination: Destination<'_>,
         scratch: &mut Vec<u8>,
     ) -> io::Result<Received> {
-        match destination {
-            _ if !self.is_encrypted => self.receive_raw(destination),
-            Destination::Slice(mut text) => self.receive_encrypted(&mut text, scratch),
+        let received = match destination {
+            _ if !self.is_encrypted => return self.receive_raw(destination),
+            Destination::Slice(mut text) => self.receive_encrypted(&mut text, scratch)?,
             Destination::Spare(buffer) => {
                 let room = buffer.capacity() - buffer.len();
-                self.receive_encrypted(&mut buffer.limit(room), scratch)
+                self.receive_encrypted(&mut buffer.limit(room), scratch)?
             }
+        };
+        if let Received::Incomplete(lacking) = received {
+            self.await_record(lacking);
         }
+        Ok(received)
+    }
+
+    /// The number of bytes that the socket has received, and that were not taken yet.
+    pub fn queued_bytes(&self) -> usize {
+        rustix::io::ioctl_fionread(&self.socket).map_or(0, usize_of)
     }
 
     /// Takes bytes from the socket without decrypting them.
@@ -141,6 +158,7 @@ impl Transport {
 
     /// Frees TLS's memory, since nothing more is decrypted.
     pub fn end_receiving(&self) {
+        self.end_record_wait();
         self.receiving_since.set(None);
         if let Some(tls) = self.tls.borrow_mut().as_mut() {
             tls.end_receiving();
@@ -151,6 +169,11 @@ impl Transport {
     pub fn holds_scarce_record(&self) -> bool {
         self.tls_memory.as_ref().is_some_and(|memory| 0 < memory.waiting())
             && self.tls.borrow().as_ref().is_some_and(|tls| tls.has_record_permit())
+    }
+
+    /// Whether the connection is in a TLS record with one of the permits for slow senders.
+    pub fn may_pause_in_record(&self) -> bool {
+        self.tls.borrow().as_ref().is_some_and(|tls| tls.has_incomplete_permit())
     }
 
     /// How long the connection has waited for the client. Returns `None` unless the connection
@@ -175,7 +198,7 @@ impl Transport {
 
     /// Polls until a receive may bring bytes.
     pub fn poll_readable(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.needs_event() {
+        if self.awaited_bytes.get().is_some() || self.needs_event() {
             let has_permit = self.tls.borrow().as_ref().is_some_and(|tls| tls.has_record_permit());
             if has_permit && self.receiving_since.get().is_none() {
                 self.receiving_since.set(Some(Instant::now()));
@@ -183,6 +206,10 @@ impl Transport {
             ready!(self.socket.poll_readable(context))?;
             self.is_drained.set(false);
             self.coalescing.woken();
+            if let Some(lacking) = self.awaited_bytes.get() {
+                self.end_record_wait();
+                self.check_record(lacking);
+            }
         }
         Poll::Ready(Ok(()))
     }
@@ -237,8 +264,39 @@ impl Transport {
         RefMut::map(self.tls.borrow_mut(), |tls| tls.as_mut().expect("it moves only when idle"))
     }
 
+    fn await_record(&self, lacking: u16) {
+        self.is_drained.set(false);
+        if self.socket.expect_bytes(lacking) {
+            self.check_record(lacking);
+        } else {
+            self.awaited_bytes.set(Some(lacking));
+        }
+    }
+
+    /// Looks for the rest of a record in a readable socket. A socket with a narrow window is
+    /// readable earlier, and takes no more until it is read. Its bytes then move to the session,
+    /// where they take less memory than they did in the kernel.
+    fn check_record(&self, lacking: u16) {
+        let lacking = usize::from(lacking);
+        if lacking <= self.queued_bytes() {
+            return self.tls().note_record_queued();
+        }
+        let mut bytes = Vec::with_capacity(lacking);
+        match self.socket.receive_now(&mut bytes) {
+            // The next receive meets the end of the stream again, and reports it.
+            Ok(Some(0)) | Err(_) => self.tls().note_record_queued(),
+            Ok(_) => self.tls().keep(&bytes),
+        }
+    }
+
+    fn end_record_wait(&self) {
+        if self.awaited_bytes.take().is_some() {
+            self.socket.expect_any_byte();
+        }
+    }
+
     /// Whether neither the socket nor the TLS session has anything left.
-    fn needs_event(&self) -> bool {
+    pub fn needs_event(&self) -> bool {
         self.is_drained.get() && self.tls.borrow().as_ref().is_none_or(|tls| tls.needs_records())
     }
 

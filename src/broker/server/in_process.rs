@@ -4,6 +4,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::net::UnixStream;
+use std::path::Path;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
@@ -39,6 +40,11 @@ impl InProcess {
         let (number, tls_listener) = shared.config.rest_listeners();
         let policy = ListenerPolicy { number, is_in_process: true, ..ListenerPolicy::default() };
         InProcess { shared, dispatcher, monitor, policy: Arc::new(policy), tls_listener }
+    }
+
+    /// The data directory.
+    pub fn directory(&self) -> &Path {
+        self.shared.log_dir().path()
     }
 
     /// The settings at the start.

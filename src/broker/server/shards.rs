@@ -280,7 +280,8 @@ async fn run(start: ShardStart, channel: Rc<Channel<Message>>) -> Result<Closed,
         runtime::spawn(controller.run(broker.clone()));
     }
 
-    let serving = net::serve(&engine, start.arrivals, service, options);
+    let serving =
+        net::serve(&engine, broker.shared.log_dir().path(), start.arrivals, service, options);
     stop.notified().await;
     Ok(shard_stop::run(&broker, serving, &start.all_disconnected).await)
 }

@@ -17,6 +17,7 @@ use super::producers::Producers;
 use crate::client::Security;
 pub use crate::config::RestLimits as Limits;
 use crate::monitor::rest::RestTraffic;
+use crate::net::SpillFile;
 use crate::server::in_process::InProcess;
 use crate::tasks;
 
@@ -67,6 +68,10 @@ pub(super) struct Shared {
     follower_permits: Arc<Semaphore>,
     /// The bytes of the memory budget that readers have reserved.
     readers_bytes: Arc<AtomicUsize>,
+    /// The file for bodies that arrive slowly, or `None` if the server has no memory budget.
+    pub spill_file: Option<SpillFile>,
+    /// A request holds this from the return of its body to memory until its end.
+    pub spill_turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Gateway {
@@ -83,6 +88,7 @@ impl Gateway {
         };
         let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
         let followers_max = config.limits.followers_max.min(Semaphore::MAX_PERMITS);
+        let has_budget = broker.config().memory.bytes.is_some();
         let shared = Shared {
             browsers,
             logins: Logins::new(broker.clone()),
@@ -95,6 +101,8 @@ impl Gateway {
             compute_permits: Arc::new(Semaphore::new(cores.min(COMPUTE_THREADS_MAX))),
             follower_permits: Arc::new(Semaphore::new(followers_max)),
             readers_bytes: Arc::default(),
+            spill_file: has_budget.then(|| SpillFile::new(broker.directory().to_owned())),
+            spill_turn: Arc::default(),
             to_brokers,
             broker,
         };
@@ -129,16 +137,19 @@ impl Gateway {
         Ok(reservation)
     }
 
+    /// The bytes that all requests have reserved.
+    pub(super) fn in_flight_bytes(&self) -> usize {
+        self.shared.traffic.in_flight_bytes.load(Ordering::Relaxed)
+    }
+
     /// Whether more than half of the memory budget is reserved.
     pub(super) fn is_short_of_memory(&self) -> bool {
-        let taken = self.shared.traffic.in_flight_bytes.load(Ordering::Relaxed);
-        self.limits.in_flight_bytes_max / 2 < taken
+        self.limits.in_flight_bytes_max / 2 < self.in_flight_bytes()
     }
 
     /// Whether readers hold more of the reserved memory than writers do.
     pub(super) fn do_readers_hold_most(&self) -> bool {
-        let taken = self.shared.traffic.in_flight_bytes.load(Ordering::Relaxed);
-        taken / 2 < self.shared.readers_bytes.load(Ordering::Relaxed)
+        self.in_flight_bytes() / 2 < self.shared.readers_bytes.load(Ordering::Relaxed)
     }
 
     /// Takes one of the permits that limit the number of streams with `follow=true`.

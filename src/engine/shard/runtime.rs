@@ -433,6 +433,28 @@ impl Socket {
         }
     }
 
+    /// Returns whether the socket has `count` bytes, has no room for so many, or has ended. If not,
+    /// [`Socket::poll_readable`] waits for that until [`Socket::expect_any_byte`] is called.
+    #[doc(hidden)]
+    pub fn expect_bytes(&self, count: u16) -> bool {
+        if set_receive_low_water(self.descriptor(), count).is_err() {
+            return true;
+        }
+        self.stream.clear_readiness(Interest::READABLE);
+        let is_ready = poll(&mut [PollFd::new(self, PollFlags::IN)], Some(&Timespec::default()));
+        if is_ready == Ok(0) {
+            return false;
+        }
+        self.expect_any_byte();
+        true
+    }
+
+    /// Ends the effect of [`Socket::expect_bytes`].
+    #[doc(hidden)]
+    pub fn expect_any_byte(&self) {
+        drop(LowWaterReset(self.descriptor()));
+    }
+
     /// Sends all of `bytes`.
     ///
     /// # Errors

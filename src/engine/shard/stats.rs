@@ -248,6 +248,10 @@ stats! {
         scrub_passes,
         #[doc = "Seconds in which a request waited for memory, sampled once a second."]
         memory_wait_seconds,
+        #[doc = "Times that requests of slow senders were moved from memory to a temporary file."]
+        memory_spills,
+        #[doc = "Times that the disk had no room for that, so that other requests went on waiting."]
+        memory_spills_refused,
         #[doc = "Segments that were rolled early to free the memory of their indexes."]
         memory_rolls,
         #[doc = "Fetch requests that polled, for lack of memory to wait on their partitions."]

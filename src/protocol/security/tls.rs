@@ -30,6 +30,13 @@ use super::x509::Certificate;
 /// The type of a handshake record, and so the first byte of every TLS connection.
 pub const HANDSHAKE_RECORD: u8 = 0x16;
 
+/// The first bytes of a header of the PROXY protocol, in its versions 1 and 2.
+pub const PROXY_STARTS: [&[u8; 4]; 2] = [b"PROX", b"\r\n\r\n"];
+
+/// The reason why a connection that begins with such a header is closed.
+pub const PROXY_FAULT: &str = "it begins with a PROXY protocol header, which this server does not \
+    read; turn that off in the proxy (HAProxy: send-proxy, nginx: proxy_protocol)";
+
 /// The interval at which a failed load is repeated although nothing has changed.
 const RETRY_EVERY: Duration = Duration::from_secs(10);
 
@@ -67,6 +74,9 @@ pub enum HandshakeError {
          SASL_SSL"
     )]
     PlainText,
+    /// A proxy has sent its header in front of the handshake.
+    #[error("{PROXY_FAULT}")]
+    ProxyProtocol,
     /// The handshake has failed. The message names the likely cause.
     #[error("{}", explain(.0))]
     Failed(io::Error),
@@ -520,13 +530,16 @@ impl ServerTls {
         stream: TcpStream,
         large_handshakes: Option<&Semaphore>,
     ) -> Result<Option<TlsStream<TcpStream>>, HandshakeError> {
-        let mut first_byte = [0];
-        let bytes_peeked = stream.peek(&mut first_byte).await.unwrap_or(0);
+        let mut start = [0; 4];
+        let bytes_peeked = stream.peek(&mut start).await.unwrap_or(0);
         if bytes_peeked == 0 {
             return Ok(None);
         }
+        if PROXY_STARTS.contains(&&start) {
+            return Err(HandshakeError::ProxyProtocol);
+        }
         // A plaintext client gets no alert: it would read that as a length, and allocate 352 MB.
-        if first_byte != [HANDSHAKE_RECORD] {
+        if start[0] != HANDSHAKE_RECORD {
             return Err(HandshakeError::PlainText);
         }
 

@@ -105,6 +105,16 @@ fn who_is_turned_away_is_named_in_the_log_with_the_reason() {
         });
         assert_closes(&broker, b"GET / HTTP/1.1\r\n\r\n", host);
         wait::until("the log names it", || broker.output().contains("HTTP on the Kafka port"));
+        let proxy_v1 = b"PROXY TCP4 192.0.2.1 192.0.2.2 40000 9092\r\n";
+        let proxy_v2 = b"\r\n\r\n\0\r\nQUIT\n\x20\0\0\0";
+        assert_closes(&broker, proxy_v1, host);
+        assert_closes(&broker, proxy_v2, host);
+        wait::until("the log names both", || {
+            broker.output().matches("a PROXY protocol header").count() == 2
+        });
+        assert_closes(&broker, &frame(0, 2, false, &[]), host);
+        let reason = "too old: it sent Produce version 2, and this server has versions 3 to";
+        wait::until("the log names it", || broker.output().contains(reason));
     }
 }
 
@@ -283,4 +293,19 @@ fn lengths_beyond_the_frame_end_the_connection_and_cost_no_memory() {
         let peak = broker.memory_kib("VmHWM");
         assert!(peak < MEMORY_KIB_MAX, "{host}: {peak} KiB at the peak");
     }
+}
+
+#[test]
+fn connections_have_tcp_keepalive() {
+    let (_broker, witness) = witnessed(&Launch::new("auto"));
+    let local = witness.stream().local_addr().expect("it is open").port();
+    let remote = witness.stream().peer_addr().expect("it is open").port();
+    let ends = format!(":{remote:04X} 0100007F:{local:04X} ");
+    // The sixth column begins with the running timer, and 2 stands for that of keepalive.
+    wait::until("the server's end has the timer", || {
+        let sockets = std::fs::read_to_string("/proc/net/tcp").expect("the kernel lists them");
+        let socket = sockets.lines().find(|line| line.contains(&ends));
+        let timer = socket.and_then(|line| line.split_whitespace().nth(5));
+        timer.is_some_and(|timer| timer.starts_with("02:"))
+    });
 }

@@ -5,6 +5,7 @@ mod connections;
 mod coordinators;
 mod metadata;
 mod settings;
+mod slow_senders;
 mod storage;
 mod together;
 

@@ -124,6 +124,10 @@ impl Client {
         self.stream.is_some()
     }
 
+    pub fn is_answered(&self) -> bool {
+        self.received == self.expected.len()
+    }
+
     /// Closes the socket, whatever it has not read.
     pub fn reset(&mut self) {
         self.has_reset |= self.stream.take().is_some();

@@ -2,8 +2,8 @@
 //! script. There is no broker, no port and no handshake thread.
 //!
 //! The script splits frames anywhere, leaves sockets unread until sends are short or refused,
-//! resets connections, fills the budget, holds replies back, moves connections and stops the
-//! shards.
+//! resets connections, fills the budget, holds replies back, spills frames, moves connections and
+//! stops the shards. Under a budget, one client must get all its responses while the others stall.
 
 mod client;
 mod service;
@@ -11,6 +11,7 @@ mod service;
 use std::ops::Range;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
+use std::path::Path;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -57,7 +58,7 @@ impl Random {
 }
 
 impl Run {
-    fn start(engine: &Engine, seed: u64) -> Run {
+    fn start(engine: &Engine, directory: &Path, seed: u64) -> Run {
         let mut random = Random(seed);
         let small = ByteCount(FRAMES_BYTES_MAX);
         let memory = NetworkMemory {
@@ -77,7 +78,7 @@ impl Run {
         let watchdogs = <[Watchdog; 2]>::default();
         let (dispatcher, arrivals) = Dispatcher::new(&watchdogs);
         let script = Rc::new(Script::new(CLIENTS));
-        let start_shard = |arrivals| serve(engine, arrivals, script.clone(), options);
+        let start_shard = |arrivals| serve(engine, directory, arrivals, script.clone(), options);
         let shards = arrivals.into_iter().map(start_shard).collect();
 
         let limits = ConnectionLimits::default();
@@ -106,6 +107,10 @@ impl Run {
         let bytes_max = 1 << self.random.within(0..17);
         match self.random.within(0..400) {
             0 => client.reset(),
+            1..9 if self.has_budget => {
+                let shard = &self.shards[self.random.within(0..2)].0;
+                shard.budget.set_spilling(self.random.percent(50));
+            }
             1..200 => drop(client.write(bytes_max)),
             200..300 => drop(client.read(bytes_max)),
             _ => self.script.release_one(self.random.within(0..1_000)),
@@ -123,6 +128,36 @@ impl Run {
         for shard in &self.shards {
             let used = shard.0.budget.used();
             assert!(!self.has_budget || used.0 <= frames_bytes_max, "{used:?}");
+        }
+    }
+
+    /// Lets one client write at full speed until it has all its responses. The others only read.
+    async fn serve_one_beside_stalled(&mut self) {
+        self.shards.iter().for_each(|shard| shard.0.budget.set_spilling(false));
+        let Some(fast) = self.clients.iter().position(Client::is_open) else { return };
+        let mut last_progress = Instant::now();
+        while !self.clients[fast].is_answered() {
+            let mut has_progressed = self.script.release_all();
+            has_progressed |= self.clients[fast].write(usize::MAX);
+            for client in &mut self.clients {
+                has_progressed |= client.read(1 << 16);
+            }
+            if has_progressed {
+                last_progress = Instant::now();
+            }
+            assert!(last_progress.elapsed() < PATIENCE, "stalled senders hold up client {fast}");
+            self.let_shards_run().await;
+        }
+    }
+
+    /// Waits until the workers have freed the extents of all spilled frames.
+    fn await_empty_spill_files(&self) {
+        let began = Instant::now();
+        for spill in self.shards.iter().filter_map(|shard| shard.0.spill.as_ref()) {
+            while !spill.file.is_unused() {
+                assert!(began.elapsed() < PATIENCE, "an extent is left in the file");
+                std::thread::yield_now();
+            }
         }
     }
 
@@ -165,10 +200,13 @@ impl Run {
     }
 }
 
-async fn run_seed(engine: &Engine, seed: u64) {
-    let mut run = Run::start(engine, seed);
+async fn run_seed(engine: &Engine, directory: &Path, seed: u64) {
+    let mut run = Run::start(engine, directory, seed);
     for _ in 0..STEPS {
         run.step().await;
+    }
+    if run.has_budget && seed.is_multiple_of(2) {
+        run.serve_one_beside_stalled().await;
     }
     let stops = seed.is_multiple_of(3);
     let mut stopping = Vec::new();
@@ -180,6 +218,7 @@ async fn run_seed(engine: &Engine, seed: u64) {
     }
     run.finish().await;
     run.check(stops);
+    run.await_empty_spill_files();
     for stop in stopping {
         stop.await.expect("the stop ends");
     }
@@ -196,10 +235,11 @@ fn scripted_connections_keep_their_order_and_return_all_memory() {
                 Engine::start(EngineOptions::new(directory.path(), kind)).expect("it starts");
             for seed in 0..SEEDS {
                 println!("{kind:?}, seed {seed}");
-                run_seed(&engine, seed).await;
+                run_seed(&engine, directory.path(), seed).await;
             }
             let stats = &engine.core().stats;
             assert!(0 < stats.connections_moved.get());
+            assert!(0 < stats.memory_spills.get());
             assert_eq!(0 < stats.ring_sends.get(), kind == EngineKind::Ring);
             assert_eq!(stats.connections_opened.get(), stats.connections_closed.get());
         });

@@ -7,13 +7,17 @@ use http_body_util::BodyExt;
 use tokio::time::{Instant, timeout_at};
 
 use super::memory::Memory;
+use super::slow_body::PartialBody;
 use crate::rest::error::RestError;
-use crate::rest::gateway::Limits;
+use crate::rest::gateway::{Gateway, Limits};
 use crate::units::u64_of;
 
 /// The minimum upload rate. A slower sender uses up `uringlog.rest.receive.timeout.ms`, and a
 /// faster one earns the time back. So a trickle of bytes can't keep a body in memory.
 const BYTES_PER_SECOND_MIN: u64 = 4096;
+
+/// A body that takes longer to arrive is slow, and checks at this interval whether memory is short.
+const SLOW_CHECK_EVERY: Duration = Duration::from_millis(200);
 
 /// Refuses a body whose `Content-Length` is above the limit, before any of it is read.
 pub fn check_length(body: &Body, limits: &Limits) -> Result<(), RestError> {
@@ -27,33 +31,39 @@ pub fn check_length(body: &Body, limits: &Limits) -> Result<(), RestError> {
 /// nothing.
 pub async fn receive(
     mut body: Body,
-    limits: &Limits,
+    gateway: &Gateway,
     memory: &mut Memory,
 ) -> Result<Vec<u8>, RestError> {
+    let limits = &gateway.limits;
     let announced = body.size_hint().exact().and_then(|length| usize::try_from(length).ok());
-    let capacity_max = announced.unwrap_or(limits.body_bytes_max);
-    let mut deadline = Instant::now() + limits.receive_timeout;
-    let mut bytes: Vec<u8> = Vec::new();
+    let mut partial = PartialBody::new(gateway, memory, announced.unwrap_or(limits.body_bytes_max));
+    let began = Instant::now();
+    let mut deadline = began + limits.receive_timeout;
+    let mut next_check = began + SLOW_CHECK_EVERY;
     loop {
-        let Ok(next_frame) = timeout_at(deadline, body.frame()).await else {
-            return Err(too_slow(bytes.len(), limits));
+        if partial.can_spill() && next_check <= Instant::now() {
+            partial.note_slow().await?;
+            next_check = Instant::now() + SLOW_CHECK_EVERY;
+        }
+        let wake_at = if partial.can_spill() { deadline.min(next_check) } else { deadline };
+        let Ok(next_frame) = timeout_at(wake_at, body.frame()).await else {
+            if wake_at == deadline {
+                return Err(too_slow(partial.bytes(), limits));
+            }
+            continue;
         };
-        let Some(frame) = next_frame else { return Ok(bytes) };
+        let Some(frame) = next_frame else { return partial.finish().await };
         let frame = frame.map_err(|error| {
-            let received = bytes.len();
+            let received = partial.bytes();
             RestError::bad_request(format!("the body broke off after {received} bytes: {error}"))
         })?;
-        let Some(data) = frame.data_ref() else { continue };
-        let needed = bytes.len() + data.len();
-        if limits.body_bytes_max < needed {
+        let Ok(data) = frame.into_data() else { continue };
+        let count = data.len();
+        if limits.body_bytes_max < partial.bytes() + count {
             return Err(too_large(limits));
         }
-        if bytes.capacity() < needed {
-            let capacity = (2 * needed).min(capacity_max).max(needed);
-            memory.grow(&mut bytes, capacity)?;
-        }
-        bytes.extend_from_slice(data);
-        let earned = Duration::from_micros(u64_of(data.len()) * 1_000_000 / BYTES_PER_SECOND_MIN);
+        partial.push(data).await?;
+        let earned = Duration::from_micros(u64_of(count) * 1_000_000 / BYTES_PER_SECOND_MIN);
         deadline = (deadline + earned).min(Instant::now() + limits.receive_timeout);
     }
 }

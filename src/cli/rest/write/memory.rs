@@ -1,5 +1,7 @@
 //! Charges a write request's buffers to the memory budget before they are allocated.
 
+use tokio::sync::OwnedMutexGuard;
+
 use crate::rest::budget::Reservation;
 use crate::rest::error::RestError;
 
@@ -8,11 +10,18 @@ pub struct Memory {
     reservation: Reservation,
     /// The part of the reservation that [`Memory::charge_scratch`] has added.
     scratch_bytes: usize,
+    /// The turn of a body that has returned from the temporary file.
+    turn: Option<OwnedMutexGuard<()>>,
 }
 
 impl Memory {
     pub fn new(reservation: Reservation) -> Memory {
-        Memory { reservation, scratch_bytes: 0 }
+        Memory { reservation, scratch_bytes: 0, turn: None }
+    }
+
+    /// Makes the next spilled body wait until this request has released its memory.
+    pub fn keep_turn(&mut self, turn: OwnedMutexGuard<()>) {
+        self.turn = Some(turn);
     }
 
     /// Counts bytes that are allocated elsewhere.
@@ -63,6 +72,11 @@ impl Memory {
     pub fn shrink(&mut self, buffer: &mut Vec<u8>) {
         self.reservation.shrink(buffer.capacity() - buffer.len());
         buffer.shrink_to_fit();
+    }
+
+    /// Releases the capacity of a buffer that was dropped elsewhere.
+    pub fn release(&mut self, bytes: usize) {
+        self.reservation.shrink(bytes);
     }
 
     /// Drops a buffer, and releases its capacity.

@@ -23,6 +23,8 @@ mod intake;
 
 mod parameters;
 
+mod slow_body;
+
 mod body;
 
 mod encoding;

@@ -82,7 +82,7 @@ async fn receive(
         destination.check_partition(partition)?;
     }
     let mut memory = Memory::new(gateway.reserve_for_writing());
-    let body = body::receive(body, &gateway.limits, &mut memory).await?;
+    let body = body::receive(body, gateway, &mut memory).await?;
     Ok(Conversion { head, body, destination, dead_letter_destination, memory })
 }
 

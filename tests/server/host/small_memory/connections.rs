@@ -62,7 +62,10 @@ fn tls_producers_wait_in_the_middle_of_their_requests() {
     for producer in &mut producers {
         producer.write_all(most).expect("it is sent");
     }
-    wait::until("most wait", || 400 < small.broker.gauge("memory_waiting_requests"));
+    wait::until("all wait for their senders", || {
+        0 < small.broker.count("memory_spills")
+            && small.broker.gauge("memory_waiting_requests") == 0
+    });
     small.check_memory();
     for producer in &mut producers {
         producer.write_all(last).expect("it is sent");

@@ -122,8 +122,8 @@ fn slow_senders_that_hold_the_budget_hold_no_small_request_up() {
     for sender in &mut senders {
         sender.send(&request[..1_000]).expect("the server reads");
     }
-    wait::until("senders wait for memory", || 0 < broker.gauge("memory_waiting_requests"));
+    wait::until("senders have waited for memory", || 0 < broker.count("memory_spills"));
     assert_eq!(client.accepted("topic", 0, large(2, 2_000)), 0);
-    // Stalled senders are closed after a while, which would have freed the budget too.
+    // Closing the stalled senders would have freed the budget too.
     assert_eq!(broker.count("connections_closed"), broker.count("connections_opened") - 9);
 }

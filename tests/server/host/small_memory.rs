@@ -6,6 +6,7 @@ mod coordinators;
 mod metadata;
 mod producers;
 mod settings;
+mod slow_senders;
 mod storage;
 mod together;
 

@@ -10,7 +10,6 @@ mod full_disk;
 mod guest;
 mod history;
 mod kills;
-#[expect(dead_code, reason = "the server's tests use the other file systems")]
 #[path = "../server/support/mount.rs"]
 mod mount;
 mod panics;
@@ -18,6 +17,7 @@ mod panics;
 mod random;
 mod random_calls;
 mod removals;
+mod reopening_when_full;
 mod room;
 mod shortages;
 mod subject;

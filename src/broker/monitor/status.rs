@@ -10,6 +10,7 @@ use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 
 use crate::config::HostPort;
+use crate::disk::reserve::lacks_only_inodes;
 use crate::monitor::census::State;
 use crate::monitor::cluster::Member;
 use crate::monitor::damage;
@@ -345,13 +346,25 @@ fn problems(
     problems.extend(super::dropped_lines::problem());
     problems.extend(survey.usages.problems());
     problems.extend(survey.shortages.iter().cloned());
-    if survey.host.disk_used_percent().is_some_and(|percent| 90 < percent) {
-        problems.push("Less than 10% of the disk is free.".to_owned());
-    }
+    problems.extend(disk_problem(survey));
     if survey.group_coordinators_loading() != 0 {
         problems.push("Some consumer groups are not loaded, and are missing here.".to_owned());
     }
     problems
+}
+
+fn disk_problem(survey: &Survey) -> Option<String> {
+    let log_dir = survey.shared.log_dir();
+    let sentence = if lacks_only_inodes(log_dir.path()) {
+        "The disk has no free inodes, so no file can be created."
+    } else if log_dir.reserve.is_disk_full() || survey.host.disk_free_bytes == Some(0) {
+        "The disk is full."
+    } else if 90 < survey.host.disk_used_percent()? {
+        "Less than 10% of the disk is free."
+    } else {
+        return None;
+    };
+    Some(sentence.to_owned())
 }
 
 /// A sentence for each risk that an operator should know of, although the server works.

@@ -338,9 +338,11 @@ impl Server {
         let setup = ShardsSetup { chosen, arrivals, faults };
         let mut lines = Vec::new();
         let mut unwritten_max = ByteCount(0);
+        let mut start_loan = None;
         let replay = || {
             let log_dir = shared.log_dir();
             let journals = replay(log_dir)?;
+            start_loan = Some(log_dir.reserve.adopt(log_dir.root.found_reserve));
             let points = log_dir.storage.durable_points().clone();
             log_dir.note_startup_state(StartupState::of(&log_dir.root, &journals, points)?);
             let cache_check = write_cache::unwritten_bytes_max(&shared.config, &journals.files);
@@ -369,6 +371,7 @@ impl Server {
                 Shards::start_in_cluster(&shared, setup, replay, attach)?
             }
         };
+        drop(start_loan);
 
         lines.extend(remote_line(&shared));
         lines.extend(ready_lines(&shared, chosen, &shards, &addresses));
@@ -457,7 +460,7 @@ impl Server {
         drop(self.backups);
         self.background_tasks.request_stop();
         let storage = &self.shared.log_dir().storage;
-        storage.begin_stop();
+        let _loan = storage.begin_stop();
         self.shards.drain_controller();
         let closed = stop_shards(self.shards);
 
@@ -465,8 +468,8 @@ impl Server {
         self.background_tasks.stop();
         let root = &self.shared.log_dir().root;
         let _checkpoint_guard = root.checkpointing.lock();
-        // The control thread may have been filling the reserve during the first release.
-        storage.begin_stop();
+        // The shards may have used up the room of the first loan.
+        let _second_loan = storage.begin_stop();
         // A shard that has ended in a panic reports no offsets, which the checkpoints would lose.
         storage.check_poison().map_err(|poisoned| stop_error(root, poisoned.into()))?;
         if closed.has_dropped_batches {

@@ -92,6 +92,8 @@ pub struct Storage {
     pub mount: Option<Mount>,
     /// The bytes that are free for this user, and the size of the file system in bytes.
     pub free: Option<(u64, u64)>,
+    /// Whether the file system has free space, but no free inode.
+    pub lacks_inodes: bool,
     /// The sorted durations of 4 KiB appends with their sync, or why they could not be measured.
     pub syncs: Result<Vec<Duration>, String>,
     /// The measured cost of a commit journal, or why `journal.enable=auto` would use none.
@@ -209,6 +211,7 @@ pub fn examine_storage(asked: &Path) -> Storage {
             .map(PathBuf::from),
         writes: Writes::best_in(&directory),
         no_direct_writes: try_direct_writes(&directory),
+        lacks_inodes: crate::disk::reserve::lacks_only_inodes(&directory),
         directory,
         mount,
         free,
@@ -486,6 +489,7 @@ mod tests {
 
     fn storage() -> Storage {
         Storage {
+            lacks_inodes: false,
             asked: "/srv/data".into(),
             writes: Writes::Inline,
             exists: false,

@@ -12,49 +12,51 @@
 //! The shards leave no more bytes unwritten than that part covers. The fractions in the diagram
 //! refer to the rest of the file.
 //!
-//! A running server gives the file up from its end, one piece at a time, because another program
-//! may take whatever space comes free.
+//! The file is given up from its end, one piece at a time, because another program may take
+//! whatever space comes free. For the same reason it stays across a stop. While any of it is given
+//! up, producers are refused, so they never get its space.
+
+mod file;
+mod space;
 
 use std::io;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use rustix::fs::{FallocateFlags, OFlags, StatVfs, fallocate};
+use rustix::fs::{FallocateFlags, OFlags, fallocate};
 use rustix::io::Errno;
 
-use crate::disk::fs::{self, File};
-use crate::disk::plain::file_system_type;
 use crate::disk::{BLOCK_BYTES, DiskError, errors};
 use crate::format::root_files::RESERVE;
 use crate::logger;
-use crate::units::{ByteCount, Position, u64_of};
+use crate::units::{ByteCount, u64_of};
 
-/// The reserve may be as large as the free space divided by this number. The rest is needed for
-/// records and recovery.
+pub use file::make_room_to_start;
+pub(crate) use file::{give_up, is_usable};
+pub(crate) use space::is_full;
+use space::{DiskSpace, FREE_BYTES_MIN, free_bytes, is_out_of_space};
+pub use space::{NO_INODES, allocate_ahead, disk_bytes, lacks_only_inodes};
+
+/// The reserve takes this much, or half of its base size, even if records then have no room.
+const ESSENTIAL_BYTES_MAX: u64 = 2 << 20;
+
+/// Up to this size, the reserve grows into all free space except [`RECORDS_ROOM_BYTES`].
+const CORE_BYTES_MAX: u64 = 16 << 20;
+const RECORDS_ROOM_BYTES: u64 = 2 * FREE_BYTES_MIN;
+
+/// Beyond its core, the reserve may be as large as the free space divided by this number. The rest
+/// is needed for records and recovery.
 const FREE_SPACE_DIVISOR: u64 = 4;
-
-/// The reserve takes this much even if records then have no room. Each start makes the reserve
-/// anew, so it would otherwise dwindle on a disk that stays full.
-const HELD_BYTES_MIN: u64 = 1 << 20;
 
 /// The amount that is given up or taken back at a time. XFS needs about 300 KiB of free space to
 /// create a file.
 const PIECE_BYTES: u64 = 512 << 10;
 
-/// With less free space than this, the disk counts as full.
-const FREE_BYTES_MIN: u64 = 2 << 20;
-
 /// The disk is nearly full if its free space is less than its size divided by this number, and
 /// also less than [`NEARLY_FULL_FREE_BYTES`].
 const NEARLY_FULL_DIVISOR: u64 = 8;
 const NEARLY_FULL_FREE_BYTES: u64 = 4 << 30;
-
-/// The unit of `st_blocks`.
-const SECTOR_BYTES: u64 = 512;
-
-const XFS_MAGIC: u32 = 0x5846_5342;
 
 /// The kind of write that needs space. It decides how much of the reserve the write may have.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -71,9 +73,13 @@ pub struct Reserve {
     root: PathBuf,
     /// The configured size, without the covered part. A size of 0 turns the reserve off.
     base_size: ByteCount,
+    /// The part of the base size that the reserve takes even from a nearly full disk.
+    core_bytes: u64,
     state: Mutex<State>,
     /// Whether `State::given_up` is above 0, for threads that must not wait for the lock.
     is_given_up: AtomicBool,
+    /// Whether a live loan has freed space that [`Need::Serving`] may not have.
+    is_lent_for_freeing: AtomicBool,
     is_disk_full: AtomicBool,
     is_disk_nearly_full: AtomicBool,
     free_bytes: AtomicU64,
@@ -92,11 +98,8 @@ struct State {
     /// The number of live loans that have freed a piece of the file. The reserve takes no space
     /// back while there is such a loan.
     loans: usize,
-}
-
-struct DiskSpace {
-    free_bytes: u64,
-    disk_bytes: u64,
+    /// The number of those loans that are for [`Need::Freeing`].
+    freeing_loans: usize,
 }
 
 /// One operation's use of the reserve. When the loan is dropped, the reserve takes back the space
@@ -110,13 +113,19 @@ pub struct Loan {
 }
 
 impl Reserve {
-    /// Creates a reserve of `base_size` bytes, which takes no space before [`Reserve::hold`].
+    /// Creates a reserve of `base_size` bytes, which takes no space before [`Reserve::adopt`].
     pub fn new(root: &Path, base_size: ByteCount) -> Arc<Reserve> {
+        let core_bytes_max = match disk_bytes(root) {
+            Some(disk_size) => CORE_BYTES_MAX.min(disk_size.0 / FREE_SPACE_DIVISOR),
+            None => CORE_BYTES_MAX,
+        };
         Arc::new(Reserve {
             root: root.to_owned(),
             base_size,
+            core_bytes: base_size.0.min(core_bytes_max),
             state: Mutex::default(),
             is_given_up: AtomicBool::new(false),
+            is_lent_for_freeing: AtomicBool::new(false),
             is_disk_full: AtomicBool::new(false),
             is_disk_nearly_full: AtomicBool::new(false),
             free_bytes: AtomicU64::new(DiskSpace::of(root).free_bytes),
@@ -129,7 +138,38 @@ impl Reserve {
         0 < self.base_size.0
     }
 
-    /// Grows the file to its base size plus `extra`, as far as there is room. `extra` is the most
+    /// Takes over the file of the last run, which held `found` bytes before this start. The rest of
+    /// the start has room until the returned loan is dropped.
+    pub fn adopt(self: &Arc<Self>, found: ByteCount) -> Loan {
+        let mut loan = self.loan(Need::Freeing, "this start");
+        if !self.is_wanted() {
+            file::remove(&self.root);
+            return loan;
+        }
+        // The replay may have used up the room that was made for it.
+        file::make_room(&self.root, 0, 0);
+        let Some(held_bytes) = file::held_bytes(&self.root) else { return loan };
+
+        // Serving spends only half of a complete reserve. So a file of about that size was complete
+        // once, and the last run would have refilled it before it took records again.
+        let was_complete = self.base_size.0 / 8 * 3 <= found.0;
+        let least_bytes = if was_complete { self.base_size.0 } else { self.essential_bytes() };
+        let mut state = self.state();
+        state.full_length = least_bytes.max(found.0).max(held_bytes);
+        state.given_up = state.full_length - held_bytes;
+        if state.given_up + RECORDS_ROOM_BYTES <= free_bytes(&self.root) {
+            // `hold` reports a file system that refuses the reserve.
+            let _ = self.refill(&mut state);
+            state.forgive();
+        }
+        if 0 < state.given_up {
+            loan.begin(&mut state);
+        }
+        self.publish(&state);
+        loan
+    }
+
+    /// Brings the file to its base size plus `extra`, as far as there is room. `extra` is the most
     /// bytes of records that may be only in the journals. Returns the part of `extra` that the file
     /// covers.
     ///
@@ -138,40 +178,34 @@ impl Reserve {
     pub fn hold(&self, extra: ByteCount) -> io::Result<ByteCount> {
         self.take_back();
         let mut state = self.state();
-        if 0 < state.given_up {
+        if 0 < state.given_up || 0 < state.loans {
             return Ok(ByteCount(state.covered));
         }
-
-        // A copy of the directory may have made the file sparse, or put something else there.
-        let mut held_bytes = match fs::symlink_metadata(self.path()) {
-            Ok(metadata) if metadata.is_file() => {
-                metadata.len().min(metadata.blocks() * SECTOR_BYTES)
-            }
-            Ok(_) => return Ok(ByteCount(0)),
-            Err(_) => 0,
-        };
-
-        let requested_bytes = self.base_size.0.saturating_add(extra.0);
-        let free_bytes = free_bytes(&self.root);
-        let least_bytes = HELD_BYTES_MIN.min(held_bytes.saturating_add(free_bytes));
-        let target_bytes = requested_bytes.min(least_bytes.max(free_bytes / FREE_SPACE_DIVISOR));
-        let useful_bytes_min = self.base_size.0.min(PIECE_BYTES);
-        if held_bytes < target_bytes && useful_bytes_min <= target_bytes {
-            match self.allocate(target_bytes) {
-                Ok(()) => held_bytes = target_bytes,
-                // The file stays: records may depend on the space that it holds already, and a
-                // full disk is a temporary condition.
-                Err(error) if 0 < held_bytes || is_out_of_space(&error) => {}
-                Err(error) => {
-                    remove(&self.root);
-                    return Err(error);
-                }
-            }
-        }
+        let Some(found_bytes) = file::held_bytes(&self.root) else { return Ok(ByteCount(0)) };
+        let held_bytes = self.resize(found_bytes, self.base_size.0.saturating_add(extra.0))?;
 
         state.full_length = held_bytes;
         state.covered = held_bytes.saturating_sub(self.base_size.0).min(extra.0);
+        if held_bytes < self.essential_bytes() && !lacks_only_inodes(&self.root) {
+            state.full_length = self.essential_bytes();
+            state.given_up = state.full_length - held_bytes;
+        }
+        self.publish(&state);
         Ok(ByteCount(state.covered))
+    }
+
+    /// Frees the space that a stop needs, if the disk lacks it. The file does not grow until the
+    /// returned loan is dropped.
+    pub fn lend_for_stop(self: &Arc<Self>) -> Loan {
+        let mut loan = self.loan(Need::Freeing, "this stop");
+        let mut state = self.state();
+        loan.begin(&mut state);
+        // A stop that fails loses nothing, whereas the next start depends on some room.
+        let freed_bytes = file::make_room(&self.root, state.covered, self.essential_bytes() / 2);
+        state.given_up += freed_bytes.min(state.file_length());
+        state.covered = state.covered.saturating_sub(freed_bytes);
+        self.publish(&state);
+        loan
     }
 
     /// Begins a loan, which frees no space before [`Loan::extend`]. `purpose` completes the log
@@ -198,22 +232,38 @@ impl Reserve {
             Ok(()) => logger::warn!("{RESERVE} has its space back"),
             // Somebody has removed the file to free space. The next `hold` creates it anew.
             Err(error) if error.kind() == io::ErrorKind::NotFound => *state = State::default(),
-            Err(error) if is_temporary(&error) => return false,
+            Err(error) if is_temporary(&error) && !lacks_only_inodes(&self.root) => {
+                // Producers need not wait for space that covers no records.
+                let needed_length = state.covered + self.base_size.0;
+                let unneeded_bytes = state.full_length.saturating_sub(needed_length);
+                let forgiven_bytes = unneeded_bytes.min(state.given_up);
+                state.full_length -= forgiven_bytes;
+                state.given_up -= forgiven_bytes;
+            }
             // Producers must not wait for space that may never come. `hold` goes on trying.
             Err(error) => {
                 logger::warn!("{RESERVE} stays smaller for now: {error}");
-                state.full_length -= state.given_up;
-                state.given_up = 0;
+                state.forgive();
             }
         }
-        self.is_given_up.store(false, Ordering::Relaxed);
-        true
+        self.publish(&state);
+        state.given_up == 0
     }
 
     /// Whether all the space that `need` may have is given up, and cannot be taken back.
     pub fn is_spent(&self, need: Need) -> bool {
         let is_restored = self.take_back();
-        !is_restored && self.state().available(need) == 0
+        !is_restored && self.available(&self.state(), need) == 0
+    }
+
+    /// Whether space that is free now belongs to the reserve, so that producers must not have it.
+    pub fn is_given_up(&self) -> bool {
+        self.is_given_up.load(Ordering::Relaxed)
+    }
+
+    /// Whether space that is free now is for [`Need::Freeing`], so that groups must not have it.
+    pub fn is_lent_for_freeing(&self) -> bool {
+        self.is_lent_for_freeing.load(Ordering::Relaxed)
     }
 
     /// Records that a write has found no space. Under a quota, `statvfs` does not show that.
@@ -227,12 +277,8 @@ impl Reserve {
         let DiskSpace { free_bytes, disk_bytes } = DiskSpace::of(&self.root);
         self.free_bytes.store(free_bytes, Ordering::Relaxed);
         let has_run_out = self.has_run_out.swap(false, Ordering::Relaxed);
-        let is_full = if has_run_out || free_bytes < FREE_BYTES_MIN {
-            true
-        } else {
-            // The disk counts as full until the reserve has its space back.
-            !self.take_back()
-        };
+        // The disk counts as full until the reserve has its space back.
+        let is_full = !self.take_back() || has_run_out || free_bytes < FREE_BYTES_MIN;
         let is_low = free_bytes < NEARLY_FULL_FREE_BYTES.min(disk_bytes / NEARLY_FULL_DIVISOR);
         self.is_disk_full.store(is_full, Ordering::Relaxed);
         self.is_disk_nearly_full.store(is_full || is_low, Ordering::Relaxed);
@@ -244,9 +290,9 @@ impl Reserve {
         ByteCount(self.free_bytes.load(Ordering::Relaxed))
     }
 
-    /// Whether the last [`Reserve::look`] found the disk full.
+    /// Whether the last [`Reserve::look`] found the disk full, or the reserve lacks space now.
     pub fn is_disk_full(&self) -> bool {
-        self.is_disk_full.load(Ordering::Relaxed)
+        self.is_disk_full.load(Ordering::Relaxed) || self.is_given_up()
     }
 
     /// Whether the last [`Reserve::look`] found the disk full, or so nearly full that logs should
@@ -255,18 +301,70 @@ impl Reserve {
         self.is_disk_nearly_full.load(Ordering::Relaxed)
     }
 
-    /// Removes the file, so that the server has room to stop.
-    pub fn release(&self) {
-        let mut state = self.state();
-        *state = State { loans: state.loans, ..State::default() };
-        self.is_given_up.store(false, Ordering::Relaxed);
-        remove(&self.root);
+    /// The size without which freeing is not safe.
+    fn essential_bytes(&self) -> u64 {
+        ESSENTIAL_BYTES_MAX.min(self.core_bytes.div_ceil(2))
+    }
+
+    /// The length that the file keeps against `need`. For [`Need::Serving`] it does not fall with
+    /// the length of the file, or each run would spend half of what the last one has left.
+    fn kept_length(&self, state: &State, need: Need) -> u64 {
+        let base_bytes = (state.full_length - state.covered).min(self.base_size.0);
+        let kept_bytes = match need {
+            Need::Freeing => base_bytes / 8,
+            Need::Serving => base_bytes.max(self.core_bytes) / 2,
+        };
+        state.covered + kept_bytes
+    }
+
+    /// The number of bytes that may still be given up for `need`.
+    fn available(&self, state: &State, need: Need) -> u64 {
+        state.file_length().saturating_sub(self.kept_length(state, need))
+    }
+
+    /// Shows a changed state to the threads that must not wait for the lock.
+    fn publish(&self, state: &State) {
+        let is_given_up = 0 < state.given_up;
+        let is_beyond_serving = state.file_length() < self.kept_length(state, Need::Serving);
+        let is_lent_for_freeing = is_given_up && 0 < state.freeing_loans && is_beyond_serving;
+        self.is_given_up.store(is_given_up, Ordering::Relaxed);
+        self.is_lent_for_freeing.store(is_lent_for_freeing, Ordering::Relaxed);
+    }
+
+    /// Brings a file that holds `held_bytes` towards `requested_bytes`, and returns what it holds.
+    fn resize(&self, held_bytes: u64, requested_bytes: u64) -> io::Result<u64> {
+        // The last run may have had other settings.
+        if requested_bytes < held_bytes {
+            return Ok(held_bytes - give_up(&self.root, held_bytes - requested_bytes));
+        }
+
+        let free_bytes = free_bytes(&self.root);
+        let spare_bytes = held_bytes.saturating_add(free_bytes).saturating_sub(RECORDS_ROOM_BYTES);
+        let least_bytes = spare_bytes.clamp(self.essential_bytes(), self.core_bytes);
+        let target_bytes = requested_bytes.min(least_bytes.max(free_bytes / FREE_SPACE_DIVISOR));
+        if target_bytes <= held_bytes {
+            return Ok(held_bytes);
+        }
+        match file::allocate(&self.root, target_bytes) {
+            Ok(()) => Ok(target_bytes),
+            // The file stays: records may depend on the space that it holds already, and a full
+            // disk is a temporary condition.
+            Err(error) if 0 < held_bytes || is_out_of_space(&error) => Ok(held_bytes),
+            Err(error) => {
+                file::remove(&self.root);
+                Err(error)
+            }
+        }
     }
 
     /// Grows the file back to its full length, one piece at a time. The pieces shrink to what is
     /// free, or other programs would get the rest of a piece.
     fn refill(&self, state: &mut State) -> io::Result<()> {
-        let file = self.open(OFlags::empty())?;
+        if state.given_up == 0 {
+            return Ok(());
+        }
+        let flags = if state.file_length() == 0 { OFlags::CREATE } else { OFlags::empty() };
+        let file = file::open(&self.root, flags)?;
         let mut piece_bytes = PIECE_BYTES;
         while 0 < state.given_up {
             let bytes = state.given_up.min(piece_bytes);
@@ -281,47 +379,8 @@ impl Reserve {
         Ok(())
     }
 
-    /// Creates the file if it is missing, and durably gives it the blocks for `length` bytes.
-    fn allocate(&self, length: u64) -> io::Result<()> {
-        let file = self.open(OFlags::CREATE)?;
-        fallocate(&file, FallocateFlags::empty(), 0, length)?;
-        file.sync_all()?;
-        fs::sync_directory(&self.root)
-    }
-
-    fn shorten(&self, length: u64) -> io::Result<()> {
-        let file = self.open(OFlags::empty())?;
-        let is_xfs = file_system_type(&self.root) == Some(XFS_MAGIC);
-        file.set_len(length)?;
-        // Other file systems reuse freed blocks only after a commit. XFS offers them at once, so a
-        // sync would only give other programs the time to take them.
-        if is_xfs { Ok(()) } else { file.sync_all() }
-    }
-
-    fn open(&self, extra_flags: OFlags) -> io::Result<File> {
-        let flags = OFlags::WRONLY | OFlags::NOFOLLOW | extra_flags;
-        Ok(fs::open_flags(self.path(), flags)?)
-    }
-
-    fn path(&self) -> PathBuf {
-        self.root.join(RESERVE)
-    }
-
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl DiskSpace {
-    /// A file system that tells no size counts as endless.
-    fn of(root: &Path) -> DiskSpace {
-        match fs::statvfs(root) {
-            Ok(stats) if 0 < stats.f_blocks => DiskSpace {
-                free_bytes: available_bytes(&stats),
-                disk_bytes: stats.f_blocks.saturating_mul(stats.f_frsize),
-            },
-            _ => DiskSpace { free_bytes: u64::MAX, disk_bytes: 0 },
-        }
     }
 }
 
@@ -330,14 +389,11 @@ impl State {
         self.full_length - self.given_up
     }
 
-    /// The number of bytes that may still be given up for `need`.
-    fn available(&self, need: Need) -> u64 {
-        let base_bytes = self.full_length - self.covered;
-        let kept_bytes = match need {
-            Need::Freeing => base_bytes / 8,
-            Need::Serving => base_bytes / 2,
-        };
-        (base_bytes - kept_bytes).saturating_sub(self.given_up)
+    /// Takes the present length of the file as its full length.
+    fn forgive(&mut self) {
+        self.full_length = self.file_length();
+        self.covered = self.covered.min(self.full_length);
+        self.given_up = 0;
     }
 }
 
@@ -345,9 +401,10 @@ impl Loan {
     /// Frees one more piece of the reserve. Returns `false` if the loan's [`Need`] may have no
     /// more, if free blocks would not help, or if the file cannot be shortened.
     pub fn extend(&mut self) -> bool {
-        let mut state = self.reserve.state();
-        let piece_bytes = state.available(self.need).min(PIECE_BYTES);
-        if piece_bytes == 0 || lacks_only_inodes(&self.reserve.root) {
+        let reserve = self.reserve.clone();
+        let mut state = reserve.state();
+        let piece_bytes = reserve.available(&state, self.need).min(PIECE_BYTES);
+        if piece_bytes == 0 || lacks_only_inodes(&reserve.root) {
             return false;
         }
         if state.given_up == 0 {
@@ -356,13 +413,10 @@ impl Loan {
 
         // The piece is counted first, because the file is shorter even if its sync fails.
         state.given_up += piece_bytes;
-        if !self.has_piece {
-            self.has_piece = true;
-            state.loans += 1;
-        }
-        self.reserve.is_given_up.store(true, Ordering::Relaxed);
+        self.begin(&mut state);
+        reserve.publish(&state);
 
-        if let Err(error) = self.reserve.shorten(state.file_length()) {
+        if let Err(error) = file::shorten(&reserve.root, state.file_length()) {
             logger::warn!("cannot use {RESERVE}: {error}");
             return false;
         }
@@ -373,92 +427,42 @@ impl Loan {
     /// That space does not come back with the end of the loan.
     pub(crate) fn uncover(&mut self, unwritten: ByteCount) {
         let mut state = self.reserve.state();
-        let bytes = unwritten.0.min(state.covered);
+        let bytes = unwritten.0.min(state.covered).min(state.file_length());
         if bytes == 0 {
             return;
         }
         state.covered -= bytes;
         state.full_length -= bytes;
-        if let Err(error) = self.reserve.shorten(state.file_length()) {
+        if let Err(error) = file::shorten(&self.reserve.root, state.file_length()) {
             logger::warn!("cannot use {RESERVE}: {error}");
+        }
+    }
+
+    /// Keeps the reserve from taking space back until the loan is dropped.
+    fn begin(&mut self, state: &mut State) {
+        if !self.has_piece {
+            self.has_piece = true;
+            state.loans += 1;
+            state.freeing_loans += usize::from(self.need == Need::Freeing);
         }
     }
 }
 
 impl Drop for Loan {
     fn drop(&mut self) {
-        if self.has_piece {
-            self.reserve.state().loans -= 1;
-            self.reserve.take_back();
+        if !self.has_piece {
+            return;
         }
+        let mut state = self.reserve.state();
+        state.loans -= 1;
+        state.freeing_loans -= usize::from(self.need == Need::Freeing);
+        drop(state);
+        self.reserve.take_back();
+        self.reserve.publish(&self.reserve.state());
     }
-}
-
-/// Gives a file the blocks of a range without changing its length or its bytes, so that a later
-/// write there needs no free space.
-///
-/// Returns `false` if there is no room for the blocks. Any other failure counts as success, because
-/// the write itself will show whether that failure matters.
-pub fn allocate_ahead(path: &Path, at: Position, bytes: ByteCount) -> bool {
-    let result = fs::open_flags(path, OFlags::WRONLY)
-        .and_then(|file| fallocate(file, FallocateFlags::KEEP_SIZE, at.0, bytes.0));
-    match result {
-        Ok(()) => true,
-        Err(errno) => !is_out_of_space(&errno.into()),
-    }
-}
-
-/// The size of a directory's file system, if that tells one.
-pub fn disk_bytes(directory: &Path) -> Option<ByteCount> {
-    let DiskSpace { disk_bytes, .. } = DiskSpace::of(directory);
-    (0 < disk_bytes).then_some(ByteCount(disk_bytes))
-}
-
-/// Removes the reserve's file if the disk has too little free space for it. A starting server calls
-/// this before it writes anything.
-pub fn release_if_short(root: &Path) {
-    let Ok(metadata) = fs::symlink_metadata(root.join(RESERVE)) else { return };
-    if metadata.is_file() && free_bytes(root) / FREE_SPACE_DIVISOR < metadata.len() {
-        logger::warn!("the disk is nearly full: {RESERVE} makes room for this start");
-        remove(root);
-    }
-}
-
-/// Whether a directory's file system has too little free space for any reserve.
-pub(crate) fn is_full(root: &Path) -> bool {
-    DiskSpace::of(root).free_bytes < FREE_BYTES_MIN
-}
-
-/// Removes the reserve's file. An error is ignored: the next write fails too, and reports why.
-fn remove(root: &Path) {
-    let path = root.join(RESERVE);
-    if fs::symlink_metadata(&path).is_ok_and(|metadata| metadata.is_file()) {
-        let _ = fs::remove_file(path);
-    }
-}
-
-fn is_out_of_space(error: &io::Error) -> bool {
-    errors::of_io(error) == Some(DiskError::NoSpace)
 }
 
 fn is_temporary(error: &io::Error) -> bool {
     let Some(error) = errors::of_io(error) else { return false };
     error.is_shortage() || matches!(error, DiskError::Transient(_))
-}
-
-/// Whether the file system has free blocks but no free inode. The kernel reports that as `ENOSPC`
-/// too, but more free blocks would not help.
-fn lacks_only_inodes(root: &Path) -> bool {
-    let Ok(stats) = fs::statvfs(root) else { return false };
-    let lacks_inodes = 0 < stats.f_files && stats.f_ffree == 0;
-    lacks_inodes && FREE_BYTES_MIN <= available_bytes(&stats)
-}
-
-/// The free space for a reserve. A file system that cannot tell has none.
-fn free_bytes(root: &Path) -> u64 {
-    fs::statvfs(root).map_or(0, |stats| available_bytes(&stats))
-}
-
-fn available_bytes(stats: &StatVfs) -> u64 {
-    stats.f_bavail.saturating_mul(stats.f_frsize)
 }

@@ -22,6 +22,7 @@ pub trait PartitionInternals {
     fn cell(&self) -> &Rc<PartitionCell>;
     fn report(&self, finding: Finding) -> oneshot::Receiver<()>;
     fn keep_writable(&self);
+    fn check_reserve(&self) -> Result<(), AppendError>;
     fn allocate_headroom(&self, bytes: ByteCount, loan: &mut Loan);
     fn make_room(&self, bytes: ByteCount, loan: &mut Loan) -> impl Future<Output = bool>;
     fn set_damaged_from(&self, offset: Option<Offset>);
@@ -91,6 +92,11 @@ impl PartitionInternals for Partition {
     #[inline]
     fn report(&self, finding: Finding) -> oneshot::Receiver<()> {
         Partition::report(self, finding)
+    }
+
+    #[inline]
+    fn check_reserve(&self) -> Result<(), AppendError> {
+        Partition::check_reserve(self)
     }
 
     #[inline]

@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use crate::disk::errors;
 use crate::disk::lock::DirectoryLock;
 use crate::disk::plain::create_directories;
-use crate::disk::reserve::Reserve;
+use crate::disk::reserve::{Loan, Reserve};
 use crate::disk::scheduler::Scheduler;
 use crate::disk::thread_group::ThreadGroup;
 use crate::format::clean_shutdown;
@@ -167,12 +167,11 @@ impl DataDirectory {
         self.unwritten_limit.send_if_modified(|limit| limit.replace(share) != Some(share));
     }
 
-    /// Gives the reserve's space to the shards, which need it to close on a full disk. After a
-    /// panic the reserve stays for the replay.
-    pub fn begin_stop(&self) {
-        if !self.threads.is_poisoned() {
-            self.reserve.release();
-        }
+    /// Lends the shards the space that they need to close on a full disk. The caller keeps the loan
+    /// until after [`DataDirectory::close`]. After a panic the whole reserve stays for the replay.
+    #[must_use]
+    pub fn begin_stop(&self) -> Option<Loan> {
+        (!self.threads.is_poisoned()).then(|| self.reserve.lend_for_stop())
     }
 
     /// Records that all shards have closed without a failure, so that the journals need no replay.

@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use crate::disk::reserve::{Loan, Need, Reserve, allocate_ahead};
 use crate::disk::{DiskError, Plan};
-use crate::log::{Cause, LogState, OpenError, RemoteUse};
+use crate::format::root_files::RESERVE;
+use crate::log::{AppendError, Cause, LogState, OpenError, RemoteUse};
 use crate::logger;
 use crate::shard::background_tasks::Deletable;
 use crate::shard::engine::{Core, now};
@@ -89,6 +90,7 @@ impl Core {
         if is_full
             && let Some(reserve) = reserve
             && reserve.is_wanted()
+            && !reserve.is_lent_for_freeing()
         {
             let mut loan = reserve.loan(Need::Serving, "groups and transactions");
             for cell in &cells {
@@ -299,6 +301,23 @@ impl Partition {
     /// Marks the log as a coordinator's. On a full disk such a log gets space from the reserve.
     pub(crate) fn keep_writable(&self) {
         self.cell.is_coordinator_log.set(true);
+    }
+
+    /// Refuses an append that would take space from the reserve. A log is read-only only after its
+    /// own write has failed, so each log that a start opens would otherwise get some of that space.
+    pub(crate) fn check_reserve(&self) -> Result<(), AppendError> {
+        let Some(setup) = self.core.setup() else { return Ok(()) };
+        let reserve = &setup.directory.reserve;
+        let is_refused = if self.cell.is_coordinator_log.get() {
+            reserve.is_lent_for_freeing()
+        } else {
+            reserve.is_given_up()
+        };
+        if !is_refused {
+            return Ok(());
+        }
+        let reason = format!("{RESERVE} is refilled first: {}", DiskError::NoSpace);
+        Err(self.cell.log().append_refusal().unwrap_or(AppendError::NoSpace { reason }))
     }
 
     /// Allocates `bytes` plus the headroom, as far as there is space.

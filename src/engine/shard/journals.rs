@@ -234,6 +234,12 @@ pub(super) fn start_within(
                 logger::warn!("{}: empty journals can't be removed: {error}", root.display());
             }
             let line = format!("each file is synced by itself; no journal: {reason}");
+            if matches!(reason, NoJournal::DiskFull | NoJournal::Failed(_)) {
+                logger::warn!(
+                    "this run has no commit journals, so small durable appends are slower: \
+                     {reason}. The next start with enough room makes them again"
+                );
+            }
             Ok(Journals { were_empty, replayed, files: Vec::new(), line })
         }
     }
@@ -270,7 +276,7 @@ fn replay_within(
     let replay = Replay { root: root.into(), directory, shards, nonce: nonce(), part_bytes_max };
     // A clean stop removes the count, and leaves nothing to recover.
     let has_records = fs::exists(root.join(journal_count::FILE_NAME));
-    let mut run = || replay.run(&mut disk, JOURNAL_OWNER);
+    let mut run = || with_reserve(root, || replay.run(&mut disk, JOURNAL_OWNER));
     let replayed = if has_records { with_progress_lines(run) } else { run() }?;
 
     if replayed.is_lossy() {
@@ -287,6 +293,30 @@ fn replay_within(
         }
     }
     Ok(replayed)
+}
+
+/// Repeats a replay that lacks space, with twice as much of the reserve each time. The replay gets
+/// no more than it needs, because another program may take the rest.
+fn with_reserve(
+    root: &Path,
+    mut replay: impl FnMut() -> Result<JournalReplay, JournalError>,
+) -> Result<JournalReplay, JournalError> {
+    let mut step_bytes = 512 << 10;
+    loop {
+        let result = replay();
+        let lacks_space = matches!(
+            result,
+            Err(JournalError::Disk { error: DiskError::NoSpace, .. }
+                | JournalError::Replay { error: DiskError::NoSpace, .. })
+        );
+        if !lacks_space
+            || reserve::lacks_only_inodes(root)
+            || reserve::give_up(root, step_bytes) == 0
+        {
+            return result;
+        }
+        step_bytes *= 2;
+    }
 }
 
 fn log_dropped(journal: &Replayed) {
@@ -362,7 +392,8 @@ pub fn prepare_journals(
     let mut disk = PlainDisk::new(FILES_MAX, None);
     let layout = JournalLayout { directory, shards, length: options.bytes };
     let superblocks = make(&mut disk, JOURNAL_OWNER, &root, layout, &mut nonce)?;
-    if reserve::is_full(&root) {
+    let are_new = probe.is_some();
+    if reserve::is_full(&root) && (are_new || !reserve::is_usable(&root)) {
         return Err(NoJournal::DiskFull);
     }
 

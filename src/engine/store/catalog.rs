@@ -16,7 +16,8 @@ use super::directory::{ConfigFile, Directory};
 use super::kept_journals::KeptJournals;
 use super::opening::{self, LastRun};
 use super::shard::{ShardThread, ThreadSetup};
-use super::{Error, Log, LogOptions, StoreOptions};
+use super::{Error, Log, LogOptions, Pending, StoreOptions};
+use crate::disk::reserve::{self, Need};
 use crate::format::clean_shutdown::EPOCH_NONE;
 use crate::format::journal::PartitionName;
 use crate::format::names::{CLUSTER_METADATA, TopicName};
@@ -35,6 +36,8 @@ const RESERVE_PAUSE_MIN: Duration = Duration::from_millis(500);
 pub(super) struct Catalog {
     /// Every log of the store. A log that could not be opened has its error in place of an entry.
     logs: BTreeMap<TopicName, Result<Entry, Error>>,
+    /// The logs whose opening has lacked space. Asking for such a log tries again.
+    awaiting_room: BTreeMap<TopicName, LastRun>,
     /// The deleted logs of which the close may still have to report a dropped call.
     deleted_logs: Vec<Log>,
     shards: Vec<ShardThread>,
@@ -57,14 +60,30 @@ struct Entry {
     was_cut: bool,
 }
 
+impl Entry {
+    /// Asks the shard to open the log. A completed cut voids what `last_run` knows of its end.
+    fn begin_opening(&self, last_run: &mut LastRun) -> Pending<()> {
+        if self.was_cut {
+            last_run.stop = LastStop::Unknown;
+            last_run.journaled_end = None;
+        }
+        opening::open(&self.log, &self.config, last_run.clone())
+    }
+}
+
 impl Catalog {
     /// Locks the directory, starts the shards, replays the journals and opens all logs.
     pub fn open(path: &Path, options: &StoreOptions, control: Control) -> Result<Catalog, Error> {
         options.check()?;
         let shard_count = u32::try_from(options.threads).expect("the options are checked");
         let directory = Directory::open(path, shard_count, control.liveness.threads.clone())?;
+        let options = &match reserve::disk_bytes(&directory.path) {
+            Some(disk_size) => options.fit_disk(disk_size, directory.reserve_bytes),
+            None => options.clone(),
+        };
         let mut catalog = Catalog {
             logs: BTreeMap::new(),
+            awaiting_room: BTreeMap::new(),
             deleted_logs: Vec::new(),
             shards: Vec::new(),
             assigned_logs: 0,
@@ -77,13 +96,18 @@ impl Catalog {
 
         let was_clean = catalog.directory.shared.take_clean_marker().map_err(Error::from_engine)?;
         let journals = catalog.replay(options).map_err(Error::from_engine)?;
+        let loan = catalog.directory.shared.reserve.adopt(catalog.directory.found_reserve);
         for (shard, journal) in catalog.shards.iter().zip(journals.files) {
             shard.with_engine(|engine| Ok(engine.core.use_journal(journal)?))?;
         }
 
         catalog.open_logs(was_clean && journals.were_empty, &journals.replayed)?;
+        for name in Vec::from_iter(catalog.awaiting_room.keys().cloned()) {
+            catalog.open_again(&name);
+        }
         catalog.control.liveness.check()?;
         catalog.settle_logs_without_config()?;
+        drop(loan);
         catalog.maintain_reserve();
         for shard in &catalog.shards {
             shard.with_engine(|engine| {
@@ -142,29 +166,27 @@ impl Catalog {
         // All openings start before the first is awaited, so that they run in parallel.
         let mut openings = Vec::new();
         for (name, entry) in entries {
+            let mut last_run = LastRun { stop, points: points.clone(), journaled_end: None };
             let opening = entry.and_then(|entry| {
                 if folders_by_id[&entry.log.id()] > 1 {
                     return Err(self.directory.copied_folder_error(entry.log.topic()));
                 }
-                let journaled_end = kept_journals.end_of(partition_of(&entry.log));
-                let mut last_run = LastRun { stop, points: points.clone(), journaled_end };
-                if entry.was_cut {
-                    last_run.stop = LastStop::Unknown;
-                    last_run.journaled_end = None;
-                }
-                let pending = opening::open(&entry.log, &entry.config, last_run);
-                Ok((pending, entry))
+                last_run.journaled_end = kept_journals.end_of(partition_of(&entry.log));
+                Ok((entry.begin_opening(&mut last_run), entry))
             });
-            openings.push((name, opening));
+            openings.push((name, opening, last_run));
         }
 
-        for (name, opening) in openings {
+        for (name, opening, last_run) in openings {
             let entry = opening.and_then(|(pending, entry)| {
                 pending.wait_for_shard()?;
                 Ok(entry)
             });
             if let Err(error) = &entry {
                 logger::error!("the log {name} cannot be opened: {error}");
+            }
+            if matches!(entry, Err(Error::DiskFull(_))) {
+                self.awaiting_room.insert(name.clone(), last_run);
             }
             self.logs.insert(name, entry);
         }
@@ -181,6 +203,30 @@ impl Catalog {
             });
         }
         Ok(())
+    }
+
+    /// Opens a log whose last opening has lacked space, with space from the reserve. Its records
+    /// can be deleted only while it is open.
+    fn open_again(&mut self, name: &TopicName) {
+        let Some(mut last_run) = self.awaiting_room.remove(name) else { return };
+        let mut loan = self.directory.shared.reserve.loan(Need::Freeing, "the opening of a log");
+        let entry = loop {
+            let entry = self.read_entry(name).and_then(|entry| {
+                entry.begin_opening(&mut last_run).wait_for_shard()?;
+                Ok(entry)
+            });
+            if !matches!(entry, Err(Error::DiskFull(_))) {
+                break entry;
+            }
+            if !loan.extend() {
+                self.awaiting_room.insert(name.clone(), last_run);
+                break entry;
+            }
+        };
+        if entry.is_ok() {
+            logger::warn!("the log {name} is open now");
+        }
+        self.logs.insert(name.clone(), entry);
     }
 
     /// Deletes the logs whose creation was interrupted before its last step, which writes the
@@ -242,8 +288,9 @@ impl Catalog {
         self.logs.keys().map(TopicName::to_string).collect()
     }
 
-    pub fn log(&self, name: &str) -> Result<Log, Error> {
+    pub fn log(&mut self, name: &str) -> Result<Log, Error> {
         let name = parse_name(name)?;
+        self.open_again(&name);
         let entry = self.entry(&name)?;
         Ok(entry.log.clone())
     }
@@ -315,6 +362,7 @@ impl Catalog {
         let Some(entry) = self.logs.remove(&name) else {
             return Err(Error::NotFound(name.to_string()));
         };
+        let last_run = self.awaiting_room.remove(&name);
         self.deleted_logs.retain(Log::may_fail_close);
         self.deleted_logs.extend(entry.iter().map(|entry| entry.log.clone()));
         let shard_result = entry.and_then(|entry| self.delete_open_log(entry.log));
@@ -325,7 +373,12 @@ impl Catalog {
 
         // The log was not open, or its shard could not rename it. Only its folder is left.
         if let Err(error) = self.directory.delete_folder(&name) {
-            self.logs.insert(name, Err(error.clone()));
+            if let Some(last_run) = last_run {
+                self.awaiting_room.insert(name.clone(), last_run);
+            }
+            let advice = "its deletion has failed; delete it again, or open the store again";
+            let lasting_error = Error::Io(format!("the log {name} is closed: {advice}"));
+            self.logs.insert(name, Err(lasting_error));
             return Err(error);
         }
         Ok(())
@@ -359,7 +412,7 @@ impl Catalog {
 
     /// Closes all logs, waits for all threads, and then unlocks the directory.
     pub fn close(mut self) -> Result<(), Error> {
-        self.directory.shared.begin_stop();
+        let _loan = self.directory.shared.begin_stop();
         for shard in &self.shards {
             shard.queue.close();
         }

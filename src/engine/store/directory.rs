@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::{Error, LogOptions};
 use crate::disk::plain::list_directory;
-use crate::disk::reserve::Need;
+use crate::disk::reserve::{self, Need};
 use crate::disk::thread_group::ThreadGroup;
 use crate::disk::{Listed, Place, fs};
 use crate::format::names::{DirectoryState, PartitionDirectory, SegmentFile, TopicName, Unique};
@@ -22,7 +22,9 @@ use crate::shard::data_directory::{DataDirectory, DirectoryOptions};
 use crate::units::{ByteCount, PartitionId, TopicId};
 
 /// The space that is held back for deleting and closing on a full disk.
-const RESERVE_BYTES: ByteCount = ByteCount(4 << 20);
+const RESERVE_BYTES: u64 = 4 << 20;
+/// On a small disk, the reserve takes the disk's size divided by this number, but at least 1 MiB.
+const RESERVE_DIVISOR: u64 = 8;
 
 /// Any of these files marks the directory of a server. A store refuses such a directory, because it
 /// does not read a server's configs and log start offsets. It would show deleted records and forget
@@ -80,6 +82,10 @@ pub(super) struct Directory {
     pub shared: Arc<DataDirectory>,
     /// Whether this opening has made the directory a store, so that nothing in it is the store's.
     pub is_new: bool,
+    /// The size that the reserve had before this opening.
+    pub found_reserve: ByteCount,
+    /// The size of the reserve, without the part for unwritten records.
+    pub reserve_bytes: ByteCount,
 }
 
 impl Directory {
@@ -87,13 +93,14 @@ impl Directory {
         // The program may change its working directory while the store is open.
         let path = std::path::absolute(path).map_err(|error| Error::from_file(path, &error))?;
         let lock = DataDirectory::lock(&path).map_err(Error::from_engine)?;
-        let options = DirectoryOptions { shards, reserve_bytes: RESERVE_BYTES, threads };
+        let disk_bytes = reserve::disk_bytes(&path).map_or(u64::MAX, |size| size.0);
+        let reserve_bytes = ByteCount((disk_bytes / RESERVE_DIVISOR).clamp(1 << 20, RESERVE_BYTES));
+        let shared = DataDirectory::new(lock, DirectoryOptions { shards, reserve_bytes, threads });
         let is_new = !fs::exists(path.join(MARKER_NAME));
-        let directory = Directory { path, shared: DataDirectory::new(lock, options), is_new };
+        let mut directory =
+            Directory { path, shared, is_new, found_reserve: ByteCount(0), reserve_bytes };
         directory.claim()?;
-        // After a crash, the replay of the journals may need the reserve's space. A run with more
-        // threads may also have left a larger reserve than this one may have.
-        directory.shared.reserve.release();
+        directory.found_reserve = reserve::make_room_to_start(&directory.path);
         Ok(directory)
     }
 

@@ -152,6 +152,7 @@ impl OpenLog {
 
     /// Appends a batch. [`OpenLog::note_finished`] must follow when its callers have their results.
     pub fn append(&self, batch: RecordBatch) -> Result<Appended, AppendError> {
+        self.partition.check_reserve()?;
         let appended = self.partition.append(batch)?;
         self.begun_batches.update(|count| count + 1);
         Ok(appended)

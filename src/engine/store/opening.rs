@@ -8,11 +8,13 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
+use rustix::io::Errno;
+
 use super::directory::ConfigFile;
 use super::open_log::OpenLog;
 use super::{Error, Log, Pending};
 use crate::disk::plain::PlainDisk;
-use crate::disk::{Disk, fs};
+use crate::disk::{Disk, fs, reserve};
 use crate::format::journal::PartitionName;
 use crate::format::loss_report;
 use crate::format::names::{FileKind, SegmentFile};
@@ -27,6 +29,7 @@ use crate::shard::{EngineError, PartitionSpec, now};
 use crate::units::{LeaderEpoch, Offset, PartitionId};
 
 /// The knowledge of an existing log that comes from the root of the directory.
+#[derive(Clone)]
 pub(super) struct LastRun {
     pub stop: LastStop,
     pub points: Arc<DurablePoints>,
@@ -146,7 +149,11 @@ fn skip_to(
     let directory = recovered.log.directory().to_path_buf();
     // In a compacted log, only the report tells these offsets from a harmless gap.
     if LossReport::load(&directory).furthest_offset() < Some(end) {
-        let error = io::Error::other("lost records cannot be noted here; free some space");
+        let error = if reserve::is_full(&directory) {
+            io::Error::from(Errno::NOSPC)
+        } else {
+            io::Error::other("lost records cannot be noted here; free some space")
+        };
         return Err(EngineError::Directory { path: directory.join(loss_report::FILE_NAME), error });
     }
     if let Err(failure) = disk.run(recovered.log.close(now())).result {

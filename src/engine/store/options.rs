@@ -21,6 +21,8 @@ const THREADS_MAX: usize = 256;
 /// The size of all commit journals together, unless that leaves a thread less than 1 MiB.
 const JOURNAL_BYTES_DEFAULT: u64 = 16 << 20;
 const JOURNAL_BYTES: RangeInclusive<u64> = (1 << 20)..=(1 << 30);
+/// By default, the journals and the reserve take at most the disk's size divided by this number.
+const DISK_DIVISOR: u64 = 4;
 const WRITE_CACHE_BYTES: u64 = 64 << 20;
 const RETENTION_CHECK_MS: u64 = 1_000;
 /// A store uses one in this many of the available file descriptors, and leaves the rest to the
@@ -39,7 +41,8 @@ pub struct StoreOptions {
     pub(super) threads: usize,
     cores: Vec<usize>,
     pub(super) kind: Option<EngineKind>,
-    journal_bytes: u64,
+    /// `None` stands for the default, which a small disk lowers.
+    journal_bytes: Option<u64>,
     faults: Option<FaultHook>,
 }
 
@@ -49,7 +52,7 @@ impl Default for StoreOptions {
             threads: 1,
             cores: Vec::new(),
             kind: None,
-            journal_bytes: JOURNAL_BYTES_DEFAULT,
+            journal_bytes: None,
             faults: None,
         }
     }
@@ -76,11 +79,11 @@ impl StoreOptions {
         StoreOptions { kind: Some(kind), ..self }
     }
 
-    /// Sets the size of the commit journal: 1 MiB to 1 GiB, and 16 MiB by default. The threads
-    /// divide it in whole MiB, and each has at least one. A small journal saves disk space, and
-    /// slows a steady stream of appends.
+    /// Sets the size of the commit journal: 1 MiB to 1 GiB, and 16 MiB by default, or less on a
+    /// disk below 112 MiB. The threads divide it in whole MiB, and each has at least one. A small
+    /// journal saves disk space, and slows a steady stream of appends.
     pub fn journal_bytes(self, journal_bytes: u64) -> StoreOptions {
-        StoreOptions { journal_bytes, ..self }
+        StoreOptions { journal_bytes: Some(journal_bytes), ..self }
     }
 
     /// Lets a test fail or hold the disk's operations.
@@ -99,11 +102,23 @@ impl StoreOptions {
             let message = format!("pin_to names core {core}, and this thread may use {allowed:?}");
             return Err(Error::InvalidOption(message));
         }
-        check_range("journal_bytes", self.journal_bytes, JOURNAL_BYTES)
+        check_range("journal_bytes", self.total_journal_bytes(), JOURNAL_BYTES)
+    }
+
+    /// Lowers the default size of the journals, so that they and the reserve fit a small disk.
+    pub(super) fn fit_disk(&self, disk_size: ByteCount, reserve_size: ByteCount) -> StoreOptions {
+        let room_bytes = (disk_size.0 / DISK_DIVISOR).saturating_sub(reserve_size.0);
+        // The reserve grows by half of the journals' size.
+        let fitting_bytes = (room_bytes * 2 / 3).min(JOURNAL_BYTES_DEFAULT);
+        StoreOptions { journal_bytes: self.journal_bytes.or(Some(fitting_bytes)), ..self.clone() }
+    }
+
+    fn total_journal_bytes(&self) -> u64 {
+        self.journal_bytes.unwrap_or(JOURNAL_BYTES_DEFAULT)
     }
 
     pub(super) fn journal_options(&self) -> JournalOptions {
-        let mib = ((self.journal_bytes >> 20) / u64_of(self.threads)).max(1);
+        let mib = ((self.total_journal_bytes() >> 20) / u64_of(self.threads)).max(1);
         JournalOptions { bytes: ByteCount(mib << 20), ..JournalOptions::default() }
     }
 
@@ -181,7 +196,7 @@ impl std::fmt::Debug for StoreOptions {
             .field("threads", &self.threads)
             .field("cores", &self.cores)
             .field("engine", &self.kind)
-            .field("journal_bytes", &self.journal_bytes)
+            .field("journal_bytes", &self.total_journal_bytes())
             .finish_non_exhaustive()
     }
 }

@@ -14,7 +14,10 @@ use uringlog::{Durability, EngineKind, Store, StoreOptions};
 
 use super::history::{Event, History, State};
 use super::subject::Subject;
-use super::{forks, full_disk, guest, panics, random_calls, removals, room, shortages, workload};
+use super::{
+    forks, full_disk, guest, panics, random_calls, removals, reopening_when_full, room, shortages,
+    workload,
+};
 use crate::refusal::{lacks_io_uring, runnable};
 
 const ENTRY: &str = "embedded::child::a_child_reports_a_broken_promise";
@@ -31,6 +34,9 @@ pub enum Role {
     FillDisk,
     FreeDisk,
     MakeRoom,
+    UseFullDiskAndDie,
+    UseFullDiskAndClose,
+    OpenWithoutRoom,
     CallAndDie,
     CallAndClose,
     Guest,
@@ -93,9 +99,11 @@ impl Task {
     pub fn run(&self, wrapper: &[OsString]) -> Output {
         let output = self.output(wrapper);
         let is_expected = match self.role {
-            Role::Work | Role::Remove | Role::FillDisk | Role::CallAndDie => {
-                output.status.signal() == Some(libc::SIGKILL)
-            }
+            Role::Work
+            | Role::Remove
+            | Role::FillDisk
+            | Role::CallAndDie
+            | Role::UseFullDiskAndDie => output.status.signal() == Some(libc::SIGKILL),
             _ => output.status.success(),
         };
         let said = String::from_utf8_lossy(&output.stderr);
@@ -179,6 +187,8 @@ fn carry_out(task: Task) {
         Role::FreeDisk => full_disk::free(&task),
         Role::MakeRoom => room::run(&task),
         Role::CallAndDie | Role::CallAndClose => random_calls::run(&task),
+        Role::UseFullDiskAndDie | Role::UseFullDiskAndClose => reopening_when_full::run(&task),
+        Role::OpenWithoutRoom => reopening_when_full::open_without_room(&task),
         Role::Guest => guest::visit(&task),
         Role::Fork => forks::run(&task),
         Role::Panic => panics::run(&task),

@@ -110,7 +110,7 @@ fn cut_without_a_reserve(task: &Task, log: &Log) {
     fs::remove_dir(reserve).expect("it is empty");
 }
 
-/// Each opening makes the reserve anew, and records then take the space that it has left.
+/// Records take all the space that each opening leaves.
 fn keep_a_reserve_in_short_runs(task: &Task) {
     for _ in 0..8 {
         let store = task.open_store();
@@ -160,7 +160,7 @@ fn create(store: &Store, options: LogOptions) -> Log {
 }
 
 /// Appends until the disk is full. The log's size must not count the refused records.
-fn fill(log: &Log) {
+pub fn fill(log: &Log) {
     let record = Record::from(vec![7; VALUE_BYTES as usize]);
     loop {
         let results = [(); 50].map(|()| log.append(record.clone())).map(|result| result.wait());
@@ -177,7 +177,7 @@ fn free(task: &Task) {
     fs::remove_file(task.directory.with_file_name("filler")).expect("it exists");
 }
 
-fn append_when_there_is_room(log: &Log) -> u64 {
+pub fn append_when_there_is_room(log: &Log) -> u64 {
     let mut offset = None;
     child::wait_until("room for an append", || {
         match log.append(Record::new("more")).wait() {

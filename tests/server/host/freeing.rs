@@ -73,7 +73,7 @@ pub fn segment_bytes(mount: &Mount, topic: &str) -> u64 {
     segments.filter_map(|entry| entry.metadata().ok()).map(|metadata| metadata.len()).sum()
 }
 
-fn reserve_bytes(mount: &Mount) -> u64 {
+pub fn reserve_bytes(mount: &Mount) -> u64 {
     let found = fs::metadata(mount.outside("data/uringlog-reserve")).expect("it is held");
     found.len().min(found.blocks() * 512)
 }
@@ -213,7 +213,7 @@ fn a_kill_after_the_deletion_of_an_unwritten_segment_keeps_the_offsets() {
     assert_eq!((resumed_at(&mut broker.connect(), "topic"), broker.count("losses")), (end, 0));
 }
 
-fn commit(client: &mut Client, offset: i64) -> i16 {
+pub fn commit(client: &mut Client, offset: i64) -> i16 {
     let partition = OffsetCommitRequestPartition::default()
         .with_committed_offset(offset)
         .with_committed_metadata(Some(text(&"m".repeat(4_000))));
@@ -283,13 +283,19 @@ fn the_reserve_is_not_given_up_for_lack_of_inodes() {
     let mount = Mount::image(96, "mkfs.ext4 -qF -b 4096 -m 0 -N 128", "defaults");
     let broker = started("uring", &mount);
     let mut client = broker.connect();
-    client.create("topic", 1, &[]);
+    client.create("topic", 1, &[SMALL_SEGMENTS]);
     (0..2).for_each(|_| _ = client.accepted("topic", 0, of(&["one"])));
     let is_made = |number: &u32| File::create(mount.outside(&number.to_string())).is_ok();
     assert!((0..1_000).take_while(is_made).count() < 1_000);
     assert_eq!(delete_records(&mut client, "topic", 1), (0, 1));
     assert_eq!(client.try_create("new", 1, &[]), KAFKA_STORAGE_ERROR);
     wait::until("the refusal is logged", || broker.output().contains("topic new is not made"));
+    let refusal = wait::for_some("a roll fails", || {
+        client.produce("topic", 0, large(1, 500_000)).error_message
+    });
+    assert!(refusal.contains("no free inodes"), "{refusal}");
+    let launch = Launch::at("uring", &mount.path().join("data")).wrapped(mount.wrapper());
+    assert!(super::own_files::doctor(&launch).contains("no free inodes"));
     let output = broker.output();
     assert!(!output.contains("makes room") && !output.contains("tried again"), "{output}");
 }

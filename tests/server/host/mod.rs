@@ -14,6 +14,7 @@ mod pitfalls;
 pub mod places;
 mod readers;
 mod renamed;
+mod restarts_when_full;
 mod ring_calls;
 mod scarce;
 mod small_disk;

@@ -22,7 +22,7 @@ fn own_bytes(mount: &Mount) -> u64 {
     own.map(|entry| entry.metadata().expect("it is there").len()).sum()
 }
 
-fn doctor(launch: &Launch) -> String {
+pub fn doctor(launch: &Launch) -> String {
     let mut command = launch.command(&["doctor", "--dir"]);
     let output = command.arg(launch.place()).output().expect("it runs");
     String::from_utf8(output.stdout).expect("text")

@@ -327,7 +327,7 @@ fn all_who_wait_for_a_failed_sync_get_its_error() {
 
 /// Pitfall D2: a start on a full disk crashes, until somebody deletes a file by hand.
 #[test]
-fn a_server_on_a_full_disk_gives_up_its_reserve_to_start_and_to_stop() {
+fn a_server_on_a_full_disk_borrows_from_its_reserve_to_start_and_to_stop() {
     if !crate::mounting::can_mount() {
         return;
     }
@@ -349,10 +349,13 @@ fn a_server_on_a_full_disk_gives_up_its_reserve_to_start_and_to_stop() {
         assert_ne!(broker.connect().produce("topic", 0, large(1, 100_000)).error_code, 0);
         if is_killed {
             broker = broker.kill().start();
-            assert_eq!(broker.connect().accepted("topic", 0, large(1, 100_000)), 1, "{engine}");
+            assert_eq!(consume(&mut broker.connect(), "topic", 0, 0).len(), 1, "{engine}");
+            assert_ne!(broker.connect().produce("topic", 0, large(1, 100_000)).error_code, 0);
         }
         let stopped = broker.stop().0;
-        assert!(stopped.status.success() && !reserve.exists(), "{engine}: {}", stopped.output);
+        assert!(stopped.status.success(), "{engine}: {}", stopped.output);
+        let kept_bytes = fs::metadata(&reserve).expect("it stays").len();
+        assert!(1_900_000 < kept_bytes, "{engine}: {kept_bytes}");
         assert!(mount.outside("data/.kafka_cleanshutdown").exists(), "{engine}");
     }
 }

@@ -12,7 +12,7 @@ use crate::support::mount::Mount;
 use crate::support::process::{Launch, SharedDirectory, directory, free_ports};
 use crate::support::{ENGINES, sampled, wait};
 
-const NOBODY: u32 = 65_534;
+pub const NOBODY: u32 = 65_534;
 
 fn open_to_all(path: &Path) {
     fs::set_permissions(path, fs::Permissions::from_mode(0o755)).expect("it is ours");

@@ -77,8 +77,16 @@ impl Mount {
 
     /// Makes a file that takes every free block.
     pub fn fill(&self, name: &str) {
-        let file = File::create(self.outside(name)).expect("there is room for its name");
-        let mut length = 0;
+        File::create(self.outside(name)).expect("there is room for its name");
+        self.fill_further(name);
+    }
+
+    /// Grows a file by every free block. A disk without room for a new file is full already.
+    pub fn fill_further(&self, name: &str) {
+        let Ok(file) = File::options().create(true).append(true).open(self.outside(name)) else {
+            return;
+        };
+        let mut length = file.metadata().expect("it is open").len();
         for bytes in [16 << 20, 1 << 20, 64 << 10, 4096] {
             while fallocate(&file, FallocateFlags::empty(), length, bytes).is_ok() {
                 length += bytes;

@@ -70,7 +70,7 @@ pub fn write_with_reserve(
     shards: &[Mailbox<ShardCommand>],
 ) -> Option<Result<(), DirectoryError>> {
     let log_dir = shared.log_dir();
-    let mut loan = log_dir.reserve.loan(Need::Serving, "the checkpoint files");
+    let mut loan = log_dir.reserve.loan(Need::Freeing, "the checkpoint files");
     loop {
         let result = write(shared, shards)?;
         let lacks_space = match &result {

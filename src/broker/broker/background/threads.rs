@@ -19,6 +19,8 @@ use crate::broker::metadata::image::Overrides;
 use crate::broker::state::Shared;
 use crate::broker::state::commands::ShardCommand;
 use crate::config::{ServerConfig, TopicConfigs};
+use crate::disk::DiskError;
+use crate::disk::reserve::{NO_INODES, lacks_only_inodes};
 use crate::internals::fs;
 use crate::logger;
 use crate::shard::Mailbox;
@@ -127,6 +129,7 @@ pub fn start(
         compared,
         reading_interval_ms,
         last_reading_ms: 0,
+        checkpoints_lack_space: false,
         unwritten_max,
         delete_delay_ms: topic_defaults.file_delete_delay_ms,
         sweep: Sweep::default(),
@@ -154,6 +157,8 @@ struct ControlThread {
     /// The interval at which the checkpoint files are read, and written if they differ.
     reading_interval_ms: u64,
     last_reading_ms: u64,
+    /// Whether the last write of the checkpoint files has found no space, which is logged once.
+    checkpoints_lack_space: bool,
     /// The bytes of the write caches that the reserve should cover.
     unwritten_max: ByteCount,
     delete_delay_ms: u64,
@@ -204,9 +209,19 @@ impl ControlThread {
         }
     }
 
-    fn write_checkpoints(&self, check: Check) {
-        if let Some(Err(error)) = checkpoint_files::update(&self.shared, &self.shards, check) {
+    fn write_checkpoints(&mut self, check: Check) {
+        let Some(result) = checkpoint_files::update(&self.shared, &self.shards, check) else {
+            return;
+        };
+        let lacked_space = std::mem::take(&mut self.checkpoints_lack_space);
+        let Err(error) = result else { return };
+        self.checkpoints_lack_space = error.disk_error() == Some(DiskError::NoSpace);
+        if !self.checkpoints_lack_space {
             logger::warn!("writing checkpoints: {error}");
+        } else if !lacked_space {
+            let has_no_inodes = lacks_only_inodes(self.shared.log_dir().path());
+            let cause = if has_no_inodes { NO_INODES } else { "the disk is full" };
+            logger::warn!("the checkpoint files are written once there is room: {cause}");
         }
     }
 

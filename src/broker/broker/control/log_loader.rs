@@ -17,7 +17,7 @@ use crate::broker::metadata::image::{Overrides, Topic};
 use crate::broker::state::replicas::Past;
 use crate::broker::state::{BrokerShard, Shared};
 use crate::disk::plain::PlainDisk;
-use crate::disk::reserve::Need;
+use crate::disk::reserve::{Loan, Need};
 use crate::disk::{Disk, DiskError, Plan};
 use crate::format::journal::PartitionName;
 use crate::internals::EngineInternals;
@@ -36,20 +36,19 @@ pub(super) struct LogLoader {
     pub past: Past,
 }
 
-/// Runs `attempt`. With `may_borrow`, it is repeated for as long as it lacks space and the disk
-/// reserve can release another piece. The argument of `attempt` says whether the reserve has
-/// released any.
+/// Runs `attempt`. With a `need`, it is repeated for as long as it lacks space and the disk reserve
+/// can release another piece. The argument of `attempt` says whether the reserve has released any.
 pub(super) async fn with_reserve<T>(
     log_dir: &LogDir,
-    may_borrow: bool,
+    need: Option<Need>,
     mut attempt: impl AsyncFnMut(bool) -> Result<T, LoadFailure>,
 ) -> Result<T, LoadFailure> {
-    let mut loan = log_dir.reserve.loan(Need::Serving, "the opening of a partition");
+    let mut loan = need.map(|need| log_dir.reserve.loan(need, "the opening of a partition"));
     let mut has_borrowed = false;
     loop {
         let outcome = attempt(has_borrowed).await;
         let lacks_space = matches!(outcome, Err(LoadFailure::Shortage(DiskError::NoSpace, _)));
-        if !lacks_space || !may_borrow || !loan.extend() {
+        if !lacks_space || !loan.as_mut().is_some_and(Loan::extend) {
             return outcome;
         }
         has_borrowed = true;

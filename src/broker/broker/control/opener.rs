@@ -15,6 +15,7 @@ use crate::broker::metadata::image::Topic;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::openings::{Id, Pending, Priority, Raised};
 use crate::broker::state::replicas::Past;
+use crate::disk::reserve::Need;
 use crate::internals::EngineInternals;
 use crate::internals::PartitionInternals;
 use crate::internals::damage::RaiseEpoch;
@@ -98,6 +99,8 @@ impl BrokerShard {
         let mut may_borrow_at = retry.unwrap_or_else(Instant::now);
         let is_needed = past == Past::OfLastRun || topic.name.is_internal();
         let may_borrow = is_needed && may_borrow_at <= Instant::now();
+        // The records of the last run can be deleted only while their partition is open.
+        let need = if past == Past::OfLastRun { Need::Freeing } else { Need::Serving };
         let load = async |has_borrowed: bool| {
             if has_borrowed {
                 may_borrow_at = Instant::now() + BORROW_AGAIN_AFTER;
@@ -106,7 +109,7 @@ impl BrokerShard {
             self.load_partition(topic, number, past, is_retry).await
         };
         let log_dir = self.shared.log_dir_of(&topic.name, number);
-        let outcome = log_loader::with_reserve(log_dir, may_borrow, load).await;
+        let outcome = log_loader::with_reserve(log_dir, may_borrow.then_some(need), load).await;
         Attempt { outcome, may_borrow_at }
     }
 

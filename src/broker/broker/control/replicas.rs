@@ -21,6 +21,7 @@ use crate::broker::state::BrokerShard;
 use crate::broker::state::openings::{Id, Pending};
 use crate::broker::state::replicas::Past;
 use crate::broker::tiering::shares_bucket;
+use crate::disk::reserve::Need;
 use crate::internals::EngineInternals;
 use crate::internals::PartitionInternals;
 use crate::logger;
@@ -290,5 +291,5 @@ async fn load_with_reserve(
         }
         loaded
     };
-    log_loader::with_reserve(log_dir, may_borrow, attempt).await
+    log_loader::with_reserve(log_dir, may_borrow.then_some(Need::Freeing), attempt).await
 }

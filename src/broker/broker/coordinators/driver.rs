@@ -21,6 +21,7 @@ use crate::broker::coordinators::service::Service;
 use crate::coordinator::{Coordinator, Entry, Origin, Output, Record, Ticket, Write};
 use crate::format::batch::{Codec, RecordBatch};
 use crate::format::record::{BatchBuilder, NewRecord};
+use crate::internals::PartitionInternals;
 use crate::log::AppendOrigin;
 use crate::log::{AppendError, Appended, LogState};
 use crate::logger;
@@ -544,6 +545,7 @@ impl<C: Coordinator> Driver<C> {
     }
 
     fn write(&self, write: Write) -> Result<(), AppendError> {
+        self.partition.check_reserve()?;
         let appended = match write {
             Write::Records(records) => {
                 let builder = new_builder(ProducerId::NONE, ProducerEpoch(-1), C::SEQUENCE);

@@ -22,6 +22,7 @@ use crate::broker::files::member;
 use crate::broker::files::offset_copies::OffsetCopies;
 use crate::disk::lock::{DirectoryLock, LOCK_FILE, LockError};
 use crate::disk::plain::{broken_link, create_directories, list_directory};
+use crate::disk::reserve;
 use crate::disk::{DiskError, errors};
 use crate::format::checkpoint::{
     self, FIRST_DIRTY, HIGH_WATERMARKS, LOG_STARTS, PartitionOffset, RECOVERY_POINTS,
@@ -36,7 +37,7 @@ use crate::log::Mismatch;
 use crate::log::recovery::has_records;
 use crate::logger;
 use crate::sorting::DynSort;
-use crate::units::{BrokerId, Offset, Timestamp, TopicId, u64_of};
+use crate::units::{BrokerId, ByteCount, Offset, Timestamp, TopicId, u64_of};
 
 /// The folders at the root that are expected although they belong to no partition.
 const EXPECTED_FOLDERS: [&str; 3] =
@@ -49,7 +50,7 @@ pub enum DirectoryError {
     #[error(transparent)]
     Lock(LockError),
     /// A file or folder in the directory can't be read or written.
-    #[error("{}: {error}{}", .path.display(), remedy(.error))]
+    #[error("{}: {error}{}", .path.display(), remedy(.path, .error))]
     File {
         /// The file or folder.
         path: PathBuf,
@@ -126,8 +127,11 @@ impl DirectoryError {
 }
 
 /// The advice for the operator that is appended to a system error's message. It may be empty.
-fn remedy(error: &io::Error) -> String {
+fn remedy(path: &Path, error: &io::Error) -> String {
     let advice = match error.kind() {
+        io::ErrorKind::StorageFull if path.ancestors().take(2).any(reserve::lacks_only_inodes) => {
+            return format!("; {}", reserve::NO_INODES);
+        }
         io::ErrorKind::PermissionDenied => {
             let user = rustix::process::geteuid().as_raw();
             return format!(
@@ -170,6 +174,8 @@ pub struct DataDirectory {
     /// The copies that the partitions' folders keep of their lines in the checkpoint files.
     pub(crate) copies: OffsetCopies,
     written: WrittenReports,
+    /// The size that the reserve had before this start.
+    pub(crate) found_reserve: ByteCount,
     /// Mismatches in files at the root, kept until a log takes them over for monitoring.
     mismatches: Mutex<Vec<Mismatch>>,
     path: PathBuf,
@@ -229,7 +235,7 @@ impl DataDirectory {
                 "the data directory keeps its cluster id {stored_id:?}, not {given_id:?}"
             );
         }
-        crate::disk::reserve::release_if_short(path);
+        let found_reserve = reserve::make_room_to_start(path);
 
         let marker = path.join(clean_shutdown::FILE_NAME);
         let was_clean = fs::exists(&marker);
@@ -245,6 +251,7 @@ impl DataDirectory {
             identity,
             was_clean,
             broker_epoch,
+            found_reserve,
             lock: Arc::new(lock),
         };
         if let Some(mismatch) = identity_mismatch {

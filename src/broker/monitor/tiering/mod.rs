@@ -114,7 +114,16 @@ impl<'a> TieredStorage<'a> {
         let mut sentences = Vec::new();
         sentences.extend(self.misconfiguration());
 
-        for same_work in self.problems.chunk_by(|problem, next| problem.work == next.work) {
+        // An outage of the bucket fails the server's own check, and each partition's work with it.
+        let mut shown: Vec<&Problem> = Vec::new();
+        for problem in &self.problems {
+            let has_same_cause =
+                |other: &&Problem| other.partition.is_none() && other.message == problem.message;
+            if !shown.iter().any(has_same_cause) {
+                shown.push(problem);
+            }
+        }
+        for same_work in shown.chunk_by(|problem, next| problem.work == next.work) {
             for problem in same_work.iter().take(SENTENCES_MAX) {
                 sentences.push(format!("{problem}."));
             }

@@ -6,6 +6,7 @@ use rustix::io::Errno;
 
 use super::{AutoEngine, Host, PIPE_BYTES_WANTED, Remote, Storage, size};
 use crate::config::advice_on_journals;
+use crate::disk::reserve::NO_INODES;
 use crate::inspect::words::plural;
 use crate::server::mounts::Mount;
 use crate::units::ByteCount;
@@ -50,7 +51,9 @@ pub(super) fn obstacle(storage: &Storage) -> Option<String> {
     let why = storage.syncs.as_ref().err()?;
     let remedy = match (&storage.mount, storage.free) {
         (Some(mount), _) if mount.is_read_only() => "mount the file system read-write",
+        _ if storage.lacks_inodes => NO_INODES,
         (_, Some((0, 1..))) => "free some space",
+        _ if *why == io::Error::from(Errno::NOSPC).to_string() => "free some space",
         _ if *why == io::Error::from(Errno::IO).to_string() => "see dmesg and mount the disk again",
         _ => "run uringlog as a user who may write to the directory",
     };

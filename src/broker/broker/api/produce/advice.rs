@@ -1,10 +1,16 @@
 //! The text of a refused append, for the producer and the log.
 
 use crate::broker::state::BrokerShard;
+use crate::disk::reserve::{NO_INODES, lacks_only_inodes};
 use crate::log::AppendError;
 
 /// Describes the error, with advice for the operator.
 pub fn message(broker: &BrokerShard, error: &AppendError) -> String {
+    if let AppendError::NoSpace { reason } = error
+        && lacks_only_inodes(broker.shared.log_dir().path())
+    {
+        return format!("no space left for the partition: {reason}; {NO_INODES}");
+    }
     let message = message_on_records(broker, error);
     match (error, broker.shared.config.journal_advice()) {
         (AppendError::NoSpace { .. }, Some(advice)) => format!("{message}. Also, {advice}"),
@@ -21,8 +27,8 @@ fn message_on_records(broker: &BrokerShard, error: &AppendError) -> String {
     let remedy = if tier.status.holds_segments_on_disk() {
         "the upload to the bucket is stalled, and the status page says why; mend that, or add space"
     } else {
-        "tiered segments leave the disk after their upload to the bucket; add space, or delete \
-         records of a topic that is not tiered"
+        "tiered segments leave the disk by themselves after their upload to the bucket; wait for \
+         that, or add space. In a topic that is not tiered, trim only what its consumers have read"
     };
     format!(
         "no space left for the partition: {reason}; {remedy}. A shorter retention of a tiered \

@@ -99,6 +99,7 @@ impl PartitionAppend {
             {
                 gaps::check_first_of_epoch(batch.header())?;
             }
+            partition.check_reserve()?;
             partition.admit_producer(producer_id)?;
             let is_verified =
                 guard.is_some_and(|guard| guard.holds(partition.producer_state(producer_id)));

@@ -392,14 +392,6 @@ impl Core {
         }
     }
 
-    /// Tries to make read-only partitions writable again, however recently they were tried.
-    pub(super) fn resume_now(&self) {
-        for cell in &self.cells() {
-            cell.resume_not_before.set(None);
-        }
-        self.resume(now());
-    }
-
     /// Recovers a read-only log so that it takes appends again. If a shortage keeps the log
     /// read-only, returns that error. Any other failure is only logged.
     pub(super) fn resume_one(&self, cell: &Rc<PartitionCell>, now: Timestamp) -> Option<DiskError> {

@@ -462,8 +462,8 @@ impl Engine {
     pub async fn close(&self) -> Vec<(PathBuf, String)> {
         if self.core.setup().is_some() {
             // A log that a full disk has made read-only cannot be closed in order. The host has
-            // released the reserve, so such a log can resume now.
-            self.core.resume_now();
+            // lent space from the reserve, so such a log can resume now.
+            self.core.resume_for_stop();
         }
         self.core.stopped.set(true);
         self.core.scheduling.turn_ended.notify_waiters();

@@ -115,6 +115,20 @@ impl Core {
         self.reserve().is_none_or(|reserve| reserve.take_back())
     }
 
+    /// Makes the read-only logs writable for a stop, as far as there is room. The reserve keeps the
+    /// part that freeing needs, because a log that is not closed in order loses nothing.
+    pub(super) fn resume_for_stop(&self) {
+        let mut loan = self.loan(Need::Serving, "this stop");
+        for cell in &self.cells() {
+            while self.in_turn(|logs| logs.may_resume(cell.number)) {
+                let lacks_space = self.resume_one(cell, now()) == Some(DiskError::NoSpace);
+                if !lacks_space || !loan.as_mut().is_some_and(Loan::extend) {
+                    break;
+                }
+            }
+        }
+    }
+
     /// Deletes all segments of a read-only log, which cannot roll.
     pub(super) fn delete_all(&self, cell: &Rc<PartitionCell>, now: Timestamp) {
         let segment_count = cell.log().segments().filter(|segment| segment.size.0 > 0).count();

@@ -90,7 +90,7 @@ pub fn run(task: &Task) {
     }
     match task.role {
         Role::UseFullDiskAndDie => child::kill_self(),
-        _ => drop(store.close().wait()),
+        _ => store.close().wait().expect("it closes in order"),
     }
 }
 

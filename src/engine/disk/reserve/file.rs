@@ -27,6 +27,11 @@ const XFS_MAGIC: u32 = 0x5846_5342;
 /// held until now, which [`Reserve::adopt`](super::Reserve::adopt) takes back.
 pub fn make_room_to_start(root: &Path) -> ByteCount {
     let found_bytes = held_bytes(root).unwrap_or(0);
+    // A copy of the directory may have left a file that this user can remove, but not shorten.
+    let is_denied = |error: io::Error| error.kind() == io::ErrorKind::PermissionDenied;
+    if open(root, OFlags::empty()).is_err_and(is_denied) {
+        remove(root);
+    }
     if 0 < make_room(root, 0, 0) {
         logger::warn!("the disk is full: {RESERVE} makes room for this start");
     }

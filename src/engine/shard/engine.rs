@@ -463,7 +463,7 @@ impl Engine {
         if self.core.setup().is_some() {
             // A log that a full disk has made read-only cannot be closed in order. The host has
             // lent space from the reserve, so such a log can resume now.
-            self.core.resume_for_stop();
+            self.core.resume_for_stop().await;
         }
         self.core.stopped.set(true);
         self.core.scheduling.turn_ended.notify_waiters();

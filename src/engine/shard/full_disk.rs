@@ -117,7 +117,18 @@ impl Core {
 
     /// Makes the read-only logs writable for a stop, as far as there is room. The reserve keeps the
     /// part that freeing needs, because a log that is not closed in order loses nothing.
-    pub(super) fn resume_for_stop(&self) {
+    pub(super) async fn resume_for_stop(&self) {
+        let cells = self.cells();
+        let is_aborting = |cell: &Rc<PartitionCell>| {
+            lacks_space(cell) && !self.in_turn(|logs| logs.may_resume(cell.number))
+        };
+        for _ in 0..ABORT_PAUSES_MAX {
+            if !cells.iter().any(is_aborting) {
+                break;
+            }
+            tokio::time::sleep(ABORT_PAUSE).await;
+        }
+
         let mut loan = self.loan(Need::Serving, "this stop");
         for cell in &self.cells() {
             while self.in_turn(|logs| logs.may_resume(cell.number)) {

@@ -103,7 +103,9 @@ pub fn open_without_room(task: &Task) {
     let end = log.end();
     store.close().wait().expect("it closes");
 
-    for name in ["uringlog-reserve", "shard-0.journal", "log-0/partition.metadata"] {
+    // A tmpfs may refuse the direct writes of a journal.
+    let _ = fs::remove_file(task.directory.join("shard-0.journal"));
+    for name in ["uringlog-reserve", "log-0/partition.metadata"] {
         fs::remove_file(task.directory.join(name)).expect("it exists");
     }
     take_free_blocks(task);

@@ -94,9 +94,10 @@ impl<'a> Scene<'a> {
         let (error, start) = delete_records(&mut client, "topic", -1);
         assert_eq!(error, 0, "{}", self.broker.output());
         assert!(self.end <= start, "acknowledged records are gone");
-        wait::until("the segments are removed", || segment_bytes(self.mount, "topic") == 0);
-        let _ = fs::remove_file(self.mount.outside("filler"));
+        // The last segment may wait for its delay, because the disk is no longer full.
+        wait::until("segments are removed", || segment_bytes(self.mount, "topic") < 5 * MIB);
         self.await_writes();
+        let _ = fs::remove_file(self.mount.outside("filler"));
         wait::until("the group commits", || commit(&mut client, 0) == 0);
     }
 

@@ -52,6 +52,9 @@ fn check_file_system(make: impl Fn() -> Mount, first_seed: u64) {
         let mount = make();
         chown(mount.outside(""), Some(NOBODY), None).expect("root may");
         fs::write(mount.outside("room"), vec![0; ROOM_BYTES]).expect("it fits");
+        // A full XFS has no room for a new file.
+        fs::write(mount.outside("filler"), []).expect("there is room");
+        chown(mount.outside("filler"), Some(NOBODY), None).expect("root may");
         mount.fill("ballast");
         fs::remove_file(mount.outside("room")).expect("it is ours");
         let folder = tempfile::tempdir().expect("a temporary directory");
@@ -66,7 +69,7 @@ fn check_file_system(make: impl Fn() -> Mount, first_seed: u64) {
                 mount.fill_further("other");
             }
             if run % RUNS_PER_DELETION == 0 {
-                let _ = fs::remove_file(mount.outside("other"));
+                let _ = fs::write(mount.outside("other"), []);
             }
         }
     }
@@ -85,8 +88,8 @@ pub fn run(task: &Task) {
     if task.run.is_multiple_of(RUNS_PER_DELETION) {
         take_free_blocks(task);
         log.delete_before(log.end()).wait().expect("the reserve has room");
-        fs::remove_file(task.directory.with_file_name("filler")).expect("it exists");
         append_when_there_is_room(&log);
+        fs::write(task.directory.with_file_name("filler"), []).expect("it exists");
     }
     match task.role {
         Role::UseFullDiskAndDie => child::kill_self(),
@@ -105,7 +108,7 @@ pub fn open_without_room(task: &Task) {
 
     // A tmpfs may refuse the direct writes of a journal.
     let _ = fs::remove_file(task.directory.join("shard-0.journal"));
-    for name in ["uringlog-reserve", "log-0/partition.metadata"] {
+    for name in ["uringlog-reserve", ".kafka_cleanshutdown", "log-0/partition.metadata"] {
         fs::remove_file(task.directory.join(name)).expect("it exists");
     }
     take_free_blocks(task);

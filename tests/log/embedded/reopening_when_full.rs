@@ -25,12 +25,12 @@ const RESERVE_BYTES_MIN: u64 = 3 << 20;
 
 #[test]
 fn reopenings_on_a_full_ext4_cost_no_reserve() {
-    check_file_system(|| Mount::image(128, "mkfs.ext4 -qF -b 4096 -m 1", "defaults"), 0);
+    check_file_system(|is_root| Mount::ext4_for(128, is_root), 0);
 }
 
 #[test]
 fn reopenings_on_a_full_xfs_cost_no_reserve() {
-    check_file_system(|| Mount::xfs(320), 1);
+    check_file_system(|_| Mount::xfs(320), 1);
 }
 
 #[test]
@@ -44,12 +44,12 @@ fn a_log_that_lacked_room_to_open_opens_when_there_is_room() {
 }
 
 /// With an odd seed, the store does not run as root.
-fn check_file_system(make: impl Fn() -> Mount, first_seed: u64) {
+fn check_file_system(make: impl Fn(bool) -> Mount, first_seed: u64) {
     if !crate::mounting::can_mount_images() {
         return;
     }
     for seed in first_seed..first_seed + sized(1, 8) {
-        let mount = make();
+        let mount = make(seed.is_multiple_of(2));
         chown(mount.outside(""), Some(NOBODY), None).expect("root may");
         fs::write(mount.outside("room"), vec![0; ROOM_BYTES]).expect("it fits");
         // A full XFS has no room for a new file.

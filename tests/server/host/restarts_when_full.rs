@@ -140,25 +140,39 @@ fn check_random_history(mount: &Mount, is_root: bool, seed: u64) {
     }
 }
 
-fn check_file_system(make: impl Fn() -> Mount, is_root_first: bool) {
+fn check_file_system(make: impl Fn(bool) -> Mount, is_root_first: bool) {
     if !crate::mounting::can_mount_images() {
         return;
     }
     for seed in 0..sized(1, 6) {
         let is_root = is_root_first == (seed % 2 == 0);
-        check_random_history(&make(), is_root, 2 * seed + u64::from(is_root_first));
+        check_random_history(&make(is_root), is_root, 2 * seed + u64::from(is_root_first));
     }
 }
 
-/// The file system keeps blocks for root, and the other program runs as root.
 #[test]
 fn restarts_on_a_full_ext4_cost_no_reserve() {
-    check_file_system(|| Mount::image(96, "mkfs.ext4 -qF -b 4096 -m 1", "defaults"), true);
+    check_file_system(|is_root| Mount::ext4_for(96, is_root), true);
 }
 
 #[test]
 fn restarts_on_a_full_xfs_cost_no_reserve() {
-    check_file_system(|| Mount::xfs(320), false);
+    check_file_system(|_| Mount::xfs(320), false);
+}
+
+/// The first blocks that the server frees fill up the part of the disk that only root may use.
+#[test]
+fn a_user_starts_and_frees_a_disk_that_root_has_filled() {
+    if !crate::mounting::can_mount_images() {
+        return;
+    }
+    let mount = Mount::ext4_for(96, true);
+    let bin = directory();
+    chown(mount.outside(""), Some(NOBODY), Some(NOBODY)).expect("root may");
+    let launch = launch("uring", &mount).binary(public_binary(&bin)).wrapped(by_nobody());
+    let mut scene = Scene::new(&mount, launch);
+    scene.fill_by_producer();
+    scene.restart(true, true).free();
 }
 
 #[test]

@@ -28,6 +28,13 @@ impl Mount {
         Mount::image(mib, "mkfs.ext4 -qF -b 4096 -m 0", "defaults")
     }
 
+    /// An ext4 that keeps 2% of its blocks for root, if root is to use it. Tests fill a disk as
+    /// root, and would thereby take from any other user the blocks that it frees next.
+    pub fn ext4_for(mib: u32, is_root: bool) -> Mount {
+        let percent = if is_root { 2 } else { 0 };
+        Mount::image(mib, &format!("mkfs.ext4 -qF -b 4096 -m {percent}"), "defaults")
+    }
+
     /// An XFS on sectors of 4 KiB; it needs 300 MiB at least.
     pub fn xfs(mib: u32) -> Mount {
         Mount::image(mib, "mkfs.xfs -qf -s size=4096", "defaults")

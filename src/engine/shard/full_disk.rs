@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use crate::disk::reserve::{Loan, Need, Reserve, allocate_ahead};
 use crate::disk::{DiskError, Plan};
-use crate::log::{Cause, LogState, OpenError, RemoteUse};
+use crate::format::root_files::RESERVE;
+use crate::log::{AppendError, Cause, LogState, OpenError, RemoteUse};
 use crate::logger;
 use crate::shard::background_tasks::Deletable;
 use crate::shard::engine::{Core, now};
@@ -89,6 +90,7 @@ impl Core {
         if is_full
             && let Some(reserve) = reserve
             && reserve.is_wanted()
+            && !reserve.is_lent_for_freeing()
         {
             let mut loan = reserve.loan(Need::Serving, "groups and transactions");
             for cell in &cells {
@@ -111,6 +113,31 @@ impl Core {
     /// Takes back the pieces of the reserve that were given up. Returns whether it got them all.
     pub(super) fn take_back_reserve(&self) -> bool {
         self.reserve().is_none_or(|reserve| reserve.take_back())
+    }
+
+    /// Makes the read-only logs writable for a stop, as far as there is room. The reserve keeps the
+    /// part that freeing needs, because a log that is not closed in order loses nothing.
+    pub(super) async fn resume_for_stop(&self) {
+        let cells = self.cells();
+        let is_aborting = |cell: &Rc<PartitionCell>| {
+            lacks_space(cell) && !self.in_turn(|logs| logs.may_resume(cell.number))
+        };
+        for _ in 0..ABORT_PAUSES_MAX {
+            if !cells.iter().any(is_aborting) {
+                break;
+            }
+            tokio::time::sleep(ABORT_PAUSE).await;
+        }
+
+        let mut loan = self.loan(Need::Serving, "this stop");
+        for cell in &self.cells() {
+            while self.in_turn(|logs| logs.may_resume(cell.number)) {
+                let lacks_space = self.resume_one(cell, now()) == Some(DiskError::NoSpace);
+                if !lacks_space || !loan.as_mut().is_some_and(Loan::extend) {
+                    break;
+                }
+            }
+        }
     }
 
     /// Deletes all segments of a read-only log, which cannot roll.
@@ -299,6 +326,23 @@ impl Partition {
     /// Marks the log as a coordinator's. On a full disk such a log gets space from the reserve.
     pub(crate) fn keep_writable(&self) {
         self.cell.is_coordinator_log.set(true);
+    }
+
+    /// Refuses an append that would take space from the reserve. A log is read-only only after its
+    /// own write has failed, so each log that a start opens would otherwise get some of that space.
+    pub(crate) fn check_reserve(&self) -> Result<(), AppendError> {
+        let Some(setup) = self.core.setup() else { return Ok(()) };
+        let reserve = &setup.directory.reserve;
+        let is_refused = if self.cell.is_coordinator_log.get() {
+            reserve.is_lent_for_freeing()
+        } else {
+            reserve.is_given_up()
+        };
+        if !is_refused {
+            return Ok(());
+        }
+        let reason = format!("{RESERVE} is refilled first: {}", DiskError::NoSpace);
+        Err(self.cell.log().append_refusal().unwrap_or(AppendError::NoSpace { reason }))
     }
 
     /// Allocates `bytes` plus the headroom, as far as there is space.

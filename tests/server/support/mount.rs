@@ -28,6 +28,13 @@ impl Mount {
         Mount::image(mib, "mkfs.ext4 -qF -b 4096 -m 0", "defaults")
     }
 
+    /// An ext4 that keeps 2% of its blocks for root, if root is to use it. Tests fill a disk as
+    /// root, and would thereby take from any other user the blocks that it frees next.
+    pub fn ext4_for(mib: u32, is_root: bool) -> Mount {
+        let percent = if is_root { 2 } else { 0 };
+        Mount::image(mib, &format!("mkfs.ext4 -qF -b 4096 -m {percent}"), "defaults")
+    }
+
     /// An XFS on sectors of 4 KiB; it needs 300 MiB at least.
     pub fn xfs(mib: u32) -> Mount {
         Mount::image(mib, "mkfs.xfs -qf -s size=4096", "defaults")
@@ -77,8 +84,16 @@ impl Mount {
 
     /// Makes a file that takes every free block.
     pub fn fill(&self, name: &str) {
-        let file = File::create(self.outside(name)).expect("there is room for its name");
-        let mut length = 0;
+        File::create(self.outside(name)).expect("there is room for its name");
+        self.fill_further(name);
+    }
+
+    /// Grows a file by every free block. A disk without room for a new file is full already.
+    pub fn fill_further(&self, name: &str) {
+        let Ok(file) = File::options().create(true).append(true).open(self.outside(name)) else {
+            return;
+        };
+        let mut length = file.metadata().expect("it is open").len();
         for bytes in [16 << 20, 1 << 20, 64 << 10, 4096] {
             while fallocate(&file, FallocateFlags::empty(), length, bytes).is_ok() {
                 length += bytes;

@@ -17,6 +17,10 @@ use crate::units::{ProducerId, Timestamp};
 /// The least time between two warnings of a shard about forgotten producers.
 const WARN_EVERY: Duration = Duration::from_secs(3600);
 
+/// Producers give way to other state only while they exceed their limit divided by this number.
+/// Fewer would free little memory, and may all be alive and sending old records.
+const RELEASED_FROM_DIVISOR: usize = 16;
+
 /// A shard's use of its limit on producers.
 #[derive(Default)]
 pub(crate) struct ProducerUsage {
@@ -67,7 +71,9 @@ impl Core {
     pub fn release_idle_producers(&self) {
         let Some(limit) = self.producer_usage.limit.get() else { return };
         let count = self.count_producers();
-        self.forget_idle_producers(ProducerLimit(count).surplus(count), limit, now());
+        if limit.0 / RELEASED_FROM_DIVISOR < count {
+            self.forget_idle_producers(ProducerLimit(count).surplus(count), limit, now());
+        }
     }
 
     /// Adds the producers that the logs have forgotten to the metric, and warns of them.

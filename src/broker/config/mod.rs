@@ -29,6 +29,7 @@ mod environment;
 mod escapes;
 mod file;
 mod foreign;
+mod forward;
 mod groups;
 mod host_name;
 mod images;
@@ -62,6 +63,7 @@ mod tiering;
 mod tiny_retention;
 mod topic;
 mod topic_list;
+mod topic_patterns;
 mod topic_settings;
 mod unread;
 mod unsupported;
@@ -93,6 +95,7 @@ pub use dynamic::{
     topic_list_default, validate_dynamic,
 };
 pub use file::{FileError, read_client_properties, read_password, read_properties, read_toml};
+pub use forward::{FORWARD_GROUP, ForwardConfig, HubSecurity};
 pub use groups::{GroupConfigError, describe_group, group_number, validate_group};
 pub use host_name::canonical_host_name;
 pub use images::ScramUser;
@@ -112,6 +115,7 @@ pub use source::Origin;
 pub use tiering::{Tiering, TieringError};
 pub use tiny_retention::tiny_retention_warning;
 pub use topic::{TopicConfigError, TopicConfigs};
+pub use topic_patterns::{TopicPatternError, TopicPatterns};
 pub use value::TypeCode;
 
 use crate::log::SyncPolicy;
@@ -199,6 +203,8 @@ pub struct ServerConfig {
     pub series_max: usize,
     /// `uringlog.rest` and its settings.
     pub rest: RestConfig,
+    /// `uringlog.forward.*`; `None` if the server forwards nothing.
+    pub forward: Option<ForwardConfig>,
     /// `uringlog.shards`, when given.
     pub shards: Option<usize>,
     /// `uringlog.engine`.
@@ -550,6 +556,7 @@ impl ServerConfig {
             is_http_public: values.flag("uringlog.metrics.public"),
             series_max: values.parsed("uringlog.metrics.series.max").expect("it has a default"),
             rest: RestConfig::from_values(&values),
+            forward: None,
             shards: values.parsed("uringlog.shards"),
             engine: values.text("uringlog.engine").to_owned(),
             partitions_default: values.count("num.partitions"),

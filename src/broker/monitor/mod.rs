@@ -96,6 +96,8 @@ mod logins;
 
 pub mod rest;
 
+pub mod forwarding;
+
 mod connections;
 
 pub mod http;

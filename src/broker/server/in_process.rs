@@ -19,6 +19,7 @@ use crate::config::{ConfigFault, ServerConfig};
 use crate::format::acl::Operation;
 use crate::format::names::TopicName;
 use crate::monitor::Monitor;
+use crate::monitor::forwarding::Forwarding;
 use crate::monitor::rest::RestTraffic;
 use crate::net::{Dispatcher, ListenerPolicy};
 use crate::security::tls::ServerTls;
@@ -94,6 +95,24 @@ impl InProcess {
     /// The port's counters, which the metrics show.
     pub fn traffic(&self) -> Arc<RestTraffic> {
         self.monitor.rest.clone()
+    }
+
+    /// The forwarder's counters and problems, which the metrics and the status page show.
+    pub fn forwarding(&self) -> Arc<Forwarding> {
+        self.monitor.forwarding.clone()
+    }
+
+    /// The id of this server's cluster.
+    pub fn cluster_id(&self) -> &str {
+        &self.shared.cluster_id
+    }
+
+    /// Opens the forwarder's connection, which has the server's own rights.
+    ///
+    /// # Errors
+    /// No descriptor is left.
+    pub fn connect_forwarder(&self) -> Result<UnixStream, crate::net::ConnectError> {
+        self.connect("User:ANONYMOUS".into(), SocketAddr::from(([127, 0, 0, 1], 0)))
     }
 
     /// Opens a connection that the broker treats as coming from this principal at this address.

@@ -5,6 +5,7 @@ stopped or killed. Every fifth outage fills the disk. Restarts would hide what l
 so further days follow without them.
 """
 
+import contextlib
 import os
 import shutil
 from collections import namedtuple
@@ -69,6 +70,15 @@ def usage(server, log_start):
     )
 
 
+def local_bytes(server):
+    """The size of the tiered topic on the disk."""
+    total = 0
+    for segment in server.folder("archive").glob("*.log"):
+        with contextlib.suppress(FileNotFoundError):
+            total += segment.stat().st_size
+    return total
+
+
 def live_through(server, day):
     """Returns what the server uses in the evening."""
     log_start = server.log.stat().st_size
@@ -85,7 +95,7 @@ def live_through(server, day):
     month_load.archive(server, 100 if is_long_outage else 10)
     server.proxy.rule = proxy.forward
     server.wait_until(lambda: not month_load.archive(server, 1), "writes to resume")
-    server.wait_until(lambda: len(server.bases("archive")) <= 4, "the backlog to leave the disk")
+    server.wait_until(lambda: local_bytes(server) < 40_000_000, "the backlog to leave the disk")
     return usage(server, log_start)
 
 

@@ -66,7 +66,7 @@ pub use uringlog_protocol::{bucket, security, wire};
 
 #[cfg(feature = "server")]
 #[doc(hidden)]
-pub use uringlog_coordinator::{coordinator, replica};
+pub use uringlog_coordinator::{coordinator, forward, replica};
 
 #[cfg(feature = "server")]
 #[doc(hidden)]
@@ -74,7 +74,7 @@ pub use uringlog_broker::{config, monitor, net, server, tiered};
 
 #[cfg(feature = "server")]
 #[doc(hidden)]
-pub use uringlog_cli::{backup, cli, ingest, inspect, query, rest};
+pub use uringlog_cli::{backup, cli, forwarder, ingest, inspect, query, rest};
 
 /// The Kafka broker: topics, partitions and the protocol's APIs on top of the shards.
 ///

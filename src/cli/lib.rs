@@ -15,11 +15,13 @@ pub mod ingest;
 
 pub mod rest;
 
+pub mod forwarder;
+
 pub mod cli;
 
 // The layers of the crates below, under the paths that they have in `uringlog`.
 use uringlog_broker::{broker, config, monitor, net, server, tiered};
-use uringlog_coordinator::{coordinator, replica};
+use uringlog_coordinator::{coordinator, forward, replica};
 use uringlog_engine::internals::{self, backoff, logger, sorting, tasks, threads};
 use uringlog_engine::{disk, log, ring, shard, units};
 use uringlog_metadata::format;

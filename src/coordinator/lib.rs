@@ -1,5 +1,5 @@
-//! A broker's decisions as state machines without I/O: groups, share groups, transactions and
-//! replication.
+//! A broker's decisions as state machines without I/O: groups, share groups, transactions,
+//! replication and forwarding.
 //!
 //! Programs use these modules through the crate `uringlog`, which says what is stable.
 
@@ -8,6 +8,8 @@
 pub mod coordinator;
 
 pub mod replica;
+
+pub mod forward;
 
 // The layers of the crates below, under the paths that they have in `uringlog`.
 use uringlog_engine::internals::{self, backoff, logger, sorting};

@@ -35,6 +35,7 @@ const LAYERS: &[&str] = &[
     "client",
     "coordinator",
     "replica",
+    "forward",
     "tiered",
     "net",
     "config",
@@ -46,6 +47,7 @@ const LAYERS: &[&str] = &[
     "backup",
     "ingest",
     "rest",
+    "forwarder",
     "cli",
     "benches",
 ];
@@ -104,6 +106,7 @@ const PURE_PLACES: &[&str] = &[
     "src/engine/log/",
     "src/coordinator/coordinator/",
     "src/coordinator/replica/",
+    "src/coordinator/forward/",
 ];
 const IMPURE_WORDS: &[&str] = &[
     "std::fs",

@@ -4,6 +4,7 @@
 //! and [`RingFindings`] describes the result. The report and the verdict are computed from both.
 
 mod findings;
+mod hub;
 mod remote;
 mod verdict;
 
@@ -32,7 +33,7 @@ pub use remote::Remote;
 
 /// Exit status when the uring engine can run.
 pub const EXIT_RING: u8 = 0;
-/// Exit status when the bucket of `--remote` is not usable.
+/// Exit status when the bucket of `--remote` or the hub of `--forward` is not usable.
 pub const EXIT_BUCKET: u8 = 1;
 /// Exit status when no server could store data in the directory.
 pub const EXIT_DIRECTORY: u8 = 1;
@@ -137,7 +138,7 @@ pub fn settings(file: Option<&Path>) -> Result<ServerConfig, ConfigError> {
     Ok(config)
 }
 
-/// Examines host, directory and bucket, writes the report, and returns the exit status.
+/// Examines host, directory, bucket and hub, writes the report, and returns the exit status.
 ///
 /// # Errors
 /// When the report can't be written.
@@ -152,6 +153,8 @@ pub fn run(
     let writes = punting(&storage.directory).map_err(|error| error.to_string());
     let findings = RingFindings::of(&probe(), writes);
     let remote = bucket.map(|location| remote::examine(config, location)).unwrap_or_default();
+    let hub = config.forward.as_ref().map(|forward| hub::examine(forward, directory));
+    let remote = remote.and(hub.unwrap_or_default());
     out.write_all(report(&examine_host(config), &storage, &findings, &remote).as_bytes())?;
     if verdict::obstacle(&storage).is_some() {
         return Ok(EXIT_DIRECTORY);

@@ -16,7 +16,7 @@ use kafka_protocol::protocol::{Decodable, Request};
 use tokio::io::{
     AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader,
 };
-use tokio::net::UnixStream;
+use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::task::AbortHandle;
 
@@ -144,6 +144,9 @@ struct Inner {
     tasks: [AbortHandle; 2],
 }
 
+/// Sets the options of a new socket.
+type PrepareSocket<'a> = dyn FnMut(&TcpStream) -> std::io::Result<()> + Send + 'a;
+
 /// Why the connection ended, once it has.
 type Ending = Arc<OnceLock<String>>;
 
@@ -234,11 +237,32 @@ impl Connection {
         Connection::open_with(address, options, security, Receiving::Apart(Some(budget))).await
     }
 
+    /// Opens a secured connection, and shows its socket to `prepare` before anything is sent.
+    #[doc(hidden)]
+    pub async fn open_prepared(
+        address: &str,
+        options: &ConnectionOptions,
+        security: &Security,
+        prepare: &mut PrepareSocket<'_>,
+    ) -> Result<Connection, ClientError> {
+        Connection::open_limited(address, options, security, Receiving::Apart(None), prepare).await
+    }
+
     pub(super) async fn open_with(
         address: &str,
         options: &ConnectionOptions,
         security: &Security,
         receiving: Receiving,
+    ) -> Result<Connection, ClientError> {
+        Connection::open_limited(address, options, security, receiving, &mut |_| Ok(())).await
+    }
+
+    async fn open_limited(
+        address: &str,
+        options: &ConnectionOptions,
+        security: &Security,
+        receiving: Receiving,
+        prepare: &mut PrepareSocket<'_>,
     ) -> Result<Connection, ClientError> {
         // The token is fetched before the timeout starts, so that a slow provider is not blamed on
         // the broker.
@@ -248,8 +272,8 @@ impl Connection {
         let limit = options.connect_timeout;
         let failed = |source| ClientError::Connect { address: address.to_owned(), source };
         let dialer = Box::pin(Dialer::resolve(address, limit)).await.map_err(failed)?;
-        let opening = Box::pin(Connection::open_unlimited(dialer, options, security, receiving));
-        match tokio::time::timeout(limit, opening).await {
+        let opening = Connection::open_unlimited(dialer, options, security, receiving, prepare);
+        match tokio::time::timeout(limit, Box::pin(opening)).await {
             Ok(result) => result,
             Err(_) => Err(ClientError::Timeout {
                 what: format!("connecting to {address}"),
@@ -264,11 +288,13 @@ impl Connection {
         options: &ConnectionOptions,
         security: &Security,
         receiving: Receiving,
+        prepare: &mut PrepareSocket<'_>,
     ) -> Result<Connection, ClientError> {
         let address = dialer.address;
         let failed = |source| ClientError::Connect { address: address.to_owned(), source };
         let stream = dialer.connect().await.map_err(failed)?;
         stream.set_nodelay(true).map_err(failed)?;
+        prepare(&stream).map_err(failed)?;
         let inner = match security.tls.as_ref().map(|tls| tls.config()) {
             None => {
                 let (read, write) = stream.into_split();

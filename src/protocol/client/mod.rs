@@ -106,6 +106,8 @@ pub use nodes::{ClusterDescription, Feature, LogDirectory, Node, features};
 pub use peer::Peer;
 pub use produce::{Acks, Produced, decode_produced, encode_produce};
 #[doc(hidden)]
+pub use produce::{ProduceOutcome, decode_produce_outcome};
+#[doc(hidden)]
 pub use reassignment::Election;
 pub use resources::{Alteration, Resource, Setting};
 pub use security::Security;

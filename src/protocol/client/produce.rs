@@ -119,10 +119,35 @@ pub fn decode_produced(
     version: i16,
     body: BytesMut,
 ) -> Result<Produced, ClientError> {
+    decode_produce_outcome(connection, version, body)?.result
+}
+
+/// All that a response says about its batch.
+#[derive(Debug)]
+pub struct ProduceOutcome {
+    /// The acknowledgement, or [`ClientError::Refused`].
+    pub result: Result<Produced, ClientError>,
+    /// The lowest index of the records that the broker names as invalid.
+    pub first_invalid: Option<i32>,
+    /// The time for which a quota wants the client to send nothing, in milliseconds.
+    pub throttle_ms: i32,
+}
+
+/// Like [`decode_produced`], but fails only if the response is malformed.
+pub fn decode_produce_outcome(
+    connection: &Connection,
+    version: i16,
+    body: BytesMut,
+) -> Result<ProduceOutcome, ClientError> {
     let response = decode(version, body).map_err(|source| connection.wrong(source))?;
     let what = || format!("produce to partition {} of topic {:?}", response.index, response.topic);
-    ClientError::check_message(response.error_code, response.message.as_deref(), what)?;
-    Ok(response.produced)
+    let refusal = &response.refusal;
+    let checked = ClientError::check_message(response.error_code, refusal.message.as_deref(), what);
+    Ok(ProduceOutcome {
+        result: checked.map(|()| response.produced),
+        first_invalid: refusal.first_invalid,
+        throttle_ms: response.throttle_ms,
+    })
 }
 
 /// A response's only partition.
@@ -131,8 +156,17 @@ pub(super) struct OneResponse {
     pub topic: String,
     pub index: i32,
     pub error_code: i16,
-    pub message: Option<String>,
+    pub refusal: Refusal,
     pub produced: Produced,
+    pub throttle_ms: i32,
+}
+
+/// The details of an error, which versions from 8 on have.
+#[derive(Debug, Default)]
+pub(super) struct Refusal {
+    /// The message for the batch or, if there is none, the first message for a record.
+    pub message: Option<String>,
+    pub first_invalid: Option<i32>,
 }
 
 pub(super) fn decode(version: i16, body: BytesMut) -> Result<OneResponse, WireError> {
@@ -148,25 +182,30 @@ pub(super) fn decode(version: i16, body: BytesMut) -> Result<OneResponse, WireEr
         log_append_time: reader.i64("log append time")?,
         log_start: if version >= 5 { reader.i64("log start offset")? } else { -1 },
     };
-    let message = if version >= 8 { decode_message(&mut reader)? } else { None };
-    Ok(OneResponse { topic, index, error_code, message, produced })
+    let refusal = if version >= 8 { decode_refusal(&mut reader)? } else { Refusal::default() };
+    reader.skip_tags("partition tags")?;
+    reader.skip_tags("topic tags")?;
+    let throttle_ms = reader.i32("throttle time")?;
+    Ok(OneResponse { topic, index, error_code, refusal, produced, throttle_ms })
 }
 
-/// Returns the error message for the batch or, if there is none, the first message for a record.
-fn decode_message(reader: &mut Reader<BytesMut>) -> Result<Option<String>, WireError> {
-    let mut first = None;
+fn decode_refusal(reader: &mut Reader<BytesMut>) -> Result<Refusal, WireError> {
+    let mut first_message = None;
+    let mut first_invalid: Option<i32> = None;
     for _ in 0..reader.array(1, "record errors")? {
         let batch_index = reader.i32("batch index")?;
         let message = reader.nullable_text("record error message")?;
         reader.skip_tags("record error tags")?;
-        if first.is_none()
+        first_invalid = Some(first_invalid.map_or(batch_index, |first| first.min(batch_index)));
+        if first_message.is_none()
             && let Some(message) = message
         {
-            first = Some(format!("record {batch_index}: {message}"));
+            first_message = Some(format!("record {batch_index}: {message}"));
         }
     }
     let message = reader.nullable_text("error message")?;
-    Ok(message.map(|message| message.to_string()).or(first))
+    let message = message.map(|message| message.to_string()).or(first_message);
+    Ok(Refusal { message, first_invalid })
 }
 
 /// Fails unless `count` is 1.
@@ -239,7 +278,7 @@ mod tests {
                 topics: &[TopicGroup { key: key.clone(), partitions: 1 }],
                 partitions: &partitions,
                 nodes: &[],
-                throttle_ms: 0,
+                throttle_ms: 70,
             };
             let frame = response.encode().expect("small");
             let body = &frame[if version >= 9 { 9 } else { 8 }..];
@@ -247,7 +286,9 @@ mod tests {
             assert_eq!((read.topic.as_str(), read.index, read.error_code), ("flights", 4, 87));
             assert_eq!(read.produced.base_offset, 7);
             assert_eq!(read.produced.log_start, if version >= 5 { 3 } else { -1 });
-            assert_eq!(read.message.as_deref(), (version >= 8).then_some("record 2: bad"));
+            assert_eq!(read.refusal.message.as_deref(), (version >= 8).then_some("record 2: bad"));
+            assert_eq!(read.refusal.first_invalid, (version >= 8).then_some(2));
+            assert_eq!(read.throttle_ms, 70);
             for cut in 0..body.len() - 8 {
                 let _ = decode(version, BytesMut::from(&body[..cut]));
             }

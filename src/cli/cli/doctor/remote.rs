@@ -10,13 +10,31 @@ use crate::units::u64_of;
 
 const PROBES: &str = "uringlog-backup/probes/";
 
-/// The outcome of trying a bucket.
+/// The outcome of trying a bucket or a hub.
 #[derive(Clone, Default, Debug)]
 pub struct Remote {
-    /// The report's lines about the bucket.
+    /// `bucket` or `hub`.
+    pub(super) subject: &'static str,
+    /// The report's lines about it.
     pub(super) lines: String,
-    /// The cause and the remedy, if the bucket is not usable.
+    /// The cause and the remedy, if it is not usable.
     pub(super) failure: Option<String>,
+    /// Its warnings, as the report prints them.
+    pub(super) warnings: Vec<String>,
+}
+
+impl Remote {
+    /// Joins the outcomes. The verdict names the first that has failed.
+    pub(super) fn and(mut self, other: Remote) -> Remote {
+        self.lines += &other.lines;
+        self.warnings.extend(other.warnings);
+        match (&mut self.failure, other.failure) {
+            (Some(first), Some(second)) => *first += &format!("\nerror: {second}"),
+            (None, failure) => return Remote { subject: other.subject, failure, ..self },
+            (Some(_), None) => {}
+        }
+        self
+    }
 }
 
 pub(super) fn examine(config: &ServerConfig, location: &Location) -> Remote {
@@ -34,7 +52,8 @@ pub(super) fn examine(config: &ServerConfig, location: &Location) -> Remote {
         outcome
     });
     out.line("  probe", if outcome.is_ok() { "put, get, list and delete work" } else { "FAILED" });
-    Remote { lines: out.0, failure: outcome.err().map(|error| error.to_string()) }
+    let failure = outcome.err().map(|error| error.to_string());
+    Remote { subject: "bucket", lines: out.0, failure, warnings: Vec::new() }
 }
 
 fn probe(bucket: &Bucket) -> Result<(), Box<dyn Error>> {

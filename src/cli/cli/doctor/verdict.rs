@@ -21,14 +21,16 @@ const FREE_BYTES_WANTED: u64 = 1 << 30;
 /// The verdict's line, and two lines for each warning. Risks to the data come first.
 pub(super) fn text(host: &Host, storage: &Storage, engine: &AutoEngine, remote: &Remote) -> String {
     let obstacle = obstacle(storage);
+    let unusable = format!("uringlog cannot use this {}", remote.subject);
     let verdict = match (&obstacle, engine) {
         (Some(_), _) => "uringlog cannot store data in this directory",
-        (None, _) if remote.failure.is_some() => "uringlog cannot use this bucket",
+        (None, _) if remote.failure.is_some() => &unusable,
         (None, AutoEngine::Ring) => "uringlog can run here with the io_uring engine",
         (None, AutoEngine::PlainFile(_)) => "uringlog can run here with the plain-file engine",
     };
     let mut warnings: Vec<String> = obstacle.into_iter().collect();
     warnings.extend(of_storage(storage));
+    warnings.extend(remote.warnings.iter().cloned());
     warnings.extend(of_host(host, engine));
     let count = match warnings.len() {
         0 => "no warnings".to_owned(),
@@ -38,7 +40,7 @@ pub(super) fn text(host: &Host, storage: &Storage, engine: &AutoEngine, remote: 
     format!("verdict: {verdict}; {count}\n{error}{}", warnings.concat())
 }
 
-fn warning(problem: &str, remedy: &str) -> String {
+pub(super) fn warning(problem: &str, remedy: &str) -> String {
     format!("warning: {problem}\n  remedy: {remedy}\n")
 }
 

@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering;
 
 use self::http_port::HttpPort;
 use self::signals::{StopReason, StopRequests};
-use self::stop::stop;
+use self::stop::{Attached, stop};
 use super::directory::{Served, WrongDirectory};
 use super::logging::{self, say};
 use super::{Version, args};
@@ -24,6 +24,7 @@ use crate::broker::files::store;
 use crate::broker::metadata::log_levels::LogLevels;
 use crate::config::{ADDRESS_DEFAULT, ConfigError, HostPort, ServerConfig};
 use crate::format::properties;
+use crate::forwarder::Forwarder;
 use crate::logger;
 use crate::monitor::lock::TokenError;
 use crate::ring::limits;
@@ -143,25 +144,26 @@ pub fn run(
     if let Some(http) = &http {
         http.show(&server);
     }
+    let forwarder = Forwarder::start(server.in_process()).map_err(ServeError::Process)?;
+    if let Some(forward) = &config.forward {
+        let topics = forward.topics.texts().join(",");
+        say(&format!("forwarding the topics {topics} to {}", forward.bootstrap.join(",")));
+    }
+    let attached = Attached { http, rest, forwarder };
     match server.wait_until_complete(|| stop_requests.is_requested()) {
         Ok(true) => {
-            if let Some(http) = &http {
-                http.say_ready();
-            }
-            if let Some(rest) = &rest {
-                rest.say_ready();
-            }
+            attached.say_ready();
             announce(&server, &config, is_new);
         }
         Ok(false) => {}
         Err(error) => {
-            if let Err(unclean) = stop(server, http, rest, StopReason::Fault) {
+            if let Err(unclean) = stop(server, attached, StopReason::Fault) {
                 logger::error!("{unclean}");
             }
             return Err(error.into());
         }
     }
-    stop(server, http, rest, stop_requests.next())
+    stop(server, attached, stop_requests.next())
 }
 
 /// The absolute path of the data directory: `--dir`, or the configuration's, or `data`.

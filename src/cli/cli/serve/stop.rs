@@ -1,9 +1,10 @@
-//! Stops the server: first the ports that need the broker, and then the broker.
+//! Stops the server: first the threads that need the broker, and then the broker.
 
 use super::http_port::HttpPort;
 use super::signals::StopReason;
 use super::{ServeError, systemd};
 use crate::cli::logging::say;
+use crate::forwarder::Forwarder;
 use crate::logger;
 use crate::rest::RestPort;
 use crate::server::{Server, StopError};
@@ -11,13 +12,31 @@ use crate::server::{Server, StopError};
 /// The log target of these lines, which operators know under the name of the `serve` command.
 const LOGGER: &str = "uringlog::cli::serve";
 
+/// The threads beside the broker that use it.
+pub struct Attached {
+    pub http: Option<HttpPort>,
+    pub rest: Option<RestPort>,
+    pub forwarder: Option<Forwarder>,
+}
+
+impl Attached {
+    /// Tells them that the broker has started.
+    pub fn say_ready(&self) {
+        if let Some(http) = &self.http {
+            http.say_ready();
+        }
+        if let Some(rest) = &self.rest {
+            rest.say_ready();
+        }
+        if let Some(forwarder) = &self.forwarder {
+            forwarder.say_ready();
+        }
+    }
+}
+
 /// Stops everything, and says how that went.
-pub fn stop(
-    server: Server,
-    http: Option<HttpPort>,
-    rest: Option<RestPort>,
-    reason: StopReason,
-) -> Result<(), ServeError> {
+pub fn stop(server: Server, attached: Attached, reason: StopReason) -> Result<(), ServeError> {
+    let Attached { http, rest, forwarder } = attached;
     server.begin_stop();
     systemd::notify("STOPPING=1\nSTATUS=closing partitions");
     match reason {
@@ -26,6 +45,9 @@ pub fn stop(
     }
     if let Some(http) = http {
         http.stop();
+    }
+    if let Some(forwarder) = forwarder {
+        forwarder.stop();
     }
     if let Some(rest) = &rest {
         rest.drain();

@@ -1,0 +1,191 @@
+//! Merges the batches of a local partition into one batch for the hub.
+//!
+//! A request carries one batch for each partition, and sensors write one record to a batch. Kafka
+//! also refuses the gaps of compaction and the bits of transactions, which a new batch lacks.
+
+use bytes::Bytes;
+
+use crate::client::{Aborted, Batches, Fetched, last_offset};
+use crate::format::batch::{BatchHeader, Codec};
+use crate::format::record::{BatchBuilder, Header, NewRecord, RecordView, RecordsIter};
+use crate::format::stored;
+use crate::forward::{Contents, Place, Producer, Selection};
+use crate::units::ByteCount;
+
+/// A planned batch is smaller, whatever the settings were. A larger range has other records.
+const PLANNED_BYTES_MAX: usize = 16 << 20;
+
+/// The settings that shape a batch.
+#[derive(Clone, Copy)]
+pub(super) struct Shape<'a> {
+    pub codec: Codec,
+    /// The limit of a local batch after decompression.
+    pub unpacked_bytes_max: ByteCount,
+    pub origin: Option<Origin<'a>>,
+}
+
+/// The header that names a record's source.
+#[derive(Clone, Copy)]
+pub(super) struct Origin<'a> {
+    pub name: &'a str,
+    pub client_id: &'a str,
+    pub partition: i32,
+}
+
+/// A batch for the hub. Its bytes are empty if it has no record.
+pub(super) struct Batch {
+    pub contents: Contents,
+    pub bytes: Bytes,
+}
+
+/// A local batch whose records can't be read.
+#[derive(PartialEq, Eq, Debug)]
+pub(super) struct Unreadable {
+    pub last_offset: i64,
+    pub why: String,
+}
+
+/// A batch in the making.
+pub(super) struct Merger<'a> {
+    selection: Selection,
+    shape: Shape<'a>,
+    builder: BatchBuilder,
+    end: Place,
+    after_first: Place,
+    checksum: u32,
+    is_full: bool,
+}
+
+impl<'a> Merger<'a> {
+    pub fn new(selection: Selection, shape: Shape<'a>) -> Merger<'a> {
+        let Producer { id, epoch, sequence } = selection.producer;
+        Merger {
+            selection,
+            shape,
+            builder: BatchBuilder::new(shape.codec).with_producer(id, epoch, sequence),
+            end: selection.from,
+            after_first: selection.from,
+            checksum: 0,
+            is_full: false,
+        }
+    }
+
+    /// The offset from which the next fetch reads.
+    pub fn next_offset(&self) -> i64 {
+        self.end.offset
+    }
+
+    /// Whether the batch takes no further record.
+    pub fn is_complete(&self) -> bool {
+        self.is_full || self.selection.planned_end.is_some_and(|end| end <= self.end.offset)
+    }
+
+    /// Takes the committed records of a response, as far as they fit.
+    ///
+    /// # Errors
+    /// The first record is unreadable. A later one only ends the batch.
+    pub fn take(&mut self, fetched: &Fetched) -> Result<(), Unreadable> {
+        match self.take_batches(fetched) {
+            Err(_) if 0 < self.builder.count() => self.is_full = true,
+            other => other?,
+        }
+        Ok(())
+    }
+
+    pub fn finish(self) -> Batch {
+        let records = self.builder.count();
+        let plain_bytes = self.builder.size();
+        let bytes = if records == 0 { Bytes::new() } else { self.builder.build().freeze() };
+        let contents = Contents {
+            end: self.end,
+            after_first: self.after_first,
+            records,
+            plain_bytes,
+            sent_bytes: bytes.len(),
+            checksum: crc32c::crc32c_append(self.checksum, &records.to_be_bytes()),
+        };
+        Batch { contents, bytes }
+    }
+
+    fn take_batches(&mut self, fetched: &Fetched) -> Result<(), Unreadable> {
+        let mut aborted = Aborted::new(&fetched.aborted);
+        for batch in Batches::new(&fetched.records) {
+            if self.is_complete() {
+                break;
+            }
+            let (header, bytes) = batch.map_err(|error| Unreadable {
+                last_offset: self.end.offset,
+                why: error.to_string(),
+            })?;
+            let last_offset = last_offset(&header);
+            let is_hidden = aborted.is_hidden(&header);
+            if last_offset < self.end.offset {
+                continue;
+            }
+            let unreadable = |why| Unreadable { last_offset, why };
+            stored::check_crc(&header, bytes).map_err(|error| unreadable(error.to_string()))?;
+            if !is_hidden {
+                self.take_records(&header, bytes).map_err(unreadable)?;
+            }
+            if !self.is_complete() {
+                let offset = (last_offset + 1).min(self.selection.planned_end.unwrap_or(i64::MAX));
+                self.end = Place { offset, leader_epoch: header.leader_epoch.0 };
+            }
+        }
+        Ok(())
+    }
+
+    fn take_records(&mut self, stored: &BatchHeader, bytes: &[u8]) -> Result<(), String> {
+        let unpacked = stored::unpack(stored, bytes, self.shape.unpacked_bytes_max);
+        let (header, payload) = unpacked.map_err(|error| error.to_string())?;
+        let mut is_counted = false;
+        for record in RecordsIter::new(&header, &payload) {
+            let record = record.map_err(|error| error.to_string())?;
+            let offset = header.base_offset + i64::from(record.offset_delta);
+            if offset < self.end.offset {
+                continue;
+            }
+            if self.selection.planned_end.is_some_and(|end| end <= offset)
+                || !self.push(offset, record)
+            {
+                break;
+            }
+            if !std::mem::replace(&mut is_counted, true) {
+                self.checksum = crc32c::crc32c_append(self.checksum, &stored.crc.to_be_bytes());
+            }
+            self.end = Place { offset: offset + 1, leader_epoch: header.leader_epoch.0 };
+            if self.builder.count() == 1 {
+                self.after_first = self.end;
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the record, or returns `false` if the batch is full.
+    fn push(&mut self, offset: i64, record: RecordView<'_>) -> bool {
+        let origin = self.shape.origin.map(|Origin { name, client_id, partition }| {
+            (name, format!("{client_id}/{partition}/{offset}"))
+        });
+        let mut headers: Vec<Header<'_>> = record.headers.collect();
+        if let Some((name, value)) = &origin {
+            headers.push((name.as_bytes(), Some(value.as_bytes())));
+        }
+        let RecordView { timestamp, key, value, .. } = record;
+        let record = NewRecord { timestamp, key, value, headers: &headers };
+
+        let size = self.builder.size() + record.bytes_max();
+        let limits = self.selection.limits;
+        let fits = match self.selection.planned_end {
+            Some(_) => size <= PLANNED_BYTES_MAX,
+            None => size <= limits.plain_bytes && self.builder.count() < limits.records,
+        };
+        self.is_full = !fits && 0 < self.builder.count();
+        if !self.is_full {
+            self.builder.push(&record);
+        }
+        !self.is_full
+    }
+}
+
+#[cfg(test)]
+mod tests;

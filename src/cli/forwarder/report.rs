@@ -1,0 +1,102 @@
+//! Tells the operator what the forwarder does. The log gets only changes.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::trouble::Trouble;
+use crate::client::TopicPartition;
+use crate::forward::Contents;
+use crate::logger;
+use crate::monitor::forwarding::{ForwardProblem, Forwarding};
+use crate::shard::now;
+use crate::units::u64_of;
+
+/// The log gets at most so many warnings in a period, however many partitions or records fail.
+const WARNINGS_MAX: u32 = 20;
+const PERIOD_MS: i64 = 60_000;
+
+/// Two problems are the same if these parts are. Causes may name times and addresses that change.
+type Identity = (Option<String>, Option<i32>, String);
+
+pub(super) struct Report {
+    status: Arc<Forwarding>,
+    logged: BTreeSet<Identity>,
+    period_start_ms: i64,
+    warnings: u32,
+}
+
+impl Report {
+    pub fn new(status: Arc<Forwarding>) -> Report {
+        Report { status, logged: BTreeSet::new(), period_start_ms: 0, warnings: 0 }
+    }
+
+    pub fn forwarded(&self, batch: &Contents) {
+        self.status.records.fetch_add(u64::from(batch.records.unsigned_abs()), Ordering::Relaxed);
+        self.status.bytes.fetch_add(u64_of(batch.sent_bytes), Ordering::Relaxed);
+        self.status.last_success_ms.store(now().0, Ordering::Relaxed);
+    }
+
+    pub fn skipped(&mut self, at: &TopicPartition, offset: i64, cause: &str) {
+        self.status.skipped_records.fetch_add(1, Ordering::Relaxed);
+        self.warn(
+            at,
+            &format!("skipped the record at offset {offset}, which the hub refuses: {cause}"),
+        );
+    }
+
+    /// Replaces the problems, and logs those that are new or have ended.
+    pub fn problems(&mut self, problems: Vec<ForwardProblem>) {
+        let mut current = BTreeSet::new();
+        for problem in &problems {
+            let identity = (problem.topic.clone(), problem.partition, problem.remedy.clone());
+            if current.insert(identity.clone()) && !self.logged.contains(&identity) {
+                let text = format!("{}; {}", problem.cause, problem.remedy);
+                self.log(&subject(problem.topic.as_deref(), problem.partition), &text);
+            }
+        }
+        if current.is_empty() && !self.logged.is_empty() {
+            logger::info!("forwarding has no problem any more");
+        }
+        self.logged = current;
+        self.status.report(problems);
+    }
+
+    pub fn warn(&mut self, at: &TopicPartition, text: &str) {
+        self.log(&subject(Some(&at.topic), Some(at.partition)), text);
+    }
+
+    fn log(&mut self, subject: &str, text: &str) {
+        let now_ms = now().0;
+        if !(0..PERIOD_MS).contains(&(now_ms - self.period_start_ms)) {
+            self.period_start_ms = now_ms;
+            self.warnings = 0;
+        }
+        self.warnings = self.warnings.saturating_add(1);
+        if self.warnings <= WARNINGS_MAX {
+            logger::warn!("{subject}: {}", text.replace(char::is_control, " "));
+        } else if self.warnings == WARNINGS_MAX + 1 {
+            logger::warn!(
+                "forwarding: further warnings are left out for a minute; the status page has all \
+                 problems, and forward_skipped_records_total counts all skipped records"
+            );
+        }
+    }
+}
+
+pub(super) fn problem(
+    topic: Option<&str>,
+    partition: Option<i32>,
+    trouble: &Trouble,
+) -> ForwardProblem {
+    let Trouble { cause, remedy } = trouble.clone();
+    ForwardProblem { topic: topic.map(str::to_owned), partition, cause, remedy }
+}
+
+fn subject(topic: Option<&str>, partition: Option<i32>) -> String {
+    match (topic, partition) {
+        (Some(topic), Some(partition)) => format!("forwarding {topic}-{partition}"),
+        (Some(topic), None) => format!("forwarding topic {topic}"),
+        (None, _) => "forwarding".to_owned(),
+    }
+}

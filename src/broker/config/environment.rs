@@ -200,7 +200,8 @@ fn own_variable(name: &str) -> String {
 /// Finds the setting whose variable is most similar to this one. Returns the edit distance and the
 /// setting's name.
 fn nearest_setting(variable: &str) -> (usize, &'static str) {
-    let other_names = ["dir", "durability"].into_iter().chain(listeners::NAMES.iter().copied());
+    let other_names =
+        ["dir", "durability", "forward"].into_iter().chain(listeners::NAMES.iter().copied());
     let names = Mode::Cluster.settings().map(|setting| setting.name).chain(other_names);
     let variable = variable.to_uppercase();
     let distances = names.map(|name| (strsim::osa_distance(&variable, &own_variable(name)), name));

@@ -4,12 +4,31 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use super::TopicPatterns;
+use super::forward_settings::{
+    CLIENT_ID, COMPRESSION, HUB, HUB_SECURITY, IDEMPOTENCE, LINGER, NAME_CHECK, ORIGIN_HEADER,
+    PREFIX, PROTOCOL, REQUEST_SIZE, TOLERANCE, TOPIC_PREFIX, TOPICS,
+};
+use super::mode::Mode;
+use super::value::items;
+use super::{
+    ConfigFault, HostPort, Notes, ServerConfig, TopicPatterns, Values, address, host_name,
+};
 use crate::client::{ClientError, Security};
 use crate::format::batch::Codec;
+use crate::format::names::{TOPIC_NAME_BYTES_MAX, TopicName};
+use crate::units::usize_of;
 
 /// The consumer group whose committed offsets are the forwarder's positions.
 pub const FORWARD_GROUP: &str = "uringlog-forward";
+
+/// The memory for the forwarder's buffers where no budget lowers it.
+pub(super) const MEMORY_BYTES_MAX: usize = 32 << 20;
+
+/// The longest client id, and the longest name of the origin header. Each record may carry both.
+const NAME_BYTES_MAX: usize = 255;
+
+const NOT_IN_CLUSTER: &str = "a cluster's member does not forward, because the other replicas \
+                              would not keep records for the hub; remove it, and use MirrorMaker";
 
 /// `uringlog.forward.*`.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -58,5 +77,105 @@ impl HubSecurity {
 impl fmt::Debug for HubSecurity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("HubSecurity")
+    }
+}
+
+impl ServerConfig {
+    /// Sets [`ServerConfig::forward`] if the settings name a hub, and returns their faults.
+    pub(super) fn resolve_forward(&mut self, notes: &mut Notes) -> Vec<ConfigFault> {
+        let mut names: Vec<&str> = self.given.keys().copied().collect();
+        names.retain(|name| name.starts_with(PREFIX) && self.given_text(name).is_some());
+        if self.mode == Mode::Cluster {
+            return names.iter().map(|name| self.fault(name, NOT_IN_CLUSTER)).collect();
+        }
+        if !names.contains(&HUB) {
+            for name in names {
+                notes.warn(&self.origin(name), format!("{name} has no effect without {HUB}"));
+            }
+            return Vec::new();
+        }
+        match self.read_forward() {
+            Ok(forward) => {
+                self.forward = Some(forward);
+                Vec::new()
+            }
+            Err(fault) => vec![fault],
+        }
+    }
+
+    fn read_forward(&self) -> Result<ForwardConfig, ConfigFault> {
+        let values = Values(&self.given);
+        let codecs = [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
+        let codec = codecs.into_iter().find(|codec| codec.name() == values.text(COMPRESSION));
+        Ok(ForwardConfig {
+            bootstrap: self.hub_addresses()?,
+            topics: self.forwarded_topics()?,
+            topic_prefix: self.hub_topic_prefix()?,
+            client_id: self.short_name(CLIENT_ID)?.unwrap_or_else(host_name::node_name),
+            origin_header: self.short_name(ORIGIN_HEADER)?,
+            security: self.hub_security(),
+            codec: codec.expect("the value was checked against the names of the codecs"),
+            linger: Duration::from_millis(values.unsigned(LINGER)),
+            request_bytes_max: usize_of(values.unsigned(REQUEST_SIZE)),
+            is_idempotent: values.flag(IDEMPOTENCE),
+            skips_refused: values.text(TOLERANCE) == "all",
+            memory_bytes: MEMORY_BYTES_MAX,
+        })
+    }
+
+    fn hub_addresses(&self) -> Result<Vec<String>, ConfigFault> {
+        let mut addresses = Vec::new();
+        for text in items(Values(&self.given).text(HUB)) {
+            // The message does not quote the text, which may be a URL with a password.
+            let Ok(hub) = HostPort::or_port(text) else {
+                return Err(self.fault(HUB, "write HOST:PORT, or several separated by commas"));
+            };
+            if hub.port == 0 || address::unusable(&hub.host).is_some() {
+                return Err(self.fault(HUB, &format!("no client can connect to {hub}")));
+            }
+            addresses.push(hub.to_string());
+        }
+        Ok(addresses)
+    }
+
+    fn forwarded_topics(&self) -> Result<TopicPatterns, ConfigFault> {
+        let patterns = Values(&self.given).text(TOPICS);
+        if patterns.is_empty() {
+            return Err(self.fault(TOPICS, "it is empty; name topics, or write .* for all"));
+        }
+        TopicPatterns::new(items(patterns)).map_err(|error| self.fault(TOPICS, &error.to_string()))
+    }
+
+    fn hub_topic_prefix(&self) -> Result<String, ConfigFault> {
+        let prefix = Values(&self.given).text(TOPIC_PREFIX);
+        if TopicName::new(&format!("{prefix}a")).is_err() {
+            let why = format!(
+                "it makes no valid topic name; write fewer than {TOPIC_NAME_BYTES_MAX} ASCII \
+                 letters, digits, '.', '_' and '-'"
+            );
+            return Err(self.fault(TOPIC_PREFIX, &why));
+        }
+        Ok(prefix.to_owned())
+    }
+
+    /// The value of a setting that holds a name, unless it is empty.
+    fn short_name(&self, setting: &str) -> Result<Option<String>, ConfigFault> {
+        let name = self.given_text(setting);
+        if name.as_ref().is_some_and(|name| name.len() > NAME_BYTES_MAX) {
+            return Err(self.fault(setting, &format!("write at most {NAME_BYTES_MAX} bytes")));
+        }
+        Ok(name)
+    }
+
+    fn hub_security(&self) -> HubSecurity {
+        let mut properties = BTreeMap::new();
+        for name in HUB_SECURITY.iter().map(|setting| setting.name).chain([PROTOCOL]) {
+            let Some(value) = self.given.get(name) else { continue };
+            // An empty value counts as unset, except that it switches off the check of host names.
+            if !value.text.is_empty() || name == NAME_CHECK {
+                properties.insert(name.trim_start_matches(PREFIX).to_owned(), value.text.clone());
+            }
+        }
+        HubSecurity(properties)
     }
 }

@@ -1,7 +1,12 @@
-//! The name that clients are told for a listener without a host.
+//! This host's name, as the kernel has it and as clients are told it for a listener without a host.
 
 use std::net::{IpAddr, ToSocketAddrs};
 use std::sync::OnceLock;
+
+/// This host's name as the kernel has it, which takes no name lookup.
+pub(super) fn node_name() -> String {
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
+}
 
 /// This host's name as Java's `getCanonicalHostName` finds it, which Kafka uses.
 ///
@@ -10,7 +15,7 @@ use std::sync::OnceLock;
 pub fn canonical_host_name() -> &'static str {
     static NAME: OnceLock<String> = OnceLock::new();
     NAME.get_or_init(|| {
-        let node_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        let node_name = node_name();
         // The first IPv4 address is preferred.
         let Some(address) = resolve(&node_name).into_iter().min_by_key(IpAddr::is_ipv6) else {
             return node_name;

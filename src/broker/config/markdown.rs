@@ -23,6 +23,7 @@ const SECTIONS: &[(&str, &str)] = &[
     ("ssl.keystore.location", "TLS, SASL and connection limits"),
     ("uringlog.rest", "REST port"),
     ("uringlog.remote", "Tiered storage"),
+    ("uringlog.forward.bootstrap.servers", "Forwarding"),
 ];
 
 /// The settings that people change most, in the order in which the manual shows them.

@@ -72,6 +72,8 @@ pub enum MemoryUse {
     Rest,
     /// Uploads to the bucket, and reads from it.
     Remote,
+    /// The records that the forwarder has read, and its batches for the hub.
+    Forward,
     /// Records that a shard has read into memory in order to send them.
     Responses,
     /// A shard's responses that were built in memory, and that their clients have not read.
@@ -176,8 +178,13 @@ impl MemoryUse {
     }
 
     fn is_buffer(self) -> bool {
-        let optional =
-            [MemoryUse::Cleaner, MemoryUse::Rest, MemoryUse::Remote, MemoryUse::Replication];
+        let optional = [
+            MemoryUse::Cleaner,
+            MemoryUse::Rest,
+            MemoryUse::Remote,
+            MemoryUse::Forward,
+            MemoryUse::Replication,
+        ];
         MemoryUse::COMMON_BUFFERS.contains(&self) || optional.contains(&self)
     }
 
@@ -196,6 +203,7 @@ impl MemoryUse {
             MemoryUse::Remote => {
                 Portion { units_min: remote_settings::MEMORY_BYTES_MIN.unsigned_abs(), ..whole(6) }
             }
+            MemoryUse::Forward => Portion { units_min: 8 * MIB, ..whole(6) },
             MemoryUse::Responses
             | MemoryUse::UnreadResponses
             | MemoryUse::TlsRecords

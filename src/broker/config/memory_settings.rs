@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use super::memory_budget::{MIB, Mebibytes, MemoryBudget, MemoryUse};
 use super::rest::{self, COPIES_OF_A_BODY};
 use super::source::Origin;
-use super::{ConfigFault, ServerConfig, Value, Values, remote_settings, table};
+use super::{ConfigFault, ServerConfig, Value, Values, forward, remote_settings, table};
 use crate::coordinator::transactions::TRANSACTIONAL_IDS_MAX;
 use crate::units::{ByteCount, u64_of, usize_of};
 
@@ -107,6 +107,9 @@ impl ServerConfig {
         self.partitions_max = fitted.partitions_max;
         self.coordinators.groups.groups_max = fitted.coordinators.groups.groups_max;
         self.rest.limits = fitted.rest.limits;
+        if let Some(forward) = &mut self.forward {
+            forward.memory_bytes = memory.limit(MemoryUse::Forward, forward::MEMORY_BYTES_MAX);
+        }
         self.memory = memory;
         self.derived = derived;
     }
@@ -225,6 +228,9 @@ impl ServerConfig {
         }
         if self.remote().is_some() {
             buffers.push(MemoryUse::Remote);
+        }
+        if self.forward.is_some() {
+            buffers.push(MemoryUse::Forward);
         }
         if self.cluster.is_some() {
             buffers.push(MemoryUse::Replication);

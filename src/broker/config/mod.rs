@@ -30,6 +30,7 @@ mod escapes;
 mod file;
 mod foreign;
 mod forward;
+mod forward_settings;
 mod groups;
 mod host_name;
 mod images;
@@ -478,6 +479,7 @@ impl ServerConfig {
         if let Err(fault) = config.resolve_remote(&mut notes) {
             faults.push(fault);
         }
+        faults.extend(config.resolve_forward(&mut notes));
         config.derive_defaults(memory);
         faults.extend(config.memory_fault());
         config.cluster_id = config.non_empty(images::CLUSTER_ID).map(str::to_owned);

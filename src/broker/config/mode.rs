@@ -1,7 +1,6 @@
 //! A server runs standalone or in a cluster, and the two modes have different settings.
 
 use super::cluster_settings::{CLUSTER, JOIN, ROLES};
-use super::server_settings::SERVER;
 use super::source::{Given, Origin};
 use super::table::{self, Setting};
 use super::unsupported::{IN_ONE, NO_LOGIN, ONE_BROKER, ONE_REPLICA};
@@ -38,7 +37,7 @@ impl Mode {
     pub fn settings(self) -> impl Iterator<Item = &'static Setting> {
         let additions = self.additions();
         let is_replaced = move |name| additions.iter().any(|addition| addition.name == name);
-        SERVER.iter().filter(move |setting| !is_replaced(setting.name)).chain(additions)
+        table::server_settings().filter(move |setting| !is_replaced(setting.name)).chain(additions)
     }
 
     /// The name of the setting that `name` stands for. `name` may also be an older name of the

@@ -7,7 +7,8 @@ use super::span::{HOUR_MS, MINUTE_MS, SECOND_MS, Span};
 const TIME_UNITS: [(&str, i64); 4] =
     [("ms", 1), ("seconds", SECOND_MS), ("minutes", MINUTE_MS), ("hours", HOUR_MS)];
 /// The endings of settings that count bytes without having that word in their names.
-const SIZE_ENDINGS: [&str; 3] = [".buffer.size", ".receive.size", ".throttled.rate"];
+const SIZE_ENDINGS: [&str; 4] =
+    [".buffer.size", ".receive.size", ".request.size", ".throttled.rate"];
 
 /// A value whose unit is unknown, or doesn't suit its setting.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

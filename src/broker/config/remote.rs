@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use super::forward_settings::{HUB, TOKEN_URL};
 use super::remote_settings::{
     BUCKET, DELETE_DELAY, ENABLE, INTERVAL, LOCATION, MEMORY, PREFIX, UPLOAD_RATE,
 };
@@ -107,7 +108,7 @@ impl ServerConfig {
     }
 
     /// The given value of a setting, unless it is empty. Defaults don't count.
-    fn given_text(&self, name: &str) -> Option<String> {
+    pub(super) fn given_text(&self, name: &str) -> Option<String> {
         self.given.get(name).map(|value| value.text.clone()).filter(|text| !text.is_empty())
     }
 
@@ -144,5 +145,5 @@ pub(super) fn is_left_over(setting: &Given, settings: &[Given]) -> bool {
 
 /// Whether a value looks like a URL with a login or a signature, and so must not be shown.
 pub(super) fn may_hold_keys(name: &str, value: &str) -> bool {
-    [LOCATION, BUCKET, ENDPOINT].contains(&name) && value.contains(['@', '?'])
+    [LOCATION, BUCKET, ENDPOINT, HUB, TOKEN_URL].contains(&name) && value.contains(['@', '?'])
 }

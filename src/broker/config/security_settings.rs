@@ -6,11 +6,11 @@ use super::value::Kind;
 
 const INT_MAX: Option<&str> = Some("2147483647");
 
-const fn text(name: &'static str, meaning: &'static str) -> Setting {
+pub(super) const fn text(name: &'static str, meaning: &'static str) -> Setting {
     setting(name, Kind::Text, None, meaning)
 }
 
-const fn secret(name: &'static str, meaning: &'static str) -> Setting {
+pub(super) const fn secret(name: &'static str, meaning: &'static str) -> Setting {
     setting(name, Kind::Password, None, meaning)
 }
 

@@ -1,6 +1,7 @@
 //! The server's settings.
 
 use super::coordinator_settings::COORDINATORS;
+use super::forward_settings::FORWARD;
 use super::metadata_log::METADATA_LOG;
 use super::remote_settings::REMOTE;
 use super::rest::REST;
@@ -30,14 +31,15 @@ const SETTING_COUNT: usize = BROKER.len()
     + SHARES.len()
     + SECURITY.len()
     + REST.len()
-    + REMOTE.len();
+    + REMOTE.len()
+    + FORWARD.len();
 
 /// The server's settings, in the order of the documentation.
 pub const SERVER: &[Setting] = &concatenate_tables();
 
 /// Joins the tables at compile time. A `const fn` can use neither iterators nor `for`.
 const fn concatenate_tables() -> [Setting; SETTING_COUNT] {
-    let tables = [BROKER, METADATA_LOG, COORDINATORS, SHARES, SECURITY, REST, REMOTE];
+    let tables = [BROKER, METADATA_LOG, COORDINATORS, SHARES, SECURITY, REST, REMOTE, FORWARD];
     let mut settings = [BROKER[0]; SETTING_COUNT];
     let mut filled = 0;
     let mut table = 0;

@@ -4,6 +4,7 @@
 //! begin with `uringlog.`.
 
 use super::cluster_settings::JOIN;
+use super::forward_settings::{HUB, HUB_SECURITY};
 use super::server_settings::SERVER;
 use super::topic_settings::TOPIC;
 use super::unsupported::UNSUPPORTED;
@@ -65,7 +66,12 @@ pub(super) const ONE: Kind = Kind::Int(1, 1);
 
 /// The server's setting of that name.
 pub fn server(name: &str) -> Option<&'static Setting> {
-    SERVER.iter().find(|setting| setting.name == name)
+    server_settings().find(|setting| setting.name == name)
+}
+
+/// All settings of a standalone server.
+pub(super) fn server_settings() -> impl Iterator<Item = &'static Setting> {
+    SERVER.iter().chain(HUB_SECURITY)
 }
 
 /// Another way to write `log.flush.interval.messages`, in the words of `--durability`.
@@ -78,6 +84,7 @@ pub(super) fn canonical_name(name: &str) -> Option<&'static str> {
         "durability" | DURABILITY => return Some(DURABILITY),
         "broker.id" => server("node.id"),
         "http-token-file" => server("uringlog.metrics.token.file"),
+        "forward" => server(HUB),
         "dir" | "uringlog.dir" => server("log.dirs"),
         "listen" | "advertise" | "http" | "rest" | "remote" | "shards" | "engine" => {
             server(&format!("uringlog.{name}"))
@@ -95,7 +102,8 @@ pub(super) fn is_known(name: &str) -> bool {
 /// Names that must not be misspelt unnoticed.
 pub(super) fn important_names() -> impl Iterator<Item = &'static str> {
     let others = [DURABILITY, JOIN, "broker.id", "delete.topic.enable"];
-    SERVER.iter().map(|setting| setting.name).chain(listeners::NAMES.iter().copied()).chain(others)
+    let names = server_settings().map(|setting| setting.name);
+    names.chain(listeners::NAMES.iter().copied()).chain(others)
 }
 
 /// The topic config of that name.

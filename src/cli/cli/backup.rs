@@ -150,7 +150,7 @@ fn load_config(file: Option<&Path>) -> Result<Option<ServerConfig>, BackupError>
     if file.is_none() {
         return Ok(None);
     }
-    Ok(Some(super::doctor::settings(file)?))
+    Ok(Some(super::doctor::settings(file, None)?))
 }
 
 fn listing(backups: &[Listed], is_json: bool) -> String {

@@ -172,7 +172,7 @@ fn run_doctor(doctor: &args::Doctor) -> ExitCode {
         Some(Ok(None)) => return exit(Err("write --remote as s3://BUCKET/PREFIX".to_owned())),
         Some(Err(error)) => return exit(Err(error.to_string())),
     };
-    let config = match doctor::settings(doctor.config.as_deref()) {
+    let config = match doctor::settings(doctor.config.as_deref(), doctor.forward.as_deref()) {
         Ok(config) => config,
         Err(error) => return exit(Err(error.to_string())),
     };

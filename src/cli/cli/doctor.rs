@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use crate::bucket::Location;
 use crate::cli::args::serve::sources_of_environment;
-use crate::config::{ConfigError, ServerConfig, Sources};
+use crate::config::{ConfigError, ServerConfig};
 use crate::ring::probe::{Punting, probe, punting};
 use crate::ring::{Writes, limits};
 use crate::server::cores::{cpus, default_shards};
@@ -123,15 +123,22 @@ impl AutoEngine {
     }
 }
 
-/// The settings of a server in this environment, with this file if one is named.
+/// The settings of a server in this environment, with this file and this hub if they are named.
 ///
 /// # Errors
-/// A file is named, and a server would refuse the settings.
-pub fn settings(file: Option<&Path>) -> Result<ServerConfig, ConfigError> {
-    let sources = sources_of_environment();
-    let mut config = match file {
-        Some(file) => ServerConfig::load(&Sources { file: Some(file.to_owned()), ..sources })?,
-        None => ServerConfig::review(&sources).config,
+/// A file or a hub is named, and a server would refuse the settings.
+pub fn settings(file: Option<&Path>, hub: Option<&str>) -> Result<ServerConfig, ConfigError> {
+    let mut sources = sources_of_environment();
+    if let Some(file) = file {
+        sources.file = Some(file.to_owned());
+    }
+    if let Some(hub) = hub {
+        sources.flags.push(("--forward", hub.to_owned()));
+    }
+    let mut config = if file.is_some() || hub.is_some() {
+        ServerConfig::load(&sources)?
+    } else {
+        ServerConfig::review(&sources).config
     };
     memory::fit(&mut config);
     Ok(config)

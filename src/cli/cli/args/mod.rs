@@ -275,6 +275,9 @@ pub struct Doctor {
     /// Also try a bucket, s3://BUCKET/PREFIX: put, get, list and delete a small object.
     #[arg(long, alias = "bucket", value_name = "URL")]
     pub remote: Option<PathBuf>,
+    /// Also try the hub that a server would forward to [default: the configuration's, or none].
+    #[arg(long, value_name = "HOST:PORT")]
+    pub forward: Option<String>,
     /// A server's configuration file. Its bucket is tried with its endpoint and keys [default: the
     /// file in URINGLOG_CONFIG, or none].
     #[arg(long, value_name = "FILE")]

@@ -73,6 +73,10 @@ pub struct Serve {
     /// endpoint come from the configuration, or from the usual AWS_* variables and files.
     #[arg(long, value_name = "s3://BUCKET/PREFIX")]
     pub remote: Option<String>,
+    /// Forward all topics to the Kafka cluster with these brokers, separated by commas, and keep
+    /// each record until it has arrived. The settings uringlog.forward.* choose topics and login.
+    #[arg(long, value_name = "HOST:PORT")]
+    pub forward: Option<String>,
     /// Accept less security than the directory's earlier server had. Without this option, every
     /// start warns, and the first start on restored data fails.
     #[arg(long)]
@@ -182,6 +186,7 @@ impl Serve {
             ("--http-token-file", self.http_token_file.clone()),
             ("--rest", self.rest.clone()),
             ("--remote", self.remote.clone()),
+            ("--forward", self.forward.clone()),
             ("--join", self.join.clone()),
             ("--node-id", self.node_id.map(|id| id.to_string())),
             ("--rack", self.rack.clone()),

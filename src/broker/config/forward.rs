@@ -16,6 +16,7 @@ use super::{
 use crate::client::{ClientError, Security};
 use crate::format::batch::Codec;
 use crate::format::names::{TOPIC_NAME_BYTES_MAX, TopicName};
+use crate::security::protocol::SecurityProtocol;
 use crate::units::usize_of;
 
 /// The consumer group whose committed offsets are the forwarder's positions.
@@ -81,6 +82,19 @@ impl fmt::Debug for HubSecurity {
 }
 
 impl ServerConfig {
+    /// Reads the files and checks the login that the connections to the hub need, if there is one.
+    ///
+    /// # Errors
+    /// The setting that can't be obeyed.
+    pub fn check_hub_security(&self) -> Result<(), ConfigFault> {
+        let Some(forward) = &self.forward else { return Ok(()) };
+        let Err(error) = forward.security.load() else { return Ok(()) };
+        // The error begins with the name that the setting has in a client.
+        let text = format!("{PREFIX}{error}");
+        let cause = self.given.keys().find(|name| text.starts_with(&format!("{name}:")));
+        Err(self.contradiction(cause.unwrap_or(&HUB), text))
+    }
+
     /// Sets [`ServerConfig::forward`] if the settings name a hub, and returns their faults.
     pub(super) fn resolve_forward(&mut self, notes: &mut Notes) -> Vec<ConfigFault> {
         let mut names: Vec<&str> = self.given.keys().copied().collect();
@@ -88,10 +102,12 @@ impl ServerConfig {
         if self.mode == Mode::Cluster {
             return names.iter().map(|name| self.fault(name, NOT_IN_CLUSTER)).collect();
         }
-        if !names.contains(&HUB) {
-            for name in names {
-                notes.warn(&self.origin(name), format!("{name} has no effect without {HUB}"));
+        for name in &names {
+            if let Some(missing) = self.missing_for(name) {
+                notes.warn(&self.origin(name), format!("{name} has no effect without {missing}"));
             }
+        }
+        if !names.contains(&HUB) {
             return Vec::new();
         }
         match self.read_forward() {
@@ -100,6 +116,19 @@ impl ServerConfig {
                 Vec::new()
             }
             Err(fault) => vec![fault],
+        }
+    }
+
+    /// The thing without which this setting of the forwarder has no effect, if it is missing.
+    fn missing_for(&self, name: &str) -> Option<&'static str> {
+        if self.given_text(HUB).is_none() {
+            return Some("a hub; name one with --forward");
+        }
+        let protocol = SecurityProtocol::named(self.value(PROTOCOL)?)?;
+        match name.trim_start_matches(PREFIX).split_once('.')? {
+            ("ssl", _) if !protocol.has_tls => Some("the protocol SSL or SASL_SSL"),
+            ("sasl", _) if !protocol.has_sasl => Some("the protocol SASL_SSL or SASL_PLAINTEXT"),
+            _ => None,
         }
     }
 

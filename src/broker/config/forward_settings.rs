@@ -116,3 +116,14 @@ pub(super) const HUB_SECURITY: &[Setting] = &[
 const fn milliseconds(name: &'static str) -> Setting {
     setting(name, Kind::INT_NOT_NEGATIVE, None, AS_CLIENT)
 }
+
+/// Whether this is a setting that Java's client or librdkafka needs, and ours does not. People copy
+/// such settings together with the others.
+pub(super) fn is_needless(name: &str, value: &str) -> bool {
+    match name.strip_prefix(PREFIX) {
+        Some("ssl.keystore.type" | "ssl.truststore.type" | "ssl.protocol") => true,
+        Some("sasl.login.callback.handler.class") => value.starts_with("org.apache.kafka."),
+        Some("sasl.oauthbearer.method") => value.eq_ignore_ascii_case("oidc"),
+        _ => false,
+    }
+}

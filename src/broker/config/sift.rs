@@ -13,7 +13,8 @@ use super::unread::Protection;
 use super::value::Kind;
 use super::{
     ConfigFault, LISTEN, Notes, Providers, check_setting, cluster_security, durability_setting,
-    listeners, prefixed, refusals, remote, share_settings, table, unknown_setting,
+    forward_settings, listeners, prefixed, refusals, remote, share_settings, table,
+    unknown_setting,
 };
 use crate::log::config::Durability;
 use crate::security::PEM_AS_PATH;
@@ -278,6 +279,9 @@ fn judge_unsupported(
     if let Some(why) = reason_to_ignore_in_mode(name, mode) {
         return Ok(Treatment::Ignored(why));
     }
+    if forward_settings::is_needless(name, value) {
+        return Ok(Treatment::Ignored("the connections to the hub need none"));
+    }
     if let Some(remedy) = refusals::remedy(name, value) {
         return Err(refusal(setting, remedy));
     }
@@ -377,7 +381,8 @@ fn judge_prefixed(setting: &Given, base: &str) -> Result<Treatment, ConfigFault>
 fn reason_to_refuse_secret(setting: &Given) -> Option<&'static str> {
     let Given { name, value, origin, is_for_kafka } = setting;
     let is_module_without_options = name.ends_with("jaas.config") && !value.contains('=');
-    let is_public = value.is_empty() || name.contains("certificate") || is_module_without_options;
+    let is_certificate = name.contains("certificate") || name.ends_with(".ca.pem");
+    let is_public = value.is_empty() || is_certificate || is_module_without_options;
     if *origin == Origin::Set && !is_public {
         return Some(
             "all users of the host see arguments; put it into the file or the environment",

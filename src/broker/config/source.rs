@@ -129,6 +129,7 @@ fn quote_prefix_keys(text: &str) -> String {
 fn prefix_key(name: &str) -> Option<&'static str> {
     match name {
         "uringlog.rest" => Some("uringlog.rest"),
+        "uringlog.forward" => Some("uringlog.forward"),
         "uringlog.remote" | "remote" => Some("uringlog.remote"),
         _ => None,
     }

@@ -84,7 +84,7 @@ pub(super) fn canonical_name(name: &str) -> Option<&'static str> {
         "durability" | DURABILITY => return Some(DURABILITY),
         "broker.id" => server("node.id"),
         "http-token-file" => server("uringlog.metrics.token.file"),
-        "forward" => server(HUB),
+        "forward" | "uringlog.forward" => server(HUB),
         "dir" | "uringlog.dir" => server("log.dirs"),
         "listen" | "advertise" | "http" | "rest" | "remote" | "shards" | "engine" => {
             server(&format!("uringlog.{name}"))

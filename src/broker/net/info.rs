@@ -69,6 +69,11 @@ impl ConnectionInfo {
         self.state.peer_state.borrow().policy.clone()
     }
 
+    /// See [`ListenerPolicy::is_forwarder`].
+    pub fn is_forwarder(&self) -> bool {
+        self.state.peer_state.borrow().policy.is_forwarder
+    }
+
     /// Whether the connection's requests are served.
     pub fn admission(&self) -> Admission {
         self.state.peer_state.borrow().admission

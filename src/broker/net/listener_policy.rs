@@ -22,8 +22,11 @@ pub struct ListenerPolicy {
     pub number: usize,
     /// The TLS settings, or `None` for plain text.
     pub tls: Option<Arc<ServerTls>>,
-    /// Whether the listener serves the REST port, which waits for the producer's quota itself.
+    /// Whether the clients are in this process. The REST port waits for a producer's quota itself.
     pub is_in_process: bool,
+    /// Whether the client is the server's forwarder, to which no ACL or quota applies. No socket
+    /// that another process can reach has such a policy.
+    pub is_forwarder: bool,
     /// The largest frame before the login, or `None` if the listener has no login.
     pub login_bytes_max: Option<ByteCount>,
     /// The time limit of the TLS handshake, and again of each login.

@@ -1,6 +1,6 @@
-//! The REST port's access to the broker. The port opens connections inside the process, each as a
-//! principal that the port has authenticated. They are socket pairs, so no other process can open
-//! one.
+//! The access of the REST port and the forwarder to the broker. Both open connections inside the
+//! process, the port each as a principal that it has authenticated. The connections are socket
+//! pairs, so no other process can open one.
 
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::net::UnixStream;
@@ -21,10 +21,14 @@ use crate::format::names::TopicName;
 use crate::monitor::Monitor;
 use crate::monitor::forwarding::Forwarding;
 use crate::monitor::rest::RestTraffic;
-use crate::net::{Dispatcher, ListenerPolicy};
+use crate::net::{ConnectionLimits, Dispatcher, ListenerPolicy};
 use crate::security::tls::ServerTls;
 
-/// A running broker as the REST port sees it. It is cheap to clone, and usable from any thread.
+/// The forwarder's principal. No login yields this type, and the name grants nothing.
+const FORWARDER: &str = "Server:forwarder";
+
+/// A running broker as the REST port and the forwarder see it. It is cheap to clone, and usable
+/// from any thread.
 #[derive(Clone)]
 pub struct InProcess {
     shared: Arc<Shared>,
@@ -107,12 +111,21 @@ impl InProcess {
         &self.shared.cluster_id
     }
 
-    /// Opens the forwarder's connection, which has the server's own rights.
+    /// Opens the forwarder's connection, which has the server's own rights. It needs no login, and
+    /// counts against no quota or limit on connections.
     ///
     /// # Errors
     /// No descriptor is left.
     pub fn connect_forwarder(&self) -> Result<UnixStream, crate::net::ConnectError> {
-        self.connect("User:ANONYMOUS".into(), SocketAddr::from(([127, 0, 0, 1], 0)))
+        let policy = ListenerPolicy {
+            number: self.policy.number,
+            is_in_process: true,
+            is_forwarder: true,
+            ..ListenerPolicy::default()
+        };
+        let peer = SocketAddr::from(([127, 0, 0, 1], 0));
+        let no_limits = ConnectionLimits::default();
+        self.dispatcher.connect(FORWARDER.into(), peer, Arc::new(policy), &no_limits)
     }
 
     /// Opens a connection that the broker treats as coming from this principal at this address.

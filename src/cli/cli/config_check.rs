@@ -90,6 +90,7 @@ fn try_listeners(Review { config, notes, faults }: &mut Review) {
         }
         Err(fault) => faults.push(fault),
     }
+    faults.extend(config.check_hub_security().err());
     if let Some(cluster) = &config.cluster {
         for client in [&cluster.to_controllers, &cluster.to_leaders] {
             if let Err(fault) = client.security() {

@@ -4,6 +4,7 @@
 mod administration;
 mod clients;
 mod every_api;
+mod forwarder;
 
 use std::net::Ipv4Addr;
 

@@ -2,5 +2,6 @@
 
 pub mod acls;
 mod amplified;
+mod hub_secrets;
 mod invalid_ids;
 pub mod quotas;

@@ -3,6 +3,8 @@
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -123,6 +125,13 @@ impl Client {
         net::bind(&socket, &SocketAddrV4::new(source, 0)).expect("a loopback address");
         net::connect(&socket, &SocketAddrV4::new(Ipv4Addr::LOCALHOST, port)).expect("it accepts");
         Client::over(socket.into()).expect("it is a TCP socket")
+    }
+
+    /// Over one end of a socket pair, whose other end a server in this process has.
+    pub fn in_process(stream: UnixStream) -> Client {
+        stream.set_nonblocking(false).expect("it is a socket");
+        stream.set_read_timeout(Some(PATIENCE)).expect("it is a socket");
+        Client { stream: OwnedFd::from(stream).into(), correlation_id: 0 }
     }
 
     fn over(stream: TcpStream) -> io::Result<Client> {

@@ -10,7 +10,7 @@ use kafka_protocol::messages::{ConsumerGroupHeartbeatRequest, InitProducerIdRequ
 
 use crate::broker::api::caller::Caller;
 use crate::broker::api::denied::Deny;
-use crate::broker::api::{add_partitions_to_txn, sync_group};
+use crate::broker::api::{add_partitions_to_txn, forward_group, sync_group};
 use crate::broker::authorization::Resource::{Cluster, Group, Topic, TransactionalId};
 use crate::broker::state::BrokerShard;
 use crate::format::acl::Operation::{
@@ -38,12 +38,13 @@ pub async fn refusal(
     header: &RequestHeader,
     request: &Request,
 ) -> Option<Result<Bytes, WireError>> {
-    if !caller.is_checked() || matches!(request, Request::ApiVersions(_)) {
-        return None;
+    if caller.is_checked() && !matches!(request, Request::ApiVersions(_)) {
+        broker.served().await;
+        if let Some((request, code)) = denial(caller, request, header.version) {
+            return Some(request.deny(header, code.to_wire()));
+        }
     }
-    broker.served().await;
-    let (request, code) = denial(caller, request, header.version)?;
-    Some(request.deny(header, code.to_wire()))
+    forward_group::refusal(caller, header, request)
 }
 
 /// Denies the request if the check of a right has failed.

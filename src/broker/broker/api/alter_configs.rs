@@ -18,6 +18,7 @@ use kafka_protocol::messages::alter_configs_response::{
 
 use crate::broker::api::caller::Caller;
 use crate::broker::api::describe_configs::{authorize, log_levels};
+use crate::broker::api::forward_group;
 use crate::broker::api::{incremental_alter_configs, text};
 use crate::broker::cluster::forwarding::{self, Requester};
 use crate::broker::cluster::{capacity, config_validation};
@@ -188,6 +189,9 @@ async fn prepare<'a>(
 ) -> Result<Option<Change<'a>>, Refusal> {
     let alteration = alteration?;
     authorize(caller, Operation::AlterConfigs, name.kind, &name.name)?;
+    if name.kind == kind::TOPIC {
+        forward_group::check_topic_change(caller, &name.name).map_err(Refusal::denied)?;
+    }
     if name.kind == kind::BROKER_LOGGER
         && let Alteration::Some(levels) = &alteration
     {

@@ -21,7 +21,7 @@ use crate::wire::versions;
 /// an authorizer everything is allowed, and a check costs one comparison.
 #[derive(Clone, Copy)]
 pub struct Caller<'a> {
-    broker: &'a BrokerShard,
+    pub(super) broker: &'a BrokerShard,
     /// The connection on which the request arrived.
     pub connection: &'a ConnectionInfo,
     api_key: i16,
@@ -145,9 +145,13 @@ impl<'a> Caller<'a> {
         Author::of(self.connection).log(verb, what);
     }
 
-    /// Evaluates `is_allowed` on the caller's rights. Without an authorizer the result is `true`.
+    /// Evaluates `is_allowed` on the caller's rights. Without an authorizer, and for the server's
+    /// own forwarder, the result is `true`.
     fn with_rights(self, is_allowed: impl FnOnce(Rights<'_>) -> bool) -> bool {
         let Some(config) = &self.broker.shared.config.authorizer else { return true };
+        if self.connection.is_forwarder() {
+            return true;
+        }
         let principal = &self.connection.principal();
         let address = self.connection.peer.ip();
         // A broker that is starting has no ACLs yet, which could be taken for "open to all".

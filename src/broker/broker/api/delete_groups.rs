@@ -8,7 +8,7 @@ use kafka_protocol::messages::delete_groups_response::{
 
 use crate::broker::api::caller::Caller;
 use crate::broker::api::groups::{ask, wire_code};
-use crate::broker::api::share_groups;
+use crate::broker::api::{forward_group, share_groups};
 use crate::broker::authorization::Resource;
 use crate::broker::state::BrokerShard;
 use crate::coordinator::group::share::ShareRequest;
@@ -35,6 +35,12 @@ pub async fn respond(
 async fn delete(broker: &BrokerShard, caller: Caller<'_>, name: &str) -> i16 {
     if let Err(code) = caller.check(Operation::Delete, Resource::Group(name)) {
         return code.to_wire();
+    }
+    if let Err(code) = forward_group::check_change(caller, name) {
+        return code.to_wire();
+    }
+    if forward_group::is_protected(caller, name) {
+        forward_group::log_request(caller, "delete", &["all partitions".to_owned()]);
     }
     match ask(broker, name, Request::Delete(name.to_owned())).await {
         Ok(GroupResponse::Delete(Err(GroupError::OtherKindOfGroup))) => {

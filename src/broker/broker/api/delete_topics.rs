@@ -14,6 +14,7 @@ use kafka_protocol::messages::delete_topics_response::{
 use uuid::Uuid;
 
 use crate::broker::api::caller::Caller;
+use crate::broker::api::forward_group;
 use crate::broker::api::{text, topic_name};
 use crate::broker::authorization::Resource;
 use crate::broker::authorization::audit::Author;
@@ -107,7 +108,9 @@ fn find_deletable(
     if right.is_err() && caller.may(Operation::Describe, Resource::Topic(topic.name.as_str())) {
         state.name = Some(topic_name(&topic.name));
     }
-    right.map(|()| topic)
+    right?;
+    forward_group::check_topic_change(caller, topic.name.as_str()).map_err(Refusal::denied)?;
+    Ok(topic)
 }
 
 /// Looks up a topic by its name or by its id. A request must give exactly one of the two.

@@ -16,7 +16,7 @@ use kafka_protocol::messages::offset_commit_response::{
 
 use crate::broker::api::caller::Caller;
 use crate::broker::api::groups::{ask, error_code, identity, owned_string, wire_code};
-use crate::broker::api::topic_name;
+use crate::broker::api::{forward_group, topic_name};
 use crate::broker::metadata::image::Topic;
 use crate::broker::state::BrokerShard;
 use crate::coordinator::group::request::{Commit, NewOffset};
@@ -53,6 +53,9 @@ pub async fn respond(
     let outcomes = if offsets.is_empty() {
         Vec::new()
     } else {
+        if forward_group::is_protected(caller, &group) {
+            forward_group::prepare_reset(caller, &mut offsets);
+        }
         let count = offsets.len();
         let commit = Commit {
             identity: identity(&group, member, instance, request.generation_id_or_member_epoch),

@@ -10,6 +10,7 @@ use kafka_protocol::messages::offset_delete_response::{
 };
 
 use crate::broker::api::caller::Caller;
+use crate::broker::api::forward_group;
 use crate::broker::api::groups::{ask_named, error_code, wire_code};
 use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::existing;
@@ -37,6 +38,12 @@ pub async fn respond(
                 partitions.push((topic.name.as_str().to_owned(), index));
             }
         }
+    }
+
+    if !partitions.is_empty() && forward_group::is_protected(caller, &group) {
+        let names: Vec<_> =
+            partitions.iter().map(|(topic, index)| format!("{topic}-{index}")).collect();
+        forward_group::log_request(caller, "delete offsets of", &names);
     }
 
     let delete = DeleteOffsets { group: group.clone(), partitions };

@@ -46,6 +46,7 @@ pub use self::table::ProduceTable;
 use self::txn_verification::{VerificationRequest, Verified};
 use self::unanswered::{Terms, Unanswered};
 use crate::broker::api::caller::Caller;
+use crate::broker::api::forward_group;
 use crate::broker::api::leader_hints::Hints;
 use crate::broker::clients::sequence_gaps::Sequenced;
 use crate::broker::metadata::errors::Refusal;
@@ -55,6 +56,7 @@ use crate::broker::state::routing::Location;
 use crate::coordinator::transactions::TopicPartition;
 use crate::format::acl::Operation;
 use crate::format::batch::{BatchHeader, Codec, RecordBatch};
+use crate::format::names::TopicName;
 use crate::internals::Clocks;
 use crate::log::AppendError;
 use crate::net::{ConnectionInfo, Reply, Response};
@@ -145,6 +147,15 @@ impl Request {
         self.table.insert(Unanswered::new(self.terms, frame.topics, pendings, parts))
     }
 
+    /// Whether this request may write to a topic, given the right. A record in `__consumer_offsets`
+    /// could move the forwarder or plant a plan.
+    fn may_write(&self, caller: Caller<'_>, topic: &TopicName) -> bool {
+        if !topic.is_internal() {
+            return true;
+        }
+        self.is_admin_client && !forward_group::is_protected_topic(caller, topic.as_str())
+    }
+
     /// Appends each batch to its partition, or sends it to the shard that has the partition.
     fn deliver(
         self,
@@ -164,7 +175,7 @@ impl Request {
         let mut partitions = frame.partitions.into_iter();
         for group in &mut frame.topics {
             let topic = match caller.topic(Operation::Write, &group.key) {
-                Ok(topic) if topic.name.is_internal() && !self.is_admin_client => {
+                Ok(topic) if !self.may_write(caller, &topic.name) => {
                     Err(ErrorCode::InvalidTopicException)
                 }
                 other => other,

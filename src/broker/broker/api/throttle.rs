@@ -86,7 +86,7 @@ fn limit(
 ) -> Option<Limit> {
     let image = broker.image();
     let quotas = image.settings().quotas();
-    if quotas.is_empty() {
+    if quotas.is_empty() || connection.is_forwarder() {
         return None;
     }
     let client_id = header.client_id.as_deref().unwrap_or("");

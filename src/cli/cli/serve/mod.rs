@@ -92,6 +92,7 @@ pub fn run(
     // The signal handlers are installed before anything starts, so that no signal is missed.
     let stop_requests = StopRequests::install().map_err(ServeError::Process)?;
     let (mut config, notes) = ServerConfig::review(&options.sources()).accepted()?;
+    config.check_hub_security().map_err(|fault| ConfigError(vec![fault]))?;
     let shards = memory::fit(&mut config);
     memory::tune_allocator(&config);
     let directory = directory(options.dir.as_deref(), &config);

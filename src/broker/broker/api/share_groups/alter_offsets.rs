@@ -14,7 +14,7 @@ use kafka_protocol::messages::alter_share_group_offsets_response::{
 use kafka_protocol::messages::{AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse};
 use uuid::Uuid;
 
-use super::{CodedError, admit, ask};
+use super::{CodedError, admit_change, ask};
 use crate::broker::api::caller::Caller;
 use crate::broker::metadata::image::Topic;
 use crate::broker::state::BrokerShard;
@@ -46,7 +46,7 @@ async fn reset(
     request: &AlterShareGroupOffsetsRequest,
 ) -> Result<Vec<AlteredTopic>, CodedError> {
     let group: Arc<str> = request.group_id.as_str().into();
-    admit(broker, caller, Operation::Read, &group)?;
+    admit_change(broker, caller, Operation::Read, &group)?;
     let share_key = |topic: &Result<Arc<Topic>, ErrorCode>, index| -> Result<ShareKey, ErrorCode> {
         let (topic, partition) = existing(topic.as_deref(), index)?;
         Ok(ShareKey { group: group.clone(), topic: topic.id, partition })

@@ -6,7 +6,7 @@ use kafka_protocol::messages::delete_share_group_offsets_response::{
 };
 use uuid::Uuid;
 
-use super::{CodedError, admit, ask};
+use super::{CodedError, admit_change, ask};
 use crate::broker::api::caller::Caller;
 use crate::broker::state::BrokerShard;
 use crate::coordinator::group::share::{ShareRequest, ShareResponse};
@@ -36,7 +36,7 @@ async fn delete(
     caller: Caller<'_>,
     request: &DeleteShareGroupOffsetsRequest,
 ) -> Result<Vec<DeletedTopic>, CodedError> {
-    admit(broker, caller, Operation::Delete, &request.group_id)?;
+    admit_change(broker, caller, Operation::Delete, &request.group_id)?;
     let mut lookups = Vec::with_capacity(request.topics.len());
     for topic in &request.topics {
         let lookup = caller.topic(Operation::Read, &TopicKey::Name(topic.topic_name.0.clone()));

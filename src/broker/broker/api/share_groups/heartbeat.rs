@@ -6,7 +6,7 @@ use kafka_protocol::messages::share_group_heartbeat_response::{Assignment, Topic
 use kafka_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
 use uuid::Uuid;
 
-use super::{CodedError, admit, ask};
+use super::{CodedError, admit_change, ask};
 use crate::broker::api::caller::Caller;
 use crate::broker::api::groups::owned_string;
 use crate::broker::api::text;
@@ -47,7 +47,7 @@ async fn submit(
     group: &str,
     heartbeat: ShareHeartbeat,
 ) -> Result<ShareResponse, CodedError> {
-    admit(broker, caller, Operation::Read, group)?;
+    admit_change(broker, caller, Operation::Read, group)?;
     heartbeat.check(group)?;
     for name in heartbeat.topics.iter().flatten() {
         caller.check(Operation::Describe, Resource::Topic(name))?;

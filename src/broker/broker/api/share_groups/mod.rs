@@ -17,6 +17,7 @@ use bytes::Bytes;
 use tokio::time::{sleep, timeout};
 
 use crate::broker::api::caller::Caller;
+use crate::broker::api::forward_group;
 use crate::broker::api::{client, groups, text};
 use crate::broker::authorization::Resource;
 use crate::broker::state::BrokerShard;
@@ -115,6 +116,18 @@ pub(super) async fn ask(
     timeout(TASK_WAIT_MAX, response)
         .await
         .unwrap_or_else(|_| Err(GroupError::ShareGroupBusy.into()))
+}
+
+/// As [`admit`], for a request that changes a share group or creates one.
+fn admit_change(
+    broker: &BrokerShard,
+    caller: Caller<'_>,
+    operation: Operation,
+    group: &str,
+) -> Result<(), CodedError> {
+    admit(broker, caller, operation, group)?;
+    forward_group::check_use(caller, group)
+        .map_err(|code| CodedError::new(code, forward_group::RESERVED))
 }
 
 /// Requires that share groups are enabled, and then a right on the group.

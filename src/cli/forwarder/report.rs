@@ -56,7 +56,7 @@ impl Report {
             }
         }
         if current.is_empty() && !self.logged.is_empty() {
-            logger::info!("forwarding has no problem any more");
+            logger::warn!("forwarding has no problem any more");
         }
         self.logged = current;
         self.status.report(problems);

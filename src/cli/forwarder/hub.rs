@@ -52,6 +52,7 @@ struct Attempt {
 struct Route {
     /// The address of each partition's leader. The list is empty while the topic is unknown.
     leaders: Vec<Option<String>>,
+    looked_up_ms: u64,
     is_current: bool,
     lookup: Attempt,
 }
@@ -69,6 +70,8 @@ pub(super) struct HubTopic {
     /// The cluster id and the topic's name.
     pub full_name: String,
     pub partitions: i32,
+    /// The time at which the hub has said so.
+    pub looked_up_ms: u64,
 }
 
 impl Attempt {
@@ -129,17 +132,24 @@ impl Hub {
         route.lookup.is_wanted |= !route.is_current;
         self.lookup.is_wanted |= !route.is_current;
         let partitions = i32::try_from(route.leaders.len()).ok().filter(|count| 0 < *count)?;
+        let looked_up_ms = route.looked_up_ms;
         let full_name = format!("{}/{}", self.cluster_id.as_ref()?, self.name_of(topic));
-        Some(HubTopic { full_name, partitions })
+        Some(HubTopic { full_name, partitions, looked_up_ms })
+    }
+
+    /// Asks for a new lookup of the topic. Its partitions go on meanwhile.
+    pub fn refresh(&mut self, topic: &str) {
+        let route = self.routes.entry(topic.to_owned()).or_default();
+        route.is_current = false;
+        route.lookup.is_wanted = true;
+        self.lookup.is_wanted = true;
     }
 
     /// The link to the leader of one of the hub's partitions, if it takes requests now.
     pub fn leader(&mut self, topic: &str, partition: i32, now_ms: u64) -> Option<Link> {
-        let route = self.routes.get_mut(topic)?;
+        let route = self.routes.get(topic)?;
         let Some(address) = route.leaders.get(usize::try_from(partition).ok()?)? else {
-            route.is_current = false;
-            route.lookup.is_wanted = true;
-            self.lookup.is_wanted = true;
+            self.refresh(topic);
             return None;
         };
         let broker = self.brokers.entry(address.clone()).or_default();
@@ -274,6 +284,7 @@ impl Hub {
         let Some(route) = self.routes.get_mut(topic) else { return };
         let found = cluster.topics.iter().find(|found| found.name == name);
         route.leaders = found.map(|found| leaders(found, cluster)).unwrap_or_default();
+        route.looked_up_ms = now_ms;
         route.is_current = !route.leaders.is_empty();
         route.lookup.end(trouble_of_topic(&name, found, cluster), now_ms);
     }

@@ -242,16 +242,16 @@ impl Partition {
         self.is_checked = true;
     }
 
-    /// Returns the partition of the hub's topic `name` that gets the records. The choice stays
+    /// The partition of the hub's topic `name` that was chosen for the records. The choice stays
     /// while that partition exists, so a topic that grows does not disturb the order.
-    pub fn aim(&mut self, name: &str, hub_count: i32, local: (i32, i32)) -> i32 {
-        if let Some(destination) = &self.position.destination
-            && destination.name == name
-            && destination.partition < hub_count
-        {
-            return destination.partition;
-        }
-        let (index, local_count) = local;
+    pub fn destination(&self, name: &str, hub_count: i32) -> Option<i32> {
+        let destination = self.position.destination.as_ref()?;
+        let is_valid = destination.name == name && destination.partition < hub_count;
+        is_valid.then_some(destination.partition)
+    }
+
+    /// Chooses the [`Partition::destination`] of the partition `index` in a topic of `local_count`.
+    pub fn choose(&mut self, name: &str, hub_count: i32, index: i32, local_count: i32) -> i32 {
         let shift = if local_count == hub_count { 0 } else { i64::from(self.rules.spread) };
         let partition = (i64::from(index) + shift) % i64::from(hub_count);
         let partition = i32::try_from(partition).expect("it is below the count");

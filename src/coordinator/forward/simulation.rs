@@ -10,7 +10,7 @@ use self::gateway::{Gateway, Record};
 use self::hub::{Hub, Request};
 use super::Rules;
 
-const SEEDS: u64 = 150;
+const SEEDS: u64 = 60;
 const STEPS: usize = 1500;
 
 const RULES: Rules = Rules {

@@ -68,6 +68,8 @@ struct Source {
     /// Whether its last batch left records behind. Partitions without a backlog go first.
     has_backlog: bool,
     last_sent_ms: u64,
+    /// The time since which it has wanted to send its next batch.
+    due_since_ms: Option<u64>,
     trouble: Option<Trouble>,
 }
 

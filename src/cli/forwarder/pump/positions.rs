@@ -45,6 +45,7 @@ impl Pump {
                 is_awaiting_producer: false,
                 has_backlog: false,
                 last_sent_ms: 0,
+                due_since_ms: None,
                 trouble: None,
             });
             source.siblings = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);

@@ -8,6 +8,7 @@ use super::{Pump, millis};
 use crate::client::{ClientError, ProduceOutcome, ProducerIdentity, TopicPartition};
 use crate::forward::{Answer, Flight, Outcome};
 use crate::forwarder::batch::{Batch, Origin, Shape};
+use crate::forwarder::hub::HubTopic;
 use crate::forwarder::link::Link;
 use crate::forwarder::local::{Local, ReadError};
 use crate::forwarder::trouble::{Trouble, mend_of_record};
@@ -83,6 +84,7 @@ impl Pump {
                 continue;
             }
             source.last_sent_ms = now_ms;
+            source.due_since_ms = None;
             let to = TopicPartition::new(&self.hub.name_of(&path.at.topic), path.hub_partition);
             self.requests.spawn(async move {
                 let sent = Instant::now();
@@ -122,12 +124,24 @@ impl Pump {
     }
 
     fn path(&mut self, at: TopicPartition) -> Option<Path> {
+        let now_ms = self.now_ms();
+        let due_since_ms = *self.source(&at).due_since_ms.get_or_insert(now_ms);
         let topic = self.hub.topic(&at.topic)?;
+        let HubTopic { full_name, partitions, looked_up_ms } = &topic;
         let source = self.source(&at);
-        let local = (at.partition, source.siblings);
-        let hub_partition = source.state.aim(&topic.full_name, topic.partitions, local);
+        let hub_partition = match source.state.destination(full_name, *partitions) {
+            Some(chosen) => chosen,
+            None if due_since_ms <= *looked_up_ms => {
+                source.state.choose(full_name, *partitions, at.partition, source.siblings)
+            }
+            // The choice is for good, and the hub's topic may have grown since the last lookup.
+            None => {
+                self.hub.refresh(&at.topic);
+                return None;
+            }
+        };
         let topic_id = source.state.topic_id();
-        let link = self.hub.leader(&at.topic, hub_partition, self.now_ms())?;
+        let link = self.hub.leader(&at.topic, hub_partition, now_ms)?;
         Some(Path { at, topic_id, full_name: topic.full_name, hub_partition, link })
     }
 

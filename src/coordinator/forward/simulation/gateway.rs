@@ -159,9 +159,12 @@ impl Gateway {
         if now_ms < self.state.due_ms()? {
             return None;
         }
-        let partition = self.state.aim(&hub.name, hub.partitions, (0, 1));
+        let chosen = self.state.destination(&hub.name, hub.partitions);
+        let partition =
+            chosen.unwrap_or_else(|| self.state.choose(&hub.name, hub.partitions, 0, 1));
         if self.state.needs_producer() {
-            self.state.identify(&hub.name, hub.new_producer(), ProducerEpoch(0));
+            let id = hub.new_producer();
+            self.state.identify(&hub.name, id, ProducerEpoch(0));
         }
         let selection = self.state.select(share_bytes);
         let (contents, records) = self.read(selection);

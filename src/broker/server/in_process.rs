@@ -106,6 +106,11 @@ impl InProcess {
         self.monitor.forwarding.clone()
     }
 
+    /// Keeps other clients from changing the forwarder's group, for as long as the result lives.
+    pub async fn lock_forward_positions(&self) -> tokio::sync::OwnedMutexGuard<()> {
+        self.shared.forward_positions.clone().lock_owned().await
+    }
+
     /// The id of this server's cluster.
     pub fn cluster_id(&self) -> &str {
         &self.shared.cluster_id

@@ -580,6 +580,7 @@ fn shared_state(
         tier,
         started: Instant::now(),
         meters: Mutex::default(),
+        forward_positions: Arc::default(),
         share_sessions: Mutex::default(),
         shards: options.shards,
         cluster_id: directory.identity.cluster_id.clone(),

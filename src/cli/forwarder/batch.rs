@@ -43,6 +43,14 @@ pub(super) struct Batch {
 pub(super) struct Unreadable {
     pub last_offset: i64,
     pub why: String,
+    /// Whether the batch is sound, and only exceeds the limit after decompression.
+    pub is_too_large: bool,
+}
+
+impl Unreadable {
+    fn new(last_offset: i64, error: &dyn std::error::Error) -> Unreadable {
+        Unreadable { last_offset, why: error.to_string(), is_too_large: false }
+    }
 }
 
 /// A batch in the making.
@@ -68,6 +76,13 @@ impl<'a> Merger<'a> {
             checksum: 0,
             is_full: false,
         }
+    }
+
+    /// Raises the limit of a local batch after decompression, and returns whether it was lower.
+    pub fn allow_unpacking(&mut self, bytes_max: ByteCount) -> bool {
+        let was_lower = self.shape.unpacked_bytes_max < bytes_max;
+        self.shape.unpacked_bytes_max = self.shape.unpacked_bytes_max.max(bytes_max);
+        was_lower
     }
 
     /// The offset from which the next fetch reads.
@@ -113,19 +128,17 @@ impl<'a> Merger<'a> {
             if self.is_complete() {
                 break;
             }
-            let (header, bytes) = batch.map_err(|error| Unreadable {
-                last_offset: self.end.offset,
-                why: error.to_string(),
-            })?;
+            let (header, bytes) =
+                batch.map_err(|error| Unreadable::new(self.end.offset, &error))?;
             let last_offset = last_offset(&header);
             let is_hidden = aborted.is_hidden(&header);
             if last_offset < self.end.offset {
                 continue;
             }
-            let unreadable = |why| Unreadable { last_offset, why };
-            stored::check_crc(&header, bytes).map_err(|error| unreadable(error.to_string()))?;
+            stored::check_crc(&header, bytes)
+                .map_err(|error| Unreadable::new(last_offset, &error))?;
             if !is_hidden {
-                self.take_records(&header, bytes).map_err(unreadable)?;
+                self.take_records(&header, bytes)?;
             }
             if !self.is_complete() {
                 let offset = (last_offset + 1).min(self.selection.planned_end.unwrap_or(i64::MAX));
@@ -135,12 +148,16 @@ impl<'a> Merger<'a> {
         Ok(())
     }
 
-    fn take_records(&mut self, stored: &BatchHeader, bytes: &[u8]) -> Result<(), String> {
+    fn take_records(&mut self, stored: &BatchHeader, bytes: &[u8]) -> Result<(), Unreadable> {
+        let last_offset = last_offset(stored);
         let unpacked = stored::unpack(stored, bytes, self.shape.unpacked_bytes_max);
-        let (header, payload) = unpacked.map_err(|error| error.to_string())?;
+        let (header, payload) = unpacked.map_err(|error| Unreadable {
+            is_too_large: error.exceeded_limit().is_some(),
+            ..Unreadable::new(last_offset, &error)
+        })?;
         let mut is_counted = false;
         for record in RecordsIter::new(&header, &payload) {
-            let record = record.map_err(|error| error.to_string())?;
+            let record = record.map_err(|error| Unreadable::new(last_offset, &error))?;
             let offset = header.base_offset + i64::from(record.offset_delta);
             if offset < self.end.offset {
                 continue;

@@ -162,8 +162,10 @@ impl Hub {
     pub fn doubt_leader(&mut self, topic: &str, partition: i32) {
         if let Some(route) = self.routes.get_mut(topic)
             && let Some(leader) = route.leaders.get_mut(usize::try_from(partition).unwrap_or(0))
+            && leader.take().is_some()
         {
-            *leader = None;
+            // The pause is that of another partition, which has no leader.
+            route.lookup.retry = Retry::default();
         }
     }
 

@@ -54,7 +54,8 @@ impl Link {
         let link = Link::connect(address, config).await.map_err(|error| Trouble::at_hub(&error))?;
         if link.cluster_id == one_word(own_cluster_id) {
             let cause = format!("{address} is this server, or a copy of its data directory");
-            let remedy = "name another cluster in uringlog.forward.bootstrap.servers";
+            let remedy = "name another cluster in uringlog.forward.bootstrap.servers, or correct the \
+                          address that the hub advertises";
             return Err(Trouble::new(cause, remedy));
         }
         Ok(link)
@@ -89,6 +90,11 @@ impl Link {
 
     pub fn connection(&self) -> &Connection {
         &self.connection
+    }
+
+    /// Whether no response is due.
+    pub fn is_idle(&self) -> bool {
+        self.socket.calls.load(Ordering::Relaxed) == 0
     }
 
     pub fn is_closed(&self) -> bool {

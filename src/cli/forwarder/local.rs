@@ -12,7 +12,7 @@ use kafka_protocol::messages::{
     BrokerId, GroupId, OffsetCommitRequest, OffsetForLeaderEpochRequest, TopicName,
 };
 
-use super::batch::{Batch, Merger, Shape};
+use super::batch::{Batch, Merger, Shape, Unreadable};
 use super::trouble::Trouble;
 use crate::client::{
     Asker, Client, ClientError, ClientOptions, Connection, ConnectionOptions, FetchFrom,
@@ -22,6 +22,7 @@ use crate::client::{
 use crate::config::FORWARD_GROUP;
 use crate::forward::{Commit, LogBounds, Place, Selection};
 use crate::server::in_process::InProcess;
+use crate::units::ByteCount;
 use crate::wire::StrBytes;
 use crate::wire::error::ErrorCode;
 
@@ -157,11 +158,14 @@ impl Local {
         loop {
             let offset = merger.next_offset();
             let fetched = self.fetch(at, offset, bytes_max).await?;
-            merger.take(&fetched).map_err(|unreadable| {
-                let cause = format!("is in a batch that can't be read: {}", unreadable.why);
-                let mend = "if it is too large, raise uringlog.decompressed.bytes.max";
-                ReadError::Failed(Trouble::of_record(at, unreadable.last_offset, &cause, mend))
-            })?;
+            if let Err(unreadable) = merger.take(&fetched) {
+                // A topic that takes large batches also takes that much after decompression.
+                if unreadable.is_too_large && merger.allow_unpacking(self.batch_bytes_max(at).await)
+                {
+                    continue;
+                }
+                return Err(ReadError::Failed(trouble_of(at, merger.next_offset(), &unreadable)));
+            }
             fetches += 1;
 
             let last_stable = fetched.last_stable;
@@ -197,6 +201,13 @@ impl Local {
         Ok(fetched)
     }
 
+    /// The topic's `max.message.bytes`, or 0 if that can't be had.
+    async fn batch_bytes_max(&self, at: &TopicPartition) -> ByteCount {
+        let configs = self.client.describe_configs(&at.topic).await.unwrap_or_default();
+        let config = configs.into_iter().find(|config| config.name == "max.message.bytes");
+        ByteCount(config.and_then(|config| config.value?.parse().ok()).unwrap_or(0))
+    }
+
     async fn offset(&self, at: &TopicPartition, target: i64) -> Result<i64, ClientError> {
         let wanted = std::slice::from_ref(at);
         let mut found = lookup_at(&self.connection, wanted, target, Asker::Consumer).await?;
@@ -225,6 +236,17 @@ impl Local {
         let place = Place { offset: end.end_offset, leader_epoch: end.leader_epoch };
         Ok((0 <= place.offset).then_some(place))
     }
+}
+
+fn trouble_of(at: &TopicPartition, first: i64, unreadable: &Unreadable) -> Trouble {
+    let Unreadable { last_offset, why, is_too_large } = unreadable;
+    let cause = format!("the records at the offsets {first} to {last_offset} can't be read: {why}");
+    let mend = if *is_too_large {
+        "raise uringlog.decompressed.bytes.max"
+    } else {
+        "find the damage with uringlog verify"
+    };
+    Trouble::of_records(at, last_offset + 1, cause, mend)
 }
 
 fn name(at: &TopicPartition) -> TopicName {

@@ -29,15 +29,14 @@ impl Trouble {
         Trouble::new(error, remedy)
     }
 
-    /// A record that stops its partition. `mend` says how the record could pass.
-    pub(super) fn of_record(at: &TopicPartition, offset: i64, cause: &str, mend: &str) -> Trouble {
+    /// Records that stop their partition, and end before `next`. `mend` says how they could pass.
+    pub(super) fn of_records(at: &TopicPartition, next: i64, cause: String, mend: &str) -> Trouble {
         let TopicPartition { topic, partition } = at;
-        let next = offset + 1;
         let remedy = format!(
-            "{mend}, or give the record up with: uringlog group reset {FORWARD_GROUP} \
+            "{mend}, or give that up with: uringlog group reset {FORWARD_GROUP} \
              --topic {topic}:{partition} --to-offset {next} --execute"
         );
-        Trouble { cause: format!("the record at offset {offset} {cause}"), remedy }
+        Trouble { cause, remedy }
     }
 }
 

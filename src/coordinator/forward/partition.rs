@@ -100,6 +100,8 @@ pub enum Outcome {
     Forwarded(Contents),
     /// The next batch will be another one.
     Replanned,
+    /// The batch is refused and will be divided, but an earlier attempt may have been stored.
+    DividedInDoubt,
     /// The same records will be sent under a new producer id, and may arrive twice.
     Renumbered,
     /// The same batch will be sent again after a pause.
@@ -125,6 +127,8 @@ pub struct Partition {
     producer: Option<Producer>,
     /// The batch whose answer is due. Its plan may have been given up meanwhile.
     in_flight: Option<Contents>,
+    /// Whether the plan may have been sent before, with an unknown result.
+    is_in_doubt: bool,
     last_stable: i64,
     /// The end of the linger of the records that wait.
     linger_ends_ms: u64,
@@ -143,6 +147,7 @@ impl Partition {
             obeyed: None,
             producer: None,
             in_flight: None,
+            is_in_doubt: true,
             last_stable: 0,
             linger_ends_ms: 0,
             retry: Retry::default(),
@@ -307,6 +312,7 @@ impl Partition {
         let producer = self.next_numbers().expect("the selection had a producer id");
         let plan = Plan { producer, end: contents.end.offset, checksum: contents.checksum };
         self.position.plan = Some(plan);
+        self.is_in_doubt = false;
         self.is_committed = false;
         // A new id takes the place of a sequence that would soon wrap.
         let next = producer.sequence.0.checked_add(contents.records).filter(|next| *next < 1 << 30);
@@ -358,19 +364,17 @@ impl Partition {
             Answer::TooLarge | Answer::Invalid { .. } if batch.records == 1 => {
                 self.refuse_first(&batch, now_ms)
             }
-            Answer::Invalid { index: Some(0) } if self.rules.skips_refused => {
+            Answer::Invalid { index: Some(0) } if self.rules.skips_refused && !self.is_in_doubt => {
                 self.refuse_first(&batch, now_ms)
             }
             Answer::TooLarge => {
                 self.sizing.too_large(&batch);
-                self.give_up_plan();
-                Outcome::Replanned
+                self.divide()
             }
             Answer::Invalid { index } => {
                 let index = index.filter(|index| *index < batch.records);
                 self.sizing.limit_records(index.unwrap_or(batch.records / 2));
-                self.give_up_plan();
-                Outcome::Replanned
+                self.divide()
             }
             Answer::OutOfSequence => {
                 self.give_up_plan();
@@ -378,10 +382,16 @@ impl Partition {
                 Outcome::Renumbered
             }
             Answer::Failed => {
+                self.is_in_doubt = true;
                 self.retry.fail(now_ms);
                 Outcome::Retried
             }
         }
+    }
+
+    fn divide(&mut self) -> Outcome {
+        self.give_up_plan();
+        if self.is_in_doubt { Outcome::DividedInDoubt } else { Outcome::Replanned }
     }
 
     fn refuse_first(&mut self, batch: &Contents, now_ms: u64) -> Outcome {
@@ -435,5 +445,69 @@ impl Partition {
         self.position.plan = None;
         self.producer = None;
         self.is_committed = false;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const RULES: Rules = Rules {
+        is_idempotent: true,
+        skips_refused: false,
+        linger_ms: 5000,
+        request_bytes_max: 100_000,
+        plain_bytes_max: 100_000,
+        spread: 7,
+    };
+    const BATCH: Contents = Contents {
+        end: Place { offset: 4, leader_epoch: 0 },
+        after_first: Place { offset: 1, leader_epoch: 0 },
+        records: 4,
+        plain_bytes: 400,
+        sent_bytes: 400,
+        checksum: 0,
+    };
+
+    fn checked() -> Partition {
+        let mut partition = Partition::new(RULES, TopicId([1; 16]), None);
+        partition.check(LogBounds { start: 0, end: 0, epoch_end: None });
+        partition
+    }
+
+    fn attempt(partition: &mut Partition, answer: Answer) -> Outcome {
+        if partition.needs_producer() {
+            partition.identify("hub", ProducerId(1), ProducerEpoch(0));
+        }
+        assert!(partition.plan(&BATCH, 0));
+        partition.committed();
+        assert!(partition.send(&BATCH));
+        partition.answered(answer, 0)
+    }
+
+    #[test]
+    fn a_division_is_reported_if_the_hub_may_have_the_batch() {
+        let mut partition = checked();
+        partition.choose("hub", 1, 0, 1);
+        assert_eq!(attempt(&mut partition, Answer::TooLarge), Outcome::Replanned);
+        assert_eq!(attempt(&mut partition, Answer::Failed), Outcome::Retried);
+        assert_eq!(attempt(&mut partition, Answer::TooLarge), Outcome::DividedInDoubt);
+    }
+
+    #[test]
+    fn records_linger_unless_they_fill_a_request() {
+        let mut partition = checked();
+        assert_eq!(partition.due_ms(), None);
+        partition.note_last_stable(1, 100);
+        partition.note_last_stable(2, 900);
+        assert_eq!(partition.due_ms(), Some(5100));
+        partition.note_last_stable(100, 1000);
+        assert_eq!(partition.due_ms(), Some(0));
+    }
+
+    #[test]
+    fn a_partition_keeps_its_number_only_between_topics_of_equal_size() {
+        assert_eq!(checked().choose("hub", 4, 2, 4), 2);
+        assert_eq!(checked().choose("hub", 5, 2, 4), (2 + 7) % 5);
     }
 }

@@ -39,9 +39,12 @@ impl Window {
     /// window is full.
     pub fn share(&self, contenders: usize) -> Option<usize> {
         let free_bytes = self.bytes.checked_sub(self.in_flight_bytes).filter(|free| 0 < *free)?;
-        // Small batches compress badly, so partitions take turns instead of getting less.
-        let bytes_min = self.bytes.min(INITIAL_BYTES);
-        Some((self.bytes / contenders.max(1)).min(free_bytes).max(bytes_min))
+        Some((self.bytes / contenders.max(1)).min(free_bytes).max(self.share_min()))
+    }
+
+    /// The smallest share. Small batches compress badly, so partitions take turns instead.
+    pub fn share_min(&self) -> usize {
+        self.bytes.min(INITIAL_BYTES)
     }
 
     /// Counts a batch as in flight. It may exceed its share, because a plan can't be divided.

@@ -42,6 +42,7 @@ async fn delete(broker: &BrokerShard, caller: Caller<'_>, name: &str) -> i16 {
     if forward_group::is_protected(caller, name) {
         forward_group::log_request(caller, "delete", &["all partitions".to_owned()]);
     }
+    let _exclusion = forward_group::exclude_forwarder(caller, name).await;
     match ask(broker, name, Request::Delete(name.to_owned())).await {
         Ok(GroupResponse::Delete(Err(GroupError::OtherKindOfGroup))) => {
             match share_groups::ask(broker, name, ShareRequest::Delete).await {

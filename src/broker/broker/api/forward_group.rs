@@ -6,6 +6,7 @@
 
 use bytes::Bytes;
 use kafka_protocol::messages::ConsumerGroupHeartbeatResponse;
+use tokio::sync::OwnedMutexGuard;
 
 use crate::broker::api::caller::Caller;
 use crate::broker::api::denied::Deny;
@@ -106,6 +107,18 @@ pub(super) fn refusal(
     };
     let code = outcome.err()?;
     Some(request.deny(header, code.to_wire()))
+}
+
+/// Waits until the forwarder is not between reading its positions and committing them, where it
+/// would overwrite a change. The caller keeps the result until its change is made.
+pub(super) async fn exclude_forwarder(
+    caller: Caller<'_>,
+    group: &str,
+) -> Option<OwnedMutexGuard<()>> {
+    if !is_protected(caller, group) {
+        return None;
+    }
+    Some(caller.broker.shared.forward_positions.clone().lock_owned().await)
 }
 
 /// Logs an operator's commit and empties its metadata, which the forwarder would take for a plan.

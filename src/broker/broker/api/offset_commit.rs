@@ -56,6 +56,7 @@ pub async fn respond(
         if forward_group::is_protected(caller, &group) {
             forward_group::prepare_reset(caller, &mut offsets);
         }
+        let _exclusion = forward_group::exclude_forwarder(caller, &group).await;
         let count = offsets.len();
         let commit = Commit {
             identity: identity(&group, member, instance, request.generation_id_or_member_epoch),

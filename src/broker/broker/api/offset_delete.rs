@@ -46,6 +46,7 @@ pub async fn respond(
         forward_group::log_request(caller, "delete offsets of", &names);
     }
 
+    let _exclusion = forward_group::exclude_forwarder(caller, &group).await;
     let delete = DeleteOffsets { group: group.clone(), partitions };
     let refused = |code: ErrorCode| OffsetDeleteResponse::default().with_error_code(code.to_wire());
     let mut outcomes = match ask_named(broker, &group, Request::DeleteOffsets(delete)).await {

@@ -52,6 +52,8 @@ pub struct Shared {
     /// The bytes that clients with a quota have sent and fetched, on all shards. Clients without a
     /// quota never take this lock.
     pub meters: std::sync::Mutex<Meters>,
+    /// Held by whoever is changing the offsets of the forwarder's group.
+    pub forward_positions: Arc<tokio::sync::Mutex<()>>,
     /// The share sessions, whose requests may come to any shard.
     pub share_sessions: std::sync::Mutex<ShareSessions>,
     /// The cluster's id.

@@ -52,6 +52,8 @@ pub(super) struct Pump {
     /// The number of those that are for producer ids.
     id_requests: usize,
     report: Report,
+    /// The time at which a partition with a backlog has last sent a batch.
+    backlog_sent_ms: u64,
     poll_every_ms: u64,
     next_poll_ms: u64,
     next_survey_ms: u64,
@@ -65,7 +67,7 @@ struct Source {
     /// The number of partitions in its topic.
     siblings: i32,
     is_awaiting_producer: bool,
-    /// Whether its last batch left records behind. Partitions without a backlog go first.
+    /// Whether its last batch left records behind.
     has_backlog: bool,
     last_sent_ms: u64,
     /// The time since which it has wanted to send its next batch.
@@ -110,6 +112,7 @@ impl Pump {
             requests: JoinSet::new(),
             id_requests: 0,
             report: Report::new(broker.forwarding()),
+            backlog_sent_ms: 0,
             poll_every_ms,
             next_poll_ms: 0,
             next_survey_ms: 0,

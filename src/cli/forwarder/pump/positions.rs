@@ -104,6 +104,7 @@ impl Pump {
         let changed = self.sources.iter().filter(|(_, source)| source.state.commit().is_some());
         let changed: Vec<TopicPartition> = changed.map(|(at, _)| at.clone()).collect();
         for partitions in changed.chunks(COMMITTED_AT_ONCE_MAX) {
+            let _exclusion = self.broker.lock_forward_positions().await;
             let committed = local.committed(partitions).await?;
             let mut commits = Vec::new();
             for at in partitions {

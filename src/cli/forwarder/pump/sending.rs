@@ -1,5 +1,6 @@
 //! Chooses the partitions that send, reads their batches, and takes the hub's answers.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -18,6 +19,9 @@ use crate::wire::error::ErrorCode;
 
 /// Further partitions wait with their requests for producer ids, which spares a slow link a burst.
 const ID_REQUESTS_MAX: usize = 64;
+
+/// After this time the backlogs get a turn, even if new records alone would fill the link.
+const BACKLOG_WAIT_MS_MAX: u64 = 10_000;
 
 /// A local partition, and the way to its partition at the hub.
 pub(super) struct Path {
@@ -60,12 +64,21 @@ impl Pump {
 
         let contenders = paths.len() + self.requests.len();
         let mut prepared = Vec::new();
+        let mut used_brokers = BTreeSet::new();
         for path in paths {
             if self.source(&path.at).state.needs_producer() {
                 self.ask_for_producer(path);
-            } else if let Some(share_bytes) = self.window.share(contenders)
+                continue;
+            }
+            // A broker that stalls can fill the window, and must not hold up the others.
+            let address = path.link.connection().address();
+            let is_idle = path.link.is_idle() && !used_brokers.contains(address);
+            let share_bytes =
+                self.window.share(contenders).or(is_idle.then(|| self.window.share_min()));
+            if let Some(share_bytes) = share_bytes
                 && let Some(batch) = self.read(local, &path.at, share_bytes).await
             {
+                used_brokers.insert(address.to_owned());
                 let flight = self.window.take(batch.bytes.len());
                 prepared.push(Prepared { path, batch, flight });
             }
@@ -85,6 +98,9 @@ impl Pump {
             }
             source.last_sent_ms = now_ms;
             source.due_since_ms = None;
+            if source.has_backlog {
+                self.backlog_sent_ms = now_ms;
+            }
             let to = TopicPartition::new(&self.hub.name_of(&path.at.topic), path.hub_partition);
             self.requests.spawn(async move {
                 let sent = Instant::now();
@@ -119,7 +135,10 @@ impl Pump {
         let now_ms = self.now_ms();
         let mut due: Vec<_> = self.sources.iter().collect();
         due.retain(|(_, source)| source.state.due_ms().is_some_and(|due_ms| due_ms <= now_ms));
-        due.dyn_sort_by_key(|(_, source)| (source.has_backlog, source.last_sent_ms));
+        let is_backlog_first = self.backlog_sent_ms + BACKLOG_WAIT_MS_MAX <= now_ms;
+        due.dyn_sort_by_key(|(_, source)| {
+            (source.has_backlog != is_backlog_first, source.last_sent_ms)
+        });
         due.into_iter().map(|(at, _)| at.clone()).collect()
     }
 
@@ -215,18 +234,23 @@ impl Pump {
         match (source.state.answered(answer, now_ms), error) {
             (Outcome::Forwarded(batch), _) => self.report.forwarded(&batch),
             (Outcome::Retried, _) => self.hub.doubt_leader(&at.topic, path.hub_partition),
-            (Outcome::Renumbered, Some(error)) => {
+            (outcome @ (Outcome::Renumbered | Outcome::DividedInDoubt), Some(error)) => {
                 let offset = source.state.place().offset;
+                let loss = if outcome == Outcome::Renumbered {
+                    ", or may have lost earlier ones"
+                } else {
+                    ""
+                };
                 let text = format!(
                     "{error}; the records from offset {offset} on are sent under a new producer \
-                     id. The hub may get some of them twice, or may have lost earlier ones"
+                     id. The hub may get some of them twice{loss}"
                 );
                 self.report.warn(at, &text);
             }
             (Outcome::Refused(offset), Some(error)) => {
-                let cause = format!("is refused: {error}");
+                let cause = format!("the record at offset {offset} is refused: {error}");
                 source.trouble =
-                    Some(Trouble::of_record(at, offset, &cause, mend_of_record(&error)));
+                    Some(Trouble::of_records(at, offset + 1, cause, mend_of_record(&error)));
             }
             (Outcome::Skipped(offset), Some(error)) => {
                 self.report.skipped(at, offset, &error.to_string());

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use crate::broker::coordinators::{Coordinators, Kind, Store};
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::image::Topic;
+use crate::broker::overtaking;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::Location;
 use crate::coordinator::group::GroupCoordinator;
@@ -52,9 +53,12 @@ impl<C: Coordinator> Router<C> {
         request: C::Request,
     ) -> Result<C::Response, ErrorCode> {
         let location = locate(broker, self.kind, key)?;
-        let store = self.store;
+        let Router { kind, store } = self;
         let call = move |broker: Rc<BrokerShard>| async move {
             broker.open_all([location]).await;
+            if kind == Kind::Groups {
+                overtaking::catch_up(&broker, location.partition).await;
+            }
             store(&broker.coordinators).ask_partition(location.partition, request).await
         };
         broker.peers.ask(location.shard, call).await.unwrap_or(Err(UNRESPONSIVE))

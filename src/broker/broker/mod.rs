@@ -27,6 +27,8 @@ pub mod state;
 
 // 3. The services on that state.
 
+pub mod overtaking;
+
 pub mod coordinator_routing;
 
 pub mod transactions;

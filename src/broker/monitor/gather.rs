@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::{Mutex, oneshot};
 
+use crate::broker::overtaking;
 use crate::broker::state::commands::ShardCommand;
 use crate::broker::state::{BrokerShard, Shared};
 use crate::logger;
@@ -24,8 +25,9 @@ use crate::monitor::memory::Shortages;
 use crate::monitor::remote::{self, Remote, RemoteRequest};
 use crate::monitor::rest::RestTraffic;
 use crate::monitor::shares;
-use crate::monitor::survey::{Shard, Survey};
+use crate::monitor::survey::{Shard, Survey, Topics};
 use crate::monitor::tiering::TieredStorage;
+use crate::monitor::unread;
 use crate::shard::{Mailbox, ShardStats, now, runtime};
 use crate::units::{PartitionId, Timestamp, TopicId};
 
@@ -68,6 +70,7 @@ struct SurveyState {
     limit_warnings: LimitWarnings,
     shortages: Shortages,
     beyond_end: Tracker,
+    unread: unread::Tracker,
 }
 
 /// A shard, or the host, which is sent one request at a time.
@@ -94,6 +97,7 @@ impl Monitor {
             limit_warnings: LimitWarnings::default(),
             shortages: Shortages::default(),
             beyond_end: Tracker::new(loaded_offsets_receiver),
+            unread: unread::Tracker::default(),
         };
         let uptime_ms = i64::try_from(shared.started.elapsed().as_millis()).unwrap_or(0);
         let started = Timestamp(now().0 - uptime_ms);
@@ -174,15 +178,36 @@ impl Monitor {
         let consumed_topics = survey.consumed_topics(&topics);
         self.histories().update(&survey, &consumed_topics);
         let beyond_end = state.beyond_end.update(&survey, &consumed_topics, &suspects);
+        let unread = self.follow_unread(&mut state.unread, &survey, &consumed_topics);
 
-        let survey = Arc::new(Survey { usages, beyond_end, shortages, ..survey });
+        let survey = Arc::new(Survey { usages, beyond_end, unread, shortages, ..survey });
         state.newest_survey = Some(survey.clone());
         survey
     }
 
+    /// Returns the groups' losses of unread offsets, and logs those that are due.
+    fn follow_unread(
+        &self,
+        tracker: &mut unread::Tracker,
+        survey: &Survey,
+        topics: &Topics<'_>,
+    ) -> Vec<unread::Loss> {
+        let deleted = tracker.remote_deletions(survey, topics);
+        if !deleted.is_empty()
+            && let Some(shard) = survey.shards.iter().position(|shard| shard.is_up)
+        {
+            let announce = |broker: &Rc<BrokerShard>| overtaking::announce(broker, deleted);
+            self.shards[shard].offer(ShardCommand::Look(Box::new(announce)));
+        }
+        let losses = unread::losses(survey, topics);
+        tracker.log_earlier(survey, &losses);
+        self.shared.unread.write_due();
+        losses
+    }
+
     /// What the shards say once they have opened these partitions, and what the host says.
     /// Asks the shards, the host and the other brokers. The shards first open the partitions in
-    /// `to_open`. The caller fills in `usages`, `beyond_end` and `shortages`.
+    /// `to_open`. The caller fills in `usages`, `beyond_end`, `unread` and `shortages`.
     async fn gather(&self, state: &mut SurveyState, to_open: &[(TopicId, PartitionId)]) -> Survey {
         // Clear away late responses, and those to a caller who has left.
         state.responses().await;
@@ -215,6 +240,7 @@ impl Monitor {
             remote: Arc::default(),
             usages: Usages::default(),
             beyond_end: Vec::new(),
+            unread: Vec::new(),
             shortages: Vec::new(),
         };
         survey.share_groups = shares::groups(&survey);

@@ -8,6 +8,7 @@ use crate::monitor::histories::Histories;
 use crate::monitor::lag::GroupLag;
 use crate::monitor::listing::{bounded, highest};
 use crate::monitor::survey::Survey;
+use crate::monitor::unread;
 use crate::units::Timestamp;
 
 /// The list of problems names at most this many groups, and counts the others.
@@ -30,7 +31,7 @@ impl Groups<'_> {
         let mut row = self.with_diagnosis(lag, |diagnosis| diagnosis.summary());
         row["topics"] = topics.iter().map(|topic| &*topic.progress.topic).collect();
         row["topics_omitted"] = omitted.into();
-        with_totals(row, lag)
+        self.with_totals(row, lag)
     }
 
     /// The details of one group, or null if there is no such group. `name` is the group's name, or
@@ -40,7 +41,7 @@ impl Groups<'_> {
         let by_full_name = || self.lags.iter().find(|lag| &*lag.progress.group == name);
         let Some(lag) = by_listed_name.or_else(by_full_name) else { return Value::Null };
         let details = self.with_diagnosis(lag, |diagnosis| diagnosis.details(rows_max));
-        with_totals(details, lag)
+        self.with_totals(details, lag)
     }
 
     /// Returns the worst of the groups that lag for a known cause, and the number of the others.
@@ -58,6 +59,17 @@ impl Groups<'_> {
         (problems.collect(), omitted)
     }
 
+    /// Replaces the diagnosis' lag by that of the metrics, which also counts the last known figures of
+    /// an offline partition or a silent shard.
+    fn with_totals(&self, mut group: Value, lag: &GroupLag<'_>) -> Value {
+        let complete_lag = if lag.unknown_partitions == 0 { lag.records } else { None };
+        group["lag"] = json!(complete_lag);
+        group["known_lag"] = json!(lag.records);
+        group["unread_offsets_deleted"] =
+            unread::of_group(&self.survey.unread, &lag.progress.group).into();
+        group
+    }
+
     /// Diagnoses a group and passes the diagnosis to `read`. It can't be returned, because it
     /// borrows a temporary description of the group.
     fn with_diagnosis<T>(&self, lag: &GroupLag<'_>, read: impl FnOnce(&Diagnosis<'_>) -> T) -> T {
@@ -69,13 +81,4 @@ impl Groups<'_> {
 /// The sentence that counts the lagging groups which are not named, if there are any.
 pub fn more_lagging(count: usize) -> Option<String> {
     (count != 0).then(|| format!("Further groups that lag for a known cause: {count}."))
-}
-
-/// Replaces the diagnosis' lag by that of the metrics, which also counts the last known figures of
-/// an offline partition or a silent shard.
-fn with_totals(mut group: Value, lag: &GroupLag<'_>) -> Value {
-    let complete_lag = if lag.unknown_partitions == 0 { lag.records } else { None };
-    group["lag"] = json!(complete_lag);
-    group["known_lag"] = json!(lag.records);
-    group
 }

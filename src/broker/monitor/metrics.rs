@@ -14,7 +14,7 @@ use crate::monitor::lag::{self, GroupLag};
 use crate::monitor::listing::{bounded, highest};
 use crate::monitor::survey::{Row, Survey, Topics, bytes_of};
 use crate::monitor::tiering::{self, TieredStorage};
-use crate::monitor::{beyond_end, mismatches, shares, slow_records};
+use crate::monitor::{beyond_end, mismatches, shares, slow_records, unread};
 use crate::shard::ShardStats;
 
 /// A partition whose open transaction has this age is preferred when series are chosen. Younger
@@ -56,6 +56,7 @@ pub(super) fn write(out: &mut Exposition, survey: &Survey, series_max: usize) {
     write_host(out, survey);
     survey.usages.write(out);
     beyond_end::write(out, &survey.beyond_end);
+    unread::write(out, survey, series_max);
     mismatches::write(out, survey);
     shares::write(out, survey);
     slow_records::write(out, survey, series_max);

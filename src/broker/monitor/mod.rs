@@ -6,9 +6,10 @@
 //! nobody asks (`unattended`).
 //!
 //! Each survey logs the `limits` that have come near, and the committed offsets that are newly
-//! found `beyond_end` of their log. It also continues the `histories` of groups, from which
-//! `diagnosis` tells why a group lags. Share groups enter a survey through `shares`, and the
-//! leaders of their partitions add `slow_records` and `stalled_shares`.
+//! found `beyond_end` of their log. It lists the `unread` offsets that were deleted, and continues
+//! the `histories` of groups, from which `diagnosis` tells why a group lags. Share groups enter a
+//! survey through `shares`, and the leaders of their partitions add `slow_records` and
+//! `stalled_shares`.
 //!
 //! In a `cluster`, only this broker's `replicas` count as partitions. The `overview` has the
 //! `placement` of all partitions, and `remote` asks other brokers. The `verdict` judges those
@@ -59,6 +60,8 @@ mod memory;
 pub mod dropped_lines;
 
 mod beyond_end;
+
+mod unread;
 
 mod mismatches;
 

@@ -23,7 +23,9 @@ use crate::monitor::segments::{Outlook, Run, Segments};
 use crate::monitor::survey::{Row, Survey, Topics, bytes_of};
 use crate::monitor::tiering::TieredStorage;
 use crate::monitor::window::{Rates, Window};
-use crate::monitor::{beyond_end, earlier_settings, mismatches, slow_records, stalled_shares};
+use crate::monitor::{
+    beyond_end, earlier_settings, mismatches, slow_records, stalled_shares, unread,
+};
 use crate::shard::now;
 use crate::units::Timestamp;
 
@@ -342,6 +344,7 @@ fn problems(
         problems.push("Some share groups' state is not loaded, and their members wait.".to_owned());
     }
     problems.extend(beyond_end::problems(&survey.beyond_end));
+    problems.extend(unread::problems(&survey.unread));
     problems.extend(mismatches::problems(survey));
     problems.extend(super::dropped_lines::problem());
     problems.extend(survey.usages.problems());

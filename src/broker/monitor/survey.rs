@@ -16,6 +16,7 @@ use crate::monitor::host::Host;
 use crate::monitor::limits::Usages;
 use crate::monitor::remote::Remote;
 use crate::monitor::transactions::{Oldest, Unfinished};
+use crate::monitor::unread::Loss;
 use crate::monitor::unserved::Unserved;
 use crate::units::{PartitionId, Timestamp};
 
@@ -34,6 +35,7 @@ pub struct Survey {
     pub remote: Arc<Remote>,
     pub usages: Usages,
     pub beyond_end: Vec<BeyondEnd>,
+    pub unread: Vec<Loss>,
     /// A sentence for each recent shortage of memory.
     pub shortages: Vec<String>,
 }
@@ -135,7 +137,7 @@ impl Survey {
     }
 
     /// The newest metadata image, if this broker is a member of a cluster.
-    fn cluster_image(&self) -> Option<&Image> {
+    pub fn cluster_image(&self) -> Option<&Image> {
         let image: &Image = &self.newest_census()?.image;
         image.is_of_cluster().then_some(image)
     }

@@ -35,6 +35,7 @@ use crate::broker::metadata::placement::SHARDS_MAX;
 use crate::broker::state::commands::{Closed, Opened, ShardCommand};
 use crate::broker::state::membership::Membership;
 use crate::broker::state::progress::Progress;
+use crate::broker::state::unread::Unread;
 use crate::broker::state::{BrokerShard, Shared};
 use crate::config::{ConfigError, MemoryUse, ServerConfig};
 use crate::disk::faults::FaultHook;
@@ -463,6 +464,7 @@ impl Server {
         let _loan = storage.begin_stop();
         self.shards.drain_controller();
         let closed = stop_shards(self.shards);
+        self.shared.unread.write_all();
 
         // The background threads finish their writes before the final checkpoints are written.
         self.background_tasks.stop();
@@ -591,6 +593,7 @@ fn shared_state(
         producer_ids: Mutex::default(),
         log_levels: options.log_levels,
         security_warning: OnceLock::new(),
+        unread: Unread::default(),
         config: options.config,
     }
 }

@@ -14,6 +14,7 @@ use crate::broker::control::controller::{Controller, ControllerError};
 use crate::broker::control::{apply, opener};
 use crate::broker::files::capacity;
 use crate::broker::files::startup_state::keeps_points;
+use crate::broker::overtaking;
 use crate::broker::service::BrokerService;
 use crate::broker::share_state::pruning;
 use crate::broker::shares::{cuts, given_up};
@@ -24,6 +25,7 @@ use crate::broker::tiering;
 use crate::broker::{share_groups, transactions};
 use crate::config::{MemoryBudget, MemoryUse, ServerConfig};
 use crate::disk::faults::FaultHook;
+use crate::format::journal::PartitionName;
 use crate::internals::EngineInternals;
 use crate::internals::{Hooks, ShardSetup, StateLimits, start_shard_thread};
 use crate::net::{self, Arrivals, NetworkMemory, NetworkOptions};
@@ -290,10 +292,17 @@ fn hooks(broker: &Rc<BrokerShard>, cluster_shards: Option<Vec<Mailbox<ShardComma
     let weak = Rc::downgrade(broker);
     let exists =
         move |name| weak.upgrade().is_some_and(|broker| keeps_points(&broker.image(), name));
+    let weak = Rc::downgrade(broker);
+    let note_deletion = move |name: PartitionName, offsets| {
+        if let Some(broker) = weak.upgrade() {
+            overtaking::note_deletion(&broker, name.topic, name.partition, offsets);
+        }
+    };
     Hooks {
         raise_epoch: cluster_shards.is_none().then(|| opener::epoch_hook(broker)),
         record_cut: cluster_shards.map(|shards| truncations::hook(broker, shards)),
         keeps_points: Some(Box::new(exists)),
+        note_deletion: Some(Box::new(note_deletion)),
     }
 }
 

@@ -276,6 +276,7 @@ impl Core {
     fn note_retained(&self, cell: &PartitionCell, retained: Retained) {
         self.stats.segments_deleted.add(u64_of(retained.segments));
         self.background.retention_log.borrow_mut().note(cell, retained.offsets);
+        self.report_log_start(cell);
         if let Some(first_segment) = cell.log().segments().next()
             && retained.segments > 0
         {

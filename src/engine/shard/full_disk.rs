@@ -183,6 +183,7 @@ impl Core {
 
         let deleted_offsets = cell.log().cursors().log_start.0 - old_log_start.0;
         self.background.retention_log.borrow_mut().note(cell, deleted_offsets);
+        self.report_log_start(cell);
         self.in_turn(|logs| logs.follow_up(cell.number, now));
         self.queue_housekeeping(cell);
     }

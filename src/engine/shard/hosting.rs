@@ -1,5 +1,6 @@
 //! Starts an engine as one shard of a [`DataDirectory`], for its *host*: the store or the broker.
 
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -8,8 +9,10 @@ use crate::logger;
 use crate::shard::damage::RaiseEpoch;
 use crate::shard::data_directory::DataDirectory;
 use crate::shard::engine::Core;
+use crate::shard::partition::PartitionCell;
 use crate::shard::truncation::RecordCut;
 use crate::shard::{Engine, EngineError, EngineKind, EngineOptions, maintenance, supervision};
+use crate::units::Offset;
 
 /// The settings of a shard beyond its [`EngineOptions`].
 pub struct ShardSetup {
@@ -33,7 +36,11 @@ pub struct Hooks {
     pub record_cut: Option<RecordCut>,
     /// Says whether a partition still exists, so that its durable points are worth writing.
     pub keeps_points: Option<Box<dyn Fn(PartitionName) -> bool>>,
+    /// Learns of the offsets that a partition's log start has passed.
+    pub note_deletion: Option<NoteDeletion>,
 }
+
+type NoteDeletion = Box<dyn Fn(PartitionName, Range<Offset>)>;
 
 /// An engine's relation to a locked directory.
 #[derive(Clone, Default)]
@@ -76,6 +83,19 @@ impl Core {
     /// Installs the host's hooks. They refer to the host's state, which needs the engine first.
     pub fn set_hooks(&self, hooks: Hooks) {
         self.hooks.replace(hooks);
+    }
+
+    /// Tells the host of the offsets that a log's start has passed since the last call.
+    pub(super) fn report_log_start(&self, cell: &PartitionCell) {
+        let log_start = cell.log().cursors().log_start;
+        let reported = cell.reported_start.replace(log_start);
+        let name = cell.log().name();
+        if reported < log_start
+            && let Some(name) = name
+            && let Some(note_deletion) = &self.hooks.borrow().note_deletion
+        {
+            note_deletion(name, reported..log_start);
+        }
     }
 
     /// The setup of a host's shard. A bare engine has none, and neither has a closed one.

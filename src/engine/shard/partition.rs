@@ -86,6 +86,8 @@ pub struct PartitionCell {
     pub directory: Arc<Path>,
     /// The end of the log at the time when the shard got it.
     opened_end: Offset,
+    /// The log start that the host knows of.
+    pub(super) reported_start: Cell<Offset>,
     /// The earliest time for the next attempt to resume the log while it is read-only.
     pub(crate) resume_not_before: Cell<Option<Instant>>,
     /// Whether the plan that creates the log's files is in flight.
@@ -124,8 +126,10 @@ pub struct PartitionCell {
 impl PartitionCell {
     pub(crate) fn new(number: u32, logs: Rc<SharedLogs>, directory: Arc<Path>) -> PartitionCell {
         let opened_end = logs.borrow().log(number).cursors().next;
+        let log_start = logs.borrow().log(number).cursors().log_start;
         PartitionCell {
             opened_end,
+            reported_start: Cell::new(log_start),
             number,
             directory,
             logs,
@@ -630,7 +634,9 @@ impl Partition {
     /// # Errors
     /// `AdvanceError` if `to` is beyond the high watermark.
     pub fn advance_log_start(&self, to: Offset) -> Result<(), AdvanceError> {
-        self.cell.log_mut().advance_log_start(to)
+        self.cell.log_mut().advance_log_start(to)?;
+        self.core.report_log_start(&self.cell);
+        Ok(())
     }
 
     /// Deletes the partition: gives its directory Kafka's `-delete` name, and wakes all waiting

@@ -111,6 +111,7 @@ impl Partition {
     /// Adopts the leader's log start, as far as the high watermark allows.
     pub fn follow_log_start(&self, offset: Offset) {
         self.cell.log_mut().follow_log_start(offset);
+        self.core.report_log_start(&self.cell);
     }
 
     /// Makes the stored records durable, in the page-cache mode too. Returns `false` if the log

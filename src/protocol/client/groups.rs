@@ -28,6 +28,7 @@ use super::share;
 use crate::sorting::DynSort;
 use crate::wire::StrBytes;
 use crate::wire::error::ErrorCode;
+use crate::wire::unread::{self, UNREAD_TAG, UnreadCount};
 
 pub(super) const GROUP_ID_NOT_FOUND: i16 = ErrorCode::GroupIdNotFound.to_wire();
 /// The state that older coordinators report for an unknown group, in place of an error code.
@@ -308,6 +309,38 @@ impl Client {
         committed.retain(|commit| commit.offset >= 0);
         committed.dyn_sort_by(|left, right| left.at.cmp(&right.at));
         Ok(committed)
+    }
+
+    /// The offsets that were deleted before these groups had read them, by group. The groups must
+    /// have one coordinator. Only uringlog knows such counts.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub async fn unread_counts(
+        &self,
+        groups: &[&str],
+    ) -> Result<Vec<(String, Vec<UnreadCount>)>, ClientError> {
+        let Some(first) = groups.first() else { return Ok(Vec::new()) };
+        let connection = self.try_coordinator(first).await?;
+        let header = connection.header(OffsetFetchRequest::KEY)?;
+        if header.version < 8 {
+            return Ok(Vec::new());
+        }
+        let question = |group: &&str| {
+            OffsetFetchRequestGroup::default()
+                .with_group_id(group_id(group))
+                .with_topics(Some(Vec::new()))
+                .with_unknown_tagged_field(UNREAD_TAG, bytes::Bytes::new())
+        };
+        let request =
+            OffsetFetchRequest::default().with_groups(groups.iter().map(question).collect());
+        let mut counts = Vec::new();
+        for group in connection.ask_with(header, &request).await?.groups {
+            if let Some(field) = group.unknown_tagged_fields.get(&UNREAD_TAG) {
+                counts.push((group.group_id.0.to_string(), unread::decode(field)));
+            }
+        }
+        Ok(counts)
     }
 
     /// Commits for a group without members.

@@ -18,6 +18,7 @@ pub mod write;
 
 pub mod frame;
 
+pub mod unread;
 pub mod versions;
 
 pub mod topics;

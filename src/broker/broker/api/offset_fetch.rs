@@ -9,6 +9,7 @@
 //! - In version 1, a group's error is repeated for each partition. Later versions report it once.
 //! - Topics are named by id from version 10 on.
 //! - If a request asks for all offsets of a group several times, the group is described once.
+//! - Our own client also asks for the group's [lost offsets](crate::wire::unread).
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -36,6 +37,7 @@ use crate::format::group_records::CommittedOffset;
 use crate::units::TopicId;
 use crate::wire::error::ErrorCode;
 use crate::wire::offsets::IDS_FROM;
+use crate::wire::unread::{self, UNREAD_TAG, UnreadCount};
 
 /// First version with an error for the whole group.
 const GROUP_ERROR_FROM: i16 = 2;
@@ -110,7 +112,8 @@ async fn fetch(
 ) -> OffsetFetchResponseGroup {
     let image = broker.image();
     let name = group.group_id.0.to_string();
-    let response = OffsetFetchResponseGroup::default().with_group_id(group.group_id);
+    let wants_unread = group.unknown_tagged_fields.contains_key(&UNREAD_TAG);
+    let mut response = OffsetFetchResponseGroup::default().with_group_id(group.group_id);
     let requested =
         group.topics.map(|topics| RequestedTopics::look_up(&image, caller, topics, version));
     let member = match group.member_id {
@@ -128,6 +131,10 @@ async fn fetch(
         Ok(()) => ask(broker, &name, Request::Fetch(fetch)).await,
         Err(code) => Err(code),
     };
+    if wants_unread && outcome.is_ok() {
+        let counts = unread_counts(broker, caller, &name);
+        response.unknown_tagged_fields.insert(UNREAD_TAG, unread::encode(&counts));
+    }
     match outcome {
         Ok(GroupResponse::Fetch(Err(error))) => {
             response.with_error_code(error_code(error).to_wire())
@@ -146,6 +153,20 @@ async fn fetch(
             response.with_error_code(code.to_wire()).with_topics(topics)
         }
     }
+}
+
+/// The offsets that a group has lost in the topics that the caller may see.
+fn unread_counts(broker: &BrokerShard, caller: Caller<'_>, group: &str) -> Vec<UnreadCount> {
+    let mut counts = Vec::new();
+    for loss in broker.shared.unread.of_group(group) {
+        if !caller.may(Operation::Describe, Resource::Topic(&loss.topic)) {
+            continue;
+        }
+        for (partition, offsets) in loss.by_partition {
+            counts.push(UnreadCount { topic: loss.topic.to_string(), partition, offsets });
+        }
+    }
+    counts
 }
 
 /// The topics that a request names for one group.

@@ -32,6 +32,7 @@ use crate::broker::state::commands::{ControllerCommand, Decide, ProducerIdBlock}
 use crate::broker::state::controller_calls::{
     ControllerCalls, PRODUCER_ID_WAIT_MAX, PRODUCER_IDS_LOW,
 };
+use crate::broker::state::deletions::Deletions;
 use crate::broker::state::leadership::Leaderships;
 use crate::broker::state::openings::{Id, Openings};
 use crate::broker::state::peers::{Message, Peers};
@@ -126,6 +127,8 @@ pub struct BrokerShard {
     pub(crate) fetch_memory: FetchMemory,
     /// Has one permit, so that large requests are decoded one at a time.
     pub(crate) large_requests: Semaphore,
+    /// The advances of log starts that have yet to be compared with the offsets of groups.
+    pub(crate) deletions: Deletions,
     /// Partitions that have yet to be opened.
     pub(crate) openings: Openings,
     /// The replicas that are closed or failed. Only a cluster's member has any.
@@ -182,6 +185,7 @@ impl BrokerShard {
             sequence_gaps: RefCell::default(),
             spare: RefCell::default(),
             large_requests: Semaphore::new(1),
+            deletions: Deletions::default(),
             openings: Openings::new(),
             replicas: Replicas::default(),
             unopened: RefCell::default(),

@@ -16,6 +16,10 @@ pub mod outage;
 
 pub mod replication;
 
+pub mod unread;
+
+mod deletions;
+
 mod shared;
 
 pub mod share_partitions;

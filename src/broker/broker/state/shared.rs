@@ -13,6 +13,7 @@ use crate::broker::metadata::log_levels::LogLevels;
 use crate::broker::state::commands::{Decide, ProducerIdBlock};
 use crate::broker::state::membership::Membership;
 use crate::broker::state::progress::Progress;
+use crate::broker::state::unread::Unread;
 use crate::config::ServerConfig;
 use crate::coordinator::share::ShareSessions;
 use crate::format::kraft::{MetadataRecord, PartitionRecord};
@@ -54,6 +55,8 @@ pub struct Shared {
     pub meters: std::sync::Mutex<Meters>,
     /// The share sessions, whose requests may come to any shard.
     pub share_sessions: std::sync::Mutex<ShareSessions>,
+    /// The offsets that were deleted before consumer groups had read them.
+    pub unread: Unread,
     /// The cluster's id.
     pub cluster_id: String,
     /// The cluster that this node has joined; `None` in standalone mode.

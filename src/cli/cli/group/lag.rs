@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use super::cause::{self, Blocking};
 use super::given_up;
 use super::lost_state;
+use super::unread;
 use crate::cli::command::CommandError;
 use crate::cli::output::{Cell, Table, Tone, left, right};
 use crate::client::{
@@ -39,6 +40,8 @@ pub(in crate::cli) struct Lag {
     pub reader: Option<(String, String)>,
     /// Present for a share group, whose start offset is in `committed`.
     pub share: Option<ShareLag>,
+    /// The offsets that the coordinator has counted as deleted before the group read them.
+    pub counted_unread: u64,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -328,6 +331,7 @@ pub(in crate::cli) fn json(groups: &[(GroupDescription, Vec<Lag>)], brokers: &[B
             "beyond_end": row.beyond_end().is_some(),
             "state_lost": lost_state::is_lost(row),
             "given_up": given_up::of_row(row),
+            "unread_offsets_deleted": unread::of_row(row),
             "reset_command": row.finding(group).and_then(|finding| finding.command()),
             "member": row.reader.as_ref().map(|(member, _)| member),
             "host": row.reader.as_ref().map(|(_, host)| host),
@@ -350,6 +354,7 @@ pub(in crate::cli) fn json(groups: &[(GroupDescription, Vec<Lag>)], brokers: &[B
             "known_lag": Total::of(lags).known,
             "beyond_end": Total::of(lags).is_beyond_end,
             "given_up": given_up::total(lags),
+            "unread_offsets_deleted": unread::total(lags),
             "cause": diagnosis.cause().map(Cause::name),
             "findings": diagnosis.findings(),
             "partitions": Value::from_iter(partitions),

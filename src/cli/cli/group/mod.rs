@@ -14,6 +14,8 @@ pub(super) mod share;
 
 mod lost_state;
 
+mod unread;
+
 mod given_up;
 pub(super) mod slow_record;
 
@@ -255,6 +257,7 @@ async fn describe<W: Write>(
     cause::add_transactions(client, &mut groups).await;
     share::add_configs(client, &mut groups).await;
     slow_record::mark(client, &mut groups).await;
+    unread::add_counts(client, &mut groups).await;
     if !output.json && !names.is_empty() {
         let headings: String = groups.iter().map(|(group, _)| heading(group)).collect();
         output::print(out, &headings)?;
@@ -272,6 +275,7 @@ async fn describe<W: Write>(
             .filter_map(|(group, lags)| Diagnosis::of(&cause::group(group, lags), None).sentence())
             .collect(),
     };
+    lines.extend(unread::warnings(&groups));
     if names.is_empty() {
         // Scripts read this form as one table, and many groups have no members.
         for line in lines.drain(..) {

@@ -17,6 +17,7 @@
 
 pub mod beyond_end;
 pub mod error;
+pub mod overtaken;
 pub mod progress;
 pub mod request;
 pub mod response;

@@ -1,0 +1,183 @@
+//! Shows the offsets that were deleted before consumer groups had read them.
+//!
+//! The shards count each loss when it happens. A loss from before the server's start shows only
+//! while the group's offset is still before the log start, and no counter has it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::broker::metadata::registration::Role;
+use crate::coordinator::group::overtaken::{self, DeletedOffsets};
+use crate::logger;
+use crate::monitor::exposition::{Exposition, Labels};
+use crate::monitor::listing::{bounded, highest};
+use crate::monitor::survey::{Survey, Topics, row_of};
+use crate::sorting::DynSort;
+use crate::units::{Offset, PartitionId, TopicId};
+
+/// `/status` names at most this many losses, and counts the others.
+const NAMED_MAX: usize = 10;
+/// A loss is a problem for this long, and also while the group has not moved on.
+const PROBLEM_TIME: Duration = Duration::from_secs(86_400);
+
+/// The loss of one group in one topic.
+pub struct Loss {
+    pub group: Arc<str>,
+    topic: Arc<str>,
+    pub offsets: u64,
+    is_problem: bool,
+    /// Whether all of the offsets were deleted before the server's start.
+    is_earlier: bool,
+}
+
+/// The state that is kept between surveys.
+#[derive(Default)]
+pub struct Tracker {
+    has_logged_earlier: bool,
+    /// The log starts of the consumed partitions of which this broker has no replica.
+    remote_starts: BTreeMap<(TopicId, PartitionId), Offset>,
+}
+
+/// Returns the losses, in the order of the groups' names.
+pub fn losses(survey: &Survey, topics: &Topics<'_>) -> Vec<Loss> {
+    let mut gaps = gaps(survey, topics);
+    let (_, counted) = survey.shared.unread.all();
+    let mut present = BTreeSet::new();
+    if !counted.is_empty() {
+        present.extend(survey.groups().map(|group| &*group.progress.group));
+    }
+
+    let mut losses = Vec::new();
+    for loss in counted {
+        let is_holder = survey.shared.config.forward.is_some();
+        if !present.contains(&*loss.group) && !is_holder {
+            continue;
+        }
+        let gaps = gaps.remove(&(loss.group.clone(), loss.topic.clone())).unwrap_or_default();
+        let is_problem = !gaps.is_empty() || loss.last_at.elapsed() < PROBLEM_TIME;
+        let mut by_partition = loss.by_partition;
+        for (partition, gap) in gaps {
+            let offsets = by_partition.entry(partition).or_default();
+            *offsets = gap.max(*offsets);
+        }
+        let offsets = by_partition.values().sum();
+        let (group, topic) = (loss.group, loss.topic);
+        losses.push(Loss { group, topic, offsets, is_problem, is_earlier: false });
+    }
+    for ((group, topic), gaps) in gaps {
+        let offsets = gaps.values().sum();
+        losses.push(Loss { group, topic, offsets, is_problem: true, is_earlier: true });
+    }
+    losses.dyn_sort_by(|left, right| left.group.cmp(&right.group));
+    losses
+}
+
+/// A number of offsets for each partition, by group and topic.
+type Gaps = BTreeMap<(Arc<str>, Arc<str>), BTreeMap<i32, u64>>;
+
+/// The distances from committed offsets to log starts that are after them.
+fn gaps(survey: &Survey, topics: &Topics<'_>) -> Gaps {
+    let mut gaps = Gaps::new();
+    for group in survey.groups().filter(|group| !group.progress.is_share) {
+        for topic in &group.progress.topics {
+            let Some(rows) = topics.get(&*topic.topic) else { continue };
+            for &(number, committed) in &topic.committed {
+                if let Some(start) = row_of(rows, number).and_then(|row| row.figures.log_start)
+                    && committed < start
+                {
+                    let names = (group.progress.group.clone(), topic.topic.clone());
+                    let gap = start.0 - committed.0;
+                    gaps.entry(names).or_default().insert(number.0.cast_signed(), gap);
+                }
+            }
+        }
+    }
+    gaps
+}
+
+impl Tracker {
+    /// Logs the losses from before the start in one line, as soon as all of them are known. A kill
+    /// may have kept them out of the log.
+    pub fn log_earlier(&mut self, survey: &Survey, losses: &[Loss]) {
+        let (opened_count, partition_count) = survey.shared.progress.counts();
+        let is_complete = survey.newest_census().is_some_and(|census| census.image.version != 0)
+            && opened_count == partition_count
+            && survey.group_coordinators_loading() == 0;
+        if self.has_logged_earlier || !is_complete {
+            return;
+        }
+        self.has_logged_earlier = true;
+        let sentences = sentences(losses.iter().filter(|loss| loss.is_earlier), "");
+        if !sentences.is_empty() {
+            logger::warn!("before this start: {}", sentences.join(" "));
+        }
+    }
+
+    /// Returns the deletions since the last survey in partitions that only other brokers have. No
+    /// shard has seen those.
+    pub fn remote_deletions(&mut self, survey: &Survey, topics: &Topics<'_>) -> DeletedOffsets {
+        let mut deleted = DeletedOffsets::new();
+        let Some(image) = survey.cluster_image() else { return deleted };
+        let earlier_starts = std::mem::take(&mut self.remote_starts);
+        for row in topics.values().flatten() {
+            if image.role(row.topic, row.number, survey.shared.node) != Role::None {
+                continue;
+            }
+            let id = (row.topic.id, row.number);
+            let earlier = earlier_starts.get(&id).copied();
+            let Some(start) = row.figures.log_start.max(earlier) else { continue };
+            self.remote_starts.insert(id, start);
+            if let Some(earlier) = earlier
+                && earlier < start
+            {
+                let partition = (row.topic.name.as_str().into(), row.number.0.cast_signed());
+                deleted.insert(partition, earlier..start);
+            }
+        }
+        deleted
+    }
+}
+
+/// Returns the sentences for `/status`.
+pub fn problems(losses: &[Loss]) -> Vec<String> {
+    sentences(losses.iter().filter(|loss| loss.is_problem), overtaken::REMEDY)
+}
+
+/// The number of offsets that a group has lost.
+pub fn of_group(losses: &[Loss], group: &str) -> u64 {
+    let first = losses.partition_point(|loss| &*loss.group < group);
+    losses[first..].iter().take_while(|loss| &*loss.group == group).map(|loss| loss.offsets).sum()
+}
+
+/// Describes the largest losses, and counts the others.
+fn sentences<'a>(losses: impl Iterator<Item = &'a Loss>, remedy: &str) -> Vec<String> {
+    let (named, omitted) = highest(losses, NAMED_MAX, |loss| (!loss.is_earlier, loss.offsets));
+    let mut sentences = Vec::new();
+    for Loss { group, topic, offsets, .. } in named {
+        let sentence = format!("{} {remedy}", overtaken::sentence(group, topic, *offsets));
+        sentences.push(sentence.trim_end().to_owned());
+    }
+    if omitted != 0 {
+        sentences.push(format!(
+            "Further losses of unread offsets: {omitted}. See `uringlog group describe`."
+        ));
+    }
+    sentences
+}
+
+/// Writes the counter. The earliest losses have series of their own, so none displaces another.
+/// The series without labels has the rest, which makes the sum complete.
+pub fn write(out: &mut Exposition, survey: &Survey, series_max: usize) {
+    let (mut rest, mut losses) = survey.shared.unread.all();
+    losses.dyn_sort_by_key(|loss| loss.first_at);
+    let mut series = Vec::new();
+    for loss in losses.iter().take(series_max) {
+        let labels = Labels::of("group", bounded(&loss.group)).and("topic", &loss.topic);
+        series.push((labels, loss.offsets()));
+        rest -= loss.offsets();
+    }
+    series.push((Labels::default(), rest));
+    let help = "Offsets that retention or a trim has deleted before a consumer group read them.";
+    out.family("uringlog_unread_offsets_deleted_total", help, &series, |offsets| Some(*offsets));
+}

@@ -86,7 +86,9 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ or $labels.group "A group" }} is {{ $value | humanize }} records behind and not catching up'
-          description: uringlog group describe shows where. Delete the group if it is abandoned.
+          description: >
+            uringlog group describe shows where. Delete the group if it is abandoned. The group
+            uringlog-forward is the forwarder's, whose problems are on the status page.
 
       - alert: UringlogGroupLagUnknown
         expr: uringlog_group_lag_unknown_partitions > 0 and uringlog_group_members > 0
@@ -95,6 +97,35 @@ groups:
         annotations:
           summary: "{{ $labels.group }} reads partitions without committing offsets"
           description: Its lag there is unknown, so no alert would notice it falling behind.
+
+      - alert: UringlogUnreadOffsetsDeleted
+        # A group's series appears with its first loss, which increase() does not see.
+        expr: >
+          increase(uringlog_unread_offsets_deleted_total[15m]) > 0
+          or (uringlog_unread_offsets_deleted_total > 0 unless uringlog_unread_offsets_deleted_total offset 15m)
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ or $labels.group "A group" }} on {{ $labels.instance }} has lost records that it had not read'
+          description: Retention or a trim has deleted them. The status page and the log name the topic and the number.
+
+      - alert: UringlogForwardingWaits
+        # Links drop now and then, and the forwarder retries by itself.
+        expr: uringlog_forward_problems > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot forward records to its hub"
+          description: The status page names the cause and the remedy.
+
+      - alert: UringlogForwardingSkipsRecords
+        # The second line catches records that were skipped before the first scrape.
+        expr: >
+          increase(uringlog_forward_skipped_records_total[15m]) > 0
+          or (uringlog_forward_skipped_records_total > 0 unless uringlog_forward_skipped_records_total offset 15m)
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has skipped records that its hub refuses"
+          description: The server's log names their offsets, and the hub's reason.
 
       - alert: UringlogShareGroupHeldUp
         expr: uringlog_share_partitions_held_up > 0

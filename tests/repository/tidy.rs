@@ -61,6 +61,7 @@ const BROKER_MODULES: &[&str] = &[
     "coordinators",
     "state",
     // The services on it.
+    "overtaking",
     "coordinator_routing",
     "transactions",
     "background",

@@ -45,7 +45,7 @@ pub struct Monitor {
     pub(super) shared: Arc<Shared>,
     pub(crate) rest: Arc<RestTraffic>,
     pub(crate) forwarding: Arc<Forwarding>,
-    shards: Vec<Mailbox<ShardCommand>>,
+    pub(super) shards: Vec<Mailbox<ShardCommand>>,
     started: Timestamp,
     /// Locked for the whole of a survey.
     state: Arc<Mutex<SurveyState>>,

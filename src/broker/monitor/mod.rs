@@ -11,6 +11,8 @@
 //! survey through `shares`, and the leaders of their partitions add `slow_records` and
 //! `stalled_shares`.
 //!
+//! The `forward_report` joins what the forwarder says of its `forwarding` with its `backlog`.
+//!
 //! In a `cluster`, only this broker's `replicas` count as partitions. The `overview` has the
 //! `placement` of all partitions, and `remote` asks other brokers. The `verdict` judges those
 //! placements together with the controllers' `quorum`.
@@ -91,6 +93,12 @@ mod window;
 
 pub mod groups;
 
+pub mod forwarding;
+
+mod backlog;
+
+mod forward_report;
+
 pub mod status;
 
 pub mod lock;
@@ -98,8 +106,6 @@ pub mod lock;
 mod logins;
 
 pub mod rest;
-
-pub mod forwarding;
 
 mod connections;
 

@@ -11,9 +11,11 @@ use serde_json::{Value, json};
 
 use crate::config::HostPort;
 use crate::disk::reserve::lacks_only_inodes;
+use crate::monitor::backlog::Backlog;
 use crate::monitor::census::State;
 use crate::monitor::cluster::Member;
 use crate::monitor::damage;
+use crate::monitor::forward_report::ForwardReport;
 use crate::monitor::groups::{self, Groups};
 use crate::monitor::histories::Histories;
 use crate::monitor::lag::{self, GroupLag, TopicLag};
@@ -155,6 +157,7 @@ impl Query {
 pub(super) fn of(
     window: &Window,
     histories: &Histories,
+    forward: Option<&ForwardReport<'_>>,
     query: &Query,
     version: &str,
     is_ready: bool,
@@ -179,15 +182,7 @@ pub(super) fn of(
     let partitions: Value = listed.into_iter().map(partition_json).collect();
     let next_deletions = next_deletions(wanted_rows, now);
 
-    let mut internal_topics = 0;
-    let mut internal_partitions = 0;
-    for topic_rows in topics.values() {
-        if topic_rows.iter().any(|row| row.topic.name.is_internal()) {
-            internal_topics += 1;
-            internal_partitions += topic_rows.len();
-        }
-    }
-
+    let (internal_topics, internal_partitions) = count_internal(&topics);
     let stages: Value = STAGES.iter().filter_map(|stage| stage_json(window, stage)).collect();
     let tiered = TieredStorage::of(survey, &topics);
     let scheduler = survey.shared.log_dir().storage.scheduler.stats();
@@ -232,8 +227,33 @@ pub(super) fn of(
     if let Some(remote) = tiered.json(query.limit) {
         status["remote"] = remote;
     }
+    if let Some(forward) = forward {
+        add_forward(&mut status, forward, query);
+    }
     add_groups(&mut status, &Groups { lags: &lags, survey, histories, now }, query);
     status
+}
+
+/// Returns the number of internal topics, and that of their partitions.
+fn count_internal(topics: &Topics<'_>) -> (usize, usize) {
+    let mut internal_topics = 0;
+    let mut internal_partitions = 0;
+    for topic_rows in topics.values() {
+        if topic_rows.iter().any(|row| row.topic.name.is_internal()) {
+            internal_topics += 1;
+            internal_partitions += topic_rows.len();
+        }
+    }
+    (internal_topics, internal_partitions)
+}
+
+/// Adds the forwarder, and appends its problems.
+fn add_forward(status: &mut Value, forward: &ForwardReport<'_>, query: &Query) {
+    let is_wanted =
+        |backlog: &Backlog| query.matches(format_args!("{}-{}", backlog.topic, backlog.partition));
+    status["forward"] = forward.json(is_wanted, query.limit);
+    let problems = status["problems"].as_array_mut().expect("they are a list");
+    problems.extend(forward.sentences().into_iter().map(Value::from));
 }
 
 /// The traffic of all partitions together.

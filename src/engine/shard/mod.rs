@@ -76,6 +76,7 @@ pub use journal::JournalStats;
 pub use journals::{JournalFile, JournalMode, JournalOptions, NoJournal};
 pub use mailbox::{Inbox, MAILBOX_MESSAGES_MAX, Mailbox, ShardStopped};
 pub use partition::{HighWatermarkWait, Partition};
+pub use reader::Remainder;
 pub use reader::{FoundRecord, ReadError};
 pub use replica::StoredWait;
 pub use retention_log::RETENTION_TARGET;

@@ -9,6 +9,7 @@ mod cold;
 mod entries;
 mod index_cache;
 mod index_lookup;
+mod remainder;
 mod replay;
 mod tail;
 mod times;
@@ -37,6 +38,7 @@ use crate::units::{ByteCount, LeaderEpoch, Offset, Position, Timestamp, byte_cou
 use checks::CheckOutcome;
 pub(super) use checks::{CHECKS_MAX, Check, GoodBatches};
 pub(super) use index_cache::IndexCache;
+pub use remainder::Remainder;
 pub use times::find_record;
 pub(super) use trust::{Allowance, Trust};
 

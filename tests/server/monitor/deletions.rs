@@ -26,7 +26,7 @@ fn deletions(broker: Broker) -> Vec<String> {
     messages.filter(|message| message.contains("deleted")).map(str::to_owned).collect()
 }
 
-fn trim(client: &mut Client, topic: &str, offset: i64) {
+pub fn trim(client: &mut Client, topic: &str, offset: i64) {
     let partition = DeleteRecordsPartition::default().with_offset(offset);
     let topic = DeleteRecordsTopic::default()
         .with_name(TopicName(text(topic)))

@@ -37,11 +37,11 @@ fn shell(broker: &Broker, line: &str) -> Output {
     output
 }
 
-fn said(broker: &Broker, line: &str) -> String {
+pub fn said(broker: &Broker, line: &str) -> String {
     String::from_utf8(shell(broker, line).stdout).expect("text")
 }
 
-fn json(broker: &Broker, line: &str) -> Value {
+pub fn json(broker: &Broker, line: &str) -> Value {
     serde_json::from_str(&said(broker, &format!("{line} --json"))).expect("JSON")
 }
 

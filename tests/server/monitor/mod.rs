@@ -2,9 +2,11 @@
 
 mod cluster_verdict;
 mod deletions;
+mod forwarding;
 mod group_offsets;
 mod lag;
 mod lag_causes;
 pub mod limits;
 pub mod monitoring;
+mod unread;
 mod watching;

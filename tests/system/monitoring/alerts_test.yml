@@ -181,6 +181,51 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'uringlog_unread_offsets_deleted_total{instance="ill"}', values: 0x30 1x29}
+      - {series: 'uringlog_unread_offsets_deleted_total{instance="well"}', values: 0x60}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogUnreadOffsetsDeleted", instance="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'uringlog_unread_offsets_deleted_total{instance="ill", group="g"}', values: _x30 1x29}
+      - {series: 'uringlog_unread_offsets_deleted_total{instance="well"}', values: 0x60}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogUnreadOffsetsDeleted", instance="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'uringlog_forward_problems{instance="ill"}', values: 0x30 1x29}
+      - {series: 'uringlog_forward_problems{instance="well"}', values: 0x30 1x3 0x25}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogForwardingWaits", instance="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'uringlog_forward_skipped_records_total{instance="ill"}', values: 0x30 1x29}
+      - {series: 'uringlog_forward_skipped_records_total{instance="well"}', values: 0x60}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogForwardingSkipsRecords", instance="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'uringlog_forward_skipped_records_total{instance="ill"}', values: _x30 1x29}
+      - {series: 'uringlog_forward_skipped_records_total{instance="well"}', values: 0x60}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogForwardingSkipsRecords", instance="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
       - {series: 'uringlog_committed_offsets_beyond_end{instance="ill"}', values: 0x30 1 0x29}
       - {series: 'uringlog_committed_offsets_beyond_end{instance="well"}', values: 0x60}
     promql_expr_test:

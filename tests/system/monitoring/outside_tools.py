@@ -72,6 +72,9 @@ class OutsideTools(unittest.TestCase):
         (cls.home / "tls.pem").write_text(run(*request.split()))
         settings += [f"listeners=PLAINTEXT://{kafka},SSL://127.0.0.1:0"]
         settings += [f"ssl.keystore.location={cls.home}/tls.pem"]
+        # Nothing listens at the hub's address.
+        settings += [f"uringlog.forward.bootstrap.servers={free_address()}"]
+        settings += ["uringlog.forward.topics=outgoing"]
         server = nodes.Uringlog(cls.home, program, {"listen": kafka, "http": cls.http}, settings)
         cls.enterClassContext(server).start()
         wait_for("the server", lambda: get(f"{cls.http}/readyz"))

@@ -98,6 +98,11 @@ fn cause_in(
     let past = history.and_then(|history| history.of_partition(partition));
     let share = group.share.as_ref();
 
+    if group.is_forwarder() {
+        return is_blocked_by_transaction(partition, past, now_ms)
+            .then_some(Cause::OpenTransaction);
+    }
+
     let has_other_reader = partition.holder.is_some()
         || member.is_some_and(|member| member.commits_without_joining(now_ms));
     if group.has_no_member_for(partition) && !has_other_reader {

@@ -15,6 +15,8 @@ mod report;
 
 mod sharing;
 
+use crate::config::FORWARD_GROUP;
+
 pub use cause::{Cause, Diagnosis};
 pub use history::History;
 pub use sharing::{Holder, SLOW_RECORD_REMEDY, Sharing, is_slow_record};
@@ -109,6 +111,12 @@ pub struct Transaction<'a> {
 }
 
 impl Group<'_> {
+    /// Whether the group holds the forwarder's positions. It never has members, and the forwarder
+    /// reports its own problems.
+    fn is_forwarder(&self) -> bool {
+        self.name == FORWARD_GROUP && self.members.is_empty() && self.share.is_none()
+    }
+
     /// Whether no member reads the partition or is about to.
     fn has_no_member_for(&self, partition: &Partition<'_>) -> bool {
         let is_assigned_or_subscribed = partition.member.is_some() || partition.is_subscribed;

@@ -181,6 +181,11 @@ impl<'a> Diagnosis<'a> {
     /// What can be said of a group without a cause.
     /// Describes the state of a group for which no cause is known.
     fn remark(&self) -> String {
+        if self.group.is_forwarder() {
+            return "It holds the forwarder's positions, and has no members. While the server \
+                    forwards, the section Forwarding shows the backlog and any problem."
+                .to_owned();
+        }
         let partitions = &self.group.partitions;
         let longest_catch_up = partitions
             .iter()

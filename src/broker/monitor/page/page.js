@@ -153,7 +153,8 @@ function groupRow(group) {
   if (group.lag !== group.known_lag) lag.push(note("or more"));
   if (group.trend && group.trend !== "steady") lag.push(note(group.trend));
   const name = element("td", "name", groupLink(group.group), note((group.share ? "share group " : "") + (topics && `on ${topics}`)));
-  return row(name, cell(stateOf(group), trouble(group)), figure(count(group.members)), figure(...lag));
+  const lost = group.unread_offsets_deleted ? [element("div", "note bad", `lost ${plural(group.unread_offsets_deleted, "offset")}`)] : [];
+  return row(name, cell(stateOf(group), trouble(group), ...lost), figure(count(group.members)), figure(...lag));
 }
 
 function finding({ cause_label: label, explanation, remedy, commands }) {
@@ -172,6 +173,7 @@ function groupSummary(group) {
     group.share ? fact("Type", "share group") : fact("Last commit", lastCommit),
     fact("State", `${stateOf(group)}, ${plural(group.members, "member")}`),
   ];
+  if (group.unread_offsets_deleted) facts.push(fact("Deleted unread", plural(group.unread_offsets_deleted, "offset")));
   const said = group.remark ? [element("p", "", group.remark)] : group.findings.map(finding);
   const parts = [element("div", "facts", ...facts), element("div", "", ...said)];
   if (group.history.length < 2) return parts;
@@ -301,6 +303,31 @@ function drawRemote({ remote }) {
   );
 }
 
+function backlogRow(it) {
+  const idle = it.backlog_offsets === 0;
+  const state = it.problem
+    ? [element("div", "bad", it.problem.cause), note(it.problem.remedy)]
+    : [note(idle ? "all forwarded" : it.backlog_offsets === null ? "not known yet" : "records wait")];
+  const age = idle || it.backlog_age_ms === null ? UNKNOWN : span(it.backlog_age_ms);
+  const figures = [bytes(it.backlog_bytes), known(it.backlog_offsets), age].map((text) => figure(text));
+  return row(named(`${it.topic}-${it.partition}`), ...figures, element("td", "name", ...state));
+}
+
+function drawForward({ forward, time_ms: now }, unmatched) {
+  byId("forward").hidden = !forward;
+  if (!forward) return;
+  update("forward-summary", `${plural(forward.partition_count, "partition")} to the hub ${forward.hub}. The totals count since the start.`);
+  const age = forward.backlog_age_ms ? `, ${span(forward.backlog_age_ms)} old` : "";
+  update(
+    "forward-totals",
+    fact("Last success", forward.last_success_ms === null ? "none since the start" : ago(now - forward.last_success_ms)),
+    fact("Backlog", bytes(forward.backlog_bytes) + age),
+    fact("Forwarded", `${plural(forward.records, "record")}, ${bytes(forward.bytes)}`),
+    fact("Skipped", plural(forward.skipped_records, "record")),
+  );
+  fill("backlogs", forward.partitions.map(backlogRow), forward.partitions_omitted, unmatched || "No topic is forwarded yet.");
+}
+
 function deletionRow({ topic, partition, deletes_next: next }, now) {
   const what = cell(amount(next.segments), note(offsets(next.segments)));
   return row(named(`${topic}-${partition}`), what, cell(when(next, now), note(rule(next))));
@@ -395,6 +422,7 @@ function draw(status) {
   const unmatched = byId("match").value && "Nothing matches.";
   drawCluster(status, unmatched);
   drawRemote(status);
+  drawForward(status, unmatched);
   const noGroups = status.cluster ? "This broker coordinates no group." : "No consumer groups yet.";
   fill("groups", status.groups.map(groupRow), status.groups_omitted, unmatched || noGroups);
   const partitions = status.partitions.map((it) => partitionRow(it, now));

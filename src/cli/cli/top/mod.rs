@@ -5,6 +5,7 @@
 
 mod by_http;
 mod by_kafka;
+mod forward;
 mod group;
 mod lags;
 mod screen;

@@ -3,6 +3,7 @@
 use console::Style;
 use serde_json::Value;
 
+use super::forward;
 use crate::cli::output::{Cell, Column, Output, Table, Tone, left, plural, printable, right};
 use crate::cli::suggestion::with_connection;
 use crate::inspect::explain::time::span;
@@ -20,6 +21,7 @@ pub type Field<'a> = (Column, &'static str, &'a dyn Fn(&Value, &Value) -> Cell);
 /// status, and are shown only if `has_lagging` is set.
 pub fn top(status: &Value, output: Output, has_lagging: bool) -> Vec<String> {
     let mut lines: Vec<_> = head(status).iter().map(|line| printable(line)).collect();
+    lines.extend(forward::summary(status).map(|line| printable(&line)));
     // Each lagging group has a line, and one further line counts the omitted groups.
     let has_omitted = status["lagging_omitted"].as_u64().is_some_and(|count| count > 0);
     let lagging_lines = list(&status["lagging"]).len() + usize::from(has_omitted);
@@ -54,6 +56,9 @@ pub fn lines(status: &Value, output: Output, height: usize) -> Vec<String> {
         }),
     ];
     lines.extend(table("stages", &stages, usize::MAX));
+    // The backlogs get a third of the room, because two more tables follow.
+    let room = height.saturating_sub(lines.len() + 3 * LINES_AROUND_TABLE);
+    lines.extend(forward::backlogs(status, (room / 3).max(1), output));
     let partitions: [Field<'_>; _] = [
         (left("PARTITION").shortened(), "topic", &|_, row| partition(row)),
         (right("SIZE"), "size_bytes", &|size, _| bytes(size).into()),
@@ -192,11 +197,11 @@ pub fn coarse(ms: i64) -> String {
     span((ms - ms % 1_000).max(1_000))
 }
 
-fn bytes(value: &Value) -> String {
+pub fn bytes(value: &Value) -> String {
     scaled(value, &[" B", " kB", " MB", " GB", " TB"])
 }
 
-fn count(value: &Value) -> String {
+pub fn count(value: &Value) -> String {
     scaled(value, &["", "k", "M"])
 }
 

@@ -1,0 +1,141 @@
+//! Offsets that are deleted before a consumer group has read them, wherever they show.
+
+use uringlog::units::Timestamp;
+
+use crate::monitor::deletions::trim;
+use crate::monitor::group_offsets::{json, said};
+use crate::monitor::limits::problems;
+use crate::monitor::monitoring::{commit, commit_at_once, launch};
+use crate::support::client::Client;
+use crate::support::process::{Broker, Launch};
+use crate::support::{batch, wait};
+
+const METRIC: &str = "unread_offsets_deleted";
+const LOST: &str = "has lost";
+const EARLIEST: i64 = -2;
+
+fn eager() -> Launch {
+    launch().set("log.initial.task.delay.ms=0").set("log.retention.check.interval.ms=20")
+}
+
+fn sentence(group: &str, offsets: u64) -> String {
+    format!("Group {group} has lost {offsets} unread offsets of topic t")
+}
+
+/// Appends two records that have expired already, and waits until retention has deleted them.
+fn expire_two(client: &mut Client, partition: i32) {
+    let base = client.accepted("t", partition, batch::at(Timestamp(1), &["old"; 2]));
+    wait::until("retention", || client.list_offset("t", partition, EARLIEST).1 == base + 2);
+}
+
+/// Checks the status page and `group describe`.
+#[track_caller]
+fn check_shown(broker: &Broker, group: &str, offsets: u64) {
+    let expected = sentence(group, offsets);
+    assert_eq!(problems(broker, &expected).len(), 1, "{:?}", problems(broker, ""));
+    let command = format!("uringlog group describe {group}");
+    assert!(said(broker, &command).contains(&expected), "{}", said(broker, &command));
+    assert_eq!(json(broker, &command)[0]["unread_offsets_deleted"], offsets);
+}
+
+#[test]
+fn a_loss_is_named_although_the_group_moves_on_at_once() {
+    let broker = eager().start();
+    let mut client = broker.connect();
+    client.create("t", 2, &[]);
+    commit(&mut client, "late", &[1, 0]);
+    commit(&mut client, "prompt", &[2, 2]);
+    for partition in 0..2 {
+        expire_two(&mut client, partition);
+    }
+    commit_at_once(&mut client, "late", &[2, 2]);
+
+    wait::until("it is logged unasked", || broker.output().contains("Group late has lost"));
+    check_shown(&broker, "late", 3);
+    let series = "uringlog_unread_offsets_deleted_total{group=\"late\",topic=\"t\"} 3\n";
+    assert!(broker.get("/metrics").contains(series));
+    assert_eq!(broker.count(METRIC), 3);
+    assert_eq!(problems(&broker, LOST).len(), 1);
+    assert!(!said(&broker, "uringlog group describe prompt").contains(LOST));
+
+    said(&broker, "uringlog group delete late");
+    assert_eq!(problems(&broker, LOST), [""; 0]);
+    assert_eq!(broker.count(METRIC), 3);
+}
+
+#[test]
+fn an_abandoned_group_gets_few_lines_and_a_restart_counts_nothing_again() {
+    const PASSES: u64 = 12;
+    let broker = eager().set("uringlog.metrics.series.max=0").start();
+    let mut client = broker.connect();
+    client.create("t", 1, &[]);
+    commit(&mut client, "gone", &[0]);
+    expire_two(&mut client, 0);
+    wait::until("it is logged", || broker.output().contains(&sentence("gone", 2)));
+    for _ in 1..PASSES {
+        expire_two(&mut client, 0);
+    }
+    wait::until("it is counted", || broker.count(METRIC) == 2 * PASSES);
+    assert!(!broker.get("/metrics").contains("gone"));
+    let (stopped, launch) = broker.stop();
+    let counts = stopped.output.lines().filter_map(|line| {
+        line.split_once("Group gone has lost ")?.1.split(' ').next()?.parse::<u64>().ok()
+    });
+    let counts = Vec::from_iter(counts);
+    assert!(counts.len() <= 4 && counts.iter().sum::<u64>() == 2 * PASSES, "{counts:?}");
+
+    let broker = launch.start();
+    let earlier = format!("before this start: {}", sentence("gone", 2 * PASSES));
+    wait::until("it is logged", || broker.count(METRIC) == 0 && broker.output().contains(&earlier));
+    check_shown(&broker, "gone", 2 * PASSES);
+    expire_two(&mut broker.connect(), 0);
+    wait::until("it is counted", || broker.count(METRIC) == 2);
+    check_shown(&broker, "gone", 2 * PASSES + 2);
+    assert_eq!(broker.output().matches("before this start").count(), 1);
+}
+
+#[test]
+fn the_first_pass_after_a_start_is_counted() {
+    let launch = launch();
+    let broker = launch.clone().set("log.initial.task.delay.ms=3600000").start();
+    let mut client = broker.connect();
+    client.create("t", 1, &[]);
+    client.accepted("t", 0, batch::at(Timestamp(1), &["old"; 5]));
+    commit(&mut client, "late", &[1]);
+    broker.kill();
+
+    let broker = eager().in_directory(launch.place()).start();
+    let mut client = broker.connect();
+    wait::until("retention", || client.list_offset("t", 0, EARLIEST).1 == 5);
+    commit(&mut client, "late", &[5]);
+    check_shown(&broker, "late", 4);
+    assert_eq!(broker.count(METRIC), 4);
+}
+
+#[test]
+fn a_trim_and_the_size_limit_are_counted_and_compaction_is_not() {
+    let broker = eager().set("log.cleaner.backoff.ms=20").start();
+    let mut client = broker.connect();
+    let compacted = [
+        ("cleanup.policy", "compact,delete"),
+        ("max.compaction.lag.ms", "1"),
+        ("segment.ms", "1"),
+        ("min.cleanable.dirty.ratio", "0"),
+    ];
+    client.create("t", 1, &compacted);
+    commit(&mut client, "late", &[0]);
+    wait::until("compaction", || {
+        let end = client.accepted("t", 0, batch::keyed(b"key", b"value"));
+        5 < end && batch::consume(&mut client, "t", 0, 0)[0].0 != 0
+    });
+    assert_eq!((broker.count(METRIC), problems(&broker, LOST).len()), (0, 0));
+
+    trim(&mut client, "t", 3);
+    commit_at_once(&mut client, "late", &[3]);
+    check_shown(&broker, "late", 3);
+
+    said(&broker, "uringlog config set topic/t retention.bytes=0");
+    let end = client.end("t", 0).cast_unsigned();
+    wait::until("retention", || broker.count(METRIC) == end);
+    check_shown(&broker, "late", end);
+}

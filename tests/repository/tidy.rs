@@ -68,6 +68,7 @@ const BROKER_MODULES: &[&str] = &[
     "control",
     "cluster",
     "declared_topics",
+    "holds",
     "share_state",
     "share_groups",
     "shares",

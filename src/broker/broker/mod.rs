@@ -41,6 +41,8 @@ pub mod cluster;
 
 pub mod declared_topics;
 
+pub(crate) mod holds;
+
 pub mod share_state;
 
 pub mod share_groups;

@@ -31,6 +31,7 @@ mod file;
 mod foreign;
 mod forward;
 mod groups;
+mod holds;
 mod host_name;
 mod images;
 mod listeners;
@@ -97,6 +98,7 @@ pub use dynamic::{
 pub use file::{FileError, read_client_properties, read_password, read_properties, read_toml};
 pub use forward::{FORWARD_GROUP, ForwardConfig, HubSecurity};
 pub use groups::{GroupConfigError, describe_group, group_number, validate_group};
+pub use holds::Holds;
 pub use host_name::canonical_host_name;
 pub use images::ScramUser;
 pub use listeners::ListenerConfig;
@@ -205,6 +207,8 @@ pub struct ServerConfig {
     pub rest: RestConfig,
     /// `uringlog.forward.*`; `None` if the server forwards nothing.
     pub forward: Option<ForwardConfig>,
+    /// `uringlog.retention.*`, with the forwarder's hold.
+    pub holds: Holds,
     /// `uringlog.shards`, when given.
     pub shards: Option<usize>,
     /// `uringlog.engine`.
@@ -497,6 +501,7 @@ impl ServerConfig {
         faults.extend(security::ambiguities(&written, &config));
         faults.extend(config.contradictions());
         faults.extend(config.rest_faults());
+        faults.extend(config.resolve_holds(&mut notes));
         faults.extend(declarations.apply(&mut config, &mut notes));
         // A listener without a host advertises this host's name, which clients can reach.
         if let Some(fault) = config.advertised_address_fault()
@@ -557,6 +562,7 @@ impl ServerConfig {
             series_max: values.parsed("uringlog.metrics.series.max").expect("it has a default"),
             rest: RestConfig::from_values(&values),
             forward: None,
+            holds: Holds::default(),
             shards: values.parsed("uringlog.shards"),
             engine: values.text("uringlog.engine").to_owned(),
             partitions_default: values.count("num.partitions"),

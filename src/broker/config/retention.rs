@@ -120,12 +120,14 @@ impl Retention {
 impl ServerConfig {
     /// The values in force, defaults included.
     pub fn retention(&self) -> Retention {
-        Retention(all_rules().map(|rule| (rule.name.to_owned(), self.value_of(rule))).collect())
+        let values = all_rules().map(|rule| (rule.name.to_owned(), self.value_of(rule)));
+        Retention(values.chain(self.holds.record()).collect())
     }
 
     /// Replaces each default that would delete what `earlier` kept by a value that keeps it. A
     /// setting that the operator has given stays as it is.
     pub fn keep_retention(&mut self, earlier: &Retention) {
+        self.keep_holds(&earlier.0);
         for rule in all_rules() {
             let setting = table::server(rule.name).expect("the rules name settings of the table");
             let Some(recorded) = earlier.get(rule.name) else { continue };

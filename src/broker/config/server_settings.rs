@@ -535,6 +535,20 @@ const BROKER: &[Setting] = &[
         "The scrubber starts a new pass at most once in this interval.",
     ),
     setting(
+        super::holds::GROUPS,
+        Kind::List,
+        None,
+        "Items `GROUP:TOPIC-PATTERN`. Retention and compaction wait until the group has committed \
+         past a record. A hold stays in force until an empty value ends it.",
+    ),
+    setting(
+        super::holds::DROP_TOPICS,
+        Kind::List,
+        None,
+        "Held topics, by name or pattern, that delete unread records at `retention.bytes` instead \
+         of refusing producers.",
+    ),
+    setting(
         "uringlog.metadata.loss.pause.ms",
         Kind::LONG_NOT_NEGATIVE,
         Some("86400000"),

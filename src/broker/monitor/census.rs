@@ -16,6 +16,7 @@ use crate::internals::PartitionInternals;
 use crate::internals::Traffic;
 use crate::log::retention::{RetentionView, SegmentInfo};
 use crate::log::{LogConfig, LogState};
+use crate::monitor::holds::HoldFigures;
 use crate::monitor::limits::{self, Usage};
 use crate::monitor::mismatches::Mismatches;
 use crate::monitor::replicas::{self, Counts, Replica};
@@ -106,6 +107,7 @@ pub struct Figures {
     /// The whole log, with the segments that are only in the bucket.
     pub segments: Option<Segments>,
     pub tiered: Option<Box<Tiered>>,
+    pub hold: Option<Box<HoldFigures>>,
     pub traffic: Traffic,
     /// The state of replication. It is `None` on a standalone server.
     pub replica: Option<Box<Replica>>,
@@ -146,6 +148,7 @@ impl Figures {
         bytes: None,
         segments: None,
         tiered: None,
+        hold: None,
         traffic: Traffic { records_in: 0, bytes_in: 0, bytes_out: 0 },
         replica: None,
     };
@@ -208,7 +211,9 @@ async fn partitions(
                         broker.openings.is_old((topic.id, number)) && !image.is_of_cluster();
                     let opened_end = has_opened_end.then(|| partition.opened_end());
                     let tiered = Tiered::of(&partition, tiering, &unreadable, now).map(Box::new);
-                    Figures { opened_end, tiered, ..figures_of_open(&partition, now) }
+                    let hold =
+                        HoldFigures::of(broker, (topic.id, number), &partition).map(Box::new);
+                    Figures { opened_end, tiered, hold, ..figures_of_open(&partition, now) }
                 }
                 None => figures_of_closed(broker, topic, number),
             };
@@ -286,7 +291,7 @@ fn figures_of_open(partition: &Partition, now: Timestamp) -> Figures {
         segments.push(segment);
     }
     let bytes = segments[remote_count..].iter().map(|segment| segment.size.0).sum();
-    let view = RetentionView { segments: &segments, high_watermark, log_start };
+    let view = RetentionView { segments: &segments, high_watermark, log_start, hold: log.hold() };
     let segment_bytes = partition.cell().expected_segment_bytes();
     let config = LogConfig { segment_bytes, ..log.config().clone() };
     let segments = Segments::of(view, remote_count, &config, now);
@@ -304,6 +309,7 @@ fn figures_of_open(partition: &Partition, now: Timestamp) -> Figures {
         bytes: Some(bytes),
         segments: Some(segments),
         tiered: None,
+        hold: None,
         traffic: partition.cell().meter.read(),
         replica: None,
     }

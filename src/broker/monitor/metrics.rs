@@ -228,6 +228,22 @@ fn write_topics(out: &mut Exposition, topics: &Topics<'_>, limit: usize) -> usiz
     omitted
 }
 
+/// Writes the series of the partitions whose records wait for a group.
+fn write_holds(out: &mut Exposition, series: &[(Labels, &Row<'_>)]) {
+    let help = "Bytes that retention keeps until a holding group has read them.";
+    out.family("uringlog_partition_held_bytes", help, series, |row| {
+        Some(row.figures.hold.as_ref()?.bytes)
+    });
+    let help = "Its retention.bytes, if it has a hold and such a limit.";
+    out.family("uringlog_partition_held_limit_bytes", help, series, |row| {
+        row.figures.hold.as_ref()?.limit_bytes
+    });
+    let help = "1 while it refuses producers, until its holding group commits or its limit rises.";
+    out.family("uringlog_partition_hold_blocked", help, series, |row| {
+        Some(u64::from(row.figures.hold.as_ref()?.refusal.is_some()))
+    });
+}
+
 /// Writes the series of `limit` partitions, preferring those with a problem and then the largest.
 /// Returns the number of the other partitions.
 fn write_partitions(out: &mut Exposition, topics: &Topics<'_>, limit: usize) -> usize {
@@ -275,6 +291,9 @@ fn write_partitions(out: &mut Exposition, topics: &Topics<'_>, limit: usize) -> 
         out.family(&name, help, &series, |row| Some(value(row.figures.traffic)));
     }
     tiering::write_partitions(out, &series);
+    if series.iter().any(|(_, row)| row.figures.hold.is_some()) {
+        write_holds(out, &series);
+    }
     if series.iter().any(|(_, row)| row.figures.replica.is_some()) {
         write_replicas(out, &series);
     }

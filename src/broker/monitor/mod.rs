@@ -22,6 +22,8 @@ mod transactions;
 
 mod replicas;
 
+mod holds;
+
 mod census;
 
 mod shares;

@@ -26,7 +26,7 @@ pub enum Outlook {
     /// The oldest segment is deleted at this time or when the log has grown by these bytes,
     /// whichever is first.
     Ahead { run: Run, at: Option<Timestamp>, after_bytes: Option<u64> },
-    /// The log is empty, or no rule deletes its segments.
+    /// The log is empty, no rule deletes its segments, or the oldest one waits for a group.
     Kept,
 }
 
@@ -105,7 +105,9 @@ fn outlook(view: RetentionView<'_>, config: &LogConfig, bytes: u64, now: Timesta
         return Outlook::Due(Run::of(&view.segments[..expired.count()]), reason);
     }
     let run = Run::of(&view.segments[..1]);
-    let can_expire_by_size = config.cleanup_policy.delete && bytes != 0;
+    let is_held =
+        view.hold.is_some_and(|hold| hold.covers(&view.segments[0]) && !hold.yields_to_size);
+    let can_expire_by_size = config.cleanup_policy.delete && bytes != 0 && !is_held;
     let size_limit = if can_expire_by_size { config.retention_bytes } else { None };
     // Only the later segments count against the limit, so an active segment has to fill up first.
     let is_active = view.segments.len() == 1;
@@ -137,7 +139,8 @@ mod tests {
             })
             .collect();
         let high_watermark = Offset(count.into());
-        let view = RetentionView { segments: &segments, high_watermark, log_start: Offset(0) };
+        let view =
+            RetentionView { segments: &segments, high_watermark, log_start: Offset(0), hold: None };
         let retention_bytes = bytes.map(ByteCount);
         let config = LogConfig {
             retention_ms,

@@ -332,6 +332,7 @@ fn problems(
         let cause = figures.cause.as_deref().unwrap_or("see the log");
         problems.push(format!("{title}: {}-{number}{others} ({cause}).", topic.name));
     }
+    problems.extend(hold_problem(topics));
     problems.extend(damage::problems(survey, topics, now()));
     problems.extend(tiered.sentences());
     if survey.transaction_coordinators_loading() != 0 {
@@ -351,6 +352,16 @@ fn problems(
         problems.push("Some consumer groups are not loaded, and are missing here.".to_owned());
     }
     problems
+}
+
+/// Names the partitions that refuse producers because their backlog is at its limit.
+fn hold_problem(topics: &Topics<'_>) -> Option<String> {
+    let rows = topics.values().flatten();
+    let mut blocked =
+        rows.filter_map(|row| Some((row, row.figures.hold.as_ref()?.refusal.as_ref()?)));
+    let (Row { topic, number, .. }, refusal) = blocked.next()?;
+    let others = and_more(blocked.count());
+    Some(format!("Producers are refused in {}-{number}{others}: {refusal}.", topic.name))
 }
 
 fn disk_problem(survey: &Survey) -> Option<String> {
@@ -445,6 +456,9 @@ fn partition_json(rated: &RatedRow<'_>) -> Value {
     });
     if let Some(replica) = &figures.replica {
         row["replica"] = replica.json();
+    }
+    if let Some(hold) = &figures.hold {
+        row["hold"] = hold.json();
     }
     if let Some(tiered) = &figures.tiered {
         row["remote"] = tiered.json();

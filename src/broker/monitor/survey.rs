@@ -98,7 +98,10 @@ impl<'a> Row<'a> {
     /// Whether the partition needs attention, and is therefore listed before the others.
     pub fn is_troubled(&self) -> bool {
         let replica = self.figures.replica.as_ref();
-        self.state.has_failed() || replica.is_some_and(|replica| replica.is_troubled())
+        let is_nearly_full = self.figures.hold.as_ref().is_some_and(|hold| hold.is_near_limit());
+        self.state.has_failed()
+            || is_nearly_full
+            || replica.is_some_and(|replica| replica.is_troubled())
     }
 }
 

@@ -166,6 +166,7 @@ impl RecordedSettings {
         let (for_all_brokers, for_this_broker) = settings.of_brokers(config.node_id);
         let changed = config.changed(&for_all_brokers, &for_this_broker);
         let mut lines = config.overridden_in(&changed);
+        lines.extend(config.holds.warning());
         let kept = changed.kept_retention();
         if kept.is_empty() {
             return lines;

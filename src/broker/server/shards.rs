@@ -14,6 +14,7 @@ use crate::broker::control::controller::{Controller, ControllerError};
 use crate::broker::control::{apply, opener};
 use crate::broker::files::capacity;
 use crate::broker::files::startup_state::keeps_points;
+use crate::broker::holds;
 use crate::broker::service::BrokerService;
 use crate::broker::share_state::pruning;
 use crate::broker::shares::{cuts, given_up};
@@ -268,6 +269,7 @@ async fn run(start: ShardStart, channel: Rc<Channel<Message>>) -> Result<Closed,
     runtime::spawn(opener::run(broker.clone()));
     runtime::spawn(begin_syncs(broker.clone()));
     runtime::spawn(state_size::run(broker.clone()));
+    runtime::spawn(holds::run(broker.clone()));
     runtime::spawn(pruning::run(broker.clone()));
     runtime::spawn(given_up::write_lines(broker.clone()));
     runtime::spawn(given_up::search_deleted(broker.clone()));

@@ -38,6 +38,7 @@ pub trait PartitionInternals {
     fn abandon(&self) -> impl Future<Output = ()>;
     fn last_record(&self) -> Option<u64>;
     fn catch_up(&self);
+    fn follow_hold(&self) -> impl Future<Output = ()>;
     fn append_at(
         &self,
         batch: RecordBatch,
@@ -97,6 +98,11 @@ impl PartitionInternals for Partition {
     #[inline]
     fn check_reserve(&self) -> Result<(), AppendError> {
         Partition::check_reserve(self)
+    }
+
+    #[inline]
+    fn follow_hold(&self) -> impl Future<Output = ()> {
+        Partition::follow_hold(self)
     }
 
     #[inline]

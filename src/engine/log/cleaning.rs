@@ -136,7 +136,8 @@ impl PartitionLog {
             .collect();
         // A segment that is not flushed yet is open, and may still be written to.
         let first_unflushed = self.unflushed().next().map_or(Offset::MAX, |segment| segment.base);
-        let limit = self.last_stable().min(first_unflushed);
+        let first_held = self.hold().map_or(Offset::MAX, |hold| hold.offset);
+        let limit = self.last_stable().min(first_unflushed).min(first_held);
         let checkpoint = self.cleaning.first_dirty;
         let log_start = self.cursors().log_start;
         let config = &self.config;

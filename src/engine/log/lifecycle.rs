@@ -310,6 +310,7 @@ impl PartitionLog {
             last_sync: parts.now,
             has_unsynced_name: false,
             short_segment_bytes: None,
+            held: None,
             in_flight: None,
             not_open: Vec::new(),
             is_closed_after_failure: false,

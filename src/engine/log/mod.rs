@@ -81,6 +81,8 @@ pub mod search;
 
 pub mod housekeeping;
 
+pub(crate) mod retention_hold;
+
 mod remote;
 
 mod remote_age;

@@ -29,6 +29,7 @@ use super::producers::{Ended, Producers};
 use super::remote::Remote;
 use super::replication::Replication;
 use super::retention::SegmentInfo;
+use super::retention_hold::Held;
 use super::roll;
 use super::route::Route;
 use super::segment::{ActiveSegment, Beginning, EndSnapshot, Largest, SealedSegment, SegmentFiles};
@@ -187,6 +188,7 @@ pub struct PartitionLog {
     pub(super) config: LogConfig,
     /// The size of a segment while the disk is short of space for a log with a size limit.
     pub(super) short_segment_bytes: Option<ByteCount>,
+    pub(super) held: Option<Box<Held>>,
     pub(super) epochs: LeaderEpochs,
     pub(super) producers: Producers,
     pub(super) notes: Notes,
@@ -482,7 +484,7 @@ impl PartitionLog {
         self.bytes_from(end.segment, end.at)
     }
 
-    fn bytes_from(&self, segment: Offset, at: Position) -> ByteCount {
+    pub(super) fn bytes_from(&self, segment: Offset, at: Position) -> ByteCount {
         let sealed = self.sealed.iter().rev().take_while(|sealed| segment <= sealed.base);
         let sealed_bytes: u64 = sealed.map(|sealed| sealed.size.0).sum();
         ByteCount((sealed_bytes + self.active.size.0).saturating_sub(at.0))

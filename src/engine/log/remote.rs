@@ -243,8 +243,9 @@ impl PartitionLog {
         config.retention_ms = retention.ms;
         config.retention_bytes = retention.bytes;
         config.cleanup_policy.delete = true;
-        let expired_count =
-            retention::expired(self.retention_view(&segments), &config, now).count();
+        // Held records may leave the disk, because the bucket keeps them.
+        let view = RetentionView { hold: None, ..self.retention_view(&segments) };
+        let expired_count = retention::expired(view, &config, now).count();
         let expired_end = match segments[..expired_count].last() {
             Some(last_expired) => last_expired.next_base,
             None => self.first_base(),
@@ -344,6 +345,7 @@ impl PartitionLog {
             segments,
             high_watermark: self.cursors().high_watermark,
             log_start: self.cursors().log_start,
+            hold: self.hold(),
         }
     }
 

@@ -3,7 +3,7 @@
 //! Three rules apply in Kafka's order (`UnifiedLog#deleteOldSegments`). They delete the segments
 //! before the log start, then those beyond `retention.bytes`, then those older than `retention.ms`.
 //! Each rule begins at the oldest remaining segment and stops at the first one that stays, so only
-//! a prefix of the log is ever deleted.
+//! a prefix of the log is ever deleted. The last two rules also stop at the log's [`Hold`].
 
 use std::fmt;
 use std::ops::Range;
@@ -51,6 +51,22 @@ impl SegmentInfo {
     }
 }
 
+/// The offset from which a log's records wait for a reader.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Hold {
+    /// The first offset that retention and compaction keep.
+    pub offset: Offset,
+    /// Whether `retention.bytes` deletes held records all the same.
+    pub yields_to_size: bool,
+}
+
+impl Hold {
+    /// Whether the segment has held offsets.
+    pub fn covers(self, segment: &SegmentInfo) -> bool {
+        self.offset < segment.next_base
+    }
+}
+
 /// A log as retention sees it.
 #[derive(Clone, Copy, Debug)]
 pub struct RetentionView<'a> {
@@ -60,6 +76,8 @@ pub struct RetentionView<'a> {
     pub high_watermark: Offset,
     /// The first offset that is still readable.
     pub log_start: Offset,
+    /// The hold, if the log has one.
+    pub hold: Option<Hold>,
 }
 
 /// The reason why a segment is deleted.
@@ -149,7 +167,8 @@ pub fn expired(view: RetentionView<'_>, config: &LogConfig, now: Timestamp) -> E
     }
 
     if let Some(retention_bytes) = config.retention_bytes {
-        let remaining = view.without_oldest(expired.count());
+        let hold = view.hold.filter(|hold| !hold.yields_to_size);
+        let remaining = RetentionView { hold, ..view }.without_oldest(expired.count());
         expired.by_size = count_over_size(remaining, retention_bytes);
     }
 
@@ -177,7 +196,7 @@ pub(super) fn unreadable(view: RetentionView<'_>) -> Expired {
 }
 
 /// Returns the time at which the oldest segment will have outlived `retention.ms`, or `None` if
-/// that never happens.
+/// that never happens or the segment is held.
 pub fn next_expiry(view: RetentionView<'_>, config: &LogConfig) -> Option<Timestamp> {
     if !config.cleanup_policy.delete {
         return None;
@@ -185,7 +204,7 @@ pub fn next_expiry(view: RetentionView<'_>, config: &LogConfig) -> Option<Timest
     let retention_ms = config.retention_ms?;
     let oldest = view.segments.first()?;
     let is_empty_active = view.segments.len() == 1 && oldest.has_no_bytes();
-    if is_empty_active {
+    if is_empty_active || view.is_held(oldest) {
         return None;
     }
 
@@ -200,18 +219,24 @@ pub fn next_expiry(view: RetentionView<'_>, config: &LogConfig) -> Option<Timest
 }
 
 impl RetentionView<'_> {
+    /// Whether the log has a hold that covers the segment.
+    pub fn is_held(self, segment: &SegmentInfo) -> bool {
+        self.hold.is_some_and(|hold| hold.covers(segment))
+    }
+
     fn without_oldest(self, count: usize) -> Self {
         RetentionView { segments: &self.segments[count..], ..self }
     }
 
-    /// Counts the oldest segments for which `is_expired` holds, up to the high watermark. An empty
-    /// active segment is not counted, because deleting it would only create another.
+    /// Counts the oldest segments for which `is_expired` holds, up to the high watermark and the
+    /// hold. An empty active segment is not counted, because deleting it would only create another.
     fn count_deletable(self, mut is_expired: impl FnMut(&SegmentInfo) -> bool) -> usize {
         let active_index = self.segments.len().saturating_sub(1);
         for (index, segment) in self.segments.iter().enumerate() {
             let is_empty_active = index == active_index && segment.has_no_bytes();
             let is_below_high_watermark = segment.next_base <= self.high_watermark;
-            if is_empty_active || !is_below_high_watermark || !is_expired(segment) {
+            let is_kept = is_empty_active || !is_below_high_watermark || self.is_held(segment);
+            if is_kept || !is_expired(segment) {
                 return index;
             }
         }
@@ -287,7 +312,12 @@ mod tests {
     }
 
     fn all(segments: &[SegmentInfo]) -> RetentionView<'_> {
-        RetentionView { segments, high_watermark: Offset(u64::MAX), log_start: Offset(0) }
+        RetentionView {
+            segments,
+            high_watermark: Offset(u64::MAX),
+            log_start: Offset(0),
+            hold: None,
+        }
     }
 
     /// Pitfall B8: a log is expected to stay below `retention.bytes`, and keeps up to a segment
@@ -374,7 +404,12 @@ mod tests {
     #[test]
     fn an_empty_segment_goes_with_an_expired_one_behind_it() {
         let segments = &segments(&[(MIB, 1), (0, -1), (MIB, 2), (0, -1), (MIB, 500)]);
-        let view = RetentionView { segments, high_watermark: Offset(50), log_start: Offset(0) };
+        let view = RetentionView {
+            segments,
+            high_watermark: Offset(50),
+            log_start: Offset(0),
+            hold: None,
+        };
         assert_eq!(expired(view, &config(None, Some(100)), Timestamp(500)).by_time, 3);
         assert_eq!(
             next_expiry(view.without_oldest(1), &config(None, Some(100))),

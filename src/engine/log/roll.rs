@@ -35,6 +35,11 @@ impl PartitionLog {
         self.short_segment_bytes.unwrap_or(self.config.segment_bytes)
     }
 
+    /// Whether the log rolls early because its disk is short of space.
+    pub(crate) fn is_short_of_space(&self) -> bool {
+        self.short_segment_bytes.is_some()
+    }
+
     /// The number of local segments.
     pub(crate) fn segment_count(&self) -> usize {
         self.sealed.len() + 1

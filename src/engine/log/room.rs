@@ -160,6 +160,7 @@ impl PartitionLog {
         self.cache.is_write_through = old_log.cache.is_write_through;
         self.inherit_record(&old_log);
         self.inherit_mismatches(&old_log);
+        self.inherit_hold(&old_log);
         self.housekeeping
             .close_deleted(old_log.boundaries.end().segment, old_log.open_files().collect());
     }

@@ -222,6 +222,7 @@ impl PartitionLog {
         self.cache.is_write_through = old_log.cache.is_write_through;
         self.inherit_record(old_log);
         self.inherit_mismatches(old_log);
+        self.inherit_hold(old_log);
         self.set_remote_use(old_log.remote_use());
         self.drop_noted_durable_point();
 

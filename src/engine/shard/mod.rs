@@ -40,6 +40,7 @@ pub(crate) mod recovery;
 mod remote;
 mod replica;
 mod rest;
+mod retention_hold;
 mod retention_log;
 pub mod runtime;
 mod scheduling;

@@ -9,6 +9,7 @@ use futures_util::{FutureExt, StreamExt, stream};
 
 use crate::broker::authorization::audit::java_address;
 use crate::broker::coordinator_routing::GROUPS;
+use crate::broker::holds;
 use crate::broker::state::BrokerShard;
 use crate::coordinator::group::request::{Client, Identity};
 use crate::coordinator::group::{GroupError, GroupResponse, Request};
@@ -49,7 +50,14 @@ pub(super) async fn ask(
     request: Request,
 ) -> Result<GroupResponse, ErrorCode> {
     broker.served().await;
-    GROUPS.ask(broker, group, request).await
+    let may_change_offsets =
+        matches!(request, Request::Commit(_) | Request::DeleteOffsets(_) | Request::Delete(_));
+    let response = GROUPS.ask(broker, group, request).await;
+    if may_change_offsets && response.is_ok() && broker.shared.config.holds.has_group(group) {
+        // The future is boxed, because the future of every group request would contain it.
+        Box::pin(holds::catch_up(broker, group)).await;
+    }
+    response
 }
 
 /// Like [`ask`], for requests in which the group's name must not be empty.

@@ -85,6 +85,7 @@ impl BrokerShard {
         let epoch = partition.leader_epoch();
         self.keep(id, number, partition.clone());
         let topic = image.topic_by_id(id)?;
+        self.begin_hold(topic, number, &partition);
         log_loader::activate(self, topic, &partition);
         if topic.name.is_internal() {
             self.update_coordinators();

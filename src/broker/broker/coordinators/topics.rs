@@ -17,6 +17,7 @@ pub(super) struct ImageTopics {
     image: Arc<Image>,
     authorizer: Option<AuthorizerConfig>,
     shares: ShareSettings,
+    holding_groups: Vec<Arc<str>>,
 }
 
 impl ImageTopics {
@@ -25,6 +26,7 @@ impl ImageTopics {
             image: image.clone(),
             authorizer: config.authorizer.clone(),
             shares: config.coordinators.shares.clone(),
+            holding_groups: config.holds.groups(),
         }
     }
 }
@@ -61,6 +63,10 @@ impl Topics for ImageTopics {
     fn group_config(&self, group: &str, name: &str) -> Option<i32> {
         let configs = self.image.settings().configs(&ConfigResource::Group(group.to_owned()))?;
         config::group_number(name, configs.get(name)?)
+    }
+
+    fn is_holding(&self, group: &str) -> bool {
+        self.holding_groups.iter().any(|name| **name == *group)
     }
 
     fn share_config(&self, group: &str) -> ShareGroupConfig {

@@ -32,6 +32,7 @@ use crate::broker::state::commands::{ControllerCommand, Decide, ProducerIdBlock}
 use crate::broker::state::controller_calls::{
     ControllerCalls, PRODUCER_ID_WAIT_MAX, PRODUCER_IDS_LOW,
 };
+use crate::broker::state::holds::ShardHolds;
 use crate::broker::state::leadership::Leaderships;
 use crate::broker::state::openings::{Id, Openings};
 use crate::broker::state::peers::{Message, Peers};
@@ -92,6 +93,8 @@ pub struct BrokerShard {
     pub replication: Replication,
     /// The partitions that the shard leads in a cluster.
     pub(super) leaderships: Leaderships,
+    /// The shard's partitions whose records wait for consumer groups.
+    pub(crate) holds: ShardHolds,
     /// The shard's phase in the server's stop.
     pub stopping: Stopping,
     /// The image that clients see.
@@ -161,6 +164,7 @@ impl BrokerShard {
             fetch_memory: FetchMemory::new(
                 shared.config.memory.portion(MemoryUse::FetchPartitions),
             ),
+            holds: ShardHolds::new(&shared.config.holds),
             stopping: Stopping::default(),
             shard,
             config,

@@ -36,6 +36,8 @@ pub mod routing;
 
 pub mod openings;
 
+pub(crate) mod holds;
+
 pub mod replicas;
 
 pub mod leadership;

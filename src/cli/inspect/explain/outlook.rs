@@ -47,6 +47,7 @@ pub fn retention(
         segments: &infos,
         high_watermark: infos.last().map_or(first_base, |info| info.next_base),
         log_start: read_log_start(folder).unwrap_or(first_base).max(first_base),
+        hold: None,
     };
     if !config.cleanup_policy.delete {
         writeln!(

@@ -139,6 +139,9 @@ impl GroupCoordinator {
     /// Deletes the expired offsets of a classic group, and returns their tombstones.
     fn expire_classic_offsets(&mut self, id: &Arc<str>, now: Timestamp) -> Vec<Record> {
         let Some(group) = self.classic_group(id) else { return Vec::new() };
+        if self.topics.is_holding(id) {
+            return Vec::new();
+        }
         let mut expired = Vec::new();
         for (partition, committed) in self.offsets.of_group(id) {
             let Some(unused_since) = group.unused_since(committed.commit_timestamp) else {
@@ -157,6 +160,9 @@ impl GroupCoordinator {
     /// tombstones.
     fn expire_consumer_offsets(&mut self, id: &Arc<str>, now: Timestamp) -> Vec<Record> {
         let Some(group) = self.consumers.get(id) else { return Vec::new() };
+        if self.topics.is_holding(id) {
+            return Vec::new();
+        }
         let mut expired = Vec::new();
         for (partition, committed) in self.offsets.of_group(id) {
             let (topic, _) = partition;

@@ -32,6 +32,11 @@ pub trait Topics: fmt::Debug {
     /// (Kafka's `GroupConfig`). `None` means that the broker's value for all groups applies.
     fn group_config(&self, group: &str, name: &str) -> Option<i32>;
 
+    /// Whether retention waits for a group, whose offsets must therefore never expire.
+    fn is_holding(&self, _group: &str) -> bool {
+        false
+    }
+
     /// The settings of a share group.
     fn share_config(&self, _group: &str) -> ShareGroupConfig {
         ShareGroupConfig::default()

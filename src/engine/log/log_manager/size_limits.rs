@@ -4,8 +4,8 @@
 //! When space is *short* for a log with a limit, the log rolls at a quarter of that limit, and its
 //! deleted files are unlinked at once. With enough space it behaves as in Kafka.
 //!
-//! The owner of a store's log may delete most of it at any time. So the size of its sealed segments
-//! counts as a limit too.
+//! The owner of a store's log may delete most of it at any time, and a hold may release most of a
+//! log. So the size of the sealed segments of such logs counts as a limit too.
 
 use super::Logs;
 use super::entries::Entry;
@@ -83,7 +83,9 @@ impl Logs {
     /// Returns a log's [`expected_segment_bytes`], if the log exists and the free space is known.
     pub(crate) fn expected_segment_bytes(&self, number: u32) -> Option<ByteCount> {
         let Entry { log, local_limit, .. } = self.entries.get(number)?;
-        Some(expected_segment_bytes(&log.config, *local_limit, log.active.size, self.free_space?))
+        let free = self.free_space?;
+        let expected = expected_segment_bytes(&log.config, *local_limit, log.active.size, free);
+        Some(if log.hold().is_some() { expected.min(log.segment_bytes()) } else { expected })
     }
 
     /// Tells the logs the free space of their disk. Until the first call, space is never short.
@@ -120,14 +122,18 @@ impl Logs {
 impl Entry {
     /// Tells the log the size of its segments, if this free space is short for it.
     pub(super) fn follow_free_space(&mut self, free: Option<ByteCount>) {
-        if self.size.follows_size {
+        if self.follows_size() {
             self.size.sealed.update(&self.log);
         }
         self.log.short_segment_bytes = self.short_segment_bytes(free);
     }
 
+    fn follows_size(&self) -> bool {
+        self.size.follows_size || self.log.held.is_some()
+    }
+
     fn short_segment_bytes(&self, free: Option<ByteCount>) -> Option<ByteCount> {
-        let own_size = self.size.follows_size.then_some(self.size.sealed.bytes);
+        let own_size = self.follows_size().then_some(self.size.sealed.bytes);
         let limit =
             size_limit(&self.log.config, self.local_limit).into_iter().chain(own_size).min()?;
         let is_short = free?.0 / FREE_SEGMENTS_MIN < self.log.config.segment_bytes.0;

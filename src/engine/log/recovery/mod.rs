@@ -358,6 +358,7 @@ impl PartitionLog {
         self.inherit_index_trust(&old_log);
         self.inherit_txn_indexes(&old_log);
         self.inherit_mismatches(&old_log);
+        self.inherit_hold(&old_log);
         self.set_remote_use(old_log.remote_use());
         self.set_first_dirty(old_log.first_dirty());
         self.inherit_leadership(&old_log);

@@ -5,9 +5,10 @@ use super::advice;
 use super::gaps;
 use super::memory;
 use super::pending::{Due, Pending};
-use super::responses::{accepted, failed, out_of_memory, timed_out, with_log_start};
+use super::responses::{accepted, failed, lacks_room, timed_out, with_log_start};
 use crate::broker::api::transactions::VerificationGuard;
 use crate::broker::clients::sequence_gaps::Sequenced;
+use crate::broker::holds::limit;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::Location;
 use crate::format::batch::RecordBatch;
@@ -88,7 +89,11 @@ impl PartitionAppend {
             }
             let budget = &broker.shared.config.memory;
             if let Some(message) = memory::refusal(budget, &partition, batch.header()) {
-                return with_log_start(&partition, out_of_memory(index, message)).into();
+                return with_log_start(&partition, lacks_room(index, message)).into();
+            }
+            let id = (location.topic, location.partition);
+            if let Some(message) = limit::refusal(broker, id, &partition, batch.header()) {
+                return with_log_start(&partition, lacks_room(index, &message)).into();
             }
         }
 

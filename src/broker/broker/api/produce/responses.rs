@@ -55,9 +55,9 @@ pub fn with_log_start(partition: &Partition, response: PartitionResponse) -> Par
     PartitionResponse { log_start: partition.cursors().log_start.to_wire(), ..response }
 }
 
-/// The response to a batch that needs more memory than the budget allows. Producers retry after
-/// this error, and retention may make room meanwhile.
-pub fn out_of_memory(index: i32, message: &str) -> PartitionResponse {
+/// The response to a batch that the memory budget or a hold has no room for. Producers retry after
+/// this error, and retention or a commit may make room meanwhile.
+pub fn lacks_room(index: i32, message: &str) -> PartitionResponse {
     PartitionResponse {
         message: Some(message.to_owned()),
         ..PartitionResponse::refused(index, ErrorCode::KafkaStorageError)

@@ -1,0 +1,228 @@
+//! The consumer groups that retention and compaction wait for, and their record in the directory.
+//!
+//! A hold of an earlier start stays in force until an empty value ends it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::mode::Mode;
+use super::value::items;
+use super::{ConfigFault, FORWARD_GROUP, Notes, ServerConfig, TopicPatterns};
+use crate::format::names::TopicName;
+
+pub(super) const GROUPS: &str = "uringlog.retention.groups";
+pub(super) const DROP_TOPICS: &str = "uringlog.retention.drop.topics";
+const FORWARD_SERVERS: &str = "uringlog.forward.bootstrap.servers";
+const FORWARD_TOPICS: &str = "uringlog.forward.topics";
+
+/// The holds of a server.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Holds {
+    holders: Vec<Holder>,
+    drop_topics: TopicPatterns,
+    /// Whether `drop_topics` comes from an earlier start.
+    keeps_drop_topics: bool,
+}
+
+/// One group's hold on the topics of one pattern.
+#[derive(Clone, PartialEq, Eq, Debug)]
+struct Holder {
+    group: Arc<str>,
+    /// It has exactly one pattern.
+    topics: TopicPatterns,
+    /// The setting that has made the hold: [`GROUPS`] or [`FORWARD_TOPICS`].
+    setting: &'static str,
+    /// Whether only an earlier start has given the hold.
+    is_kept: bool,
+}
+
+impl Holds {
+    /// Whether no group holds any topic.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.holders.is_empty()
+    }
+
+    /// Whether a group holds any topics.
+    pub fn has_group(&self, group: &str) -> bool {
+        self.holders.iter().any(|holder| *holder.group == *group)
+    }
+
+    /// All holding groups, each once.
+    pub fn groups(&self) -> Vec<Arc<str>> {
+        distinct_groups(self.holders.iter())
+    }
+
+    /// The groups that hold a topic, each once.
+    pub fn groups_of(&self, topic: &TopicName) -> Vec<Arc<str>> {
+        distinct_groups(self.holders.iter().filter(|holder| holder.topics.matches(topic)))
+    }
+
+    /// Whether the topic's `retention.bytes` overrides its hold.
+    pub fn drops(&self, topic: &TopicName) -> bool {
+        self.drop_topics.matches(topic)
+    }
+
+    /// A sentence that names what this start has omitted, and says how to end it.
+    pub fn warning(&self) -> Option<String> {
+        let kept = self.holders.iter().filter(|holder| holder.is_kept);
+        let mut omitted: Vec<String> = kept.map(Holder::item).collect();
+        let mut remedies = Vec::new();
+        if let Some(holder) = self.holders.iter().find(|holder| holder.is_kept) {
+            remedies.push(format!("with {}: in {GROUPS} to end that group's", holder.group));
+        }
+        for (setting, switch) in [(GROUPS, GROUPS), (FORWARD_TOPICS, FORWARD_SERVERS)] {
+            if self.holders.iter().any(|holder| holder.is_kept && holder.setting == setting) {
+                remedies.push(format!("with {switch}= to end all of that setting"));
+            }
+        }
+
+        let mut sentences = Vec::new();
+        if !omitted.is_empty() {
+            omitted.dedup();
+            sentences.push(format!(
+                "Retention still waits for these holds of an earlier start, which this start \
+                 omits: {}. Give them again, or give up their unread records: start once {}.",
+                omitted.join(", "),
+                remedies.join(", or ")
+            ));
+        }
+        if self.keeps_drop_topics && !self.is_empty() {
+            sentences.push(format!(
+                "{DROP_TOPICS}={} of an earlier start still applies; an empty value ends it.",
+                self.drop_topics.texts().join(",")
+            ));
+        }
+        (!sentences.is_empty()).then(|| sentences.join(" "))
+    }
+
+    /// The values for the directory's record, by setting. Empty values are left out.
+    pub(super) fn record(&self) -> impl Iterator<Item = (String, String)> {
+        let of = |setting| self.holders.iter().filter(move |holder| holder.setting == setting);
+        let groups: Vec<String> = of(GROUPS).map(Holder::item).collect();
+        let forwarded: Vec<&str> = of(FORWARD_TOPICS).map(Holder::pattern).collect();
+        let values = [
+            (GROUPS, groups.join(",")),
+            (FORWARD_TOPICS, forwarded.join(",")),
+            (DROP_TOPICS, self.drop_topics.texts().join(",")),
+        ];
+        let given = values.into_iter().filter(|(_, value)| !value.is_empty());
+        given.map(|(name, value)| (name.to_owned(), value))
+    }
+
+    /// Adds a hold of an earlier start, unless a present one plainly includes it.
+    fn keep(&mut self, earlier: Holder) {
+        let name = TopicName::new(earlier.pattern()).ok();
+        let includes = |holder: &Holder| {
+            let matches_name = name.as_ref().is_some_and(|name| holder.topics.matches(name));
+            let has_topics = matches_name || [".*", earlier.pattern()].contains(&holder.pattern());
+            holder.group == earlier.group && has_topics
+        };
+        if !self.holders.iter().any(includes) {
+            self.holders.push(Holder { is_kept: true, ..earlier });
+        }
+    }
+}
+
+impl Holder {
+    fn new(group: &str, pattern: &str, setting: &'static str) -> Result<Holder, String> {
+        let topics = TopicPatterns::new([pattern]).map_err(|error| error.to_string())?;
+        Ok(Holder { group: group.into(), topics, setting, is_kept: false })
+    }
+
+    /// Parses an item of [`GROUPS`]. A group may have colons, and so may a pattern after a bracket.
+    fn parse(item: &str) -> Result<Holder, String> {
+        let before_brackets = item.split(['(', '[']).next().unwrap_or(item);
+        match before_brackets.rfind(':').or(item.rfind(':')) {
+            Some(colon) if colon != 0 => {
+                Holder::new(item[..colon].trim_end(), item[colon + 1..].trim_start(), GROUPS)
+            }
+            _ => Err(format!("{item:?} is not GROUP:TOPIC-PATTERN, such as archiver:sensors-.*")),
+        }
+    }
+
+    fn pattern(&self) -> &str {
+        &self.topics.texts()[0]
+    }
+
+    fn item(&self) -> String {
+        format!("{}:{}", self.group, self.pattern())
+    }
+}
+
+impl ServerConfig {
+    /// Sets [`ServerConfig::holds`] from the settings and the forwarder's topics.
+    pub(super) fn resolve_holds(&mut self, notes: &mut Notes) -> Vec<ConfigFault> {
+        let mut faults = Vec::new();
+        if self.mode == Mode::Cluster {
+            let why = "a cluster's member cannot hold records, because other replicas would \
+                       delete them; remove the setting";
+            let given = [GROUPS, DROP_TOPICS].into_iter();
+            let refused = given.filter(|name| self.non_empty(name).is_some());
+            return refused.map(|name| self.fault(name, why)).collect();
+        }
+
+        let mut holds = Holds::default();
+        for item in items(self.value(GROUPS).unwrap_or_default()) {
+            match Holder::parse(item) {
+                Ok(holder) if holder.pattern().is_empty() => notes.warnings.push(format!(
+                    "{GROUPS}: {item} names no topics, and only ends the group's earlier holds"
+                )),
+                Ok(holder) => holds.holders.push(holder),
+                Err(why) => faults.push(self.fault(GROUPS, &why)),
+            }
+        }
+        for pattern in self.forward.iter().flat_map(|forward| forward.topics.texts()) {
+            holds.holders.extend(Holder::new(FORWARD_GROUP, pattern, FORWARD_TOPICS));
+        }
+        match TopicPatterns::new(items(self.value(DROP_TOPICS).unwrap_or_default())) {
+            Ok(topics) => holds.drop_topics = topics,
+            Err(error) => faults.push(self.fault(DROP_TOPICS, &error.to_string())),
+        }
+        self.holds = holds;
+        faults
+    }
+
+    /// Adds the recorded holds that this start neither gives nor ends.
+    pub(super) fn keep_holds(&mut self, recorded: &BTreeMap<String, String>) {
+        if self.mode == Mode::Cluster {
+            return;
+        }
+        let recorded_items = |name| items(recorded.get(name).map_or("", String::as_str));
+        let is_ended = |name| self.is_given(name) && self.non_empty(name).is_none();
+
+        let mut earlier = Vec::new();
+        if !is_ended(GROUPS) {
+            earlier.extend(recorded_items(GROUPS).flat_map(Holder::parse));
+        }
+        if !is_ended(FORWARD_SERVERS) {
+            let holder = |pattern| Holder::new(FORWARD_GROUP, pattern, FORWARD_TOPICS);
+            earlier.extend(recorded_items(FORWARD_TOPICS).flat_map(holder));
+        }
+        let given = items(self.value(GROUPS).unwrap_or_default()).flat_map(Holder::parse);
+        for ending in given.filter(|holder| holder.pattern().is_empty()) {
+            earlier.retain(|holder| holder.group != ending.group);
+        }
+        for holder in earlier {
+            self.holds.keep(holder);
+        }
+
+        if !self.is_given(DROP_TOPICS)
+            && recorded.contains_key(DROP_TOPICS)
+            && let Ok(topics) = TopicPatterns::new(recorded_items(DROP_TOPICS))
+        {
+            self.holds.drop_topics = topics;
+            self.holds.keeps_drop_topics = true;
+        }
+    }
+}
+
+fn distinct_groups<'a>(holders: impl Iterator<Item = &'a Holder>) -> Vec<Arc<str>> {
+    let mut groups = Vec::new();
+    for holder in holders {
+        if !groups.contains(&holder.group) {
+            groups.push(holder.group.clone());
+        }
+    }
+    groups
+}

@@ -58,6 +58,22 @@ groups:
           summary: "Read-only partitions on {{ $labels.instance }}: {{ $value }}"
           description: Disk space or open files ran out. Writing resumes by itself when there is room.
 
+      - alert: UringlogBacklogNearLimit
+        expr: uringlog_partition_held_bytes / (uringlog_partition_held_limit_bytes > 0) > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The backlog of {{ $labels.topic }}-{{ $labels.partition }} on {{ $labels.instance }} is at {{ $value | humanizePercentage }} of retention.bytes"
+          description: At the limit, producers are refused or unread records are dropped. The status page names the holding group. Let it catch up, or raise retention.bytes.
+
+      - alert: UringlogHoldBlocksProducers
+        expr: uringlog_partition_hold_blocked == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.topic }}-{{ $labels.partition }} on {{ $labels.instance }} refuses producers"
+          description: Its backlog has reached retention.bytes. The status page names the holding group. Let it catch up, or raise retention.bytes.
+
       - alert: UringlogDiskAlmostFull
         expr: uringlog_disk_free_bytes / uringlog_disk_size_bytes < 0.1
         for: 5m

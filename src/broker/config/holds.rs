@@ -226,3 +226,74 @@ fn distinct_groups<'a>(holders: impl Iterator<Item = &'a Holder>) -> Vec<Arc<str
     }
     groups
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{ConfigError, Retention, Sources};
+
+    const FORWARD: &str = "uringlog.forward.bootstrap.servers=127.0.0.1:1";
+
+    fn load(settings: &[&str]) -> Result<ServerConfig, ConfigError> {
+        let set = settings.iter().map(|setting| (*setting).to_owned()).collect();
+        ServerConfig::load(&Sources { set, ..Sources::default() })
+    }
+
+    /// Makes these starts on one directory, and checks the last one's holds and whether it warns.
+    #[track_caller]
+    fn check(starts: &[&[&str]], expected: &[&str], warns: bool) {
+        let mut recorded = Retention::default();
+        let mut holds = Holds::default();
+        for settings in starts {
+            let mut config = load(settings).expect("they are valid");
+            config.keep_retention(&recorded);
+            recorded = config.retention();
+            holds = config.holds;
+        }
+        assert_eq!(Vec::from_iter(holds.holders.iter().map(Holder::item)), expected);
+        assert_eq!(holds.warning().is_some(), warns);
+    }
+
+    #[test]
+    fn a_group_holds_until_an_empty_value_ends_that() {
+        let both = "uringlog.retention.groups=a:x,b:y";
+        check(&[&[both], &[both]], &["a:x", "b:y"], false);
+        check(&[&[both], &[], &[]], &["a:x", "b:y"], true);
+        check(&[&[both], &["uringlog.retention.groups=b:y"]], &["b:y", "a:x"], true);
+        check(&[&[both], &["uringlog.retention.groups=a:,b:y|z"]], &["b:y|z"], false);
+        check(&[&[both], &["uringlog.retention.groups="], &[]], &[], false);
+    }
+
+    #[test]
+    fn the_forwarder_holds_until_an_empty_hub_ends_that() {
+        let all = ["uringlog-forward:.*"];
+        let narrow = [FORWARD, "uringlog.forward.topics=x"];
+        check(&[&[FORWARD], &[], &["uringlog.retention.groups="]], &all, true);
+        check(&[&[FORWARD], &narrow], &["uringlog-forward:x", all[0]], true);
+        check(&[&narrow, &[FORWARD]], &all, false);
+        check(&[&[FORWARD], &["uringlog.forward.bootstrap.servers="], &[]], &[], false);
+        let ending = [narrow[0], narrow[1], "uringlog.retention.groups=uringlog-forward:"];
+        check(&[&[FORWARD], &ending, &narrow], &["uringlog-forward:x"], false);
+    }
+
+    #[test]
+    fn omitted_drop_topics_stay_until_they_are_given() {
+        let held = "uringlog.retention.groups=a:x";
+        let dropping = [held, "uringlog.retention.drop.topics=x"];
+        check(&[&dropping, &[held], &[held]], &["a:x"], true);
+        check(&[&dropping, &[held, "uringlog.retention.drop.topics="], &[held]], &["a:x"], false);
+    }
+
+    #[test]
+    fn invalid_values_and_a_cluster_are_refused() {
+        for value in ["groups=a", "groups=:x", "groups=a:*", "drop.topics=("] {
+            assert!(load(&[&format!("uringlog.retention.{value}")]).is_err(), "{value}");
+        }
+        for name in [GROUPS, DROP_TOPICS] {
+            let member = ["process.roles=broker", "controller.quorum.voters=9@127.0.0.1:1"];
+            let refused = load(&[member[0], member[1], &format!("{name}=a:x")]);
+            let text = refused.expect_err("it is refused").to_string();
+            assert!(text.contains("cannot hold records"), "{text}");
+        }
+    }
+}

@@ -123,7 +123,10 @@ impl PartitionLog {
 
     fn count_backlog(&self, start: Offset) -> u64 {
         let place = self.known_backlog_start().and_then(|known| known.place);
-        if let Some((segment, at)) = place {
+        // The segment may since have left the disk for the bucket.
+        if let Some((segment, at)) = place
+            && self.first_base() <= segment
+        {
             return self.bytes_from(segment, at).0;
         }
         let segments = self.remote_segments().into_iter().chain(self.segments());

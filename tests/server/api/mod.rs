@@ -8,6 +8,7 @@ pub mod commits;
 mod compaction;
 mod frames;
 pub mod groups;
+mod holds;
 mod large;
 mod many_partitions;
 mod minimum_bytes;

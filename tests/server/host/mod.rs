@@ -4,7 +4,7 @@ mod cache_budget;
 mod clock_jumps;
 mod cold_reads;
 mod few_threads;
-mod freeing;
+pub mod freeing;
 mod full_disk;
 mod idle;
 mod many_connections;

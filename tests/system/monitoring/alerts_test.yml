@@ -32,6 +32,26 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'uringlog_partition_held_bytes{instance="ill"}', values: 50+1x60}
+      - {series: 'uringlog_partition_held_limit_bytes{instance="ill"}', values: 100x60}
+      - {series: 'uringlog_partition_held_bytes{instance="well"}', values: 95x3 79x56}
+      - {series: 'uringlog_partition_held_limit_bytes{instance="well"}', values: 100x60}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogBacklogNearLimit", instance="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'uringlog_partition_hold_blocked{instance="ill"}', values: 0x9 1x50}
+      - {series: 'uringlog_partition_hold_blocked{instance="well"}', values: 0 1 0x58}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogHoldBlocksProducers", instance="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
       - {series: 'uringlog_shard_up{instance="ill"}', values: 0x60}
       - {series: 'uringlog_shard_up{instance="well"}', values: 1 0 1x58}
     promql_expr_test:

@@ -68,6 +68,7 @@ class OutsideTools(unittest.TestCase):
         os.environ.update(URINGLOG_BOOTSTRAP=kafka, URINGLOG_HTTP_TOKEN=TOKEN)
         program = Path(sys.argv[1]).resolve()
         settings = ["journal.bytes=4194304", "log.initial.task.delay.ms=3600000"]
+        settings += ["uringlog.retention.groups=holder:held"]
         request = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=test -days 99 -keyout -"
         (cls.home / "tls.pem").write_text(run(*request.split()))
         settings += [f"listeners=PLAINTEXT://{kafka},SSL://127.0.0.1:0"]
@@ -77,6 +78,7 @@ class OutsideTools(unittest.TestCase):
         wait_for("the server", lambda: get(f"{cls.http}/readyz"))
         limits = ["--config=segment.bytes=1048576", "--config=retention.bytes=1500000"]
         run(program, "topic", "create", "t", "--partitions=1", *limits)
+        run(program, "topic", "create", "held", "--partitions=1", *limits)
         run(program, "produce", "t", text=("x" * 600_000 + "\n") * 5)
         run(program, "group", "reset", GROUP, "--topic=t", "--to-earliest", "--execute")
 

@@ -203,7 +203,7 @@ function stageRow(stage) {
 }
 
 function segmentLine(partition, now) {
-  const { segments, remote, deletes_next: next } = partition;
+  const { segments, remote, hold, deletes_next: next } = partition;
   if (!segments) return [note(partition.state === "unopened" ? "not opened yet" : UNKNOWN)];
   if (!partition.size_bytes && !remote?.size_bytes) return [note("empty")];
   const bars = segments.map((run) => {
@@ -221,9 +221,10 @@ function segmentLine(partition, now) {
   if (remote) words.push(`on the disk from offset ${count(remote.local_start)}`);
   if (remote?.upload_lag) words.push(uploads(remote.upload_lag));
   if (partition.compacted) words.push("compacted: the newest record of each key stays");
+  if (hold) words.push(`${bytes(hold.size_bytes)} held for the group ${visible(hold.group)}`);
   if (next) words.push(`${bytes(next.segments.size_bytes)} will be deleted ${when(next, now)}`);
   if (partition.topic === "__share_group_state") words.push("pruned: only the current state stays");
-  else if (!next && !partition.compacted) words.push("kept for ever");
+  else if (!next && !partition.compacted && !hold?.size_bytes) words.push("kept for ever");
   // A single bar always fills its line, and would look like a full disk.
   const line = bars.length > 1 ? [element("div", "line", ...bars)] : [];
   return [...line, note(words.join(" · "))];
@@ -232,6 +233,7 @@ function segmentLine(partition, now) {
 function partitionRow(partition, now) {
   const { replica, remote } = partition;
   const words = [STATES[partition.state] ?? REPLICA_STATES[replica?.state], partition.cause ?? replica?.cause];
+  if (partition.hold?.blocked) words.push("refuses producers until its hold moves");
   const failure = words.filter(Boolean).join(": ");
   const lag = replica?.lag ? [note(`${plural(replica.lag, "record")} behind its leader`)] : [];
   return row(

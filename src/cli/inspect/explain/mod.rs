@@ -3,6 +3,7 @@
 
 pub mod args;
 mod config;
+mod hold;
 mod lookup;
 mod outlook;
 mod picture;
@@ -15,6 +16,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 pub use config::of_topic as configs;
+use hold::GroupHold;
 use segments::Segment;
 
 use crate::broker::files::catalog;
@@ -133,9 +135,16 @@ pub fn run(options: &ExplainOptions, out: &mut dyn Write) -> Result<(), ExplainE
         }
     }
 
+    let group_hold = GroupHold::read(&folder, &segments);
+    if let Some(group_hold) = &group_hold {
+        writeln!(out)?;
+        group_hold.show(&segments, out)?;
+    }
+    let hold = group_hold.as_ref().map(GroupHold::hold);
+
     writeln!(out)?;
     match &catalog {
-        Ok(None) => outlook::retention(&folder, &segments, &config, options.now, out)?,
+        Ok(None) => outlook::retention(&folder, &segments, &config, hold, options.now, out)?,
         Ok(Some(stored)) => remote::describe(stored, out)?,
         Err(error) => writeln!(out, "Bucket\n  {error}")?,
     }

@@ -15,7 +15,7 @@ use crate::format::names::{CLUSTER_METADATA, PartitionDirectory};
 use crate::internals::fs;
 use crate::log::LogConfig;
 use crate::log::log_manager::expected_segment_bytes;
-use crate::log::retention::{self, RetentionView, SegmentInfo};
+use crate::log::retention::{self, Hold, RetentionView, SegmentInfo};
 use crate::units::{ByteCount, Offset, Timestamp, u64_of};
 
 /// The most expired segments that are listed individually.
@@ -29,6 +29,7 @@ pub fn retention(
     folder: &Path,
     segments: &[Segment],
     config: &LogConfig,
+    hold: Option<Hold>,
     now: i64,
     out: &mut dyn Write,
 ) -> Result<(), ExplainError> {
@@ -47,7 +48,7 @@ pub fn retention(
         segments: &infos,
         high_watermark: infos.last().map_or(first_base, |info| info.next_base),
         log_start: read_log_start(folder).unwrap_or(first_base).max(first_base),
-        hold: None,
+        hold,
     };
     if !config.cleanup_policy.delete {
         writeln!(
@@ -78,18 +79,38 @@ pub fn retention(
         )?;
     }
 
-    let Some(oldest_remaining) = segments.get(expired_count) else {
+    if expired_count == segments.len() {
         writeln!(out, "  the whole log has expired: a new, empty segment replaces the active one")?;
         return Ok(());
-    };
+    }
     if !config.cleanup_policy.delete {
         return Ok(());
     }
-    let remaining = &segments[expired_count..];
-    if oldest_remaining.first_batch.is_none() {
-        writeln!(out, "  segment {} is empty and active: it stays", oldest_remaining.base)?;
+    let hold = hold.filter(|hold| hold.covers(&infos[expired_count]));
+    show_next_expiry(folder, &segments[expired_count..], config, hold, now, out)
+}
+
+/// Shows when the oldest of the segments that have not expired is deleted. `hold` is the hold that
+/// covers that segment, if there is one.
+fn show_next_expiry(
+    folder: &Path,
+    remaining: &[Segment],
+    config: &LogConfig,
+    hold: Option<Hold>,
+    now: i64,
+    out: &mut dyn Write,
+) -> Result<(), ExplainError> {
+    let base = remaining[0].base;
+    if remaining[0].first_batch.is_none() {
+        writeln!(out, "  segment {base} is empty and active: it stays")?;
+    } else if hold.is_some() {
+        writeln!(out, "  by time: not while segment {base} is held")?;
     } else {
         show_expiry_by_time(remaining, config, now, out)?;
+    }
+    if hold.is_some_and(|hold| !hold.yields_to_size) {
+        writeln!(out, "  by size: not while segment {base} is held")?;
+        return Ok(());
     }
     show_expiry_by_size(folder, remaining, config, out)
 }

@@ -201,7 +201,7 @@ fn unread_end(partition: &Partition, reached: &Reached) -> i64 {
 }
 
 /// Reads the offsets in each partition of `__consumer_offsets`.
-fn read_group_offsets(root: &Path) -> Result<Vec<Offsets>, LogFileError> {
+pub fn read_group_offsets(root: &Path) -> Result<Vec<Offsets>, LogFileError> {
     replay(root, Kind::Groups, |offsets: &mut Offsets, header, record| {
         if !header.is_control() {
             apply_commit(offsets, header, record);

@@ -28,6 +28,8 @@ mod transactions;
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+
+pub(super) use committed::read_group_offsets;
 use std::slice;
 use std::time::Instant;
 

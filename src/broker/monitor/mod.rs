@@ -25,6 +25,8 @@ mod transactions;
 
 mod replicas;
 
+mod holds;
+
 mod census;
 
 mod shares;

@@ -40,6 +40,8 @@ pub mod routing;
 
 pub mod openings;
 
+pub(crate) mod holds;
+
 pub mod replicas;
 
 pub mod leadership;

@@ -139,11 +139,10 @@ fn without_offsets(
     for (partition, offsets) in deleted {
         let (topic, number) = partition;
         let Ok(name) = TopicName::new(topic) else { continue };
-        for group in
-            holders(broker, &name).into_iter().filter(|group| lacks_offset(group, partition))
-        {
+        let holders = broker.shared.config.holds.groups_of(&name);
+        for group in holders.into_iter().filter(|group| lacks_offset(group, partition)) {
             overtaken.push(Overtaken {
-                group: group.into(),
+                group,
                 topic: topic.clone(),
                 partition: *number,
                 offsets: offsets.end.0.saturating_sub(offsets.start.0),
@@ -152,13 +151,6 @@ fn without_offsets(
         }
     }
     overtaken
-}
-
-fn holders<'a>(broker: &'a BrokerShard, topic: &TopicName) -> Vec<&'a str> {
-    let forward = broker.shared.config.forward.as_ref();
-    Vec::from_iter(
-        forward.filter(|it| it.topics.matches(topic)).map(|_| crate::config::FORWARD_GROUP),
-    )
 }
 
 fn count(broker: &BrokerShard, overtaken: Vec<Overtaken>) {

@@ -67,7 +67,7 @@ impl<'a> ForwardReport<'a> {
                 (None, _) => "Forwarding".to_owned(),
             };
             let cause = plain(problem.cause.trim_end_matches('.'));
-            sentences.push(format!("{subject} waits: {cause}. {}", plain(&problem.remedy)));
+            sentences.push(format!("{subject} waits: {cause}; {}", plain(&problem.remedy)));
         }
         if let omitted @ 1.. = self.problems.len().saturating_sub(PROBLEMS_MAX) {
             sentences.push(format!("Further problems of forwarding: {omitted}."));

@@ -10,6 +10,7 @@ use std::time::Duration;
 use crate::broker::metadata::registration::Role;
 use crate::coordinator::group::overtaken::{self, DeletedOffsets};
 use crate::logger;
+use crate::monitor::census::{PartitionCensus, State};
 use crate::monitor::exposition::{Exposition, Labels};
 use crate::monitor::listing::{bounded, highest};
 use crate::monitor::survey::{Survey, Topics, row_of};
@@ -23,9 +24,9 @@ const PROBLEM_TIME: Duration = Duration::from_secs(86_400);
 
 /// The loss of one group in one topic.
 pub struct Loss {
-    pub group: Arc<str>,
+    group: Arc<str>,
     topic: Arc<str>,
-    pub offsets: u64,
+    offsets: u64,
     is_problem: bool,
     /// Whether all of the offsets were deleted before the server's start.
     is_earlier: bool,
@@ -50,7 +51,8 @@ pub fn losses(survey: &Survey, topics: &Topics<'_>) -> Vec<Loss> {
 
     let mut losses = Vec::new();
     for loss in counted {
-        let is_holder = survey.shared.config.forward.is_some();
+        // A group that retention waits for need not exist.
+        let is_holder = survey.shared.config.holds.has_group(&loss.group);
         if !present.contains(&*loss.group) && !is_holder {
             continue;
         }
@@ -62,8 +64,13 @@ pub fn losses(survey: &Survey, topics: &Topics<'_>) -> Vec<Loss> {
             *offsets = gap.max(*offsets);
         }
         let offsets = by_partition.values().sum();
-        let (group, topic) = (loss.group, loss.topic);
-        losses.push(Loss { group, topic, offsets, is_problem, is_earlier: false });
+        losses.push(Loss {
+            group: loss.group,
+            topic: loss.topic,
+            offsets,
+            is_problem,
+            is_earlier: false,
+        });
     }
     for ((group, topic), gaps) in gaps {
         let offsets = gaps.values().sum();
@@ -97,14 +104,18 @@ fn gaps(survey: &Survey, topics: &Topics<'_>) -> Gaps {
 }
 
 impl Tracker {
-    /// Logs the losses from before the start in one line, as soon as all of them are known. A kill
-    /// may have kept them out of the log.
+    /// After a crash, which may have kept losses out of the log, logs those from before the start
+    /// in one line, as soon as all of them are known.
     pub fn log_earlier(&mut self, survey: &Survey, losses: &[Loss]) {
-        let (opened_count, partition_count) = survey.shared.progress.counts();
-        let is_complete = survey.newest_census().is_some_and(|census| census.image.version != 0)
-            && opened_count == partition_count
+        if self.has_logged_earlier || survey.shared.log_dir().startup_state().was_clean {
+            return;
+        }
+        let is_settled = |partition: &PartitionCensus| partition.figures.state != State::Unopened;
+        let is_complete = survey.groups().next().is_some()
+            && survey.shards.iter().all(|shard| shard.is_up)
+            && survey.censuses().flat_map(|census| &census.partitions).all(is_settled)
             && survey.group_coordinators_loading() == 0;
-        if self.has_logged_earlier || !is_complete {
+        if !is_complete {
             return;
         }
         self.has_logged_earlier = true;

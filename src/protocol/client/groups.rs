@@ -311,17 +311,17 @@ impl Client {
         Ok(committed)
     }
 
-    /// The offsets that were deleted before these groups had read them, by group. The groups must
-    /// have one coordinator. Only uringlog knows such counts.
+    /// The offsets that were deleted before these groups had read them, by group. `coordinator` is
+    /// the address of their coordinator. Only uringlog knows such counts.
     ///
     /// # Errors
     /// [`ClientError`].
     pub async fn unread_counts(
         &self,
+        coordinator: &str,
         groups: &[&str],
     ) -> Result<Vec<(String, Vec<UnreadCount>)>, ClientError> {
-        let Some(first) = groups.first() else { return Ok(Vec::new()) };
-        let connection = self.try_coordinator(first).await?;
+        let connection = self.connection_to(coordinator).await?;
         let header = connection.header(OffsetFetchRequest::KEY)?;
         if header.version < 8 {
             return Ok(Vec::new());

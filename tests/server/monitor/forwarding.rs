@@ -41,6 +41,7 @@ fn check_backlog(broker: &Broker, bytes: usize) {
 fn the_backlog_has_a_size_and_an_age_also_after_a_restart() {
     let hub = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = hub.local_addr().expect("it is bound").to_string();
+    std::thread::spawn(move || hub.incoming().for_each(drop));
     let launch = launch().with(&["--forward", &address]).set("uringlog.forward.topics=t");
     let broker = launch.start();
     let mut client = broker.connect();
@@ -59,6 +60,8 @@ fn the_backlog_has_a_size_and_an_age_also_after_a_restart() {
     let bytes = batches[1].len() + batches[2].len();
     check_backlog(&broker, bytes);
 
+    wait::until("the hub is missed", || 0 < broker.gauge("forward_problems"));
+    assert!(problems(&broker, "Forwarding waits").concat().contains(&address));
     let forward = &status(&broker)["forward"];
     assert!(forward["hub"] == address.as_str() && forward["last_success_ms"].is_null());
     assert_eq!(broker.count("forward_records"), 0);

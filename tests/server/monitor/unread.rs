@@ -85,13 +85,37 @@ fn an_abandoned_group_gets_few_lines_and_a_restart_counts_nothing_again() {
     assert!(counts.len() <= 4 && counts.iter().sum::<u64>() == 2 * PASSES, "{counts:?}");
 
     let broker = launch.start();
-    let earlier = format!("before this start: {}", sentence("gone", 2 * PASSES));
-    wait::until("it is logged", || broker.count(METRIC) == 0 && broker.output().contains(&earlier));
+    wait::until("it is shown", || !problems(&broker, LOST).is_empty());
     check_shown(&broker, "gone", 2 * PASSES);
+    assert!(broker.count(METRIC) == 0 && !broker.output().contains(LOST));
     expire_two(&mut broker.connect(), 0);
     wait::until("it is counted", || broker.count(METRIC) == 2);
     check_shown(&broker, "gone", 2 * PASSES + 2);
-    assert_eq!(broker.output().matches("before this start").count(), 1);
+
+    let broker = broker.kill().start();
+    let earlier = format!("before this start: {}", sentence("gone", 2 * PASSES + 2));
+    wait::until("it is logged", || broker.count(METRIC) == 0 && broker.output().contains(&earlier));
+    assert_eq!(broker.count(METRIC), 0);
+    assert_eq!(broker.output().matches(LOST).count(), 1);
+}
+
+#[test]
+fn a_topic_that_drops_counts_for_each_holder_even_without_an_offset() {
+    let holds = eager().set("uringlog.retention.groups=absent:t,slow:t");
+    let broker = holds.set("uringlog.retention.drop.topics=t").start();
+    let mut client = broker.connect();
+    client.create("t", 1, &[("segment.bytes", "1048576"), ("retention.bytes", "1500000")]);
+    commit(&mut client, "slow", &[1]);
+    for seed in 0..6 {
+        client.accepted("t", 0, batch::large(seed, 600_000));
+    }
+    let start = wait::for_some("both groups are counted", || {
+        let start = client.list_offset("t", 0, EARLIEST).1.cast_unsigned();
+        (3 <= start && broker.count(METRIC) == 2 * start - 1).then_some(start)
+    });
+    check_shown(&broker, "slow", start - 1);
+    assert_eq!(problems(&broker, &sentence("absent", start)).len(), 1);
+    wait::until("it is logged", || broker.output().contains("Group absent has lost"));
 }
 
 #[test]

@@ -5,6 +5,7 @@ import html
 import json
 import os
 import re
+import socket
 import subprocess
 import sys
 import tempfile
@@ -73,8 +74,10 @@ class OutsideTools(unittest.TestCase):
         (cls.home / "tls.pem").write_text(run(*request.split()))
         settings += [f"listeners=PLAINTEXT://{kafka},SSL://127.0.0.1:0"]
         settings += [f"ssl.keystore.location={cls.home}/tls.pem"]
-        # Nothing listens at the hub's address.
-        settings += [f"uringlog.forward.bootstrap.servers={free_address()}"]
+        # The hub is a port that refuses connections.
+        hub = cls.enterClassContext(socket.socket())
+        hub.bind(("127.0.0.1", 0))
+        settings += [f"uringlog.forward.bootstrap.servers=127.0.0.1:{hub.getsockname()[1]}"]
         settings += ["uringlog.forward.topics=outgoing"]
         server = nodes.Uringlog(cls.home, program, {"listen": kafka, "http": cls.http}, settings)
         cls.enterClassContext(server).start()

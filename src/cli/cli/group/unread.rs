@@ -21,8 +21,10 @@ pub(super) async fn add_counts(client: &Client, groups: &mut [(GroupDescription,
         by_coordinator.entry(&group.coordinator).or_default().push(&group.id);
     }
     let mut counts = BTreeMap::new();
-    for batch in by_coordinator.values().flat_map(|names| names.chunks(BATCH_GROUPS_MAX)) {
-        counts.extend(client.unread_counts(batch).await.unwrap_or_default());
+    for (coordinator, names) in by_coordinator {
+        for batch in names.chunks(BATCH_GROUPS_MAX) {
+            counts.extend(client.unread_counts(coordinator, batch).await.unwrap_or_default());
+        }
     }
 
     for (group, rows) in groups {

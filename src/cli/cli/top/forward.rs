@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::view::{Field, bytes, coarse, count, table, text};
-use crate::cli::output::{Cell, Output, Tone, left, right};
+use crate::cli::output::{Cell, Output, Tone, left, plural, right};
 
 /// The line about the hub, if the server forwards.
 pub fn summary(status: &Value) -> Option<String> {
@@ -13,7 +13,12 @@ pub fn summary(status: &Value) -> Option<String> {
         _ => "no success since the start".to_owned(),
     };
     let backlog = bytes(&forward["backlog_bytes"]);
-    Some(format!("forwarding to {}: {last_success}, backlog {backlog}", text(&forward["hub"])))
+    let hub = text(&forward["hub"]);
+    let mut line = format!("forwarding to {hub}: {last_success}, backlog {backlog}");
+    if let Some(skipped @ 1..) = forward["skipped_records"].as_u64() {
+        line += &format!(", {} skipped", plural(skipped, "record"));
+    }
+    Some(line)
 }
 
 /// The table of the forwarded partitions.

@@ -59,8 +59,8 @@ impl Groups<'_> {
         (problems.collect(), omitted)
     }
 
-    /// Replaces the diagnosis' lag by that of the metrics, which also counts the last known figures of
-    /// an offline partition or a silent shard.
+    /// Replaces the diagnosis' lag by that of the metrics, which also counts the last known figures
+    /// of an offline partition or a silent shard. Adds the offsets that the group has lost.
     fn with_totals(&self, mut group: Value, lag: &GroupLag<'_>) -> Value {
         let complete_lag = if lag.unknown_partitions == 0 { lag.records } else { None };
         group["lag"] = json!(complete_lag);

@@ -120,6 +120,18 @@ def both_retentions_follow_the_times_of_the_records(trial):
 
 
 @full_case
+def a_group_loses_offsets_by_retention_and_not_by_eviction(trial):
+    server = TieredServer(trial, NO_DELAY).start()
+    server.create_tiered().fill(1)
+    server.cli("group", "reset", "late", "--topic=events", "--to-earliest", "--execute")
+    server.fill(12).wait_until_evicted()
+    equal(server.cli("group", "describe", "late")[0]["unread_offsets_deleted"], 0)
+    server.alter({"retention.bytes": 9 * BATCH_BYTES})
+    check_start(server, 4, 13)
+    server.wait_to_say("Group late has lost 4 unread offsets of topic events")
+
+
+@full_case
 def records_expire_while_the_store_is_away(trial):
     server = evicted(trial, NO_DELAY, attempts=1)
     server.proxy.rule = proxy.away

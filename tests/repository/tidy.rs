@@ -63,6 +63,7 @@ const BROKER_MODULES: &[&str] = &[
     "coordinators",
     "state",
     // The services on it.
+    "overtaking",
     "coordinator_routing",
     "transactions",
     "background",
@@ -70,6 +71,7 @@ const BROKER_MODULES: &[&str] = &[
     "control",
     "cluster",
     "declared_topics",
+    "holds",
     "share_state",
     "share_groups",
     "shares",

@@ -11,9 +11,11 @@ use serde_json::{Value, json};
 
 use crate::config::HostPort;
 use crate::disk::reserve::lacks_only_inodes;
+use crate::monitor::backlog::Backlog;
 use crate::monitor::census::State;
 use crate::monitor::cluster::Member;
 use crate::monitor::damage;
+use crate::monitor::forward_report::ForwardReport;
 use crate::monitor::groups::{self, Groups};
 use crate::monitor::histories::Histories;
 use crate::monitor::lag::{self, GroupLag, TopicLag};
@@ -23,7 +25,9 @@ use crate::monitor::segments::{Outlook, Run, Segments};
 use crate::monitor::survey::{Row, Survey, Topics, bytes_of};
 use crate::monitor::tiering::TieredStorage;
 use crate::monitor::window::{Rates, Window};
-use crate::monitor::{beyond_end, earlier_settings, mismatches, slow_records, stalled_shares};
+use crate::monitor::{
+    beyond_end, earlier_settings, mismatches, slow_records, stalled_shares, unread,
+};
 use crate::shard::now;
 use crate::units::Timestamp;
 
@@ -153,6 +157,7 @@ impl Query {
 pub(super) fn of(
     window: &Window,
     histories: &Histories,
+    forward: Option<&ForwardReport<'_>>,
     query: &Query,
     version: &str,
     is_ready: bool,
@@ -177,15 +182,7 @@ pub(super) fn of(
     let partitions: Value = listed.into_iter().map(partition_json).collect();
     let next_deletions = next_deletions(wanted_rows, now);
 
-    let mut internal_topics = 0;
-    let mut internal_partitions = 0;
-    for topic_rows in topics.values() {
-        if topic_rows.iter().any(|row| row.topic.name.is_internal()) {
-            internal_topics += 1;
-            internal_partitions += topic_rows.len();
-        }
-    }
-
+    let (internal_topics, internal_partitions) = count_internal(&topics);
     let stages: Value = STAGES.iter().filter_map(|stage| stage_json(window, stage)).collect();
     let tiered = TieredStorage::of(survey, &topics);
     let scheduler = survey.shared.log_dir().storage.scheduler.stats();
@@ -230,8 +227,33 @@ pub(super) fn of(
     if let Some(remote) = tiered.json(query.limit) {
         status["remote"] = remote;
     }
+    if let Some(forward) = forward {
+        add_forward(&mut status, forward, query);
+    }
     add_groups(&mut status, &Groups { lags: &lags, survey, histories, now }, query);
     status
+}
+
+/// Returns the number of internal topics, and that of their partitions.
+fn count_internal(topics: &Topics<'_>) -> (usize, usize) {
+    let mut internal_topics = 0;
+    let mut internal_partitions = 0;
+    for topic_rows in topics.values() {
+        if topic_rows.iter().any(|row| row.topic.name.is_internal()) {
+            internal_topics += 1;
+            internal_partitions += topic_rows.len();
+        }
+    }
+    (internal_topics, internal_partitions)
+}
+
+/// Adds the forwarder, and appends its problems.
+fn add_forward(status: &mut Value, forward: &ForwardReport<'_>, query: &Query) {
+    let is_wanted =
+        |backlog: &Backlog| query.matches(format_args!("{}-{}", backlog.topic, backlog.partition));
+    status["forward"] = forward.json(is_wanted, query.limit);
+    let problems = status["problems"].as_array_mut().expect("they are a list");
+    problems.extend(forward.sentences().into_iter().map(Value::from));
 }
 
 /// The traffic of all partitions together.
@@ -332,6 +354,7 @@ fn problems(
         let cause = figures.cause.as_deref().unwrap_or("see the log");
         problems.push(format!("{title}: {}-{number}{others} ({cause}).", topic.name));
     }
+    problems.extend(hold_problem(topics));
     problems.extend(damage::problems(survey, topics, now()));
     problems.extend(tiered.sentences());
     if survey.transaction_coordinators_loading() != 0 {
@@ -342,6 +365,7 @@ fn problems(
         problems.push("Some share groups' state is not loaded, and their members wait.".to_owned());
     }
     problems.extend(beyond_end::problems(&survey.beyond_end));
+    problems.extend(unread::problems(&survey.unread));
     problems.extend(mismatches::problems(survey));
     problems.extend(super::dropped_lines::problem());
     problems.extend(survey.usages.problems());
@@ -351,6 +375,16 @@ fn problems(
         problems.push("Some consumer groups are not loaded, and are missing here.".to_owned());
     }
     problems
+}
+
+/// Names the partitions that refuse producers because their backlog is at its limit.
+fn hold_problem(topics: &Topics<'_>) -> Option<String> {
+    let rows = topics.values().flatten();
+    let mut blocked =
+        rows.filter_map(|row| Some((row, row.figures.hold.as_ref()?.refusal.as_ref()?)));
+    let (Row { topic, number, .. }, refusal) = blocked.next()?;
+    let others = and_more(blocked.count());
+    Some(format!("Producers are refused in {}-{number}{others}: {refusal}.", topic.name))
 }
 
 fn disk_problem(survey: &Survey) -> Option<String> {
@@ -445,6 +479,9 @@ fn partition_json(rated: &RatedRow<'_>) -> Value {
     });
     if let Some(replica) = &figures.replica {
         row["replica"] = replica.json();
+    }
+    if let Some(hold) = &figures.hold {
+        row["hold"] = hold.json();
     }
     if let Some(tiered) = &figures.tiered {
         row["remote"] = tiered.json();

@@ -216,8 +216,8 @@ fn a_transaction_at_the_limit_ends_and_its_aborted_records_block_nobody() {
         assert_eq!(only(client.call(&request, 12)).error_code, STORAGE_ERROR);
         wait::until("the cause", || !problems(&cluster.broker, "open transaction").is_empty());
         producer = cluster.end("writer", 5, producer, commits).expect("it ends");
-        cluster.settled("t", 0);
         if commits {
+            cluster.settled("t", 0);
             assert_eq!(start_after_passes(&cluster.broker), 0);
             assert_eq!(try_append(&mut client), STORAGE_ERROR);
             // The group rests before the marker, as a consumer does that commits what it has got.

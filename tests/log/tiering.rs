@@ -6,6 +6,7 @@ use uringlog::disk::faults::FaultHook;
 use uringlog::disk::sim::{SimDisk, SimOptions};
 use uringlog::disk::{Disk, Lane, Place, Plan, PlanTag, Step};
 use uringlog::format::remote::{CatalogError, RemotePartition, RemoteSegment, SegmentId};
+use uringlog::log::retention::Hold;
 use uringlog::log::{
     Durability, LocalRetention, LogConfig, LogSpec, OpenError, RemoteUse, SegmentInfo,
 };
@@ -139,6 +140,22 @@ fn retention_counts_each_byte_once_and_crosses_the_border() {
         assert_eq!(borders(&store), expected, "{kept} segments");
     }
     assert_eq!(store.log.catalog(), None);
+}
+
+#[test]
+fn held_segments_leave_the_disk_but_not_the_bucket_and_still_count() {
+    let mut store = filled(1, Durability::Device);
+    let size = store.log.segments().last().expect("a segment").size.0;
+    let bytes = Some(ByteCount(1));
+    store.log.set_hold(Hold { offset: Offset(3), yields_to_size: false });
+    let local = LocalRetention { ms: None, bytes };
+    assert_eq!(store.log.locally_expired_end(local, START), Offset(5));
+
+    evict_before(&mut store, 5);
+    store.log.reconfigure(LogConfig { retention_bytes: bytes, ..config(Durability::Device) });
+    store.log.retain(START);
+    assert_eq!(borders(&store), [3, 5, 5]);
+    assert_eq!(store.log.held_bytes(), Some(ByteCount(3 * size)));
 }
 
 #[test]

@@ -162,8 +162,12 @@ fn sizes_beyond_31_bits_are_added_up() {
         next_base: Offset(number * 10 + 10),
     };
     let segments: Vec<SegmentInfo> = (0..4).map(segment).collect();
-    let view =
-        RetentionView { segments: &segments, high_watermark: Offset(40), log_start: Offset(0) };
+    let view = RetentionView {
+        segments: &segments,
+        high_watermark: Offset(40),
+        log_start: Offset(0),
+        hold: None,
+    };
     for (kept, gone) in [(4, 0), (3, 1), (2, 2)] {
         let limit = Some(ByteCount(kept * ((1 << 31) - 1)));
         let config = LogConfig { retention_bytes: limit, ..Folder::new().config };

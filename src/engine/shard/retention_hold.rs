@@ -41,8 +41,8 @@ impl Partition {
     }
 
     /// Takes markers and aborted records from the front of a full backlog, and returns whether
-    /// there were any. Many consumers commit only after they have got a record, so their group would
-    /// wait for a producer that waits for the group.
+    /// there were any. Many consumers commit only after they have got a record, so their group
+    /// would wait for a producer that waits for the group.
     async fn skip_undeliverable(&self) -> bool {
         let Some(start) = self.cell.log().known_backlog_start() else { return false };
         let is_readable = start.offset < self.last_stable();

@@ -66,23 +66,24 @@ impl Holds {
     /// A sentence that names what this start has omitted, and says how to end it.
     pub fn warning(&self) -> Option<String> {
         let kept = self.holders.iter().filter(|holder| holder.is_kept);
-        let mut omitted: Vec<String> = kept.map(Holder::item).collect();
+        let omitted: Vec<String> = kept.map(Holder::item).collect();
         let mut remedies = Vec::new();
         if let Some(holder) = self.holders.iter().find(|holder| holder.is_kept) {
-            remedies.push(format!("with {}: in {GROUPS} to end that group's", holder.group));
+            let group = &holder.group;
+            remedies.push(format!("with the item `{group}:` in {GROUPS}, for that group alone"));
         }
         for (setting, switch) in [(GROUPS, GROUPS), (FORWARD_TOPICS, FORWARD_SERVERS)] {
             if self.holders.iter().any(|holder| holder.is_kept && holder.setting == setting) {
-                remedies.push(format!("with {switch}= to end all of that setting"));
+                remedies.push(format!("with an empty {switch}"));
             }
         }
 
         let mut sentences = Vec::new();
         if !omitted.is_empty() {
-            omitted.dedup();
             sentences.push(format!(
                 "Retention still waits for these holds of an earlier start, which this start \
-                 omits: {}. Give them again, or give up their unread records: start once {}.",
+                 omits: {}. Give them again. To end them and give up their unread records, start \
+                 once {}.",
                 omitted.join(", "),
                 remedies.join(", or ")
             ));

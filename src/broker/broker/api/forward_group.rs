@@ -27,7 +27,7 @@ pub(super) const RESERVED: &str =
 
 /// Whether retention waits for the forwarder's group.
 fn is_hold_in_force(broker: &BrokerShard) -> bool {
-    broker.shared.config.forward.is_some()
+    broker.shared.config.holds.has_group(FORWARD_GROUP)
 }
 
 /// Whether `group` is the forwarder's, and the caller is somebody else.

@@ -89,7 +89,7 @@ impl Attempt {
     }
 
     fn lasting_trouble(&self) -> Option<&Trouble> {
-        self.trouble.as_ref().filter(|_| self.is_wanted && self.retry.is_lasting())
+        if self.is_wanted && self.retry.is_lasting() { self.trouble.as_ref() } else { None }
     }
 }
 
@@ -155,7 +155,7 @@ impl Hub {
         let broker = self.brokers.entry(address.clone()).or_default();
         broker.link.take_if(|link| link.is_closed());
         broker.connect.is_wanted |= broker.link.is_none();
-        broker.link.clone().filter(|_| broker.throttled_until_ms <= now_ms)
+        if now_ms < broker.throttled_until_ms { None } else { broker.link.clone() }
     }
 
     /// Makes the partition wait for a lookup, because its leader may have moved.

@@ -54,8 +54,8 @@ impl Link {
         let link = Link::connect(address, config).await.map_err(|error| Trouble::at_hub(&error))?;
         if link.cluster_id == one_word(own_cluster_id) {
             let cause = format!("{address} is this server, or a copy of its data directory");
-            let remedy = "name another cluster in uringlog.forward.bootstrap.servers, or correct the \
-                          address that the hub advertises";
+            let remedy = "name another cluster in uringlog.forward.bootstrap.servers, or correct \
+                          the address that the hub advertises";
             return Err(Trouble::new(cause, remedy));
         }
         Ok(link)

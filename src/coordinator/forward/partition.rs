@@ -102,9 +102,9 @@ pub enum Outcome {
     Replanned,
     /// The batch is refused and will be divided, but an earlier attempt may have been stored.
     DividedInDoubt,
-    /// The same records will be sent under a new producer id, and may arrive twice.
+    /// The batch's records will be sent under a new producer id, and may arrive twice.
     Renumbered,
-    /// The same batch will be sent again after a pause.
+    /// The batch will be sent again after a pause.
     Retried,
     /// The record at this offset is refused, and stops the partition.
     Refused(i64),

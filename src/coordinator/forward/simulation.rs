@@ -117,7 +117,7 @@ impl World {
             return gateway.step(&mut self.hub, share_bytes, (takes_effect, fails), self.now_ms);
         };
         let answer = takes_effect.then(|| self.hub.produce(&request));
-        gateway.answer(answer.filter(|_| !fails), self.now_ms);
+        gateway.answer(if fails { None } else { answer }, self.now_ms);
         if !takes_effect {
             self.late.push(request);
         }

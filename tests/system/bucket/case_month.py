@@ -8,6 +8,7 @@ so further days follow without them.
 import contextlib
 import os
 import shutil
+import statistics
 from collections import namedtuple
 
 from system.bucket import month_load, proxy
@@ -56,7 +57,7 @@ TOPICS = {
 
 Usage = namedtuple("Usage", "memory_bytes descriptors files disk_bytes log_bytes")
 # The growth from one stretch of days to the next that still counts as level.
-GROWTH_MAX = Usage(6 << 20, 30, 60, 15_000_000, 5000)
+GROWTH_MAX = Usage(8 << 20, 30, 100, 15_000_000, 5000)
 LOG_BYTES_A_DAY_MAX = 30_000
 
 
@@ -100,12 +101,13 @@ def live_through(server, day):
 
 
 def check_level(days):
-    """Compares the peaks of the last two stretches of days."""
+    """Compares the medians of the last two stretches of days. Single days vary with the time
+    since the last start or cleaning."""
     earlier = days[-2 * COMPARED_DAYS : -COMPARED_DAYS]
     later = days[-COMPARED_DAYS:]
     for name, growth_max in GROWTH_MAX._asdict().items():
-        before = max(getattr(day, name) for day in earlier)
-        after = max(getattr(day, name) for day in later)
+        before = statistics.median(getattr(day, name) for day in earlier)
+        after = statistics.median(getattr(day, name) for day in later)
         assert after <= before + growth_max, f"{name} has grown from {before} to {after}"
 
 

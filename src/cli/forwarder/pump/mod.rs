@@ -191,15 +191,16 @@ impl Pump {
 
     /// A trouble with a whole side hides those that follow from it.
     fn problems(&self) -> Vec<ForwardProblem> {
-        let local = self.local_trouble.as_ref().filter(|_| self.local_retry.is_lasting());
+        let local = if self.local_retry.is_lasting() { self.local_trouble.as_ref() } else { None };
         if let Some(trouble) = local.or(self.hub.trouble()) {
             return vec![problem(None, None, trouble)];
         }
         let of_hub =
             self.hub.lesser_troubles().map(|(topic, trouble)| problem(topic, None, trouble));
         let of_partitions = self.sources.iter().filter_map(|(at, source)| {
-            let trouble = source.trouble.as_ref().filter(|_| source.state.retry().is_lasting())?;
-            Some(problem(Some(&at.topic), Some(at.partition), trouble))
+            let trouble = source.trouble.as_ref()?;
+            let is_lasting = source.state.retry().is_lasting();
+            is_lasting.then(|| problem(Some(&at.topic), Some(at.partition), trouble))
         });
         of_hub.chain(of_partitions).collect()
     }

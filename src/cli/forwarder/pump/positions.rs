@@ -54,7 +54,7 @@ impl Pump {
         Ok(())
     }
 
-    /// Looks for new records. A partition that does not answer is offline, which the server reports.
+    /// Looks for new records. A partition with an error is offline, which the server reports.
     pub(super) async fn poll(&mut self, local: &Local) -> Result<(), ClientError> {
         let partitions: Vec<TopicPartition> = self.sources.keys().cloned().collect();
         if partitions.is_empty() {

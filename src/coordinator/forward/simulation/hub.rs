@@ -77,9 +77,8 @@ impl Hub {
             return Answer::TooLarge;
         }
         if let Some(index) = records.iter().position(|record| record.is_invalid) {
-            return Answer::Invalid {
-                index: i32::try_from(index).ok().filter(|_| self.names_records),
-            };
+            let index = if self.names_records { i32::try_from(index).ok() } else { None };
+            return Answer::Invalid { index };
         }
 
         if *producer != Producer::NONE {

@@ -1,0 +1,1 @@
+"""A gateway that forwards to a hub."""

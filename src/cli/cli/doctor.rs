@@ -4,6 +4,7 @@
 //! and [`RingFindings`] describes the result. The report and the verdict are computed from both.
 
 mod findings;
+mod hub;
 mod remote;
 mod verdict;
 
@@ -15,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use crate::bucket::Location;
 use crate::cli::args::serve::sources_of_environment;
-use crate::config::{ConfigError, ServerConfig, Sources};
+use crate::config::{ConfigError, ServerConfig};
 use crate::ring::probe::{Punting, probe, punting};
 use crate::ring::{Writes, limits};
 use crate::server::cores::{cpus, default_shards};
@@ -32,7 +33,7 @@ pub use remote::Remote;
 
 /// Exit status when the uring engine can run.
 pub const EXIT_RING: u8 = 0;
-/// Exit status when the bucket of `--remote` is not usable.
+/// Exit status when the bucket of `--remote` or the hub of `--forward` is not usable.
 pub const EXIT_BUCKET: u8 = 1;
 /// Exit status when no server could store data in the directory.
 pub const EXIT_DIRECTORY: u8 = 1;
@@ -123,21 +124,28 @@ impl AutoEngine {
     }
 }
 
-/// The settings of a server in this environment, with this file if one is named.
+/// The settings of a server in this environment, with this file and this hub if they are named.
 ///
 /// # Errors
-/// A file is named, and a server would refuse the settings.
-pub fn settings(file: Option<&Path>) -> Result<ServerConfig, ConfigError> {
-    let sources = sources_of_environment();
-    let mut config = match file {
-        Some(file) => ServerConfig::load(&Sources { file: Some(file.to_owned()), ..sources })?,
-        None => ServerConfig::review(&sources).config,
+/// A file or a hub is named, and a server would refuse the settings.
+pub fn settings(file: Option<&Path>, hub: Option<&str>) -> Result<ServerConfig, ConfigError> {
+    let mut sources = sources_of_environment();
+    if let Some(file) = file {
+        sources.file = Some(file.to_owned());
+    }
+    if let Some(hub) = hub {
+        sources.flags.push(("--forward", hub.to_owned()));
+    }
+    let mut config = if file.is_some() || hub.is_some() {
+        ServerConfig::load(&sources)?
+    } else {
+        ServerConfig::review(&sources).config
     };
     memory::fit(&mut config);
     Ok(config)
 }
 
-/// Examines host, directory and bucket, writes the report, and returns the exit status.
+/// Examines host, directory, bucket and hub, writes the report, and returns the exit status.
 ///
 /// # Errors
 /// When the report can't be written.
@@ -152,6 +160,8 @@ pub fn run(
     let writes = punting(&storage.directory).map_err(|error| error.to_string());
     let findings = RingFindings::of(&probe(), writes);
     let remote = bucket.map(|location| remote::examine(config, location)).unwrap_or_default();
+    let hub = config.forward.as_ref().map(|forward| hub::examine(forward, directory));
+    let remote = remote.and(hub.unwrap_or_default());
     out.write_all(report(&examine_host(config), &storage, &findings, &remote).as_bytes())?;
     if verdict::obstacle(&storage).is_some() {
         return Ok(EXIT_DIRECTORY);

@@ -131,6 +131,18 @@ def a_connection_that_stays_silent_is_replaced(trial):
 
 
 @case
+def a_record_that_unpacks_to_13_mb_passes_a_budget_of_128_mib(trial):
+    hub = trial.hub()
+    gateway = trial.gateway(hub.relay.address, "uringlog.memory.bytes.max=128MiB").start()
+    topic = trial.topic(hub)
+    gateway.create(topic, configs={"max.message.bytes": 14_000_000})
+    writer = trial.writer(gateway, topic)
+    writer.write(1, "zstd", value=trial.random.randbytes(1000) * 13_000)
+    writer.write(10)
+    assert_forwarded(writer, hub)
+
+
+@case
 def records_keep_the_time_of_their_append_to_the_gateway(trial):
     hub, gateway, writer = trial.route()
     gateway.configure(writer.topic, "message.timestamp.type", "LogAppendTime")

@@ -93,3 +93,27 @@ def alarms_pass_a_backlog_at_64_kbit(trial):
     hub.relay.reconnect()
     assert_forwarded(alarms, hub)
     assert_forwarded(bulk, hub)
+
+
+@full_case
+def a_backlog_moves_while_trickling_partitions_fill_64_kbit(trial):
+    count = 300
+    hub, gateway, bulk = slow_route(trial)
+    sensors = trial.writer(gateway, trial.topic(hub, gateway, partitions=count))
+
+    def trickle_until(condition, what):
+        def is_met_after_a_round():
+            sensors.send([sensors.record(partition=partition) for partition in range(count)])
+            return condition()
+
+        lib.wait_until(is_met_after_a_round, what, 3 * lib.DEADLINE_S, pause=1)
+
+    trickle_until(lambda: all(gateway.positions(sensors.topic)), "a batch of each partition")
+    bulk.send([bulk.record(value=trial.random.randbytes(1000)) for _ in range(3000)], "zstd")
+    # A partition counts as one with a backlog only after its first batch.
+    for _ in range(3):
+        before = hub.ends(bulk.topic)
+        trickle_until(lambda before=before: hub.ends(bulk.topic) > before, "the backlog to move")
+    hub.relay.reconnect()
+    assert_forwarded(sensors, hub)
+    assert_forwarded(bulk, hub)

@@ -3,9 +3,10 @@
 import re
 import shlex
 
+from system.forwarding.brokers import GROUP
 from system.forwarding.records import now_ms
 from system.forwarding.trial import assert_forwarded, assert_same
-from system.support import lib
+from system.support import lib, raw, record_batch
 from system.support.cases import case, equal, full_case
 
 STRICT = {
@@ -67,6 +68,27 @@ def a_refused_record_stops_its_partition_until_the_printed_reset_skips_it(trial)
         gateway.run(*shlex.split(command))
     assert_forwarded(writer, hub)
     gateway.wait_for_metric("forward_problems", 0)
+
+
+@case
+def a_reset_amid_the_commits_of_a_drain_is_never_overwritten(trial):
+    _, gateway, writer = trial.route(max_request_size=1000)
+    topic = writer.topic
+    for _ in range(trial.sized(20, 200)):
+        values = (trial.random.randbytes(100) for _ in range(500))
+        records = [record_batch.Record(now_ms(), None, value) for value in values]
+        batch = record_batch.encode(records, (-1, -1, -1), False)
+        [first] = raw.insist(gateway.address, raw.produce, topic, 0, batch)
+        lib.wait_until(lambda first=first: gateway.positions(topic) > [first], "a commit", pause=0)
+        target = first + len(records) - 5
+        raw.insist(gateway.address, raw.commit, GROUP, topic, target)
+
+        def is_drained(target=target):
+            [position] = gateway.positions(topic)
+            assert position >= target, f"the reset to {target} is overwritten with {position}"
+            return position > target
+
+        lib.wait_until(is_drained, "the records after the reset", pause=0.002)
 
 
 @case

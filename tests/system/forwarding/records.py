@@ -10,7 +10,7 @@ from system.support import lib
 SETTINGS = {
     "enable.idempotence": True,
     "linger.ms": 1000,
-    "message.max.bytes": 2_000_000,
+    "message.max.bytes": 20_000_000,
     "reconnect.backoff.ms": 10,
     "reconnect.backoff.max.ms": 50,
     "retry.backoff.ms": 10,

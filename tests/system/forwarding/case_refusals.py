@@ -70,11 +70,11 @@ def a_refused_record_stops_its_partition_until_the_printed_reset_skips_it(trial)
     gateway.wait_for_metric("forward_problems", 0)
 
 
-@case
+@full_case
 def a_reset_amid_the_commits_of_a_drain_is_never_overwritten(trial):
     _, gateway, writer = trial.route(max_request_size=1000)
     topic = writer.topic
-    for _ in range(trial.sized(20, 200)):
+    for _ in range(400):
         values = (trial.random.randbytes(100) for _ in range(500))
         records = [record_batch.Record(now_ms(), None, value) for value in values]
         batch = record_batch.encode(records, (-1, -1, -1), False)

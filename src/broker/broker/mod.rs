@@ -27,6 +27,8 @@ pub mod state;
 
 // 3. The services on that state.
 
+pub mod overtaking;
+
 pub mod coordinator_routing;
 
 pub mod transactions;
@@ -40,6 +42,8 @@ pub mod control;
 pub mod cluster;
 
 pub mod declared_topics;
+
+pub(crate) mod holds;
 
 pub mod share_state;
 

@@ -6,9 +6,12 @@
 //! nobody asks (`unattended`).
 //!
 //! Each survey logs the `limits` that have come near, and the committed offsets that are newly
-//! found `beyond_end` of their log. It also continues the `histories` of groups, from which
-//! `diagnosis` tells why a group lags. Share groups enter a survey through `shares`, and the
-//! leaders of their partitions add `slow_records` and `stalled_shares`.
+//! found `beyond_end` of their log. It lists the `unread` offsets that were deleted, and continues
+//! the `histories` of groups, from which `diagnosis` tells why a group lags. Share groups enter a
+//! survey through `shares`, and the leaders of their partitions add `slow_records` and
+//! `stalled_shares`.
+//!
+//! The `forward_report` joins what the forwarder says of its `forwarding` with its `backlog`.
 //!
 //! In a `cluster`, only this broker's `replicas` count as partitions. The `overview` has the
 //! `placement` of all partitions, and `remote` asks other brokers. The `verdict` judges those
@@ -21,6 +24,8 @@ mod segments;
 mod transactions;
 
 mod replicas;
+
+mod holds;
 
 mod census;
 
@@ -60,6 +65,8 @@ pub mod dropped_lines;
 
 mod beyond_end;
 
+mod unread;
+
 mod mismatches;
 
 mod earlier_settings;
@@ -88,6 +95,12 @@ mod window;
 
 pub mod groups;
 
+pub mod forwarding;
+
+mod backlog;
+
+mod forward_report;
+
 pub mod status;
 
 pub mod lock;
@@ -95,8 +108,6 @@ pub mod lock;
 mod logins;
 
 pub mod rest;
-
-pub mod forwarding;
 
 mod connections;
 

@@ -5,6 +5,7 @@ import html
 import json
 import os
 import re
+import socket
 import subprocess
 import sys
 import tempfile
@@ -68,15 +69,22 @@ class OutsideTools(unittest.TestCase):
         os.environ.update(URINGLOG_BOOTSTRAP=kafka, URINGLOG_HTTP_TOKEN=TOKEN)
         program = Path(sys.argv[1]).resolve()
         settings = ["journal.bytes=4194304", "log.initial.task.delay.ms=3600000"]
+        settings += ["uringlog.retention.groups=holder:held"]
         request = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=test -days 99 -keyout -"
         (cls.home / "tls.pem").write_text(run(*request.split()))
         settings += [f"listeners=PLAINTEXT://{kafka},SSL://127.0.0.1:0"]
         settings += [f"ssl.keystore.location={cls.home}/tls.pem"]
+        # The hub is a port that refuses connections.
+        hub = cls.enterClassContext(socket.socket())
+        hub.bind(("127.0.0.1", 0))
+        settings += [f"uringlog.forward.bootstrap.servers=127.0.0.1:{hub.getsockname()[1]}"]
+        settings += ["uringlog.forward.topics=outgoing"]
         server = nodes.Uringlog(cls.home, program, {"listen": kafka, "http": cls.http}, settings)
         cls.enterClassContext(server).start()
         wait_for("the server", lambda: get(f"{cls.http}/readyz"))
         limits = ["--config=segment.bytes=1048576", "--config=retention.bytes=1500000"]
         run(program, "topic", "create", "t", "--partitions=1", *limits)
+        run(program, "topic", "create", "held", "--partitions=1", *limits)
         run(program, "produce", "t", text=("x" * 600_000 + "\n") * 5)
         run(program, "group", "reset", GROUP, "--topic=t", "--to-earliest", "--execute")
 

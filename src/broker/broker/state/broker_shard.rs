@@ -32,6 +32,8 @@ use crate::broker::state::commands::{ControllerCommand, Decide, ProducerIdBlock}
 use crate::broker::state::controller_calls::{
     ControllerCalls, PRODUCER_ID_WAIT_MAX, PRODUCER_IDS_LOW,
 };
+use crate::broker::state::deletions::Deletions;
+use crate::broker::state::holds::ShardHolds;
 use crate::broker::state::leadership::Leaderships;
 use crate::broker::state::openings::{Id, Openings};
 use crate::broker::state::peers::{Message, Peers};
@@ -92,6 +94,8 @@ pub struct BrokerShard {
     pub replication: Replication,
     /// The partitions that the shard leads in a cluster.
     pub(super) leaderships: Leaderships,
+    /// The shard's partitions whose records wait for consumer groups.
+    pub(crate) holds: ShardHolds,
     /// The shard's phase in the server's stop.
     pub stopping: Stopping,
     /// The image that clients see.
@@ -126,6 +130,8 @@ pub struct BrokerShard {
     pub(crate) fetch_memory: FetchMemory,
     /// Has one permit, so that large requests are decoded one at a time.
     pub(crate) large_requests: Semaphore,
+    /// The advances of log starts that have yet to be compared with the offsets of groups.
+    pub(crate) deletions: Deletions,
     /// Partitions that have yet to be opened.
     pub(crate) openings: Openings,
     /// The replicas that are closed or failed. Only a cluster's member has any.
@@ -161,6 +167,7 @@ impl BrokerShard {
             fetch_memory: FetchMemory::new(
                 shared.config.memory.portion(MemoryUse::FetchPartitions),
             ),
+            holds: ShardHolds::new(&shared.config.holds),
             stopping: Stopping::default(),
             shard,
             config,
@@ -182,6 +189,7 @@ impl BrokerShard {
             sequence_gaps: RefCell::default(),
             spare: RefCell::default(),
             large_requests: Semaphore::new(1),
+            deletions: Deletions::default(),
             openings: Openings::new(),
             replicas: Replicas::default(),
             unopened: RefCell::default(),

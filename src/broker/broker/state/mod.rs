@@ -16,6 +16,10 @@ pub mod outage;
 
 pub mod replication;
 
+pub mod unread;
+
+mod deletions;
+
 mod shared;
 
 pub mod share_partitions;
@@ -35,6 +39,8 @@ pub mod peers;
 pub mod routing;
 
 pub mod openings;
+
+pub(crate) mod holds;
 
 pub mod replicas;
 

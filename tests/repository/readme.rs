@@ -41,6 +41,7 @@ const FOREIGN: &[&str] = &[
     "git",
     "xz",
     "apt",
+    "rustup",
     "systemctl",
     "install",
     "docker",
@@ -173,6 +174,9 @@ fn check_command(words: &[String]) -> Result<(), String> {
         let is_crate = top().join(path).join("Cargo.toml").exists();
         return is_crate.then_some(()).ok_or(format!("{path} is no crate"));
     }
+    if let Some(triple) = words.join(" ").strip_prefix("cargo build --locked --release --target ") {
+        return check_target(triple);
+    }
     if program == "PYTHONPATH=tests"
         && let [_python, _flag, module, ..] = rest
     {
@@ -199,6 +203,12 @@ fn check_member(name: &str, command: &str) -> Result<(), String> {
     let variant = format!("\n    {}{rest}", first.to_uppercase());
     let is_known = [",", "("].iter().any(|end| source.contains(&format!("{variant}{end}")));
     is_known.then_some(()).ok_or(format!("{name} has no command {command}"))
+}
+
+fn check_target(triple: &str) -> Result<(), String> {
+    let script = read("tests/system/kernels/cross-build");
+    let is_tested = script.contains(&format!("\ntriple={triple}\n"));
+    is_tested.then_some(()).ok_or(format!("no test builds for {triple}"))
 }
 
 fn check_script(script: &Path) -> Result<(), String> {

@@ -2,7 +2,7 @@
 
 import time
 
-from system.forwarding.trial import assert_forwarded
+from system.forwarding.trial import assert_forwarded, assert_same
 from system.support import lib
 from system.support.cases import case, equal, full_case
 
@@ -90,6 +90,17 @@ def kills_and_cut_links_lose_and_repeat_nothing(trial):
 @full_case
 def the_same_holds_with_the_default_linger(trial):
     History(trial, linger_ms=1000).play(2)
+
+
+@case
+def without_idempotence_a_lost_response_repeats_its_batch(trial):
+    hub, gateway, writer = trial.route(enable_idempotence="false")
+    writer.write(5)
+    gateway.drain(writer.topic)
+    hub.relay.lose_response(lambda: writer.write(1, "single"))
+    hub.relay.reconnect()
+    gateway.drain(writer.topic)
+    assert_same(hub.read(writer.topic), [*writer.committed, writer.committed[-1]])
 
 
 @case

@@ -1,4 +1,4 @@
-"""A gateway's month, with 128 MiB and a disk of 300 MB. A day lasts about ten seconds.
+"""A gateway's month, with 128 MiB and a disk of 300 MB. A day lasts ten seconds or more.
 
 Each day has short-lived clients, slow links and an outage of the bucket, in which the server is
 stopped or killed. Every fifth outage fills the disk. Restarts would hide what leaks in the process,
@@ -9,6 +9,7 @@ import contextlib
 import os
 import shutil
 import statistics
+import time
 from collections import namedtuple
 
 from system.bucket import month_load, proxy
@@ -46,6 +47,7 @@ SETTINGS = (
 )
 TOPICS = {
     "alarms": ("retention.bytes=5MB",),
+    "settings": (),
     "events": ("retention.bytes=20MB",),
     "archive": (
         "remote.storage.enable=true",
@@ -82,6 +84,7 @@ def local_bytes(server):
 
 def live_through(server, day):
     """Returns what the server uses in the evening."""
+    midnight = time.monotonic() + DAY_MS / 1000
     log_start = server.log.stat().st_size
     server.proxy.rule = proxy.away
     month_load.visit(server, day)
@@ -97,6 +100,8 @@ def live_through(server, day):
     server.proxy.rule = proxy.forward
     server.wait_until(lambda: not month_load.archive(server, 1), "writes to resume")
     server.wait_until(lambda: local_bytes(server) < 40_000_000, "the backlog to leave the disk")
+    # Rolls and expiries follow the clock, so shorter days would postpone the steady state.
+    time.sleep(max(0, midnight - time.monotonic()))
     return usage(server, log_start)
 
 

@@ -60,18 +60,19 @@ def short_lived_transactions(server, day):
 def short_lived_groups(server, day):
     for number in range(GROUPS):
         with closing(raw.Connection(server.address)) as connection:
-            join_and_commit(connection, f"reader-{day}-{number}")
+            # Retention overtakes one group of each day, which the log has to name.
+            join_and_commit(connection, f"reader-{day}-{number}", "settings" if number else "alarms")
 
 
-def join_and_commit(connection, group):
+def join_and_commit(connection, group, topic):
     def join():
         joined = raw.join(connection, group, session=1000)
         return joined.error == 0 and joined
 
     lib.wait_until(lambda: raw.coordinator(connection, group), "a coordinator")
-    until_accepted(connection, raw.commit, group, "alarms", 1)
+    until_accepted(connection, raw.commit, group, topic, 0)
     joined = lib.wait_until(join, f"{group} to be joined")
-    raw.sync(connection, group, joined, [(joined.member, b"alarms")])
+    raw.sync(connection, group, joined, [(joined.member, topic.encode())])
 
 
 class SlowSocket:

@@ -22,6 +22,8 @@ pub struct Holds {
     drop_topics: TopicPatterns,
     /// Whether `drop_topics` comes from an earlier start.
     keeps_drop_topics: bool,
+    /// The holds of an earlier start that this one has ended.
+    ended: Vec<String>,
 }
 
 /// One group's hold on the topics of one pattern.
@@ -97,6 +99,15 @@ impl Holds {
         (!sentences.is_empty()).then(|| sentences.join(" "))
     }
 
+    /// A sentence that names the holds which this start has ended. An unset variable in a script
+    /// ends them too.
+    pub fn ending(&self) -> Option<String> {
+        let ended = self.ended.join(", ");
+        let sentence =
+            format!("These holds have ended, and their unread records can expire: {ended}.");
+        (!ended.is_empty()).then_some(sentence)
+    }
+
     /// The values for the directory's record, by setting. Empty values are left out.
     pub(super) fn record(&self) -> impl Iterator<Item = (String, String)> {
         let of = |setting| self.holders.iter().filter(move |holder| holder.setting == setting);
@@ -142,6 +153,23 @@ impl Holder {
         }
     }
 
+    /// A warning about a hold that is valid, but probably holds other topics than were meant.
+    fn doubt(&self) -> Option<String> {
+        let setting = self.setting;
+        let pattern = self.pattern();
+        if self.group.contains([':', ';', '"', '\'']) {
+            let group = &self.group;
+            return Some(format!(
+                "{setting}: the group is named {group:?}; separate items by commas"
+            ));
+        }
+        let mut stars = pattern.match_indices('*');
+        let is_glob = stars.any(|(at, _)| is_single_character(&pattern[..at]));
+        is_glob.then(|| {
+            format!("{setting}: {pattern} is a regular expression; for any characters, write .*")
+        })
+    }
+
     fn pattern(&self) -> &str {
         &self.topics.texts()[0]
     }
@@ -149,6 +177,13 @@ impl Holder {
     fn item(&self) -> String {
         format!("{}:{}", self.group, self.pattern())
     }
+}
+
+/// Whether a `*` after this text repeats one literal character, as in the shell's `sensors-*`.
+fn is_single_character(before: &str) -> bool {
+    let is_class = before.ends_with(['.', ']', ')']);
+    let is_escaped = before.chars().rev().nth(1) == Some('\\');
+    !is_class && !is_escaped
 }
 
 impl ServerConfig {
@@ -180,6 +215,7 @@ impl ServerConfig {
             Ok(topics) => holds.drop_topics = topics,
             Err(error) => faults.push(self.fault(DROP_TOPICS, &error.to_string())),
         }
+        notes.warnings.extend(holds.holders.iter().filter_map(Holder::doubt));
         self.holds = holds;
         faults
     }
@@ -192,19 +228,17 @@ impl ServerConfig {
         let recorded_items = |name| items(recorded.get(name).map_or("", String::as_str));
         let is_ended = |name| self.is_given(name) && self.non_empty(name).is_none();
 
-        let mut earlier = Vec::new();
-        if !is_ended(GROUPS) {
-            earlier.extend(recorded_items(GROUPS).flat_map(Holder::parse));
-        }
-        if !is_ended(FORWARD_SERVERS) {
-            let holder = |pattern| Holder::new(FORWARD_GROUP, pattern, FORWARD_TOPICS);
-            earlier.extend(recorded_items(FORWARD_TOPICS).flat_map(holder));
-        }
+        let forwarder = |pattern| Holder::new(FORWARD_GROUP, pattern, FORWARD_TOPICS);
+        let forwarded = recorded_items(FORWARD_TOPICS).flat_map(forwarder);
+        let earlier = recorded_items(GROUPS).flat_map(Holder::parse).chain(forwarded);
         let given = items(self.value(GROUPS).unwrap_or_default()).flat_map(Holder::parse);
-        for ending in given.filter(|holder| holder.pattern().is_empty()) {
-            earlier.retain(|holder| holder.group != ending.group);
-        }
-        for holder in earlier {
+        let endings: Vec<Holder> = given.filter(|holder| holder.pattern().is_empty()).collect();
+        let (ended, kept): (Vec<Holder>, Vec<Holder>) = earlier.partition(|holder| {
+            let switch = if holder.setting == GROUPS { GROUPS } else { FORWARD_SERVERS };
+            is_ended(switch) || endings.iter().any(|ending| ending.group == holder.group)
+        });
+        self.holds.ended = ended.iter().map(Holder::item).collect();
+        for holder in kept {
             self.holds.keep(holder);
         }
 
@@ -283,6 +317,21 @@ mod tests {
         let dropping = [held, "uringlog.retention.drop.topics=x"];
         check(&[&dropping, &[held], &[held]], &["a:x"], true);
         check(&[&dropping, &[held, "uringlog.retention.drop.topics="], &[held]], &["a:x"], false);
+    }
+
+    #[test]
+    fn a_hold_that_is_probably_mistyped_gets_a_warning() {
+        let doubts = |item| Holder::parse(item).expect("it is valid").doubt().is_some();
+        assert!(["a:sensors-*", "a:sensor*", "a:x;b:y", "\"a:x\""].into_iter().all(doubts));
+        assert!(!["a:sensors-.*", "my group:t[0-9]*", r"a:t\d*"].into_iter().any(doubts));
+    }
+
+    #[test]
+    fn the_start_that_ends_a_hold_names_it() {
+        let recorded = load(&[FORWARD]).expect("it is valid").retention();
+        let mut config = load(&["uringlog.forward.bootstrap.servers="]).expect("it is valid");
+        config.keep_retention(&recorded);
+        assert!(config.holds.ending().is_some_and(|text| text.ends_with("uringlog-forward:.*.")));
     }
 
     #[test]

@@ -167,6 +167,7 @@ impl RecordedSettings {
         let changed = config.changed(&for_all_brokers, &for_this_broker);
         let mut lines = config.overridden_in(&changed);
         lines.extend(config.holds.warning());
+        lines.extend(config.holds.ending());
         let kept = changed.kept_retention();
         if kept.is_empty() {
             return lines;

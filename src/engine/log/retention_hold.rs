@@ -89,7 +89,9 @@ impl PartitionLog {
     pub fn is_backlog_full(&self) -> bool {
         let Some(hold) = self.hold() else { return false };
         let Some(limit) = self.config.retention_bytes else { return false };
-        !hold.yields_to_size && Some(limit.max(ByteCount(1))) <= self.held_bytes()
+        // Without the policy `delete`, nothing would be dropped and the log would have no limit.
+        let yields = hold.yields_to_size && self.config.cleanup_policy.delete;
+        !yields && Some(limit.max(ByteCount(1))) <= self.held_bytes()
     }
 
     /// What is known about the backlog's first batch.

@@ -199,6 +199,18 @@ fn a_drop_topic_gives_up_held_records_for_its_size_but_not_for_their_age() {
 }
 
 #[test]
+fn a_drop_topic_that_only_compacts_refuses_at_its_limit() {
+    let broker = holding(&launch(), "g:t").set("uringlog.retention.drop.topics=t").start();
+    let mut client = broker.connect();
+    client.create("t", 1, &[SMALL, LIMIT, ("cleanup.policy", "compact")]);
+    for _ in 0..5 {
+        client.accepted("t", 0, batch::keyed(b"key", &[0; 1000]));
+    }
+    let refused = client.produce("t", 0, batch::keyed(b"key", &[0; 1000]));
+    assert_eq!(refused.error_code, STORAGE_ERROR);
+}
+
+#[test]
 fn a_transaction_at_the_limit_ends_and_its_aborted_records_block_nobody() {
     let cluster = Cluster::new(holding(&launch(), "g:t").start());
     let mut client = cluster.broker.connect();

@@ -114,7 +114,7 @@ fn a_topic_that_drops_counts_for_each_holder_even_without_an_offset() {
         (3 <= start && broker.count(METRIC) == 2 * start - 1).then_some(start)
     });
     check_shown(&broker, "slow", start - 1);
-    assert_eq!(problems(&broker, &sentence("absent", start)).len(), 1);
+    check_shown(&broker, "absent", start);
     wait::until("it is logged", || broker.output().contains("Group absent has lost"));
 }
 

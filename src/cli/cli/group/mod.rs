@@ -133,10 +133,18 @@ fn server_of(action: &args::Group) -> &args::Server {
 
 /// The group, or an error with Kafka's code for one that isn't there.
 async fn find(client: &Client, group: &str) -> Result<GroupDescription, CommandError> {
+    found(client, group, client.describe_group(group).await?).await
+}
+
+/// Turns a missing description into an error with advice.
+async fn found(
+    client: &Client,
+    group: &str,
+    described: Option<GroupDescription>,
+) -> Result<GroupDescription, CommandError> {
     let what = || format!("describe group {group:?}");
     let absent = || ClientError::check(NOT_FOUND, what).expect_err("not 0");
-    let description = client.describe_group(group).await?.ok_or_else(absent);
-    misspelt::advised(client, group, description).await
+    misspelt::advised(client, group, described.ok_or_else(absent)).await
 }
 
 async fn brokers(client: &Client) -> Result<Vec<Broker>, ClientError> {
@@ -250,7 +258,11 @@ async fn describe<W: Write>(
         groups = described.groups;
     }
     for name in names {
-        let group = find(client, name).await?;
+        let described = match client.describe_group(name).await? {
+            None => unread::group_without_offsets(client, name).await,
+            described => described,
+        };
+        let group = found(client, name, described).await?;
         let lags = lag::lags(client, &group).await?;
         groups.push((group, lags));
     }

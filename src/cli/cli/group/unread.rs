@@ -41,6 +41,21 @@ pub(super) async fn add_counts(client: &Client, groups: &mut [(GroupDescription,
     }
 }
 
+/// Describes a holding group that has lost records before its first commit. Its coordinator knows
+/// only the loss.
+pub(super) async fn group_without_offsets(client: &Client, name: &str) -> Option<GroupDescription> {
+    let coordinator = client.coordinator(name).await.ok()?.address().to_owned();
+    let (_, counts) = client.unread_counts(&coordinator, &[name]).await.ok()?.pop()?;
+    (!counts.is_empty()).then(|| GroupDescription {
+        id: name.to_owned(),
+        kind: "classic",
+        state: "Empty".to_owned(),
+        assignor: String::new(),
+        coordinator,
+        members: Vec::new(),
+    })
+}
+
 pub(super) fn of_row(row: &Lag) -> u64 {
     let gap = match (row.committed, row.log_start, &row.share) {
         (Some(committed), Some(start), None) => u64::try_from(start - committed).unwrap_or(0),

@@ -1,4 +1,4 @@
-//! What the forwarder reports of itself. A broker without a forwarder has no such series.
+//! The forwarder's counters and problems. A broker without a forwarder has no such series.
 
 use std::sync::atomic::{AtomicI64, AtomicU64};
 use std::sync::{Mutex, PoisonError};
@@ -24,9 +24,9 @@ pub struct ForwardProblem {
     pub topic: Option<String>,
     /// The partition that waits, or `None` if all of the topic's do.
     pub partition: Option<i32>,
-    /// What has failed. It may contain the hub's words.
+    /// The description of the failure. It may contain the hub's words.
     pub cause: String,
-    /// What the operator can do.
+    /// The advice for the operator.
     pub remedy: String,
 }
 

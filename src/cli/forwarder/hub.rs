@@ -1,4 +1,4 @@
-//! What the forwarder knows of the hub: the leaders of its topics, and the links to them.
+//! The leaders of the hub's topics, and the forwarder's links to them.
 //!
 //! No method waits. A question that can't be answered yet is noted as *wanted*, and
 //! [`Hub::start_attempts`] starts a task for it. So a broker that is away holds up only its own

@@ -74,8 +74,9 @@ impl Local {
         self.connection.is_closed()
     }
 
-    pub async fn topics(&self) -> Result<Vec<Topic>, ClientError> {
-        Ok(self.client.metadata(None).await?.topics)
+    /// The named topics, or all.
+    pub async fn topics(&self, names: Option<&[&str]>) -> Result<Vec<Topic>, ClientError> {
+        Ok(self.client.metadata(names).await?.topics)
     }
 
     pub async fn last_stable(&self, wanted: &[TopicPartition]) -> Result<Vec<Lookup>, ClientError> {

@@ -19,6 +19,12 @@ def forward_batch(writer):
     return records
 
 
+def recreate(writer):
+    writer.gateway.delete(writer.topic)
+    writer.gateway.create(writer.topic)
+    writer.disconnect()
+
+
 def assert_none_lost(hub, topic, *histories):
     """The hub has the records of each history in their order, and no others. Some may repeat."""
     arrived = hub.read(topic)
@@ -80,24 +86,35 @@ def a_restored_backup_loses_nothing(trial):
 
 @case
 def a_recreated_topic_is_forwarded_from_its_start(trial):
-    hub, gateway, writer = trial.route()
-
-    def recreate():
-        gateway.delete(writer.topic)
-        gateway.create(writer.topic)
-        writer.disconnect()
-
+    hub, _, writer = trial.route()
     forward_batch(writer)
-    recreate()
+    recreate(writer)
     forward_batch(writer)
     assert_forwarded(writer, hub)
     # The new topic has other records at the offsets of the unanswered batch.
     hub.relay.lose_response(lambda: writer.write(BATCH))
-    recreate()
+    recreate(writer)
     for _ in range(3):
         writer.write(BATCH)
     hub.relay.reconnect()
     assert_forwarded(writer, hub)
+
+
+@case
+def a_topic_that_is_recreated_between_two_looks_for_topics_arrives_once(trial):
+    hub, gateway, writer = trial.route()
+
+    def wait_for_a_look():
+        forward_batch(trial.writer(gateway, trial.topic(hub, gateway)))
+
+    forward_batch(writer)
+    for batches in (2, 3):
+        wait_for_a_look()
+        recreate(writer)
+        # The new topic reaches beyond the old one's position.
+        writer.write(batches * BATCH)
+        wait_for_a_look()
+        assert_forwarded(writer, hub)
 
 
 @case

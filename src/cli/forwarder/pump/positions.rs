@@ -15,7 +15,7 @@ const COMMITTED_AT_ONCE_MAX: usize = 1000;
 impl Pump {
     /// Follows the creation and deletion of topics, and the operator's changes of the group.
     pub(super) async fn survey(&mut self, local: &Local) -> Result<(), ClientError> {
-        let mut topics = local.topics().await?;
+        let mut topics = local.topics(None).await?;
         topics.retain(|topic| {
             TopicName::new(&topic.name).is_ok_and(|name| self.config.topics.matches(&name))
         });

@@ -83,6 +83,25 @@ impl Pump {
                 prepared.push(Prepared { path, batch, flight });
             }
         }
+        self.drop_replaced(local, prepared).await
+    }
+
+    /// Keeps the batches whose topics are known to be those of the last survey. A fetch asks by
+    /// name, and the next survey would send the records of a recreated topic again.
+    async fn drop_replaced(&mut self, local: &Local, mut prepared: Vec<Prepared>) -> Vec<Prepared> {
+        if prepared.is_empty() {
+            return prepared;
+        }
+        let names: BTreeSet<&str> = prepared.iter().map(|batch| &*batch.path.at.topic).collect();
+        let topics = local.topics(Some(&Vec::from_iter(names))).await.unwrap_or_default();
+        let ids: BTreeSet<TopicId> = topics.iter().map(|topic| topic.id).collect();
+
+        let now_ms = self.now_ms();
+        for batch in prepared.extract_if(.., |batch| !ids.contains(&batch.path.topic_id)) {
+            self.window.release(batch.flight);
+            self.source(&batch.path.at).state.fail(now_ms);
+            self.next_survey_ms = 0;
+        }
         prepared
     }
 

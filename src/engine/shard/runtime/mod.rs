@@ -16,6 +16,7 @@
 //! - A connection is ended by `shutdown(2)`, which completes all operations that wait on it.
 
 #[cfg(feature = "tokio-uring")]
+#[path = "sockets/accept_ring.rs"]
 mod accept_ring;
 
 use std::cell::Cell;

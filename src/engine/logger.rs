@@ -7,6 +7,29 @@
 
 const PROGRAM: &str = "uringlog";
 
+/// The modules whose events were released under another path, which operators' filters may name.
+const RELEASED_PATHS: &[(&str, &str)] = &[
+    ("::shard::core", "::shard::turn"),
+    ("::shard::directory::data_directory", "::shard::data_directory"),
+    ("::shard::directory::durable_points", "::shard::durable_points"),
+    ("::shard::directory::journal_preparation", "::shard::journals"),
+    ("::shard::directory::losses", "::shard::losses"),
+    ("::shard::directory::space_claims", "::shard::disk_space"),
+    ("::shard::directory::writeback_errors", "::shard::writeback_errors"),
+    ("::shard::handles::engine", "::shard::engine"),
+    ("::shard::handles::hosting", "::shard::hosting"),
+    ("::shard::partitions::cell", "::shard::partition"),
+    ("::shard::plans::running_journal", "::shard::journal"),
+    ("::shard::reading::entries", "::shard::reader::entries"),
+    ("::shard::reading::txn_indexes", "::shard::txn_indexes"),
+    ("::shard::runtime::thread", "::shard::thread"),
+    ("::shard::upkeep::cleaner", "::shard::cleaner"),
+    ("::shard::upkeep::full_disk", "::shard::full_disk"),
+    ("::shard::upkeep::producer_limit", "::shard::producer_limit"),
+    ("::shard::upkeep::resumption", "::shard::background_tasks"),
+    ("::shard::upkeep::retention", "::shard::background_tasks"),
+];
+
 /// The target of the events in a module.
 pub struct Target<const BYTES: usize>([u8; BYTES]);
 
@@ -16,7 +39,7 @@ impl<const BYTES: usize> Target<BYTES> {
         let mut bytes = [0; BYTES];
         let (program, path) = bytes.split_at_mut(PROGRAM.len());
         program.copy_from_slice(PROGRAM.as_bytes());
-        path.copy_from_slice(after_crate(module));
+        path.copy_from_slice(target_path(module));
         Target(bytes)
     }
 
@@ -31,7 +54,21 @@ impl<const BYTES: usize> Target<BYTES> {
 
 /// The length of a module's target.
 pub const fn target_bytes(module: &str) -> usize {
-    PROGRAM.len() + after_crate(module).len()
+    PROGRAM.len() + target_path(module).len()
+}
+
+/// The part of a module's target that follows the program's name.
+const fn target_path(module: &str) -> &[u8] {
+    let path = after_crate(module);
+    let mut rest = RELEASED_PATHS;
+    while let [(current, released), others @ ..] = rest {
+        // Unlike `==`, this comparison is allowed in a constant.
+        if path.eq_ignore_ascii_case(current.as_bytes()) {
+            return released.as_bytes();
+        }
+        rest = others;
+    }
+    path
 }
 
 /// A module's path from its first colon on.
@@ -102,5 +139,21 @@ mod tests {
         const MODULE: &str = "uringlog_engine::log::append";
         let target = Target::<{ target_bytes(MODULE) }>::of(MODULE);
         assert_eq!(target.as_str(), "uringlog::log::append");
+    }
+
+    #[test]
+    fn a_module_that_has_moved_keeps_its_target() {
+        const MODULE: &str = "uringlog_engine::shard::upkeep::cleaner";
+        let target = Target::<{ target_bytes(MODULE) }>::of(MODULE);
+        assert_eq!(target.as_str(), "uringlog::shard::cleaner");
+    }
+
+    #[test]
+    fn each_released_path_belongs_to_a_file_that_logs() {
+        for (module, _) in RELEASED_PATHS {
+            let path = format!("{}{}.rs", env!("CARGO_MANIFEST_DIR"), module.replace("::", "/"));
+            let source = std::fs::read_to_string(&path).unwrap_or_default();
+            assert!(source.contains("logger::"), "{path} is missing, or logs nothing");
+        }
     }
 }

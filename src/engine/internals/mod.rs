@@ -12,19 +12,19 @@ pub use crate::log::index_check::PendingEntries;
 pub use crate::ring::Outgoing;
 pub use crate::ring::descriptor::{peer_of, set_unsent_max};
 pub use crate::ring::socket_set::{SocketGuard, SocketSet};
-pub use crate::shard::data_directory::{CloseError, DataDirectory, DirectoryOptions, Stop};
-pub use crate::shard::durable_points::DurablePoints;
-pub use crate::shard::engine::{Clocks, Core, on};
-pub use crate::shard::hosting::{Hooks, ShardSetup};
-pub use crate::shard::opening::{Interruptible, OPENINGS_MAX};
-pub use crate::shard::partition::PartitionCell;
-pub use crate::shard::reader::find_record;
-pub use crate::shard::recovery::{LastStop, Recovered};
-pub use crate::shard::slice::LentSlice;
-pub use crate::shard::state_limits::StateLimits;
-pub use crate::shard::stats::Traffic;
-pub use crate::shard::thread::start_shard_thread;
-pub use crate::shard::truncation::RecordCut;
+pub use crate::shard::core::Core;
+pub use crate::shard::directory::{
+    CloseError, DataDirectory, DirectoryOptions, DurablePoints, Hooks, LastStop, OPENINGS_MAX,
+    RecordCut, Recovered, Stop,
+};
+pub use crate::shard::handles::{Interruptible, ShardSetup};
+pub use crate::shard::partitions::PartitionCell;
+pub use crate::shard::reading::{LentSlice, find_record};
+pub use crate::shard::runtime::clock::Clocks;
+pub use crate::shard::runtime::stats::Traffic;
+pub use crate::shard::runtime::supervision::on;
+pub use crate::shard::runtime::thread::start_shard_thread;
+pub use crate::shard::upkeep::StateLimits;
 pub use crate::store::cut::complete_cut;
 pub use crate::sys::cgroup::Cgroups;
 
@@ -84,17 +84,18 @@ pub mod memlock {
 }
 
 pub mod coordinator_log {
-    pub use crate::shard::coordinator_log::*;
+    pub use crate::shard::directory::coordinator_log::*;
 }
 
 pub mod damage {
-    pub use crate::shard::damage::*;
+    pub use crate::shard::directory::RaiseEpoch;
+    pub use crate::shard::reading::damage::*;
 }
 
 pub mod losses {
-    pub use crate::shard::losses::*;
+    pub use crate::shard::directory::losses::*;
 }
 
 pub mod writeback_errors {
-    pub use crate::shard::writeback_errors::*;
+    pub use crate::shard::directory::writeback_errors::*;
 }

@@ -25,9 +25,8 @@ use crate::format::store::{Extras, StoredConfig};
 use crate::log::{JournalReplay, SyncPolicy};
 use crate::logger;
 use crate::shard::EngineError;
-use crate::shard::data_directory::{CloseError, Stop};
+use crate::shard::directory::{CloseError, LastStop, Stop};
 use crate::shard::journals::{self, Journals};
-use crate::shard::recovery::LastStop;
 use crate::units::{ByteCount, Offset, PartitionId, TopicId};
 
 /// Each shard that is not idle asks for a look at the reserve every second.

@@ -25,10 +25,9 @@ use crate::format::store::{CONFIG_NAME, Cut, StoredConfig};
 use crate::format::{clean_shutdown, loss_report, stored};
 use crate::log::recovery::truncate_files;
 use crate::log::{AppendError, LogState, Truncation};
-use crate::shard::durable_points::DurablePoints;
-use crate::shard::engine::on;
-use crate::shard::losses::LossReport;
-use crate::shard::truncation::{MakeRoom, TruncateError};
+use crate::shard::directory::{DurablePoints, LossReport};
+use crate::shard::runtime::supervision::on;
+use crate::shard::upkeep::{MakeRoom, TruncateError};
 use crate::shard::{EngineError, now};
 use crate::units::{ByteCount, Offset, PartitionId, Position};
 

@@ -18,7 +18,7 @@ use crate::format::{checkpoint, partition_metadata, properties};
 use crate::log::recovery::is_log_file;
 use crate::logger;
 use crate::shard::EngineError;
-use crate::shard::data_directory::{DataDirectory, DirectoryOptions};
+use crate::shard::directory::{DataDirectory, DirectoryOptions};
 use crate::units::{ByteCount, PartitionId, TopicId};
 
 /// The space that is held back for deleting and closing on a full disk.

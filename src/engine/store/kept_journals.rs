@@ -13,7 +13,7 @@ use crate::disk::{Listed, fs};
 use crate::format::journal::{self, BLOCK_BYTES, Entry, PartitionName, Record, Superblock};
 use crate::format::stored;
 use crate::log::JournalReplay;
-use crate::shard::losses::LossReport;
+use crate::shard::directory::LossReport;
 use crate::units::{Offset, usize_of};
 
 /// The kept journals whose losses are not reported yet.

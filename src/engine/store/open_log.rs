@@ -16,7 +16,7 @@ use super::{Error, Log, LogOptions};
 use crate::format::batch::RecordBatch;
 use crate::format::store::StoredConfig;
 use crate::log::{AppendError, Appended, LogState};
-use crate::shard::engine::on;
+use crate::shard::runtime::supervision::on;
 use crate::shard::{Partition, now};
 use crate::units::Offset;
 

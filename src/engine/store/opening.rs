@@ -22,9 +22,7 @@ use crate::format::store::StoredConfig;
 use crate::log::recovery::Gap;
 use crate::log::{LogSpec, OpenOptions, Opening, PartitionLog};
 use crate::logger;
-use crate::shard::durable_points::DurablePoints;
-use crate::shard::losses::LossReport;
-use crate::shard::recovery::{LastStop, Recovered};
+use crate::shard::directory::{DurablePoints, LastStop, LossReport, Recovered};
 use crate::shard::{EngineError, PartitionSpec, now};
 use crate::units::{LeaderEpoch, Offset, PartitionId};
 

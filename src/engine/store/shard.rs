@@ -20,10 +20,9 @@ use crate::disk::Place;
 use crate::disk::reserve::Reserve;
 use crate::disk::thread_group;
 use crate::disk::workers::Workers;
-use crate::shard::data_directory::DataDirectory;
-use crate::shard::hosting::ShardSetup;
-use crate::shard::opening::OPENINGS_MAX;
-use crate::shard::thread::start_shard_thread;
+use crate::shard::directory::{DataDirectory, OPENINGS_MAX};
+use crate::shard::handles::ShardSetup;
+use crate::shard::runtime::thread::start_shard_thread;
 use crate::shard::{Engine, EngineError, EngineOptions, ThreadOptions, now, runtime};
 use crate::units::TopicId;
 

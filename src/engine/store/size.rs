@@ -119,8 +119,9 @@ mod tests {
     use crate::format::names::TopicName;
     use crate::format::record::{BatchBuilder, NewRecord};
     use crate::log::Durability;
-    use crate::shard::engine::{Engine, EngineOptions, PartitionSpec};
+    use crate::shard::handles::{Engine, PartitionSpec};
     use crate::shard::now;
+    use crate::shard::options::EngineOptions;
     use crate::shard::runtime::{self, RuntimeKind};
 
     const BATCH_BYTES: u64 = 69;

@@ -14,6 +14,10 @@ use std::time::Instant;
 
 use tokio::sync::watch;
 
+use super::durable_points::DurablePoints;
+use super::error::EngineError;
+use super::journal_preparation::{JournalOptions, Journals, ReplayLimits};
+use super::space_claims::SpaceClaims;
 use crate::disk::errors;
 use crate::disk::lock::DirectoryLock;
 use crate::disk::plain::create_directories;
@@ -24,10 +28,8 @@ use crate::format::clean_shutdown;
 use crate::format::properties::DirectoryId;
 use crate::log::JournalError;
 use crate::logger;
-use crate::shard::disk_space::SpaceClaims;
-use crate::shard::durable_points::DurablePoints;
-use crate::shard::journals::{self, JournalOptions, Journals, ReplayLimits};
-use crate::shard::{EngineError, Poisoned};
+use crate::shard::journals;
+use crate::shard::runtime::supervision::Poisoned;
 use crate::units::ByteCount;
 
 /// A locked data directory.
@@ -38,7 +40,7 @@ pub struct DataDirectory {
     pub scheduler: Arc<Scheduler>,
     /// The shards and their workers.
     pub threads: ThreadGroup,
-    pub(super) space_claims: SpaceClaims,
+    pub(crate) space_claims: SpaceClaims,
     shards: u32,
     opened_at: Instant,
     /// The file is read at the first use, because a bare engine leaves it alone.
@@ -197,11 +199,11 @@ impl DataDirectory {
         if self.threads.is_poisoned() { Err(Poisoned) } else { Ok(()) }
     }
 
-    pub(super) fn opened_at(&self) -> Instant {
+    pub(crate) fn opened_at(&self) -> Instant {
         self.opened_at
     }
 
-    pub(super) fn unwritten_limit(&self) -> watch::Receiver<Option<ByteCount>> {
+    pub(crate) fn unwritten_limit(&self) -> watch::Receiver<Option<ByteCount>> {
         self.unwritten_limit.subscribe()
     }
 }

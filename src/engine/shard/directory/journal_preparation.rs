@@ -5,20 +5,21 @@
 //! sync. If it is, each shard gets a journal.
 
 use std::path::Path;
-use std::sync::Arc;
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use rustix::fs::OFlags;
 
+use super::error::EngineError;
+use super::writeback_errors::recovery_disk;
 use crate::disk::plain::{PlainDisk, file_system_type};
 use crate::disk::plan::{Parts, Steps};
 use crate::disk::reopening::Reopening;
 use crate::disk::writeback::WritebackPriority;
 use crate::disk::{
-    Aligned, BLOCK_BYTES, Disk, DiskError, FileId, Lane, Place, Plan, PlanTag, Step,
+    Aligned, BLOCK_BYTES, Disk, DiskError, FileId, Lane, Place, Plan, PlanTag, Step, fs, reserve,
+    thread_group,
 };
-use crate::disk::{fs, reserve, thread_group};
 use crate::format::journal::{Superblock, file_name};
 use crate::format::journal_count;
 use crate::format::properties::{self, DirectoryId};
@@ -26,11 +27,9 @@ use crate::log::journal::{
     Conflict, JournalLayout, REPLAY_PART_BYTES_MIN, Replay, Replayed, are_retired, make,
     quarantine, retire,
 };
-use crate::log::{JournalError, JournalReplay};
+use crate::log::{Journal, JournalError, JournalReplay};
 use crate::logger;
 use crate::ring::limits;
-use crate::shard::error::EngineError;
-use crate::shard::writeback_errors::recovery_disk;
 use crate::units::{ByteCount, Position, TopicId, u64_of};
 
 /// Whether a journal is wanted (`journal.enable`).
@@ -453,6 +452,33 @@ fn choose(
         }
     }
     Err(NoJournal::Slower(fastest))
+}
+
+impl JournalFile {
+    /// Opens a prepared journal on a disk that is idle. `owner` is the number that identifies the
+    /// journal's files and plans on that disk.
+    ///
+    /// # Errors
+    /// [`JournalError::Disk`]. The caller must not continue without the journal, because its use
+    /// has already been announced.
+    pub fn open(self, disk: &mut dyn Disk, owner: u32) -> Result<Journal, JournalError> {
+        let JournalFile { place, superblock, plan_bytes_max } = self;
+        let plan_bytes_max = match plan_bytes_max {
+            JournalOptions::PLAN_BYTES_AUTO => JournalOptions::SMALL_PLAN_BYTES_MAX,
+            given => given,
+        };
+        let directory = place.directory.to_path_buf();
+        let name = place.name.clone();
+        let (mut journal, plan) = Journal::new(owner, place, superblock, plan_bytes_max);
+        for buffer in journal.buffers() {
+            disk.register(buffer);
+        }
+        disk.run(plan).result.map_err(|failure| {
+            let what = format!("open {name} for direct writing");
+            JournalError::Disk { directory, what, error: failure.error }
+        })?;
+        Ok(journal)
+    }
 }
 
 impl Journals {

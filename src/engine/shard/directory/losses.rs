@@ -6,7 +6,6 @@
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::disk::fs::{self, File};
@@ -18,9 +17,8 @@ use crate::log::corrupt_ranges::{Boundary, CorruptRange};
 use crate::log::recovery::{CoordinatorLog, EndLoss, Evidence, LostMarker, Scrub};
 use crate::log::{Cause, LogState, OpenError, PartitionLog, RecoveryReport};
 use crate::logger;
-use crate::shard::engine::{Core, now};
-use crate::shard::partition::PartitionCell;
-use crate::shard::stats::Stats;
+use crate::shard::runtime::clock::now;
+use crate::shard::runtime::stats::Stats;
 use crate::units::{ByteCount, LeaderEpoch, Offset, Position, Timestamp, u64_of};
 
 /// The limit on a report's size, which is about 20,000 lines.
@@ -37,10 +35,10 @@ pub struct LossReport {
 /// A report's contribution to the metrics.
 #[derive(Clone, Copy, Default)]
 pub struct Tally {
-    losses: u64,
-    offsets: u64,
+    pub(crate) losses: u64,
+    pub(crate) offsets: u64,
     /// The time of the newest loss, in seconds since the Unix epoch.
-    newest_seconds: u64,
+    pub(crate) newest_seconds: u64,
 }
 
 /// Acknowledged records that may be lost because a sync has failed.
@@ -316,7 +314,7 @@ impl Tally {
 impl Unsynced {
     /// Returns the log's unsynced records if a failed sync has stopped it. A replica has none,
     /// since it fetches them from its leader again.
-    fn of(log: &PartitionLog) -> Option<Unsynced> {
+    pub(crate) fn of(log: &PartitionLog) -> Option<Unsynced> {
         let durable_end = log.cursors().durable_end;
         let stored_end = log.stored_end();
         let has_failed_sync = matches!(log.state(), LogState::Offline(Cause::Sync { .. }));
@@ -347,23 +345,7 @@ impl Unsynced {
     }
 }
 
-impl Core {
-    /// If a failed sync has stopped the log, reports the records that may be lost. Only the first
-    /// such call for a log has an effect.
-    pub(crate) fn note_unsynced(&self, cell: &PartitionCell) {
-        let Some(unsynced) = Unsynced::of(&cell.log()) else { return };
-        let unsynced = Arc::new(unsynced);
-        let is_first_call = cell.unsynced.set(unsynced.clone()).is_ok();
-        if is_first_call {
-            // The records may still be on the device, so no offset counts as lost.
-            let tally = Tally { losses: 1, offsets: 0, newest_seconds: seconds(now()) };
-            tally.count(&self.stats);
-            self.reporter.run(move || unsynced.report());
-        }
-    }
-}
-
-fn seconds(time: Timestamp) -> u64 {
+pub(crate) fn seconds(time: Timestamp) -> u64 {
     u64::try_from(time.0 / 1_000).unwrap_or(0)
 }
 

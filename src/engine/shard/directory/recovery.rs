@@ -7,14 +7,14 @@
 //! The bare engine, the store and the broker all take these steps, and add their own between them.
 //! A replica is only opened, because it gets its epochs and its lost records from its leader.
 
+use super::losses::LossReport;
 use crate::disk::Disk;
 use crate::log::recovery::Evidence;
 use crate::log::{
     Durability, LogSpec, OpenError, OpenOptions, Opening, PartitionLog, RecoveryReport,
 };
-use crate::shard::engine::now;
-use crate::shard::losses::LossReport;
-use crate::shard::writeback_errors;
+use crate::shard::directory::writeback_errors;
+use crate::shard::runtime::clock::now;
 use crate::units::{LeaderEpoch, Offset};
 
 /// The way in which the last run ended. It decides whether a torn end was acknowledged.

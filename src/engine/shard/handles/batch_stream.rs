@@ -2,10 +2,10 @@
 
 use bytes::BytesMut;
 
+use super::partition::Partition;
 use crate::format::batch::RecordBatch;
 use crate::format::stored;
-use crate::shard::partition::Partition;
-use crate::shard::reader::ReadError;
+use crate::shard::reading::ReadError;
 use crate::units::{ByteCount, Offset, Position};
 
 /// The size of one read. A larger batch is still read whole.

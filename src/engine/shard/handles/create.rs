@@ -5,15 +5,18 @@ use std::rc::Rc;
 
 use tokio::sync::oneshot;
 
+use super::engine::{Engine, PartitionSpec};
+use super::partition::Partition;
 use crate::disk::plain::list_directory;
 use crate::disk::plan::Steps;
 use crate::disk::{DiskError, Plan, Step};
 use crate::log::recovery::has_records;
 use crate::log::{LogSpec, PartitionLog};
-use crate::shard::engine::{Core, Engine, PartitionSpec, now};
-use crate::shard::error::EngineError;
-use crate::shard::partition::{Partition, PartitionCell};
-use crate::shard::supervision;
+use crate::shard::core::Core;
+use crate::shard::directory::EngineError;
+use crate::shard::partitions::PartitionCell;
+use crate::shard::runtime::clock::now;
+use crate::shard::runtime::supervision;
 use crate::units::Timestamp;
 
 impl Engine {

@@ -3,20 +3,16 @@
 use std::error::Error;
 use std::path::PathBuf;
 
-use super::runtime::{self, RuntimeKind};
-use super::{Engine, EngineKind, EngineOptions, Partition, now};
+use super::engine::Engine;
+use super::partition::Partition;
 use crate::format::batch::{Codec, RecordBatch};
 use crate::format::record::{BatchBuilder, NewRecord};
 use crate::log::{AppendError, Appended};
-use crate::ring::probe;
+use crate::shard::options::EngineOptions;
+use crate::shard::plans::EngineKind;
+use crate::shard::runtime::clock::now;
+use crate::shard::runtime::{self, RuntimeKind};
 use crate::units::Offset;
-
-impl EngineKind {
-    /// The fastest engine that runs here: the ring, or plain files where io_uring is refused.
-    pub fn fastest() -> EngineKind {
-        if probe::check_for_files().is_ok() { EngineKind::Ring } else { EngineKind::PlainFile }
-    }
-}
 
 impl Engine {
     /// Opens a data directory with the fastest engine that runs here, runs `main` on this thread,
@@ -101,10 +97,10 @@ impl Partition {
 
 #[cfg(test)]
 mod tests {
-    use super::super::PartitionSpec;
     use super::*;
     use crate::format::names::TopicName;
     use crate::log::Durability;
+    use crate::shard::handles::engine::PartitionSpec;
 
     #[test]
     fn a_record_is_durable_on_return_and_a_failure_closes_the_engine() {

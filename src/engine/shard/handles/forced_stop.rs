@@ -9,17 +9,12 @@
 use std::time::{Duration, Instant};
 
 use crate::log::{AppendError, Logs};
-use crate::shard::engine::Core;
+use crate::shard::core::Core;
 
 /// The interval between checks for appends in flight.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 impl Core {
-    /// The number of offsets, in all logs, that are assigned but not yet stored.
-    pub fn unstored_offsets(&self) -> u64 {
-        self.cells().iter().map(|cell| cell.log().unstored_offsets()).sum()
-    }
-
     /// Drops the staged batches. Waits at most `timeout` for the appends in flight, and then fails
     /// every append that is not acknowledged.
     pub async fn drop_staged(&self, timeout: Duration) {

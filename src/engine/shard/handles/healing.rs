@@ -7,15 +7,13 @@
 
 use std::time::Duration;
 
-use crate::disk::{DiskError, errors};
-use crate::format::journal::PartitionName;
-use crate::format::loss_report::{Loss, LossKind};
+use super::engine::Engine;
+use super::partition::Partition;
 use crate::log::LogState;
-use crate::shard::engine::{Engine, on};
-use crate::shard::losses::LossReport;
-use crate::shard::partition::Partition;
-use crate::shard::reader::ReadError;
-use crate::shard::truncation::TruncateError;
+use crate::shard::directory::LossReport;
+use crate::shard::reading::ReadError;
+use crate::shard::runtime::supervision::on;
+use crate::shard::upkeep::TruncateError;
 use crate::units::{ByteCount, Offset};
 
 /// The journal's *tail* is the record at which a replay begins. The wait for it to advance takes at
@@ -24,62 +22,6 @@ const TAIL_PAUSES_MAX: u32 = 100;
 const TAIL_PAUSE: Duration = Duration::from_millis(10);
 
 impl Partition {
-    /// Sets the replica's first damaged offset. `None` means that the replica has no damage.
-    pub(crate) fn set_damaged_from(&self, offset: Option<Offset>) {
-        self.cell.damaged_from.set(offset);
-        let mut damaged_logs = self.core.damaged.borrow_mut();
-        if offset.is_some() && !self.cell.is_removed() {
-            damaged_logs.insert(self.cell.number);
-        } else {
-            damaged_logs.remove(&self.cell.number);
-        }
-        self.notify_subscribers();
-    }
-
-    /// Marks the replica as damaged at once, and returns a future that writes the loss to the
-    /// report. Neither happens if damage at the same or an earlier offset is already known.
-    pub(super) fn keep_until_healed(&self, loss: Loss) -> impl Future<Output = ()> + use<> {
-        let from = loss.from.unwrap_or_default();
-        let is_earliest = self.cell.damaged_from.get().is_none_or(|known_from| from < known_from);
-        if is_earliest {
-            self.set_damaged_from(Some(from));
-        }
-
-        let core = self.core.clone();
-        let directory = self.cell.directory.clone();
-        async move {
-            if is_earliest {
-                let write_report = move || LossReport::load(&directory).keep_until_healed(loss);
-                on(&core.reporter, write_report).await;
-            }
-        }
-    }
-
-    /// Handles a sealed segment that could not be loaded. In a replica, a missing file counts as
-    /// damage.
-    pub(super) async fn note_failed_load(&self, segment: Offset, error: Option<DiskError>) {
-        if error == Some(DiskError::NotFound) && self.is_replica() {
-            let loss = Loss { kind: LossKind::Unreadable, from: Some(segment), ..Loss::default() };
-            self.keep_until_healed(loss).await;
-        }
-    }
-
-    /// Handles a transaction marker that was lost to damage in a segment. The leader still has the
-    /// marker, so the replica does not guess how the transaction ended. Returns the error for the
-    /// read that needed the marker.
-    pub(super) async fn note_lost_marker(&self, segment: Offset) -> ReadError {
-        let loss = Loss { kind: LossKind::Damaged, from: Some(segment), ..Loss::default() };
-        self.keep_until_healed(loss).await;
-        ReadError::Disk(errors::input_output())
-    }
-
-    /// Fails while the replica is damaged.
-    pub(super) fn check_undamaged(&self) -> Result<(), ReadError> {
-        match self.cell.damaged_from.get() {
-            Some(_) => Err(ReadError::Disk(errors::input_output())),
-            None => Ok(()),
-        }
-    }
     /// The offset at which the replica has to be truncated before it follows or serves again.
     pub(crate) fn damaged_from(&self) -> Option<Offset> {
         self.cell.damaged_from.get()
@@ -154,15 +96,6 @@ impl Partition {
 }
 
 impl Engine {
-    /// Lists all partitions that are damaged or out of service. The list may also have a few
-    /// healthy partitions, and duplicates.
-    pub(crate) fn suspects(&self) -> Vec<PartitionName> {
-        let logs = self.core.logs.borrow();
-        let damaged_logs = self.core.damaged.borrow();
-        let log_numbers = logs.active().chain(damaged_logs.iter().copied());
-        log_numbers.filter_map(|number| logs.log(number).name()).collect()
-    }
-
     /// Asks the journal to move its tail past a record, so that no replay reads the record. Returns
     /// whether the tail is already past it.
     pub(crate) fn pass_record(&self, record: u64) -> bool {

@@ -3,10 +3,9 @@
 
 use bytes::Bytes;
 
+use super::partition::Partition;
 use crate::log::{AppendError, PartitionLog, ReadLimit};
-use crate::shard::partition::Partition;
-use crate::shard::reader::ReadError;
-use crate::shard::slice::ReadSlice;
+use crate::shard::reading::{ReadError, ReadSlice};
 use crate::units::{ByteCount, LeaderEpoch, Offset};
 
 #[doc(hidden)]
@@ -67,23 +66,6 @@ impl Partition {
         at_least_one: bool,
     ) -> Result<Option<ReadSlice>, ReadError> {
         self.awaited().locate_stored_in_background(offset, bytes_max, at_least_one).await
-    }
-
-    /// Like [`Partition::locate_stored`], for a follower that no acknowledgement waits for.
-    ///
-    /// # Errors
-    /// As [`Partition::locate`].
-    pub async fn locate_stored_in_background(
-        &self,
-        offset: Offset,
-        bytes_max: ByteCount,
-        at_least_one: bool,
-    ) -> Result<Option<ReadSlice>, ReadError> {
-        let limit = ReadLimit::Stored;
-        let slice = self
-            .past_damage(|| self.locate_once(offset, limit, None, bytes_max, at_least_one))
-            .await?;
-        Ok(slice.map(ReadSlice::guarded))
     }
 
     /// Reads the slice that [`Partition::locate_stored`] finds. The result is empty if there is no

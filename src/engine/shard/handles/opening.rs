@@ -8,19 +8,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustix::io::Errno;
 
+use super::create::left_open;
+use super::engine::{Engine, PartitionSpec};
+use super::partition::Partition;
 use crate::disk::plain::PlainDisk;
 use crate::disk::workers::Workers;
 use crate::disk::{Disk, DiskError, Finished, Listed, Plan, StepFailure};
 use crate::log::{LogSpec, PartitionLog};
-use crate::shard::create::left_open;
-use crate::shard::engine::{Engine, PartitionSpec, now, on};
-use crate::shard::error::EngineError;
-use crate::shard::partition::Partition;
-use crate::shard::writeback_errors::recovery_disk;
+use crate::shard::directory::{EngineError, recovery_disk};
+use crate::shard::runtime::supervision::on;
 use crate::units::{ByteCount, Position};
-
-/// The number of partitions that one shard opens at a time. The threads mostly wait for the device.
-pub const OPENINGS_MAX: usize = 32;
 
 impl Engine {
     /// Does blocking work on another thread.
@@ -69,18 +66,6 @@ impl Engine {
         let partition = Partition::new(self.core.clone(), cell);
         partition.check_opened_indexes();
         Ok((partition, outcome))
-    }
-}
-
-impl Partition {
-    /// Applies retention to a newly opened partition if it has missed a retention pass. If the
-    /// cleaner manages the partition, ends the cleaner's backoff instead.
-    pub(crate) fn catch_up(&self) {
-        if self.core.is_managed_by_cleaner(&self.cell) {
-            self.core.cleaner.look_soon();
-        } else if self.core.background.has_retained.get() {
-            self.core.retain_one(&self.cell, now());
-        }
     }
 }
 

@@ -4,33 +4,17 @@
 //! A batch is *stored* when it is as durable as the partition's mode promises. It is *committed*
 //! when the high watermark has passed it.
 
-use std::pin::Pin;
-use std::rc::Rc;
-use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
+use super::engine::{Engine, PartitionSpec};
+use super::partition::Partition;
 use crate::format::batch::RecordBatch;
 use crate::log::recovery::ReplicaOpening;
-use crate::log::{
-    AppendError, LogState, OpenOptions, Opening, PartitionLog, RecoveryReport, ReplicateError,
-};
-use crate::shard::engine::{Engine, PartitionSpec, now};
-use crate::shard::error::EngineError;
-use crate::shard::partition::{HighWatermarkWait, Partition, PartitionCell, Term};
+use crate::log::{LogState, OpenOptions, Opening, PartitionLog, RecoveryReport, ReplicateError};
+use crate::shard::directory::EngineError;
+use crate::shard::partitions::StoredWait;
+use crate::shard::runtime::clock::now;
 use crate::units::{ByteCount, LeaderEpoch, Offset, u64_of};
-
-/// The future of [`Partition::wait_until_stored`].
-#[doc(hidden)]
-pub struct StoredWait {
-    cell: Rc<PartitionCell>,
-    /// The offset after the awaited batches.
-    due: Offset,
-    /// The period of serving in which the batches were appended. A later period may assign their
-    /// offsets again.
-    term: Term,
-    /// The waker that is registered with the partition, if the future has been polled.
-    waker: Option<Waker>,
-}
 
 #[doc(hidden)]
 impl Engine {
@@ -163,46 +147,4 @@ impl Partition {
     pub fn is_replica(&self) -> bool {
         self.cell.log().is_replica()
     }
-}
-
-#[doc(hidden)]
-impl HighWatermarkWait {
-    /// Returns a wait for the same batch that ends when the batch is stored, committed or not.
-    pub fn only_stored(&self) -> StoredWait {
-        StoredWait { cell: self.cell.clone(), due: self.due, term: self.term.clone(), waker: None }
-    }
-}
-
-impl Future for StoredWait {
-    type Output = Result<(), AppendError>;
-
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        if let Some(outcome) = stored_outcome(&self.cell, &self.term, self.due) {
-            return Poll::Ready(outcome);
-        }
-        let is_registered =
-            self.waker.as_ref().is_some_and(|waker| waker.will_wake(context.waker()));
-        if !is_registered {
-            self.cell.waiting.borrow_mut().for_store(self.due, context.waker());
-            self.waker = Some(context.waker().clone());
-        }
-        Poll::Pending
-    }
-}
-
-/// Returns the outcome of a wait for the batches before `due`, or `None` if the wait goes on.
-fn stored_outcome(
-    cell: &PartitionCell,
-    term: &Term,
-    due: Offset,
-) -> Option<Result<(), AppendError>> {
-    // Once the term has ended, only the batches that were stored by then count.
-    if let Some(stop) = term.get() {
-        return Some(if due <= stop.stored_end { Ok(()) } else { Err(stop.error.clone()) });
-    }
-    let log = cell.log();
-    if due <= log.stored_end() {
-        return Some(Ok(()));
-    }
-    log.append_refusal().map(Err)
 }

@@ -7,21 +7,10 @@ use std::rc::Rc;
 
 use tokio::sync::Notify;
 
-use crate::log::{PartitionLog, ReadLimit, Summary};
-use crate::shard::partition::{Partition, PartitionCell};
-use crate::shard::waiting::Wakeup;
+use super::partition::Partition;
+use crate::log::ReadLimit;
+use crate::shard::partitions::{PartitionCell, ReaderEnd, Wakeup};
 use crate::units::Offset;
-
-/// The offset at which a log ends for a kind of reader.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum ReaderEnd {
-    /// Consumers read up to the high watermark.
-    HighWatermark,
-    /// Consumers of committed records read up to the last stable offset.
-    LastStable,
-    /// Followers read all batches that are as durable as the mode promises.
-    Stored,
-}
 
 /// The partitions that a reader waits for. Dropping the watch ends the wait.
 pub struct Watch {
@@ -40,40 +29,6 @@ struct WatchedPartition {
     seen_end: Offset,
     /// Whether the partition has changed, so that the reader must look at it again.
     has_moved: bool,
-}
-
-impl ReaderEnd {
-    /// Returns this kind of reader's end offset from a log's summary. Only consumers use the
-    /// summary for that, so a follower gets `None`.
-    pub fn of_summary(self, summary: &Summary) -> Option<Offset> {
-        match self {
-            ReaderEnd::HighWatermark => Some(summary.high_watermark),
-            ReaderEnd::LastStable => Some(summary.last_stable),
-            ReaderEnd::Stored => None,
-        }
-    }
-
-    /// Returns the offset at which `log` ends for this kind of reader.
-    pub fn of(self, log: &PartitionLog) -> Offset {
-        match self {
-            ReaderEnd::HighWatermark => log.cursors().high_watermark,
-            ReaderEnd::LastStable => log.last_stable(),
-            ReaderEnd::Stored => log.stored_end(),
-        }
-    }
-}
-
-impl Partition {
-    /// Returns [`Logs::summary`](crate::log::Logs::summary), a compact copy of the log's offsets. A
-    /// damaged replica has no summary until it is healed.
-    #[inline]
-    pub(crate) fn summary(&self) -> Option<Summary> {
-        let summary = self.core.logs.borrow().summary(self.number)?;
-        if self.core.damaged.borrow().contains(&self.number) {
-            return None;
-        }
-        Some(summary)
-    }
 }
 
 impl Watch {

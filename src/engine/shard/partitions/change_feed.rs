@@ -10,12 +10,23 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use rustc_hash::FxHashMap;
 use tokio::sync::Notify;
 
-use crate::log::Summary;
-use crate::shard::partition::Partition;
-use crate::shard::watch::ReaderEnd;
+use crate::log::{PartitionLog, Summary};
+use crate::shard::handles::Partition;
+use crate::units::Offset;
 
 /// A shard with fewer entries than this does not sweep out its cancelled subscriptions.
 const SWEEP_AT_MIN: usize = 1024;
+
+/// The offset at which a log ends for a kind of reader.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ReaderEnd {
+    /// Consumers read up to the high watermark.
+    HighWatermark,
+    /// Consumers of committed records read up to the last stable offset.
+    LastStable,
+    /// Followers read all batches that are as durable as the mode promises.
+    Stored,
+}
 
 /// Collects the keys of one reader's subscriptions whose partitions have changed.
 #[derive(Debug, Default)]
@@ -50,6 +61,27 @@ pub(super) struct Subscribers {
     count: usize,
     /// The count after cancelled entries were last removed.
     count_after_sweep: usize,
+}
+
+impl ReaderEnd {
+    /// Returns this kind of reader's end offset from a log's summary. Only consumers use the
+    /// summary for that, so a follower gets `None`.
+    pub fn of_summary(self, summary: &Summary) -> Option<Offset> {
+        match self {
+            ReaderEnd::HighWatermark => Some(summary.high_watermark),
+            ReaderEnd::LastStable => Some(summary.last_stable),
+            ReaderEnd::Stored => None,
+        }
+    }
+
+    /// Returns the offset at which `log` ends for this kind of reader.
+    pub fn of(self, log: &PartitionLog) -> Offset {
+        match self {
+            ReaderEnd::HighWatermark => log.cursors().high_watermark,
+            ReaderEnd::LastStable => log.last_stable(),
+            ReaderEnd::Stored => log.stored_end(),
+        }
+    }
 }
 
 impl Feed {

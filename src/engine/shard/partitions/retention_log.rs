@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use super::cell::PartitionCell;
 use crate::logger;
-use crate::shard::partition::PartitionCell;
 use crate::units::{ByteCount, Offset};
 
 /// The log target of these lines. The server's default filter passes it at the level INFO.
@@ -21,7 +21,7 @@ const RETENTION_LINES_MAX: usize = 10;
 
 /// One shard's deletions that are yet to be logged, and the state of its rate limit.
 #[derive(Default)]
-pub(super) struct RetentionLog {
+pub(crate) struct RetentionLog {
     period_start: Option<Instant>,
     /// The topics that have had their line in this period.
     logged_topics: BTreeSet<String>,

@@ -7,8 +7,8 @@
 use std::cell::{Ref, RefCell, RefMut};
 use std::ops::{Deref, DerefMut};
 
+use super::change_feed::Subscribers;
 use crate::log::{DroppedSummary, Logs, PartitionLog};
-use crate::shard::subscriptions::Subscribers;
 
 /// The logs and their subscribers.
 #[derive(Default)]

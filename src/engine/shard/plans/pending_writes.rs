@@ -6,6 +6,7 @@
 use rustc_hash::FxHashMap;
 
 use crate::disk::{Lane, Plan, PlanTag, Step};
+use crate::shard::runtime::watchdog::WriteAges;
 
 /// The plans in flight that change files.
 #[derive(Default)]
@@ -14,20 +15,6 @@ pub struct PendingWrites {
     ages: FxHashMap<PlanTag, u32>,
     beats_without_completion: u32,
     syncs: u64,
-}
-
-/// A shard's report at one beat.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub struct WriteAges {
-    /// The age of the oldest plan.
-    pub oldest: u32,
-    /// The age of the oldest plan that producers may be waiting for.
-    pub oldest_awaited: u32,
-    /// The number of beats since a plan last completed. It also rises while no plan is in flight.
-    pub beats_without_completion: u32,
-    /// The number of syncs and journal records that have completed. Unlike other writes, which may
-    /// end in the page cache, these show that the device responds.
-    pub syncs: u64,
 }
 
 impl PendingWrites {

@@ -6,16 +6,16 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
 
+use super::scheduling::written_bytes;
 use crate::disk::scheduler::bandwidth::Bandwidth;
 use crate::disk::scheduler::burst::Burst;
 use crate::disk::scheduler::depth::{CHAINS_MIN, Pressure};
 use crate::disk::{Finished, Plan};
 use crate::log::Logs;
-use crate::shard::alarm::Alarm;
-use crate::shard::engine::Core;
-use crate::shard::journals::JournalOptions;
+use crate::shard::core::Core;
+use crate::shard::directory::JournalOptions;
 use crate::shard::runtime;
-use crate::shard::scheduling::written_bytes;
+use crate::shard::runtime::alarm::Alarm;
 use crate::units::ByteCount;
 
 /// The largest append that takes the journal while the device has bandwidth to spare.
@@ -25,7 +25,7 @@ const INTAKE_PARTS: u64 = 4;
 
 /// The state of these rules in one shard.
 #[derive(Default)]
-pub(super) struct Records {
+pub(crate) struct Records {
     /// Whether the operator has left the size of journaled appends to the engine.
     pub chooses_plan_bytes: Cell<bool>,
     in_flight: RefCell<Vec<Submission>>,
@@ -40,7 +40,7 @@ pub(super) struct Records {
 
 /// A record in flight.
 #[derive(Clone, Copy)]
-pub(super) struct Submission {
+pub(crate) struct Submission {
     sequence: u64,
     pub time: Instant,
     /// The number of logs in the record that have no plan of their own.
@@ -68,7 +68,7 @@ impl Records {
 impl Core {
     /// Lets all tasks that are ready append, so that they share one record. While they do, further
     /// requests may arrive, for which the shard polls its sockets. A lone writer is spared that.
-    pub(super) async fn take_in_appends(&self) {
+    pub(crate) async fn take_in_appends(&self) {
         runtime::yield_to_tasks().await;
         if self.records.burst.borrow().is_lone(self.logs.borrow().appended().count) {
             return;
@@ -87,7 +87,7 @@ impl Core {
     }
 
     /// Waits for the record's place in the pace of all shards, or for the rest of a burst.
-    pub(super) async fn delay_record(&self, alarm: &Alarm) {
+    pub(crate) async fn delay_record(&self, alarm: &Alarm) {
         if !self.logs.borrow().is_only_record_due() {
             return;
         }
@@ -110,7 +110,7 @@ impl Core {
     }
 
     /// Decides whether the large appends of this turn take the journal.
-    pub(super) fn choose_plan_bytes(&self) {
+    pub(crate) fn choose_plan_bytes(&self) {
         if !self.records.chooses_plan_bytes.get() {
             return;
         }
@@ -129,7 +129,7 @@ impl Core {
     }
 
     /// Notes the record among a turn's plans, and sets the limit on chains by the need for space.
-    pub(super) fn note_turn(&self, plans: &[Plan], time: Instant) {
+    pub(crate) fn note_turn(&self, plans: &[Plan], time: Instant) {
         let mut logs = self.logs.borrow_mut();
         let Some(journal) = logs.journal() else { return };
         let pressure = if logs.is_waiting_for_space() {

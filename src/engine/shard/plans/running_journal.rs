@@ -1,33 +1,19 @@
 //! The shard's commit journal while the engine runs: opening it, reporting its state, and emptying
 //! it at a clean stop. [`super::journals`] prepares the file before that.
 
+use super::write_behind::check_direct_writes;
+use crate::disk::DiskError;
 use crate::disk::plain::path_of;
-use crate::disk::{Disk, DiskError};
-use crate::log::journal::{JournalCounters, JournalState};
+use crate::log::journal::JournalState;
 use crate::log::{Journal, JournalError, Logs};
 use crate::logger;
-use crate::shard::data_directory::CloseError;
-use crate::shard::engine::Core;
-use crate::shard::journals::{JournalFile, JournalOptions, nonce};
-use crate::shard::write_behind::check_direct_writes;
-use crate::units::ByteCount;
-
-/// A snapshot of the journal's state.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct JournalStats {
-    /// The counts of the journal's work so far.
-    pub counters: JournalCounters,
-    /// The bytes that a replay would read.
-    pub used: ByteCount,
-    /// The bytes that the journal can hold.
-    pub capacity: ByteCount,
-    /// Whether the journal takes appends.
-    pub is_serving: bool,
-}
+use crate::shard::core::Core;
+use crate::shard::directory::{CloseError, JournalFile, JournalOptions, nonce};
+use crate::shard::runtime::stats::JournalStats;
 
 /// The reason why a clean stop has left a journal that the next start needs.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum CloseJournalError {
+pub(crate) enum CloseJournalError {
     /// Some of the journal's batches are not yet durable in their segments.
     #[error("it has records of partitions that are not synced")]
     UnsyncedPartitions,
@@ -37,33 +23,6 @@ pub(super) enum CloseJournalError {
     /// The journal is empty, but could not be retired.
     #[error(transparent)]
     Retire(CloseError),
-}
-
-impl JournalFile {
-    /// Opens a prepared journal on a disk that is idle. `owner` is the number that identifies the
-    /// journal's files and plans on that disk.
-    ///
-    /// # Errors
-    /// [`JournalError::Disk`]. The caller must not continue without the journal, because its use
-    /// has already been announced.
-    pub fn open(self, disk: &mut dyn Disk, owner: u32) -> Result<Journal, JournalError> {
-        let JournalFile { place, superblock, plan_bytes_max } = self;
-        let plan_bytes_max = match plan_bytes_max {
-            JournalOptions::PLAN_BYTES_AUTO => JournalOptions::SMALL_PLAN_BYTES_MAX,
-            given => given,
-        };
-        let directory = place.directory.to_path_buf();
-        let name = place.name.clone();
-        let (mut journal, plan) = Journal::new(owner, place, superblock, plan_bytes_max);
-        for buffer in journal.buffers() {
-            disk.register(buffer);
-        }
-        disk.run(plan).result.map_err(|failure| {
-            let what = format!("open {name} for direct writing");
-            JournalError::Disk { directory, what, error: failure.error }
-        })?;
-        Ok(journal)
-    }
 }
 
 impl Core {
@@ -119,7 +78,7 @@ impl Core {
 
     /// Empties and closes the journal at a clean stop. The file is closed even if it could not be
     /// emptied.
-    pub(super) async fn close_journal(&self) -> Result<(), CloseJournalError> {
+    pub(crate) async fn close_journal(&self) -> Result<(), CloseJournalError> {
         // A write to the journal may be planned, and is submitted only at the end of this turn.
         while self.logs.borrow().wants_end() {
             tokio::task::yield_now().await;

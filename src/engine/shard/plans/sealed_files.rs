@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 
 use rustc_hash::FxHashMap;
 
-use crate::shard::engine::Core;
-use crate::shard::partition::PartitionCell;
+use crate::shard::core::Core;
+use crate::shard::partitions::PartitionCell;
 use crate::units::Offset;
 
 /// A log's number and a segment's base offset.

@@ -9,7 +9,7 @@ use crate::disk::page_cache::read_unless_cold;
 use crate::disk::plain::{PlainDisk, entry_length};
 use crate::disk::writeback::WritebackPriority;
 use crate::disk::{Aligned, Disk, DiskError, FileId, Finished, Lane, Listed, Plan};
-use crate::ring::{RingDisk, sync_range};
+use crate::ring::{RingDisk, probe, sync_range};
 use crate::units::{ByteCount, Position};
 
 /// The engine that runs the plans.
@@ -29,6 +29,11 @@ impl EngineKind {
             EngineKind::Ring => "uring",
             EngineKind::PlainFile => "plain-file",
         }
+    }
+
+    /// The fastest engine that runs here: the ring, or plain files where io_uring is refused.
+    pub fn fastest() -> EngineKind {
+        if probe::check_for_files().is_ok() { EngineKind::Ring } else { EngineKind::PlainFile }
     }
 }
 

@@ -7,76 +7,11 @@
 //! The decisions are made in [`crate::log::log_manager`]. This file adds the clock, the disk, the
 //! counters and the wake-ups.
 
-use std::os::fd::OwnedFd;
 use std::rc::Rc;
-use std::time::Instant;
 
-use tokio::io::unix::AsyncFd;
-
-use crate::disk::{Finished, Lane, Step};
-use crate::log::Logs;
-use crate::logger;
-use crate::shard::alarm::Alarm;
-use crate::shard::engine::{Core, now};
-
-/// Ends every turn that has work: asks the logs for their plans and submits them in one system
-/// call.
-pub async fn flusher(core: Rc<Core>) {
-    let mut plans = Vec::new();
-    // A shard that lacks the descriptor for a timer seals each record at once.
-    let alarm = Alarm::new().ok();
-    loop {
-        core.turn_begun.notified().await;
-        core.take_in_appends().await;
-        if let Some(alarm) = &alarm {
-            core.delay_record(alarm).await;
-        }
-        core.choose_plan_bytes();
-
-        let is_dirty = core.logs.borrow().is_dirty();
-        core.stats.turns.add(u64::from(is_dirty));
-        core.cleaner.turn_ends();
-        core.in_turn(|logs| logs.end(now(), &mut plans));
-        if core.logs.borrow().wants_end() {
-            core.turn_begun.notify_one();
-        }
-        let submitted_at = Instant::now();
-
-        // A log whose batches go only to the journal record has no plan of its own, but the
-        // statistics count one for it.
-        core.stats.plans.add(core.logs.borrow().cached());
-        core.note_turn(&plans, submitted_at);
-
-        for plan in plans.drain(..) {
-            if plan.tag.lane == Lane::Append
-                && let Some(partition) = core.cell(plan.tag.owner)
-            {
-                let has_sync = plan.steps.iter().any(|step| matches!(step, Step::Sync { .. }));
-                partition.note_submission(submitted_at, has_sync, &core.stats);
-            }
-            core.schedule(plan);
-        }
-        core.scheduling.turn_ended.notify_waiters();
-        core.enter_and_reap();
-        core.spread_timers(submitted_at);
-    }
-}
-
-/// Takes the completions whenever the disk's descriptor signals that there are some.
-pub async fn reaper(core: Rc<Core>, descriptor: AsyncFd<OwnedFd>) {
-    loop {
-        match descriptor.readable().await {
-            // Readiness is cleared before draining, so that a later completion signals again.
-            Ok(mut ready) => ready.clear_ready(),
-            Err(error) => {
-                // tokio fails here only while its runtime shuts down, which ends all other tasks.
-                logger::error!(%error, "the storage ring can't be waited for");
-                return;
-            }
-        }
-        core.enter_and_reap();
-    }
-}
+use crate::log::{Logs, PartitionLog};
+use crate::shard::core::Core;
+use crate::shard::partitions::PartitionCell;
 
 impl Core {
     /// Runs `change` on the logs. Wakes the `flusher` if the change has begun a turn, and the
@@ -98,44 +33,52 @@ impl Core {
         outcome
     }
 
-    /// Hands a finished plan to the logs, and wakes the producers and consumers that waited for it.
-    pub(crate) fn complete(&self, finished: Finished) {
-        let is_journal_plan = self.logs.borrow().is_journal(finished.plan.tag.owner);
-        if is_journal_plan {
-            self.complete_record(finished);
-            return;
+    /// Like [`Logs::change`], but also works for a partition that was removed from the engine.
+    pub fn change<T>(
+        &self,
+        cell: &PartitionCell,
+        change: impl FnOnce(&mut PartitionLog) -> T,
+    ) -> T {
+        if cell.is_removed() {
+            return change(&mut cell.log_mut());
         }
+        self.in_turn(|logs| logs.change(cell.number, change))
+    }
 
-        let lane = finished.plan.tag.lane;
-        let changed_logs = self.in_turn(|logs| logs.complete(finished, now()));
-        for (number, completed) in changed_logs {
-            let partition = self.cell(number).expect("every log has its cell");
-            partition.note_completion(&completed, &self.stats);
-            if completed.stopped.is_some() {
-                self.note_unsynced(&partition);
+    /// Removes a partition from the engine. Only its existing handles can still reach it.
+    pub(crate) fn forget(&self, cell: &PartitionCell) {
+        // A newer partition may have taken over the directory.
+        if self.cell_at(&cell.directory).is_some_and(|owner| owner.number == cell.number) {
+            self.by_directory.borrow_mut().remove(&cell.directory);
+        }
+        self.partitions.borrow_mut().remove(&cell.number);
+        self.damaged.borrow_mut().remove(&cell.number);
+        self.sealed.borrow_mut().forget(cell.number);
+        if let Some(log) = self.in_turn(|logs| logs.remove(cell.number)) {
+            cell.keep_removed(log);
+        }
+    }
+
+    /// Waits until no partition has anything staged or in flight, and returns the partitions that
+    /// exist then. During the wait for one partition, another may become busy again or be removed.
+    pub(crate) async fn all_drained(&self) -> Vec<Rc<PartitionCell>> {
+        loop {
+            let cells = self.cells();
+            if !cells.iter().any(|cell| cell.is_busy()) {
+                return cells;
             }
-            if matches!(lane, Lane::WriteOut | Lane::Housekeeping) {
-                self.housekeeping_completed(&partition, &completed);
+            for cell in &cells {
+                self.drained(cell).await;
             }
         }
     }
 
-    /// Completes the write of a journal record, and wakes the waiters of every log in the record.
-    fn complete_record(&self, finished: Finished) {
-        let submission = self.note_record(&finished).filter(|record| record.journal_only_logs > 0);
-        if let Some(record) = submission {
-            self.stats.sync.record_many(record.time.elapsed(), record.journal_only_logs);
+    /// Waits until the partition has nothing staged or in flight.
+    pub(crate) async fn drained(&self, cell: &Rc<PartitionCell>) {
+        while cell.is_busy() {
+            // Even an empty change gets the log's staged batches planned in this turn.
+            self.change(cell, |_| ());
+            cell.until_idle().await;
         }
-        let submitted_at = submission.map(|record| record.time);
-
-        let partitions = self.partitions.borrow();
-        self.in_turn(|logs| {
-            logs.complete_record(finished, now(), |log, high_watermark| {
-                let partition = &partitions[&log.number()];
-                partition.note_journal_record(log, submitted_at, &self.stats);
-                partition.release(log, high_watermark, &self.stats);
-            });
-        });
-        self.log_journal_state_change();
     }
 }

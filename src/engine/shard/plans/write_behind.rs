@@ -6,14 +6,14 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use rustix::fs::{AtFlags, StatxFlags, statx};
+use tokio::sync::watch;
 
-use crate::disk::dirfd;
 use crate::disk::plain::file_system_type;
-use crate::disk::{BLOCK_BYTES, FileId};
-use crate::log::{CacheLimits, CachedSuffix};
-use crate::shard::engine::{Core, Engine, now};
-use crate::shard::partition::Partition;
-use crate::units::{ByteCount, Position, byte_count, u64_of};
+use crate::disk::{BLOCK_BYTES, dirfd};
+use crate::log::CacheLimits;
+use crate::shard::core::Core;
+use crate::shard::runtime::clock::now;
+use crate::units::{ByteCount, byte_count, u64_of};
 
 /// The interval at which the logs are asked to write out their cached batches, while any log has
 /// unwritten bytes.
@@ -106,7 +106,7 @@ fn direct_io_alignment(file: &Path) -> Option<u32> {
 }
 
 /// Runs the write-out timer. It does not wake up while no log has unwritten bytes.
-pub(super) async fn run(core: Rc<Core>) {
+pub(crate) async fn write_out_periodically(core: Rc<Core>) {
     loop {
         core.unwritten_begun.notified().await;
         while core.logs.borrow().has_unwritten() {
@@ -119,31 +119,22 @@ pub(super) async fn run(core: Rc<Core>) {
     }
 }
 
-impl Engine {
-    /// Bounds the disk space that a start after a crash needs for the records that only the commit
-    /// journal has. Beyond it, acknowledgements wait until more is written to the files.
-    #[doc(hidden)]
-    pub fn limit_unwritten(&self, bytes_max: ByteCount) {
-        self.core.logs.borrow_mut().limit_unwritten(bytes_max);
-    }
-}
-
-impl Partition {
-    /// Exempts this partition from [`WriteBehind`]: its later appends are in its files when they
-    /// are acknowledged.
-    pub fn write_through(&self) {
-        self.cell.log_mut().write_through();
-    }
-}
-
 impl Core {
-    /// Returns the suffix of a file's range that is in the write cache.
-    pub(crate) fn cached(&self, file: FileId, at: Position, length: ByteCount) -> CachedSuffix {
-        let logs = self.logs.borrow();
-        let end = at + length;
-        match logs.get(file.owner) {
-            Some(log) => log.cached(file, at..end),
-            None => CachedSuffix::empty(end),
+    /// Limits the unwritten bytes to the shard's share of what the reserve covers.
+    pub(super) fn apply_unwritten_limit(&self) {
+        let Some(setup) = self.setup() else { return };
+        if let Some(limit) = *setup.directory.unwritten_limit().borrow() {
+            self.logs.borrow_mut().limit_unwritten(limit);
         }
+    }
+}
+
+/// Applies each change of the limit on unwritten bytes.
+pub(crate) async fn follow_unwritten_limit(
+    core: Rc<Core>,
+    mut limit: watch::Receiver<Option<ByteCount>>,
+) {
+    while limit.changed().await.is_ok() {
+        core.apply_unwritten_limit();
     }
 }

@@ -7,6 +7,7 @@
 //! page cache, where the response then finds them. Cold bytes are checked ahead of their reader, by
 //! the job that loads them. Only a reader's own check reports damage.
 
+use std::future::Future;
 use std::ops::Range;
 use std::os::fd::OwnedFd;
 use std::path::Path;
@@ -15,7 +16,10 @@ use std::time::Instant;
 
 use tokio::sync::oneshot;
 
-use super::{HeaderWalk, ReadError, WINDOW_BYTES};
+use super::ReadError;
+use super::damage::Finding;
+use super::locate::{HeaderWalk, WINDOW_BYTES};
+use super::slice::ReadSlice;
 use crate::disk::uncached::{Uncached, classify};
 use crate::disk::{DiskError, FileId};
 use crate::format::loss_report::LossKind;
@@ -23,12 +27,10 @@ use crate::log::OpenError;
 use crate::log::corrupt_ranges::{Boundary, CORRUPT_RANGES_MAX, CorruptRange};
 use crate::log::index_page::{IndexKey, IndexPage, IndexedBatch};
 use crate::log::recovery::Scrub;
-use crate::shard::damage::Finding;
-use crate::shard::engine::on;
-use crate::shard::losses::{is_whole, read_index};
-use crate::shard::partition::Partition;
-use crate::shard::slice::ReadSlice;
-use crate::shard::supervision;
+use crate::shard::directory::{is_whole, read_index};
+use crate::shard::handles::Partition;
+use crate::shard::runtime::supervision;
+use crate::shard::runtime::supervision::on;
 use crate::units::{ByteCount, Offset, Position};
 
 /// The number of checks that one shard runs at a time.
@@ -57,7 +59,7 @@ pub(super) struct Checked {
 }
 
 /// The job of a worker thread: to check a range of one segment.
-pub(in crate::shard) struct Check {
+pub(crate) struct Check {
     directory: Arc<Path>,
     segment: Offset,
     /// A range around the batches to check, whose ends are known to be batch boundaries.
@@ -80,7 +82,7 @@ enum CheckResult {
 }
 
 /// Batches that a check has found valid.
-pub(in crate::shard) struct GoodBatches {
+pub(crate) struct GoodBatches {
     pub range: Range<Boundary>,
     /// Whether any of the batches belongs to a transaction.
     pub has_transactions: bool,

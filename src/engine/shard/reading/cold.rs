@@ -6,14 +6,15 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 use std::time::Instant;
 
-use super::{Check, GoodBatches, WINDOW_BYTES};
+use super::checks::{Check, GoodBatches};
+use super::locate::WINDOW_BYTES;
+use super::read_ahead::{PlannedRead, StreamFile};
 use crate::disk::page_cache::{self, PRESENT_FOR, Presence};
 use crate::disk::{DiskError, FileId, Place};
 use crate::format::names::{FileKind, SegmentFile};
 use crate::log::index_page::IndexKey;
-use crate::shard::partition::Partition;
-use crate::shard::read_ahead::{PlannedRead, StreamFile};
-use crate::shard::scheduling;
+use crate::shard::handles::Partition;
+use crate::shard::plans::open_to_read;
 use crate::units::{ByteCount, Offset, Position};
 
 /// A read is extended by at most this much to take in the batch that it ends in.
@@ -74,7 +75,7 @@ impl Partition {
             return Ok(descriptor);
         }
         let name = SegmentFile::new(segment, FileKind::Log).to_string().into();
-        let descriptor = scheduling::open(&Place { directory: self.cell.directory.clone(), name })?;
+        let descriptor = open_to_read(&Place { directory: self.cell.directory.clone(), name })?;
         page_cache::stop_read_ahead(descriptor.as_fd());
         Ok(descriptor)
     }

@@ -2,21 +2,20 @@
 //! hidden from readers at once, and reported like every other loss. A replica is
 //! [healed](super::healing) instead.
 
+use std::future::Future;
 use std::path::Path;
 
 use tokio::sync::oneshot;
 
+use super::ReadError;
+use crate::disk::{DiskError, errors};
 use crate::format::loss_report::{Extent, Loss, LossKind};
 use crate::log::corrupt_ranges::CorruptRange;
-use crate::shard::engine::on;
-use crate::shard::losses::{LossReport, Tally};
-use crate::shard::partition::Partition;
-use crate::shard::supervision;
-use crate::units::{ByteCount, LeaderEpoch};
-
-/// A hook that raises a partition's leader epoch. It is set where clients have to learn of the new
-/// epoch before the log uses it.
-pub type RaiseEpoch = Box<dyn Fn(&Partition, LeaderEpoch)>;
+use crate::shard::directory::{LossReport, Tally};
+use crate::shard::handles::Partition;
+use crate::shard::runtime::supervision;
+use crate::shard::runtime::supervision::on;
+use crate::units::{ByteCount, LeaderEpoch, Offset};
 
 /// A part of a segment that is damaged, missing or unreadable.
 pub struct Finding {
@@ -99,6 +98,51 @@ impl Partition {
         match &self.core.hooks.borrow().raise_epoch {
             Some(raise_epoch) => raise_epoch(self, epoch),
             None => self.become_leader(epoch),
+        }
+    }
+
+    /// Marks the replica as damaged at once, and returns a future that writes the loss to the
+    /// report. Neither happens if damage at the same or an earlier offset is already known.
+    pub(super) fn keep_until_healed(&self, loss: Loss) -> impl Future<Output = ()> + use<> {
+        let from = loss.from.unwrap_or_default();
+        let is_earliest = self.cell.damaged_from.get().is_none_or(|known_from| from < known_from);
+        if is_earliest {
+            self.set_damaged_from(Some(from));
+        }
+
+        let core = self.core.clone();
+        let directory = self.cell.directory.clone();
+        async move {
+            if is_earliest {
+                let write_report = move || LossReport::load(&directory).keep_until_healed(loss);
+                on(&core.reporter, write_report).await;
+            }
+        }
+    }
+
+    /// Handles a sealed segment that could not be loaded. In a replica, a missing file counts as
+    /// damage.
+    pub(super) async fn note_failed_load(&self, segment: Offset, error: Option<DiskError>) {
+        if error == Some(DiskError::NotFound) && self.is_replica() {
+            let loss = Loss { kind: LossKind::Unreadable, from: Some(segment), ..Loss::default() };
+            self.keep_until_healed(loss).await;
+        }
+    }
+
+    /// Handles a transaction marker that was lost to damage in a segment. The leader still has the
+    /// marker, so the replica does not guess how the transaction ended. Returns the error for the
+    /// read that needed the marker.
+    pub(super) async fn note_lost_marker(&self, segment: Offset) -> ReadError {
+        let loss = Loss { kind: LossKind::Damaged, from: Some(segment), ..Loss::default() };
+        self.keep_until_healed(loss).await;
+        ReadError::Disk(errors::input_output())
+    }
+
+    /// Fails while the replica is damaged.
+    pub(super) fn check_undamaged(&self) -> Result<(), ReadError> {
+        match self.cell.damaged_from.get() {
+            Some(_) => Err(ReadError::Disk(errors::input_output())),
+            None => Ok(()),
         }
     }
 }

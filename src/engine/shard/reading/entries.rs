@@ -6,17 +6,18 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use super::{HeaderWalk, ReadError};
+use super::ReadError;
+use super::locate::HeaderWalk;
 use crate::disk::FileId;
 use crate::log::TimestampScan;
 use crate::log::index_page::{IndexKey, IndexPage, IndexedTime};
 use crate::logger;
-use crate::shard::partition::Partition;
+use crate::shard::handles::Partition;
 use crate::units::{Offset, Position, Timestamp};
 
 /// A search that waits for the check of an index polls at this interval, because a log that resumes
 /// serving drops its checks without waking anybody.
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
+pub(super) const INDEX_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 impl Partition {
     /// Begins a header walk over a range.
@@ -89,7 +90,7 @@ impl Partition {
             if let Some(outcome) = outcome {
                 return outcome.map_err(ReadError::Disk);
             }
-            let _ = tokio::time::timeout(POLL_INTERVAL, self.cell.loaded.notified()).await;
+            let _ = tokio::time::timeout(INDEX_POLL_INTERVAL, self.cell.loaded.notified()).await;
         }
     }
 

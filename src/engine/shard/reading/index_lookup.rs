@@ -7,13 +7,13 @@
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 
-use super::entries::POLL_INTERVAL;
+use super::entries::INDEX_POLL_INTERVAL;
 use crate::disk::uncached::classify;
 use crate::disk::{DiskError, FileId, fs, page_cache, plain};
 use crate::format::names::SegmentFile;
 use crate::log::index_page::{IndexFile, IndexKey, IndexPage, PageError, PageSearch};
-use crate::shard::engine::on;
-use crate::shard::partition::Partition;
+use crate::shard::handles::Partition;
+use crate::shard::runtime::supervision::on;
 use crate::units::Offset;
 
 impl Partition {
@@ -39,7 +39,8 @@ impl Partition {
                 if has_waited || !self.cell.log().is_in_flight() {
                     return IndexPage::default();
                 }
-                let renamed = tokio::time::timeout(POLL_INTERVAL, self.cell.loaded.notified());
+                let renamed =
+                    tokio::time::timeout(INDEX_POLL_INTERVAL, self.cell.loaded.notified());
                 let _ = Box::pin(renamed).await;
                 has_waited = true;
                 continue;

@@ -4,79 +4,31 @@
 //! boundary. A *header walk*, which steps from one batch header to the next, then finds the exact
 //! batch. The result is a [`ReadSlice`], whose bytes are read or spliced later.
 
-mod checks;
-mod cold;
-mod entries;
-mod index_cache;
-mod index_lookup;
-mod remainder;
-mod replay;
-mod tail;
-mod times;
-mod trust;
-
+use std::future::Future;
 use std::ops::Range;
-use std::os::fd::OwnedFd;
-use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
 use tokio::sync::oneshot;
 
-use crate::disk::{DiskError, FileId, Lane, Plan, PlanTag, Step};
+use super::ReadError;
+use super::checks::{CHECK_BYTES_MIN, CheckOutcome};
+use super::slice::ReadSlice;
+use crate::disk::{FileId, Plan};
 use crate::format::batch::BatchHeader;
 use crate::format::scan::{self, Scan, Window};
 use crate::log::index_page::{IndexKey, IndexPage};
 use crate::log::producers::Ended;
 use crate::log::{Located, ReadLimit, Slice};
-use crate::shard::engine::{Core, now};
-use crate::shard::partition::Partition;
-use crate::shard::slice::{FilePin, ReadSlice};
-use crate::shard::storage::{EngineKind, Storage};
-use crate::shard::{blocking_read, supervision};
-use crate::units::{ByteCount, LeaderEpoch, Offset, Position, Timestamp, byte_count, usize_of};
-use checks::CheckOutcome;
-pub(super) use checks::{CHECKS_MAX, Check, GoodBatches};
-pub(super) use index_cache::IndexCache;
-pub use remainder::Remainder;
-pub use times::find_record;
-pub(super) use trust::{Allowance, Trust};
+use crate::shard::core::Core;
+use crate::shard::handles::Partition;
+use crate::shard::plans::FilePin;
+use crate::shard::runtime::clock::now;
+use crate::shard::runtime::supervision;
+use crate::units::{ByteCount, Offset, Position, byte_count, usize_of};
 
 /// The number of bytes that a header walk reads at a time.
-const WINDOW_BYTES: u64 = 8 << 10;
-
-/// The owner in the tag of a reader's plan. No log has this number.
-const READER: u32 = u32::MAX;
-
-/// The reason why records could not be read.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum ReadError {
-    /// The offset is out of range, or the log is offline.
-    #[error(transparent)]
-    Log(#[from] crate::log::ReadError),
-    /// The file could not be read.
-    #[error("reading failed: {0}")]
-    Disk(DiskError),
-    /// The file has no valid batch at a position where one must begin.
-    #[error("no valid batch at position {at}")]
-    Corrupt {
-        /// The position in the segment's `.log`.
-        at: Position,
-    },
-}
-
-impl ReadError {
-    /// Advice for the operator of a server, to be appended to the error's message. It may be empty.
-    pub fn remedy(self) -> &'static str {
-        match self {
-            ReadError::Corrupt { .. } => "; stop the server and run `uringlog repair`",
-            ReadError::Log(_) | ReadError::Disk(_) => "",
-        }
-    }
-}
-
-/// The timestamp, offset and leader epoch of a record that a search by time has found.
-pub type FoundRecord = (Timestamp, Offset, LeaderEpoch);
+pub(super) const WINDOW_BYTES: u64 = 8 << 10;
 
 /// The batch at which a read begins.
 struct FirstBatch {
@@ -340,7 +292,7 @@ impl Partition {
     ///
     /// A separate task completes the load, because the caller may be cancelled while other readers
     /// wait for the same segment.
-    async fn load_segment(&self, plan: Plan) -> Result<(), ReadError> {
+    pub(super) async fn load_segment(&self, plan: Plan) -> Result<(), ReadError> {
         let running = self.core.run(plan);
         let partition = self.clone();
         let (sender, receiver) = oneshot::channel();
@@ -403,7 +355,7 @@ impl Partition {
             }
             // With a very sparse index, the walk would wait for the device at each window.
             if loaded_to <= at {
-                loaded_to = slice.end.min(at + checks::CHECK_BYTES_MIN);
+                loaded_to = slice.end.min(at + CHECK_BYTES_MIN);
                 self.load(slice.segment, slice.file, at..loaded_to, loaded_to).await;
             }
         }
@@ -461,11 +413,28 @@ impl Partition {
         }
         Ok(end)
     }
+
+    /// Like [`Partition::locate_stored`], for a follower that no acknowledgement waits for.
+    ///
+    /// # Errors
+    /// As [`Partition::locate`].
+    pub async fn locate_stored_in_background(
+        &self,
+        offset: Offset,
+        bytes_max: ByteCount,
+        at_least_one: bool,
+    ) -> Result<Option<ReadSlice>, ReadError> {
+        let limit = ReadLimit::Stored;
+        let slice = self
+            .past_damage(|| self.locate_once(offset, limit, None, bytes_max, at_least_one))
+            .await?;
+        Ok(slice.map(ReadSlice::guarded))
+    }
 }
 
 impl Core {
     /// Reads a range of a `.log`. Bytes that the write cache has are taken from there.
-    async fn read_range(
+    pub(super) async fn read_range(
         &self,
         file: FileId,
         at: Position,
@@ -474,61 +443,6 @@ impl Core {
         let mut bytes = BytesMut::zeroed(usize_of(length.0));
         let missing = self.cached(file, at, byte_count(bytes.len())).copy_to_end_of(&mut bytes);
         fill_start(bytes, missing, |start| self.read_file(file, at, start)).await
-    }
-
-    /// Makes a plan of one step that belongs to no log.
-    pub(crate) fn reader_plan(&self, step: Step) -> Plan {
-        let tag = PlanTag { owner: READER, lane: Lane::Read, number: self.read_number() };
-        Plan { tag, steps: [step].into_iter().collect() }
-    }
-
-    /// Fills `bytes` from a file that is known to have them. The write cache is not consulted.
-    pub(crate) async fn read_file(
-        &self,
-        file: FileId,
-        at: Position,
-        mut bytes: BytesMut,
-    ) -> Result<BytesMut, ReadError> {
-        if self.read_at_once(file, at, &mut bytes) {
-            // A long scan whose reads never wait must still let the shard's other tasks run.
-            tokio::task::coop::consume_budget().await;
-            return Ok(bytes);
-        }
-
-        if self.options.kind == EngineKind::PlainFile
-            && let Some(descriptor) = self.plain_descriptor(file).await
-        {
-            return blocking_read::read(descriptor, at, bytes).await.map_err(ReadError::Disk);
-        }
-        self.read_by_plan(file, at, bytes).await
-    }
-
-    /// Returns the descriptor of a plain file, because a plan would wait for the device on the
-    /// shard's thread.
-    async fn plain_descriptor(&self, file: FileId) -> Option<Arc<OwnedFd>> {
-        let share = || match self.storage.borrow_mut().below() {
-            Storage::Plain(plain) => plain.share(file),
-            Storage::Ring(_) => None,
-        };
-        if share().is_none() {
-            // The disk has parked the file. A read of no bytes opens it again.
-            self.read_by_plan(file, Position(0), BytesMut::new()).await.ok()?;
-        }
-        share()
-    }
-
-    async fn read_by_plan(
-        &self,
-        file: FileId,
-        at: Position,
-        bytes: BytesMut,
-    ) -> Result<BytesMut, ReadError> {
-        let mut finished = self.run(self.reader_plan(Step::Read { file, at, bytes })).await;
-        finished.result.map_err(|failure| ReadError::Disk(failure.error))?;
-        match finished.plan.steps.pop() {
-            Some(Step::Read { bytes, .. }) => Ok(bytes),
-            _ => unreachable!("the plan was one read"),
-        }
     }
 }
 
@@ -555,11 +469,11 @@ pub(super) async fn fill_start<F: Future<Output = Result<BytesMut, ReadError>>>(
 }
 
 /// Iterates over the batch headers in a range of a file, which it reads one window at a time.
-struct HeaderWalk<'a> {
+pub(super) struct HeaderWalk<'a> {
     core: &'a Core,
     file: FileId,
     /// The position of the next batch.
-    at: Position,
+    pub(super) at: Position,
     end: Position,
     window: HeaderWindow,
 }
@@ -581,12 +495,12 @@ struct WalkTrace {
 }
 
 impl<'a> HeaderWalk<'a> {
-    fn new(core: &'a Core, file: FileId, at: Position, end: Position) -> HeaderWalk<'a> {
+    pub(super) fn new(core: &'a Core, file: FileId, at: Position, end: Position) -> HeaderWalk<'a> {
         HeaderWalk { core, file, at, end, window: HeaderWindow::default() }
     }
 
     /// Returns the next header and its position, or `None` at the end of the range.
-    async fn next(&mut self) -> Result<Option<(BatchHeader, Position)>, ReadError> {
+    pub(super) async fn next(&mut self) -> Result<Option<(BatchHeader, Position)>, ReadError> {
         loop {
             let window = Window { bytes: &self.window.bytes, at: self.window.at };
             match scan::header_at(window, self.at, self.end) {

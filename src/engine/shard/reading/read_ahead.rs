@@ -8,6 +8,7 @@
 //! failed load or check costs only speed, because the reader then makes its own.
 
 use std::cell::{Cell, OnceCell, RefCell};
+use std::future::Future;
 use std::ops::Range;
 use std::os::fd::{AsFd, OwnedFd};
 use std::rc::Rc;
@@ -17,13 +18,14 @@ use std::time::{Duration, Instant};
 use rustc_hash::FxHashMap;
 use tokio::sync::Notify;
 
+use super::checks::{Check, GoodBatches};
 use crate::disk::page_cache::{self, HUGE_PAGE_BYTES, Presence, Source};
 use crate::disk::scheduler::{Lag, Permit, REQUEST_BYTES_MIN, Request};
 use crate::disk::workers::Workers;
 use crate::disk::{FileId, Plan, Step};
-use crate::shard::engine::{Core, on};
-use crate::shard::reader::{Check, GoodBatches};
-use crate::shard::supervision;
+use crate::shard::core::Core;
+use crate::shard::runtime::supervision;
+use crate::shard::runtime::supervision::on;
 use crate::sys::residency::Residency;
 use crate::units::{Position, u64_of};
 
@@ -56,7 +58,7 @@ const TESTED_BYTES_MIN: u64 = 128 << 10;
 const MAPPINGS_MAX: usize = 64;
 
 /// The read-ahead of one shard.
-pub(super) struct ReadAhead {
+pub(crate) struct ReadAhead {
     /// The streams, by the number of their log.
     streams: RefCell<FxHashMap<u32, Vec<Rc<Stream>>>>,
     stream_count: Cell<usize>,
@@ -71,7 +73,7 @@ pub(super) struct ReadAhead {
 }
 
 /// A read that is about to be made.
-pub(super) struct PlannedRead {
+pub(crate) struct PlannedRead {
     pub file: FileId,
     pub descriptor: Arc<OwnedFd>,
     /// The bytes that the reader gets.
@@ -89,7 +91,7 @@ pub(super) struct PlannedRead {
 }
 
 /// The file of a stream.
-pub(super) trait StreamFile: Clone + 'static {
+pub(crate) trait StreamFile: Clone + 'static {
     /// Returns a descriptor for one piece. Thousands of streams may wait, and must hold none.
     fn descriptor(&self) -> Option<Arc<OwnedFd>>;
 
@@ -149,7 +151,7 @@ struct Progress {
 impl Core {
     /// Starts to load what the read lacks and what may follow it. If the read has to wait, returns
     /// the future for that.
-    pub(super) fn begin_load<File: StreamFile>(
+    pub(crate) fn begin_load<File: StreamFile>(
         self: &Rc<Self>,
         read: &PlannedRead,
         file: File,

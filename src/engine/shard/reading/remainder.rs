@@ -1,7 +1,7 @@
 //! Measures the part of a log that a reader has yet to read.
 
 use crate::format::batch::{BatchHeader, HEADER_BYTES};
-use crate::shard::partition::Partition;
+use crate::shard::handles::Partition;
 use crate::units::{ByteCount, Offset, Position, Timestamp, byte_count};
 
 /// The batches from an offset to the end of the log.

@@ -3,11 +3,11 @@
 use bytes::BytesMut;
 
 use super::ReadError;
+use super::slice::ReadSlice;
 use crate::format::batch::RecordBatch;
 use crate::format::stored;
-use crate::shard::background_tasks::yield_briefly;
-use crate::shard::partition::Partition;
-use crate::shard::slice::ReadSlice;
+use crate::shard::handles::Partition;
+use crate::shard::runtime::yield_briefly;
 use crate::units::{ByteCount, Offset, u64_of};
 
 impl Partition {

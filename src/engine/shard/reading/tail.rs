@@ -3,9 +3,10 @@
 
 use std::time::Instant;
 
+use super::slice::ReadSlice;
 use crate::log::ReadLimit;
-use crate::shard::partition::Partition;
-use crate::shard::slice::{FilePin, ReadSlice};
+use crate::shard::handles::Partition;
+use crate::shard::plans::FilePin;
 use crate::units::{ByteCount, Offset};
 
 impl Partition {

@@ -4,13 +4,14 @@
 use std::cmp::Reverse;
 
 use super::checks::{CHECK_BYTES_MIN, CheckOutcome};
-use super::{FoundRecord, HeaderWalk, ReadError};
+use super::locate::HeaderWalk;
+use super::{FoundRecord, ReadError};
 use crate::format::batch::BatchHeader;
 use crate::format::record::RecordsIter;
 use crate::format::stored;
 use crate::log::{PartitionLog, SegmentInfo, TimestampScan, TimestampSearch};
-use crate::shard::partition::Partition;
-use crate::shard::slice::FilePin;
+use crate::shard::handles::Partition;
+use crate::shard::plans::FilePin;
 use crate::sorting::DynSort;
 use crate::units::{ByteCount, Offset, Position, Timestamp};
 

@@ -6,6 +6,8 @@
 
 use tokio::sync::{OwnedMutexGuard, oneshot};
 
+use super::ReadError;
+use super::slice::ReadSlice;
 use crate::disk::errors;
 use crate::disk::plain::PlainDisk;
 use crate::format::loss_report::Loss;
@@ -13,16 +15,14 @@ use crate::log::producers::Ended;
 use crate::log::recovery::{Confirmation, LostMarker, TxnIndexCheck};
 use crate::log::{self, Cause, OpenError, PartitionLog};
 use crate::logger;
-use crate::shard::engine::on;
-use crate::shard::losses::LossReport;
-use crate::shard::partition::Partition;
-use crate::shard::reader::ReadError;
-use crate::shard::slice::ReadSlice;
-use crate::shard::supervision;
+use crate::shard::directory::{LossReport, coordinator_log};
+use crate::shard::handles::Partition;
+use crate::shard::runtime::supervision;
+use crate::shard::runtime::supervision::on;
 use crate::units::{ByteCount, Offset, Position};
 
 /// The number of segments that one shard confirms at a time.
-pub(super) const CONFIRMATIONS_MAX: usize = 2;
+pub(crate) const CONFIRMATIONS_MAX: usize = 2;
 
 /// The number of files that one confirmation may have open.
 const FILES_MAX: usize = 4;
@@ -241,7 +241,7 @@ impl Partition {
 
 /// Runs a check. It may consult the transaction coordinator's log in the same data directory.
 fn run_blocking(check: &TxnIndexCheck) -> Result<Confirmation, OpenError> {
-    let ask_coordinator = super::coordinator_log::beside(&check.directory);
+    let ask_coordinator = coordinator_log::beside(&check.directory);
     check.run(&mut PlainDisk::new(FILES_MAX, None), Some(&ask_coordinator))
 }
 
@@ -254,9 +254,11 @@ mod tests {
     use crate::format::names::TopicName;
     use crate::format::record::{BatchBuilder, NewRecord};
     use crate::log::Durability;
-    use crate::shard::engine::{Engine, EngineOptions, PartitionSpec, now};
+    use crate::shard::handles::{Engine, PartitionSpec};
+    use crate::shard::options::EngineOptions;
+    use crate::shard::plans::EngineKind;
+    use crate::shard::runtime::clock::now;
     use crate::shard::runtime::{self, RuntimeKind};
-    use crate::shard::storage::EngineKind;
     use crate::units::Timestamp;
 
     /// A truncation that meets the engine's stop lets the reads go on, and leaves its log paused.

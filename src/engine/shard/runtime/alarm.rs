@@ -11,15 +11,13 @@ use rustix::time::{
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-use crate::shard::runtime::watch;
-
-pub(super) struct Alarm(AsyncFd<OwnedFd>);
+pub(crate) struct Alarm(AsyncFd<OwnedFd>);
 
 impl Alarm {
     pub fn new() -> io::Result<Alarm> {
         let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
         let timer = timerfd_create(TimerfdClockId::Monotonic, flags)?;
-        watch(timer).map(Alarm)
+        super::watch(timer).map(Alarm)
     }
 
     pub async fn sleep(&self, duration: Duration) -> io::Result<()> {

@@ -6,7 +6,7 @@
 //! come from.
 
 use std::cell::{Cell, RefCell};
-use std::future::poll_fn;
+use std::future::{Future, poll_fn};
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
@@ -15,8 +15,8 @@ use std::sync::{Arc, mpsc};
 use tokio::sync::Notify;
 use tokio::task::LocalSet;
 
+use super::stats::Count;
 use crate::shard::runtime;
-use crate::shard::stats::Count;
 use crate::units::u64_of;
 
 /// An inbox with this many messages is full.

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use hdrhistogram::Histogram;
 
+use super::channel::Channel;
 use crate::log::journal::JournalCounters;
 use crate::ring::RingCounters;
-use crate::shard::channel::Channel;
-use crate::shard::journal::JournalStats;
+use crate::units::ByteCount;
 
 /// The largest latency that a histogram records; longer ones count as this. The smallest is one
 /// microsecond, and the precision is two significant digits.
@@ -58,6 +58,19 @@ pub struct Traffic {
     pub bytes_in: u64,
     /// The bytes that were sent to readers.
     pub bytes_out: u64,
+}
+
+/// A snapshot of the journal's state.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct JournalStats {
+    /// The counts of the journal's work so far.
+    pub counters: JournalCounters,
+    /// The bytes that a replay would read.
+    pub used: ByteCount,
+    /// The bytes that the journal can hold.
+    pub capacity: ByteCount,
+    /// Whether the journal takes appends.
+    pub is_serving: bool,
 }
 
 impl Meter {
@@ -142,7 +155,7 @@ macro_rules! stats {
             /// The commit journal's statistics, or `None` if the shard has no journal.
             pub journal: Option<JournalStats>,
             /// The splices that the ring's thread has made by system call.
-            pub(super) inline_splices: u64,
+            pub(crate) inline_splices: u64,
         }
 
         impl ShardStats {
@@ -392,6 +405,7 @@ fn journal_counts(journal: JournalCounters) -> [(&'static str, &'static str, u64
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::shard::runtime::stats::Stats;
 
     #[test]
     fn a_snapshot_holds_every_counter_and_stage() {

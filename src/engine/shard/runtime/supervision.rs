@@ -6,12 +6,15 @@
 //! returns and drops all tasks, which leaves the files as a kill would.
 
 use std::cell::Cell;
-use std::future::poll_fn;
+use std::future::{Future, poll_fn};
 use std::io;
 use std::pin::Pin;
 use std::task::Poll;
 
+use tokio::sync::oneshot;
+
 use crate::disk::thread_group::{self, ThreadGroup};
+use crate::disk::workers::Workers;
 
 thread_local! {
     /// Whether the thread was started for a shard. Otherwise it is a thread of the embedding
@@ -37,7 +40,7 @@ pub(super) fn is_thread_dedicated() -> bool {
 }
 
 /// Whether the shard is ending because of a panic, so that destructors must leave its state alone.
-pub(super) fn is_ending() -> bool {
+pub(crate) fn is_ending() -> bool {
     thread_group::is_poisoned() || (std::thread::panicking() && is_thread_dedicated())
 }
 
@@ -68,4 +71,24 @@ pub(super) async fn until_poisoned<F: Future>(
         () = group.poisoned() => Err(io::Error::other(Poisoned)),
         output = main => Ok(output),
     }
+}
+
+/// Runs blocking `work` on one of the `workers`, and waits for its result.
+pub async fn on<T: Send + 'static>(
+    workers: &Workers,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> T {
+    let (sender, receiver) = oneshot::channel();
+    workers.run(move || {
+        let outcome = work();
+        // The caller may have dropped its future.
+        let _ = sender.send(outcome);
+    });
+    if let Ok(outcome) = receiver.await {
+        return outcome;
+    }
+    // The work has panicked. The runtime of a poisoned group drops this future.
+    assert!(thread_group::current().is_some(), "a worker has panicked");
+    thread_group::poison();
+    std::future::pending().await
 }

@@ -1,13 +1,16 @@
 //! Starts a shard's thread, which is pinned to a core and has a runtime of its own.
 
+use std::future::Future;
 use std::io;
 use std::thread::JoinHandle;
 
+use super::RuntimeKind;
+use super::supervision::Poisoned;
 use crate::disk::thread_group::{self, ThreadGroup};
+use crate::logger;
 use crate::ring::affinity::pin_current_thread;
-use crate::shard::runtime::{self, RuntimeKind};
-use crate::shard::supervision::{self, Poisoned};
-use crate::{logger, threads};
+use crate::shard::runtime::{self, supervision};
+use crate::threads;
 
 /// The settings of a shard's thread.
 #[derive(Clone, Debug)]

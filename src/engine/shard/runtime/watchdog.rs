@@ -1,13 +1,11 @@
 //! Tells other threads whether a shard's thread still runs. It may hang in a system call, or may
 //! have ended.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use crate::ring::SocketSet;
-use crate::shard::pending_writes::WriteAges;
 
 /// The time of a shard's last sign of life, or *beat*. The handle is cheap to clone, and any thread
 /// can read it.
@@ -20,6 +18,20 @@ pub struct Watchdog {
     writes: Arc<Mutex<WriteAges>>,
     /// The shard's connections.
     pub sockets: SocketSet,
+}
+
+/// A shard's report at one beat.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct WriteAges {
+    /// The age of the oldest plan.
+    pub oldest: u32,
+    /// The age of the oldest plan that producers may be waiting for.
+    pub oldest_awaited: u32,
+    /// The number of beats since a plan last completed. It also rises while no plan is in flight.
+    pub beats_without_completion: u32,
+    /// The number of syncs and journal records that have completed. Unlike other writes, which may
+    /// end in the page cache, these show that the device responds.
+    pub syncs: u64,
 }
 
 impl Watchdog {

@@ -5,8 +5,9 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use crate::log::LogState;
-use crate::shard::engine::{Core, now};
-use crate::shard::partition::Partition;
+use crate::shard::core::Core;
+use crate::shard::handles::Partition;
+use crate::shard::runtime::clock::now;
 use crate::units::Offset;
 
 const POLL_EVERY: Duration = Duration::from_millis(1);
@@ -122,7 +123,8 @@ mod tests {
     use crate::format::names::TopicName;
     use crate::format::record::{BatchBuilder, NewRecord};
     use crate::log::Durability;
-    use crate::shard::engine::{Engine, EngineOptions, PartitionSpec};
+    use crate::shard::handles::{Engine, PartitionSpec};
+    use crate::shard::options::EngineOptions;
     use crate::shard::runtime::{self, RuntimeKind};
 
     /// Returns whether the batch is stored.

@@ -5,21 +5,22 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use tokio::sync::{Mutex, watch};
+use tokio::sync::Mutex;
 
 use crate::format::durable_points::Frame;
 use crate::format::journal::PartitionName;
 use crate::log::{Logs, OpenError, SyncPolicy};
-use crate::shard::engine::{Core, now, on};
-use crate::shard::partition::PartitionCell;
-use crate::shard::supervision;
-use crate::units::ByteCount;
+use crate::shard::core::Core;
+use crate::shard::partitions::PartitionCell;
+use crate::shard::runtime::clock::now;
+use crate::shard::runtime::supervision;
+use crate::shard::runtime::supervision::on;
 
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 
 /// The state of a shard's timers.
 #[derive(Default)]
-pub(super) struct Maintenance {
+pub(crate) struct Maintenance {
     /// The instant from which the syncs count their time. It is `None` until the first are due.
     clock_origin: Cell<Option<Instant>>,
     /// This lock makes the durable points reach their file in the order in which they were taken.
@@ -42,13 +43,13 @@ impl Core {
 
     /// Does a part of the periodic work on the logs, while the device is busy with the plans of the
     /// turn that has just ended.
-    pub(super) fn spread_timers(&self, turn_end: Instant) {
+    pub(crate) fn spread_timers(&self, turn_end: Instant) {
         let Some(origin) = self.maintenance.clock_origin.get() else { return };
         self.in_turn(|logs| logs.spread_timers(ms_between(origin, turn_end), now()));
     }
 
     /// Writes the last durable point of each log that was closed in order.
-    pub(super) async fn write_closing_points(&self, cells: &[Rc<PartitionCell>]) {
+    pub(crate) async fn write_closing_points(&self, cells: &[Rc<PartitionCell>]) {
         let frames = cells.iter().filter_map(|cell| cell.log_mut().closing_checkpoint());
         self.write_points(frames.collect()).await;
     }
@@ -71,24 +72,6 @@ impl Core {
             let directory = setup.directory.clone();
             on(&self.workers, move || directory.durable_points().add(frames)).await;
         }
-    }
-
-    /// Limits the unwritten bytes to the shard's share of what the reserve covers.
-    pub(super) fn apply_unwritten_limit(&self) {
-        let Some(setup) = self.setup() else { return };
-        if let Some(limit) = *setup.directory.unwritten_limit().borrow() {
-            self.logs.borrow_mut().limit_unwritten(limit);
-        }
-    }
-}
-
-/// Applies each change of the limit on unwritten bytes.
-pub(super) async fn follow_unwritten_limit(
-    core: Rc<Core>,
-    mut limit: watch::Receiver<Option<ByteCount>>,
-) {
-    while limit.changed().await.is_ok() {
-        core.apply_unwritten_limit();
     }
 }
 

@@ -15,11 +15,13 @@ use std::time::{Duration, Instant};
 use crate::log::LogState;
 use crate::log::clean::{CleanError, Cleanable, OffsetMap, RoundEnd, RoundOptions, RoundReport};
 use crate::logger;
-use crate::shard::engine::{Core, now};
-use crate::shard::journals::nonce;
-use crate::shard::partition::{Partition, PartitionCell};
-use crate::shard::reader::ReadError;
-use crate::shard::supervision;
+use crate::shard::core::Core;
+use crate::shard::directory::nonce;
+use crate::shard::handles::Partition;
+use crate::shard::partitions::PartitionCell;
+use crate::shard::reading::ReadError;
+use crate::shard::runtime::clock::now;
+use crate::shard::runtime::supervision;
 use crate::units::{ByteCount, Offset, Timestamp, u64_of};
 
 /// The upper limit on the size of a slice, whatever `log.cleaner.io.buffer.size` says. Appends have

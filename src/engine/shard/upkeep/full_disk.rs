@@ -7,17 +7,18 @@
 
 use std::cell::RefCell;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
-use crate::disk::reserve::{Loan, Need, Reserve, allocate_ahead};
+use super::retention::Deletable;
+use crate::disk::reserve::{Loan, Need, allocate_ahead};
 use crate::disk::{DiskError, Plan};
 use crate::format::root_files::RESERVE;
 use crate::log::{AppendError, Cause, LogState, OpenError, RemoteUse};
 use crate::logger;
-use crate::shard::background_tasks::Deletable;
-use crate::shard::engine::{Core, now};
-use crate::shard::partition::{Partition, PartitionCell};
+use crate::shard::core::Core;
+use crate::shard::handles::Partition;
+use crate::shard::partitions::PartitionCell;
+use crate::shard::runtime::clock::now;
 use crate::units::{ByteCount, Offset, Position, Timestamp, u64_of};
 
 /// The headroom of a log that has to take appends on a full disk. It is renewed when half is used.
@@ -47,11 +48,6 @@ pub(crate) struct Headroom {
 }
 
 impl Core {
-    /// The space that a host sets aside for the time when the disk is full.
-    fn reserve(&self) -> Option<Arc<Reserve>> {
-        self.setup().map(|setup| setup.directory.reserve.clone())
-    }
-
     /// Checks whether the disk is full, and frees space if it is. This runs about once a second.
     /// While the disk is full, retention does not wait for its interval, and deleted files do not
     /// wait for their delay.
@@ -110,14 +106,9 @@ impl Core {
         self.delete_segments(cell, deletable, now);
     }
 
-    /// Takes back the pieces of the reserve that were given up. Returns whether it got them all.
-    pub(super) fn take_back_reserve(&self) -> bool {
-        self.reserve().is_none_or(|reserve| reserve.take_back())
-    }
-
     /// Makes the read-only logs writable for a stop, as far as there is room. The reserve keeps the
     /// part that freeing needs, because a log that is not closed in order loses nothing.
-    pub(super) async fn resume_for_stop(&self) {
+    pub(crate) async fn resume_for_stop(&self) {
         let cells = self.cells();
         let is_aborting = |cell: &Rc<PartitionCell>| {
             lacks_space(cell) && !self.in_turn(|logs| logs.may_resume(cell.number))
@@ -268,11 +259,6 @@ impl Core {
         }
         is_serving
     }
-
-    /// Opens a loan from the reserve, if the shard has a reserve.
-    fn loan(&self, need: Need, purpose: &'static str) -> Option<Loan> {
-        self.reserve().map(|reserve| reserve.loan(need, purpose))
-    }
 }
 
 impl PartitionCell {
@@ -395,11 +381,5 @@ impl Partition {
             tokio::time::sleep(ABORT_PAUSE).await;
         }
         false
-    }
-
-    /// Makes the log's segments follow its size while space is short, so that a deletion of most
-    /// records frees most of the space.
-    pub(crate) fn follow_size_when_short(&self) {
-        self.core.in_turn(|logs| logs.follow_size_when_short(self.cell.number));
     }
 }

@@ -8,25 +8,22 @@
 //! A held plan blocks the later plans of its log. So it starts as soon as an append waits for it or
 //! for space, and after [`HOLD_MAX`] in any case.
 
-use std::cell::{Cell, OnceCell, RefCell};
+use std::cell::{Cell, OnceCell};
+use std::future::Future;
 use std::ops::Range;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::AsFd;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::Notify;
-
-use crate::disk::plain::{parts_bytes, path_of};
-use crate::disk::scheduler::{Class, Meter, REQUEST_BYTES_MIN, Request, Scheduler};
-use crate::disk::{
-    DiskError, FileId, Finished, Lane, Place, Plan, PlanTag, Step, errors, fs, page_cache,
-};
+use crate::disk::scheduler::{Class, REQUEST_BYTES_MIN, Request};
+use crate::disk::{FileId, Lane, Place, Plan, Step, page_cache};
 use crate::format::names::{FileKind, SegmentFile, Suffix};
 use crate::ring::sync_range;
-use crate::shard::engine::{Core, on};
-use crate::shard::read_ahead::PlannedRead;
-use crate::shard::supervision;
+use crate::shard::core::Core;
+use crate::shard::plans::{Scheduling, open_to_read};
+use crate::shard::reading::PlannedRead;
+use crate::shard::runtime::supervision;
+use crate::shard::runtime::supervision::on;
 use crate::units::u64_of;
 
 /// This bounds the delay of all else that may wait for a held plan, such as a deletion.
@@ -34,59 +31,14 @@ const HOLD_MAX: Duration = Duration::from_millis(500);
 /// The cleaner's output is written back in multiples of this size, so that no page goes twice.
 const WRITEBACK_BYTES_MIN: u64 = 256 << 10;
 
-/// A shard's side of the scheduler.
-pub(super) struct Scheduling {
-    scheduler: Arc<Scheduler>,
-    pub meter: Arc<Meter>,
-    /// The one synced append whose latency is being measured, and the time of its submission.
-    timed: Cell<Option<(PlanTag, u64)>>,
-    /// Tells the held plans to look whether an append waits for them.
-    pub turn_ended: Notify,
-    output: RefCell<Option<Rc<Output>>>,
-}
-
 /// The segment that the cleaner is writing.
-struct Output {
+pub(crate) struct Output {
     file: FileId,
     place: Place,
     written_back_to: Cell<u64>,
 }
 
 impl Scheduling {
-    pub fn new(scheduler: Arc<Scheduler>) -> Scheduling {
-        Scheduling {
-            meter: scheduler.add_shard(),
-            scheduler,
-            timed: Cell::new(None),
-            turn_ended: Notify::new(),
-            output: RefCell::default(),
-        }
-    }
-
-    pub fn note_submission(&self, plan: &Plan) {
-        if plan.tag.lane == Lane::Append
-            && self.timed.get().is_none()
-            && plan.steps.iter().any(|step| matches!(step, Step::Sync { .. }))
-        {
-            self.timed.set(Some((plan.tag, self.scheduler.now_us())));
-        }
-    }
-
-    pub fn note_completion(&self, Finished { plan, result }: &Finished) {
-        if let Some((tag, submitted_us)) = self.timed.get()
-            && tag == plan.tag
-        {
-            self.timed.set(None);
-            if result.is_ok() {
-                let now_us = self.scheduler.now_us();
-                self.meter.add_latency(now_us - submitted_us, now_us);
-            }
-        }
-        if matches!(plan.tag.lane, Lane::Append | Lane::WriteOut) {
-            self.meter.add_bytes(written_bytes(plan));
-        }
-    }
-
     /// Returns the cleaner's output and its length, if the plan writes to it.
     fn output_of(&self, plan: &Plan) -> Option<(Rc<Output>, u64)> {
         let mut output = self.output.borrow_mut();
@@ -108,13 +60,8 @@ impl Scheduling {
 }
 
 impl Core {
-    /// The scheduler of the engine's directory.
-    pub fn scheduler(&self) -> &Arc<Scheduler> {
-        &self.scheduling.scheduler
-    }
-
     /// Submits a plan of a log or of the journal, at once or when the scheduler permits.
-    pub(super) fn schedule(self: &Rc<Self>, plan: Plan) {
+    pub(crate) fn schedule(self: &Rc<Self>, plan: Plan) {
         match plan.tag.lane {
             Lane::Housekeeping => self.schedule_housekeeping(plan),
             Lane::Append | Lane::Read | Lane::WriteOut => self.submit(plan),
@@ -175,7 +122,7 @@ impl Core {
             _ => None,
         });
         let descriptor = match opening {
-            Some(place) => open(place).ok()?,
+            Some(place) => open_to_read(place).ok()?,
             None => self.descriptor(file)?,
         };
         page_cache::stop_read_ahead(descriptor.as_fd());
@@ -196,7 +143,7 @@ impl Core {
     /// Writes the cleaner's output back up to `end`. The file is opened anew, because the kernel
     /// reports a failed write once to each open file, and the cleaner's own sync must still see it.
     async fn write_back(&self, output: &Output, end: u64) {
-        let Ok(descriptor) = open(&output.place) else { return };
+        let Ok(descriptor) = open_to_read(&output.place) else { return };
         while output.written_back_to.get() < end {
             let start = output.written_back_to.get();
             let request = Request { bytes: end - start, class: Class::Ordinary };
@@ -210,18 +157,6 @@ impl Core {
     }
 }
 
-/// The load that a plan's writes put on the device, now or when they are written back.
-pub(super) fn written_bytes(plan: &Plan) -> u64 {
-    let bytes_of = |step: &Step| match step {
-        Step::Write { parts, .. } => parts_bytes(parts),
-        Step::WriteDirect { parts, .. } => parts_bytes(parts),
-        Step::WriteDurable { buffer, .. } => u64_of(buffer.length()).max(REQUEST_BYTES_MIN),
-        Step::Sync { .. } => REQUEST_BYTES_MIN,
-        _ => 0,
-    };
-    plan.steps.iter().map(bytes_of).sum()
-}
-
 fn long_read(step: &Step) -> Option<(FileId, Range<u64>)> {
     let Step::Read { file, at, bytes } = step else { return None };
     let length = u64_of(bytes.len());
@@ -231,11 +166,4 @@ fn long_read(step: &Step) -> Option<(FileId, Range<u64>)> {
 fn is_cleaned_log(place: &Place) -> bool {
     SegmentFile::parse(&place.name)
         .is_some_and(|file| file.kind == FileKind::Log && file.suffix == Suffix::Cleaned)
-}
-
-/// Opens a file for reading.
-pub(super) fn open(place: &Place) -> Result<Arc<OwnedFd>, DiskError> {
-    let flags = rustix::fs::OFlags::RDONLY | rustix::fs::OFlags::NONBLOCK;
-    let file = fs::open_flags(path_of(place), flags).map_err(errors::of_errno)?;
-    Ok(Arc::new(file.into()))
 }

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
 
-use crate::shard::engine::{Core, now};
+use crate::shard::core::Core;
+use crate::shard::runtime::clock::now;
 
 /// The timers rest after this time without a call. They also wake no sooner for a due time.
 const IDLE_MIN: Duration = Duration::from_secs(1);
@@ -17,7 +18,7 @@ const IDLE_PARTS: u32 = 2;
 const REST_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
-pub(super) struct Rest {
+pub(crate) struct Rest {
     last_call: Cell<Option<Instant>>,
     is_resting: Cell<bool>,
     call_arrived: Notify,

@@ -10,8 +10,9 @@ use std::time::{Duration, Instant};
 use crate::log::AppendError;
 use crate::log::producers::eviction::{LAST_WRITERS_KEPT, ProducerLimit, SearchPause};
 use crate::logger;
-use crate::shard::engine::{Core, now};
-use crate::shard::partition::Partition;
+use crate::shard::core::Core;
+use crate::shard::handles::Partition;
+use crate::shard::runtime::clock::now;
 use crate::units::{ProducerId, Timestamp};
 
 /// The least time between two warnings of a shard about forgotten producers.

@@ -1,13 +1,13 @@
 //! The work for a log with a hold that needs the disk: measuring its backlog, and deleting the
 //! segments that the hold has released.
 
+use super::retention::Deletable;
 use crate::format::batch::BatchHeader;
 use crate::log::retention_hold::BacklogStart;
-use crate::shard::background_tasks::Deletable;
-use crate::shard::engine::now;
-use crate::shard::partition::Partition;
-use crate::shard::reader::ReadError;
+use crate::shard::handles::Partition;
+use crate::shard::reading::ReadError;
 use crate::shard::runtime;
+use crate::shard::runtime::clock::now;
 use crate::units::{ByteCount, Offset, usize_of};
 
 /// The bytes that the search for a record to deliver reads at a time.

@@ -13,11 +13,11 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 use crate::format::batch::BatchHeader;
-use crate::log::log_manager::Usage;
 use crate::log::producers::eviction::ProducerLimit;
-use crate::shard::engine::{Core, Engine, now};
-use crate::shard::partition::Partition;
-use crate::shard::supervision;
+use crate::shard::core::Core;
+use crate::shard::handles::{Engine, Partition};
+use crate::shard::runtime::clock::now;
+use crate::shard::runtime::supervision;
 use crate::units::ByteCount;
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -58,13 +58,6 @@ impl Engine {
     }
 }
 
-impl Core {
-    /// The state that the shard's logs keep in memory.
-    pub fn usage(&self) -> Usage {
-        self.logs.borrow().usage()
-    }
-}
-
 impl Partition {
     /// Whether a producer's batch needs a new segment while the shard is at its limit of segments.
     pub(crate) fn lacks_segment_for(&self, batch: &BatchHeader) -> bool {
@@ -73,7 +66,7 @@ impl Partition {
 
     /// Asks for an immediate check if a newly opened partition has large indexes. An earlier run
     /// with more memory may have left indexes that exceed the limit of the whole shard.
-    pub(super) fn check_opened_indexes(&self) {
+    pub(crate) fn check_opened_indexes(&self) {
         if URGENT_INDEX_BYTES < self.cell.log().active_index_bytes() {
             self.core.state_usage.check_now.notify_one();
         }

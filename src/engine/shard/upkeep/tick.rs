@@ -11,31 +11,20 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
 
-use crate::disk::{Disk, DiskError};
+use crate::disk::Disk;
 use crate::log::log_manager::SpaceClaim;
-use crate::log::{Completed, OpenError, Retained, SegmentInfo};
-use crate::logger;
-use crate::shard::engine::{Core, now};
-use crate::shard::journals::nonce;
-use crate::shard::partition::PartitionCell;
-use crate::shard::retention_log::RetentionLog;
-use crate::shard::runtime;
-use crate::units::{Timestamp, u64_of};
+use crate::shard::core::Core;
+use crate::shard::directory::nonce;
+use crate::shard::partitions::{PartitionCell, RetentionLog};
+use crate::shard::runtime::clock::now;
+use crate::shard::runtime::yield_briefly;
+use crate::units::Timestamp;
 
 /// The interval between checks for due work. Delays of deletion and flushing have this resolution.
 const TICK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The interval between attempts to resume the partitions that ran out of space.
 const RESUME_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The pause after an attempt to resume a log is at least this many times as long as the attempt.
-const RESUME_BACKOFF_FACTOR: u32 = 20;
-
-/// A producer's clock may be this far ahead without a warning. Kafka accepts as much by default.
-const SKEW_MS_MAX: i64 = 3_600_000;
-
-/// The longest time for which housekeeping yields to other tasks between two plans.
-const YIELD_MAX: Duration = Duration::from_millis(20);
 
 /// The number of housekeeping plans that start without a yield. Creating a file can take a
 /// millisecond.
@@ -47,7 +36,7 @@ const GROUPED_PASSES_MAX: usize = 4;
 
 /// Does the periodic work until the engine stops. Intervals don't follow the wall clock, which may
 /// be set back.
-pub async fn run(core: Rc<Core>) {
+pub async fn tick_periodically(core: Rc<Core>) {
     let mut retention = Interval::new(core.options.first_retention_ms);
     let mut resumption = Interval { since: Instant::now(), wait: RESUME_INTERVAL };
     let mut previous_tick = now();
@@ -138,13 +127,13 @@ fn submit_housekeeping(core: &Rc<Core>, cells: &[Rc<PartitionCell>]) -> usize {
 pub struct BackgroundTasks {
     /// The logs whose next housekeeping plan should start before the next tick. After a retention
     /// pass, for example, a log has many plans in a row.
-    queue: RefCell<VecDeque<Rc<PartitionCell>>>,
+    pub(crate) queue: RefCell<VecDeque<Rc<PartitionCell>>>,
     /// Wakes [`run_queued`].
-    queue_wakeup: Notify,
+    pub(crate) queue_wakeup: Notify,
     /// Whether a retention pass has run since the engine started.
     pub has_retained: Cell<bool>,
     /// The deletions by retention that have not been logged yet.
-    pub(super) retention_log: RefCell<RetentionLog>,
+    pub(crate) retention_log: RefCell<RetentionLog>,
     /// The number of consecutive checks that have found the disk full.
     pub(super) full_disk_checks: Cell<u32>,
     /// The shard's part of the directory's claims on disk space.
@@ -182,12 +171,6 @@ pub async fn run_queued(core: Rc<Core>) {
     }
 }
 
-/// Lets the other tasks run, but only for a limited time: a program that embeds the engine may have
-/// a task that is always ready.
-pub async fn yield_briefly() {
-    let _ = tokio::time::timeout(YIELD_MAX, runtime::yield_to_reactor()).await;
-}
-
 /// A span of time on the monotonic clock.
 struct Interval {
     since: Instant,
@@ -204,86 +187,7 @@ impl Interval {
     }
 }
 
-/// The segments that a deletion may remove.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Deletable {
-    /// All segments that have expired, unless retention is paused.
-    Expired,
-    /// Only the segments before the log start offset.
-    Unreadable,
-}
-
 impl Core {
-    /// Runs a retention pass over all logs, and expires the producers that have been silent for
-    /// long. Housekeeping plans remove the files afterwards.
-    pub(crate) fn retain(&self, now: Timestamp) {
-        self.background.has_retained.set(true);
-        for cell in self.cells() {
-            cell.log_mut().expire_producers(now);
-            if !self.is_managed_by_cleaner(&cell) {
-                self.retain_one(&cell, now);
-            }
-        }
-    }
-
-    /// Deletes the expired segments of one log, and warns if a future timestamp prevents that.
-    pub fn retain_one(&self, cell: &Rc<PartitionCell>, now: Timestamp) {
-        let retained = self.delete_segments(cell, Deletable::Expired, now);
-        let Some(blocker) = retained.blocked_by else { return };
-        // A timestamp that could not be read has a warning of its own.
-        if blocker.timestamp == SegmentInfo::UNREAD {
-            return;
-        }
-        if blocker.timestamp.0 > now.0 + SKEW_MS_MAX {
-            self.stats.retention_blocked.add(1);
-            let mut warned = self.background.warned_of_future.borrow_mut();
-            if warned.as_mut().is_some_and(|logs| !logs.insert(cell.number)) {
-                return;
-            }
-            logger::warn!(
-                partition = %cell.directory.display(),
-                segment = blocker.segment.0,
-                timestamp = blocker.timestamp.0,
-                "a record from the future keeps this segment and all later ones from expiring"
-            );
-        }
-    }
-
-    /// Takes the deletable segments out of a log.
-    pub(super) fn delete_segments(
-        &self,
-        cell: &Rc<PartitionCell>,
-        deletable: Deletable,
-        now: Timestamp,
-    ) -> Retained {
-        let retained = self.change(cell, |log| {
-            if deletable == Deletable::Unreadable || self.background.keeps_all(now) {
-                log.retain_readable(now)
-            } else {
-                log.retain(now)
-            }
-        });
-        self.note_retained(cell, retained);
-
-        // A read-only log cannot roll, and its active segment may be the one that fills the disk.
-        if retained.is_held_up || cell.log().has_only_deleted_records() {
-            self.delete_all(cell, now);
-        }
-        retained
-    }
-
-    /// Counts the segments that retention has deleted, and drops them from the loaded segments.
-    fn note_retained(&self, cell: &PartitionCell, retained: Retained) {
-        self.stats.segments_deleted.add(u64_of(retained.segments));
-        self.background.retention_log.borrow_mut().note(cell, retained.offsets);
-        self.report_log_start(cell);
-        if let Some(first_segment) = cell.log().segments().next()
-            && retained.segments > 0
-        {
-            self.sealed.borrow_mut().forget_before(cell.number, first_segment.base);
-        }
-    }
-
     /// Starts every housekeeping plan that is due.
     fn start_due_housekeeping(&self, now: Timestamp) {
         let had_write_cache = self.has_write_cache_memory();
@@ -312,43 +216,6 @@ impl Core {
         self.logs.borrow().cache_stats().is_some_and(|cache| cache.bytes.0 > 0)
     }
 
-    /// Handles the completion of a housekeeping plan, which may have sealed or replaced segments.
-    pub(crate) fn housekeeping_completed(&self, cell: &Rc<PartitionCell>, completed: &Completed) {
-        if completed.has_freed {
-            self.take_back_reserve();
-        }
-        self.queue_housekeeping(cell);
-        if completed.has_checked {
-            cell.loaded.notify_waiters();
-        }
-        if let Some(retained) = completed.retained {
-            self.note_retained(cell, retained);
-        }
-        if let Some((from, to)) = completed.swapped {
-            self.sealed.borrow_mut().forget_range(cell.number, from, to);
-        }
-        // Readers are often still in a segment that was just sealed, so its `.log` stays open.
-        for &segment in &completed.sealed {
-            cell.log_mut().drop_indexes(segment);
-            self.note_loaded(cell, segment);
-        }
-    }
-
-    /// Queues the log if it has a housekeeping plan due, so that the plan need not wait for the
-    /// next tick.
-    pub(crate) fn queue_housekeeping(&self, cell: &Rc<PartitionCell>) {
-        let is_due = cell.log().next_due().is_some_and(|due| due <= now());
-        if !is_due {
-            return;
-        }
-        let mut queue = self.background.queue.borrow_mut();
-        // One entry is enough, because the completion of the plan queues the log again.
-        if !queue.iter().any(|queued| Rc::ptr_eq(queued, cell)) {
-            queue.push_back(cell.clone());
-        }
-        self.background.queue_wakeup.notify_one();
-    }
-
     /// Starts the plan of the log that has been queued longest. It starts only one, because with
     /// plain files the plan runs at once while all other tasks wait.
     fn continue_housekeeping(self: &Rc<Self>, now: Timestamp) {
@@ -364,84 +231,6 @@ impl Core {
             self.background.queue_wakeup.notify_one();
         }
     }
-
-    /// Resumes the partitions that are read-only for lack of space, if there is space again. Each
-    /// recovers to its log end offset.
-    pub(crate) fn resume(&self, now: Timestamp) {
-        // Free space goes to the reserve before it goes to producers.
-        if !self.take_back_reserve() {
-            return;
-        }
-        for cell in self.active_cells() {
-            let backoff_end = cell.resume_not_before.get();
-            if backoff_end.is_some_and(|end| Instant::now() < end) {
-                continue;
-            }
-            if !self.in_turn(|logs| logs.may_resume(cell.number)) {
-                continue;
-            }
-            match self.blocking(cell.number, |disk| cell.log_mut().check_room(disk)) {
-                Ok(()) => {
-                    self.resume_one(&cell, now);
-                }
-                // All partitions of a shard are on one file system, so the others would fail too.
-                Err(DiskError::NoSpace | DiskError::TooManyFiles(_)) => return,
-                Err(error) => {
-                    let partition = cell.directory.display();
-                    logger::error!(%partition, %error, "cannot resume writing");
-                }
-            }
-        }
-    }
-
-    /// Recovers a read-only log so that it takes appends again. If a shortage keeps the log
-    /// read-only, returns that error. Any other failure is only logged.
-    pub(super) fn resume_one(&self, cell: &Rc<PartitionCell>, now: Timestamp) -> Option<DiskError> {
-        let started = Instant::now();
-        // Recovery sets the lengths of the files, which frees the blocks beyond their ends.
-        cell.headroom.set(None);
-        let mut pinned_files = Vec::new();
-        let spare_if_pinned = |file| {
-            let is_pinned = cell.pins.borrow().contains_key(&file);
-            pinned_files.extend(is_pinned.then_some(file));
-            is_pinned
-        };
-        let outcome = self.blocking(cell.number, |disk| {
-            cell.log_mut().resume_sparing(disk, now, spare_if_pinned)
-        });
-        for file in pinned_files {
-            // The new log may give the file's name to another file.
-            self.storage.borrow_mut().forget_name(file);
-            self.close_after_readers(cell, file);
-        }
-
-        // Recovery blocks the shard's other partitions, and takes long for a large log.
-        let backoff_end = Instant::now() + RESUME_BACKOFF_FACTOR * started.elapsed();
-        cell.resume_not_before.set(Some(backoff_end));
-
-        let directory = cell.directory.display();
-        match outcome {
-            Ok(_) => {
-                self.in_turn(|logs| logs.follow_up(cell.number, now));
-                // The records that the recovery has synced may be visible now.
-                let high_watermark = cell.log().cursors().high_watermark;
-                cell.waiting.borrow_mut().release(high_watermark);
-                cell.waiting.borrow_mut().release_stored(|| cell.log().stored_end());
-                logger::warn!(partition = %directory, "there is space again: writing goes on");
-                None
-            }
-            Err(OpenError::Disk { error, .. })
-                if error.is_shortage() && cell.log().can_sync_segments() =>
-            {
-                Some(error)
-            }
-            Err(error) => {
-                logger::error!(partition = %directory, %error, "cannot resume writing");
-                self.note_unsynced(cell);
-                None
-            }
-        }
-    }
 }
 
 #[cfg(test)]
@@ -453,12 +242,12 @@ mod tests {
     use crate::format::record::{BatchBuilder, NewRecord};
     use crate::log::Durability;
     use crate::log::LogState;
-    use crate::shard::data_directory::{DataDirectory, DirectoryOptions};
-    use crate::shard::engine::{Engine, EngineOptions, PartitionSpec};
-    use crate::shard::full_disk::FULL_CHECKS_MAX;
-    use crate::shard::hosting::ShardSetup;
+    use crate::shard::directory::{DataDirectory, DirectoryOptions};
+    use crate::shard::handles::{Engine, PartitionSpec, ShardSetup};
+    use crate::shard::options::EngineOptions;
+    use crate::shard::plans::EngineKind;
     use crate::shard::runtime::{self, RuntimeKind};
-    use crate::shard::storage::EngineKind;
+    use crate::shard::upkeep::full_disk::FULL_CHECKS_MAX;
     use crate::units::{ByteCount, Offset};
 
     const ENOSPC: i32 = 28;

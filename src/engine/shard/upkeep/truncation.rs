@@ -3,16 +3,15 @@
 //! The step of a truncation that changes the files is the *cut*. A worker thread shortens and
 //! recovers the files, and the partition's reads wait meanwhile.
 
-use std::cell::Cell;
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use rustix::io::Errno;
-use tokio::sync::{Mutex, oneshot};
+use tokio::sync::oneshot;
 
 use crate::backoff::Backoff;
 use crate::disk::plain::PlainDisk;
@@ -21,10 +20,12 @@ use crate::disk::{DiskError, Finished, Plan, StepFailure, errors};
 use crate::format::journal::PartitionName;
 use crate::log::recovery::{TruncatedLog, TruncationJob};
 use crate::log::{AppendError, Cause, Completed, FileName, OpenError, RemoteStart, Truncation};
-use crate::shard::create::left_open;
-use crate::shard::engine::{now, on};
-use crate::shard::partition::{Partition, PartitionCell};
-use crate::shard::supervision;
+use crate::shard::directory::RecordedCut;
+use crate::shard::handles::{Partition, left_open};
+use crate::shard::partitions::CutFlag;
+use crate::shard::runtime::clock::now;
+use crate::shard::runtime::supervision;
+use crate::shard::runtime::supervision::on;
 use crate::units::{Offset, Position};
 
 /// The number of partitions whose files one shard cuts at a time.
@@ -51,14 +52,6 @@ pub enum TruncateError {
     Failed(String),
 }
 
-/// A callback that durably records a cut in the files outside the partition's folder. It updates
-/// the partition's offsets in the checkpoint files. The future returns `None` if the server stops
-/// first.
-pub type RecordCut = Box<dyn Fn(PartitionName) -> Pin<Box<dyn Future<Output = RecordedCut>>>>;
-
-/// The result of a [`RecordCut`]. The error's type belongs to the engine's owner.
-type RecordedCut = Option<Result<(), Box<dyn std::error::Error>>>;
-
 /// Adds to a job what only the caller of a truncation knows.
 type AdjustJob = Box<dyn FnOnce(&mut TruncationJob)>;
 
@@ -84,24 +77,6 @@ impl Request {
 pub struct Truncations {
     workers: Workers,
 }
-
-/// The truncations of one partition.
-#[derive(Default)]
-pub(super) struct Cuts {
-    /// Each truncation holds this lock from its beginning to its end.
-    lock: Mutex<()>,
-    /// The number of truncations that have begun.
-    begun: Cell<u64>,
-    /// Whether reads have to wait, because a truncation is replacing the log.
-    blocks_reads: Cell<bool>,
-    /// The flag that the next truncation sets, if a reader has asked for it.
-    next_flag: Cell<Option<CutFlag>>,
-}
-
-/// Tells readers on any shard that a truncation has begun. The flag is set before a file changes.
-/// If it is still clear after a read, that read has returned bytes from before the cut.
-#[derive(Clone, Default)]
-pub(super) struct CutFlag(Arc<AtomicBool>);
 
 /// A failure that takes a partition offline.
 struct OfflineReason {
@@ -368,47 +343,6 @@ impl Partition {
         let completed = Completed { stopped: Some(stopped), ..Completed::default() };
         self.cell.note_completion(&completed, &self.core.stats);
         TruncateError::Failed(reason.message)
-    }
-}
-
-impl PartitionCell {
-    /// Returns the number of truncations that have begun. A read of the files is valid only if this
-    /// number is the same before and after it.
-    pub fn cuts_begun(&self) -> u64 {
-        self.cuts.begun.get()
-    }
-
-    /// Returns the flag that the next truncation sets.
-    pub(super) fn next_cut(&self) -> CutFlag {
-        let flag = self.cuts.next_flag.take().unwrap_or_default();
-        self.cuts.next_flag.set(Some(flag.clone()));
-        flag
-    }
-
-    /// Waits until no truncation blocks reads, and returns [`PartitionCell::cuts_begun`].
-    pub(super) async fn between_cuts(&self) -> u64 {
-        while self.cuts.blocks_reads.get() {
-            self.loaded.notified().await;
-        }
-        self.cuts_begun()
-    }
-
-    /// Counts the beginning of a truncation, and makes new reads wait.
-    fn block_reads(&self) {
-        self.cuts.begun.set(self.cuts_begun() + 1);
-        self.cuts.blocks_reads.set(true);
-        self.loaded.notify_waiters();
-    }
-
-    fn unblock_reads(&self) {
-        self.cuts.blocks_reads.set(false);
-        self.loaded.notify_waiters();
-    }
-}
-
-impl CutFlag {
-    pub fn is_set(&self) -> bool {
-        self.0.load(Ordering::SeqCst)
     }
 }
 

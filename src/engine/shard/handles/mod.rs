@@ -1,0 +1,26 @@
+//! [`Engine`] and [`Partition`], the handles through which a program uses a shard.
+//!
+//! The handles have no state of their own. Each call goes to one part of the shard, or combines the
+//! calls of several.
+
+mod batch_stream;
+mod create;
+mod embed;
+mod engine;
+mod forced_stop;
+mod healing;
+mod hosting;
+mod leading;
+mod opening;
+mod partition;
+mod remote;
+mod replica;
+mod wait_for_any;
+
+pub use self::batch_stream::Follow;
+pub use self::create::left_open;
+pub use self::engine::{Engine, PartitionSpec};
+pub use self::hosting::ShardSetup;
+pub use self::opening::Interruptible;
+pub use self::partition::Partition;
+pub use self::wait_for_any::Watch;

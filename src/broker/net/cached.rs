@@ -33,7 +33,7 @@ pub(super) fn send_start(socket: &Socket, parts: &mut ResponseParts) {
             ResponsePart::Bytes(bytes) => drop(bytes.split_to(count)),
             ResponsePart::Remote(_) => break,
             ResponsePart::Slice(slice) => {
-                slice.core.stats.cache_bytes_out.add(byte_count(count).0);
+                slice.stats().cache_bytes_out.add(byte_count(count).0);
                 slice.split_to(byte_count(count)).count_sent();
             }
         }
@@ -84,7 +84,7 @@ pub(super) async fn send(
     while let Some(sent) = send_now(socket, slice) {
         match sent {
             Ok(count) => {
-                slice.core.stats.cache_bytes_out.add(count.0);
+                slice.stats().cache_bytes_out.add(count.0);
                 slice.split_to(count).count_sent();
                 progress();
             }

@@ -319,6 +319,6 @@ fn note_started<S>(server: &Server<S>, pipelined_count: u32, began: Instant) {
         core.stats.parse.record_many(mean, pipelined_count.into());
     }
     if LONG_CALL < took {
-        core.enter_and_reap();
+        core.runner.enter_and_reap();
     }
 }

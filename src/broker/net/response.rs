@@ -115,8 +115,8 @@ impl Response {
         }
         for part in parts {
             if let ResponsePart::Slice(slice) = part {
-                slice.core.stats.cache_bytes_out.add(slice.length.0);
-                slice.core.stats.slices_copied.add(1);
+                slice.stats().cache_bytes_out.add(slice.length.0);
+                slice.stats().slices_copied.add(1);
                 slice.count_sent();
             }
         }
@@ -279,7 +279,7 @@ async fn splice(
         if !memory.admit_splice(in_file.length) {
             return Ok(false);
         }
-        match slice.core.send_slice(&in_file, socket.descriptor()) {
+        match in_file.splice_to(socket.descriptor()) {
             Some(sent) => sent.await.expect("the engine answers every splice")?,
             None if sendfile::send(socket, &in_file, &progress).await? => {}
             None => return Ok(false),
@@ -287,7 +287,7 @@ async fn splice(
         slice.split_to(in_file.length).count_sent();
         progress();
     }
-    slice.core.stats.slices_spliced.add(1);
+    slice.stats().slices_spliced.add(1);
     Ok(true)
 }
 
@@ -321,7 +321,7 @@ async fn gather(mut parts: ResponseParts) -> Result<Bytes, ResponseError> {
 async fn read(slice: &ReadSlice, buffer: Option<BytesMut>) -> Result<BytesMut, ReadError> {
     let buffer = buffer.unwrap_or_else(|| BytesMut::zeroed(usize_of(slice.length.0)));
     let bytes = slice.read_into(buffer).await?;
-    slice.core.stats.slices_copied.add(1);
+    slice.stats().slices_copied.add(1);
     slice.count_sent();
     Ok(bytes)
 }

@@ -45,7 +45,7 @@ pub(super) async fn run(
         pin!(finish_requests(broker, serving, all_disconnected, storing_time + IN_FLIGHT_MAX));
     let has_timed_out = timeout(storing_time, &mut responding).await.is_err();
     if has_timed_out {
-        let records = core.unstored_offsets();
+        let records = core.partitions.unstored_offsets();
         if 0 < records {
             logger::warn!(
                 "shard {}: {records} records are not stored {} ms into the stop \
@@ -54,7 +54,7 @@ pub(super) async fn run(
                 broker.shard,
                 began.elapsed().as_millis()
             );
-            tokio::join!(core.drop_staged(IN_FLIGHT_MAX), responding);
+            tokio::join!(core.runner.drop_staged(IN_FLIGHT_MAX), responding);
             return Closed { has_dropped_batches: true, ..Closed::default() };
         }
         responding.await;

@@ -259,7 +259,7 @@ async fn run(start: ShardStart, channel: Rc<Channel<Message>>) -> Result<Closed,
         on_task: share_groups::on_effect,
     };
     let broker = BrokerShard::new(start.shard, start.shared, engine.clone(), links);
-    engine.core().set_hooks(hooks(&broker, start.cluster_shards));
+    engine.core().host.set_hooks(hooks(&broker, start.cluster_shards));
 
     if broker.shared.cluster.is_some() {
         runtime::spawn(fetcher::run(broker.clone()));
@@ -313,7 +313,7 @@ async fn begin_syncs(broker: Rc<BrokerShard>) {
     let Some(policy) = broker.shared.config.sync else { return };
     broker.served().await;
     let shared = broker.shared.clone();
-    broker.engine.core().begin_syncs(policy, move || {
+    broker.engine.core().upkeep.begin_syncs(policy, move || {
         let (opened_count, partition_count) = shared.progress.counts();
         opened_count == partition_count
     });

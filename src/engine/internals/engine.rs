@@ -39,12 +39,12 @@ impl EngineInternals for Engine {
 
     #[inline]
     fn cached_descriptors(&self) -> usize {
-        Engine::cached_descriptors(self)
+        self.core.runner.cached_descriptors()
     }
 
     #[inline]
     fn suspects(&self) -> Vec<PartitionName> {
-        Engine::suspects(self)
+        self.core.partitions.suspects()
     }
 
     #[inline]
@@ -77,11 +77,11 @@ impl EngineInternals for Engine {
 
     #[inline]
     fn borrow_slice(&self, lent: LentSlice) -> ReadSlice {
-        Engine::borrow_slice(self, lent)
+        self.core.reading.borrow_slice(lent)
     }
 
     #[inline]
     fn limit_state(&self, limits: StateLimits) {
-        Engine::limit_state(self, limits)
+        self.core.upkeep.limit_state(limits)
     }
 }

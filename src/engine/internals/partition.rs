@@ -13,6 +13,7 @@ use crate::log::producers::Ended;
 use crate::log::{
     AppendError, AppendOrigin, Appended, OpenError, PartitionLog, ReadLimit, RemoteStart, Summary,
 };
+use crate::shard::upkeep::allocate_headroom;
 use crate::shard::{Feed, Partition, ReadError, ReadSlice, ReaderEnd, Subscription, TruncateError};
 use crate::units::{ByteCount, Offset, ProducerId};
 
@@ -92,37 +93,37 @@ impl PartitionInternals for Partition {
 
     #[inline]
     fn report(&self, finding: Finding) -> oneshot::Receiver<()> {
-        Partition::report(self, finding)
+        self.reader().report(finding)
     }
 
     #[inline]
     fn check_reserve(&self) -> Result<(), AppendError> {
-        Partition::check_reserve(self)
+        self.core.upkeep.check_reserve(&self.cell)
     }
 
     #[inline]
     fn follow_hold(&self) -> impl Future<Output = ()> {
-        Partition::follow_hold(self)
+        self.core.upkeep.follow_hold(&self.cell)
     }
 
     #[inline]
     fn keep_writable(&self) {
-        Partition::keep_writable(self)
+        self.cell.upkeep.keep_writable()
     }
 
     #[inline]
     fn allocate_headroom(&self, bytes: ByteCount, loan: &mut Loan) {
-        Partition::allocate_headroom(self, bytes, loan)
+        allocate_headroom(&self.cell, bytes, loan)
     }
 
     #[inline]
     fn make_room(&self, bytes: ByteCount, loan: &mut Loan) -> impl Future<Output = bool> {
-        Partition::make_room(self, bytes, loan)
+        self.core.upkeep.make_room(&self.cell, bytes, loan)
     }
 
     #[inline]
     fn set_damaged_from(&self, offset: Option<Offset>) {
-        Partition::set_damaged_from(self, offset)
+        self.core.partitions.set_damaged_from(&self.cell, offset)
     }
 
     #[inline]
@@ -168,7 +169,7 @@ impl PartitionInternals for Partition {
 
     #[inline]
     fn catch_up(&self) {
-        Partition::catch_up(self)
+        self.core.upkeep.catch_up(&self.cell)
     }
 
     #[inline]
@@ -187,35 +188,35 @@ impl PartitionInternals for Partition {
     }
 
     #[inline]
-    fn locate_before(
+    async fn locate_before(
         &self,
         offset: Offset,
         stable: Offset,
         bytes_max: ByteCount,
         at_least_one: bool,
-    ) -> impl Future<Output = Result<Option<ReadSlice>, ReadError>> {
-        Partition::locate_before(self, offset, stable, bytes_max, at_least_one)
+    ) -> Result<Option<ReadSlice>, ReadError> {
+        self.reader().locate_before(offset, stable, bytes_max, at_least_one).await
     }
 
     #[inline]
     fn refuse_damage(&self) {
-        Partition::refuse_damage(self)
+        self.reader().refuse_damage()
     }
 
     #[inline]
     fn refuses_reads(&self) -> bool {
-        Partition::refuses_reads(self)
+        self.cell.refuses_reads()
     }
 
     #[inline]
-    fn locate_tail(
+    async fn locate_tail(
         &self,
         offset: Offset,
         limit: ReadLimit,
         stable: Option<Offset>,
         bytes_max: ByteCount,
-    ) -> impl Future<Output = Option<ReadSlice>> {
-        Partition::locate_tail(self, offset, limit, stable, bytes_max)
+    ) -> Option<ReadSlice> {
+        self.reader().locate_tail(offset, limit, stable, bytes_max).await
     }
 
     #[inline]
@@ -240,53 +241,50 @@ impl PartitionInternals for Partition {
 
     #[inline]
     fn admit_producer(&self, id: ProducerId) -> Result<(), AppendError> {
-        Partition::admit_producer(self, id)
+        self.core.upkeep.admit_producer(&self.cell, id)
     }
 
     #[inline]
     fn lacks_segment_for(&self, batch: &BatchHeader) -> bool {
-        Partition::lacks_segment_for(self, batch)
+        self.core.upkeep.lacks_segment_for(&self.cell, batch)
     }
 
     #[inline]
-    fn restart_after(
-        &self,
-        remote: RemoteStart,
-    ) -> impl Future<Output = Result<Offset, TruncateError>> {
-        Partition::restart_after(self, remote)
+    async fn restart_after(&self, remote: RemoteStart) -> Result<Offset, TruncateError> {
+        self.truncator().restart_after(remote).await
     }
 
     #[inline]
-    fn aborted_from_local_start(
+    async fn aborted_from_local_start(
         &self,
         local_start: Offset,
         to: Offset,
-    ) -> impl Future<Output = Result<Option<Vec<Ended>>, ReadError>> {
-        Partition::aborted_from_local_start(self, local_start, to)
+    ) -> Result<Option<Vec<Ended>>, ReadError> {
+        self.reader().aborted_from_local_start(local_start, to).await
     }
 
     #[inline]
-    fn confirm_all(&self) -> impl Future<Output = Result<(), ReadError>> {
-        Partition::confirm_all(self)
+    async fn confirm_all(&self) -> Result<(), ReadError> {
+        self.reader().confirm_all().await
     }
 
     #[inline]
     fn confirm_again(&self, segment: Offset) {
-        Partition::confirm_again(self, segment)
+        self.reader().confirm_again(segment)
     }
 
     #[inline]
     fn summary(&self) -> Option<Summary> {
-        Partition::summary(self)
+        self.core.partitions.summary(self.number)
     }
 
     #[inline]
     fn subscribe(&self, feed: &Arc<Feed>, key: u64, end: ReaderEnd) -> Option<Subscription> {
-        Partition::subscribe(self, feed, key, end)
+        self.core.partitions.subscribe(self.number, feed, key, end)
     }
 
     #[inline]
     fn notify_subscribers(&self) {
-        Partition::notify_subscribers(self);
+        self.core.partitions.notify_subscribers(self.number);
     }
 }

@@ -1,10 +1,8 @@
 //! The event loop that runs the logs' plans on a disk.
 //!
 //! A shard is one thread, pinned to a core. Only that thread touches its partitions, so they have
-//! no locks. Its async runtime comes from [`runtime`], and its disk is a ring of its own or plain
-//! files (`storage`). The store and the broker each run several shards on one data directory
-//! (`data_directory`, `hosting`). [`Engine`] and [`Partition`] also work without such a host; the
-//! rest of this module is not a stable interface.
+//! no locks. The store and the broker each run several shards on one data directory. [`Engine`] and
+//! [`Partition`] also work without such a host; the rest of this module is not a stable interface.
 
 // The folders, lowest first. Each uses only those before it; the `tidy` test enforces that.
 

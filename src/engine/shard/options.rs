@@ -1,12 +1,14 @@
 //! The settings of a shard's engine.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use crate::disk::faults::FaultHook;
+use crate::disk::scheduler::Scheduler;
 use crate::ring::RingOptions;
 use crate::shard::directory::{JournalFile, JournalOptions};
-use crate::shard::plans::{EngineKind, WriteBehind};
-use crate::shard::upkeep::CleanerOptions;
+use crate::shard::plans::{EngineKind, RunnerOptions, WriteBehind};
+use crate::shard::upkeep::{CleanerOptions, UpkeepOptions};
 use crate::units::ByteCount;
 
 /// The settings of one shard's engine.
@@ -34,7 +36,7 @@ pub struct EngineOptions {
     pub files_max: usize,
     /// The settings for compaction.
     pub cleaner: CleanerOptions,
-    /// The settings with which [`Engine::open_directory`] prepares the commit journal.
+    /// The settings with which [`crate::Engine::open_directory`] prepares the commit journal.
     pub journals: JournalOptions,
     /// The prepared commit journal. Without one, every append plan in the device mode syncs its own
     /// files.
@@ -66,5 +68,16 @@ impl EngineOptions {
             write_behind: None,
             faults: None,
         }
+    }
+
+    pub(super) fn for_runner(&self, scheduler: Arc<Scheduler>) -> RunnerOptions {
+        let EngineOptions { kind, sealed_files_max, write_behind, .. } = *self;
+        RunnerOptions { kind, sealed_files_max, write_behind, scheduler }
+    }
+
+    pub(super) fn for_upkeep(&self) -> UpkeepOptions {
+        let EngineOptions { first_retention_ms, retention_check_ms, cleaner, .. } = *self;
+        let faults = self.faults.clone();
+        UpkeepOptions { first_retention_ms, retention_check_ms, cleaner, faults }
     }
 }

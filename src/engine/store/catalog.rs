@@ -97,7 +97,7 @@ impl Catalog {
         let journals = catalog.replay(options).map_err(Error::from_engine)?;
         let loan = catalog.directory.shared.reserve.adopt(catalog.directory.found_reserve);
         for (shard, journal) in catalog.shards.iter().zip(journals.files) {
-            shard.with_engine(|engine| Ok(engine.core.use_journal(journal)?))?;
+            shard.with_engine(|engine| Ok(engine.core.runner.use_journal(journal)?))?;
         }
 
         catalog.open_logs(was_clean && journals.were_empty, &journals.replayed)?;
@@ -110,7 +110,7 @@ impl Catalog {
         catalog.maintain_reserve();
         for shard in &catalog.shards {
             shard.with_engine(|engine| {
-                engine.core.begin_syncs(SyncPolicy::DEFAULT, || true);
+                engine.core.upkeep.begin_syncs(SyncPolicy::DEFAULT, || true);
                 Ok(())
             })?;
         }

@@ -26,7 +26,7 @@ use crate::format::{clean_shutdown, loss_report, stored};
 use crate::log::recovery::truncate_files;
 use crate::log::{AppendError, LogState, Truncation};
 use crate::shard::directory::{DurablePoints, LossReport};
-use crate::shard::runtime::supervision::on;
+use crate::shard::runtime::on;
 use crate::shard::upkeep::{MakeRoom, TruncateError};
 use crate::shard::{EngineError, now};
 use crate::units::{ByteCount, Offset, PartitionId, Position};
@@ -142,7 +142,7 @@ impl OpenLog {
     /// Brings the log into service, with all its records synced in its own files.
     async fn sync_files(&self, loan: &RefCell<Loan>) -> Result<(), Error> {
         while !self.partition.sync_files().await {
-            if !self.partition.resume_for_cut(loan).await {
+            if !self.partition.core.upkeep.resume_for_cut(&self.partition.cell, loan).await {
                 return Err(self.refusal());
             }
         }
@@ -227,7 +227,8 @@ impl OpenLog {
         });
         let truncate = async || {
             self.sync_files(loan).await?;
-            let truncated = self.partition.cut(cut.end(), place, make_room.clone()).await;
+            let truncated =
+                self.partition.truncator().cut(cut.end(), place, make_room.clone()).await;
             truncated.map_err(|error| match error {
                 TruncateError::NotServing(AppendError::NoSpace { reason }) => {
                     Error::DiskFull(reason)
@@ -240,7 +241,7 @@ impl OpenLog {
             return Err(Error::Damaged { offsets: end.0..cut.end().0 });
         }
         let cell = &self.partition.cell;
-        self.partition.core.change(cell, |log| log.become_leader(log.leader_epoch(), now()));
+        self.partition.core.runner.change(cell, |log| log.become_leader(log.leader_epoch(), now()));
 
         let forget = async || {
             let folder = cell.directory.clone();

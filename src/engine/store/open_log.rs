@@ -16,7 +16,7 @@ use super::{Error, Log, LogOptions};
 use crate::format::batch::RecordBatch;
 use crate::format::store::StoredConfig;
 use crate::log::{AppendError, Appended, LogState};
-use crate::shard::runtime::supervision::on;
+use crate::shard::runtime::on;
 use crate::shard::{Partition, now};
 use crate::units::Offset;
 
@@ -154,7 +154,7 @@ impl OpenLog {
 
     /// Appends a batch. [`OpenLog::note_finished`] must follow when its callers have their results.
     pub fn append(&self, batch: RecordBatch) -> Result<Appended, AppendError> {
-        self.partition.check_reserve()?;
+        self.partition.core.upkeep.check_reserve(&self.partition.cell)?;
         let appended = self.partition.append(batch)?;
         self.begun_batches.update(|count| count + 1);
         Ok(appended)
@@ -240,8 +240,8 @@ impl OpenLog {
         let active_bytes = cell.log().segments().last().map_or(0, |active| active.size.0);
         let deleted_bytes = active_bytes.saturating_sub(self.size.with_unfinished());
         if ROLL_DELETED_BYTES_MIN.max(active_bytes / 2) <= deleted_bytes {
-            core.change(cell, |log| log.roll_for_deletion(now()));
+            core.runner.change(cell, |log| log.roll_for_deletion(now()));
         }
-        core.retain_one(cell, now());
+        core.upkeep.retain_one(cell, now());
     }
 }

@@ -143,7 +143,7 @@ impl OpenLog {
         // Only in a log without gaps does a batch with a damaged offset stand out.
         if !is_suspect && !self.was_compacted.get() {
             let batches =
-                self.partition.read_unchecked(Offset(from), bytes_max, at_least_one).await;
+                self.partition.reader().read_unchecked(Offset(from), bytes_max, at_least_one).await;
             match batches.map(|batches| self.chunk_of(batches, from)) {
                 Ok(Ok(chunk)) if fetch.confirms(&chunk.batches) => return Ok(chunk),
                 Ok(Ok(_)) => {}
@@ -152,7 +152,7 @@ impl OpenLog {
             }
         }
         if is_suspect {
-            self.partition.distrust();
+            self.partition.reader().distrust();
         }
 
         let log_end = self.partition.cursors().high_watermark.0;

@@ -1,7 +1,6 @@
 //! A thread of a store: one engine, the logs that it holds, and the loop over its queue.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -129,7 +128,7 @@ async fn run(setup: ThreadSetup, receiver: Receiver, started: Reply<()>) -> Resu
     };
     let engine = shard_setup.start(setup.engine).map_err(Error::from_engine)?;
     // Retention runs every second here, and a program cannot mend the times of outside events.
-    engine.core.background.warned_of_future.replace(Some(BTreeSet::new()));
+    engine.core.upkeep.retention().warn_of_future_once();
 
     let queue = receiver.queue.clone();
     let shard = Rc::new(Shard { engine, queue, openers, reserve, logs: RefCell::default() });
@@ -138,7 +137,7 @@ async fn run(setup: ThreadSetup, receiver: Receiver, started: Reply<()>) -> Resu
 
     let opened_at = Instant::now();
     shard.serve().await;
-    shard.engine.core.note_call();
+    shard.engine.core.upkeep.note_call();
     for log in shard.open_logs() {
         // A cut that has stalled gives up now, unless the close has made room for it.
         drop(log.changing.lock().await);
@@ -162,7 +161,7 @@ impl Shard {
     pub async fn add(&self, log: OpenLog) {
         log.refresh().await;
         self.logs.borrow_mut().insert(log.handle.id(), Rc::new(log));
-        self.engine.core.cleaner.look_soon();
+        self.engine.core.upkeep.cleaner().look_soon();
     }
 
     fn open_logs(&self) -> Vec<Rc<OpenLog>> {
@@ -198,7 +197,7 @@ impl Shard {
         let mut commands = Vec::new();
         let mut batches = Batches::default();
         while self.queue.receive(&mut commands).await {
-            self.engine.core.note_call();
+            self.engine.core.upkeep.note_call();
             let now = now();
             for command in commands.drain(..) {
                 match command {
@@ -214,10 +213,10 @@ impl Shard {
 
     /// Applies retention before the close, and notes how far each log is compacted.
     async fn tidy(&self, was_short: bool) {
-        self.engine.core.finish_retention().await;
+        self.engine.core.upkeep.finish_retention().await;
         let has_appended = self.open_logs().iter().any(|log| 0 < log.begun_batches.get());
         if was_short && has_appended {
-            self.engine.core.finish_compaction().await;
+            self.engine.core.upkeep.finish_compaction().await;
         }
         for log in self.open_logs() {
             if let Some(offset) = log.partition.first_dirty()
@@ -246,8 +245,8 @@ impl Shard {
     async fn look_after(self: Rc<Self>, control: Control) {
         let core = &self.engine.core;
         while !core.is_stopped() {
-            core.until_next_check(PUBLISH_EVERY).await;
-            if !core.is_resting() {
+            core.upkeep.until_next_check(PUBLISH_EVERY).await;
+            if !core.upkeep.is_resting() {
                 control.maintain_reserve();
             }
             for log in self.open_logs() {

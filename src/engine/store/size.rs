@@ -148,7 +148,7 @@ mod tests {
             assert!(append(&partition).await);
 
             faults.fail_write(1, libc::ENOSPC);
-            engine.core.change(&partition.cell, |log| log.roll_for_deletion(now()));
+            engine.core.runner.change(&partition.cell, |log| log.roll_for_deletion(now()));
             assert!(!append(&partition).await);
             // The roll may fail before or after it has created this file.
             let _ = std::fs::remove_file(partition.directory().join("00000000000000000001.log"));
@@ -158,7 +158,7 @@ mod tests {
             asked_early.refresh().await;
             asked_late.refresh().await;
 
-            engine.core.resume(now());
+            engine.core.upkeep.resume(now());
             assert_eq!(partition.cell.log().active_base(), Offset(0));
             assert_eq!(asked_early.bytes(), 0);
             assert!(append(&partition).await);

@@ -50,13 +50,15 @@ pub async fn run(broker: Rc<BrokerShard>) {
 /// Dead producers would otherwise keep out new producers and groups, even below their own limit.
 fn release_producers_if_full(broker: &BrokerShard) {
     let core = broker.engine.core();
-    if core.usage().producers > 0 && process_memory::is_full(&broker.shared.config.memory) {
-        core.release_idle_producers();
+    if core.partitions.usage().producers > 0
+        && process_memory::is_full(&broker.shared.config.memory)
+    {
+        core.upkeep.release_idle_producers();
     }
 }
 
 fn own_bytes(broker: &BrokerShard) -> usize {
-    let usage = broker.engine.core().usage();
+    let usage = broker.engine.core().partitions.usage();
     usage.producers * MemoryUse::Producers.unit_bytes()
         + usage.segments * MemoryUse::Segments.unit_bytes()
         + broker.coordinators.share_member_bytes()

@@ -241,7 +241,7 @@ pub fn send(
 /// swapping segments.
 fn hold_names(broker: &BrokerShard) -> bool {
     let mut are_all_stable = true;
-    for cell in broker.engine.core().cells() {
+    for cell in broker.engine.core().partitions.cells() {
         are_all_stable &= cell.log_mut().hold_names();
     }
     are_all_stable
@@ -250,7 +250,7 @@ fn hold_names(broker: &BrokerShard) -> bool {
 /// Allows all logs of a shard to rename files again. Returns whether all were still held.
 fn release_names(broker: &BrokerShard) -> bool {
     let mut were_all_held = true;
-    for cell in broker.engine.core().cells() {
+    for cell in broker.engine.core().partitions.cells() {
         were_all_held &= cell.log_mut().release_names();
     }
     were_all_held
@@ -260,7 +260,7 @@ fn release_names(broker: &BrokerShard) -> bool {
 /// with the size of a log.
 fn open_marks(broker: &BrokerShard) -> Vec<Mark> {
     let mut marks = Vec::new();
-    for cell in broker.engine.core().cells() {
+    for cell in broker.engine.core().partitions.cells() {
         let log = cell.log();
         let cursors = log.cursors();
         let (segment, position) = log.watermark_position();
@@ -329,7 +329,7 @@ fn copy_unwritten(broker: &BrokerShard, ends: &[BackupEnd]) -> Option<Vec<Vec<u8
     for end in ends {
         let copy = match end.log_number {
             Some(number) => {
-                let cell = broker.engine.core().cell(number)?;
+                let cell = broker.engine.core().partitions.cell(number)?;
                 cell.log().unwritten_before((end.segment, end.position))?
             }
             None => Vec::new(),

@@ -51,14 +51,14 @@ pub async fn run(broker: Rc<BrokerShard>, mut inbox: Inbox<ShardCommand>, stop: 
         };
         match command {
             ShardCommand::Publish { image, phase, response } => {
-                broker.engine.core().background.keep_all_until.set(image.keep_all_until);
+                broker.engine.core().upkeep.retention().keep_all_until(image.keep_all_until);
                 let applied =
                     apply_and_serve_queries(&broker, image, phase, &mut inbox, &mut deferred).await;
                 // The sender may have given up waiting. The image stays applied all the same.
                 drop(response.send(applied));
             }
             ShardCommand::Journal { file, response } => {
-                let opened = broker.engine.core().use_journal(file);
+                let opened = broker.engine.core().runner.use_journal(file);
                 drop(response.send(opened));
             }
             ShardCommand::Serve => broker.serve(),
@@ -124,7 +124,7 @@ pub(crate) fn follow_inherited(broker: &Rc<BrokerShard>) {
         return;
     }
     broker.apply_settings(&broker.newest_image());
-    broker.engine.core().cleaner.look_soon();
+    broker.engine.core().upkeep.cleaner().look_soon();
     broker.update_coordinators();
 }
 

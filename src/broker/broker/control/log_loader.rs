@@ -91,7 +91,7 @@ pub(super) async fn load<T: Send + 'static>(
     // New partitions are made on threads of low priority, if there are any.
     let workers = match &broker.openings.makers {
         Some(makers) if past == Past::New => makers,
-        Some(_) | None => &broker.engine.core().workers,
+        Some(_) | None => broker.engine.core().host.workers(),
     };
     broker.engine.open_on_worker(spec, workers, |disk, spec| work(loader, disk, spec)).await
 }

@@ -186,7 +186,7 @@ impl MetadataLog {
                 open_up_to(disk, spec, opening, synced, snapshot_end)
             };
             let (partition, report) =
-                engine.open_on_worker(spec, &engine.core().workers, open).await?;
+                engine.open_on_worker(spec, engine.core().host.workers(), open).await?;
             log_recovery(&key, &report);
             // Batches never carry an epoch below those before them, which may be Kafka's.
             let last_epoch = partition.epoch_of(partition.cursors().next);

@@ -22,7 +22,7 @@ use crate::internals::damage::RaiseEpoch;
 use crate::log::RecoveryReport;
 use crate::logger;
 use crate::shard::{Partition, runtime};
-use crate::units::{LeaderEpoch, PartitionId};
+use crate::units::{LeaderEpoch, PartitionId, TopicId};
 
 /// The pause between two attempts to write leader epochs to the metadata log. The disk may be full.
 const RAISE_AGAIN_AFTER: Duration = Duration::from_secs(1);
@@ -71,7 +71,7 @@ where
         while let Some(id) = broker.openings.next(running_max, old_running_max) {
             runtime::spawn(open(broker.clone(), id));
         }
-        broker.engine.core().background.is_opening.set(broker.openings.running.get() != 0);
+        broker.engine.core().upkeep.cleaner().set_opening(broker.openings.running.get() != 0);
         broker.openings.changed.notified().await;
         runtime::yield_to_reactor().await;
     }
@@ -227,14 +227,13 @@ async fn open(broker: Rc<BrokerShard>, id: Id) {
 /// engine's hook, which passes such epochs to `raise_epochs`.
 pub(crate) fn epoch_hook(broker: &Rc<BrokerShard>) -> RaiseEpoch {
     let weak = Rc::downgrade(broker);
-    let raise = move |partition: &Partition, epoch: LeaderEpoch| {
+    let raise = move |topic_id: TopicId, log_number: u32, epoch: LeaderEpoch| {
         let Some(broker) = weak.upgrade() else { return };
         let (_, image) = broker.openings.images();
-        let topic_id = partition.topic_id();
         let Some(topic) = image.topic_by_id(topic_id) else { return };
         let is_this_partition = |number: &PartitionId| {
             let open = broker.open_partition(topic_id, *number);
-            open.is_some_and(|open| open.cell().number == partition.cell().number)
+            open.is_some_and(|open| open.cell().number == log_number)
         };
         if let Some(number) = topic.partitions().find(is_this_partition) {
             let raised = Raised { id: (topic_id, number), epoch, opened: None };
@@ -285,7 +284,7 @@ async fn open_deferred(broker: Rc<BrokerShard>) {
 async fn await_upkeep(broker: &BrokerShard, delay_ms: u64) {
     let delay = Duration::from_millis(delay_ms);
     while let Some(remaining) = delay.checked_sub(broker.shared.started.elapsed())
-        && !broker.engine.core().background.has_retained.get()
+        && !broker.engine.core().upkeep.retention().has_run()
     {
         tokio::time::sleep(remaining.min(RETENTION_CHECK_EVERY)).await;
     }

@@ -91,7 +91,7 @@ async fn prune(broker: &BrokerShard, id: PartitionId, pass: Pass) {
     }
     let end = log.cursors().next;
     let records = end - log.cursors().log_start;
-    let is_retention_paused = core.background.keeps_all(now());
+    let is_retention_paused = core.upkeep.retention().keeps_all(now());
     let usage = store.look(id, |states| Usage {
         surplus: records.saturating_sub(u64_of(states.count())),
         has_deleted_topics: states.has_deleted_topics(),
@@ -113,7 +113,7 @@ async fn prune(broker: &BrokerShard, id: PartitionId, pass: Pass) {
 fn roll_if_large(broker: &BrokerShard, log: &Partition) {
     let active_bytes = log.cell().log().segments().last().map(|segment| segment.size);
     if Some(ROLL_BYTES_MIN) <= active_bytes {
-        broker.engine.core().change(log.cell(), |log| log.roll_unless_empty(now()));
+        broker.engine.core().runner.change(log.cell(), |log| log.roll_unless_empty(now()));
     }
 }
 

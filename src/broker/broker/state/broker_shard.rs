@@ -239,7 +239,7 @@ impl BrokerShard {
 
     /// Applies settings that were changed at run time.
     pub(crate) fn set_config(&self, config: ServerConfig) {
-        self.engine.core().reconfigure_cleaner(config.cleaner.share(self.shared.shards));
+        self.engine.core().upkeep.reconfigure_cleaner(config.cleaner.share(self.shared.shards));
         if self.shard == 0
             && let Some(tier) = &self.shared.tier
         {

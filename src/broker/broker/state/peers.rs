@@ -262,7 +262,7 @@ pub async fn watch(broker: Rc<BrokerShard>) {
     let watchdog = &peers[this_shard].watchdog;
     loop {
         watchdog.beat();
-        *watchdog.writes() = broker.engine.core().pending_writes.borrow_mut().beat();
+        *watchdog.writes() = broker.engine.core().runner.beat();
 
         for (shard, peer) in peers.iter().enumerate() {
             let is_silent = broker.is_serving() && SILENCE_MAX < peer.watchdog.silence();

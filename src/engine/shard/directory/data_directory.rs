@@ -16,7 +16,7 @@ use tokio::sync::watch;
 
 use super::durable_points::DurablePoints;
 use super::error::EngineError;
-use super::journal_preparation::{JournalOptions, Journals, ReplayLimits};
+use super::journal_preparation::{self, JournalOptions, Journals, ReplayLimits};
 use super::space_claims::SpaceClaims;
 use crate::disk::errors;
 use crate::disk::lock::DirectoryLock;
@@ -28,7 +28,6 @@ use crate::format::clean_shutdown;
 use crate::format::properties::DirectoryId;
 use crate::log::JournalError;
 use crate::logger;
-use crate::shard::journals;
 use crate::shard::runtime::supervision::Poisoned;
 use crate::units::ByteCount;
 
@@ -40,7 +39,7 @@ pub struct DataDirectory {
     pub scheduler: Arc<Scheduler>,
     /// The shards and their workers.
     pub threads: ThreadGroup,
-    pub(crate) space_claims: SpaceClaims,
+    pub(super) space_claims: SpaceClaims,
     shards: u32,
     opened_at: Instant,
     /// The file is read at the first use, because a bare engine leaves it alone.
@@ -137,14 +136,14 @@ impl DataDirectory {
     /// Replays the journals of the last run, and prepares one for each shard.
     ///
     /// # Errors
-    /// As [`journals::start`].
+    /// As [`journal_preparation::start`].
     pub fn replay(
         &self,
         id: DirectoryId,
         options: JournalOptions,
         limits: ReplayLimits,
     ) -> Result<Journals, JournalError> {
-        journals::start_within(self.path(), id, self.shards, options, limits)
+        journal_preparation::start_within(self.path(), id, self.shards, options, limits)
     }
 
     /// The durable points of all partitions. The first call reads their file.
@@ -182,7 +181,7 @@ impl DataDirectory {
     /// [`CloseError`].
     pub fn close(&self, stop: Stop) -> Result<(), CloseError> {
         self.check_poison()?;
-        journals::retire_journals(self.path())?;
+        journal_preparation::retire_journals(self.path())?;
         match stop {
             Stop::Clean { broker_epoch } => {
                 self.lock.mark_clean(broker_epoch).map_err(CloseError::Marker)

@@ -17,8 +17,7 @@ use crate::log::corrupt_ranges::{Boundary, CorruptRange};
 use crate::log::recovery::{CoordinatorLog, EndLoss, Evidence, LostMarker, Scrub};
 use crate::log::{Cause, LogState, OpenError, PartitionLog, RecoveryReport};
 use crate::logger;
-use crate::shard::runtime::clock::now;
-use crate::shard::runtime::stats::Stats;
+use crate::shard::runtime::{Stats, now};
 use crate::units::{ByteCount, LeaderEpoch, Offset, Position, Timestamp, u64_of};
 
 /// The limit on a report's size, which is about 20,000 lines.
@@ -35,10 +34,10 @@ pub struct LossReport {
 /// A report's contribution to the metrics.
 #[derive(Clone, Copy, Default)]
 pub struct Tally {
-    pub(crate) losses: u64,
-    pub(crate) offsets: u64,
+    losses: u64,
+    offsets: u64,
     /// The time of the newest loss, in seconds since the Unix epoch.
-    pub(crate) newest_seconds: u64,
+    newest_seconds: u64,
 }
 
 /// Acknowledged records that may be lost because a sync has failed.
@@ -343,9 +342,14 @@ impl Unsynced {
         let is_reported = report.add(vec![self.loss.clone()], self.epoch);
         self.is_reported.store(is_reported, Ordering::Relaxed);
     }
+
+    /// The records may still be on the device, so no offset counts as lost.
+    pub(crate) fn tally() -> Tally {
+        Tally { losses: 1, offsets: 0, newest_seconds: seconds(now()) }
+    }
 }
 
-pub(crate) fn seconds(time: Timestamp) -> u64 {
+fn seconds(time: Timestamp) -> u64 {
     u64::try_from(time.0 / 1_000).unwrap_or(0)
 }
 

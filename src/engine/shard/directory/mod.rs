@@ -18,7 +18,7 @@ pub(crate) mod writeback_errors;
 pub use self::data_directory::{CloseError, DataDirectory, DirectoryOptions, Stop};
 pub use self::durable_points::DurablePoints;
 pub use self::error::EngineError;
-pub use self::host::{Hooks, OPENINGS_MAX, RaiseEpoch, RecordCut};
+pub use self::host::{Hooks, Host, OPENINGS_MAX, RaiseEpoch, RecordCut};
 pub(crate) use self::host::{Hosting, RecordedCut};
 pub use self::journal_preparation::{
     JournalFile, JournalMode, JournalOptions, NoJournal, ReplayLimits, nonce,

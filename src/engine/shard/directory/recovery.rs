@@ -14,7 +14,7 @@ use crate::log::{
     Durability, LogSpec, OpenError, OpenOptions, Opening, PartitionLog, RecoveryReport,
 };
 use crate::shard::directory::writeback_errors;
-use crate::shard::runtime::clock::now;
+use crate::shard::runtime::now;
 use crate::units::{LeaderEpoch, Offset};
 
 /// The way in which the last run ended. It decides whether a torn end was acknowledged.

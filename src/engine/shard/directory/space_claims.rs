@@ -1,9 +1,9 @@
-//! Compares the size limits of all shards' logs with the free space, and applies retention at once
-//! to the logs that are short of space.
+//! Compares the size limits of all shards' logs with the free space.
 
-use std::sync::Mutex;
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use super::data_directory::DataDirectory;
 use crate::log::log_manager::SpaceClaim;
 use crate::logger;
 use crate::units::ByteCount;
@@ -14,18 +14,31 @@ const WARN_AFTER: Duration = Duration::from_secs(2);
 
 /// The claims of all shards of a data directory.
 #[derive(Default)]
-pub(crate) struct SpaceClaims(pub(crate) Mutex<State>);
+pub(super) struct SpaceClaims(Mutex<State>);
 
 #[derive(Default)]
-pub(crate) struct State {
-    pub(crate) sum: SpaceClaim,
+struct State {
+    sum: SpaceClaim,
     exceeds_disk_since: Option<Instant>,
     /// The sum of the limits at the warning. Only lower limits that fit allow another warning.
     warned_bytes: Option<u128>,
 }
 
+impl DataDirectory {
+    /// Replaces a shard's claim. Returns the free space that its logs may count on.
+    pub(crate) fn claim_space(&self, old_claim: SpaceClaim, claim: SpaceClaim) -> ByteCount {
+        let free = self.reserve.free_space();
+        let mut state = self.space_claims.0.lock().unwrap_or_else(PoisonError::into_inner);
+        state.sum.replace_part(old_claim, claim);
+        state.warn_if_beyond(free);
+        let is_short_for_all =
+            self.reserve.is_disk_nearly_full() || u128::from(free.0) < state.sum.transition_bytes;
+        if is_short_for_all { ByteCount(0) } else { free }
+    }
+}
+
 impl State {
-    pub(crate) fn warn_if_beyond(&mut self, free: ByteCount) {
+    fn warn_if_beyond(&mut self, free: ByteCount) {
         let needed_bytes = self.sum.bytes_max;
         let room_bytes = self.sum.used_bytes + u128::from(free.0);
         if needed_bytes <= room_bytes {

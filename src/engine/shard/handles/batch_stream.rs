@@ -44,7 +44,7 @@ impl Follow {
         match self.read_batch().await {
             Err(error) if error.shows_damage() => {
                 // The second read checks the batches, and so finds and skips the damage.
-                self.partition.distrust();
+                self.partition.reader().distrust();
                 self.read_batch().await
             }
             outcome => outcome,

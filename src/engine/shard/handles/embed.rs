@@ -10,8 +10,7 @@ use crate::format::record::{BatchBuilder, NewRecord};
 use crate::log::{AppendError, Appended};
 use crate::shard::options::EngineOptions;
 use crate::shard::plans::EngineKind;
-use crate::shard::runtime::clock::now;
-use crate::shard::runtime::{self, RuntimeKind};
+use crate::shard::runtime::{self, RuntimeKind, now};
 use crate::units::Offset;
 
 impl Engine {

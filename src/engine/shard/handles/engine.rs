@@ -1,19 +1,11 @@
-//! One shard's engine: its partitions and the disk under them. The loop is in [`super::turn`].
-//!
-//! Everything here runs on one thread, and no mutable borrow is held across an `.await`. A *plan*
-//! is an ordered list of file operations with one outcome. A *cell* is a [`PartitionCell`], the
-//! shard's state for one partition.
+//! One shard's engine: its start, the opening of its partitions, and its stop.
 
-use std::cell::{Cell, RefCell};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use tokio::sync::{Notify, Semaphore};
-
 use super::partition::Partition;
 use crate::disk::scheduler::Scheduler;
-use crate::disk::workers::Workers;
 use crate::disk::writeback::WritebackPriority;
 use crate::disk::{fs, thread_group};
 use crate::format::names::TopicName;
@@ -23,25 +15,16 @@ use crate::log::{
     RecoveryReport,
 };
 use crate::logger;
-use crate::shard::core::{Core, flusher, open_storage, reaper};
+use crate::shard::core::Core;
+use crate::shard::directory::journal_preparation;
 use crate::shard::directory::{
-    DataDirectory, DirectoryOptions, EngineError, Hosting, LastStop, OPENINGS_MAX, Recovered,
-    ReplayLimits, Stop,
+    DataDirectory, DirectoryOptions, EngineError, Hosting, LastStop, Recovered, ReplayLimits,
 };
-use crate::shard::journals;
 use crate::shard::options::EngineOptions;
 use crate::shard::partitions::PartitionCell;
-use crate::shard::plans::{
-    CloseJournalError, EngineKind, Records, Scheduling, SealedFiles, write_out_periodically,
-};
-use crate::shard::reading::{CHECKS_MAX, CONFIRMATIONS_MAX, IndexCache, ReadAhead};
-use crate::shard::runtime::clock::now;
-use crate::shard::runtime::stats::{ShardStats, Stats};
-use crate::shard::runtime::supervision::on;
-use crate::shard::runtime::{self, supervision};
-use crate::shard::upkeep::{
-    BackgroundTasks, Cleaner, Maintenance, Rest, Truncations, run_queued, tick_periodically,
-};
+use crate::shard::plans::{CloseJournalError, EngineKind};
+use crate::shard::runtime::stats::ShardStats;
+use crate::shard::runtime::{now, on};
 use crate::units::{ByteCount, LeaderEpoch, PartitionId, TopicId};
 
 /// The identity and the settings of a partition.
@@ -79,7 +62,7 @@ pub struct Engine {
 }
 
 impl Engine {
-    /// Starts the engine on this thread's runtime (see [`runtime::run`]).
+    /// Starts the engine on this thread's runtime (see [`crate::runtime::run`]).
     ///
     /// # Errors
     /// [`EngineError::Ring`] and [`EngineError::Runtime`].
@@ -92,62 +75,7 @@ impl Engine {
         options: EngineOptions,
         scheduler: Arc<Scheduler>,
     ) -> Result<Engine, EngineError> {
-        let mut storage = open_storage(&options)?;
-        let completions = storage.below().completions().map_err(EngineError::Runtime)?;
-        let sealed = SealedFiles::new(options.sealed_files_max);
-        let index_cache = IndexCache::new(options.sealed_index_bytes_max);
-        let core = Rc::new(Core {
-            options,
-            storage: RefCell::new(storage),
-            partitions: RefCell::default(),
-            by_directory: RefCell::default(),
-            damaged: RefCell::default(),
-            next_owner: Cell::new(0),
-            logs: Rc::default(),
-            turn_begun: Notify::new(),
-            records: Records::default(),
-            maintenance: Maintenance::default(),
-            rest: Rest::default(),
-            unwritten_begun: Notify::new(),
-            awaited_plans: RefCell::default(),
-            splices: RefCell::default(),
-            next_token: Cell::new(0),
-            pending_writes: RefCell::default(),
-            stats: Stats::default(),
-            sealed: RefCell::new(sealed),
-            index_cache: RefCell::new(index_cache),
-            loans: RefCell::default(),
-            spared: RefCell::default(),
-            stopped: Cell::new(false),
-            is_journal_frozen: Cell::new(false),
-            background: BackgroundTasks::default(),
-            cleaner: Cleaner::default(),
-            truncations: Truncations::default(),
-            confirmers: Workers::new("txn-indexes", CONFIRMATIONS_MAX),
-            // Two more threads are for the files at the top of the data directory.
-            workers: Workers::new("opening", OPENINGS_MAX + 2),
-            state_usage: Default::default(),
-            producer_usage: Default::default(),
-            reporter: Workers::new("losses", 1),
-            checkers: Workers::new("checks", CHECKS_MAX),
-            check_permits: Semaphore::new(CHECKS_MAX),
-            recheck_allowance: RefCell::default(),
-            read_ahead: ReadAhead::new(),
-            scheduling: Scheduling::new(scheduler),
-            hooks: RefCell::default(),
-            hosting: RefCell::default(),
-        });
-        if let Some(journal) = core.options.journal.clone() {
-            core.use_journal(journal)?;
-        }
-
-        supervision::spawn(flusher(core.clone()));
-        let completions = runtime::watch_readable(completions).map_err(EngineError::Runtime)?;
-        supervision::spawn(reaper(core.clone(), completions));
-        supervision::spawn(write_out_periodically(core.clone()));
-        supervision::spawn(tick_periodically(core.clone()));
-        supervision::spawn(run_queued(core.clone()));
-        Ok(Engine { core })
+        Ok(Engine { core: Core::start(options, scheduler)? })
     }
 
     /// Starts the engine as the only user of a data directory, which it creates if need be. The
@@ -162,13 +90,13 @@ impl Engine {
         let threads = thread_group::current().unwrap_or_default();
         let alone = DirectoryOptions { shards: 1, reserve_bytes: ByteCount(0), threads };
         let directory = DataDirectory::new(lock, alone);
-        let id = journals::directory_id(directory.path())?;
+        let id = journal_preparation::directory_id(directory.path())?;
         let journals = directory.replay(id, options.journals, ReplayLimits::default())?;
         let journal = journals.refuse_conflicts()?.files.pop();
         directory.take_clean_marker()?;
 
         let engine = Engine::start(EngineOptions { journal, ..options })?;
-        engine.core.hosting.replace(Hosting::Alone(directory));
+        engine.core.host.set_hosting(Hosting::Alone(directory));
         Ok(engine)
     }
 
@@ -197,13 +125,14 @@ impl Engine {
         if self.core.is_stopped() {
             return Err(EngineError::Stopped);
         }
-        let log_spec = self.core.new_log_spec(spec);
+        let log_spec = self.new_log_spec(spec);
         let number = log_spec.number;
         let directory = log_spec.directory.clone();
         let (log, report) = self
             .core
+            .runner
             .blocking(number, |disk| PartitionLog::open(disk, log_spec, options, now()))?;
-        let cell = self.core.add(number, log, directory);
+        let cell = self.add(number, log, directory);
         Ok((Partition::new(self.core.clone(), cell), report))
     }
 
@@ -217,12 +146,12 @@ impl Engine {
     /// [`EngineError::Directory`], [`EngineError::Metadata`], and those of [`Engine::create`] and
     /// [`Engine::open`].
     pub async fn open_or_create(&self, spec: PartitionSpec) -> Result<Partition, EngineError> {
-        let directory = self.core.directory_of(&spec);
-        while let Some(cell) = self.core.cell_at(&directory) {
-            if !cell.is_being_created.get() {
+        let directory = self.directory_of(&spec);
+        while let Some(cell) = self.core.partitions.cell_at(&directory) {
+            if !cell.is_being_created() {
                 return Ok(Partition::new(self.core.clone(), cell));
             }
-            cell.loaded.notified().await;
+            cell.until_loaded().await;
         }
         if !fs::is_dir(&directory) {
             return self.create(spec).await;
@@ -245,11 +174,11 @@ impl Engine {
         if self.core.is_stopped() {
             return Err(EngineError::Stopped);
         }
-        let log_spec = self.core.new_log_spec(PartitionSpec { topic_id, ..spec });
+        let log_spec = self.new_log_spec(PartitionSpec { topic_id, ..spec });
         let number = log_spec.number;
         let options = OpenOptions::new(Opening { leader_epoch_bump: true, ..Opening::UNKNOWN });
         let mut recovered =
-            self.core.blocking(number, |disk| Recovered::open(disk, log_spec, options))?;
+            self.core.runner.blocking(number, |disk| Recovered::open(disk, log_spec, options))?;
         if recovered.report.is_lossy() {
             logger::error!(partition = %directory.display(), "{}", recovered.report);
         }
@@ -257,38 +186,19 @@ impl Engine {
         losses.tally().count(&self.core.stats);
         recovered.lead(LastStop::Unknown, &losses);
 
-        let cell = self.core.add(number, recovered.log, directory.into());
+        let cell = self.add(number, recovered.log, directory.into());
         Ok(Partition::new(self.core.clone(), cell))
     }
 
     /// All partitions of this engine.
     pub fn partitions(&self) -> Vec<Partition> {
-        let cells = self.core.partitions.borrow();
-        cells.values().map(|cell| Partition::new(self.core.clone(), cell.clone())).collect()
+        let cells = self.core.partitions.cells();
+        cells.into_iter().map(|cell| Partition::new(self.core.clone(), cell)).collect()
     }
 
     /// A snapshot of the shard's counters and latency histograms.
     pub fn stats(&self) -> ShardStats {
-        let ring = self.core.storage.borrow_mut().below().ring().map(|ring| ring.counters());
-        let stats = &self.core.stats;
-        let cache = self.core.logs.borrow().cache_stats().unwrap_or_default();
-        stats.write_cache_bytes.set(cache.bytes.0);
-        stats.unwritten_bytes.set(cache.unwritten.0);
-        stats.unwritten_limit_bytes.set(cache.unwritten_max.0);
-        stats.write_cache_full.set(cache.full);
-        stats.space_waits.set(self.core.logs.borrow().space_waits());
-        stats.timer_visits.set(self.core.logs.borrow().timer_visits());
-        stats.direct_bytes.set(self.core.storage.borrow_mut().below().direct_bytes());
-        let mut snapshot = stats.snapshot(ring, self.core.journal_stats());
-        if let Some(ring) = self.core.storage.borrow_mut().below().ring() {
-            snapshot.inline_splices = ring.inline_splices();
-        }
-        snapshot
-    }
-
-    /// The number of descriptors in the engine's cache of open files.
-    pub(crate) fn cached_descriptors(&self) -> usize {
-        self.core.storage.borrow_mut().below().cached_descriptors()
+        self.core.runner.snapshot()
     }
 
     /// Stops cleanly: writes the staged batches, and then trims, syncs and closes every log. The
@@ -297,18 +207,18 @@ impl Engine {
     /// Returns the directory of each partition that could not be closed, with the reason. A failure
     /// of the journal is listed under the data directory.
     pub async fn close(&self) -> Vec<(PathBuf, String)> {
-        if self.core.setup().is_some() {
+        if self.core.host.directory().is_some() {
             // A log that a full disk has made read-only cannot be closed in order. The host has
             // lent space from the reserve, so such a log can resume now.
-            self.core.resume_for_stop().await;
+            self.core.upkeep.resume_for_stop().await;
         }
-        self.core.stopped.set(true);
-        self.core.scheduling.turn_ended.notify_waiters();
-        self.core.in_turn(Logs::stop_scheduling_syncs);
-        self.core.set_writeback_priority(WritebackPriority::Full);
-        self.core.sync_in_pool();
-        let cells = self.core.all_drained().await;
-        self.core.background.retention_log.borrow_mut().write_all();
+        self.core.partitions.stop();
+        self.core.runner.notify_turn_ended();
+        self.core.runner.in_turn(Logs::stop_scheduling_syncs);
+        self.core.runner.set_writeback_priority(WritebackPriority::Full);
+        self.core.runner.sync_in_pool();
+        let cells = self.core.runner.all_drained().await;
+        self.core.partitions.retention_log().write_all();
 
         let mut failures = self.close_logs(&cells).await;
 
@@ -317,8 +227,8 @@ impl Engine {
             let directory = self.core.options.directory.clone();
             failures.push((directory, format!("the journal: {reason}")));
         }
-        self.core.write_closing_points(&cells).await;
-        self.core.hosting.take();
+        self.core.upkeep.write_closing_points(&cells).await;
+        self.core.host.set_hosting(Hosting::Detached);
         failures
     }
 
@@ -331,10 +241,10 @@ impl Engine {
                 failures.push((cell.directory.to_path_buf(), cause.to_string()));
             }
             let plan = cell.log_mut().close(now());
-            let receiver = self.core.start(plan);
+            let receiver = self.core.runner.start(plan);
             closing.push((cell, receiver));
         }
-        self.core.enter_and_reap();
+        self.core.runner.enter_and_reap();
 
         for (cell, receiver) in closing {
             let finished = receiver.await.expect("the engine answers every plan");
@@ -344,13 +254,13 @@ impl Engine {
             let has_plan_succeeded = finished.result.is_ok();
             cell.log_mut().complete(finished, now());
 
-            self.core.note_unsynced(cell);
-            if let Some(unsynced) = cell.unsynced.get().cloned() {
-                on(&self.core.reporter, move || unsynced.report()).await;
+            self.core.partitions.note_unsynced(cell);
+            if let Some(unsynced) = cell.unsynced() {
+                on(self.core.host.reporter(), move || unsynced.report()).await;
             }
             let is_synced = cell.log().state() == LogState::Offline(Cause::Closed);
             if has_plan_succeeded && is_synced {
-                self.core.forget(cell);
+                self.core.runner.forget(cell);
             }
         }
         failures
@@ -359,12 +269,9 @@ impl Engine {
     /// Empties and closes the shard's journal. An engine that has locked the data directory is its
     /// only shard, and so also retires the directory's journals.
     async fn close_and_retire_journal(&self) -> Result<(), CloseJournalError> {
-        self.core.close_journal().await?;
-        if let Hosting::Alone(directory) = &*self.core.hosting.borrow()
-            && self.core.options.journal.is_some()
-        {
-            // The engine does not know whether it has opened every log of the directory.
-            directory.close(Stop::Unrecovered).map_err(CloseJournalError::Retire)?;
+        self.core.runner.close_journal().await?;
+        if self.core.options.journal.is_some() {
+            self.core.host.retire_own_journals().map_err(CloseJournalError::Retire)?;
         }
         Ok(())
     }
@@ -373,19 +280,17 @@ impl Engine {
     /// journal has. Beyond it, acknowledgements wait until more is written to the files.
     #[doc(hidden)]
     pub fn limit_unwritten(&self, bytes_max: ByteCount) {
-        self.core.logs.borrow_mut().limit_unwritten(bytes_max);
+        self.core.partitions.logs_mut().limit_unwritten(bytes_max);
     }
-}
 
-impl Core {
     /// The directory of a partition's files.
     fn directory_of(&self, spec: &PartitionSpec) -> PathBuf {
-        self.options.directory.join(format!("{}-{}", spec.topic, spec.partition))
+        self.core.options.directory.join(format!("{}-{}", spec.topic, spec.partition))
     }
 
     /// Gives a partition a new log number and its directory.
-    pub(crate) fn new_log_spec(&self, spec: PartitionSpec) -> LogSpec {
-        let number = self.next_number();
+    pub(super) fn new_log_spec(&self, spec: PartitionSpec) -> LogSpec {
+        let number = self.core.partitions.next_number();
         LogSpec {
             number,
             directory: self.directory_of(&spec).into(),
@@ -397,19 +302,15 @@ impl Core {
     }
 
     /// Adds a log to the engine, and returns its cell.
-    pub(crate) fn add(
+    pub(super) fn add(
         &self,
         number: u32,
         log: PartitionLog,
         directory: Arc<Path>,
     ) -> Rc<PartitionCell> {
         // The log may get records before the shard's first tick.
-        self.follow_free_space();
-        self.in_turn(|logs| logs.insert(log));
-        self.by_directory.borrow_mut().insert(directory.clone(), number);
-        let cell = Rc::new(PartitionCell::new(number, self.logs.clone(), directory));
-        cell.trust.borrow_mut().begin_at(cell.log().written_end());
-        self.partitions.borrow_mut().insert(number, cell.clone());
-        cell
+        self.core.upkeep.follow_free_space();
+        self.core.runner.in_turn(|logs| logs.insert(log));
+        self.core.partitions.add_cell(number, directory)
     }
 }

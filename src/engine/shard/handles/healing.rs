@@ -12,7 +12,7 @@ use super::partition::Partition;
 use crate::log::LogState;
 use crate::shard::directory::LossReport;
 use crate::shard::reading::ReadError;
-use crate::shard::runtime::supervision::on;
+use crate::shard::runtime::on;
 use crate::shard::upkeep::TruncateError;
 use crate::units::{ByteCount, Offset};
 
@@ -24,7 +24,7 @@ const TAIL_PAUSE: Duration = Duration::from_millis(10);
 impl Partition {
     /// The offset at which the replica has to be truncated before it follows or serves again.
     pub(crate) fn damaged_from(&self) -> Option<Offset> {
-        self.cell.damaged_from.get()
+        self.cell.damaged_from()
     }
 
     /// Whether the replica has and serves all its records, as far as is known. It may be read-only.
@@ -67,11 +67,11 @@ impl Partition {
 
         // Damage at an earlier offset may have been found during the truncation.
         if self.damaged_from() == Some(offset) && !self.cell.is_removed() {
-            self.set_damaged_from(None);
+            self.core.partitions.set_damaged_from(&self.cell, None);
             // The cleaner may have given the log up because of the damage.
-            self.cell.is_uncleanable.set(false);
+            self.cell.set_uncleanable(false);
             let directory = self.cell.directory.clone();
-            on(&self.core.reporter, move || LossReport::remove(&directory)).await;
+            on(self.core.host.reporter(), move || LossReport::remove(&directory)).await;
         }
         Ok(())
     }
@@ -80,13 +80,13 @@ impl Partition {
     /// are only in the journal or the write cache are given up.
     pub(crate) async fn abandon(&self) {
         let Partition { core, cell, .. } = self;
-        core.drained(cell).await;
+        core.runner.drained(cell).await;
         let open_files = cell.log_mut().abandon();
-        core.forget(cell);
+        core.runner.forget(cell);
         for file in open_files {
-            core.close_after_readers(cell, file);
+            core.runner.close_after_readers(cell, file);
         }
-        core.enter_and_reap();
+        core.runner.enter_and_reap();
     }
 
     /// The newest journal record that may have batches of this partition.
@@ -99,7 +99,7 @@ impl Engine {
     /// Asks the journal to move its tail past a record, so that no replay reads the record. Returns
     /// whether the tail is already past it.
     pub(crate) fn pass_record(&self, record: u64) -> bool {
-        self.core.in_turn(|logs| {
+        self.core.runner.in_turn(|logs| {
             let Some(journal) = logs.journal_mut() else { return true };
             journal.pass(record);
             record < journal.tail()

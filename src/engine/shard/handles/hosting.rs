@@ -1,6 +1,5 @@
 //! Starts an engine as one shard of a [`DataDirectory`], for its *host*: the store or the broker.
 
-use std::rc::Rc;
 use std::sync::Arc;
 
 use super::engine::Engine;
@@ -25,7 +24,7 @@ pub struct ShardSetup {
 
 impl ShardSetup {
     /// Starts the shard's engine on this thread's runtime. The host then calls
-    /// [`Core::use_journal`], opens the logs, and calls [`Core::begin_syncs`].
+    /// `PlanRunner::use_journal`, opens the logs, and calls `Upkeep::begin_syncs`.
     ///
     /// # Errors
     /// As [`Engine::start`].
@@ -39,11 +38,12 @@ impl ShardSetup {
             started => started?,
         };
         if self.has_sync_pool {
-            engine.core.sync_in_pool();
+            engine.core.runner.sync_in_pool();
         }
         let limit = self.directory.unwritten_limit();
-        supervision::spawn(follow_unwritten_limit(engine.core.clone(), limit));
-        engine.core.hosting.replace(Hosting::Shard(Rc::new(self)));
+        supervision::spawn(follow_unwritten_limit(engine.core.runner.clone(), limit));
+        let ShardSetup { directory, shares_heap, .. } = self;
+        engine.core.host.set_hosting(Hosting::Shard { directory, shares_heap });
         Ok(engine)
     }
 }

@@ -23,8 +23,8 @@ impl Partition {
         let is_new_leadership = self.leadership() != Some(epoch);
         let epoch_start = self.cell.log_mut().lead(epoch)?;
         if is_new_leadership {
-            self.cell.waiting.borrow_mut().interrupt_readers();
-            self.core.queue_housekeeping(&self.cell);
+            self.cell.waiting().interrupt_readers();
+            self.core.partitions.queue_housekeeping(&self.cell);
         }
         Some(epoch_start)
     }
@@ -35,7 +35,7 @@ impl Partition {
     pub fn resign(&self) {
         let was_leading = self.cell.log_mut().resign();
         if was_leading {
-            self.cell.waiting.borrow_mut().interrupt_readers();
+            self.cell.waiting().interrupt_readers();
             self.cell.end_term(AppendError::not_leader());
         }
     }
@@ -50,7 +50,7 @@ impl Partition {
         }
         let new_high_watermark = self.cell.log_mut().limit_high_watermark(limit);
         if let Some(high_watermark) = new_high_watermark {
-            self.cell.waiting.borrow_mut().release(high_watermark);
+            self.cell.waiting().release(high_watermark);
         }
     }
 
@@ -65,7 +65,20 @@ impl Partition {
         bytes_max: ByteCount,
         at_least_one: bool,
     ) -> Result<Option<ReadSlice>, ReadError> {
-        self.awaited().locate_stored_in_background(offset, bytes_max, at_least_one).await
+        self.reader().awaited().locate_stored(offset, bytes_max, at_least_one).await
+    }
+
+    /// Like [`Partition::locate_stored`], for a follower that no acknowledgement waits for.
+    ///
+    /// # Errors
+    /// As [`Partition::locate`].
+    pub async fn locate_stored_in_background(
+        &self,
+        offset: Offset,
+        bytes_max: ByteCount,
+        at_least_one: bool,
+    ) -> Result<Option<ReadSlice>, ReadError> {
+        self.reader().locate_stored(offset, bytes_max, at_least_one).await
     }
 
     /// Reads the slice that [`Partition::locate_stored`] finds. The result is empty if there is no
@@ -92,6 +105,6 @@ impl Partition {
             let must_wait = log.stored_end() <= beyond && log.leadership().is_some();
             must_wait.then_some(beyond)
         };
-        self.wait_as_reader(ReadLimit::Stored, awaited_offset).await;
+        self.cell.wait_as_reader(ReadLimit::Stored, awaited_offset).await;
     }
 }

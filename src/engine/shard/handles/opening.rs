@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustix::io::Errno;
 
-use super::create::left_open;
 use super::engine::{Engine, PartitionSpec};
 use super::partition::Partition;
 use crate::disk::plain::PlainDisk;
@@ -16,7 +15,7 @@ use crate::disk::workers::Workers;
 use crate::disk::{Disk, DiskError, Finished, Listed, Plan, StepFailure};
 use crate::log::{LogSpec, PartitionLog};
 use crate::shard::directory::{EngineError, recovery_disk};
-use crate::shard::runtime::supervision::on;
+use crate::shard::runtime::on;
 use crate::units::{ByteCount, Position};
 
 impl Engine {
@@ -25,7 +24,7 @@ impl Engine {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> T {
-        on(&self.core.workers, work).await
+        on(self.core.host.workers(), work).await
     }
 
     /// Runs `work` on one of the `workers` to open or create a log, and adds that log to the shard.
@@ -39,7 +38,7 @@ impl Engine {
         workers: &Workers,
         work: impl FnOnce(&mut PlainDisk, LogSpec) -> Result<(PartitionLog, T), E> + Send + 'static,
     ) -> Result<(Partition, T), E> {
-        let log_spec = self.core.new_log_spec(spec);
+        let log_spec = self.new_log_spec(spec);
         let number = log_spec.number;
         let directory = log_spec.directory.clone();
         let faults = self.core.options.faults.clone();
@@ -50,22 +49,16 @@ impl Engine {
         let (log, outcome) = on(workers, open_log).await?;
 
         // The worker had a disk of its own, so the shard's disk has to open the files again.
-        let Finished { plan, result } = self.core.run(log.move_in()).await;
-        if let Err(StepFailure { step: failed_step, error, .. }) = result {
-            if failed_step > 0 {
-                let close_steps = left_open(&plan.steps[..failed_step]);
-                self.core.run(Plan { tag: plan.tag, steps: close_steps }).await;
-            }
+        if let Err(error) = self.core.runner.move_in(log.move_in()).await {
             return Err(EngineError::Disk { directory: directory.to_path_buf(), error }.into());
         }
         if self.core.is_stopped() {
             return Err(EngineError::Stopped.into());
         }
 
-        let cell = self.core.add(number, log, directory);
-        let partition = Partition::new(self.core.clone(), cell);
-        partition.check_opened_indexes();
-        Ok((partition, outcome))
+        let cell = self.add(number, log, directory);
+        self.core.upkeep.check_opened_indexes(&cell);
+        Ok((Partition::new(self.core.clone(), cell), outcome))
     }
 }
 

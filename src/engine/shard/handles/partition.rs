@@ -18,9 +18,7 @@ use crate::log::{
 use crate::shard::core::Core;
 use crate::shard::directory::EngineError;
 use crate::shard::partitions::{HighWatermarkWait, PartitionCell};
-use crate::shard::runtime::clock::{Clocks, now};
-use crate::shard::runtime::supervision;
-use crate::sys::prefetch::prefetch;
+use crate::shard::runtime::{Clocks, now, supervision};
 use crate::units::{ByteCount, LeaderEpoch, Offset, ProducerId, TopicId};
 
 /// A handle on a partition. It is cheap to clone, and is bound to its shard's thread.
@@ -30,37 +28,26 @@ pub struct Partition {
     pub(crate) cell: Rc<PartitionCell>,
     /// A copy of the cell's number, so that finding the log causes no cache miss on the cell.
     pub(crate) number: u32,
-    /// Whether acknowledgements wait for the reads through this handle.
-    pub(crate) are_reads_awaited: bool,
-    /// Whether the reader computes the checksums itself; see [`Partition::read_unchecked`].
-    pub(crate) are_reads_unchecked: bool,
 }
 
 impl Partition {
     pub(crate) fn new(core: Rc<Core>, cell: Rc<PartitionCell>) -> Partition {
-        Partition {
-            core,
-            number: cell.number,
-            cell,
-            are_reads_awaited: false,
-            are_reads_unchecked: false,
-        }
+        Partition { core, number: cell.number, cell }
     }
 
     /// Loads the cell and the log into the processor's caches. Call it two appends ahead.
     #[doc(hidden)]
     pub fn prefetch(&self) {
-        let hot_bytes = std::mem::offset_of!(PartitionCell, submitted);
-        prefetch(Rc::as_ptr(&self.cell), hot_bytes);
-        self.core.logs.borrow().prefetch(self.number);
+        self.cell.prefetch();
+        self.core.partitions.logs().prefetch(self.number);
     }
 
     /// Call this after [`Partition::prefetch`]. It prefetches the memory that the cell and the log
     /// point to, as far as the append of a batch of `bytes` needs it.
     #[doc(hidden)]
     pub fn prefetch_tail(&self, bytes: usize) {
-        prefetch(Rc::as_ptr(&self.cell.term.borrow()), 1);
-        self.core.logs.borrow().prefetch_tail(self.number, bytes);
+        self.cell.prefetch_term();
+        self.core.partitions.logs().prefetch_tail(self.number, bytes);
     }
 
     /// Appends a batch. Its offsets are assigned now, and its bytes are written at the end of this
@@ -102,7 +89,7 @@ impl Partition {
     /// Gives the partition's appends priority over those of producers when the shard is short of
     /// space.
     pub(crate) fn prioritize(&self) {
-        self.core.logs.borrow_mut().prioritize(self.cell.number);
+        self.core.partitions.logs_mut().prioritize(self.cell.number);
     }
 
     // This method and the next remain for programs that were written for release 0.1.0.
@@ -135,8 +122,8 @@ impl Partition {
         now: Instant,
         append: impl FnOnce(&mut Logs, u32) -> Result<Appended, AppendError>,
     ) -> Result<Appended, AppendError> {
-        self.check_attached()?;
-        let appended = self.core.in_turn(|logs| append(logs, self.cell.number))?;
+        self.core.partitions.check_attached(&self.cell)?;
+        let appended = self.core.runner.in_turn(|logs| append(logs, self.cell.number))?;
         if !appended.duplicate {
             let records = appended.last_offset.0 - appended.base_offset.0 + 1;
             self.count_staged(1, bytes, records, now);
@@ -144,15 +131,11 @@ impl Partition {
         Ok(appended)
     }
 
-    /// Counts newly staged batches, and notes the time if they are the first of their plan.
+    /// Counts newly staged batches, for the shard and for the partition.
     pub(super) fn count_staged(&self, batches: u64, bytes: ByteCount, records: u64, now: Instant) {
         self.core.stats.batches.add(batches);
         self.core.stats.bytes_in.add(bytes.0);
-        self.cell.meter.bytes_in.add(bytes.0);
-        self.cell.meter.records_in.add(records);
-        if self.cell.staged_at.get().is_none() {
-            self.cell.staged_at.set(Some(now));
-        }
+        self.cell.note_staged(bytes, records, now);
     }
 
     /// Waits until the high watermark is `due` or more. The batch that ends there is then visible,
@@ -164,7 +147,7 @@ impl Partition {
     /// # Errors
     /// The future returns an [`AppendError`] if the partition stops serving before `due`.
     pub fn wait_for_high_watermark(&self, due: Offset) -> HighWatermarkWait {
-        HighWatermarkWait { cell: self.cell.clone(), due, term: self.cell.term(), waker: None }
+        self.cell.wait_for_high_watermark(due)
     }
 
     /// Waits until the high watermark is greater than `beyond`, or the partition stops serving.
@@ -173,7 +156,7 @@ impl Partition {
             let must_wait = log.cursors().high_watermark <= beyond;
             must_wait.then_some(beyond)
         };
-        self.wait_as_reader(ReadLimit::HighWatermark, awaited_offset).await;
+        self.cell.wait_as_reader(ReadLimit::HighWatermark, awaited_offset).await;
     }
 
     /// Waits until the last stable offset is greater than `beyond`, or the partition stops serving.
@@ -185,7 +168,7 @@ impl Partition {
             let must_wait = log.last_stable() <= beyond;
             must_wait.then(|| log.cursors().high_watermark)
         };
-        self.wait_as_reader(ReadLimit::HighWatermark, awaited_offset).await;
+        self.cell.wait_as_reader(ReadLimit::HighWatermark, awaited_offset).await;
     }
 
     /// The earlier name of [`Partition::wait_for_high_watermark`].
@@ -221,7 +204,7 @@ impl Partition {
     /// The end of the log at the time when it was opened.
     #[doc(hidden)]
     pub fn opened_end(&self) -> Offset {
-        self.cell.opened_end
+        self.cell.opened_end()
     }
 
     /// The log start offset, the high watermark and the partition's other offsets.
@@ -277,14 +260,14 @@ impl Partition {
     #[doc(hidden)]
     pub fn set_first_dirty(&self, first_dirty: Option<Offset>) {
         self.cell.log_mut().set_first_dirty(first_dirty);
-        self.core.check_first_dirty(&self.cell, now());
+        self.core.upkeep.check_first_dirty(&self.cell, now());
     }
 
     /// Applies new settings from now on.
     pub fn reconfigure(&self, config: LogConfig) {
         // This may need a plan: a change to the device mode syncs the records that were written in
         // the page-cache mode.
-        self.core.change(&self.cell, |log| log.reconfigure(config));
+        self.core.runner.change(&self.cell, |log| log.reconfigure(config));
     }
 
     /// Begins a leader epoch. Batches carry `epoch` from now on.
@@ -318,7 +301,7 @@ impl Partition {
     /// `AdvanceError` if `to` is beyond the high watermark.
     pub fn advance_log_start(&self, to: Offset) -> Result<(), AdvanceError> {
         self.cell.log_mut().advance_log_start(to)?;
-        self.core.report_log_start(&self.cell);
+        self.core.partitions.report_log_start(&self.cell);
         Ok(())
     }
 
@@ -330,15 +313,17 @@ impl Partition {
     /// [`EngineError::Disk`] when the renaming fails.
     pub async fn retire(&self, renamed: Place) -> Result<(), EngineError> {
         self.resign();
-        self.core.drained(&self.cell).await;
+        self.core.runner.drained(&self.cell).await;
         // Responses in progress continue from the file, so the write cache is written out. On a
         // full disk this fails, and so do those responses.
-        let _ =
-            self.core.blocking(self.cell.number, |disk| self.cell.log_mut().write_out_now(disk));
+        let _ = self
+            .core
+            .runner
+            .blocking(self.cell.number, |disk| self.cell.log_mut().write_out_now(disk));
 
         let plan = self.cell.log_mut().retire(renamed);
-        self.cell.waiting.borrow_mut().release_all();
-        let renaming = self.core.run(plan);
+        self.cell.waiting().release_all();
+        let renaming = self.core.runner.run(plan);
 
         let partition = self.clone();
         let (sender, receiver) = oneshot::channel();
@@ -346,7 +331,7 @@ impl Partition {
             let finished = renaming.await;
             let result = finished.result;
             partition.cell.log_mut().complete(finished, now());
-            partition.core.forget(&partition.cell);
+            partition.core.runner.forget(&partition.cell);
             partition.cell.notify_idle();
             // The caller may have dropped its future.
             let _ = sender.send(result);
@@ -359,8 +344,8 @@ impl Partition {
         EngineError::Disk { directory: self.cell.directory.to_path_buf(), error }
     }
 
-    /// Exempts this partition from [`WriteBehind`]: its later appends are in its files when they
-    /// are acknowledged.
+    /// Exempts this partition from [`WriteBehind`](crate::WriteBehind): its later appends are in its
+    /// files when they are acknowledged.
     pub fn write_through(&self) {
         self.cell.log_mut().write_through();
     }
@@ -368,6 +353,11 @@ impl Partition {
     /// Makes the log's segments follow its size while space is short, so that a deletion of most
     /// records frees most of the space.
     pub(crate) fn follow_size_when_short(&self) {
-        self.core.in_turn(|logs| logs.follow_size_when_short(self.cell.number));
+        self.core.runner.in_turn(|logs| logs.follow_size_when_short(self.cell.number));
+    }
+
+    /// Rolls the log and compacts it. Returns `false` if something has prevented that.
+    pub(crate) async fn compact_all(&self) -> bool {
+        self.core.upkeep.compact_all(&self.cell).await
     }
 }

@@ -10,10 +10,13 @@ use super::engine::{Engine, PartitionSpec};
 use super::partition::Partition;
 use crate::format::batch::RecordBatch;
 use crate::log::recovery::ReplicaOpening;
-use crate::log::{LogState, OpenOptions, Opening, PartitionLog, RecoveryReport, ReplicateError};
+use crate::log::{
+    LogState, OpenOptions, Opening, PartitionLog, RecoveryReport, ReplicateError, Truncation,
+};
 use crate::shard::directory::EngineError;
 use crate::shard::partitions::StoredWait;
-use crate::shard::runtime::clock::now;
+use crate::shard::runtime::now;
+use crate::shard::upkeep::{TruncateError, Truncator};
 use crate::units::{ByteCount, LeaderEpoch, Offset, u64_of};
 
 #[doc(hidden)]
@@ -50,7 +53,7 @@ impl Partition {
     /// # Errors
     /// [`ReplicateError`]; no batch is appended then.
     pub fn append_replicated(&self, batches: Vec<RecordBatch>) -> Result<Offset, ReplicateError> {
-        self.check_attached()?;
+        self.core.partitions.check_attached(&self.cell)?;
 
         let batch_count = u64_of(batches.len());
         let mut bytes = 0;
@@ -61,7 +64,8 @@ impl Partition {
         }
 
         let number = self.cell.number;
-        let end = self.core.in_turn(|logs| logs.append_replicated(number, batches, now()))?;
+        let end =
+            self.core.runner.in_turn(|logs| logs.append_replicated(number, batches, now()))?;
         if 0 < batch_count {
             self.count_staged(batch_count, ByteCount(bytes), records, Instant::now());
         }
@@ -75,7 +79,7 @@ impl Partition {
     /// The future returns an [`AppendError`] if the partition drops the batches before they are
     /// stored.
     pub fn wait_until_stored(&self, due: Offset) -> StoredWait {
-        StoredWait { cell: self.cell.clone(), due, term: self.cell.term(), waker: None }
+        self.cell.wait_until_stored(due)
     }
 
     /// Returns the first offset that is not stored yet.
@@ -88,14 +92,14 @@ impl Partition {
     pub fn follow_high_watermark(&self, offset: Offset) {
         let advanced_to = self.cell.log_mut().follow_high_watermark(offset);
         if let Some(high_watermark) = advanced_to {
-            self.cell.waiting.borrow_mut().release(high_watermark);
+            self.cell.waiting().release(high_watermark);
         }
     }
 
     /// Adopts the leader's log start, as far as the high watermark allows.
     pub fn follow_log_start(&self, offset: Offset) {
         self.cell.log_mut().follow_log_start(offset);
-        self.core.report_log_start(&self.cell);
+        self.core.partitions.report_log_start(&self.cell);
     }
 
     /// Makes the stored records durable, in the page-cache mode too. Returns `false` if the log
@@ -120,8 +124,8 @@ impl Partition {
                 return false;
             }
             if !self.cell.log().is_syncing_segments() {
-                self.core.change(&self.cell, |log| log.sync_segments());
-                self.core.queue_housekeeping(&self.cell);
+                self.core.runner.change(&self.cell, |log| log.sync_segments());
+                self.core.partitions.queue_housekeeping(&self.cell);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -133,7 +137,7 @@ impl Partition {
     pub fn become_follower(&self, epoch: LeaderEpoch) {
         self.resign();
         if self.leader_epoch() != epoch {
-            self.cell.waiting.borrow_mut().interrupt_readers();
+            self.cell.waiting().interrupt_readers();
         }
         self.cell.log_mut().become_follower(epoch);
     }
@@ -146,5 +150,34 @@ impl Partition {
     /// Whether the partition was created or opened as a replica.
     pub fn is_replica(&self) -> bool {
         self.cell.log().is_replica()
+    }
+
+    /// Durably removes the batches that contain `offset` or a later offset. Returns the new end of
+    /// the log, which is before `offset` if that lies inside a batch or a gap.
+    ///
+    /// A truncation that has begun runs to its end, even if this future is dropped.
+    ///
+    /// # Errors
+    /// [`TruncateError`].
+    pub async fn truncate_to(&self, offset: Offset) -> Result<Offset, TruncateError> {
+        self.truncator().truncate(Truncation::To(offset)).await
+    }
+
+    /// Removes all batches, durably. The log begins anew at `offset`.
+    ///
+    /// # Errors
+    /// [`TruncateError`].
+    pub async fn restart_at(&self, offset: Offset) -> Result<Offset, TruncateError> {
+        self.truncator().truncate(Truncation::RestartAt(offset)).await
+    }
+
+    /// Returns the offset at which the first corrupt range begins. A truncation to this offset
+    /// removes all damage that reads have to skip.
+    pub fn first_damage(&self) -> Option<Offset> {
+        self.cell.log().first_damage()
+    }
+
+    pub(crate) fn truncator(&self) -> Truncator {
+        self.core.upkeep.truncator(&self.cell)
     }
 }

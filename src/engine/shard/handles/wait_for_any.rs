@@ -41,9 +41,9 @@ impl Watch {
     /// Adds a partition whose end the reader last saw at `seen_end`. That offset is compared with
     /// the log here, so a move since then is not missed.
     pub fn add(&mut self, partition: Partition, seen_end: Offset) {
-        let summary = partition.summary();
+        let summary = partition.core.partitions.summary(partition.number);
         let cell = partition.cell;
-        let place = cell.waiting.borrow_mut().new_place();
+        let place = cell.waiting().new_place();
         let mut watched = WatchedPartition { cell, place, seen_end, has_moved: false };
 
         if let Some(summary) = summary
@@ -51,7 +51,7 @@ impl Watch {
         {
             // The summary shows that the end has not moved, which saves a look at the log.
             let wakeup = Wakeup::Watch(self.signal.clone());
-            let mut waiting = watched.cell.waiting.borrow_mut();
+            let mut waiting = watched.cell.waiting();
             waiting.wake_beyond(place, ReadLimit::HighWatermark, summary.high_watermark, wakeup);
         } else {
             let keeps_waiting = watched.register(self.end, &self.signal);
@@ -70,7 +70,7 @@ impl Watch {
             self.signal.notified().await;
             for watched in &mut self.partitions {
                 // A partition removes the reader when it sends the signal.
-                let has_signalled = !watched.cell.waiting.borrow().has_reader(watched.place);
+                let has_signalled = !watched.cell.waiting().has_reader(watched.place);
                 if has_signalled {
                     watched.has_moved = true;
                     let keeps_waiting = watched.register(self.end, &self.signal);
@@ -90,7 +90,7 @@ impl Watch {
 impl Drop for Watch {
     fn drop(&mut self) {
         for watched in &self.partitions {
-            watched.cell.waiting.borrow_mut().forget(watched.place);
+            watched.cell.waiting().forget(watched.place);
         }
     }
 }
@@ -100,7 +100,7 @@ impl WatchedPartition {
     /// the wait is over already.
     fn register(&self, end: ReaderEnd, signal: &Rc<Notify>) -> bool {
         let log = self.cell.log();
-        let mut waiting = self.cell.waiting.borrow_mut();
+        let mut waiting = self.cell.waiting();
         if self.seen_end < end.of(&log) || log.check_readable().is_err() {
             return false;
         }

@@ -1,28 +1,30 @@
 //! The shard's state for one partition, its *cell*.
 
-use std::cell::{Cell, OnceCell, Ref, RefCell};
+use std::cell::{Cell, OnceCell, Ref, RefCell, RefMut};
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 
-use tokio::sync::{Mutex, Notify};
+use tokio::sync::Notify;
+use tokio::sync::futures::Notified;
 
 use super::cuts::Cuts;
 use super::shared_logs::{Changing, SharedLogs};
 use super::wait_queues::Waiting;
-use crate::disk::FileId;
 use crate::log::{AppendError, Completed, LogState, PartitionLog};
 use crate::logger;
 use crate::shard::directory::Unsynced;
-use crate::shard::plans::Pinned;
-use crate::shard::reading::Trust;
-use crate::shard::runtime::stats::{Meter, Stats};
-use crate::shard::upkeep::Headroom;
+use crate::shard::plans::Pins;
+use crate::shard::reading::ReadState;
+use crate::shard::runtime::Stats;
+use crate::shard::runtime::stats::Meter;
+use crate::shard::upkeep::UpkeepState;
+use crate::sys::prefetch::prefetch;
 use crate::units::{ByteCount, Offset};
 
 /// The end of a [`Term`]: the offsets that the log had reached by then, and the reason.
-pub(crate) struct Stop {
+pub(super) struct Stop {
     pub(super) high_watermark: Offset,
     pub stored_end: Offset,
     pub error: AppendError,
@@ -37,7 +39,7 @@ pub(super) type Term = Rc<OnceCell<Stop>>;
 
 /// The facts about an append plan in flight that the latency histograms need.
 #[derive(Clone, Copy)]
-pub(crate) struct Submission {
+struct Submission {
     time: Instant,
     /// Whether the plan waits for a sync or for a journal record.
     is_durable: bool,
@@ -58,61 +60,49 @@ pub struct PartitionCell {
     /// The log, once it has been removed from `logs`.
     removed: OnceCell<Box<RefCell<PartitionLog>>>,
     /// The current term.
-    pub(crate) term: RefCell<Term>,
+    term: RefCell<Term>,
     /// The time at which the oldest staged batch of the next plan was appended.
-    pub(crate) staged_at: Cell<Option<Instant>>,
+    staged_at: Cell<Option<Instant>>,
     /// The partition's traffic counters.
     pub meter: Meter,
     /// The append plan in flight.
-    pub(crate) submitted: Cell<Option<Submission>>,
+    submitted: Cell<Option<Submission>>,
     /// The producers and readers that wait for an offset.
-    pub(crate) waiting: RefCell<Waiting>,
+    pub(super) waiting: RefCell<Waiting>,
 
     /// The directory that holds the partition's files.
     pub directory: Arc<Path>,
     /// The end of the log at the time when the shard got it.
-    pub(crate) opened_end: Offset,
+    opened_end: Offset,
     /// The log start that the host knows of.
     pub(super) reported_start: Cell<Offset>,
-    /// The earliest time for the next attempt to resume the log while it is read-only.
-    pub(crate) resume_not_before: Cell<Option<Instant>>,
     /// Whether the plan that creates the log's files is in flight.
-    pub(crate) is_being_created: Cell<bool>,
-    /// Whether a coordinator appends to the log.
-    pub(crate) is_coordinator_log: Cell<bool>,
-    /// The blocks that are allocated in advance, for appends on a full disk.
-    pub(crate) headroom: Cell<Option<Headroom>>,
+    is_being_created: Cell<bool>,
     /// Whether compaction has failed permanently. The cleaner skips the log until the next start.
-    pub(crate) is_uncleanable: Cell<bool>,
-    /// Whether appends wait for a compaction, which is then due however little is dirty.
-    pub(crate) is_compaction_awaited: Cell<bool>,
+    is_uncleanable: Cell<bool>,
     /// The records that may be lost because a sync has failed.
-    pub(crate) unsynced: OnceCell<Arc<Unsynced>>,
+    pub(super) unsynced: OnceCell<Arc<Unsynced>>,
     /// The first offset of a replica that is known to be damaged or missing.
-    pub(crate) damaged_from: Cell<Option<Offset>>,
-    /// Whether the log has been told that one of its indexes is wrong.
-    pub(crate) has_wrong_index: Cell<bool>,
-    /// The parts of the log that readers get without a check.
-    pub(crate) trust: RefCell<Trust>,
-    /// The file for which a read has last turned the kernel's read-ahead off.
-    pub(crate) prepared_file: Cell<Option<FileId>>,
+    pub(super) damaged_from: Cell<Option<Offset>>,
     /// Notified when the load or check of a sealed segment's index ends, when compaction has
     /// swapped segments, when the log stops, and when its creation ends.
-    pub(crate) loaded: Notify,
-    /// Held while a transaction index is being confirmed.
-    pub(crate) confirming: Arc<Mutex<()>>,
+    pub(super) loaded: Notify,
     /// The state of the partition's truncations.
-    pub(crate) cuts: Cuts,
+    pub(super) cuts: Cuts,
     /// Notified when the partition is no longer [busy](PartitionCell::is_busy).
     idle: Notify,
-    /// The files that a response still needs.
-    pub(crate) pins: RefCell<rustc_hash::FxHashMap<FileId, Pinned>>,
+
+    // These fields belong to higher folders, and only those can look into them.
+    pub(crate) pins: Pins,
+    pub(crate) reading: ReadState,
+    pub(crate) upkeep: UpkeepState,
 }
 
 impl PartitionCell {
-    pub(crate) fn new(number: u32, logs: Rc<SharedLogs>, directory: Arc<Path>) -> PartitionCell {
+    pub(super) fn new(number: u32, logs: Rc<SharedLogs>, directory: Arc<Path>) -> PartitionCell {
         let opened_end = logs.borrow().log(number).cursors().next;
         let log_start = logs.borrow().log(number).cursors().log_start;
+        let written_end = logs.borrow().log(number).written_end();
         PartitionCell {
             opened_end,
             reported_start: Cell::new(log_start),
@@ -121,27 +111,21 @@ impl PartitionCell {
             logs,
             removed: OnceCell::new(),
             waiting: RefCell::default(),
-            has_wrong_index: Cell::new(false),
             meter: Meter::default(),
             staged_at: Cell::new(None),
             submitted: Cell::new(None),
-            resume_not_before: Cell::new(None),
             is_being_created: Cell::new(false),
-            is_coordinator_log: Cell::new(false),
-            headroom: Cell::new(None),
             is_uncleanable: Cell::new(false),
-            is_compaction_awaited: Cell::new(false),
             unsynced: OnceCell::new(),
             damaged_from: Cell::new(None),
-            trust: RefCell::default(),
-            prepared_file: Cell::new(None),
             loaded: Notify::new(),
-            confirming: Arc::default(),
             cuts: Cuts::default(),
             term: RefCell::default(),
             idle: Notify::new(),
             is_idle_awaited: Cell::new(false),
-            pins: RefCell::default(),
+            pins: Pins::default(),
+            reading: ReadState::new(written_end),
+            upkeep: UpkeepState::default(),
         }
     }
 
@@ -160,11 +144,76 @@ impl PartitionCell {
         expected.unwrap_or_else(|| self.log().config().segment_bytes)
     }
 
-    /// Borrows the log for a change that stages nothing. Other changes use [`Core::change`].
+    /// Borrows the log for a change that stages nothing. Other changes use `PlanRunner::change`.
     pub fn log_mut(&self) -> Changing<'_, PartitionLog> {
         match self.removed.get() {
             Some(log) => Changing::removed(log),
             None => self.logs.log_mut(self.number),
+        }
+    }
+
+    /// The producers and readers that wait for an offset.
+    pub(crate) fn waiting(&self) -> RefMut<'_, Waiting> {
+        self.waiting.borrow_mut()
+    }
+
+    pub(crate) fn opened_end(&self) -> Offset {
+        self.opened_end
+    }
+
+    pub(crate) fn damaged_from(&self) -> Option<Offset> {
+        self.damaged_from.get()
+    }
+
+    /// Whether damage has been found in this replica, so that every read fails.
+    pub(crate) fn refuses_reads(&self) -> bool {
+        self.damaged_from().is_some()
+    }
+
+    pub(crate) fn unsynced(&self) -> Option<Arc<Unsynced>> {
+        self.unsynced.get().cloned()
+    }
+
+    /// Waits for the next event that the field `loaded` lists.
+    pub(crate) fn until_loaded(&self) -> Notified<'_> {
+        self.loaded.notified()
+    }
+
+    pub(crate) fn notify_loaded(&self) {
+        self.loaded.notify_waiters();
+    }
+
+    pub(crate) fn is_being_created(&self) -> bool {
+        self.is_being_created.get()
+    }
+
+    pub(crate) fn set_being_created(&self, is_being_created: bool) {
+        self.is_being_created.set(is_being_created);
+    }
+
+    pub(crate) fn is_uncleanable(&self) -> bool {
+        self.is_uncleanable.get()
+    }
+
+    pub(crate) fn set_uncleanable(&self, is_uncleanable: bool) {
+        self.is_uncleanable.set(is_uncleanable);
+    }
+
+    /// Loads the fields that an append uses into the processor's caches.
+    pub(crate) fn prefetch(self: &Rc<Self>) {
+        prefetch(Rc::as_ptr(self), std::mem::offset_of!(PartitionCell, submitted));
+    }
+
+    pub(crate) fn prefetch_term(&self) {
+        prefetch(Rc::as_ptr(&self.term.borrow()), 1);
+    }
+
+    /// Counts newly staged batches, and notes the time if they are the first of their plan.
+    pub(crate) fn note_staged(&self, bytes: ByteCount, records: u64, now: Instant) {
+        self.meter.bytes_in.add(bytes.0);
+        self.meter.records_in.add(records);
+        if self.staged_at.get().is_none() {
+            self.staged_at.set(Some(now));
         }
     }
 
@@ -265,7 +314,7 @@ impl PartitionCell {
     }
 
     /// The current term.
-    pub(crate) fn term(&self) -> Term {
+    pub(super) fn term(&self) -> Term {
         self.term.borrow().clone()
     }
 

@@ -1,7 +1,7 @@
 //! Subscriptions to the next change of a partition. They tell a reader which of its partitions have
 //! changed, so that it need not look at the others.
 //!
-//! Unlike a [`Watch`](super::Watch), a subscription outlasts a request, and its reader may be on
+//! Unlike a `Watch`, a subscription outlasts a request, and its reader may be on
 //! any shard.
 
 use std::mem::take;
@@ -10,8 +10,8 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use rustc_hash::FxHashMap;
 use tokio::sync::Notify;
 
+use super::Partitions;
 use crate::log::{PartitionLog, Summary};
-use crate::shard::handles::Partition;
 use crate::units::Offset;
 
 /// A shard with fewer entries than this does not sweep out its cancelled subscriptions.
@@ -116,27 +116,28 @@ impl Feed {
     }
 }
 
-impl Partition {
+impl Partitions {
     /// Subscribes to the next change of the partition's [`Summary`], a compact copy of its offsets
     /// and its leadership. The loss of the summary counts as a change. Returns `None` if the
     /// partition has no summary now.
     pub(crate) fn subscribe(
         &self,
+        number: u32,
         feed: &Arc<Feed>,
         key: u64,
         end: ReaderEnd,
     ) -> Option<Subscription> {
         // This call also caches the summary in the shard's table, and only a change to a cached
         // summary is noticed.
-        self.summary()?;
+        self.summary(number)?;
         let subscriber = Arc::new(Subscriber { feed: feed.clone(), key, end });
-        self.core.logs.subscribers.borrow_mut().add(self.number, &subscriber);
+        self.logs.subscribers.borrow_mut().add(number, &subscriber);
         Some(Subscription { _subscriber: subscriber })
     }
 
     /// Notifies all subscribers of a change that the log itself does not show.
-    pub(crate) fn notify_subscribers(&self) {
-        self.core.logs.subscribers.borrow_mut().notify_all(self.number);
+    pub(crate) fn notify_subscribers(&self, number: u32) {
+        self.logs.subscribers.borrow_mut().notify_all(number);
     }
 }
 

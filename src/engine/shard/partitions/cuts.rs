@@ -4,27 +4,27 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, MutexGuard};
 
 use super::cell::PartitionCell;
 
 /// The truncations of one partition.
 #[derive(Default)]
-pub(crate) struct Cuts {
+pub(super) struct Cuts {
     /// Each truncation holds this lock from its beginning to its end.
-    pub(crate) lock: Mutex<()>,
+    lock: Mutex<()>,
     /// The number of truncations that have begun.
     begun: Cell<u64>,
     /// Whether reads have to wait, because a truncation is replacing the log.
     blocks_reads: Cell<bool>,
     /// The flag that the next truncation sets, if a reader has asked for it.
-    pub(crate) next_flag: Cell<Option<CutFlag>>,
+    next_flag: Cell<Option<CutFlag>>,
 }
 
 /// Tells readers on any shard that a truncation has begun. The flag is set before a file changes.
 /// If it is still clear after a read, that read has returned bytes from before the cut.
 #[derive(Clone, Default)]
-pub(crate) struct CutFlag(pub(crate) Arc<AtomicBool>);
+pub(crate) struct CutFlag(Arc<AtomicBool>);
 
 impl PartitionCell {
     /// Returns the number of truncations that have begun. A read of the files is valid only if this
@@ -48,8 +48,16 @@ impl PartitionCell {
         self.cuts_begun()
     }
 
-    /// Counts the beginning of a truncation, and makes new reads wait.
+    /// Waits for the partition's earlier truncations. The next ones wait for the guard.
+    pub(crate) async fn lock_cuts(&self) -> MutexGuard<'_, ()> {
+        self.cuts.lock.lock().await
+    }
+
+    /// Counts the beginning of a truncation, tells the slices of it, and makes new reads wait.
     pub(crate) fn block_reads(&self) {
+        if let Some(CutFlag(flag)) = self.cuts.next_flag.take() {
+            flag.store(true, Ordering::SeqCst);
+        }
         self.cuts.begun.set(self.cuts_begun() + 1);
         self.cuts.blocks_reads.set(true);
         self.loaded.notify_waiters();

@@ -7,33 +7,40 @@ use std::task::{Context, Poll, Waker};
 
 use super::cell::{PartitionCell, Term};
 use crate::log::{AppendError, PartitionLog, ReadLimit};
-use crate::shard::handles::Partition;
 use crate::units::Offset;
 
-/// The acknowledgement of an append; see [`Partition::wait_for_high_watermark`].
+/// The acknowledgement of an append; see [`crate::Partition::wait_for_high_watermark`].
 pub struct HighWatermarkWait {
-    pub(crate) cell: Rc<PartitionCell>,
-    pub(crate) due: Offset,
+    cell: Rc<PartitionCell>,
+    due: Offset,
     /// The term in which the batch was appended.
-    pub(crate) term: Term,
-    /// The waker that is registered in [`Waiting`], if there is one.
-    pub(crate) waker: Option<Waker>,
+    term: Term,
+    /// The waker that is registered in `Waiting`, if there is one.
+    waker: Option<Waker>,
 }
 
-/// The future of [`Partition::wait_until_stored`].
+/// The future of [`crate::Partition::wait_until_stored`].
 #[doc(hidden)]
 pub struct StoredWait {
-    pub(crate) cell: Rc<PartitionCell>,
+    cell: Rc<PartitionCell>,
     /// The offset after the awaited batches.
-    pub(crate) due: Offset,
+    due: Offset,
     /// The period of serving in which the batches were appended. A later period may assign their
     /// offsets again.
-    pub(crate) term: Term,
+    term: Term,
     /// The waker that is registered with the partition, if the future has been polled.
-    pub(crate) waker: Option<Waker>,
+    waker: Option<Waker>,
 }
 
-impl Partition {
+impl PartitionCell {
+    pub(crate) fn wait_for_high_watermark(self: &Rc<Self>, due: Offset) -> HighWatermarkWait {
+        HighWatermarkWait { cell: self.clone(), due, term: self.term(), waker: None }
+    }
+
+    pub(crate) fn wait_until_stored(self: &Rc<Self>, due: Offset) -> StoredWait {
+        StoredWait { cell: self.clone(), due, term: self.term(), waker: None }
+    }
+
     /// Waits until `awaited_offset` returns `None`. While it returns an offset, the task sleeps
     /// until `limit` has passed that offset, and then asks again. The wait also ends when the log
     /// is no longer readable, or when a replica gets a new leader or epoch.
@@ -42,8 +49,8 @@ impl Partition {
         limit: ReadLimit,
         awaited_offset: impl Fn(&PartitionLog) -> Option<Offset>,
     ) {
-        let place = self.cell.waiting.borrow_mut().new_place();
-        let reader = WaitingReader { cell: &self.cell, place };
+        let place = self.waiting().new_place();
+        let reader = WaitingReader { cell: self, place };
         poll_fn(|context| {
             let log = reader.cell.log();
             let mut waiting = reader.cell.waiting.borrow_mut();
@@ -58,7 +65,7 @@ impl Partition {
     }
 }
 
-/// A guard for a reader's place in [`Waiting`]. It frees the place however the wait ends.
+/// A guard for a reader's place in `Waiting`. It frees the place however the wait ends.
 struct WaitingReader<'a> {
     cell: &'a PartitionCell,
     place: u64,

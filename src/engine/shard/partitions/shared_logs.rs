@@ -1,6 +1,6 @@
 //! The logs of a shard, which its tasks share.
 //!
-//! When a mutable borrow ends, it notifies the [subscribers](super::subscriptions) of the logs that
+//! When a mutable borrow ends, it notifies the [subscribers](super::change_feed) of the logs that
 //! have changed. So the code that makes a change need not notify anybody, and a subscriber learns
 //! of the change before any client gets a response about it.
 

@@ -34,7 +34,7 @@ pub struct Waiting {
 pub enum Wakeup {
     /// The waker of a task that waits on this partition alone.
     Task(Waker),
-    /// The signal that all partitions of a [`Watch`](super::Watch) share.
+    /// The signal that all partitions of a `Watch` share.
     Watch(Rc<Notify>),
 }
 

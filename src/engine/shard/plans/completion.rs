@@ -2,17 +2,17 @@
 
 use std::rc::Rc;
 
+use super::PlanRunner;
 use crate::disk::{Finished, Lane};
 use crate::log::{Completed, Retained};
-use crate::shard::core::Core;
 use crate::shard::partitions::PartitionCell;
-use crate::shard::runtime::clock::now;
+use crate::shard::runtime::now;
 use crate::units::u64_of;
 
-impl Core {
+impl PlanRunner {
     /// Hands a finished plan to the task that waits for it, or to the logs if no task does.
     pub(super) fn finish(&self, finished: Finished) {
-        let is_journal = self.logs.borrow().is_journal(finished.plan.tag.owner);
+        let is_journal = self.partitions.logs().is_journal(finished.plan.tag.owner);
         self.pending_writes.borrow_mut().end(&finished.plan, is_journal);
         self.release_spared(finished.plan.tag);
         self.scheduling.note_completion(&finished);
@@ -27,7 +27,7 @@ impl Core {
 
     /// Hands a finished plan to the logs, and wakes the producers and consumers that waited for it.
     pub(crate) fn complete(&self, finished: Finished) {
-        let is_journal_plan = self.logs.borrow().is_journal(finished.plan.tag.owner);
+        let is_journal_plan = self.partitions.logs().is_journal(finished.plan.tag.owner);
         if is_journal_plan {
             self.complete_record(finished);
             return;
@@ -36,10 +36,10 @@ impl Core {
         let lane = finished.plan.tag.lane;
         let changed_logs = self.in_turn(|logs| logs.complete(finished, now()));
         for (number, completed) in changed_logs {
-            let partition = self.cell(number).expect("every log has its cell");
+            let partition = self.partitions.cell(number).expect("every log has its cell");
             partition.note_completion(&completed, &self.stats);
             if completed.stopped.is_some() {
-                self.note_unsynced(&partition);
+                self.partitions.note_unsynced(&partition);
             }
             if matches!(lane, Lane::WriteOut | Lane::Housekeeping) {
                 self.housekeeping_completed(&partition, &completed);
@@ -55,7 +55,7 @@ impl Core {
         }
         let submitted_at = submission.map(|record| record.time);
 
-        let partitions = self.partitions.borrow();
+        let partitions = self.partitions.cells_by_number();
         self.in_turn(|logs| {
             logs.complete_record(finished, now(), |log, high_watermark| {
                 let partition = &partitions[&log.number()];
@@ -69,17 +69,17 @@ impl Core {
     /// Handles the completion of a housekeeping plan, which may have sealed or replaced segments.
     pub(crate) fn housekeeping_completed(&self, cell: &Rc<PartitionCell>, completed: &Completed) {
         if completed.has_freed {
-            self.take_back_reserve();
+            self.host.take_back_reserve();
         }
-        self.queue_housekeeping(cell);
+        self.partitions.queue_housekeeping(cell);
         if completed.has_checked {
-            cell.loaded.notify_waiters();
+            cell.notify_loaded();
         }
         if let Some(retained) = completed.retained {
             self.note_retained(cell, retained);
         }
         if let Some((from, to)) = completed.swapped {
-            self.sealed.borrow_mut().forget_range(cell.number, from, to);
+            self.sealed_files().forget_range(cell.number, from, to);
         }
         // Readers are often still in a segment that was just sealed, so its `.log` stays open.
         for &segment in &completed.sealed {
@@ -91,12 +91,11 @@ impl Core {
     /// Counts the segments that retention has deleted, and drops them from the loaded segments.
     pub(crate) fn note_retained(&self, cell: &PartitionCell, retained: Retained) {
         self.stats.segments_deleted.add(u64_of(retained.segments));
-        self.background.retention_log.borrow_mut().note(cell, retained.offsets);
-        self.report_log_start(cell);
+        self.partitions.note_deletion(cell, retained.offsets);
         if let Some(first_segment) = cell.log().segments().next()
             && retained.segments > 0
         {
-            self.sealed.borrow_mut().forget_before(cell.number, first_segment.base);
+            self.sealed_files().forget_before(cell.number, first_segment.base);
         }
     }
 }

@@ -1,26 +1,32 @@
 //! Gives readers the bytes and the descriptors of the files that the shard's disk has open.
 
-use std::os::fd::OwnedFd;
+/// The owner in the tag of a reader's plan. No log has this number.
+const READER: u32 = u32::MAX;
+
+/// The number of files whose mappings a shard keeps for further tests. Making one costs several
+/// times as much as the test.
+const MAPPINGS_MAX: usize = 64;
+
+use std::ops::Range;
+use std::os::fd::{BorrowedFd, OwnedFd};
 use std::sync::Arc;
 
 use bytes::BytesMut;
 
+use super::PlanRunner;
 use super::storage::{EngineKind, Storage};
+use crate::disk::page_cache::{self, Presence};
 use crate::disk::plain::path_of;
 use crate::disk::{DiskError, FileId, Lane, Place, Plan, PlanTag, Step, errors, fs};
 use crate::log::CachedSuffix;
-use crate::shard::core::Core;
 use crate::shard::plans::blocking_read;
-use crate::shard::reading::ReadError;
+use crate::sys::residency::Residency;
 use crate::units::{ByteCount, Position};
 
-/// The owner in the tag of a reader's plan. No log has this number.
-const READER: u32 = u32::MAX;
-
-impl Core {
+impl PlanRunner {
     /// Returns the suffix of a file's range that is in the write cache.
     pub(crate) fn cached(&self, file: FileId, at: Position, length: ByteCount) -> CachedSuffix {
-        let logs = self.logs.borrow();
+        let logs = self.partitions.logs();
         let end = at + length;
         match logs.get(file.owner) {
             Some(log) => log.cached(file, at..end),
@@ -34,17 +40,17 @@ impl Core {
         file: FileId,
         at: Position,
         mut bytes: BytesMut,
-    ) -> Result<BytesMut, ReadError> {
+    ) -> Result<BytesMut, DiskError> {
         if self.read_at_once(file, at, &mut bytes) {
             // A long scan whose reads never wait must still let the shard's other tasks run.
             tokio::task::coop::consume_budget().await;
             return Ok(bytes);
         }
 
-        if self.options.kind == EngineKind::PlainFile
+        if self.kind == EngineKind::PlainFile
             && let Some(descriptor) = self.plain_descriptor(file).await
         {
-            return blocking_read::read(descriptor, at, bytes).await.map_err(ReadError::Disk);
+            return blocking_read::read(descriptor, at, bytes).await;
         }
         self.read_by_plan(file, at, bytes).await
     }
@@ -65,15 +71,11 @@ impl Core {
     /// Returns the descriptor of a plain file, because a plan would wait for the device on the
     /// shard's thread.
     async fn plain_descriptor(&self, file: FileId) -> Option<Arc<OwnedFd>> {
-        let share = || match self.storage.borrow_mut().below() {
-            Storage::Plain(plain) => plain.share(file),
-            Storage::Ring(_) => None,
-        };
-        if share().is_none() {
+        if self.share_plain(file).is_none() {
             // The disk has parked the file. A read of no bytes opens it again.
             self.read_by_plan(file, Position(0), BytesMut::new()).await.ok()?;
         }
-        share()
+        self.share_plain(file)
     }
 
     async fn read_by_plan(
@@ -81,9 +83,9 @@ impl Core {
         file: FileId,
         at: Position,
         bytes: BytesMut,
-    ) -> Result<BytesMut, ReadError> {
+    ) -> Result<BytesMut, DiskError> {
         let mut finished = self.run(self.reader_plan(Step::Read { file, at, bytes })).await;
-        finished.result.map_err(|failure| ReadError::Disk(failure.error))?;
+        finished.result.map_err(|failure| failure.error)?;
         match finished.plan.steps.pop() {
             Some(Step::Read { bytes, .. }) => Ok(bytes),
             _ => unreachable!("the plan was one read"),
@@ -113,6 +115,61 @@ impl Core {
             Storage::Plain(plain) => plain.share(file),
         };
         shared.or_else(|| self.lend(file).ok().map(Arc::new))
+    }
+
+    /// Returns the descriptor of a plain file, which is not parked until [`PlanRunner::release`].
+    /// Returns `None` with io_uring, and if the shard has no room to keep the file open.
+    pub(crate) fn hold_plain(&self, file: FileId) -> Option<Arc<OwnedFd>> {
+        let descriptor = self.share_plain(file)?;
+        let is_held = self.storage.borrow_mut().hold(file);
+        is_held.then_some(descriptor)
+    }
+
+    pub(crate) fn release(&self, file: FileId) {
+        self.storage.borrow_mut().release(file);
+    }
+
+    fn share_plain(&self, file: FileId) -> Option<Arc<OwnedFd>> {
+        match self.storage.borrow_mut().below() {
+            Storage::Plain(plain) => plain.share(file),
+            Storage::Ring(_) => None,
+        }
+    }
+
+    /// Tests each page of a range of a file.
+    pub(crate) fn presence(
+        &self,
+        file: FileId,
+        descriptor: BorrowedFd<'_>,
+        range: Range<u64>,
+    ) -> Presence {
+        let mut mappings = self.mappings.borrow_mut();
+        let residency = mappings.remove(&file).or_else(|| Residency::of(descriptor));
+        let presence = page_cache::presence_by(residency.as_ref(), descriptor, range);
+        if let Some(residency) = residency
+            && mappings.len() < MAPPINGS_MAX
+        {
+            mappings.insert(file, residency);
+        }
+        presence
+    }
+
+    /// Drops the mappings of the files that a plan closes. Otherwise the shard would be the one to
+    /// free the blocks of a deleted file, which takes long.
+    pub(super) fn drop_closed_mappings(&self, plan: &Plan) {
+        let mut mappings = self.mappings.borrow_mut();
+        if mappings.is_empty() {
+            return;
+        }
+        for step in &plan.steps {
+            if let Step::Close { file } = step {
+                mappings.remove(file);
+            }
+        }
+    }
+
+    pub(crate) fn drop_mappings(&self) {
+        self.mappings.borrow_mut().clear();
     }
 }
 

@@ -6,6 +6,8 @@
 pub(crate) mod blocking_read;
 mod completion;
 mod file_access;
+mod forced_stop;
+mod log_files;
 mod pending_writes;
 mod pins;
 mod record_pacing;
@@ -17,31 +19,122 @@ mod storage;
 mod turn;
 pub mod write_behind;
 
+use std::cell::{Cell, RefCell, RefMut};
 use std::future::Future;
+use std::rc::Rc;
+use std::sync::Arc;
 
-use tokio::sync::oneshot;
+use rustc_hash::FxHashMap;
+use tokio::sync::{Notify, oneshot};
 
+use self::pending_writes::PendingWrites;
+use self::pins::Spared;
+use self::record_pacing::Records;
+use self::scheduling::Scheduling;
+use self::sealed_files::SealedFiles;
+use self::splices::Splice;
 use self::storage::Aside;
+use crate::disk::reopening::Reopening;
+use crate::disk::scheduler::Scheduler;
 use crate::disk::writeback::WritebackPriority;
-use crate::disk::{Disk, Finished, Plan};
-use crate::shard::core::Core;
+use crate::disk::{Disk, FileId, Finished, Plan, PlanTag};
+use crate::ring::RingDisk;
+use crate::shard::directory::Host;
+use crate::shard::partitions::Partitions;
+use crate::shard::runtime::Stats;
+use crate::shard::runtime::stats::ShardStats;
+use crate::shard::runtime::watchdog::WriteAges;
+use crate::sys::residency::Residency;
 
 pub(crate) use self::file_access::open_to_read;
-pub use self::pending_writes::PendingWrites;
-pub(crate) use self::pins::{FilePin, Pinned, Spared};
-pub(crate) use self::record_pacing::Records;
+pub(crate) use self::pins::{FilePin, Pins};
 pub(crate) use self::running_journal::CloseJournalError;
-pub(crate) use self::scheduling::Scheduling;
-pub use self::sealed_files::SealedFiles;
-pub(crate) use self::splices::Splice;
 pub use self::storage::{EngineKind, Storage};
 pub use self::write_behind::WriteBehind;
 pub(crate) use self::write_behind::{follow_unwritten_limit, write_out_periodically};
 
-impl Core {
+/// The disk of one shard, and all that is in flight on it.
+pub struct PlanRunner {
+    kind: EngineKind,
+    storage: RefCell<Reopening<Storage>>,
+    /// Notified when a turn gets its first work.
+    turn_begun: Notify,
+    /// Notified when the plans of a turn are submitted.
+    turn_ended: Notify,
+    /// Notified when the write cache gets its first unwritten bytes.
+    unwritten_begun: Notify,
+    records: Records,
+    scheduling: Scheduling,
+    /// The plans whose outcome goes to a waiting task and not to their log.
+    awaited_plans: RefCell<FxHashMap<PlanTag, oneshot::Sender<Finished>>>,
+    /// The splices in flight, by token.
+    splices: RefCell<FxHashMap<u64, Splice>>,
+    /// The token that the next read or splice gets.
+    next_token: Cell<u64>,
+    pending_writes: RefCell<PendingWrites>,
+    sealed: RefCell<SealedFiles>,
+    spared: RefCell<Spared>,
+    /// The mappings of the files whose pages were tested since the last tick.
+    mappings: RefCell<FxHashMap<FileId, Residency>>,
+    write_behind: Option<WriteBehind>,
+    /// Whether the journal was out of use when its state was last logged.
+    is_journal_frozen: Cell<bool>,
+    stats: Rc<Stats>,
+    partitions: Rc<Partitions>,
+    host: Rc<Host>,
+}
+
+/// The settings of a [`PlanRunner`].
+pub(crate) struct RunnerOptions {
+    pub kind: EngineKind,
+    pub sealed_files_max: usize,
+    pub write_behind: Option<WriteBehind>,
+    pub scheduler: Arc<Scheduler>,
+}
+
+impl PlanRunner {
+    pub(crate) fn new(
+        storage: Reopening<Storage>,
+        options: RunnerOptions,
+        partitions: Rc<Partitions>,
+        host: Rc<Host>,
+        stats: Rc<Stats>,
+    ) -> PlanRunner {
+        PlanRunner {
+            kind: options.kind,
+            storage: RefCell::new(storage),
+            turn_begun: Notify::new(),
+            turn_ended: Notify::new(),
+            unwritten_begun: Notify::new(),
+            records: Records::default(),
+            scheduling: Scheduling::new(options.scheduler),
+            awaited_plans: RefCell::default(),
+            splices: RefCell::default(),
+            next_token: Cell::new(0),
+            pending_writes: RefCell::default(),
+            sealed: RefCell::new(SealedFiles::new(options.sealed_files_max)),
+            spared: RefCell::default(),
+            mappings: RefCell::default(),
+            write_behind: options.write_behind,
+            is_journal_frozen: Cell::new(false),
+            stats,
+            partitions,
+            host,
+        }
+    }
+
+    pub(crate) fn kind(&self) -> EngineKind {
+        self.kind
+    }
+
+    /// Borrows the ring, if the disk has one. Call [`PlanRunner::reap`] after entering it.
+    pub(crate) fn ring(&self) -> Option<RefMut<'_, RingDisk>> {
+        RefMut::filter_map(self.storage.borrow_mut(), |storage| storage.below().ring()).ok()
+    }
+
     /// Submits a plan whose outcome goes to its log.
     pub(crate) fn submit(&self, mut plan: Plan) {
-        self.read_ahead.note_submission(&plan);
+        self.drop_closed_mappings(&plan);
         self.spare_pinned(&mut plan);
         self.pending_writes.borrow_mut().begin(plan.tag);
         self.scheduling.note_submission(&plan);
@@ -49,7 +142,7 @@ impl Core {
     }
 
     /// Submits a plan whose outcome goes to the returned receiver and not to its log. The plan
-    /// enters the kernel with the next [`Core::enter_and_reap`].
+    /// enters the kernel with the next [`PlanRunner::enter_and_reap`].
     pub(crate) fn start(&self, plan: Plan) -> oneshot::Receiver<Finished> {
         let (sender, receiver) = oneshot::channel();
         let previous_sender = self.awaited_plans.borrow_mut().insert(plan.tag, sender);
@@ -102,7 +195,7 @@ impl Core {
     }
 
     fn has_outcomes(&self) -> bool {
-        self.storage.borrow_mut().below().ring().is_some_and(|ring| ring.has_outcomes())
+        self.ring().is_some_and(|ring| ring.has_outcomes())
     }
 
     /// Completes one finished plan. Returns whether there was one.
@@ -131,5 +224,39 @@ impl Core {
         let token = self.next_token.get();
         self.next_token.set(token + 1);
         token
+    }
+
+    /// A snapshot of the shard's counters and latency histograms.
+    pub(crate) fn snapshot(&self) -> ShardStats {
+        let ring = self.ring().map(|ring| ring.counters());
+        let stats = &self.stats;
+        let cache = self.partitions.logs().cache_stats().unwrap_or_default();
+        stats.write_cache_bytes.set(cache.bytes.0);
+        stats.unwritten_bytes.set(cache.unwritten.0);
+        stats.unwritten_limit_bytes.set(cache.unwritten_max.0);
+        stats.write_cache_full.set(cache.full);
+        stats.space_waits.set(self.partitions.logs().space_waits());
+        stats.timer_visits.set(self.partitions.logs().timer_visits());
+        stats.direct_bytes.set(self.storage.borrow_mut().below().direct_bytes());
+        let mut snapshot = stats.snapshot(ring, self.journal_stats());
+        if let Some(ring) = self.ring() {
+            snapshot.inline_splices = ring.inline_splices();
+        }
+        snapshot
+    }
+
+    /// The number of descriptors in the engine's cache of open files.
+    pub fn cached_descriptors(&self) -> usize {
+        self.storage.borrow_mut().below().cached_descriptors()
+    }
+
+    /// Ages the writes in flight by one beat of the watchdog, and reports their ages.
+    pub fn beat(&self) -> WriteAges {
+        self.pending_writes.borrow_mut().beat()
+    }
+
+    /// Makes the kernel forget the registered buffers that the logs have dropped.
+    pub(crate) fn unregister_dropped(&self) {
+        self.storage.borrow_mut().unregister_dropped();
     }
 }

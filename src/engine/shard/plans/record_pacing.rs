@@ -6,16 +6,15 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
 
+use super::PlanRunner;
 use super::scheduling::written_bytes;
 use crate::disk::scheduler::bandwidth::Bandwidth;
 use crate::disk::scheduler::burst::Burst;
 use crate::disk::scheduler::depth::{CHAINS_MIN, Pressure};
 use crate::disk::{Finished, Plan};
 use crate::log::Logs;
-use crate::shard::core::Core;
 use crate::shard::directory::JournalOptions;
-use crate::shard::runtime;
-use crate::shard::runtime::alarm::Alarm;
+use crate::shard::runtime::{self, Alarm};
 use crate::units::ByteCount;
 
 /// The largest append that takes the journal while the device has bandwidth to spare.
@@ -25,7 +24,7 @@ const INTAKE_PARTS: u64 = 4;
 
 /// The state of these rules in one shard.
 #[derive(Default)]
-pub(crate) struct Records {
+pub(super) struct Records {
     /// Whether the operator has left the size of journaled appends to the engine.
     pub chooses_plan_bytes: Cell<bool>,
     in_flight: RefCell<Vec<Submission>>,
@@ -40,7 +39,7 @@ pub(crate) struct Records {
 
 /// A record in flight.
 #[derive(Clone, Copy)]
-pub(crate) struct Submission {
+pub(super) struct Submission {
     sequence: u64,
     pub time: Instant,
     /// The number of logs in the record that have no plan of their own.
@@ -65,20 +64,20 @@ impl Records {
     }
 }
 
-impl Core {
+impl PlanRunner {
     /// Lets all tasks that are ready append, so that they share one record. While they do, further
     /// requests may arrive, for which the shard polls its sockets. A lone writer is spared that.
-    pub(crate) async fn take_in_appends(&self) {
+    pub(super) async fn take_in_appends(&self) {
         runtime::yield_to_tasks().await;
-        if self.records.burst.borrow().is_lone(self.logs.borrow().appended().count) {
+        if self.records.burst.borrow().is_lone(self.partitions.logs().appended().count) {
             return;
         }
         let scheduler = self.scheduler();
         let deadline_us = scheduler.now_us() + scheduler.device_us() / INTAKE_PARTS;
         loop {
-            let count = self.logs.borrow().appended().count;
+            let count = self.partitions.logs().appended().count;
             tokio::task::yield_now().await;
-            let logs = self.logs.borrow();
+            let logs = self.partitions.logs();
             let has_grown = count < logs.appended().count && logs.is_only_record_due();
             if !has_grown || deadline_us <= scheduler.now_us() {
                 return;
@@ -87,12 +86,12 @@ impl Core {
     }
 
     /// Waits for the record's place in the pace of all shards, or for the rest of a burst.
-    pub(crate) async fn delay_record(&self, alarm: &Alarm) {
-        if !self.logs.borrow().is_only_record_due() {
+    pub(super) async fn delay_record(&self, alarm: &Alarm) {
+        if !self.partitions.logs().is_only_record_due() {
             return;
         }
         let now_us = self.scheduler().now_us();
-        let count = self.logs.borrow().appended().count;
+        let count = self.partitions.logs().appended().count;
         let (wait, deadline_us) = match self.scheduler().reserve_record(now_us) {
             Some(reserved_us) => (Wait::Pace, reserved_us),
             None => (Wait::Burst, self.records.burst.borrow().deadline_us(count).unwrap_or(0)),
@@ -110,11 +109,11 @@ impl Core {
     }
 
     /// Decides whether the large appends of this turn take the journal.
-    pub(crate) fn choose_plan_bytes(&self) {
+    pub(super) fn choose_plan_bytes(&self) {
         if !self.records.chooses_plan_bytes.get() {
             return;
         }
-        let mut logs = self.logs.borrow_mut();
+        let mut logs = self.partitions.logs_mut();
         let mut bandwidth = self.records.bandwidth.borrow_mut();
         let now_us = self.scheduler().now_us();
         let is_spare = bandwidth.is_spare(now_us);
@@ -129,8 +128,8 @@ impl Core {
     }
 
     /// Notes the record among a turn's plans, and sets the limit on chains by the need for space.
-    pub(crate) fn note_turn(&self, plans: &[Plan], time: Instant) {
-        let mut logs = self.logs.borrow_mut();
+    pub(super) fn note_turn(&self, plans: &[Plan], time: Instant) {
+        let mut logs = self.partitions.logs_mut();
         let Some(journal) = logs.journal() else { return };
         let pressure = if logs.is_waiting_for_space() {
             Pressure::AppendsWait
@@ -178,7 +177,7 @@ impl Core {
         );
 
         let limits = scheduler.limits();
-        let mut logs = self.logs.borrow_mut();
+        let mut logs = self.partitions.logs_mut();
         logs.limit_records(limits.records);
         if limits.records == 1 && in_flight.is_empty() {
             let count = logs.appended().count;

@@ -1,13 +1,13 @@
 //! The shard's commit journal while the engine runs: opening it, reporting its state, and emptying
-//! it at a clean stop. [`super::journals`] prepares the file before that.
+//! it at a clean stop. `directory/journal_preparation` prepares the file before that.
 
+use super::PlanRunner;
 use super::write_behind::check_direct_writes;
 use crate::disk::DiskError;
 use crate::disk::plain::path_of;
 use crate::log::journal::JournalState;
 use crate::log::{Journal, JournalError, Logs};
 use crate::logger;
-use crate::shard::core::Core;
 use crate::shard::directory::{CloseError, JournalFile, JournalOptions, nonce};
 use crate::shard::runtime::stats::JournalStats;
 
@@ -25,17 +25,17 @@ pub(crate) enum CloseJournalError {
     Retire(CloseError),
 }
 
-impl Core {
+impl PlanRunner {
     /// Opens the journal. This must happen before the shard gets its first log.
     pub fn use_journal(&self, file: JournalFile) -> Result<(), JournalError> {
-        assert!(self.cells().is_empty(), "a log would be lost");
-        let owner = self.next_number();
+        assert!(self.partitions.cells().is_empty(), "a log would be lost");
+        let owner = self.partitions.next_number();
         let path = path_of(&file.place);
         let is_auto = file.plan_bytes_max == JournalOptions::PLAN_BYTES_AUTO;
         let journal = self.blocking(owner, |disk| file.open(disk, owner))?;
         let write_behind_plan = journal.write_behind_plan();
         let mut logs = Logs::new(Some(journal));
-        if let Some(write_behind) = self.options.write_behind
+        if let Some(write_behind) = self.write_behind
             && check_direct_writes(&path).is_ok()
         {
             // The plan creates a folder. A full disk may have no room for that, and must not keep
@@ -51,14 +51,14 @@ impl Core {
             }
         }
         self.records.chooses_plan_bytes.set(is_auto && logs.cache_stats().is_some());
-        *self.logs.borrow_mut() = logs;
+        *self.partitions.logs_mut() = logs;
         self.apply_unwritten_limit();
         Ok(())
     }
 
     /// Logs a line if the journal has gone out of use or come back since the last call.
     pub(crate) fn log_journal_state_change(&self) {
-        let logs = self.logs.borrow();
+        let logs = self.partitions.logs();
         let Some(journal) = logs.journal() else { return };
         let is_frozen = matches!(journal.state(), JournalState::Frozen(_));
         let was_frozen = self.is_journal_frozen.replace(is_frozen);
@@ -80,11 +80,13 @@ impl Core {
     /// emptied.
     pub(crate) async fn close_journal(&self) -> Result<(), CloseJournalError> {
         // A write to the journal may be planned, and is submitted only at the end of this turn.
-        while self.logs.borrow().wants_end() {
+        while self.partitions.logs().wants_end() {
             tokio::task::yield_now().await;
         }
-        let Some(owner) = self.logs.borrow().journal().map(Journal::owner) else { return Ok(()) };
-        while self.logs.borrow().journal().is_some_and(Journal::is_writing) {
+        let Some(owner) = self.partitions.logs().journal().map(Journal::owner) else {
+            return Ok(());
+        };
+        while self.partitions.logs().journal().is_some_and(Journal::is_writing) {
             let wait = true;
             let Some(finished) = self.blocking(owner, |disk| disk.reap(wait)) else { break };
             self.complete(finished);
@@ -93,7 +95,7 @@ impl Core {
         let result = self.empty_journal(owner);
 
         // Closing the file releases its lock, which the next engine of this process may wait for.
-        let Some(close_plan) = self.logs.borrow().journal().map(Journal::close_plan) else {
+        let Some(close_plan) = self.partitions.logs().journal().map(Journal::close_plan) else {
             return Ok(());
         };
         self.blocking(owner, |disk| disk.run(close_plan));
@@ -112,7 +114,7 @@ impl Core {
 
     /// The journal's state, or `None` if the shard has no journal.
     pub(crate) fn journal_stats(&self) -> Option<JournalStats> {
-        let logs = self.logs.borrow();
+        let logs = self.partitions.logs();
         let journal = logs.journal()?;
         let used = journal.used();
         let capacity = journal.capacity();

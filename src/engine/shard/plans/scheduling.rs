@@ -1,37 +1,25 @@
 //! Tells the directory's scheduler of the shard's writes, and of the latency of its syncs.
 
-use std::cell::{Cell, RefCell};
-use std::rc::Rc;
+use std::cell::Cell;
 use std::sync::Arc;
 
-use tokio::sync::Notify;
-
+use super::PlanRunner;
 use crate::disk::plain::parts_bytes;
 use crate::disk::scheduler::{Meter, REQUEST_BYTES_MIN, Scheduler};
 use crate::disk::{Finished, Lane, Plan, PlanTag, Step};
-use crate::shard::core::Core;
 use crate::units::u64_of;
 
 /// A shard's side of the scheduler.
-pub(crate) struct Scheduling {
+pub(super) struct Scheduling {
     scheduler: Arc<Scheduler>,
     pub meter: Arc<Meter>,
     /// The one synced append whose latency is being measured, and the time of its submission.
     timed: Cell<Option<(PlanTag, u64)>>,
-    /// Tells the held plans to look whether an append waits for them.
-    pub turn_ended: Notify,
-    pub(crate) output: RefCell<Option<Rc<crate::shard::upkeep::held_plans::Output>>>,
 }
 
 impl Scheduling {
     pub fn new(scheduler: Arc<Scheduler>) -> Scheduling {
-        Scheduling {
-            meter: scheduler.add_shard(),
-            scheduler,
-            timed: Cell::new(None),
-            turn_ended: Notify::new(),
-            output: RefCell::default(),
-        }
+        Scheduling { meter: scheduler.add_shard(), scheduler, timed: Cell::new(None) }
     }
 
     pub fn note_submission(&self, plan: &Plan) {
@@ -59,7 +47,7 @@ impl Scheduling {
     }
 }
 
-impl Core {
+impl PlanRunner {
     /// The scheduler of the engine's directory.
     pub fn scheduler(&self) -> &Arc<Scheduler> {
         &self.scheduling.scheduler

@@ -7,11 +7,12 @@
 //! limit costs only further openings, and no reader waits for room. A pinned file that is due to be
 //! closed leaves the list, and its last pin puts it back.
 
+use std::cell::RefMut;
 use std::collections::BTreeMap;
 
 use rustc_hash::FxHashMap;
 
-use crate::shard::core::Core;
+use super::PlanRunner;
 use crate::shard::partitions::PartitionCell;
 use crate::units::Offset;
 
@@ -29,23 +30,27 @@ pub struct SealedFiles {
     clock: u64,
 }
 
-impl Core {
+impl PlanRunner {
+    pub(crate) fn sealed_files(&self) -> RefMut<'_, SealedFiles> {
+        self.sealed.borrow_mut()
+    }
+
     /// Counts a sealed segment's `.log` as open, and closes other files that exceed the limit.
     pub(crate) fn note_loaded(&self, cell: &PartitionCell, segment: Offset) {
         if cell.log().open_log(segment).is_none() {
             return;
         }
-        self.sealed.borrow_mut().note(cell.number, segment);
-        let evicted = self.sealed.borrow_mut().over_limit();
+        self.sealed_files().note(cell.number, segment);
+        let evicted = self.sealed_files().over_limit();
         for (log_number, segment) in evicted {
             self.unload(log_number, segment);
         }
     }
 
     fn unload(&self, log_number: u32, segment: Offset) {
-        let Some(cell) = self.cell(log_number) else { return };
+        let Some(cell) = self.partitions.cell(log_number) else { return };
         let Some(file) = cell.log().open_log(segment) else { return };
-        if cell.defer_eviction(file) {
+        if cell.pins.defer_eviction(file) {
             return;
         }
         if let Some(plan) = cell.log_mut().unload(segment) {

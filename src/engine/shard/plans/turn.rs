@@ -1,23 +1,67 @@
-//! The event loop of a shard: one thread with its own disk and its own partitions.
+//! The beginning and the end of a *turn*, one pass of a shard's loop.
 //!
-//! A *turn* is one pass of that loop. Appends during a turn only stage their batches in [`Logs`].
-//! The [`flusher`] task ends the turn and submits its *plans*, the file operations that store the
-//! batches. The [`reaper`] task takes the plans' completions.
+//! Appends during a turn only stage their batches in [`Logs`]. At its end, the logs turn those
+//! batches into plans.
 //!
 //! The decisions are made in [`crate::log::log_manager`]. This file adds the clock, the disk, the
 //! counters and the wake-ups.
 
 use std::rc::Rc;
+use std::time::Instant;
 
+use super::PlanRunner;
+use crate::disk::{Lane, Plan, Step};
 use crate::log::{Logs, PartitionLog};
-use crate::shard::core::Core;
 use crate::shard::partitions::PartitionCell;
+use crate::shard::runtime::{Alarm, now};
 
-impl Core {
+impl PlanRunner {
+    /// Waits until a turn has begun, and has taken in all appends that it should.
+    pub(crate) async fn until_end_is_due(&self, alarm: Option<&Alarm>) {
+        self.turn_begun.notified().await;
+        self.take_in_appends().await;
+        if let Some(alarm) = alarm {
+            self.delay_record(alarm).await;
+        }
+    }
+
+    /// Asks the logs for the plans of this turn. Returns the time of their submission.
+    pub(crate) fn end_turn(&self, plans: &mut Vec<Plan>) -> Instant {
+        self.choose_plan_bytes();
+        let is_dirty = self.partitions.logs().is_dirty();
+        self.stats.turns.add(u64::from(is_dirty));
+        self.in_turn(|logs| logs.end(now(), plans));
+        if self.partitions.logs().wants_end() {
+            self.turn_begun.notify_one();
+        }
+        let submitted_at = Instant::now();
+
+        // A log whose batches go only to the journal record has no plan of its own, but the
+        // statistics count one for it.
+        self.stats.plans.add(self.partitions.logs().cached());
+        self.note_turn(plans, submitted_at);
+        for plan in plans.iter().filter(|plan| plan.tag.lane == Lane::Append) {
+            if let Some(cell) = self.partitions.cell(plan.tag.owner) {
+                let has_sync = plan.steps.iter().any(|step| matches!(step, Step::Sync { .. }));
+                cell.note_submission(submitted_at, has_sync, &self.stats);
+            }
+        }
+        submitted_at
+    }
+
+    /// Wakes the tasks that wait in [`PlanRunner::until_turn_ends`].
+    pub(crate) fn notify_turn_ended(&self) {
+        self.turn_ended.notify_waiters();
+    }
+
+    pub(crate) async fn until_turn_ends(&self) {
+        self.turn_ended.notified().await;
+    }
+
     /// Runs `change` on the logs. Wakes the `flusher` if the change has begun a turn, and the
     /// task that writes out the write cache if the cache has got its first unwritten bytes.
     pub fn in_turn<T>(&self, change: impl FnOnce(&mut Logs) -> T) -> T {
-        let mut logs = self.logs.borrow_mut();
+        let mut logs = self.partitions.logs_mut();
         let had_turn_begun = logs.wants_end();
         let had_unwritten = logs.has_unwritten();
 
@@ -47,13 +91,8 @@ impl Core {
 
     /// Removes a partition from the engine. Only its existing handles can still reach it.
     pub(crate) fn forget(&self, cell: &PartitionCell) {
-        // A newer partition may have taken over the directory.
-        if self.cell_at(&cell.directory).is_some_and(|owner| owner.number == cell.number) {
-            self.by_directory.borrow_mut().remove(&cell.directory);
-        }
-        self.partitions.borrow_mut().remove(&cell.number);
-        self.damaged.borrow_mut().remove(&cell.number);
-        self.sealed.borrow_mut().forget(cell.number);
+        self.partitions.remove_cell(cell);
+        self.sealed_files().forget(cell.number);
         if let Some(log) = self.in_turn(|logs| logs.remove(cell.number)) {
             cell.keep_removed(log);
         }
@@ -63,7 +102,7 @@ impl Core {
     /// exist then. During the wait for one partition, another may become busy again or be removed.
     pub(crate) async fn all_drained(&self) -> Vec<Rc<PartitionCell>> {
         loop {
-            let cells = self.cells();
+            let cells = self.partitions.cells();
             if !cells.iter().any(|cell| cell.is_busy()) {
                 return cells;
             }

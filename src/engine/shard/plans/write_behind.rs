@@ -8,11 +8,11 @@ use std::time::Duration;
 use rustix::fs::{AtFlags, StatxFlags, statx};
 use tokio::sync::watch;
 
+use super::PlanRunner;
 use crate::disk::plain::file_system_type;
 use crate::disk::{BLOCK_BYTES, dirfd};
 use crate::log::CacheLimits;
-use crate::shard::core::Core;
-use crate::shard::runtime::clock::now;
+use crate::shard::runtime::now;
 use crate::units::{ByteCount, byte_count, u64_of};
 
 /// The interval at which the logs are asked to write out their cached batches, while any log has
@@ -106,35 +106,35 @@ fn direct_io_alignment(file: &Path) -> Option<u32> {
 }
 
 /// Runs the write-out timer. It does not wake up while no log has unwritten bytes.
-pub(crate) async fn write_out_periodically(core: Rc<Core>) {
+pub(crate) async fn write_out_periodically(runner: Rc<PlanRunner>) {
     loop {
-        core.unwritten_begun.notified().await;
-        while core.logs.borrow().has_unwritten() {
+        runner.unwritten_begun.notified().await;
+        while runner.partitions.logs().has_unwritten() {
             tokio::time::sleep(CHECK_EVERY).await;
-            if core.is_stopped() {
+            if runner.partitions.is_stopped() {
                 return;
             }
-            core.in_turn(|logs| logs.write_out(now()));
+            runner.in_turn(|logs| logs.write_out(now()));
         }
     }
 }
 
-impl Core {
+impl PlanRunner {
     /// Limits the unwritten bytes to the shard's share of what the reserve covers.
     pub(super) fn apply_unwritten_limit(&self) {
-        let Some(setup) = self.setup() else { return };
-        if let Some(limit) = *setup.directory.unwritten_limit().borrow() {
-            self.logs.borrow_mut().limit_unwritten(limit);
+        let Some(directory) = self.host.directory() else { return };
+        if let Some(limit) = *directory.unwritten_limit().borrow() {
+            self.partitions.logs_mut().limit_unwritten(limit);
         }
     }
 }
 
 /// Applies each change of the limit on unwritten bytes.
 pub(crate) async fn follow_unwritten_limit(
-    core: Rc<Core>,
+    runner: Rc<PlanRunner>,
     mut limit: watch::Receiver<Option<ByteCount>>,
 ) {
     while limit.changed().await.is_ok() {
-        core.apply_unwritten_limit();
+        runner.apply_unwritten_limit();
     }
 }

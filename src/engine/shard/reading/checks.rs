@@ -16,10 +16,10 @@ use std::time::Instant;
 
 use tokio::sync::oneshot;
 
-use super::ReadError;
 use super::damage::Finding;
 use super::locate::{HeaderWalk, WINDOW_BYTES};
 use super::slice::ReadSlice;
+use super::{ReadError, Reader};
 use crate::disk::uncached::{Uncached, classify};
 use crate::disk::{DiskError, FileId};
 use crate::format::loss_report::LossKind;
@@ -28,9 +28,7 @@ use crate::log::corrupt_ranges::{Boundary, CORRUPT_RANGES_MAX, CorruptRange};
 use crate::log::index_page::{IndexKey, IndexPage, IndexedBatch};
 use crate::log::recovery::Scrub;
 use crate::shard::directory::{is_whole, read_index};
-use crate::shard::handles::Partition;
-use crate::shard::runtime::supervision;
-use crate::shard::runtime::supervision::on;
+use crate::shard::runtime::{on, supervision};
 use crate::units::{ByteCount, Offset, Position};
 
 /// The number of checks that one shard runs at a time.
@@ -88,10 +86,10 @@ pub(crate) struct GoodBatches {
     pub has_transactions: bool,
 }
 
-impl Partition {
+impl Reader {
     /// Makes reads fail at damage instead of skipping it, for a log that must be read completely.
     pub(crate) fn refuse_damage(&self) {
-        self.cell.trust.borrow_mut().is_strict = true;
+        self.cell.reading.trust.borrow_mut().is_strict = true;
     }
 
     /// Runs `read`, and repeats it in two cases:
@@ -99,7 +97,7 @@ impl Partition {
     /// - A truncation (a *cut*) has begun while it ran.
     /// - It has met damage in bytes that were trusted. The next attempt checks those bytes, and so
     ///   skips the damage. If that attempt meets damage too, its error is returned.
-    pub(in crate::shard) async fn past_damage<T, F: Future<Output = Result<T, ReadError>>>(
+    pub(super) async fn past_damage<T, F: Future<Output = Result<T, ReadError>>>(
         &self,
         read: impl Fn() -> F,
     ) -> Result<T, ReadError> {
@@ -125,27 +123,27 @@ impl Partition {
 
     /// Makes readers check all bytes that the files have now before they serve those bytes again.
     pub(crate) fn distrust(&self) {
-        self.cell.trust.borrow_mut().begin_at(self.cell.log().written_end());
+        self.cell.reading.trust.borrow_mut().begin_at(self.cell.log().written_end());
     }
 
     /// Whether a check has covered a slice, and has found no batch of a transaction in or near it.
-    pub(in crate::shard) fn is_known_to_lack_transactions(&self, slice: &ReadSlice) -> bool {
+    pub(super) fn is_known_to_lack_transactions(&self, slice: &ReadSlice) -> bool {
         let range = slice.at..slice.at + slice.length;
         let Some(pin) = slice.pin() else { return false };
-        self.cell.trust.borrow().lacks_transactions(pin.file, range)
+        self.cell.reading.trust.borrow().lacks_transactions(pin.file, range)
     }
 
     /// Whether no batch of a slice belongs to a transaction. Returns `false` if a read fails.
     ///
     /// Usually an earlier check has found this out. Otherwise this reads the batch headers in the
     /// open file. A client relies on those same headers.
-    pub(in crate::shard) async fn lacks_transactions(&self, slice: &ReadSlice) -> bool {
+    pub(super) async fn lacks_transactions(&self, slice: &ReadSlice) -> bool {
         if self.is_known_to_lack_transactions(slice) {
             return true;
         }
 
         let file = slice.pin().expect("a slice of this partition").file;
-        let mut walk = HeaderWalk::new(&self.core, file, slice.at, slice.at + slice.length);
+        let mut walk = HeaderWalk::new(&self.reading, file, slice.at, slice.at + slice.length);
         loop {
             match walk.next().await {
                 Ok(Some((header, _))) if header.is_transactional() => return false,
@@ -169,7 +167,7 @@ impl Partition {
         drop(page);
         let until = check.as_ref().map_or(range.end, |check| check.until);
         let is_checked =
-            || self.cell.trust.borrow().is_checked(file, range.start..range.end.min(until));
+            || self.cell.reading.trust.borrow().is_checked(file, range.start..range.end.min(until));
         let was_checked = check.is_some() && is_checked();
         let in_memory_until = self.load(segment, file, range.clone(), until).await;
 
@@ -191,10 +189,10 @@ impl Partition {
 
     async fn spawn_check(&self, file: FileId, check: Check) -> Result<CheckOutcome, ReadError> {
         let (sender, receiver) = oneshot::channel();
-        let partition = self.clone();
+        let reader = self.clone();
         // A separate task records the result, so the work is not lost if the reader is cancelled.
         supervision::spawn(async move {
-            let outcome = partition.run_check(file, check).await;
+            let outcome = reader.run_check(file, check).await;
             let _ = sender.send(outcome);
         });
         receiver.await.expect("the task lives as long as its runtime")
@@ -202,7 +200,7 @@ impl Partition {
 
     async fn run_check(&self, file: FileId, check: Check) -> Result<CheckOutcome, ReadError> {
         let segment = check.segment;
-        let permit = self.core.check_permits.acquire().await;
+        let permit = self.reading.check_permits.acquire().await;
         if !self.cell.log().has_file(segment, file) {
             return Ok(CheckOutcome::Replaced);
         }
@@ -214,7 +212,7 @@ impl Partition {
             }
             Err(error) => return Err(ReadError::Disk(error)),
         };
-        let result = on(&self.core.checkers, move || check.run(&descriptor)).await;
+        let result = on(&self.reading.checkers, move || check.run(&descriptor)).await;
         drop(permit);
         self.record_check(segment, file, result).await
     }
@@ -228,7 +226,7 @@ impl Partition {
         range: Range<Position>,
     ) -> Option<Check> {
         let needs_none = {
-            let trust = self.cell.trust.borrow();
+            let trust = self.cell.reading.trust.borrow();
             trust.is_strict
                 || self.are_reads_unchecked
                 || trust.is_freshly_written((segment, range.start))
@@ -247,7 +245,7 @@ impl Partition {
         };
         let page = self.page_before(segment, file, range.start).await;
 
-        let trust = self.cell.trust.borrow();
+        let trust = self.cell.reading.trust.borrow();
         let log = self.cell.log();
         let mut stored = log.stored_around(segment, range.start);
         let until = until.min(stored.end.at);
@@ -275,7 +273,7 @@ impl Partition {
         range: Range<Position>,
     ) -> Option<Check> {
         let start = range.start;
-        let trust = self.cell.trust.borrow();
+        let trust = self.cell.reading.trust.borrow();
         let is_freshly_written = trust.is_freshly_written((segment, start));
         // After `refuse_damage`, reads fail at damage, so they need no check that finds damage to
         // skip. Fresh bytes at the tail, where consumers keep up with producers, are never checked.
@@ -295,11 +293,11 @@ impl Partition {
         }
 
         let was_checked = checked_to.is_some_and(|boundary| end <= boundary.at);
-        if was_checked && self.core.read_ahead.has_checked(file, start..end) {
+        if was_checked && self.reading.read_ahead.has_checked(file, start..end) {
             return None;
         }
         let is_trusted = is_freshly_written || was_checked;
-        let mut allowance = self.core.recheck_allowance.borrow_mut();
+        let mut allowance = self.reading.recheck_allowance.borrow_mut();
         if is_trusted {
             allowance.renew_if_due(Instant::now());
             if allowance.is_used_up() {
@@ -349,7 +347,7 @@ impl Partition {
 
         match result {
             Ok(CheckResult::Good(GoodBatches { range, has_transactions })) => {
-                self.cell.trust.borrow_mut().note_checked(file, range, has_transactions);
+                self.cell.reading.trust.borrow_mut().note_checked(file, range, has_transactions);
                 Ok(CheckOutcome::Sound)
             }
             Ok(CheckResult::Bad(corrupt_range)) => {

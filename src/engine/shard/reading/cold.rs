@@ -6,6 +6,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 use std::time::Instant;
 
+use super::Reader;
 use super::checks::{Check, GoodBatches};
 use super::locate::WINDOW_BYTES;
 use super::read_ahead::{PlannedRead, StreamFile};
@@ -13,7 +14,6 @@ use crate::disk::page_cache::{self, PRESENT_FOR, Presence};
 use crate::disk::{DiskError, FileId, Place};
 use crate::format::names::{FileKind, SegmentFile};
 use crate::log::index_page::IndexKey;
-use crate::shard::handles::Partition;
 use crate::shard::plans::open_to_read;
 use crate::units::{ByteCount, Offset, Position};
 
@@ -23,7 +23,7 @@ const LAST_BATCH_BYTES_MAX: ByteCount = ByteCount(2 << 20);
 /// A segment's `.log`, as the stream of a reader sees it.
 #[derive(Clone)]
 struct ServedFile {
-    partition: Partition,
+    reader: Reader,
     segment: Offset,
     file: FileId,
     /// The number of truncations that had begun at the read.
@@ -32,35 +32,40 @@ struct ServedFile {
 
 impl StreamFile for ServedFile {
     fn descriptor(&self) -> Option<Arc<OwnedFd>> {
-        self.partition.descriptor_without_read_ahead(self.segment, self.file)
+        self.reader.descriptor_without_read_ahead(self.segment, self.file)
     }
 
     async fn check(&self, range: Range<Position>) -> Option<Check> {
-        self.partition.check_ahead(self.segment, self.file, range).await
+        self.reader.check_ahead(self.segment, self.file, range).await
     }
 
     fn note_checked(&self, good: GoodBatches) {
-        let cell = &self.partition.cell;
+        let cell = &self.reader.cell;
         let is_same_file =
             cell.cuts_begun() == self.cuts && cell.log().is_named(self.segment, self.file);
         if is_same_file {
-            cell.trust.borrow_mut().note_checked(self.file, good.range, good.has_transactions);
+            cell.reading.trust.borrow_mut().note_checked(
+                self.file,
+                good.range,
+                good.has_transactions,
+            );
         }
     }
 }
 
-impl Partition {
-    /// Returns a handle whose reads are no background work, because acknowledgements wait for them.
-    pub(in crate::shard) fn awaited(&self) -> Partition {
-        Partition { are_reads_awaited: true, ..self.clone() }
+impl Reader {
+    /// Returns a reader whose reads are no background work, because acknowledgements wait for them.
+    pub(crate) fn awaited(&self) -> Reader {
+        Reader { are_reads_awaited: true, ..self.clone() }
     }
 
     /// Turns off the kernel's read-ahead before a file is read from `at` on. If the disk parks the
     /// file and opens it again, the next cold read turns it off.
     pub(super) fn prepare_file(&self, segment: Offset, file: FileId, at: Position) {
-        if self.cell.prepared_file.get() != Some(file) && at < self.uncached_end(segment, file, at)
+        if self.cell.reading.prepared_file.get() != Some(file)
+            && at < self.uncached_end(segment, file, at)
         {
-            self.cell.prepared_file.set(Some(file));
+            self.cell.reading.prepared_file.set(Some(file));
             self.descriptor_without_read_ahead(segment, file);
         }
     }
@@ -71,7 +76,7 @@ impl Partition {
         segment: Offset,
         file: FileId,
     ) -> Result<Arc<OwnedFd>, DiskError> {
-        if let Some(descriptor) = self.core.descriptor(file) {
+        if let Some(descriptor) = self.reading.runner.descriptor(file) {
             return Ok(descriptor);
         }
         let name = SegmentFile::new(segment, FileKind::Log).to_string().into();
@@ -121,8 +126,8 @@ impl Partition {
             is_awaited: self.are_reads_awaited,
             presence: OnceCell::new(),
         };
-        let served_file = ServedFile { partition: self.clone(), segment, file, cuts };
-        let loaded = self.core.begin_load(&read, served_file);
+        let served_file = ServedFile { reader: self.clone(), segment, file, cuts };
+        let loaded = self.reading.begin_load(&read, served_file);
         let is_in_memory = range.end <= stored_end && read.presence.get() == Some(&Presence::Whole);
         let in_memory_until = is_in_memory.then(|| Instant::now() + PRESENT_FOR);
         // Thousands of readers may wait, and must hold no descriptor.

@@ -1,20 +1,18 @@
 //! Handles damage that a reader or the scrubber finds while a log serves. The damaged bytes are
 //! hidden from readers at once, and reported like every other loss. A replica is
-//! [healed](super::healing) instead.
+//! healed instead (`handles/healing`).
 
 use std::future::Future;
 use std::path::Path;
 
 use tokio::sync::oneshot;
 
-use super::ReadError;
+use super::{ReadError, Reader};
 use crate::disk::{DiskError, errors};
 use crate::format::loss_report::{Extent, Loss, LossKind};
 use crate::log::corrupt_ranges::CorruptRange;
 use crate::shard::directory::{LossReport, Tally};
-use crate::shard::handles::Partition;
-use crate::shard::runtime::supervision;
-use crate::shard::runtime::supervision::on;
+use crate::shard::runtime::{now, on, supervision};
 use crate::units::{ByteCount, LeaderEpoch, Offset};
 
 /// A part of a segment that is damaged, missing or unreadable.
@@ -46,7 +44,7 @@ impl Finding {
     }
 }
 
-impl Partition {
+impl Reader {
     /// Hides damage at once, and reports the finding in a task unless it is already known. The
     /// returned receiver resolves when the report is written. The caller need not await it.
     pub(crate) fn report(&self, finding: Finding) -> oneshot::Receiver<()> {
@@ -60,7 +58,7 @@ impl Partition {
             is_new = self.cell.log_mut().hide(corrupt_range);
         }
 
-        if self.is_replica() {
+        if self.cell.log().is_replica() {
             let writing = self.keep_until_healed(loss);
             supervision::spawn(async move {
                 writing.await;
@@ -72,17 +70,17 @@ impl Partition {
         // The task also runs for a known loss, because an earlier task may not have written that
         // loss to the report yet.
         let new_loss = is_new.then_some(loss);
-        let partition = self.clone();
+        let reader = self.clone();
         let directory = self.cell.directory.clone();
         supervision::spawn(async move {
-            let core = &partition.core;
-            let epoch = partition.leader_epoch();
+            let reading = &reader.reading;
+            let epoch = reader.cell.log().leader_epoch();
             let work = move || update_report(&directory, new_loss, epoch);
-            let update = on(&core.reporter, work).await;
+            let update = on(reading.host.reporter(), work).await;
 
-            update.tally.count(&core.stats);
+            update.tally.count(&reading.stats);
             if let Some(epoch_min) = update.epoch_min {
-                partition.raise_epoch_to(epoch_min);
+                reader.raise_epoch_to(epoch_min);
             }
             // The caller may have dropped the receiver.
             let _ = sender.send(());
@@ -92,12 +90,13 @@ impl Partition {
 
     /// Raises the leader epoch to `epoch`, unless it is that high already.
     fn raise_epoch_to(&self, epoch: LeaderEpoch) {
-        if self.leader_epoch() >= epoch {
+        if self.cell.log().leader_epoch() >= epoch {
             return;
         }
-        match &self.core.hooks.borrow().raise_epoch {
-            Some(raise_epoch) => raise_epoch(self, epoch),
-            None => self.become_leader(epoch),
+        let topic_id = self.cell.log().topic_id();
+        match &self.reading.host.hooks().raise_epoch {
+            Some(raise_epoch) => raise_epoch(topic_id, self.cell.number, epoch),
+            None => self.cell.log_mut().become_leader(epoch, now()),
         }
     }
 
@@ -105,17 +104,17 @@ impl Partition {
     /// report. Neither happens if damage at the same or an earlier offset is already known.
     pub(super) fn keep_until_healed(&self, loss: Loss) -> impl Future<Output = ()> + use<> {
         let from = loss.from.unwrap_or_default();
-        let is_earliest = self.cell.damaged_from.get().is_none_or(|known_from| from < known_from);
+        let is_earliest = self.cell.damaged_from().is_none_or(|known_from| from < known_from);
         if is_earliest {
-            self.set_damaged_from(Some(from));
+            self.reading.partitions.set_damaged_from(&self.cell, Some(from));
         }
 
-        let core = self.core.clone();
+        let reading = self.reading.clone();
         let directory = self.cell.directory.clone();
         async move {
             if is_earliest {
                 let write_report = move || LossReport::load(&directory).keep_until_healed(loss);
-                on(&core.reporter, write_report).await;
+                on(reading.host.reporter(), write_report).await;
             }
         }
     }
@@ -123,7 +122,7 @@ impl Partition {
     /// Handles a sealed segment that could not be loaded. In a replica, a missing file counts as
     /// damage.
     pub(super) async fn note_failed_load(&self, segment: Offset, error: Option<DiskError>) {
-        if error == Some(DiskError::NotFound) && self.is_replica() {
+        if error == Some(DiskError::NotFound) && self.cell.log().is_replica() {
             let loss = Loss { kind: LossKind::Unreadable, from: Some(segment), ..Loss::default() };
             self.keep_until_healed(loss).await;
         }
@@ -140,10 +139,10 @@ impl Partition {
 
     /// Fails while the replica is damaged.
     pub(super) fn check_undamaged(&self) -> Result<(), ReadError> {
-        match self.cell.damaged_from.get() {
-            Some(_) => Err(ReadError::Disk(errors::input_output())),
-            None => Ok(()),
+        if self.cell.refuses_reads() {
+            return Err(ReadError::Disk(errors::input_output()));
         }
+        Ok(())
     }
 }
 

@@ -6,20 +6,19 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use super::ReadError;
 use super::locate::HeaderWalk;
+use super::{ReadError, Reader};
 use crate::disk::FileId;
 use crate::log::TimestampScan;
 use crate::log::index_page::{IndexKey, IndexPage, IndexedTime};
 use crate::logger;
-use crate::shard::handles::Partition;
 use crate::units::{Offset, Position, Timestamp};
 
 /// A search that waits for the check of an index polls at this interval, because a log that resumes
 /// serving drops its checks without waking anybody.
 pub(super) const INDEX_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-impl Partition {
+impl Reader {
     /// Begins a header walk over a range.
     ///
     /// If the range starts at an entry of `page`, the entry is compared with the batch there. That
@@ -35,7 +34,7 @@ impl Partition {
     ) -> Result<HeaderWalk<'_>, ReadError> {
         let mut at = range.start;
         loop {
-            let mut walk = HeaderWalk::new(&self.core, file, at, range.end);
+            let mut walk = HeaderWalk::new(&self.reading, file, at, range.end);
             if at <= known_start || range.end <= at {
                 return Ok(walk);
             }
@@ -78,7 +77,7 @@ impl Partition {
         loop {
             let unconfirmed = self.cell.log_mut().confirm_before(target, from);
             let Some(segment) = unconfirmed else { return Ok(()) };
-            self.core.queue_housekeeping(&self.cell);
+            self.reading.partitions.queue_housekeeping(&self.cell);
             self.wait_for_index_check(segment).await?;
         }
     }
@@ -90,7 +89,7 @@ impl Partition {
             if let Some(outcome) = outcome {
                 return outcome.map_err(ReadError::Disk);
             }
-            let _ = tokio::time::timeout(INDEX_POLL_INTERVAL, self.cell.loaded.notified()).await;
+            let _ = tokio::time::timeout(INDEX_POLL_INTERVAL, self.cell.until_loaded()).await;
         }
     }
 
@@ -117,7 +116,7 @@ impl Partition {
         let previous_offset = previous.map_or(scan.segment, |previous| previous.offset);
         let walk = self.begin_walk_before(scan, previous_offset).await?;
         match self.confirm_time_entry(scan, entry, walk).await? {
-            Some(at) => Ok(HeaderWalk::new(&self.core, scan.file, at, scan.to)),
+            Some(at) => Ok(HeaderWalk::new(&self.reading, scan.file, at, scan.to)),
             // A damaged batch does not show that the entry is wrong, and the search may not need
             // that batch.
             None => self.begin_walk_before(scan, entry.offset).await,
@@ -182,9 +181,9 @@ impl Partition {
     /// a partition is logged.
     pub(super) fn note_wrong_index(&self, segment: Offset) {
         self.cell.log_mut().compare_indexes(segment);
-        self.core.stats.index_faults.add(1);
+        self.reading.stats.index_faults.add(1);
 
-        let was_logged = self.cell.has_wrong_index.replace(true);
+        let was_logged = self.cell.reading.has_wrong_index.replace(true);
         if !was_logged {
             logger::warn!(
                 partition = %self.cell.directory.display(),

@@ -16,7 +16,7 @@ use crate::units::{ByteCount, u64_of};
 const PAGE_OVERHEAD_BYTES: u64 = 384;
 
 /// The index pages that one shard has read.
-pub(crate) struct IndexCache {
+pub(super) struct IndexCache {
     bytes_max: ByteCount,
     bytes: u64,
     /// The pages of each index, in the order of their numbers. No list is empty.

@@ -7,16 +7,16 @@
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 
+use super::Reader;
 use super::entries::INDEX_POLL_INTERVAL;
 use crate::disk::uncached::classify;
 use crate::disk::{DiskError, FileId, fs, page_cache, plain};
 use crate::format::names::SegmentFile;
 use crate::log::index_page::{IndexFile, IndexKey, IndexPage, PageError, PageSearch};
-use crate::shard::handles::Partition;
-use crate::shard::runtime::supervision::on;
+use crate::shard::runtime::on;
 use crate::units::Offset;
 
-impl Partition {
+impl Reader {
     /// Returns the page that covers a key. It is empty for an index that the log has in memory.
     pub(super) async fn index_page(
         &self,
@@ -29,7 +29,7 @@ impl Partition {
             let Some(file) = self.cell.log().index_file(segment, log, key) else {
                 return IndexPage::default();
             };
-            let search = match self.core.index_cache.borrow_mut().find(file, key) {
+            let search = match self.reading.index_cache.borrow_mut().find(file, key) {
                 Ok(page) => return page,
                 Err(search) => search,
             };
@@ -39,8 +39,7 @@ impl Partition {
                 if has_waited || !self.cell.log().is_in_flight() {
                     return IndexPage::default();
                 }
-                let renamed =
-                    tokio::time::timeout(INDEX_POLL_INTERVAL, self.cell.loaded.notified());
+                let renamed = tokio::time::timeout(INDEX_POLL_INTERVAL, self.cell.until_loaded());
                 let _ = Box::pin(renamed).await;
                 has_waited = true;
                 continue;
@@ -61,7 +60,8 @@ impl Partition {
         search: Box<PageSearch>,
     ) -> Option<IndexPage> {
         let directory = self.cell.directory.clone();
-        let result = on(&self.core.checkers, move || search_file(&directory, file, *search)).await;
+        let result =
+            on(&self.reading.checkers, move || search_file(&directory, file, *search)).await;
 
         let segment = file.segment.base;
         let current_id = self.cell.log().index_file(segment, log, key).map(|file| file.id);
@@ -71,12 +71,12 @@ impl Partition {
 
         match result {
             Ok(page) => {
-                self.core.index_cache.borrow_mut().insert(file.id, page.clone());
+                self.reading.index_cache.borrow_mut().insert(file.id, page.clone());
                 return Some(page);
             }
             Err(PageError::Wrong) => {
                 self.note_wrong_index(segment);
-                self.core.index_cache.borrow_mut().refuse(file.id);
+                self.reading.index_cache.borrow_mut().refuse(file.id);
             }
             // The next lookup tries again, for example once there is a free descriptor.
             Err(PageError::Disk(DiskError::TooManyFiles(_) | DiskError::Transient(_))) => {}

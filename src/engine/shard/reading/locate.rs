@@ -11,20 +11,17 @@ use std::time::Instant;
 use bytes::{Bytes, BytesMut};
 use tokio::sync::oneshot;
 
-use super::ReadError;
 use super::checks::{CHECK_BYTES_MIN, CheckOutcome};
 use super::slice::ReadSlice;
-use crate::disk::{FileId, Plan};
+use super::{ReadError, Reader, Reading};
+use crate::disk::{DiskError, FileId, Plan};
 use crate::format::batch::BatchHeader;
 use crate::format::scan::{self, Scan, Window};
 use crate::log::index_page::{IndexKey, IndexPage};
 use crate::log::producers::Ended;
 use crate::log::{Located, ReadLimit, Slice};
-use crate::shard::core::Core;
-use crate::shard::handles::Partition;
 use crate::shard::plans::FilePin;
-use crate::shard::runtime::clock::now;
-use crate::shard::runtime::supervision;
+use crate::shard::runtime::{now, supervision};
 use crate::units::{ByteCount, Offset, Position, byte_count, usize_of};
 
 /// The number of bytes that a header walk reads at a time.
@@ -52,16 +49,8 @@ struct AlignedEnd {
     offset_bound: Option<Offset>,
 }
 
-impl Partition {
-    /// Locates whole batches of one segment, beginning with the batch that holds `offset`. They
-    /// take at most `bytes_max` bytes, but with `at_least_one` the first batch may have any size.
-    ///
-    /// Returns `None` if nothing is readable there yet, or if the first batch is too large. Damaged
-    /// batches are reported in `lost.jsonl` and left out.
-    ///
-    /// # Errors
-    /// [`ReadError::Log`] below the log start and beyond the log end; [`ReadError::Disk`].
-    #[doc(hidden)]
+impl Reader {
+    /// Implements [`crate::Partition::locate`].
     pub async fn locate(
         &self,
         offset: Offset,
@@ -72,7 +61,7 @@ impl Partition {
         self.past_damage(|| self.locate_once(offset, limit, None, bytes_max, at_least_one)).await
     }
 
-    /// Locates batches like [`Partition::locate`], but only those before the offset `stable`.
+    /// Locates batches like [`Reader::locate`], but only those before the offset `stable`.
     pub(crate) async fn locate_before(
         &self,
         offset: Offset,
@@ -119,9 +108,7 @@ impl Partition {
         self.slice_from(first, bytes_max, at_least_one).await
     }
 
-    /// Returns the aborted transactions that a reader of committed records must skip when it reads
-    /// `slice` from `offset` on.
-    #[doc(hidden)]
+    /// Implements [`crate::Partition::aborted_in`].
     pub fn aborted_in(&self, offset: Offset, slice: &ReadSlice) -> Vec<Ended> {
         let log = self.cell.log();
         let pin = slice.pin().expect("a slice of this partition");
@@ -159,7 +146,7 @@ impl Partition {
             return Ok(None);
         }
 
-        let mut batches = ReadSlice::new(pin, at, length);
+        let mut batches = ReadSlice::new(self.reading.clone(), pin, at, length);
         batches.is_limited = length < readable;
         batches.offset_bound = offset_bound;
         if at + length <= checked_end {
@@ -168,12 +155,7 @@ impl Partition {
         Ok(Some(batches))
     }
 
-    /// Reads whole batches of one segment, beginning with the batch that holds `offset`: at most
-    /// `bytes_max` bytes, but at least one batch. The result is empty if there are no batches yet.
-    /// Damaged batches are reported in `lost.jsonl` and left out.
-    ///
-    /// # Errors
-    /// [`ReadError::Log`] below the log start and beyond the log end; [`ReadError::Disk`].
+    /// Implements [`crate::Partition::read`].
     pub async fn read(&self, offset: Offset, bytes_max: ByteCount) -> Result<Bytes, ReadError> {
         // `true` asks for at least one batch, even if it is larger than `bytes_max`.
         match self.locate(offset, bytes_max, true).await? {
@@ -190,7 +172,7 @@ impl Partition {
         bytes_max: ByteCount,
         at_least_one: bool,
     ) -> Result<Bytes, ReadError> {
-        let unchecked = Partition { are_reads_unchecked: true, ..self.clone() };
+        let unchecked = Reader { are_reads_unchecked: true, ..self.clone() };
         match unchecked.locate(offset, bytes_max, at_least_one).await? {
             Some(slice) => slice.bytes().await,
             None => Ok(Bytes::new()),
@@ -211,7 +193,7 @@ impl Partition {
             };
             let segment = slice.segment;
             let file = slice.file;
-            let pin = FilePin::new(self, segment, file);
+            let pin = self.pin(segment, file);
 
             let is_position_known = slice.exact;
             let mut trace = WalkTrace { start: slice.at, window: HeaderWindow::default() };
@@ -244,7 +226,7 @@ impl Partition {
 
             let reaches_log_end = check_end == slice.end && slice.next_segment.is_none();
             if reaches_log_end {
-                self.cell.trust.borrow_mut().note_end((segment, check_end), Instant::now());
+                self.cell.reading.trust.borrow_mut().note_end((segment, check_end), Instant::now());
             }
             if let Some(at) = search_result? {
                 if !is_position_known {
@@ -278,9 +260,9 @@ impl Partition {
             match located {
                 Located::Empty => return Ok(None),
                 Located::Load(plan) => self.load_segment(plan).await?,
-                Located::Loading => self.cell.loaded.notified().await,
+                Located::Loading => self.cell.until_loaded().await,
                 Located::Slice(slice) => {
-                    self.core.sealed.borrow_mut().touch(self.cell.number, slice.segment);
+                    self.reading.runner.sealed_files().touch(self.cell.number, slice.segment);
                     return Ok(Some(slice));
                 }
             }
@@ -293,26 +275,26 @@ impl Partition {
     /// A separate task completes the load, because the caller may be cancelled while other readers
     /// wait for the same segment.
     pub(super) async fn load_segment(&self, plan: Plan) -> Result<(), ReadError> {
-        let running = self.core.run(plan);
-        let partition = self.clone();
+        let running = self.reading.runner.run(plan);
+        let reader = self.clone();
         let (sender, receiver) = oneshot::channel();
         supervision::spawn(async move {
             let finished = running.await;
             let segment = Offset(finished.plan.tag.number);
             // A failed plan is not always a failed load: retention may have deleted the segment.
-            let load_error = partition.cell.log_mut().complete(finished, now()).load_failed;
-            let file = partition.cell.log().open_log(segment);
-            if let Some((earlier, file)) = partition.cell.log().earlier_log(segment).zip(file) {
-                partition.cell.trust.borrow_mut().note_reopened(earlier, file);
+            let load_error = reader.cell.log_mut().complete(finished, now()).load_failed;
+            let file = reader.cell.log().open_log(segment);
+            if let Some((earlier, file)) = reader.cell.log().earlier_log(segment).zip(file) {
+                reader.cell.reading.trust.borrow_mut().note_reopened(earlier, file);
             }
             // Without this pin, the loads of other readers could close the file again before the
             // caller runs, and that could repeat for ever.
-            let pin = file.map(|file| FilePin::new(&partition, segment, file));
+            let pin = file.map(|file| reader.pin(segment, file));
 
-            partition.cell.loaded.notify_waiters();
-            partition.core.note_loaded(&partition.cell, segment);
-            partition.core.enter_and_reap();
-            partition.note_failed_load(segment, load_error).await;
+            reader.cell.notify_loaded();
+            reader.reading.runner.note_loaded(&reader.cell, segment);
+            reader.reading.runner.enter_and_reap();
+            reader.note_failed_load(segment, load_error).await;
             // The caller may have been cancelled.
             let _ = sender.send(load_error.map_or(Ok(pin), Err));
         });
@@ -414,11 +396,8 @@ impl Partition {
         Ok(end)
     }
 
-    /// Like [`Partition::locate_stored`], for a follower that no acknowledgement waits for.
-    ///
-    /// # Errors
-    /// As [`Partition::locate`].
-    pub async fn locate_stored_in_background(
+    /// Implements [`crate::Partition::locate_stored_in_background`].
+    pub async fn locate_stored(
         &self,
         offset: Offset,
         bytes_max: ByteCount,
@@ -432,7 +411,7 @@ impl Partition {
     }
 }
 
-impl Core {
+impl Reading {
     /// Reads a range of a `.log`. Bytes that the write cache has are taken from there.
     pub(super) async fn read_range(
         &self,
@@ -441,14 +420,15 @@ impl Core {
         length: ByteCount,
     ) -> Result<BytesMut, ReadError> {
         let mut bytes = BytesMut::zeroed(usize_of(length.0));
-        let missing = self.cached(file, at, byte_count(bytes.len())).copy_to_end_of(&mut bytes);
-        fill_start(bytes, missing, |start| self.read_file(file, at, start)).await
+        let missing =
+            self.runner.cached(file, at, byte_count(bytes.len())).copy_to_end_of(&mut bytes);
+        fill_start(bytes, missing, |start| self.runner.read_file(file, at, start)).await
     }
 }
 
 /// Fills the first `missing` bytes of a buffer by calling `read`. The rest of the buffer has
 /// already been copied from the write cache.
-pub(super) async fn fill_start<F: Future<Output = Result<BytesMut, ReadError>>>(
+pub(super) async fn fill_start<F: Future<Output = Result<BytesMut, DiskError>>>(
     mut bytes: BytesMut,
     missing: usize,
     read: impl FnOnce(BytesMut) -> F,
@@ -459,18 +439,18 @@ pub(super) async fn fill_start<F: Future<Output = Result<BytesMut, ReadError>>>(
         return Ok(bytes);
     }
     if missing == bytes.len() {
-        return read(bytes).await;
+        return read(bytes).await.map_err(ReadError::Disk);
     }
 
     let cached = bytes.split_off(missing);
-    let mut bytes = read(bytes).await?;
+    let mut bytes = read(bytes).await.map_err(ReadError::Disk)?;
     bytes.unsplit(cached);
     Ok(bytes)
 }
 
 /// Iterates over the batch headers in a range of a file, which it reads one window at a time.
 pub(super) struct HeaderWalk<'a> {
-    core: &'a Core,
+    reading: &'a Reading,
     file: FileId,
     /// The position of the next batch.
     pub(super) at: Position,
@@ -495,8 +475,13 @@ struct WalkTrace {
 }
 
 impl<'a> HeaderWalk<'a> {
-    pub(super) fn new(core: &'a Core, file: FileId, at: Position, end: Position) -> HeaderWalk<'a> {
-        HeaderWalk { core, file, at, end, window: HeaderWindow::default() }
+    pub(super) fn new(
+        reading: &'a Reading,
+        file: FileId,
+        at: Position,
+        end: Position,
+    ) -> HeaderWalk<'a> {
+        HeaderWalk { reading, file, at, end, window: HeaderWindow::default() }
     }
 
     /// Returns the next header and its position, or `None` at the end of the range.
@@ -511,7 +496,7 @@ impl<'a> HeaderWalk<'a> {
                 }
                 Scan::NeedMore { .. } => {
                     let length = (self.end - self.at).min(ByteCount(WINDOW_BYTES));
-                    let bytes = self.core.read_range(self.file, self.at, length).await?;
+                    let bytes = self.reading.read_range(self.file, self.at, length).await?;
                     self.window = HeaderWindow { bytes, at: self.at };
                 }
                 Scan::Invalid(_) => return Err(ReadError::Corrupt { at: self.at }),

@@ -18,15 +18,14 @@ use std::time::{Duration, Instant};
 use rustc_hash::FxHashMap;
 use tokio::sync::Notify;
 
+use super::Reading;
 use super::checks::{Check, GoodBatches};
+use crate::disk::FileId;
 use crate::disk::page_cache::{self, HUGE_PAGE_BYTES, Presence, Source};
 use crate::disk::scheduler::{Lag, Permit, REQUEST_BYTES_MIN, Request};
 use crate::disk::workers::Workers;
-use crate::disk::{FileId, Plan, Step};
-use crate::shard::core::Core;
-use crate::shard::runtime::supervision;
-use crate::shard::runtime::supervision::on;
-use crate::sys::residency::Residency;
+use crate::shard::plans::PlanRunner;
+use crate::shard::runtime::{on, supervision};
 use crate::units::{Position, u64_of};
 
 /// A stream loads at most this far ahead of its reader.
@@ -53,21 +52,15 @@ const IDLE_MAX: Duration = Duration::from_secs(5);
 /// shorter one is only sampled, because its copy notices any missing page.
 const TESTED_BYTES_MIN: u64 = 128 << 10;
 
-/// The number of files whose mappings a shard keeps for further tests. Making one costs several
-/// times as much as the test.
-const MAPPINGS_MAX: usize = 64;
-
 /// The read-ahead of one shard.
-pub(crate) struct ReadAhead {
+pub(super) struct ReadAhead {
     /// The streams, by the number of their log.
     streams: RefCell<FxHashMap<u32, Vec<Rc<Stream>>>>,
     stream_count: Cell<usize>,
     /// The number of streams that have had a second read, and so are read ahead of.
     continued_count: Cell<usize>,
     budget: Cell<u64>,
-    /// The mappings of the files that were tested since the last tick.
-    mappings: RefCell<FxHashMap<FileId, Residency>>,
-    pub loaders: Workers,
+    pub(super) loaders: Workers,
     /// These threads load what acknowledgements wait for.
     awaited_loaders: Workers,
 }
@@ -148,7 +141,7 @@ struct Progress {
     source: Source,
 }
 
-impl Core {
+impl Reading {
     /// Starts to load what the read lacks and what may follow it. If the read has to wait, returns
     /// the future for that.
     pub(crate) fn begin_load<File: StreamFile>(
@@ -156,7 +149,7 @@ impl Core {
         read: &PlannedRead,
         file: File,
     ) -> Option<impl Future<Output = ()> + use<File>> {
-        let stream = self.read_ahead.stream_for(read)?;
+        let stream = self.read_ahead.stream_for(read, &self.runner)?;
         let mut progress = stream.progress.borrow_mut();
         if progress.consumed == 0 && progress.last_read.start < read.range.start {
             self.read_ahead.continued_count.update(|count| count + 1);
@@ -185,14 +178,12 @@ impl ReadAhead {
             continued_count: Cell::new(0),
             awaited_loaders: Workers::new("read-ahead", LOADERS_MAX),
             budget: Cell::new(BUDGET_BYTES_FIRST),
-            mappings: RefCell::default(),
             loaders: Workers::new("read-ahead", LOADERS_MAX),
         }
     }
 
-    /// Forgets the streams whose readers are gone, and all mappings.
+    /// Forgets the streams whose readers are gone.
     pub fn expire(&self) {
-        self.mappings.borrow_mut().clear();
         let mut by_log = self.streams.borrow_mut();
         by_log.retain(|_, streams| {
             streams.retain(|stream| !stream.progress.borrow().is_idle());
@@ -202,20 +193,6 @@ impl ReadAhead {
         let continued =
             by_log.values().flatten().filter(|stream| 0 < stream.progress.borrow().consumed);
         self.continued_count.set(continued.count());
-    }
-
-    /// Drops the mappings of the files that a plan closes. Otherwise the shard would be the one to
-    /// free the blocks of a deleted file, which takes long.
-    pub fn note_submission(&self, plan: &Plan) {
-        let mut mappings = self.mappings.borrow_mut();
-        if mappings.is_empty() {
-            return;
-        }
-        for step in &plan.steps {
-            if let Step::Close { file } = step {
-                mappings.remove(file);
-            }
-        }
     }
 
     /// Whether a stream has begun the check of a range for a reader that has yet to get there.
@@ -235,7 +212,7 @@ impl ReadAhead {
     }
 
     /// Returns the stream that a read continues or begins, or `None` for a read from memory.
-    fn stream_for(&self, read: &PlannedRead) -> Option<Rc<Stream>> {
+    fn stream_for(&self, read: &PlannedRead, runner: &PlanRunner) -> Option<Rc<Stream>> {
         let mut by_log = self.streams.borrow_mut();
         let known = by_log.get(&read.file.owner).map_or(&[][..], Vec::as_slice);
         let continued = known.iter().position(|stream| stream.is_continued_by(read));
@@ -243,7 +220,7 @@ impl ReadAhead {
             // Only a stream that has reached warm bytes is tested, since a test loads a cold page.
             let progress = known[index].progress.borrow();
             let would_wait = progress.loaded_to() < read.touched_end;
-            if would_wait && progress.source == Source::Memory && !self.is_cold(read) {
+            if would_wait && progress.source == Source::Memory && !read.is_cold(runner) {
                 return None;
             }
             if !known[index].has_lost_pages(read) {
@@ -252,7 +229,7 @@ impl ReadAhead {
                 return Some(known[index].clone());
             }
             self.budget.update(|budget| (budget / 2).max(BUDGET_BYTES_MIN));
-        } else if !self.is_cold(read) {
+        } else if !read.is_cold(runner) {
             return None;
         }
 
@@ -269,28 +246,18 @@ impl ReadAhead {
         }
         Some(stream)
     }
+}
 
+impl PlannedRead {
     /// A short read is sampled together with the bytes after it. A header walk may have loaded all
     /// of it, and a run of such reads needs read-ahead most.
-    fn is_cold(&self, read: &PlannedRead) -> bool {
-        if TESTED_BYTES_MIN <= read.range.end - read.range.start {
-            return *read.presence.get_or_init(|| self.presence(read)) == Presence::Partial;
+    fn is_cold(&self, runner: &PlanRunner) -> bool {
+        if TESTED_BYTES_MIN <= self.range.end - self.range.start {
+            let test = || runner.presence(self.file, self.descriptor.as_fd(), self.range.clone());
+            return *self.presence.get_or_init(test) == Presence::Partial;
         }
-        let end = read.range.end.max(read.range.start + REQUEST_BYTES_MIN).min(read.stored_end);
-        page_cache::lacks(read.descriptor.as_fd(), Position(read.range.start)..Position(end))
-    }
-
-    fn presence(&self, read: &PlannedRead) -> Presence {
-        let descriptor = read.descriptor.as_fd();
-        let mut mappings = self.mappings.borrow_mut();
-        let residency = mappings.remove(&read.file).or_else(|| Residency::of(descriptor));
-        let presence = page_cache::presence_by(residency.as_ref(), descriptor, read.range.clone());
-        if let Some(residency) = residency
-            && mappings.len() < MAPPINGS_MAX
-        {
-            mappings.insert(read.file, residency);
-        }
-        presence
+        let end = self.range.end.max(self.range.start + REQUEST_BYTES_MIN).min(self.stored_end);
+        page_cache::lacks(self.descriptor.as_fd(), Position(self.range.start)..Position(end))
     }
 }
 
@@ -396,11 +363,14 @@ impl Progress {
 }
 
 /// Starts one piece after the other, as the scheduler permits, until the stream is at its goal.
-async fn start_pieces(core: Rc<Core>, stream: Rc<Stream>, file: impl StreamFile) {
+async fn start_pieces(reading: Rc<Reading>, stream: Rc<Stream>, file: impl StreamFile) {
     loop {
         let Some(request) = stream.progress.borrow().next_request() else { break };
-        let mut permit =
-            if stream.is_awaited { None } else { Some(core.scheduler().acquire(request).await) };
+        let mut permit = if stream.is_awaited {
+            None
+        } else {
+            Some(reading.runner.scheduler().acquire(request).await)
+        };
         // Awaited pieces load side by side, and their reader goes on after the first.
         let bytes = permit.as_ref().map_or(request.bytes.min(HUGE_PAGE_BYTES), Permit::bytes);
         let range = stream.progress.borrow_mut().start_piece(bytes);
@@ -414,14 +384,14 @@ async fn start_pieces(core: Rc<Core>, stream: Rc<Stream>, file: impl StreamFile)
             progress.checks_to = progress.checks_to.max(check.until);
         }
         let piece = Piece { descriptor: file.descriptor(), range, permit, check };
-        supervision::spawn(load_piece(core.clone(), stream.clone(), file.clone(), piece));
+        supervision::spawn(load_piece(reading.clone(), stream.clone(), file.clone(), piece));
     }
     stream.progress.borrow_mut().has_task = false;
 }
 
-async fn load_piece(core: Rc<Core>, stream: Rc<Stream>, file: impl StreamFile, piece: Piece) {
+async fn load_piece(reading: Rc<Reading>, stream: Rc<Stream>, file: impl StreamFile, piece: Piece) {
     let start = piece.range.start;
-    let ReadAhead { loaders, awaited_loaders, .. } = &core.read_ahead;
+    let ReadAhead { loaders, awaited_loaders, .. } = &reading.read_ahead;
     let workers = if stream.is_awaited { awaited_loaders } else { loaders };
     // The reader meets the same failure when it gets there, and reports it.
     if let Some((source, checked)) = on(workers, move || piece.run()).await {

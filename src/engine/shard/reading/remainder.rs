@@ -1,7 +1,7 @@
 //! Measures the part of a log that a reader has yet to read.
 
+use super::Reader;
 use crate::format::batch::{BatchHeader, HEADER_BYTES};
-use crate::shard::handles::Partition;
 use crate::units::{ByteCount, Offset, Position, Timestamp, byte_count};
 
 /// The batches from an offset to the end of the log.
@@ -13,10 +13,8 @@ pub struct Remainder {
     pub since: Timestamp,
 }
 
-impl Partition {
-    /// Measures the log from the batch that holds `offset`. A segment that is only in the bucket
-    /// counts as one batch. Returns `None` if that batch can't be read.
-    #[doc(hidden)]
+impl Reader {
+    /// Implements [`crate::Partition::remainder`].
     pub async fn remainder(&self, offset: Offset) -> Option<Remainder> {
         let is_local = self.cell.log().local_start() <= offset;
         let mut first_batch = None;

@@ -2,23 +2,15 @@
 
 use bytes::BytesMut;
 
-use super::ReadError;
 use super::slice::ReadSlice;
+use super::{ReadError, Reader};
 use crate::format::batch::RecordBatch;
 use crate::format::stored;
-use crate::shard::handles::Partition;
 use crate::shard::runtime::yield_briefly;
 use crate::units::{ByteCount, Offset, u64_of};
 
-impl Partition {
-    /// Passes all batches from `offset` to the high watermark to `visit`, in order, and returns the
-    /// offset after the last one. A replica in a cluster also passes the batches that it has stored
-    /// beyond its high watermark. Damaged batches are reported and left out.
-    ///
-    /// # Errors
-    /// As [`Partition::read`]; [`ReadError::Corrupt`] for a batch that is invalid although its
-    /// checksum is right.
-    #[doc(hidden)]
+impl Reader {
+    /// Implements [`crate::Partition::replay`].
     pub async fn replay(
         &self,
         mut offset: Offset,
@@ -27,7 +19,7 @@ impl Partition {
     ) -> Result<Offset, ReadError> {
         // The offset at which damage was last met. A second failure there ends the replay.
         let mut last_damage = None;
-        while let Some(slice) = self.locate_stored(offset, bytes_max, true).await? {
+        while let Some(slice) = self.awaited().locate_stored(offset, bytes_max, true).await? {
             if let Err(error) = self.replay_slice(&slice, &mut offset, &mut visit).await {
                 let is_new_damage = error.shows_damage() && last_damage != Some(offset);
                 if !is_new_damage {
@@ -51,7 +43,7 @@ impl Partition {
         visit: &mut impl FnMut(RecordBatch),
     ) -> Result<(), ReadError> {
         let mut rest = BytesMut::from(slice.bytes().await?);
-        let decompressed_bytes_max = self.config().decompressed_bytes_max;
+        let decompressed_bytes_max = self.cell.log().config().decompressed_bytes_max;
         while !rest.is_empty() {
             let consumed = ByteCount(slice.length.0 - u64_of(rest.len()));
             let corrupt = ReadError::Corrupt { at: slice.at + consumed };

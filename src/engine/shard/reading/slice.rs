@@ -1,9 +1,8 @@
 //! Slices: ranges of segment files on their way to a reader, on this shard or on another.
 //!
 //! A slice stays readable whatever becomes of its segment, because a deletion only unlinks the
-//! file. On the segment's own shard, the slice *pins* the file: a plan's `Close` of that file is
-//! put off until the last pin is gone. Only a shard that is short of files closes a deleted one
-//! earlier (`disk/reopening`). A slice that is *lent* to another shard has a descriptor of its own.
+//! file. On the segment's own shard, the slice pins the file (`plans/pins`). A slice that is *lent*
+//! to another shard has a descriptor of its own.
 //!
 //! The end of a slice may be in the write cache and not yet in the file. A slice looks in the cache
 //! first, at the moment when it is read. It keeps nothing in the cache from being evicted.
@@ -17,18 +16,17 @@ use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
+use tokio::sync::oneshot;
 
-use super::ReadError;
 use super::locate::fill_start;
+use super::{ReadError, Reading};
 use crate::disk::page_cache::{self, PRESENT_FOR, Presence};
 use crate::disk::{DiskError, FileId};
 use crate::log::{CachedSuffix, WeakSuffix};
-use crate::ring::{SpliceFile, SpliceRange};
-use crate::shard::core::Core;
-use crate::shard::handles::Engine;
+use crate::ring::{SendError, SpliceFile, SpliceRange};
 use crate::shard::partitions::CutFlag;
-use crate::shard::plans::{EngineKind, FilePin, Storage, blocking_read};
-use crate::shard::runtime::supervision::on;
+use crate::shard::plans::{EngineKind, FilePin, blocking_read};
+use crate::shard::runtime::{Stats, on};
 use crate::units::{ByteCount, Offset, Position, byte_count, u64_of, usize_of};
 
 /// Whole batches of one segment's file, ready to be sent. The file stays open while the slice
@@ -41,8 +39,8 @@ pub struct ReadSlice {
     pub length: ByteCount,
     /// Whether the reader's limit on bytes has left out further batches of the segment.
     pub is_limited: bool,
-    /// The shard that sends the slice.
-    pub core: Rc<Core>,
+    /// This belongs to the shard that sends the slice.
+    reading: Rc<Reading>,
     /// Only a slice that reaches beyond the high watermark has this flag. It is set when a
     /// truncation begins, which may change the file in place.
     cut_flag: Option<CutFlag>,
@@ -89,17 +87,21 @@ pub struct HeldFile<'a> {
 }
 
 /// The files that a shard has lent. All lent slices of one file share a descriptor.
-pub(crate) type Loans = HashMap<FileId, Weak<OwnedFd>>;
+pub(super) type Loans = HashMap<FileId, Weak<OwnedFd>>;
 
 impl ReadSlice {
-    pub(crate) fn new(pin: FilePin, at: Position, length: ByteCount) -> ReadSlice {
-        let core = pin.partition.core.clone();
-        ReadSlice::of(core, Origin::Own(pin), at, length)
+    pub(super) fn new(
+        reading: Rc<Reading>,
+        pin: FilePin,
+        at: Position,
+        length: ByteCount,
+    ) -> ReadSlice {
+        ReadSlice::of(reading, Origin::Own(pin), at, length)
     }
 
-    fn of(core: Rc<Core>, origin: Origin, at: Position, length: ByteCount) -> ReadSlice {
+    fn of(reading: Rc<Reading>, origin: Origin, at: Position, length: ByteCount) -> ReadSlice {
         ReadSlice {
-            core,
+            reading,
             origin,
             at,
             length,
@@ -115,8 +117,8 @@ impl ReadSlice {
     pub(super) fn guarded(self) -> ReadSlice {
         let end = self.at + self.length;
         let cut_flag = match self.pin() {
-            Some(pin) if !pin.partition.cell.log().is_committed(pin.segment, end) => {
-                Some(pin.partition.cell.next_cut())
+            Some(pin) if !pin.cell().log().is_committed(pin.segment, end) => {
+                Some(pin.cell().next_cut())
             }
             _ => None,
         };
@@ -132,7 +134,7 @@ impl ReadSlice {
     /// Whether the slice's segment will get no more records. A reader of such a segment is lagging,
     /// and has no reason to wait for more.
     pub fn is_of_complete_segment(&self) -> bool {
-        self.pin().is_some_and(|pin| pin.partition.cell.log().is_complete(pin.segment))
+        self.pin().is_some_and(|pin| pin.cell().log().is_complete(pin.segment))
     }
 
     /// The base offset of the slice's segment, unless another shard has lent the slice.
@@ -160,32 +162,30 @@ impl ReadSlice {
     pub async fn read_into(&self, mut buffer: BytesMut) -> Result<BytesMut, ReadError> {
         assert!(u64_of(buffer.len()) == self.length.0);
         let missing = self.cached().copy_to_end_of(&mut buffer);
-        self.core.stats.cache_bytes_out.add(u64_of(buffer.len() - missing));
+        self.reading.stats.cache_bytes_out.add(u64_of(buffer.len() - missing));
         fill_start(buffer, missing, |start| self.read_file(start)).await
     }
 
     /// Fills `buffer` with the start of the slice from the file. It fails after a truncation.
-    async fn read_file(&self, buffer: BytesMut) -> Result<BytesMut, ReadError> {
+    async fn read_file(&self, buffer: BytesMut) -> Result<BytesMut, DiskError> {
         let result = self.read_origin(buffer).await;
         // After a truncation, other batches with valid checksums may be at this position.
         if self.cut_flag.as_ref().is_some_and(CutFlag::is_set) {
-            return Err(ReadError::Disk(DiskError::UnexpectedEnd));
+            return Err(DiskError::UnexpectedEnd);
         }
         result
     }
 
-    async fn read_origin(&self, mut buffer: BytesMut) -> Result<BytesMut, ReadError> {
+    async fn read_origin(&self, mut buffer: BytesMut) -> Result<BytesMut, DiskError> {
         match &self.origin {
-            Origin::Own(pin) => self.core.read_file(pin.file, self.at, buffer).await,
+            Origin::Own(pin) => self.reading.runner.read_file(pin.file, self.at, buffer).await,
             Origin::Lent(loan) => {
-                let is_plain = self.core.options.kind == EngineKind::PlainFile;
+                let is_plain = self.reading.runner.kind() == EngineKind::PlainFile;
                 if is_plain && page_cache::read_unless_cold(loan.file.as_fd(), self.at, &mut buffer)
                 {
                     return Ok(buffer);
                 }
-                blocking_read::read(loan.file.clone(), self.at, buffer)
-                    .await
-                    .map_err(ReadError::Disk)
+                blocking_read::read(loan.file.clone(), self.at, buffer).await
             }
         }
     }
@@ -194,7 +194,7 @@ impl ReadSlice {
     /// before that suffix.
     pub fn cached(&self) -> CachedSuffix {
         match &self.origin {
-            Origin::Own(pin) => self.core.cached(pin.file, self.at, self.length),
+            Origin::Own(pin) => self.reading.runner.cached(pin.file, self.at, self.length),
             Origin::Lent(loan) => loan.cached.upgrade(self.at..self.at + self.length),
         }
     }
@@ -202,7 +202,7 @@ impl ReadSlice {
     /// The partition's counter of the bytes sent to readers.
     pub fn meter(&self) -> &Arc<AtomicU64> {
         match &self.origin {
-            Origin::Own(pin) => &pin.partition.cell.meter.bytes_out,
+            Origin::Own(pin) => &pin.cell().meter.bytes_out,
             Origin::Lent(loan) => &loan.sent,
         }
     }
@@ -210,52 +210,49 @@ impl ReadSlice {
     /// Counts the slice as sent, for this shard and for its partition.
     pub fn count_sent(&self) {
         self.meter().fetch_add(self.length.0, Ordering::Relaxed);
-        self.core.stats.bytes_out.add(self.length.0);
+        self.reading.stats.bytes_out.add(self.length.0);
     }
 
     /// Whether a copy is cheaper than a splice.
     pub fn is_small(&self) -> bool {
-        self.length < self.core.options.splice_bytes_min
+        self.length < self.reading.splice_bytes_min
     }
 
     /// Whether the slice is sent by splice. With io_uring, a lent slice is spliced even if it is
     /// small, because reading it may be slow.
     pub fn is_spliced(&self) -> bool {
         let is_lent = matches!(self.origin, Origin::Lent(_));
-        !self.is_small() || (is_lent && self.core.options.kind == EngineKind::Ring)
+        !self.is_small() || (is_lent && self.reading.runner.kind() == EngineKind::Ring)
     }
 
     /// Returns the slice's file, for system calls on the shard's thread. Returns `None` with
     /// io_uring, and if the shard has no room to keep the file open.
     pub fn hold(&self) -> Option<HeldFile<'_>> {
-        let mut storage = self.core.storage.borrow_mut();
-        let Storage::Plain(plain) = storage.below() else { return None };
         let descriptor = match &self.origin {
-            Origin::Own(pin) => {
-                let descriptor = plain.share(pin.file)?;
-                let is_held = storage.hold(pin.file);
-                if !is_held {
-                    return None;
-                }
-                descriptor
-            }
+            _ if self.reading.runner.kind() == EngineKind::Ring => return None,
+            Origin::Own(pin) => self.reading.runner.hold_plain(pin.file)?,
             Origin::Lent(loan) => loan.file.clone(),
         };
         Some(HeldFile { slice: self, descriptor, in_memory_until: self.in_memory_until })
     }
 
-    /// Returns the slice in the form that a splice takes.
-    pub(crate) fn splice_range(&self) -> SpliceRange {
+    /// Starts a splice of the slice to a socket. Returns `None` if the bytes have to be sent in
+    /// another way.
+    pub fn splice_to(
+        &self,
+        socket: &Rc<OwnedFd>,
+    ) -> Option<oneshot::Receiver<Result<(), SendError>>> {
         let file = match &self.origin {
             Origin::Own(pin) => SpliceFile::Own(pin.file),
             Origin::Lent(loan) => SpliceFile::Lent(loan.file.clone()),
         };
-        SpliceRange {
-            file,
-            at: self.at,
-            length: self.length,
-            in_memory_until: self.in_memory_until,
-        }
+        let ReadSlice { at, length, in_memory_until, .. } = *self;
+        self.reading.runner.splice(SpliceRange { file, at, length, in_memory_until }, socket)
+    }
+
+    /// The counters of the shard that sends the slice.
+    pub fn stats(&self) -> &Stats {
+        &self.reading.stats
     }
 
     /// Returns the pin of the slice's file, or `None` if another shard has lent the slice.
@@ -272,7 +269,7 @@ impl ReadSlice {
         ReadSlice {
             origin: self.origin.clone(),
             length,
-            core: self.core.clone(),
+            reading: self.reading.clone(),
             cut_flag: self.cut_flag.clone(),
             ..*self
         }
@@ -290,8 +287,8 @@ impl ReadSlice {
     /// other files, or if the process has no descriptor left.
     pub fn lend(&self, files_max: usize) -> Option<LentSlice> {
         let pin = self.pin()?;
-        let file = self.core.loan_of(pin.file, files_max)?;
-        let sent = pin.partition.cell.meter.bytes_out.clone();
+        let file = self.reading.loan_of(pin.file, files_max)?;
+        let sent = pin.cell().meter.bytes_out.clone();
         let loan = Loan { file, cached: self.cached().downgrade(), sent };
         Some(LentSlice {
             loan,
@@ -322,7 +319,7 @@ impl HeldFile<'_> {
         if page_cache::presence(self.descriptor.as_fd(), rest.clone()) == Presence::Partial {
             let descriptor = self.descriptor.clone();
             let load = move || page_cache::load(descriptor.as_fd(), rest);
-            let _ = on(&self.slice.core.read_ahead.loaders, load).await;
+            let _ = on(&self.slice.reading.read_ahead.loaders, load).await;
         }
         self.in_memory_until = Some(Instant::now() + PRESENT_FOR);
     }
@@ -331,25 +328,19 @@ impl HeldFile<'_> {
 impl Drop for HeldFile<'_> {
     fn drop(&mut self) {
         if let Some(pin) = self.slice.pin() {
-            self.slice.core.storage.borrow_mut().release(pin.file);
+            self.slice.reading.runner.release(pin.file);
         }
     }
 }
 
-impl Engine {
+impl Reading {
     /// Takes a slice that another shard has lent, so that this shard can send it.
-    pub(crate) fn borrow_slice(&self, slice: LentSlice) -> ReadSlice {
+    pub(crate) fn borrow_slice(self: &Rc<Self>, slice: LentSlice) -> ReadSlice {
         let LentSlice { loan, at, length, cut_flag, in_memory_until } = slice;
         let origin = Origin::Lent(Rc::new(loan));
-        ReadSlice {
-            cut_flag,
-            in_memory_until,
-            ..ReadSlice::of(self.core.clone(), origin, at, length)
-        }
+        ReadSlice { cut_flag, in_memory_until, ..ReadSlice::of(self.clone(), origin, at, length) }
     }
-}
 
-impl Core {
     /// Returns the descriptor that all lent slices of a file share, and opens it if necessary.
     fn loan_of(&self, file: FileId, files_max: usize) -> Option<Arc<OwnedFd>> {
         let mut loans = self.loans.borrow_mut();
@@ -365,7 +356,7 @@ impl Core {
             }
         }
 
-        let descriptor = Arc::new(self.lend(file).ok()?);
+        let descriptor = Arc::new(self.runner.lend(file).ok()?);
         loans.insert(file, Arc::downgrade(&descriptor));
         Some(descriptor)
     }

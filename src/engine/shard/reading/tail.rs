@@ -3,18 +3,12 @@
 
 use std::time::Instant;
 
+use super::Reader;
 use super::slice::ReadSlice;
 use crate::log::ReadLimit;
-use crate::shard::handles::Partition;
-use crate::shard::plans::FilePin;
 use crate::units::{ByteCount, Offset};
 
-impl Partition {
-    /// Whether damage has been found in this replica, so that every read fails.
-    pub(crate) fn refuses_reads(&self) -> bool {
-        self.check_undamaged().is_err()
-    }
-
+impl Reader {
     /// Locates all batches from `offset` to `limit`. They must lie in the trusted tail of the
     /// active segment and before the last stable offset `stable`, and must fit into `bytes_max`.
     ///
@@ -32,19 +26,19 @@ impl Partition {
         let length = slice.end - slice.at;
 
         let log = self.cell.log();
-        let mut trust = self.cell.trust.borrow_mut();
+        let mut trust = self.cell.reading.trust.borrow_mut();
         let is_stable = stable.is_none_or(|stable| {
             log.cursors().high_watermark <= stable && log.unconfirmed_for(slice.segment).is_none()
         });
         let is_trusted =
-            trust.is_freshly_written(start) && trust.is_tail(start) && !self.refuses_reads();
+            trust.is_freshly_written(start) && trust.is_tail(start) && !self.cell.refuses_reads();
         if !is_stable || !is_trusted || bytes_max < length {
             return None;
         }
 
         trust.note_end((slice.segment, slice.end), Instant::now());
-        let pin = FilePin::new(self, slice.segment, slice.file);
-        let batches = ReadSlice::new(pin, slice.at, length);
+        let pin = self.pin(slice.segment, slice.file);
+        let batches = ReadSlice::new(self.reading.clone(), pin, slice.at, length);
         match limit {
             ReadLimit::HighWatermark => Some(batches),
             // A truncation may remove batches beyond the high watermark.

@@ -5,12 +5,11 @@ use std::cmp::Reverse;
 
 use super::checks::{CHECK_BYTES_MIN, CheckOutcome};
 use super::locate::HeaderWalk;
-use super::{FoundRecord, ReadError};
+use super::{FoundRecord, ReadError, Reader};
 use crate::format::batch::BatchHeader;
 use crate::format::record::RecordsIter;
 use crate::format::stored;
 use crate::log::{PartitionLog, SegmentInfo, TimestampScan, TimestampSearch};
-use crate::shard::handles::Partition;
 use crate::shard::plans::FilePin;
 use crate::sorting::DynSort;
 use crate::units::{ByteCount, Offset, Position, Timestamp};
@@ -23,12 +22,8 @@ enum TimeMatch {
     Exact,
 }
 
-impl Partition {
-    /// Returns the first record, in the order of offsets, whose timestamp is `target` or later.
-    /// This is Kafka's `UnifiedLog.fetchOffsetByTimestamp`.
-    ///
-    /// # Errors
-    /// [`ReadError::Disk`], [`ReadError::Corrupt`].
+impl Reader {
+    /// Implements [`crate::Partition::offset_for_timestamp`].
     pub async fn offset_for_timestamp(
         &self,
         target: Timestamp,
@@ -55,10 +50,7 @@ impl Partition {
         }
     }
 
-    /// Returns the first record with the partition's largest timestamp.
-    ///
-    /// # Errors
-    /// [`ReadError::Disk`], [`ReadError::Corrupt`].
+    /// Implements [`crate::Partition::offset_of_max_timestamp`].
     pub async fn offset_of_max_timestamp(&self) -> Result<Option<FoundRecord>, ReadError> {
         self.past_damage(|| self.first_with_max_timestamp()).await
     }
@@ -118,23 +110,23 @@ impl Partition {
                 TimestampSearch::Nothing => return Ok(None),
                 TimestampSearch::Scan(range) => return Ok(Some(range)),
                 TimestampSearch::Load(plan) => self.load_segment(plan).await?,
-                TimestampSearch::Loading => self.cell.loaded.notified().await,
+                TimestampSearch::Loading => self.cell.until_loaded().await,
             }
         }
     }
 
     async fn begin_scan(&self, range: TimestampScan) -> Result<BatchScan<'_>, ReadError> {
-        self.core.sealed.borrow_mut().touch(self.cell.number, range.segment);
-        let pin = FilePin::new(self, range.segment, range.file);
+        self.reading.runner.sealed_files().touch(self.cell.number, range.segment);
+        let pin = self.pin(range.segment, range.file);
         let walk = self.begin_search(&range).await?;
-        Ok(BatchScan { partition: self, range, checked_to: walk.at, walk, _pin: pin })
+        Ok(BatchScan { reader: self, range, checked_to: walk.at, walk, _pin: pin })
     }
 }
 
 /// Iterates over the batches of a range. It skips damaged batches, and those whose records all lie
 /// before the log start.
 struct BatchScan<'a> {
-    partition: &'a Partition,
+    reader: &'a Reader,
     range: TimestampScan,
     walk: HeaderWalk<'a>,
     /// The batches that begin before this position need no further check.
@@ -189,16 +181,16 @@ impl BatchScan<'_> {
 
     /// Returns the header and the position of the next batch.
     async fn next(&mut self) -> Result<Option<(BatchHeader, Position)>, ReadError> {
-        let BatchScan { partition, range, walk, checked_to, .. } = self;
+        let BatchScan { reader, range, walk, checked_to, .. } = self;
         loop {
-            let start = partition.cell.log().position_past_corruption(range.segment, walk.at);
+            let start = reader.cell.log().position_past_corruption(range.segment, walk.at);
             let has_skipped_damage = walk.at < start;
             walk.at = start;
 
             // A check stops at a corrupt range, so the batches after that range need a new one.
             if has_skipped_damage || *checked_to <= start {
                 let until = range.to.min(start + CHECK_BYTES_MIN);
-                let checked = partition.check(range.segment, range.file, start..until).await?;
+                let checked = reader.check(range.segment, range.file, start..until).await?;
                 if checked.outcome == CheckOutcome::Damaged {
                     *checked_to = start;
                     continue;
@@ -221,8 +213,8 @@ impl BatchScan<'_> {
         at: Position,
         mut is_wanted: impl FnMut(Timestamp) -> bool,
     ) -> Result<Option<FoundRecord>, ReadError> {
-        let bytes = self.partition.core.read_range(self.range.file, at, header.size).await?;
-        let limit = self.partition.cell.log().config().decompressed_bytes_max;
+        let bytes = self.reader.reading.read_range(self.range.file, at, header.size).await?;
+        let limit = self.reader.cell.log().config().decompressed_bytes_max;
         find_record(header, &bytes, self.range.offset_min, limit, &mut is_wanted)
             .ok_or(ReadError::Corrupt { at })
     }

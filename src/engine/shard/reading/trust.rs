@@ -32,7 +32,7 @@ pub(super) type LogPosition = (Offset, Position);
 
 /// The trusted bytes of one partition.
 #[derive(Default)]
-pub(crate) struct Trust {
+pub(super) struct Trust {
     /// This process has written the bytes from here on.
     written_from: LogPosition,
     /// The ranges that checks have found valid. The range that grew most recently is the last one.
@@ -63,7 +63,7 @@ struct Tail {
 
 /// A shard's budget of [`RECHECK_BYTES_MAX`] for checks of trusted bytes.
 #[derive(Default)]
-pub(crate) struct Allowance {
+pub(super) struct Allowance {
     period_start: Option<Instant>,
     spent_bytes: u64,
 }
@@ -91,11 +91,7 @@ impl Trust {
     }
 
     /// Whether a range was checked, and no batch in it belongs to a transaction.
-    pub(in crate::shard) fn lacks_transactions(
-        &self,
-        file: FileId,
-        range: Range<Position>,
-    ) -> bool {
+    pub(super) fn lacks_transactions(&self, file: FileId, range: Range<Position>) -> bool {
         self.checked.iter().any(|checked| {
             checked.covers(file, range.start, range.end) && !checked.has_transactions
         })

@@ -6,8 +6,8 @@
 
 use tokio::sync::{OwnedMutexGuard, oneshot};
 
-use super::ReadError;
 use super::slice::ReadSlice;
+use super::{ReadError, Reader};
 use crate::disk::errors;
 use crate::disk::plain::PlainDisk;
 use crate::format::loss_report::Loss;
@@ -16,27 +16,19 @@ use crate::log::recovery::{Confirmation, LostMarker, TxnIndexCheck};
 use crate::log::{self, Cause, OpenError, PartitionLog};
 use crate::logger;
 use crate::shard::directory::{LossReport, coordinator_log};
-use crate::shard::handles::Partition;
-use crate::shard::runtime::supervision;
-use crate::shard::runtime::supervision::on;
+use crate::shard::runtime::{on, supervision};
 use crate::units::{ByteCount, Offset, Position};
 
 /// The number of segments that one shard confirms at a time.
-pub(crate) const CONFIRMATIONS_MAX: usize = 2;
+pub(super) const CONFIRMATIONS_MAX: usize = 2;
 
 /// The number of files that one confirmation may have open.
 const FILES_MAX: usize = 4;
 
 const CLOSED: ReadError = ReadError::Log(log::ReadError::Offline(Cause::Closed));
 
-impl Partition {
-    /// Locates batches like [`Partition::locate`], for a reader of committed records. The read
-    /// begins at `offset` and ends before `stable`, which is a last stable offset of this
-    /// partition. The indexes that [`Partition::aborted_in`] needs for the slice are confirmed.
-    ///
-    /// # Errors
-    /// As [`Partition::locate`].
-    #[doc(hidden)]
+impl Reader {
+    /// Implements [`crate::Partition::locate_stable`].
     pub async fn locate_stable(
         &self,
         (offset, stable): (Offset, Offset),
@@ -87,11 +79,11 @@ impl Partition {
 
     /// Confirms a segment again in the background, because the scrubber has found its index wrong.
     pub(crate) fn confirm_again(&self, segment: Offset) {
-        let partition = self.clone();
+        let reader = self.clone();
         supervision::spawn(async move {
-            let _guard = partition.cell.confirming.lock().await;
-            if let Err(error) = partition.confirm_segment(segment).await {
-                let directory = partition.directory().display();
+            let _guard = reader.cell.reading.confirming.lock().await;
+            if let Err(error) = reader.confirm_segment(segment).await {
+                let directory = reader.cell.directory.display();
                 logger::warn!(
                     "{directory}: the .txnindex of segment {segment} may be wrong: {error}"
                 );
@@ -111,7 +103,7 @@ impl Partition {
             return;
         }
 
-        if let Ok(guard) = self.cell.confirming.clone().try_lock_owned() {
+        if let Ok(guard) = self.cell.reading.confirming.clone().try_lock_owned() {
             // The result is ignored. After a failure, the reader tries again when it gets there.
             drop(self.spawn_confirmation(guard, move |log| log.unconfirmed_for(next_segment)));
         }
@@ -123,7 +115,7 @@ impl Partition {
         &self,
         next_segment: impl Fn(&PartitionLog) -> Option<Offset> + 'static,
     ) -> Result<(), ReadError> {
-        let guard = self.cell.confirming.clone().lock_owned().await;
+        let guard = self.cell.reading.confirming.clone().lock_owned().await;
         let receiver = self.spawn_confirmation(guard, next_segment);
         receiver.await.expect("the task lives as long as its runtime")
     }
@@ -136,12 +128,12 @@ impl Partition {
         next_segment: impl Fn(&PartitionLog) -> Option<Offset> + 'static,
     ) -> oneshot::Receiver<Result<(), ReadError>> {
         let (sender, receiver) = oneshot::channel();
-        let partition = self.clone();
+        let reader = self.clone();
         supervision::spawn(async move {
             let result = loop {
-                let unconfirmed = next_segment(&partition.cell.log());
+                let unconfirmed = next_segment(&reader.cell.log());
                 let Some(segment) = unconfirmed else { break Ok(()) };
-                if let Err(error) = partition.confirm_segment(segment).await {
+                if let Err(error) = reader.confirm_segment(segment).await {
                     break Err(error);
                 }
             };
@@ -170,12 +162,14 @@ impl Partition {
         }
         let confirmation = result?;
 
-        if !confirmation.is_index_right && !self.core.is_stopped() {
+        if !confirmation.is_index_right && !self.reading.partitions.is_stopped() {
             // The shard blocks during this rare write, so that the segment cannot be deleted or
             // replaced meanwhile.
-            let owner = self.core.next_number();
-            let rewritten =
-                self.core.blocking(owner, |disk| check.rewrite(disk, owner, &confirmation));
+            let owner = self.reading.partitions.next_number();
+            let rewritten = self
+                .reading
+                .runner
+                .blocking(owner, |disk| check.rewrite(disk, owner, &confirmation));
             self.cell.log_mut().note_txn_index(segment, rewritten);
         }
         self.cell.log_mut().confirm_txn_index(segment, confirmation);
@@ -200,7 +194,7 @@ impl Partition {
         cuts_before: u64,
     ) -> Result<Confirmation, ReadError> {
         let job = check.clone();
-        let confirmation = match on(&self.core.confirmers, move || run_blocking(&job)).await {
+        let confirmation = match on(&self.reading.confirmers, move || run_blocking(&job)).await {
             Ok(confirmation) => confirmation,
             Err(OpenError::Disk { error, .. }) => return Err(ReadError::Disk(error)),
             Err(_) => return Err(ReadError::Disk(errors::input_output())),
@@ -210,7 +204,7 @@ impl Partition {
         if confirmation.lost.is_empty() || self.is_outdated(check, cuts_before) {
             return Ok(confirmation);
         }
-        if self.is_replica() {
+        if self.cell.log().is_replica() {
             return Err(self.note_lost_marker(check.segment).await);
         }
         self.report_lost_markers(&confirmation.lost).await;
@@ -221,7 +215,7 @@ impl Partition {
     async fn report_lost_markers(&self, markers: &[LostMarker]) {
         // The cleaner would remove records that a restored segment may yet show as committed. It
         // would also mistake a transaction without a marker for a part of the producer's next one.
-        self.cell.is_uncleanable.set(true);
+        self.cell.set_uncleanable(true);
 
         let directory = self.cell.directory.clone();
         let path = directory.display();
@@ -234,8 +228,8 @@ impl Partition {
             report.add_doubts(doubts);
             report.tally()
         };
-        let tally = on(&self.core.reporter, add_to_report).await;
-        tally.count(&self.core.stats);
+        let tally = on(self.reading.host.reporter(), add_to_report).await;
+        tally.count(&self.reading.stats);
     }
 }
 
@@ -257,8 +251,7 @@ mod tests {
     use crate::shard::handles::{Engine, PartitionSpec};
     use crate::shard::options::EngineOptions;
     use crate::shard::plans::EngineKind;
-    use crate::shard::runtime::clock::now;
-    use crate::shard::runtime::{self, RuntimeKind};
+    use crate::shard::runtime::{self, RuntimeKind, now};
     use crate::units::Timestamp;
 
     /// A truncation that meets the engine's stop lets the reads go on, and leaves its log paused.
@@ -286,13 +279,13 @@ mod tests {
 
             let (engine, partition) = open().await;
             let number = partition.cell.number;
-            engine.core.in_turn(|logs| logs.begin_truncation(number)).expect("serving");
+            engine.core.runner.in_turn(|logs| logs.begin_truncation(number)).expect("serving");
             let was_tried = Cell::new(false);
             let next_segment = move |log: &PartitionLog| {
                 let is_repeated = was_tried.replace(true);
                 if is_repeated { None } else { log.first_unconfirmed(Offset(0)) }
             };
-            assert_eq!(partition.confirm(next_segment).await, Err(CLOSED));
+            assert_eq!(partition.reader().confirm(next_segment).await, Err(CLOSED));
         });
         run.expect("a runtime");
     }

@@ -1,4 +1,5 @@
-//! The async runtime of a shard and its sockets, on top of either tokio-uring or plain tokio.
+//! A shard's thread and async runtime, with its tasks, messages, clocks, counters and sockets.
+//! Nothing here knows a log. The runtime is either tokio-uring or plain tokio.
 //!
 //! The server's shards and those of a `Store` run on plain tokio, so their only ring is the
 //! engine's. A program on the low-level API may choose [`RuntimeKind::Uring`] instead. Its accepts,
@@ -8,7 +9,7 @@
 //!
 //! tokio-uring 0.5 has no maintainer, so its use is confined to this module.
 
-pub(crate) mod alarm;
+mod alarm;
 pub(crate) mod channel;
 pub(crate) mod clock;
 pub(crate) mod mailbox;
@@ -38,6 +39,7 @@ use crate::ring::memlock;
 #[doc(hidden)]
 pub use self::sockets::AcceptRing;
 pub use self::sockets::{Listener, Socket};
+pub(crate) use self::{alarm::Alarm, clock::Clocks, clock::now, stats::Stats, supervision::on};
 
 // The names of release 0.1.0, which stay usable.
 pub use self::{RuntimeKind as EdgeKind, yield_to_reactor as give_way};

@@ -4,10 +4,10 @@
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use super::Upkeep;
 use crate::log::LogState;
-use crate::shard::core::Core;
-use crate::shard::handles::Partition;
-use crate::shard::runtime::clock::now;
+use crate::shard::partitions::PartitionCell;
+use crate::shard::runtime::now;
 use crate::units::Offset;
 
 const POLL_EVERY: Duration = Duration::from_millis(1);
@@ -15,10 +15,10 @@ const POLL_EVERY: Duration = Duration::from_millis(1);
 const HOUSEKEEPING_TIME_MAX: Duration = Duration::from_secs(5);
 const COMPACTION_TIME_MAX: Duration = Duration::from_secs(60);
 
-impl Core {
+impl Upkeep {
     /// Runs a retention pass, and waits until its files are gone.
     pub(crate) async fn finish_retention(self: &Rc<Self>) {
-        for cell in self.cells() {
+        for cell in self.partitions.cells() {
             self.retain_one(&cell, now());
         }
         self.finish_housekeeping().await;
@@ -38,7 +38,7 @@ impl Core {
 
     async fn finish_housekeeping(self: &Rc<Self>) {
         let deadline = Instant::now() + HOUSEKEEPING_TIME_MAX;
-        let mut cells = self.cells();
+        let mut cells = self.partitions.cells();
         while Instant::now() < deadline {
             cells.retain(|cell| {
                 let log = cell.log();
@@ -49,48 +49,44 @@ impl Core {
                 return;
             }
             for cell in cells.iter().filter(|cell| !cell.log().is_in_flight()) {
-                self.queue_housekeeping(cell);
+                self.partitions.queue_housekeeping(cell);
             }
             tokio::time::sleep(POLL_EVERY).await;
         }
     }
-}
 
-impl Partition {
     /// Rolls, and compacts all records as far as the log allows. Returns `false` if a shortage of
     /// space or descriptors, or a failure of the log, has prevented that. No append may come
     /// meanwhile.
-    pub(crate) async fn compact_all(&self) -> bool {
-        let Partition { core, cell, .. } = self;
-        core.change(cell, |log| log.roll_unless_empty(now()));
+    pub(crate) async fn compact_all(self: &Rc<Self>, cell: &Rc<PartitionCell>) -> bool {
+        self.runner.change(cell, |log| log.roll_unless_empty(now()));
         let end = cell.log().active_base();
         // A log without new records is compacted again for its expired tombstones.
-        if !cell.log().is_cleaning() && Some(end) <= self.first_dirty() {
+        if !cell.log().is_cleaning() && Some(end) <= cell.log().first_dirty() {
             cell.log_mut().set_first_dirty(None);
         }
 
-        cell.is_compaction_awaited.set(true);
-        let has_room = self.until_compacted(end).await;
-        cell.is_compaction_awaited.set(false);
+        cell.upkeep.is_compaction_awaited.set(true);
+        let has_room = self.until_compacted(cell, end).await;
+        cell.upkeep.is_compaction_awaited.set(false);
         has_room
     }
 
-    async fn until_compacted(&self, end: Offset) -> bool {
-        let Partition { core, cell, .. } = self;
+    async fn until_compacted(self: &Rc<Self>, cell: &Rc<PartitionCell>, end: Offset) -> bool {
         let mut is_flushed = false;
         loop {
             // A log that has resumed since the last check serves, but may have lost its roll.
-            if self.state() != LogState::Serving || cell.log().active_base() < end {
+            if cell.log().state() != LogState::Serving || cell.log().active_base() < end {
                 return false;
             }
             if !cell.log().is_cleaning() {
                 let Some(cleanable) = cell.log().cleanable(now()) else { return true };
-                if end <= cleanable.first_dirty || cell.is_uncleanable.get() {
+                if end <= cleanable.first_dirty || cell.is_uncleanable() {
                     return true;
                 }
                 // Only a shortage makes either of them pause while this log has work.
                 let is_stuck = if is_flushed {
-                    core.cleaner.is_resting()
+                    self.cleaner.is_resting()
                 } else {
                     cell.log().is_backing_off(now())
                 };
@@ -99,12 +95,12 @@ impl Partition {
                 }
                 if !is_flushed && end <= cleanable.first_uncleanable {
                     is_flushed = true;
-                    core.cleaner.look_soon();
+                    self.cleaner.look_soon();
                 }
             }
-            core.queue_housekeeping(cell);
+            self.partitions.queue_housekeeping(cell);
             if is_flushed {
-                core.run_cleaner(now());
+                self.run_cleaner(now());
             }
             tokio::time::sleep(POLL_EVERY).await;
         }
@@ -123,7 +119,7 @@ mod tests {
     use crate::format::names::TopicName;
     use crate::format::record::{BatchBuilder, NewRecord};
     use crate::log::Durability;
-    use crate::shard::handles::{Engine, PartitionSpec};
+    use crate::shard::handles::{Engine, Partition, PartitionSpec};
     use crate::shard::options::EngineOptions;
     use crate::shard::runtime::{self, RuntimeKind};
 
@@ -159,7 +155,7 @@ mod tests {
         before_a_full_disk(async |partition| {
             assert!(!append(partition).await);
             assert!(!partition.compact_all().await);
-            partition.core.resume(now());
+            partition.core.upkeep.resume(now());
             assert!(partition.compact_all().await);
         });
     }
@@ -173,7 +169,7 @@ mod tests {
             assert!(!append(partition).await);
             // The roll may fail before or after it has created this file.
             let _ = std::fs::remove_file(partition.directory().join("00000000000000000001.log"));
-            partition.core.resume(now());
+            partition.core.upkeep.resume(now());
             assert_eq!(partition.cell.log().active_base(), Offset(0));
 
             let has_room = tokio::time::timeout(COMPACTION_TIME_MAX, compaction).await;

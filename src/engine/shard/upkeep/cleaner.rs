@@ -12,16 +12,14 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use super::Upkeep;
 use crate::log::LogState;
 use crate::log::clean::{CleanError, Cleanable, OffsetMap, RoundEnd, RoundOptions, RoundReport};
 use crate::logger;
-use crate::shard::core::Core;
 use crate::shard::directory::nonce;
-use crate::shard::handles::Partition;
 use crate::shard::partitions::PartitionCell;
 use crate::shard::reading::ReadError;
-use crate::shard::runtime::clock::now;
-use crate::shard::runtime::supervision;
+use crate::shard::runtime::{now, supervision};
 use crate::units::{ByteCount, Offset, Timestamp, u64_of};
 
 /// The upper limit on the size of a slice, whatever `log.cleaner.io.buffer.size` says. Appends have
@@ -101,6 +99,8 @@ pub struct Cleaner {
     options: Cell<Option<CleanerOptions>>,
     /// Whether the transaction indexes of a log are being confirmed.
     is_confirming: Cell<bool>,
+    /// Whether logs are being opened. The cleaner waits, since one of them may be the dirtiest.
+    is_opening: Cell<bool>,
     /// No round begins before this time.
     backoff_end: Cell<Option<Instant>>,
     /// The time of the last retention pass over all compacted logs.
@@ -113,6 +113,11 @@ impl Cleaner {
     /// Ends the cleaner's backoff, for example because there is a log that it has not seen.
     pub fn look_soon(&self) {
         self.backoff_end.set(None);
+    }
+
+    /// Notes whether logs are being opened.
+    pub fn set_opening(&self, is_opening: bool) {
+        self.is_opening.set(is_opening);
     }
 
     /// Whether the cleaner has found nothing more to do, or has met an error.
@@ -139,10 +144,10 @@ struct Candidate {
     cleanable: Cleanable,
 }
 
-impl Core {
+impl Upkeep {
     /// Finishes the current round if it is over, and then begins the next one.
     pub(crate) fn run_cleaner(self: &Rc<Self>, now: Timestamp) {
-        if !self.cleaner_options().is_enabled || self.is_stopped() {
+        if !self.cleaner_options().is_enabled || self.partitions.is_stopped() {
             return;
         }
         self.unblock_round();
@@ -154,7 +159,7 @@ impl Core {
         }
 
         let is_backing_off = self.cleaner.backoff_end.get().is_some_and(|end| Instant::now() < end);
-        if is_backing_off || self.background.is_opening.get() {
+        if is_backing_off || self.cleaner.is_opening.get() {
             return;
         }
         match self.dirtiest_log(now) {
@@ -190,15 +195,14 @@ impl Core {
     /// Confirms a log's transaction indexes in a task, which then runs the cleaner again.
     fn begin_confirming(self: &Rc<Self>, cell: Rc<PartitionCell>) {
         self.cleaner.is_confirming.set(true);
-        let partition = Partition::new(self.clone(), cell);
+        let upkeep = self.clone();
         supervision::spawn(async move {
-            let outcome = partition.confirm_all().await;
-            let core = &partition.core;
-            core.cleaner.is_confirming.set(false);
+            let outcome = upkeep.reading.reader(&cell).confirm_all().await;
+            upkeep.cleaner.is_confirming.set(false);
             match outcome {
-                Ok(()) => core.run_cleaner(now()),
+                Ok(()) => upkeep.run_cleaner(now()),
                 Err(ReadError::Disk(error)) => {
-                    core.handle_clean_error(&partition.cell, &CleanError::Disk(error));
+                    upkeep.handle_clean_error(&cell, &CleanError::Disk(error));
                 }
                 // The log no longer serves, so it is not chosen again.
                 Err(ReadError::Log(_) | ReadError::Corrupt { .. }) => {}
@@ -235,7 +239,7 @@ impl Core {
     /// Counts the log's new housekeeping plan if it is a slice and appends are waiting. The
     /// statistic shows whether appends ever wait for more than one slice, which they should not.
     pub(crate) fn count_cleaning_slice(&self, cell: &PartitionCell) {
-        let are_appends_waiting = self.logs.borrow().is_dirty();
+        let are_appends_waiting = self.partitions.logs().is_dirty();
         if !are_appends_waiting || !cell.log().is_cleaning() {
             return;
         }
@@ -247,7 +251,7 @@ impl Core {
 
     /// Whether the appends of the turn that is about to end have already waited for a slice.
     pub(crate) fn has_slice_delayed_turn(&self) -> bool {
-        0 < self.cleaner.turn_slices.get() && self.logs.borrow().wants_end()
+        0 < self.cleaner.turn_slices.get() && self.partitions.logs().wants_end()
     }
 
     /// Resets a first dirty offset that lies outside of the log, before the log grows past it.
@@ -262,7 +266,7 @@ impl Core {
         let round = self.cleaner.round.borrow();
         let Some(round) = round.as_ref() else { return };
         let Some(record) = round.cell.log().awaited_record() else { return };
-        self.in_turn(|logs| {
+        self.runner.in_turn(|logs| {
             if let Some(journal) = logs.journal_mut() {
                 journal.pass(record);
             }
@@ -281,14 +285,14 @@ impl Core {
     /// Among the logs that are dirty enough or overdue, finds the one with the highest dirty ratio.
     /// During a confirmation only confirmed logs qualify. Also updates the cleaner's gauges.
     fn dirtiest_log(&self, now: Timestamp) -> Option<Candidate> {
-        if self.background.keeps_all(now) {
+        if self.retention.keeps_all(now) {
             return None;
         }
         let mut dirtiest: Option<Candidate> = None;
         let mut highest_ratio = 0;
         let mut uncleanable_count = 0;
         for cell in self.compacted_cells(now) {
-            if cell.is_uncleanable.get() {
+            if cell.is_uncleanable() {
                 uncleanable_count += 1;
                 continue;
             }
@@ -343,7 +347,7 @@ impl Core {
         cell.log_mut().begin_cleaning(cleanable, options, now);
         let round = Round { cell: cell.clone(), started: Instant::now() };
         self.cleaner.round.replace(Some(round));
-        self.queue_housekeeping(cell);
+        self.partitions.queue_housekeeping(cell);
     }
 
     /// Logs and counts the result of a round.
@@ -383,7 +387,7 @@ impl Core {
         }
 
         self.stats.cleaner_failed.add(1);
-        cell.is_uncleanable.set(true);
+        cell.set_uncleanable(true);
         if let Some(limit) = error.exceeded_decompression_limit() {
             logger::error!(
                 %partition,
@@ -411,8 +415,8 @@ impl Core {
     }
 
     fn compacted_cells(&self, now: Timestamp) -> Vec<Rc<PartitionCell>> {
-        let log_numbers: Vec<u32> = self.logs.borrow_mut().compacted(now).collect();
-        log_numbers.into_iter().filter_map(|number| self.cell(number)).collect()
+        let log_numbers: Vec<u32> = self.partitions.logs_mut().compacted(now).collect();
+        log_numbers.into_iter().filter_map(|number| self.partitions.cell(number)).collect()
     }
 
     /// Whether the cleaner applies retention to this log, in place of the periodic retention pass.
@@ -437,7 +441,7 @@ fn is_round_due(cell: &PartitionCell, cleanable: &Cleanable) -> bool {
     let ratio_min = cell.log().config().cleanable_ratio_millionths;
     // The ratio counts a partly cleaned segment as both clean and dirty. By the ratio alone, a log
     // with more keys than the map holds would never be finished.
-    let is_unfinished = cell.log().is_partly_cleaned() || cell.is_compaction_awaited.get();
+    let is_unfinished = cell.log().is_partly_cleaned() || cell.upkeep.is_compaction_awaited.get();
     cleanable.is_due(ratio_min) || (cleanable.dirty.0 > 0 && is_unfinished)
 }
 

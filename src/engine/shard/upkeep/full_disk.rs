@@ -10,15 +10,14 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::retention::Deletable;
+use super::{Upkeep, UpkeepState};
 use crate::disk::reserve::{Loan, Need, allocate_ahead};
 use crate::disk::{DiskError, Plan};
 use crate::format::root_files::RESERVE;
 use crate::log::{AppendError, Cause, LogState, OpenError, RemoteUse};
 use crate::logger;
-use crate::shard::core::Core;
-use crate::shard::handles::Partition;
 use crate::shard::partitions::PartitionCell;
-use crate::shard::runtime::clock::now;
+use crate::shard::runtime::now;
 use crate::units::{ByteCount, Offset, Position, Timestamp, u64_of};
 
 /// The headroom of a log that has to take appends on a full disk. It is renewed when half is used.
@@ -47,13 +46,20 @@ pub(crate) struct Headroom {
     end: Position,
 }
 
-impl Core {
+impl UpkeepState {
+    /// Marks the log as a coordinator's. On a full disk such a log gets space from the reserve.
+    pub(crate) fn keep_writable(&self) {
+        self.is_coordinator_log.set(true);
+    }
+}
+
+impl Upkeep {
     /// Checks whether the disk is full, and frees space if it is. This runs about once a second.
     /// While the disk is full, retention does not wait for its interval, and deleted files do not
     /// wait for their delay.
     pub(super) fn relieve_full_disk(&self, now: Timestamp) {
-        let active_cells = self.active_cells();
-        let reserve = self.reserve();
+        let active_cells = self.partitions.active_cells();
+        let reserve = self.host.reserve();
         let reserve = reserve.as_ref();
         let has_failed_write = active_cells.iter().any(|cell| lacks_space(cell));
         if has_failed_write && let Some(reserve) = reserve {
@@ -61,14 +67,14 @@ impl Core {
         }
         let is_full = has_failed_write || reserve.is_some_and(|reserve| reserve.is_disk_full());
 
-        let previous_full_checks = self.background.full_disk_checks.get();
+        let previous_full_checks = self.full_disk_checks.get();
         let was_full = previous_full_checks > 0;
         let full_checks = if is_full { previous_full_checks.saturating_add(1) } else { 0 };
-        self.background.full_disk_checks.set(full_checks);
+        self.full_disk_checks.set(full_checks);
 
         // When the disk is no longer full, every log has to get its deletion delay back.
-        let cells = if is_full || was_full { self.cells() } else { active_cells };
-        if full_checks >= FULL_CHECKS_MAX && !self.background.has_retained.get() {
+        let cells = if is_full || was_full { self.partitions.cells() } else { active_cells };
+        if full_checks >= FULL_CHECKS_MAX && !self.retention.has_run() {
             self.retain(now);
         }
         for cell in &cells {
@@ -90,7 +96,7 @@ impl Core {
         {
             let mut loan = reserve.loan(Need::Serving, "groups and transactions");
             for cell in &cells {
-                if cell.is_coordinator_log.get() {
+                if cell.upkeep.is_coordinator_log.get() {
                     self.keep_writable(cell, &mut loan, now);
                 }
             }
@@ -100,8 +106,8 @@ impl Core {
     /// Deletes a log's expired segments. Before the first retention pass, it deletes only the
     /// segments before the log start offset.
     fn free_segments(&self, cell: &Rc<PartitionCell>, now: Timestamp) {
-        self.change(cell, |log| log.roll_if_unreadable(now));
-        let has_retained = self.background.has_retained.get();
+        self.runner.change(cell, |log| log.roll_if_unreadable(now));
+        let has_retained = self.retention.has_run();
         let deletable = if has_retained { Deletable::Expired } else { Deletable::Unreadable };
         self.delete_segments(cell, deletable, now);
     }
@@ -109,9 +115,9 @@ impl Core {
     /// Makes the read-only logs writable for a stop, as far as there is room. The reserve keeps the
     /// part that freeing needs, because a log that is not closed in order loses nothing.
     pub(crate) async fn resume_for_stop(&self) {
-        let cells = self.cells();
+        let cells = self.partitions.cells();
         let is_aborting = |cell: &Rc<PartitionCell>| {
-            lacks_space(cell) && !self.in_turn(|logs| logs.may_resume(cell.number))
+            lacks_space(cell) && !self.runner.in_turn(|logs| logs.may_resume(cell.number))
         };
         for _ in 0..ABORT_PAUSES_MAX {
             if !cells.iter().any(is_aborting) {
@@ -120,9 +126,9 @@ impl Core {
             tokio::time::sleep(ABORT_PAUSE).await;
         }
 
-        let mut loan = self.loan(Need::Serving, "this stop");
-        for cell in &self.cells() {
-            while self.in_turn(|logs| logs.may_resume(cell.number)) {
+        let mut loan = self.host.loan(Need::Serving, "this stop");
+        for cell in &self.partitions.cells() {
+            while self.runner.in_turn(|logs| logs.may_resume(cell.number)) {
                 let lacks_space = self.resume_one(cell, now()) == Some(DiskError::NoSpace);
                 if !lacks_space || !loan.as_mut().is_some_and(Loan::extend) {
                     break;
@@ -143,12 +149,12 @@ impl Core {
             self.store_log_start(cell);
         }
 
-        let mut loan = self.loan(Need::Freeing, "the deletion of an active segment");
-        while self.in_turn(|logs| logs.may_resume(cell.number)) {
-            match self.blocking(cell.number, |disk| cell.log_mut().delete_all(disk, now)) {
+        let mut loan = self.host.loan(Need::Freeing, "the deletion of an active segment");
+        while self.runner.in_turn(|logs| logs.may_resume(cell.number)) {
+            match self.runner.blocking(cell.number, |disk| cell.log_mut().delete_all(disk, now)) {
                 Ok(()) => {
                     self.stats.segments_deleted.add(u64_of(segment_count));
-                    self.sealed.borrow_mut().forget(cell.number);
+                    self.runner.sealed_files().forget(cell.number);
                     break;
                 }
                 Err(OpenError::Disk { error, .. })
@@ -166,17 +172,16 @@ impl Core {
                 Err(error) => {
                     let partition = cell.directory.display();
                     logger::error!(%partition, %error, "cannot delete expired segments");
-                    self.note_unsynced(cell);
+                    self.partitions.note_unsynced(cell);
                     break;
                 }
             }
         }
 
         let deleted_offsets = cell.log().cursors().log_start.0 - old_log_start.0;
-        self.background.retention_log.borrow_mut().note(cell, deleted_offsets);
-        self.report_log_start(cell);
-        self.in_turn(|logs| logs.follow_up(cell.number, now));
-        self.queue_housekeeping(cell);
+        self.partitions.note_deletion(cell, deleted_offsets);
+        self.runner.in_turn(|logs| logs.follow_up(cell.number, now));
+        self.partitions.queue_housekeeping(cell);
     }
 
     /// Finishes the renames of an interrupted compaction. Readers of its segments wait until all
@@ -185,7 +190,9 @@ impl Core {
         if !cell.log().is_swap_interrupted() {
             return;
         }
-        let Some(mut loan) = self.loan(Need::Freeing, "the end of a compaction") else { return };
+        let Some(mut loan) = self.host.loan(Need::Freeing, "the end of a compaction") else {
+            return;
+        };
         while cell.log().can_continue_swap() && loan.extend() {
             let plan = cell.log_mut().continue_swap();
             self.run_and_complete(cell, plan);
@@ -198,7 +205,9 @@ impl Core {
         if !cell.log().has_unwritten_log_start() {
             return;
         }
-        let Some(mut loan) = self.loan(Need::Freeing, "the start of a tiered log") else { return };
+        let Some(mut loan) = self.host.loan(Need::Freeing, "the start of a tiered log") else {
+            return;
+        };
         while cell.log().has_unwritten_log_start() && loan.extend() {
             let plan = cell.log_mut().retry_epochs();
             self.run_and_complete(cell, plan);
@@ -211,7 +220,9 @@ impl Core {
         if !cell.log().catalog_lacks_room() {
             return;
         }
-        let Some(mut loan) = self.loan(Need::Freeing, "the catalog of a bucket") else { return };
+        let Some(mut loan) = self.host.loan(Need::Freeing, "the catalog of a bucket") else {
+            return;
+        };
         while cell.log().catalog_lacks_room() && loan.extend() {
             let plan = cell.log_mut().retry_catalog();
             self.run_and_complete(cell, plan);
@@ -220,8 +231,8 @@ impl Core {
 
     /// Runs a log's plan while the shard blocks, and hands the outcome to the log.
     fn run_and_complete(&self, cell: &PartitionCell, plan: Plan) {
-        let finished = self.blocking(cell.number, |disk| disk.run(plan));
-        self.complete(finished);
+        let finished = self.runner.blocking(cell.number, |disk| disk.run(plan));
+        self.runner.complete(finished);
     }
 
     /// Keeps a coordinator's log writable. Without that log a group cannot form or commit, so its
@@ -233,7 +244,7 @@ impl Core {
         if lacks_space(cell) {
             self.resume_with_loan(cell, loan, ByteCount(0), now);
         } else if cell.log().state() == LogState::Serving {
-            cell.allocate_headroom(ByteCount(0), loan);
+            allocate_headroom(cell, ByteCount(0), loan);
         }
     }
 
@@ -246,7 +257,7 @@ impl Core {
         bytes: ByteCount,
         now: Timestamp,
     ) -> bool {
-        while self.in_turn(|logs| logs.may_resume(cell.number)) && loan.extend() {
+        while self.runner.in_turn(|logs| logs.may_resume(cell.number)) && loan.extend() {
             let shortage = self.resume_one(cell, now);
             if shortage != Some(DiskError::NoSpace) {
                 break;
@@ -255,53 +266,51 @@ impl Core {
 
         let is_serving = cell.log().state() == LogState::Serving;
         if is_serving {
-            cell.allocate_headroom(bytes, loan);
+            allocate_headroom(cell, bytes, loan);
         }
         is_serving
     }
 }
 
-impl PartitionCell {
-    /// Allocates `bytes` plus the headroom. Extends the loan until that succeeds or the reserve
-    /// gives no more.
-    fn allocate_headroom(&self, bytes: ByteCount, loan: &mut Loan) {
-        while !self.try_allocate_headroom(bytes) {
-            if !loan.extend() {
-                return;
-            }
+/// Allocates `bytes` plus the headroom. Extends the loan until that succeeds or the reserve
+/// gives no more.
+pub(crate) fn allocate_headroom(cell: &PartitionCell, bytes: ByteCount, loan: &mut Loan) {
+    while !try_allocate_headroom(cell, bytes) {
+        if !loan.extend() {
+            return;
         }
     }
+}
 
-    /// Allocates `bytes` plus the headroom beyond the end of the log, unless `bytes` plus half the
-    /// headroom are still allocated. Returns `false` if there is no space.
-    fn try_allocate_headroom(&self, bytes: ByteCount) -> bool {
-        let headroom_bytes = if self.is_coordinator_log.get() {
-            self.log().size().0.clamp(HEADROOM_BYTES_MIN, HEADROOM_BYTES)
-        } else {
-            HEADROOM_BYTES
-        };
-        // The first range is in the `.log` file, and the others are in the indexes.
-        let ranges = self.log().growth(ByteCount(bytes.0 + headroom_bytes));
-        let (log_file, log_file_end, log_file_growth) = ranges[0];
+/// Allocates `bytes` plus the headroom beyond the end of the log, unless `bytes` plus half the
+/// headroom are still allocated. Returns `false` if there is no space.
+fn try_allocate_headroom(cell: &PartitionCell, bytes: ByteCount) -> bool {
+    let headroom_bytes = if cell.upkeep.is_coordinator_log.get() {
+        cell.log().size().0.clamp(HEADROOM_BYTES_MIN, HEADROOM_BYTES)
+    } else {
+        HEADROOM_BYTES
+    };
+    // The first range is in the `.log` file, and the others are in the indexes.
+    let ranges = cell.log().growth(ByteCount(bytes.0 + headroom_bytes));
+    let (log_file, log_file_end, log_file_growth) = ranges[0];
 
-        let needed_end = log_file_end + ByteCount(bytes.0 + headroom_bytes / 2);
-        if let Some(headroom) = self.headroom.get()
-            && headroom.segment == log_file.base
-            && needed_end <= headroom.end
-        {
-            return true;
-        }
-
-        for (file, at, length) in ranges {
-            let path = self.directory.join(file.to_string());
-            if !allocate_ahead(&path, at, length) {
-                return false;
-            }
-        }
-        let headroom = Headroom { segment: log_file.base, end: log_file_end + log_file_growth };
-        self.headroom.set(Some(headroom));
-        true
+    let needed_end = log_file_end + ByteCount(bytes.0 + headroom_bytes / 2);
+    if let Some(headroom) = cell.upkeep.headroom.get()
+        && headroom.segment == log_file.base
+        && needed_end <= headroom.end
+    {
+        return true;
     }
+
+    for (file, at, length) in ranges {
+        let path = cell.directory.join(file.to_string());
+        if !allocate_ahead(&path, at, length) {
+            return false;
+        }
+    }
+    let headroom = Headroom { segment: log_file.base, end: log_file_end + log_file_growth };
+    cell.upkeep.headroom.set(Some(headroom));
+    true
 }
 
 /// Whether the log is read-only because a write has found no space.
@@ -309,18 +318,13 @@ fn lacks_space(cell: &PartitionCell) -> bool {
     matches!(cell.log().state(), LogState::ReadOnly(Cause::Write { error: DiskError::NoSpace, .. }))
 }
 
-impl Partition {
-    /// Marks the log as a coordinator's. On a full disk such a log gets space from the reserve.
-    pub(crate) fn keep_writable(&self) {
-        self.cell.is_coordinator_log.set(true);
-    }
-
+impl Upkeep {
     /// Refuses an append that would take space from the reserve. A log is read-only only after its
     /// own write has failed, so each log that a start opens would otherwise get some of that space.
-    pub(crate) fn check_reserve(&self) -> Result<(), AppendError> {
-        let Some(setup) = self.core.setup() else { return Ok(()) };
-        let reserve = &setup.directory.reserve;
-        let is_refused = if self.cell.is_coordinator_log.get() {
+    pub(crate) fn check_reserve(&self, cell: &Rc<PartitionCell>) -> Result<(), AppendError> {
+        let Some(directory) = self.host.directory() else { return Ok(()) };
+        let reserve = &directory.reserve;
+        let is_refused = if cell.upkeep.is_coordinator_log.get() {
             reserve.is_lent_for_freeing()
         } else {
             reserve.is_given_up()
@@ -329,53 +333,54 @@ impl Partition {
             return Ok(());
         }
         let reason = format!("{RESERVE} is refilled first: {}", DiskError::NoSpace);
-        Err(self.cell.log().append_refusal().unwrap_or(AppendError::NoSpace { reason }))
-    }
-
-    /// Allocates `bytes` plus the headroom, as far as there is space.
-    pub(crate) fn allocate_headroom(&self, bytes: ByteCount, loan: &mut Loan) {
-        self.cell.allocate_headroom(bytes, loan);
+        Err(cell.log().append_refusal().unwrap_or(AppendError::NoSpace { reason }))
     }
 
     /// Makes room after an append of `bytes` has found no space. Returns whether another attempt is
     /// worthwhile.
-    pub(crate) async fn make_room(&self, bytes: ByteCount, loan: &mut Loan) -> bool {
-        let Partition { core, cell, .. } = self;
-        if !self.until_resumable().await {
+    pub(crate) async fn make_room(
+        &self,
+        cell: &Rc<PartitionCell>,
+        bytes: ByteCount,
+        loan: &mut Loan,
+    ) -> bool {
+        if !self.until_resumable(cell).await {
             return false;
         }
         if lacks_space(cell) {
-            return core.resume_with_loan(cell, loan, bytes, now());
+            return self.resume_with_loan(cell, loan, bytes, now());
         }
         cell.log().append_refusal().is_none() && loan.extend()
     }
 
     /// Resumes a read-only log with space from the reserve. Returns whether the log serves.
-    pub(crate) async fn resume_for_cut(&self, loan: &RefCell<Loan>) -> bool {
-        let Partition { core, cell, .. } = self;
-        if !self.until_resumable().await {
+    pub(crate) async fn resume_for_cut(
+        &self,
+        cell: &Rc<PartitionCell>,
+        loan: &RefCell<Loan>,
+    ) -> bool {
+        if !self.until_resumable(cell).await {
             return false;
         }
         if lacks_space(cell) {
             let mut loan = loan.borrow_mut();
             loan.uncover(cell.log().unwritten_bytes());
-            while core.resume_one(cell, now()) == Some(DiskError::NoSpace) {
-                if !core.in_turn(|logs| logs.may_resume(cell.number)) || !loan.extend() {
+            while self.resume_one(cell, now()) == Some(DiskError::NoSpace) {
+                if !self.runner.in_turn(|logs| logs.may_resume(cell.number)) || !loan.extend() {
                     break;
                 }
             }
         }
-        self.state() == LogState::Serving
+        cell.log().state() == LogState::Serving
     }
 
     /// Waits until the log may resume, or no longer lacks space. Returns `false` if it never does.
-    async fn until_resumable(&self) -> bool {
-        let Partition { core, cell, .. } = self;
+    async fn until_resumable(&self, cell: &Rc<PartitionCell>) -> bool {
         for _ in 0..ABORT_PAUSES_MAX {
-            if core.is_stopped() || cell.is_removed() {
+            if self.partitions.is_stopped() || cell.is_removed() {
                 return false;
             }
-            if !lacks_space(cell) || core.in_turn(|logs| logs.may_resume(cell.number)) {
+            if !lacks_space(cell) || self.runner.in_turn(|logs| logs.may_resume(cell.number)) {
                 return true;
             }
             tokio::time::sleep(ABORT_PAUSE).await;

@@ -1,9 +1,8 @@
-//! Connects a shard's plans with the scheduler of its directory.
+//! Holds housekeeping plans back while the scheduler of the directory prepares for them.
 //!
-//! Most plans start at once, and are only counted as foreground. A housekeeping plan that reads a
-//! cold `.log`, as the cleaner's do, is *held* until that range is loaded. Beside durable appends,
-//! the cleaner's output so far is written back first. Its sync would otherwise put a whole segment
-//! into the device's queue.
+//! All other plans start at once. A housekeeping plan that reads a cold `.log`, as the cleaner's
+//! do, is *held* until that range is loaded. Beside durable appends, the cleaner's output so far is
+//! written back first. Its sync would otherwise put a whole segment into the device's queue.
 //!
 //! A held plan blocks the later plans of its log. So it starts as soon as an append waits for it or
 //! for space, and after [`HOLD_MAX`] in any case.
@@ -15,15 +14,14 @@ use std::os::fd::AsFd;
 use std::rc::Rc;
 use std::time::Duration;
 
+use super::Upkeep;
 use crate::disk::scheduler::{Class, REQUEST_BYTES_MIN, Request};
 use crate::disk::{FileId, Lane, Place, Plan, Step, page_cache};
 use crate::format::names::{FileKind, SegmentFile, Suffix};
 use crate::ring::sync_range;
-use crate::shard::core::Core;
-use crate::shard::plans::{Scheduling, open_to_read};
+use crate::shard::plans::open_to_read;
 use crate::shard::reading::PlannedRead;
-use crate::shard::runtime::supervision;
-use crate::shard::runtime::supervision::on;
+use crate::shard::runtime::{on, supervision};
 use crate::units::u64_of;
 
 /// This bounds the delay of all else that may wait for a held plan, such as a deletion.
@@ -32,16 +30,16 @@ const HOLD_MAX: Duration = Duration::from_millis(500);
 const WRITEBACK_BYTES_MIN: u64 = 256 << 10;
 
 /// The segment that the cleaner is writing.
-pub(crate) struct Output {
+pub(super) struct Output {
     file: FileId,
     place: Place,
     written_back_to: Cell<u64>,
 }
 
-impl Scheduling {
+impl Upkeep {
     /// Returns the cleaner's output and its length, if the plan writes to it.
     fn output_of(&self, plan: &Plan) -> Option<(Rc<Output>, u64)> {
-        let mut output = self.output.borrow_mut();
+        let mut output = self.cleaner_output.borrow_mut();
         for step in &plan.steps {
             match (step, &*output) {
                 (Step::Create { file, place }, _) if is_cleaned_log(place) => {
@@ -57,31 +55,29 @@ impl Scheduling {
         }
         None
     }
-}
 
-impl Core {
     /// Submits a plan of a log or of the journal, at once or when the scheduler permits.
     pub(crate) fn schedule(self: &Rc<Self>, plan: Plan) {
         match plan.tag.lane {
             Lane::Housekeeping => self.schedule_housekeeping(plan),
-            Lane::Append | Lane::Read | Lane::WriteOut => self.submit(plan),
+            Lane::Append | Lane::Read | Lane::WriteOut => self.runner.submit(plan),
         }
     }
 
     fn schedule_housekeeping(self: &Rc<Self>, plan: Plan) {
         let read = self.planned_read(&plan);
-        let loaded = read.and_then(|read| self.begin_load(&read, read.descriptor.clone()));
-        let output = self.scheduling.output_of(&plan);
+        let loaded = read.and_then(|read| self.reading.begin_load(&read, read.descriptor.clone()));
+        let output = self.output_of(&plan);
         let dirty = output.filter(|(output, end)| {
-            output.written_back_to.get() < *end && self.scheduler().has_appends()
+            output.written_back_to.get() < *end && self.runner.scheduler().has_appends()
         });
         if loaded.is_none() && dirty.is_none() {
-            return self.submit(plan);
+            return self.runner.submit(plan);
         }
-        let core = self.clone();
+        let upkeep = self.clone();
         self.hold(plan, async move {
             if let Some((output, end)) = dirty {
-                core.write_back(&output, end).await;
+                upkeep.write_back(&output, end).await;
             }
             if let Some(loaded) = loaded {
                 loaded.await;
@@ -91,11 +87,11 @@ impl Core {
 
     /// Submits a plan when `preparation` has ended, or when the plan has become urgent.
     fn hold(self: &Rc<Self>, plan: Plan, preparation: impl Future<Output = ()> + 'static) {
-        let core = self.clone();
+        let upkeep = self.clone();
         supervision::spawn(async move {
             let urgency = async {
-                while !core.is_awaited(plan.tag.owner) {
-                    core.scheduling.turn_ended.notified().await;
+                while !upkeep.is_awaited(plan.tag.owner) {
+                    upkeep.runner.until_turn_ends().await;
                 }
             };
             tokio::select! {
@@ -103,15 +99,15 @@ impl Core {
                 () = urgency => {}
                 _ = tokio::time::timeout(HOLD_MAX, preparation) => {}
             }
-            core.submit(plan);
-            core.enter_and_reap();
+            upkeep.runner.submit(plan);
+            upkeep.runner.enter_and_reap();
         });
     }
 
     /// Whether appends, or a stop, wait for the plans of this log or for the space that they free.
     fn is_awaited(&self, number: u32) -> bool {
-        let is_disk_full = self.setup().is_some_and(|setup| setup.directory.reserve.is_disk_full());
-        is_disk_full || self.is_stopped() || self.logs.borrow().is_awaited(number)
+        let is_disk_full = self.host.reserve().is_some_and(|reserve| reserve.is_disk_full());
+        is_disk_full || self.partitions.is_stopped() || self.partitions.logs().is_awaited(number)
     }
 
     /// Describes the plan's first long read, if it has one.
@@ -123,7 +119,7 @@ impl Core {
         });
         let descriptor = match opening {
             Some(place) => open_to_read(place).ok()?,
-            None => self.descriptor(file)?,
+            None => self.runner.descriptor(file)?,
         };
         page_cache::stop_read_ahead(descriptor.as_fd());
         let length = u64::try_from(rustix::fs::fstat(&descriptor).ok()?.st_size).ok()?;
@@ -147,12 +143,12 @@ impl Core {
         while output.written_back_to.get() < end {
             let start = output.written_back_to.get();
             let request = Request { bytes: end - start, class: Class::Ordinary };
-            let permit = self.scheduler().acquire(request).await;
+            let permit = self.runner.scheduler().acquire(request).await;
             let piece = start..start + permit.bytes();
             output.written_back_to.set(piece.end);
             let descriptor = descriptor.clone();
             let write = move || permit.write_back(&descriptor, piece, sync_range);
-            let _ = on(&self.read_ahead.loaders, write).await;
+            let _ = on(self.reading.loaders(), write).await;
         }
     }
 }

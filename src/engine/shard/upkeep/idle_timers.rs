@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
 
-use crate::shard::core::Core;
-use crate::shard::runtime::clock::now;
+use super::Upkeep;
+use crate::shard::runtime::now;
 
 /// The timers rest after this time without a call. They also wake no sooner for a due time.
 const IDLE_MIN: Duration = Duration::from_secs(1);
@@ -18,14 +18,14 @@ const IDLE_PARTS: u32 = 2;
 const REST_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
-pub(crate) struct Rest {
+pub(super) struct Rest {
     last_call: Cell<Option<Instant>>,
     is_resting: Cell<bool>,
     call_arrived: Notify,
     ended: Notify,
 }
 
-impl Core {
+impl Upkeep {
     /// Notes that the host has work for the shard, and ends a rest.
     pub(crate) fn note_call(&self) {
         self.rest.last_call.set(Some(Instant::now()));
@@ -60,16 +60,16 @@ impl Core {
 
     fn rest_duration(&self) -> Option<Duration> {
         let idle = self.rest.last_call.get()?.elapsed();
-        if idle < IDLE_MIN || self.setup()?.directory.reserve.is_disk_full() {
+        if idle < IDLE_MIN || self.host.reserve()?.is_disk_full() {
             return None;
         }
         let now = now();
-        self.logs.borrow_mut().sort_out_quiet(now);
-        if self.logs.borrow().active().next().is_some() {
+        self.partitions.logs_mut().sort_out_quiet(now);
+        if self.partitions.logs().active().next().is_some() {
             return None;
         }
 
-        let cells = self.cells();
+        let cells = self.partitions.cells();
         let due_times = cells.iter().flat_map(|cell| {
             let log = cell.log();
             [log.next_due(), log.next_expiry()]

@@ -5,14 +5,15 @@
 //! up theirs first, each in the order of its own log.
 
 use std::cell::Cell;
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use super::Upkeep;
 use crate::log::AppendError;
 use crate::log::producers::eviction::{LAST_WRITERS_KEPT, ProducerLimit, SearchPause};
 use crate::logger;
-use crate::shard::core::Core;
-use crate::shard::handles::Partition;
-use crate::shard::runtime::clock::now;
+use crate::shard::partitions::PartitionCell;
+use crate::shard::runtime::now;
 use crate::units::{ProducerId, Timestamp};
 
 /// The least time between two warnings of a shard about forgotten producers.
@@ -33,28 +34,30 @@ pub(crate) struct ProducerUsage {
     warned_at: Cell<Option<Instant>>,
 }
 
-impl Partition {
+impl Upkeep {
     /// Counts the producer of a batch against the shard's limit, if it is new to this partition.
     /// At the limit, idle producers of any partition make room for it.
     ///
     /// # Errors
     /// [`AppendError::TooManyProducers`].
-    pub(crate) fn admit_producer(&self, id: ProducerId) -> Result<(), AppendError> {
-        let usage = &self.core.producer_usage;
+    pub(crate) fn admit_producer(
+        &self,
+        cell: &Rc<PartitionCell>,
+        id: ProducerId,
+    ) -> Result<(), AppendError> {
+        let usage = &self.producer_usage;
         let Some(limit) = usage.limit.get() else { return Ok(()) };
-        if id <= ProducerId::NONE || self.producer_state(id).is_some() {
+        if id <= ProducerId::NONE || cell.log().producers().producer_state(id).is_some() {
             return Ok(());
         }
-        self.core.make_room_for_producers(limit);
+        self.make_room_for_producers(limit);
         if limit.0 <= usage.count.get() {
             return Err(AppendError::TooManyProducers { limit: limit.0 });
         }
         usage.count.update(|count| count + 1);
         Ok(())
     }
-}
 
-impl Core {
     /// Counts the producers anew, and enforces the limit on those that nobody has admitted: the
     /// producers of followers, and of logs that were just opened.
     pub(super) fn check_producers(&self) {
@@ -79,14 +82,14 @@ impl Core {
 
     /// Adds the producers that the logs have forgotten to the metric, and warns of them.
     pub(super) fn report_forgotten_producers(&self) {
-        let Some(forgotten) = self.logs.borrow_mut().take_forgotten_producers() else { return };
+        let Some(forgotten) = self.partitions.logs_mut().take_forgotten_producers() else { return };
         self.stats.producers_forgotten.add(forgotten.count);
 
         let warned_at = &self.producer_usage.warned_at;
         if warned_at.get().is_some_and(|time| time.elapsed() < WARN_EVERY) {
             return;
         }
-        let Some(cell) = self.cell(forgotten.last_log) else { return };
+        let Some(cell) = self.partitions.cell(forgotten.last_log) else { return };
         warned_at.set(Some(Instant::now()));
         logger::warn!(
             "{}: forgot idle producers here to make room for new ones, {} in this shard. If one of \
@@ -116,13 +119,13 @@ impl Core {
     }
 
     fn count_producers(&self) -> usize {
-        let count = self.usage().producers;
+        let count = self.partitions.usage().producers;
         self.producer_usage.count.set(count);
         count
     }
 
     fn forget_outdated_producers(&self, now: Timestamp) {
-        for cell in self.cells() {
+        for cell in self.partitions.cells() {
             let expiration_ms = cell.log().config().producer_expiration_ms;
             if cell.log().producers().has_outdated(now, expiration_ms) {
                 cell.log_mut().forget_outdated_producers(now);
@@ -132,7 +135,7 @@ impl Core {
 
     /// Forgets at least `count` idle producers, or all if there are fewer.
     fn forget_idle_producers(&self, count: usize, limit: ProducerLimit, now: Timestamp) {
-        let mut cells = self.cells();
+        let mut cells = self.partitions.cells();
         cells.retain(|cell| !cell.log().producers().is_empty());
         let last_writers = last_writers_kept(limit, cells.len());
         let idle_counts: Vec<usize> =

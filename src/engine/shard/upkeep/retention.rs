@@ -1,14 +1,15 @@
 //! Retention passes, which take the expired segments out of the logs. Housekeeping plans remove the
 //! files afterwards.
 
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use super::Upkeep;
 use crate::log::{Retained, SegmentInfo};
 use crate::logger;
-use crate::shard::core::Core;
-use crate::shard::handles::Partition;
 use crate::shard::partitions::PartitionCell;
-use crate::shard::runtime::clock::now;
+use crate::shard::runtime::now;
 use crate::units::Timestamp;
 
 /// A producer's clock may be this far ahead without a warning. Kafka accepts as much by default.
@@ -23,12 +24,43 @@ pub(super) enum Deletable {
     Unreadable,
 }
 
-impl Core {
+/// The state of a shard's retention.
+#[derive(Default)]
+pub struct Retention {
+    has_run: Cell<bool>,
+    keep_all_until: Cell<Option<Timestamp>>,
+    /// The logs that were warned of a future timestamp, if each is to be warned only once.
+    warned_of_future: RefCell<Option<BTreeSet<u32>>>,
+}
+
+impl Retention {
+    /// Whether a retention pass has run since the engine started.
+    pub fn has_run(&self) -> bool {
+        self.has_run.get()
+    }
+
+    /// Pauses retention and compaction until this time, or ends their pause.
+    pub fn keep_all_until(&self, pause_end: Option<Timestamp>) {
+        self.keep_all_until.set(pause_end);
+    }
+
+    /// Whether retention and compaction are paused, so that no readable record may be removed.
+    pub fn keeps_all(&self, now: Timestamp) -> bool {
+        self.keep_all_until.get().is_some_and(|pause_end| now < pause_end)
+    }
+
+    /// Warns only once of each log whose retention a future timestamp blocks.
+    pub(crate) fn warn_of_future_once(&self) {
+        self.warned_of_future.replace(Some(BTreeSet::new()));
+    }
+}
+
+impl Upkeep {
     /// Runs a retention pass over all logs, and expires the producers that have been silent for
     /// long. Housekeeping plans remove the files afterwards.
     pub(crate) fn retain(&self, now: Timestamp) {
-        self.background.has_retained.set(true);
-        for cell in self.cells() {
+        self.retention.has_run.set(true);
+        for cell in self.partitions.cells() {
             cell.log_mut().expire_producers(now);
             if !self.is_managed_by_cleaner(&cell) {
                 self.retain_one(&cell, now);
@@ -46,7 +78,7 @@ impl Core {
         }
         if blocker.timestamp.0 > now.0 + SKEW_MS_MAX {
             self.stats.retention_blocked.add(1);
-            let mut warned = self.background.warned_of_future.borrow_mut();
+            let mut warned = self.retention.warned_of_future.borrow_mut();
             if warned.as_mut().is_some_and(|logs| !logs.insert(cell.number)) {
                 return;
             }
@@ -66,14 +98,14 @@ impl Core {
         deletable: Deletable,
         now: Timestamp,
     ) -> Retained {
-        let retained = self.change(cell, |log| {
-            if deletable == Deletable::Unreadable || self.background.keeps_all(now) {
+        let retained = self.runner.change(cell, |log| {
+            if deletable == Deletable::Unreadable || self.retention.keeps_all(now) {
                 log.retain_readable(now)
             } else {
                 log.retain(now)
             }
         });
-        self.note_retained(cell, retained);
+        self.runner.note_retained(cell, retained);
 
         // A read-only log cannot roll, and its active segment may be the one that fills the disk.
         if retained.is_held_up || cell.log().has_only_deleted_records() {
@@ -81,16 +113,14 @@ impl Core {
         }
         retained
     }
-}
 
-impl Partition {
     /// Applies retention to a newly opened partition if it has missed a retention pass. If the
     /// cleaner manages the partition, ends the cleaner's backoff instead.
-    pub(crate) fn catch_up(&self) {
-        if self.core.is_managed_by_cleaner(&self.cell) {
-            self.core.cleaner.look_soon();
-        } else if self.core.background.has_retained.get() {
-            self.core.retain_one(&self.cell, now());
+    pub(crate) fn catch_up(&self, cell: &Rc<PartitionCell>) {
+        if self.is_managed_by_cleaner(cell) {
+            self.cleaner.look_soon();
+        } else if self.retention.has_run() {
+            self.retain_one(cell, now());
         }
     }
 }

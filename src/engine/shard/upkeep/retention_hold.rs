@@ -1,61 +1,64 @@
 //! The work for a log with a hold that needs the disk: measuring its backlog, and deleting the
 //! segments that the hold has released.
 
+use std::rc::Rc;
+
+use super::Upkeep;
 use super::retention::Deletable;
 use crate::format::batch::BatchHeader;
 use crate::log::retention_hold::BacklogStart;
-use crate::shard::handles::Partition;
+use crate::shard::partitions::PartitionCell;
 use crate::shard::reading::ReadError;
-use crate::shard::runtime;
-use crate::shard::runtime::clock::now;
+use crate::shard::runtime::{self, now};
 use crate::units::{ByteCount, Offset, usize_of};
 
 /// The bytes that the search for a record to deliver reads at a time.
 const SEARCH_BYTES: ByteCount = ByteCount(256 << 10);
 
-impl Partition {
+impl Upkeep {
     /// Brings the size of the backlog up to date with the hold, and frees space that is short.
-    pub(crate) async fn follow_hold(&self) {
-        self.locate_backlog().await;
-        while self.skip_undeliverable().await {
-            self.locate_backlog().await;
+    pub(crate) async fn follow_hold(&self, cell: &Rc<PartitionCell>) {
+        self.locate_backlog(cell).await;
+        while self.skip_undeliverable(cell).await {
+            self.locate_backlog(cell).await;
             runtime::yield_to_reactor().await;
         }
-        self.retain_if_short();
+        self.retain_if_short(cell);
     }
 
     /// Finds the position of the backlog's first batch, unless that has been tried.
-    async fn locate_backlog(&self) {
-        let Some(offset) = self.cell.log().backlog_start() else { return };
-        if self.cell.log().known_backlog_start().is_some() {
+    async fn locate_backlog(&self, cell: &Rc<PartitionCell>) {
+        let Some(offset) = cell.log().backlog_start() else { return };
+        if cell.log().known_backlog_start().is_some() {
             return;
         }
-        let mut place = self.cell.log().known_place_of(offset);
+        let mut place = cell.log().known_place_of(offset);
         let at_least_one = true;
         if place.is_none()
-            && let Ok(Some(slice)) = self.locate(offset, ByteCount(1), at_least_one).await
+            && let Ok(Some(slice)) =
+                self.reading.reader(cell).locate(offset, ByteCount(1), at_least_one).await
         {
             place = slice.segment().map(|segment| (segment, slice.at));
         }
-        self.cell.log_mut().note_backlog_start(BacklogStart { offset, place, is_examined: false });
+        cell.log_mut().note_backlog_start(BacklogStart { offset, place, is_examined: false });
     }
 
     /// Takes markers and aborted records from the front of a full backlog, and returns whether
     /// there were any. Many consumers commit only after they have got a record, so their group
     /// would wait for a producer that waits for the group.
-    async fn skip_undeliverable(&self) -> bool {
-        let Some(start) = self.cell.log().known_backlog_start() else { return false };
-        let is_readable = start.offset < self.last_stable();
-        if start.is_examined || !is_readable || !self.cell.log().is_backlog_full() {
+    async fn skip_undeliverable(&self, cell: &Rc<PartitionCell>) -> bool {
+        let Some(start) = cell.log().known_backlog_start() else { return false };
+        let is_readable = start.offset < cell.log().last_stable();
+        if start.is_examined || !is_readable || !cell.log().is_backlog_full() {
             return false;
         }
-        match self.end_of_undeliverable(start.offset).await {
+        match self.end_of_undeliverable(cell, start.offset).await {
             Ok(end) if start.offset < end => {
-                self.cell.log_mut().skip_in_backlog(start.offset, end);
+                cell.log_mut().skip_in_backlog(start.offset, end);
                 true
             }
             Ok(_) | Err(_) => {
-                self.cell.log_mut().note_backlog_start(BacklogStart { is_examined: true, ..start });
+                cell.log_mut().note_backlog_start(BacklogStart { is_examined: true, ..start });
                 false
             }
         }
@@ -63,11 +66,17 @@ impl Partition {
 
     /// Reads some batches, and returns the offset after the markers and aborted batches that they
     /// begin with.
-    async fn end_of_undeliverable(&self, from: Offset) -> Result<Offset, ReadError> {
+    async fn end_of_undeliverable(
+        &self,
+        cell: &Rc<PartitionCell>,
+        from: Offset,
+    ) -> Result<Offset, ReadError> {
         let at_least_one = true;
-        let located = self.locate_before(from, self.last_stable(), SEARCH_BYTES, at_least_one);
+        let reader = self.reading.reader(cell);
+        let last_stable = cell.log().last_stable();
+        let located = reader.locate_before(from, last_stable, SEARCH_BYTES, at_least_one);
         let Some(slice) = located.await? else { return Ok(from) };
-        let aborted = self.aborted_in(from, &slice);
+        let aborted = reader.aborted_in(from, &slice);
         let bytes = slice.bytes().await?;
 
         let mut end = from;
@@ -90,17 +99,16 @@ impl Partition {
 
     /// Deletes expired segments without waiting for the next pass, in which time a small disk could
     /// fill. The delay of the first pass stays.
-    fn retain_if_short(&self) {
-        let Partition { core, cell, .. } = self;
-        let may_retain = core.background.has_retained.get() && !core.is_stopped();
+    fn retain_if_short(&self, cell: &Rc<PartitionCell>) {
+        let may_retain = self.retention.has_run() && !self.partitions.is_stopped();
         if !may_retain || cell.is_removed() || !cell.log().is_short_of_space() {
             return;
         }
         // The active segment is left to the pass, or each commit would roll the log.
         let has_expired = cell.log().next_expiry().is_some_and(|expiry| expiry <= now());
         if has_expired && 1 < cell.log().segment_count() {
-            core.delete_segments(cell, Deletable::Expired, now());
-            core.queue_housekeeping(cell);
+            self.delete_segments(cell, Deletable::Expired, now());
+            self.partitions.queue_housekeeping(cell);
         }
     }
 }

@@ -12,12 +12,11 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 
+use super::Upkeep;
 use crate::format::batch::BatchHeader;
 use crate::log::producers::eviction::ProducerLimit;
-use crate::shard::core::Core;
-use crate::shard::handles::{Engine, Partition};
-use crate::shard::runtime::clock::now;
-use crate::shard::runtime::supervision;
+use crate::shard::partitions::PartitionCell;
+use crate::shard::runtime::{now, supervision};
 use crate::units::ByteCount;
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -50,51 +49,49 @@ pub(crate) struct StateUsage {
     check_now: Notify,
 }
 
-impl Engine {
+impl Upkeep {
     /// Enforces the limits from now on.
-    pub(crate) fn limit_state(&self, limits: StateLimits) {
-        self.core.producer_usage.limit.set(Some(ProducerLimit(limits.producers_max)));
-        supervision::spawn(enforce_limits(self.core.clone(), limits));
+    pub(crate) fn limit_state(self: &Rc<Self>, limits: StateLimits) {
+        self.producer_usage.limit.set(Some(ProducerLimit(limits.producers_max)));
+        supervision::spawn(enforce_limits(self.clone(), limits));
     }
-}
 
-impl Partition {
     /// Whether a producer's batch needs a new segment while the shard is at its limit of segments.
-    pub(crate) fn lacks_segment_for(&self, batch: &BatchHeader) -> bool {
-        self.core.state_usage.is_out_of_segments.get() && self.cell.log().would_roll(batch, now())
+    pub(crate) fn lacks_segment_for(&self, cell: &Rc<PartitionCell>, batch: &BatchHeader) -> bool {
+        self.state_usage.is_out_of_segments.get() && cell.log().would_roll(batch, now())
     }
 
     /// Asks for an immediate check if a newly opened partition has large indexes. An earlier run
     /// with more memory may have left indexes that exceed the limit of the whole shard.
-    pub(crate) fn check_opened_indexes(&self) {
-        if URGENT_INDEX_BYTES < self.cell.log().active_index_bytes() {
-            self.core.state_usage.check_now.notify_one();
+    pub(crate) fn check_opened_indexes(&self, cell: &Rc<PartitionCell>) {
+        if URGENT_INDEX_BYTES < cell.log().active_index_bytes() {
+            self.state_usage.check_now.notify_one();
         }
     }
 }
 
 /// Periodically measures the shard's usage, and frees memory where a limit requires that.
-async fn enforce_limits(core: Rc<Core>, limits: StateLimits) {
+async fn enforce_limits(upkeep: Rc<Upkeep>, limits: StateLimits) {
     loop {
-        let _ = tokio::time::timeout(CHECK_EVERY, core.state_usage.check_now.notified()).await;
-        if core.is_stopped() {
+        let _ = tokio::time::timeout(CHECK_EVERY, upkeep.state_usage.check_now.notified()).await;
+        if upkeep.partitions.is_stopped() {
             return;
         }
 
-        core.check_producers();
-        let usage = core.usage();
-        core.state_usage.is_out_of_segments.set(limits.segments_max <= usage.segments);
+        upkeep.check_producers();
+        let usage = upkeep.partitions.usage();
+        upkeep.state_usage.is_out_of_segments.set(limits.segments_max <= usage.segments);
         if limits.active_index_bytes_max < usage.active_index_bytes {
-            roll_largest(&core, usage.active_index_bytes, limits.active_index_bytes_max);
+            roll_largest(&upkeep, usage.active_index_bytes, limits.active_index_bytes_max);
         }
     }
 }
 
 /// Rolls the active segments with the largest indexes until all active indexes fit into
 /// `bytes_max`.
-fn roll_largest(core: &Core, used_bytes: ByteCount, bytes_max: ByteCount) {
+fn roll_largest(upkeep: &Upkeep, used_bytes: ByteCount, bytes_max: ByteCount) {
     let mut total = used_bytes.0;
-    let mut cells = core.cells();
+    let mut cells = upkeep.partitions.cells();
     cells.sort_by_cached_key(|cell| Reverse(cell.log().active_index_bytes()));
 
     for cell in cells {
@@ -102,9 +99,9 @@ fn roll_largest(core: &Core, used_bytes: ByteCount, bytes_max: ByteCount) {
         if total <= bytes_max.0 || index_bytes < ROLLED_INDEX_BYTES_MIN {
             return;
         }
-        let has_rolled = core.change(&cell, |log| log.roll_to_free_indexes(now()));
+        let has_rolled = upkeep.runner.change(&cell, |log| log.roll_to_free_indexes(now()));
         if has_rolled {
-            core.stats.memory_rolls.add(1);
+            upkeep.stats.memory_rolls.add(1);
             total -= index_bytes.0;
         }
     }

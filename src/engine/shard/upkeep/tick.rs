@@ -1,23 +1,16 @@
-//! The periodic work of a shard: housekeeping of its logs, retention passes, and resuming the
-//! partitions that ran out of space.
+//! The periodic work of a shard: it starts the housekeeping of the logs, retention passes, the
+//! cleaner, and the attempts to resume partitions.
 //!
 //! *Housekeeping* is a log's file work apart from appends, such as flushing a sealed segment or
 //! deleting an expired one. A log runs one housekeeping plan at a time.
 
-use std::cell::{Cell, RefCell};
-use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use tokio::sync::Notify;
-
-use crate::disk::Disk;
-use crate::log::log_manager::SpaceClaim;
-use crate::shard::core::Core;
+use super::Upkeep;
 use crate::shard::directory::nonce;
-use crate::shard::partitions::{PartitionCell, RetentionLog};
-use crate::shard::runtime::clock::now;
-use crate::shard::runtime::yield_briefly;
+use crate::shard::partitions::PartitionCell;
+use crate::shard::runtime::{now, yield_briefly};
 use crate::units::Timestamp;
 
 /// The interval between checks for due work. Delays of deletion and flushing have this resolution.
@@ -36,43 +29,43 @@ const GROUPED_PASSES_MAX: usize = 4;
 
 /// Does the periodic work until the engine stops. Intervals don't follow the wall clock, which may
 /// be set back.
-pub async fn tick_periodically(core: Rc<Core>) {
-    let mut retention = Interval::new(core.options.first_retention_ms);
+pub async fn tick_periodically(upkeep: Rc<Upkeep>) {
+    let mut retention = Interval::new(upkeep.options.first_retention_ms);
     let mut resumption = Interval { since: Instant::now(), wait: RESUME_INTERVAL };
     let mut previous_tick = now();
     loop {
-        core.follow_free_space();
-        core.until_next_tick(TICK_INTERVAL).await;
-        if core.is_stopped() {
+        upkeep.follow_free_space();
+        upkeep.until_next_tick(TICK_INTERVAL).await;
+        if upkeep.partitions.is_stopped() {
             return;
         }
 
         let this_tick = now();
         if this_tick < previous_tick {
-            for cell in &core.cells() {
+            for cell in &upkeep.partitions.cells() {
                 cell.log_mut().clock_set_back(this_tick);
             }
         }
         previous_tick = this_tick;
 
         if retention.is_over(Instant::now()) {
-            retention = Interval::new(core.options.retention_check_ms);
-            core.retain(now());
+            retention = Interval::new(upkeep.options.retention_check_ms);
+            upkeep.retain(now());
         }
         if resumption.is_over(Instant::now()) {
             resumption.since = Instant::now();
-            core.resume(now());
-            core.relieve_full_disk(now());
+            upkeep.resume(now());
+            upkeep.relieve_full_disk(now());
         }
-        core.run_cleaner(now());
-        core.read_ahead.expire();
-        core.background.retention_log.borrow_mut().write_due(Instant::now());
+        upkeep.run_cleaner(now());
+        upkeep.reading.expire();
+        upkeep.partitions.retention_log().write_due(Instant::now());
 
-        start_in_groups(&core).await;
-        if !core.is_stopped() {
-            core.start_due_housekeeping(now());
-            core.retain_oversized(now());
-            core.report_forgotten_producers();
+        start_in_groups(&upkeep).await;
+        if !upkeep.partitions.is_stopped() {
+            upkeep.start_due_housekeeping(now());
+            upkeep.retain_oversized(now());
+            upkeep.report_forgotten_producers();
         }
     }
 }
@@ -80,11 +73,11 @@ pub async fn tick_periodically(core: Rc<Core>) {
 /// If many housekeeping plans are due, starts them a few at a time and yields in between. After a
 /// crash or a retention pass thousands of logs may have a plan, and with plain files most of a
 /// plan runs on the shard's thread.
-async fn start_in_groups(core: &Rc<Core>) {
+async fn start_in_groups(upkeep: &Rc<Upkeep>) {
     for _ in 0..GROUPED_PASSES_MAX {
         let pass_start = now();
-        core.logs.borrow_mut().sort_out_quiet(pass_start);
-        let mut due_cells = core.active_cells();
+        upkeep.partitions.logs_mut().sort_out_quiet(pass_start);
+        let mut due_cells = upkeep.partitions.active_cells();
         due_cells.retain(|cell| {
             let log = cell.log();
             let is_due = log.next_due().is_some_and(|due| due <= pass_start);
@@ -95,11 +88,11 @@ async fn start_in_groups(core: &Rc<Core>) {
         }
 
         for group in due_cells.chunks(PLANS_AT_ONCE) {
-            if core.is_stopped() {
+            if upkeep.partitions.is_stopped() {
                 break;
             }
-            if submit_housekeeping(core, group) > 0 {
-                core.enter_and_reap();
+            if submit_housekeeping(upkeep, group) > 0 {
+                upkeep.runner.enter_and_reap();
                 yield_briefly().await;
             }
         }
@@ -107,67 +100,36 @@ async fn start_in_groups(core: &Rc<Core>) {
 }
 
 /// Submits the due housekeeping plans of these logs. Returns the number of plans.
-fn submit_housekeeping(core: &Rc<Core>, cells: &[Rc<PartitionCell>]) -> usize {
+fn submit_housekeeping(upkeep: &Rc<Upkeep>, cells: &[Rc<PartitionCell>]) -> usize {
     let mut plan_count = 0;
     for cell in cells {
         // Other tasks may have run since the log was chosen.
         if cell.is_removed() || cell.log().is_cleaning() {
             continue;
         }
-        if let Some(plan) = core.change(cell, |log| log.housekeeping(now())) {
-            core.schedule(plan);
+        if let Some(plan) = upkeep.runner.change(cell, |log| log.housekeeping(now())) {
+            upkeep.schedule(plan);
             plan_count += 1;
         }
     }
     plan_count
 }
 
-/// The state of a shard's periodic work.
-#[derive(Default)]
-pub struct BackgroundTasks {
-    /// The logs whose next housekeeping plan should start before the next tick. After a retention
-    /// pass, for example, a log has many plans in a row.
-    pub(crate) queue: RefCell<VecDeque<Rc<PartitionCell>>>,
-    /// Wakes [`run_queued`].
-    pub(crate) queue_wakeup: Notify,
-    /// Whether a retention pass has run since the engine started.
-    pub has_retained: Cell<bool>,
-    /// The deletions by retention that have not been logged yet.
-    pub(crate) retention_log: RefCell<RetentionLog>,
-    /// The number of consecutive checks that have found the disk full.
-    pub(super) full_disk_checks: Cell<u32>,
-    /// The shard's part of the directory's claims on disk space.
-    pub(super) space_claim: Cell<SpaceClaim>,
-    /// Whether logs are being opened. The cleaner waits, since one of them may be the dirtiest.
-    pub is_opening: Cell<bool>,
-    /// Retention and compaction pause until this time.
-    pub keep_all_until: Cell<Option<Timestamp>>,
-    /// The logs that were warned of a future timestamp, if each is to be warned only once.
-    pub(crate) warned_of_future: RefCell<Option<BTreeSet<u32>>>,
-}
-
-impl BackgroundTasks {
-    /// Whether retention and compaction are paused, so that no readable record may be removed.
-    pub fn keeps_all(&self, now: Timestamp) -> bool {
-        self.keep_all_until.get().is_some_and(|pause_end| now < pause_end)
-    }
-}
-
 /// Starts the housekeeping plans of the queued logs until the engine stops. The other tasks of the
 /// shard run before each plan.
-pub async fn run_queued(core: Rc<Core>) {
+pub async fn run_queued(upkeep: Rc<Upkeep>) {
     loop {
-        core.background.queue_wakeup.notified().await;
+        upkeep.partitions.until_queued().await;
         yield_briefly().await;
         // A yield does not always end the turn: the flusher yields too, and may wait for the disk.
-        while core.has_slice_delayed_turn() && !core.is_stopped() {
-            core.scheduling.turn_ended.notified().await;
+        while upkeep.has_slice_delayed_turn() && !upkeep.partitions.is_stopped() {
+            upkeep.runner.until_turn_ends().await;
         }
-        if core.is_stopped() {
+        if upkeep.partitions.is_stopped() {
             return;
         }
-        core.continue_housekeeping(now());
-        core.continue_cleaning(now());
+        upkeep.continue_housekeeping(now());
+        upkeep.continue_cleaning(now());
     }
 }
 
@@ -187,48 +149,44 @@ impl Interval {
     }
 }
 
-impl Core {
+impl Upkeep {
     /// Starts every housekeeping plan that is due.
     fn start_due_housekeeping(&self, now: Timestamp) {
         let had_write_cache = self.has_write_cache_memory();
-        self.in_turn(|logs| logs.tick(now, nonce()));
+        self.runner.in_turn(|logs| logs.tick(now, nonce()));
         let has_freed_write_cache = had_write_cache && !self.has_write_cache_memory();
-        if has_freed_write_cache && !self.setup().is_some_and(|setup| setup.shares_heap) {
+        if has_freed_write_cache && !self.host.shares_heap() {
             // The shard has been idle for seconds, so the memory of its requests can be freed too.
             crate::sys::heap::trim_heap();
         }
-        self.storage.borrow_mut().unregister_dropped();
+        self.runner.unregister_dropped();
 
         // A compaction runs as a series of short plans, its slices. They go through the queue, so
         // that appends wait for at most one slice.
-        for cell in &self.active_cells() {
+        for cell in &self.partitions.active_cells() {
             if cell.log().is_cleaning() {
-                self.queue_housekeeping(cell);
+                self.partitions.queue_housekeeping(cell);
             }
         }
 
         // This also starts the plans that other code has only submitted, and continues those that
         // a fault hook has held back.
-        self.enter_and_reap();
+        self.runner.enter_and_reap();
     }
 
     fn has_write_cache_memory(&self) -> bool {
-        self.logs.borrow().cache_stats().is_some_and(|cache| cache.bytes.0 > 0)
+        self.partitions.logs().cache_stats().is_some_and(|cache| cache.bytes.0 > 0)
     }
 
     /// Starts the plan of the log that has been queued longest. It starts only one, because with
     /// plain files the plan runs at once while all other tasks wait.
     fn continue_housekeeping(self: &Rc<Self>, now: Timestamp) {
-        let oldest = self.background.queue.borrow_mut().pop_front();
-        if let Some(cell) = oldest
-            && let Some(plan) = self.change(&cell, |log| log.housekeeping(now))
+        if let Some(cell) = self.partitions.take_queued()
+            && let Some(plan) = self.runner.change(&cell, |log| log.housekeeping(now))
         {
             self.count_cleaning_slice(&cell);
             self.schedule(plan);
-            self.enter_and_reap();
-        }
-        if !self.background.queue.borrow().is_empty() {
-            self.background.queue_wakeup.notify_one();
+            self.runner.enter_and_reap();
         }
     }
 }
@@ -277,12 +235,12 @@ mod tests {
             partition.reconfigure(config);
             let files = || std::fs::read_dir(partition.directory()).expect("readable").count();
             assert!(3 * SEGMENTS <= files(), "{} files", files());
-            engine.core.retain(now());
+            engine.core.upkeep.retain(now());
             // The active segment rolls in the turn.
             for _ in 0..10 {
                 yield_briefly().await;
             }
-            engine.core.start_due_housekeeping(now());
+            engine.core.upkeep.start_due_housekeeping(now());
             // A flush, a rename and an unlink each; the periodic checks are far fewer.
             for _ in 0..50 * SEGMENTS {
                 yield_briefly().await;
@@ -351,9 +309,9 @@ mod tests {
                 }
                 assert_eq!(reserve.look(), is_full);
                 for _ in 0..checks {
-                    engine.core.relieve_full_disk(now());
+                    engine.core.upkeep.relieve_full_disk(now());
                 }
-                engine.core.background.has_retained.get()
+                engine.core.upkeep.retention().has_run()
             };
             assert!(!has_retained_after(FULL_CHECKS_MAX - 1, true));
             assert!(!has_retained_after(FULL_CHECKS_MAX, false));
@@ -415,12 +373,12 @@ mod tests {
             partition.wait_for_high_watermark(appended.due).await.expect_err("there is no room");
             // The next write is the check for room. A recovery after it would succeed.
             faults.fail_write(1, ENOSPC);
-            engine.core.resume(now());
+            engine.core.upkeep.resume(now());
             assert!(matches!(partition.state(), LogState::ReadOnly(_)));
             let names = std::fs::read_dir(partition.directory()).expect("readable");
             let mut names = names.map(|entry| entry.expect("an entry").file_name());
             assert!(!names.any(|name| name.to_string_lossy().ends_with(".tmp")));
-            engine.core.resume(now());
+            engine.core.upkeep.resume(now());
             assert_eq!(partition.state(), LogState::Serving);
         });
         run.expect("a runtime");

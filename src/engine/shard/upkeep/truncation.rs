@@ -7,29 +7,25 @@ use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use rustix::io::Errno;
 use tokio::sync::oneshot;
 
+use super::Upkeep;
 use crate::backoff::Backoff;
 use crate::disk::plain::PlainDisk;
-use crate::disk::workers::Workers;
-use crate::disk::{DiskError, Finished, Plan, StepFailure, errors};
+use crate::disk::{DiskError, errors};
 use crate::format::journal::PartitionName;
 use crate::log::recovery::{TruncatedLog, TruncationJob};
 use crate::log::{AppendError, Cause, Completed, FileName, OpenError, RemoteStart, Truncation};
 use crate::shard::directory::RecordedCut;
-use crate::shard::handles::{Partition, left_open};
-use crate::shard::partitions::CutFlag;
-use crate::shard::runtime::clock::now;
-use crate::shard::runtime::supervision;
-use crate::shard::runtime::supervision::on;
+use crate::shard::partitions::PartitionCell;
+use crate::shard::runtime::{now, on, supervision};
 use crate::units::{Offset, Position};
 
 /// The number of partitions whose files one shard cuts at a time.
-const CUTS_MAX: usize = 4;
+pub(super) const CUTS_MAX: usize = 4;
 
 /// The longest time that a cut waits for its log's sync and for the log's abort entry in the commit
 /// journal. A journal that another log keeps full or frozen never accepts that entry.
@@ -73,9 +69,11 @@ impl Request {
     }
 }
 
-/// The resources that a shard's truncations share.
-pub struct Truncations {
-    workers: Workers,
+/// Truncates one partition.
+#[derive(Clone)]
+pub(crate) struct Truncator {
+    upkeep: Rc<Upkeep>,
+    cell: Rc<PartitionCell>,
 }
 
 /// A failure that takes a partition offline.
@@ -86,47 +84,24 @@ struct OfflineReason {
     message: String,
 }
 
-impl Default for Truncations {
-    fn default() -> Truncations {
-        Truncations { workers: Workers::new("truncation", CUTS_MAX) }
+impl Upkeep {
+    pub(crate) fn truncator(self: &Rc<Self>, cell: &Rc<PartitionCell>) -> Truncator {
+        Truncator { upkeep: self.clone(), cell: cell.clone() }
     }
 }
 
-#[doc(hidden)]
-impl Partition {
-    /// Durably removes the batches that contain `offset` or a later offset. Returns the new end of
-    /// the log, which is before `offset` if that lies inside a batch or a gap.
-    ///
-    /// A truncation that has begun runs to its end, even if this future is dropped.
-    ///
-    /// # Errors
-    /// [`TruncateError`].
-    pub async fn truncate_to(&self, offset: Offset) -> Result<Offset, TruncateError> {
-        self.truncate(Request::new(Truncation::To(offset))).await
+impl Truncator {
+    /// Carries out a truncation, and returns the new end of the log.
+    pub(crate) async fn truncate(&self, truncation: Truncation) -> Result<Offset, TruncateError> {
+        self.spawn(Request::new(truncation)).await
     }
 
-    /// Removes all batches, durably. The log begins anew at `offset`.
-    ///
-    /// # Errors
-    /// [`TruncateError`].
-    pub async fn restart_at(&self, offset: Offset) -> Result<Offset, TruncateError> {
-        self.truncate(Request::new(Truncation::RestartAt(offset))).await
-    }
-
-    /// Returns the offset at which the first corrupt range begins. A truncation to this offset
-    /// removes all damage that reads have to skip.
-    pub fn first_damage(&self) -> Option<Offset> {
-        self.cell.log().first_damage()
-    }
-}
-
-impl Partition {
     /// Removes all batches, durably. The log continues after the segments that `remote` lists in
     /// the bucket.
     pub(crate) async fn restart_after(&self, remote: RemoteStart) -> Result<Offset, TruncateError> {
         let truncation = Truncation::RestartAt(remote.catalog.log_start);
         let adjust: AdjustJob = Box::new(|job| job.continue_after(remote));
-        self.truncate(Request { adjust, ..Request::new(truncation) }).await
+        self.spawn(Request { adjust, ..Request::new(truncation) }).await
     }
 
     /// Makes a store's log end at `offset`. `place` is the segment and the position at which the
@@ -144,16 +119,16 @@ impl Partition {
             }
             None => Request { make_room, ..Request::new(Truncation::RestartAt(offset)) },
         };
-        self.truncate(request).await
+        self.spawn(request).await
     }
 
     /// Runs a truncation in a separate task, after the partition's earlier truncations.
-    async fn truncate(&self, request: Request) -> Result<Offset, TruncateError> {
+    async fn spawn(&self, request: Request) -> Result<Offset, TruncateError> {
         let (sender, receiver) = oneshot::channel();
-        let partition = self.clone();
+        let truncator = self.clone();
         supervision::spawn(async move {
-            let _guard = partition.cell.cuts.lock.lock().await;
-            let result = partition.truncate_locked(request).await;
+            let _guard = truncator.cell.lock_cuts().await;
+            let result = truncator.truncate_locked(request).await;
             // The caller may have been cancelled.
             let _ = sender.send(result);
         });
@@ -163,19 +138,16 @@ impl Partition {
     /// Runs a truncation. The caller holds the partition's truncation lock.
     async fn truncate_locked(&self, request: Request) -> Result<Offset, TruncateError> {
         let Request { truncation, adjust, make_room } = request;
-        self.check_attached()?;
-        if self.cell.log().is_replica() && self.leadership().is_some() {
+        self.upkeep.partitions.check_attached(&self.cell)?;
+        if self.cell.log().is_replica() && self.cell.log().leadership().is_some() {
             return Err(TruncateError::Leading);
         }
         self.check_accepts_appends()?;
         if !self.cell.log().is_changed_by(truncation) {
-            return Ok(self.cursors().next);
+            return Ok(self.cell.log().cursors().next);
         }
 
-        self.core.in_turn(|logs| logs.begin_truncation(self.cell.number))?;
-        if let Some(CutFlag(flag)) = self.cell.cuts.next_flag.take() {
-            flag.store(true, Ordering::SeqCst);
-        }
+        self.upkeep.runner.in_turn(|logs| logs.begin_truncation(self.cell.number))?;
         self.cell.block_reads();
         let result = self.replace_log(truncation, adjust, &make_room).await;
         self.cell.unblock_reads();
@@ -184,7 +156,7 @@ impl Partition {
         self.record_cut(&make_room).await?;
         self.cell.log_mut().end_truncation();
         self.check_accepts_appends()?;
-        Ok(self.cursors().next)
+        Ok(self.cell.log().cursors().next)
     }
 
     fn check_accepts_appends(&self) -> Result<(), AppendError> {
@@ -202,26 +174,27 @@ impl Partition {
         make_room: &MakeRoom,
     ) -> Result<(), TruncateError> {
         self.prepare_cut().await?;
-        let mut job = self.core.in_turn(|logs| logs.start_cut(self.cell.number, truncation));
+        let mut job =
+            self.upkeep.runner.in_turn(|logs| logs.start_cut(self.cell.number, truncation));
         adjust(&mut job);
         let truncated = match self.run_cut(job, make_room).await {
             Ok(truncated) => truncated,
             Err(reason) => return Err(self.take_offline(reason)),
         };
 
-        let Partition { core, cell, .. } = self;
-        let old_files = core.in_turn(|logs| logs.replace_truncated(truncated));
+        let Truncator { upkeep, cell } = self;
+        let old_files = upkeep.runner.in_turn(|logs| logs.replace_truncated(truncated));
         for file in old_files {
-            core.close_after_readers(cell, file);
+            upkeep.runner.close_after_readers(cell, file);
         }
 
         // Discard what the shard knew about the old log, and fail the waits for its offsets.
-        core.sealed.borrow_mut().forget(cell.number);
-        cell.headroom.set(None);
-        self.distrust();
+        upkeep.runner.sealed_files().forget(cell.number);
+        cell.upkeep.headroom.set(None);
+        upkeep.reading.reader(cell).distrust();
         cell.end_term(AppendError::Offline { reason: "it was truncated".to_owned() });
-        cell.note_completion(&Completed::default(), &core.stats);
-        core.enter_and_reap();
+        cell.note_completion(&Completed::default(), &upkeep.stats);
+        upkeep.runner.enter_and_reap();
         Ok(())
     }
 
@@ -231,9 +204,10 @@ impl Partition {
         let began = Instant::now();
         let mut pause = BACKOFF.first;
         loop {
-            self.check_attached()?;
-            let is_ready = self.core.in_turn(|logs| logs.prepare_cut(self.cell.number, now()))?;
-            if is_ready && self.detach_pinned() {
+            self.upkeep.partitions.check_attached(&self.cell)?;
+            let is_ready =
+                self.upkeep.runner.in_turn(|logs| logs.prepare_cut(self.cell.number, now()))?;
+            if is_ready && self.upkeep.runner.detach_pinned(&self.cell) {
                 return Ok(());
             }
             if PREPARATION_MAX < began.elapsed() {
@@ -247,14 +221,6 @@ impl Partition {
         }
     }
 
-    /// Makes the shard's disk forget the names of the files that readers have pinned. The cut gives
-    /// those names to other files without the disk's knowledge, so the disk must not reopen a
-    /// pinned file by name. Returns `false` while one of the files is being reopened.
-    fn detach_pinned(&self) -> bool {
-        let mut storage = self.core.storage.borrow_mut();
-        self.cell.pins.borrow().keys().all(|file| storage.forget_name(*file))
-    }
-
     /// Runs the cut on a worker thread, and opens the resulting log's files on the shard's disk.
     async fn run_cut(
         &self,
@@ -264,9 +230,9 @@ impl Partition {
         let job = Arc::new(job);
         let truncated = loop {
             let job = job.clone();
-            let faults = self.core.options.faults.clone();
+            let faults = self.upkeep.options.faults.clone();
             let cut = move || job.run(&mut PlainDisk::new(usize::MAX, faults), now());
-            let error = match on(&self.core.truncations.workers, cut).await {
+            let error = match on(&self.upkeep.cutters, cut).await {
                 Ok(truncated) => break truncated,
                 Err(error) => error,
             };
@@ -279,25 +245,12 @@ impl Partition {
             }
         };
 
-        while let Err(error) = self.move_in(&truncated).await {
+        while let Err(error) = self.upkeep.runner.move_in(truncated.log.move_in()).await {
             if !error.is_shortage() || !make_room(error).await {
                 return Err(OfflineReason::from_disk_error("opening its last segment", error));
             }
         }
         Ok(truncated)
-    }
-
-    /// Opens the files of a truncated log on the shard's disk, either all or none.
-    async fn move_in(&self, truncated: &TruncatedLog) -> Result<(), DiskError> {
-        let Finished { plan, result } = self.core.run(truncated.log.move_in()).await;
-        let Err(StepFailure { step: failed_step, error, .. }) = result else { return Ok(()) };
-
-        // Close the files that the steps before the failure have opened.
-        if 0 < failed_step {
-            let closes = left_open(&plan.steps[..failed_step]);
-            self.core.run(Plan { tag: plan.tag, steps: closes }).await;
-        }
-        Err(error)
     }
 
     /// Updates the durable points and checkpoints. One from before the cut would mark the removed
@@ -306,7 +259,7 @@ impl Partition {
         let Some(name) = self.cell.log().name() else { return Ok(()) };
         match self.update_root_files(name, make_room).await {
             Some(Ok(())) => Ok(()),
-            Some(Err(error)) if self.check_attached().is_ok() => {
+            Some(Err(error)) if self.upkeep.partitions.check_attached(&self.cell).is_ok() => {
                 let message = error.to_string();
                 let cause = Cause::Write { file: FileName::Other, error: errors::input_output() };
                 Err(self.take_offline(OfflineReason { cause, message }))
@@ -321,7 +274,7 @@ impl Partition {
     }
 
     async fn update_root_files(&self, name: PartitionName, make_room: &MakeRoom) -> RecordedCut {
-        while let Err(error) = self.core.void_points(name).await {
+        while let Err(error) = self.upkeep.void_points(name).await {
             let may_repeat = match error {
                 OpenError::Disk { error, .. } => error.is_shortage() && make_room(error).await,
                 _ => false,
@@ -330,7 +283,7 @@ impl Partition {
                 return Some(Err(format!("writing durable-points: {error}").into()));
             }
         }
-        let recording = self.core.hooks.borrow().record_cut.as_ref().map(|record| record(name));
+        let recording = self.upkeep.host.hooks().record_cut.as_ref().map(|record| record(name));
         match recording {
             Some(recording) => recording.await,
             None => Some(Ok(())),
@@ -341,7 +294,7 @@ impl Partition {
     fn take_offline(&self, reason: OfflineReason) -> TruncateError {
         let stopped = self.cell.log_mut().fail_truncation(reason.cause);
         let completed = Completed { stopped: Some(stopped), ..Completed::default() };
-        self.cell.note_completion(&completed, &self.core.stats);
+        self.cell.note_completion(&completed, &self.upkeep.stats);
         TruncateError::Failed(reason.message)
     }
 }

@@ -182,7 +182,7 @@ impl Snapshots {
         self.not_before = Instant::now() + RETRY_AFTER;
         let may_roll = has_room && self.upkeep.is_serving();
         if may_roll {
-            engine.core().change(partition.cell(), |log| log.roll_unless_empty(now()));
+            engine.core().runner.change(partition.cell(), |log| log.roll_unless_empty(now()));
         }
         may_roll
     }
@@ -318,7 +318,7 @@ impl Upkeep {
         self.engine.spawn_blocking(removing).await?;
         if self.is_serving() {
             self.partition.advance_log_start(start).expect("it is before a snapshot's end");
-            self.engine.core().retain_one(self.partition.cell(), now());
+            self.engine.core().upkeep.retain_one(self.partition.cell(), now());
         }
         Ok(false)
     }

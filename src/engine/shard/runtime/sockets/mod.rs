@@ -9,6 +9,7 @@
 
 #[cfg(feature = "tokio-uring")]
 mod accept_ring;
+pub(crate) mod batch;
 
 use std::future::{Future, poll_fn};
 use std::io;

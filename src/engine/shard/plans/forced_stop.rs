@@ -8,25 +8,26 @@
 
 use std::time::{Duration, Instant};
 
+use super::PlanRunner;
 use crate::log::{AppendError, Logs};
-use crate::shard::core::Core;
 
 /// The interval between checks for appends in flight.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-impl Core {
+impl PlanRunner {
     /// Drops the staged batches. Waits at most `timeout` for the appends in flight, and then fails
     /// every append that is not acknowledged.
     pub async fn drop_staged(&self, timeout: Duration) {
         self.in_turn(Logs::stop_planning_appends);
 
         let deadline = Instant::now() + timeout;
-        let has_append_in_flight = || self.cells().iter().any(|cell| cell.log().is_planned());
+        let has_append_in_flight =
+            || self.partitions.cells().iter().any(|cell| cell.log().is_planned());
         while has_append_in_flight() && Instant::now() < deadline {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
 
-        for cell in self.cells() {
+        for cell in self.partitions.cells() {
             cell.end_term(AppendError::not_leader());
         }
     }

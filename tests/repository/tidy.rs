@@ -81,6 +81,26 @@ const BROKER_MODULES: &[&str] = &[
     "login",
     "service",
 ];
+/// The folders of `shard`, lowest first, and the two files that assemble a shard from them. Each
+/// may use those before it, and nothing after.
+const SHARD_MODULES: &[&str] = &[
+    "runtime",
+    "directory",
+    "partitions",
+    "plans",
+    "reading",
+    "upkeep",
+    "options",
+    "core",
+    "handles",
+];
+/// The exceptions to that order. A cell holds each higher folder's state of its partition, so that
+/// no folder needs a second table of partitions, or a lookup in it for each read and append.
+const SHARD_UPWARD_USES: &[(&str, &str)] = &[
+    ("partitions/cell.rs", "plans::Pins;"),
+    ("partitions/cell.rs", "reading::ReadState;"),
+    ("partitions/cell.rs", "upkeep::UpkeepState;"),
+];
 /// Where `unsafe` may appear at all.
 const UNSAFE_PLACES: &[&str] = &[
     "src/engine/ring/",
@@ -227,6 +247,13 @@ fn every_rule_finds_its_violation() {
         ("src/broker/broker/api/a.rs", "use crate::broker::Server;\n", "re-export"),
         ("src/broker/broker/api/a.rs", "impl BrokerShard {\n    pub fn f() {}\n}\n", "method"),
         ("src/broker/broker/elsewhere.rs", "", "no layer"),
+        ("src/engine/shard/plans/a.rs", "use crate::shard::upkeep::Upkeep;\n", "may not use"),
+        ("src/engine/shard/reading/a.rs", "use super::super::core::Core;\n", "may not use"),
+        ("src/engine/shard/partitions/cell.rs", "use crate::shard::plans::A;\n", "may not use"),
+        ("src/engine/shard/plans/a.rs", "use crate::shard::Engine;\n", "re-export"),
+        ("src/engine/shard/plans/a.rs", "use crate::Engine;\n", "re-export"),
+        ("src/engine/shard/upkeep/a.rs", "use crate::shard::plans::A;\nimpl A {\n", "methods"),
+        ("src/engine/shard/elsewhere.rs", "", "no layer"),
         ("src/engine/log/a.rs", "unsafe { f() }\n", "unsafe"),
         ("src/engine/log/a.rs", "fn f() { std::fs::read(p) }\n", "pure"),
         ("src/engine/shard/a.rs", "fn f() { std::fs::read(p) }\n", "by path"),
@@ -319,6 +346,9 @@ fn check(path: &Path, text: &str, errors: &mut Vec<String>) {
     if let Some(inside) = place.strip_prefix("src/broker/broker/").filter(|file| *file != "mod.rs")
     {
         broker_layers(inside, text).into_iter().for_each(|(line, what)| say(line, what));
+    }
+    if let Some(inside) = place.strip_prefix("src/engine/shard/").filter(|file| *file != "mod.rs") {
+        shard_layers(inside, text).into_iter().for_each(|(line, what)| say(line, what));
     }
 }
 
@@ -428,18 +458,61 @@ fn without_comments(text: &str) -> Vec<&str> {
 
 /// Uses of a module of `broker` that stands above this file's.
 fn broker_layers(inside: &str, text: &str) -> Vec<(usize, String)> {
-    let rank_of = |name: &str| BROKER_MODULES.iter().position(|known| *known == name);
-    let module = inside.split('/').next().unwrap_or_default().trim_end_matches(".rs");
-    let Some(rank) = rank_of(module) else {
-        return vec![(1, format!("`{module}` is in no layer of the broker"))];
-    };
     let code = without_comments(text);
-    let mut found = if module == "state" { Vec::new() } else { exported_methods(&code) };
-    let code = code.join("\n");
+    let mut found = upward_uses("crate::broker::", BROKER_MODULES, inside, &code.join("\n"));
+    if module_of(inside) != "state" {
+        found.extend(exported_methods(&code));
+    }
+    found
+}
+
+/// Uses of a folder of `shard` that stands above this file's. A unit test may start a whole shard.
+fn shard_layers(inside: &str, text: &str) -> Vec<(usize, String)> {
+    let product = text.split("\n#[cfg(test)]\nmod tests").next().unwrap_or_default();
+    let mut code = without_comments(product).join("\n");
+    for (_, path) in SHARD_UPWARD_USES.iter().filter(|(file, _)| *file == inside) {
+        code = code.replace(&format!("use crate::shard::{path}"), "");
+    }
+    let mut found = upward_uses("crate::shard::", SHARD_MODULES, inside, &code);
+    for (at, root) in code.match_indices("crate::") {
+        let used = first_segments(&code[at + root.len()..]);
+        if used.iter().any(|name| !LAYERS.contains(name)) {
+            found.push((line_at(&code, at), "name the module, not a re-export".to_owned()));
+        }
+    }
+    found.extend(foreign_methods(inside, &code));
+    found
+}
+
+/// Methods that a file adds to a type of another folder. That folder could call them without any
+/// import.
+fn foreign_methods(inside: &str, code: &str) -> Vec<(usize, String)> {
+    let imports = code.split("use crate::shard::").skip(1);
+    let imports = imports.filter(|import| first_segments(import) != [module_of(inside)]);
+    let imports: Vec<&str> = imports.filter_map(|import| import.split(';').next()).collect();
+    let mut found = Vec::new();
+    for (index, line) in code.lines().enumerate() {
+        let Some(name) = line.strip_prefix("impl ").and_then(|rest| rest.strip_suffix(" {")) else {
+            continue;
+        };
+        if imports.iter().any(|import| has_word(import, name)) {
+            found.push((index + 1, format!("the methods of `{name}` belong in its own folder")));
+        }
+    }
+    found
+}
+
+/// Uses of those `modules` under the path `root` that stand above the file `inside` it.
+fn upward_uses(root: &str, modules: &[&str], inside: &str, code: &str) -> Vec<(usize, String)> {
+    let rank_of = |name: &str| modules.iter().position(|known| *known == name);
+    let module = module_of(inside);
+    let Some(rank) = rank_of(module) else {
+        return vec![(1, format!("`{module}` is in no layer of `{root}`"))];
+    };
     let upwards = "super::".repeat(inside.trim_end_matches("/mod.rs").split('/').count());
-    for root in ["crate::broker::", &upwards] {
+    let mut found = Vec::new();
+    for root in [root, &upwards] {
         for (at, _) in code.match_indices(root) {
-            let line = code[..at].matches('\n').count() + 1;
             for used in first_segments(&code[at + root.len()..]) {
                 let what = match rank_of(used) {
                     Some(used_rank) if rank < used_rank => "is below it and may not use it",
@@ -447,11 +520,19 @@ fn broker_layers(inside: &str, text: &str) -> Vec<(usize, String)> {
                     None if root != upwards => "must name its module, not a re-export",
                     _ => continue,
                 };
-                found.push((line, format!("`{used}`: `{module}` {what}")));
+                found.push((line_at(code, at), format!("`{used}`: `{module}` {what}")));
             }
         }
     }
     found
+}
+
+fn module_of(path: &str) -> &str {
+    path.split('/').next().unwrap_or_default().trim_end_matches(".rs")
+}
+
+fn line_at(code: &str, at: usize) -> usize {
+    code[..at].matches('\n').count() + 1
 }
 
 /// The first name of a path, or of each path in a group like `{a::b, c}`.

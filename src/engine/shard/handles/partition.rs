@@ -344,8 +344,8 @@ impl Partition {
         EngineError::Disk { directory: self.cell.directory.to_path_buf(), error }
     }
 
-    /// Exempts this partition from [`WriteBehind`](crate::WriteBehind): its later appends are in its
-    /// files when they are acknowledged.
+    /// Exempts this partition from [`WriteBehind`](crate::WriteBehind): its later appends are in
+    /// its files when they are acknowledged.
     pub fn write_through(&self) {
         self.cell.log_mut().write_through();
     }

@@ -17,7 +17,7 @@ const RELEASED_PATHS: &[(&str, &str)] = &[
     ("::shard::directory::space_claims", "::shard::disk_space"),
     ("::shard::directory::writeback_errors", "::shard::writeback_errors"),
     ("::shard::handles::engine", "::shard::engine"),
-    ("::shard::handles::hosting", "::shard::hosting"),
+    ("::shard::handles::shard_setup", "::shard::hosting"),
     ("::shard::partitions::cell", "::shard::partition"),
     ("::shard::plans::running_journal", "::shard::journal"),
     ("::shard::reading::entries", "::shard::reader::entries"),

@@ -343,7 +343,7 @@ impl Unsynced {
         self.is_reported.store(is_reported, Ordering::Relaxed);
     }
 
-    /// The records may still be on the device, so no offset counts as lost.
+    /// Counts one loss. The records may still be on the device, so no offset counts as lost.
     pub(crate) fn tally() -> Tally {
         Tally { losses: 1, offsets: 0, newest_seconds: seconds(now()) }
     }

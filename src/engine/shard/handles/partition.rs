@@ -1,4 +1,4 @@
-//! One partition as its users see it: append and acknowledgement, reads, cursors.
+//! One partition as its users see it: append, acknowledgement and cursors.
 
 use std::path::Path;
 use std::rc::Rc;

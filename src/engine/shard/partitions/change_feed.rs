@@ -1,8 +1,7 @@
 //! Subscriptions to the next change of a partition. They tell a reader which of its partitions have
 //! changed, so that it need not look at the others.
 //!
-//! Unlike a `Watch`, a subscription outlasts a request, and its reader may be on
-//! any shard.
+//! Unlike a `Watch`, a subscription outlasts a request, and its reader may be on any shard.
 
 use std::mem::take;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};

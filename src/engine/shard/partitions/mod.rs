@@ -1,4 +1,4 @@
-//! The shard's partitions, and the tasks that wait for them. Nothing here touches the disk.
+//! The shard's partitions, and the tasks that wait for them. Nothing here runs a plan.
 
 mod cell;
 mod change_feed;

@@ -55,11 +55,11 @@ struct Writer {
 /// Readers by place. One is stored inline, so that a partition's only reader needs no allocation.
 #[derive(Default)]
 struct Readers {
-    inline: Option<Reader>,
-    others: BTreeMap<u64, Reader>,
+    inline: Option<QueuedReader>,
+    others: BTreeMap<u64, QueuedReader>,
 }
 
-struct Reader {
+struct QueuedReader {
     place: u64,
     /// The reader is woken when the readable end of the log exceeds this offset.
     beyond: Offset,
@@ -112,7 +112,7 @@ impl Waiting {
             ReadLimit::HighWatermark => &mut self.consumers,
             ReadLimit::Stored => &mut self.followers,
         };
-        readers.insert(Reader { place, beyond, wakeup: wakeup.into() });
+        readers.insert(QueuedReader { place, beyond, wakeup: wakeup.into() });
     }
 
     /// Whether the reader of this place has yet to be woken.
@@ -215,7 +215,7 @@ impl Readers {
         is_inline || self.others.contains_key(&place)
     }
 
-    fn insert(&mut self, reader: Reader) {
+    fn insert(&mut self, reader: QueuedReader) {
         self.remove(reader.place);
         if self.inline.is_none() {
             self.inline = Some(reader);
@@ -224,7 +224,7 @@ impl Readers {
         }
     }
 
-    fn remove(&mut self, place: u64) -> Option<Reader> {
+    fn remove(&mut self, place: u64) -> Option<QueuedReader> {
         if let Some(reader) = self.inline.take_if(|reader| reader.place == place) {
             return Some(reader);
         }
@@ -237,7 +237,7 @@ impl Readers {
     }
 
     /// Wakes and removes the readers that are due.
-    fn wake_if(&mut self, is_due: impl Fn(&Reader) -> bool) {
+    fn wake_if(&mut self, is_due: impl Fn(&QueuedReader) -> bool) {
         if let Some(reader) = self.inline.take_if(|reader| is_due(reader)) {
             reader.wakeup.wake();
         }

@@ -67,7 +67,7 @@ impl PlanRunner {
     }
 
     /// Handles the completion of a housekeeping plan, which may have sealed or replaced segments.
-    pub(crate) fn housekeeping_completed(&self, cell: &Rc<PartitionCell>, completed: &Completed) {
+    fn housekeeping_completed(&self, cell: &Rc<PartitionCell>, completed: &Completed) {
         if completed.has_freed {
             self.host.take_back_reserve();
         }
@@ -95,7 +95,7 @@ impl PlanRunner {
         if let Some(first_segment) = cell.log().segments().next()
             && retained.segments > 0
         {
-            self.sealed_files().forget_before(cell.number, first_segment.base);
+            self.forget_sealed_before(cell, first_segment.base);
         }
     }
 }

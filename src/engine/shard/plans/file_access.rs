@@ -58,7 +58,7 @@ impl PlanRunner {
     /// Tries to fill `bytes` without a plan, because a plan costs as much as copying kilobytes.
     /// Returns whether the read succeeded. If not, the caller reads with a plan, which also reports
     /// any error.
-    pub(crate) fn read_at_once(&self, file: FileId, at: Position, bytes: &mut [u8]) -> bool {
+    fn read_at_once(&self, file: FileId, at: Position, bytes: &mut [u8]) -> bool {
         let mut storage = self.storage.borrow_mut();
         if !storage.hold(file) {
             return false;
@@ -93,7 +93,7 @@ impl PlanRunner {
     }
 
     /// Makes a plan of one step that belongs to no log.
-    pub(crate) fn reader_plan(&self, step: Step) -> Plan {
+    pub(super) fn reader_plan(&self, step: Step) -> Plan {
         let tag = PlanTag { owner: READER, lane: Lane::Read, number: self.read_number() };
         Plan { tag, steps: [step].into_iter().collect() }
     }

@@ -208,7 +208,7 @@ impl PlanRunner {
     }
 
     /// Tells the disk how soon the background syncs are needed.
-    pub fn set_writeback_priority(&self, priority: WritebackPriority) {
+    pub(crate) fn set_writeback_priority(&self, priority: WritebackPriority) {
         self.storage.borrow_mut().below().set_writeback_priority(priority);
     }
 

@@ -50,7 +50,7 @@ pub(super) struct SparedFiles {
 
 impl PlanRunner {
     /// Removes the `Close` steps of pinned files from a plan that deletes or retires those files.
-    pub(crate) fn spare_pinned(&self, plan: &mut Plan) {
+    pub(super) fn spare_pinned(&self, plan: &mut Plan) {
         let closes = plan.steps.iter().filter(|step| matches!(step, Step::Close { .. })).count();
         // A plan of only `Close` steps is left alone. Nobody reads its files, and a plan must not
         // become empty.

@@ -57,7 +57,7 @@ impl PlanRunner {
     }
 
     /// Logs a line if the journal has gone out of use or come back since the last call.
-    pub(crate) fn log_journal_state_change(&self) {
+    pub(super) fn log_journal_state_change(&self) {
         let logs = self.partitions.logs();
         let Some(journal) = logs.journal() else { return };
         let is_frozen = matches!(journal.state(), JournalState::Frozen(_));
@@ -113,7 +113,7 @@ impl PlanRunner {
     }
 
     /// The journal's state, or `None` if the shard has no journal.
-    pub(crate) fn journal_stats(&self) -> Option<JournalStats> {
+    pub(super) fn journal_stats(&self) -> Option<JournalStats> {
         let logs = self.partitions.logs();
         let journal = logs.journal()?;
         let used = journal.used();

@@ -31,8 +31,23 @@ pub struct SealedFiles {
 }
 
 impl PlanRunner {
-    pub(crate) fn sealed_files(&self) -> RefMut<'_, SealedFiles> {
+    pub(super) fn sealed_files(&self) -> RefMut<'_, SealedFiles> {
         self.sealed.borrow_mut()
+    }
+
+    /// Notes that a reader has used a segment, which is then the last to be closed.
+    pub(crate) fn touch_sealed(&self, cell: &PartitionCell, segment: Offset) {
+        self.sealed_files().touch(cell.number, segment);
+    }
+
+    /// Stops counting a partition's sealed segments, whose files have been closed.
+    pub(crate) fn forget_sealed(&self, cell: &PartitionCell) {
+        self.sealed_files().forget(cell.number);
+    }
+
+    /// Like [`PlanRunner::forget_sealed`], for the segments before `base`.
+    pub(crate) fn forget_sealed_before(&self, cell: &PartitionCell, base: Offset) {
+        self.sealed_files().forget_before(cell.number, base);
     }
 
     /// Counts a sealed segment's `.log` as open, and closes other files that exceed the limit.

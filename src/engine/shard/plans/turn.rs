@@ -1,7 +1,7 @@
 //! The beginning and the end of a *turn*, one pass of a shard's loop.
 //!
 //! Appends during a turn only stage their batches in [`Logs`]. At its end, the logs turn those
-//! batches into plans.
+//! batches into plans. Whoever removes or closes a log waits here until its plans have ended.
 //!
 //! The decisions are made in [`crate::log::log_manager`]. This file adds the clock, the disk, the
 //! counters and the wake-ups.
@@ -60,7 +60,7 @@ impl PlanRunner {
 
     /// Runs `change` on the logs. Wakes the `flusher` if the change has begun a turn, and the
     /// task that writes out the write cache if the cache has got its first unwritten bytes.
-    pub fn in_turn<T>(&self, change: impl FnOnce(&mut Logs) -> T) -> T {
+    pub(crate) fn in_turn<T>(&self, change: impl FnOnce(&mut Logs) -> T) -> T {
         let mut logs = self.partitions.logs_mut();
         let had_turn_begun = logs.wants_end();
         let had_unwritten = logs.has_unwritten();
@@ -92,7 +92,7 @@ impl PlanRunner {
     /// Removes a partition from the engine. Only its existing handles can still reach it.
     pub(crate) fn forget(&self, cell: &PartitionCell) {
         self.partitions.remove_cell(cell);
-        self.sealed_files().forget(cell.number);
+        self.forget_sealed(cell);
         if let Some(log) = self.in_turn(|logs| logs.remove(cell.number)) {
             cell.keep_removed(log);
         }

@@ -1,5 +1,5 @@
-//! Write-behind on a shard: its settings, the test whether a file system supports it, and the timer
-//! that writes the cached batches to their segments.
+//! Write-behind on a shard: its settings, the test whether a file system supports it, the limit on
+//! unwritten bytes, and the timer that writes the cached batches to their segments.
 
 use std::path::Path;
 use std::rc::Rc;

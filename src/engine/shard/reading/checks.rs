@@ -17,7 +17,7 @@ use std::time::Instant;
 use tokio::sync::oneshot;
 
 use super::damage::Finding;
-use super::locate::{HeaderWalk, WINDOW_BYTES};
+use super::header_walk::{HeaderWalk, WINDOW_BYTES};
 use super::slice::ReadSlice;
 use super::{ReadError, Reader};
 use crate::disk::uncached::{Uncached, classify};

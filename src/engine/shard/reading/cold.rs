@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use super::Reader;
 use super::checks::{Check, GoodBatches};
-use super::locate::WINDOW_BYTES;
+use super::header_walk::WINDOW_BYTES;
 use super::read_ahead::{PlannedRead, StreamFile};
 use crate::disk::page_cache::{self, PRESENT_FOR, Presence};
 use crate::disk::{DiskError, FileId, Place};

@@ -1,6 +1,6 @@
 //! Handles damage that a reader or the scrubber finds while a log serves. The damaged bytes are
-//! hidden from readers at once, and reported like every other loss. A replica is
-//! healed instead (`handles/healing`).
+//! hidden from readers at once, and reported like every other loss. A replica is healed instead
+//! (`handles/healing`).
 
 use std::future::Future;
 use std::path::Path;

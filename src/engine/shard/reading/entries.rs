@@ -6,7 +6,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use super::locate::HeaderWalk;
+use super::header_walk::HeaderWalk;
 use super::{ReadError, Reader};
 use crate::disk::FileId;
 use crate::log::TimestampScan;

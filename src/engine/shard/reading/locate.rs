@@ -1,31 +1,35 @@
 //! Reads from a partition: from an offset to a range of whole batches in one file.
 //!
 //! The log's sparse index gives the start of a batch at or before the offset, and an end at a batch
-//! boundary. A *header walk*, which steps from one batch header to the next, then finds the exact
-//! batch. The result is a [`ReadSlice`], whose bytes are read or spliced later.
+//! boundary. A walk over the batch headers (`header_walk`) then finds the exact batch. The result
+//! is a [`ReadSlice`], whose bytes are read or spliced later.
 
-use std::future::Future;
 use std::ops::Range;
 use std::time::Instant;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use tokio::sync::oneshot;
 
 use super::checks::{CHECK_BYTES_MIN, CheckOutcome};
+use super::header_walk::{HeaderWindow, WINDOW_BYTES};
 use super::slice::ReadSlice;
-use super::{ReadError, Reader, Reading};
-use crate::disk::{DiskError, FileId, Plan};
-use crate::format::batch::BatchHeader;
-use crate::format::scan::{self, Scan, Window};
+use super::{ReadError, Reader};
+use crate::disk::Plan;
 use crate::log::index_page::{IndexKey, IndexPage};
 use crate::log::producers::Ended;
 use crate::log::{Located, ReadLimit, Slice};
 use crate::shard::plans::FilePin;
 use crate::shard::runtime::{now, supervision};
-use crate::units::{ByteCount, Offset, Position, byte_count, usize_of};
+use crate::units::{ByteCount, Offset, Position};
 
-/// The number of bytes that a header walk reads at a time.
-pub(super) const WINDOW_BYTES: u64 = 8 << 10;
+/// The start of a walk to an offset, and the bytes that the walk has read last.
+struct WalkTrace {
+    /// The position at which the walk began. It is before the requested start if the index entry
+    /// there was wrong.
+    start: Position,
+    /// The window in which the walk found its batch.
+    window: HeaderWindow,
+}
 
 /// The batch at which a read begins.
 struct FirstBatch {
@@ -262,7 +266,7 @@ impl Reader {
                 Located::Load(plan) => self.load_segment(plan).await?,
                 Located::Loading => self.cell.until_loaded().await,
                 Located::Slice(slice) => {
-                    self.reading.runner.sealed_files().touch(self.cell.number, slice.segment);
+                    self.reading.runner.touch_sealed(&self.cell, slice.segment);
                     return Ok(Some(slice));
                 }
             }
@@ -396,7 +400,8 @@ impl Reader {
         Ok(end)
     }
 
-    /// Implements [`crate::Partition::locate_stored_in_background`].
+    /// Locates batches up to the end of what is stored. The read is background work, unless this
+    /// reader comes from [`Reader::awaited`].
     pub async fn locate_stored(
         &self,
         offset: Offset,
@@ -408,99 +413,5 @@ impl Reader {
             .past_damage(|| self.locate_once(offset, limit, None, bytes_max, at_least_one))
             .await?;
         Ok(slice.map(ReadSlice::guarded))
-    }
-}
-
-impl Reading {
-    /// Reads a range of a `.log`. Bytes that the write cache has are taken from there.
-    pub(super) async fn read_range(
-        &self,
-        file: FileId,
-        at: Position,
-        length: ByteCount,
-    ) -> Result<BytesMut, ReadError> {
-        let mut bytes = BytesMut::zeroed(usize_of(length.0));
-        let missing =
-            self.runner.cached(file, at, byte_count(bytes.len())).copy_to_end_of(&mut bytes);
-        fill_start(bytes, missing, |start| self.runner.read_file(file, at, start)).await
-    }
-}
-
-/// Fills the first `missing` bytes of a buffer by calling `read`. The rest of the buffer has
-/// already been copied from the write cache.
-pub(super) async fn fill_start<F: Future<Output = Result<BytesMut, DiskError>>>(
-    mut bytes: BytesMut,
-    missing: usize,
-    read: impl FnOnce(BytesMut) -> F,
-) -> Result<BytesMut, ReadError> {
-    if missing == 0 {
-        // A long scan whose reads never wait must still let the shard's other tasks run.
-        tokio::task::coop::consume_budget().await;
-        return Ok(bytes);
-    }
-    if missing == bytes.len() {
-        return read(bytes).await.map_err(ReadError::Disk);
-    }
-
-    let cached = bytes.split_off(missing);
-    let mut bytes = read(bytes).await.map_err(ReadError::Disk)?;
-    bytes.unsplit(cached);
-    Ok(bytes)
-}
-
-/// Iterates over the batch headers in a range of a file, which it reads one window at a time.
-pub(super) struct HeaderWalk<'a> {
-    reading: &'a Reading,
-    file: FileId,
-    /// The position of the next batch.
-    pub(super) at: Position,
-    end: Position,
-    window: HeaderWindow,
-}
-
-/// The bytes of a file that a walk has read last, and their position.
-#[derive(Default)]
-struct HeaderWindow {
-    bytes: BytesMut,
-    at: Position,
-}
-
-/// The start of a walk to an offset, and the bytes that the walk has read last.
-struct WalkTrace {
-    /// The position at which the walk began. It is before the requested start if the index entry
-    /// there was wrong.
-    start: Position,
-    /// The window in which the walk found its batch.
-    window: HeaderWindow,
-}
-
-impl<'a> HeaderWalk<'a> {
-    pub(super) fn new(
-        reading: &'a Reading,
-        file: FileId,
-        at: Position,
-        end: Position,
-    ) -> HeaderWalk<'a> {
-        HeaderWalk { reading, file, at, end, window: HeaderWindow::default() }
-    }
-
-    /// Returns the next header and its position, or `None` at the end of the range.
-    pub(super) async fn next(&mut self) -> Result<Option<(BatchHeader, Position)>, ReadError> {
-        loop {
-            let window = Window { bytes: &self.window.bytes, at: self.window.at };
-            match scan::header_at(window, self.at, self.end) {
-                Scan::End => return Ok(None),
-                Scan::Batch { header, at, next } => {
-                    self.at = next;
-                    return Ok(Some((header, at)));
-                }
-                Scan::NeedMore { .. } => {
-                    let length = (self.end - self.at).min(ByteCount(WINDOW_BYTES));
-                    let bytes = self.reading.read_range(self.file, self.at, length).await?;
-                    self.window = HeaderWindow { bytes, at: self.at };
-                }
-                Scan::Invalid(_) => return Err(ReadError::Corrupt { at: self.at }),
-            }
-        }
     }
 }

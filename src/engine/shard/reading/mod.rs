@@ -4,6 +4,7 @@ mod checks;
 mod cold;
 pub(crate) mod damage;
 mod entries;
+mod header_walk;
 mod index_cache;
 mod index_lookup;
 mod locate;
@@ -68,7 +69,7 @@ pub struct Reading {
 pub(crate) struct ReadState {
     /// The parts of the log that readers get without a check.
     trust: RefCell<Trust>,
-    /// Whether the log has been told that one of its indexes is wrong.
+    /// Whether a wrong index has been logged.
     has_wrong_index: Cell<bool>,
     /// The file for which a read has last turned the kernel's read-ahead off.
     prepared_file: Cell<Option<FileId>>,

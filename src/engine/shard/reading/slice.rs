@@ -18,7 +18,7 @@ use std::time::Instant;
 use bytes::{Bytes, BytesMut};
 use tokio::sync::oneshot;
 
-use super::locate::fill_start;
+use super::header_walk::fill_start;
 use super::{ReadError, Reading};
 use crate::disk::page_cache::{self, PRESENT_FOR, Presence};
 use crate::disk::{DiskError, FileId};
@@ -39,7 +39,7 @@ pub struct ReadSlice {
     pub length: ByteCount,
     /// Whether the reader's limit on bytes has left out further batches of the segment.
     pub is_limited: bool,
-    /// This belongs to the shard that sends the slice.
+    /// The read state of the shard that sends the slice.
     reading: Rc<Reading>,
     /// Only a slice that reaches beyond the high watermark has this flag. It is set when a
     /// truncation begins, which may change the file in place.

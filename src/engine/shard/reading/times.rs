@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 
 use super::checks::{CHECK_BYTES_MIN, CheckOutcome};
-use super::locate::HeaderWalk;
+use super::header_walk::HeaderWalk;
 use super::{FoundRecord, ReadError, Reader};
 use crate::format::batch::BatchHeader;
 use crate::format::record::RecordsIter;
@@ -116,7 +116,7 @@ impl Reader {
     }
 
     async fn begin_scan(&self, range: TimestampScan) -> Result<BatchScan<'_>, ReadError> {
-        self.reading.runner.sealed_files().touch(self.cell.number, range.segment);
+        self.reading.runner.touch_sealed(&self.cell, range.segment);
         let pin = self.pin(range.segment, range.file);
         let walk = self.begin_search(&range).await?;
         Ok(BatchScan { reader: self, range, checked_to: walk.at, walk, _pin: pin })

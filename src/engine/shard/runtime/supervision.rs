@@ -4,6 +4,8 @@
 //! changed state, or wait for that task for ever. A *supervised* task poisons its
 //! [group](thread_group) instead, and is never polled once the group is poisoned. The runtime then
 //! returns and drops all tasks, which leaves the files as a kill would.
+//!
+//! A task that waits for a worker thread ([`on`]) ends in the same way if the worker panics.
 
 use std::cell::Cell;
 use std::future::{Future, poll_fn};

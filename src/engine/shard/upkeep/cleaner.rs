@@ -146,7 +146,7 @@ struct Candidate {
 
 impl Upkeep {
     /// Finishes the current round if it is over, and then begins the next one.
-    pub(crate) fn run_cleaner(self: &Rc<Self>, now: Timestamp) {
+    pub(super) fn run_cleaner(self: &Rc<Self>, now: Timestamp) {
         if !self.cleaner_options().is_enabled || self.partitions.is_stopped() {
             return;
         }
@@ -238,7 +238,7 @@ impl Upkeep {
 
     /// Counts the log's new housekeeping plan if it is a slice and appends are waiting. The
     /// statistic shows whether appends ever wait for more than one slice, which they should not.
-    pub(crate) fn count_cleaning_slice(&self, cell: &PartitionCell) {
+    pub(super) fn count_cleaning_slice(&self, cell: &PartitionCell) {
         let are_appends_waiting = self.partitions.logs().is_dirty();
         if !are_appends_waiting || !cell.log().is_cleaning() {
             return;
@@ -250,7 +250,7 @@ impl Upkeep {
     }
 
     /// Whether the appends of the turn that is about to end have already waited for a slice.
-    pub(crate) fn has_slice_delayed_turn(&self) -> bool {
+    pub(super) fn has_slice_delayed_turn(&self) -> bool {
         0 < self.cleaner.turn_slices.get() && self.partitions.logs().wants_end()
     }
 
@@ -420,12 +420,12 @@ impl Upkeep {
     }
 
     /// Whether the cleaner applies retention to this log, in place of the periodic retention pass.
-    pub(crate) fn is_managed_by_cleaner(&self, cell: &PartitionCell) -> bool {
+    pub(super) fn is_managed_by_cleaner(&self, cell: &PartitionCell) -> bool {
         self.cleaner_options().is_enabled && cell.log().config().cleanup_policy.compact
     }
 
     /// Runs the cleaner if its round is over, so that the next round need not wait for a tick.
-    pub(crate) fn continue_cleaning(self: &Rc<Self>, now: Timestamp) {
+    pub(super) fn continue_cleaning(self: &Rc<Self>, now: Timestamp) {
         let is_round_over = match self.cleaner.round.borrow().as_ref() {
             Some(round) => !round.cell.log().is_cleaning(),
             None => false,

@@ -1,7 +1,7 @@
 //! Lets the timers of a store's shard *rest* while no call arrives and no log has work due.
 //!
-//! The tick of the background tasks then pauses for longer and longer, and the other timers wake
-//! together with it. A server never rests, because its requests do not pass here.
+//! The periodic work (`tick`) then pauses for longer and longer, and the other timers wake together
+//! with it. A server never rests, because its requests do not pass here.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};

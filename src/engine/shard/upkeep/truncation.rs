@@ -189,7 +189,7 @@ impl Truncator {
         }
 
         // Discard what the shard knew about the old log, and fail the waits for its offsets.
-        upkeep.runner.sealed_files().forget(cell.number);
+        upkeep.runner.forget_sealed(cell);
         cell.upkeep.headroom.set(None);
         upkeep.reading.reader(cell).distrust();
         cell.end_term(AppendError::Offline { reason: "it was truncated".to_owned() });

@@ -14,7 +14,8 @@ use crate::shard::{EngineError, ReadError};
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The store was closed, or its last [`Store`](crate::Store) handle was dropped.
+    /// The store was closed, or its last [`Store`](crate::Store) handle was dropped. Keep a `Store`
+    /// handle for as long as you use its logs.
     #[error("the store is closed; its logs work only while a Store handle exists")]
     Closed,
     /// A thread of the store has panicked, so the store has stopped. An append with this error may
@@ -22,7 +23,8 @@ pub enum Error {
     /// record.
     #[error("the store has stopped after a panic; close it and open it again")]
     Poisoned,
-    /// The handle was inherited by `fork`, and the store's threads run only in the parent.
+    /// The handle was inherited by `fork`, and the store's threads run only in the parent. Open the
+    /// store after the `fork`.
     #[error("the store belongs to the process that opened it, and this is a forked child")]
     Forked,
     /// One of the store's own threads has called [`Pending::wait`](crate::Pending::wait), for
@@ -97,14 +99,15 @@ pub enum Error {
         limit: u64,
     },
     /// Appends whose results were dropped hold 64 MiB, and this log has more than an even share of
-    /// that. Nothing was stored.
+    /// that. Nothing was stored. Await a [flush](crate::Log::flush), and append again.
     #[error("appends whose results were dropped hold 64 MiB; await a flush before the next")]
     Backlog,
     /// An append or a cut before this append has failed, in a log that is bounded or truncatable.
-    /// Nothing was stored.
+    /// Nothing was stored. Handle the earlier failure, and append again.
     #[error("the append is not stored, because a call before it has failed: {0}")]
     AfterFailure(String),
-    /// A cut has removed records that the reader has got already, or that its range has.
+    /// A cut has removed records that the reader has got already, or that its range has. Discard
+    /// the records from `end` on, and read again from `offset.min(end)`.
     #[error("the log was cut at offset {end}, and the reader was at {offset}")]
     Truncated {
         /// The offset that the reader would have got next.
@@ -121,6 +124,7 @@ pub enum Error {
         batch: Range<u64>,
     },
     /// Retention or [`Log::delete_before`](crate::Log::delete_before) has deleted the offset.
+    /// Reading can go on at `start`.
     #[error("offset {offset} is deleted: the log starts at {start}")]
     Overtaken {
         /// The offset that was asked for.
@@ -136,7 +140,8 @@ pub enum Error {
         /// The offset that the next record gets.
         end: u64,
     },
-    /// These records are damaged or missing on disk. Reading can go on at `offsets.end`.
+    /// These records are damaged or missing on disk. Reading can go on at `offsets.end`. The
+    /// offsets of durable records that are known to be lost are never reused.
     #[error(
         "the records {offsets:?} are damaged on disk; reading can go on at {}", .offsets.end
     )]
@@ -145,8 +150,8 @@ pub enum Error {
         offsets: Range<u64>,
     },
     /// A file cannot be read, written or understood. An append with this error may or may not be
-    /// stored, and its log may refuse further calls until the store is opened again.
-    /// [`Error::kind`] gives the operating system's cause.
+    /// stored, and its log may refuse further calls until the store is opened again. A lack of file
+    /// descriptors needs no new opening. [`Error::kind`] gives the operating system's cause.
     #[error("{0}")]
     Io(String),
 }

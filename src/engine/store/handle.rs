@@ -15,6 +15,22 @@ use crate::disk::thread_group::contain_panic;
 ///
 /// Clones are cheap, and all refer to the same store. Dropping the last one closes the store like
 /// [`Store::close`], and blocks until that is done.
+///
+/// # Resources
+///
+/// The stores of a process take at most half of its locked memory. The threads of a store share a
+/// quarter of the process's limit on open files, but each may use 64 files even if its share is
+/// smaller. Under load, the write cache grows to 64 MiB. An idle store wakes about every ten
+/// seconds. [`StoreOptions::journal_bytes`] describes the disk space that a store needs.
+///
+/// # Signals, logging and `fork`
+///
+/// The library installs no signal handler or subscriber, and prints nothing. It reports through
+/// `tracing`, from its own threads. A subscriber may append there, but must not wait for the
+/// result.
+///
+/// A child of `fork` cannot use the handles that it inherits, and dropping them there does nothing.
+/// If the program is killed, such a child keeps the directory locked until it ends or calls `exec`.
 #[derive(Clone)]
 pub struct Store(Arc<Shared>);
 
@@ -69,7 +85,8 @@ impl Store {
         self.0.control.run(|catalog| Ok(catalog.names()))
     }
 
-    /// Returns an existing log.
+    /// Returns an existing log. If the log has lacked the disk space to open, this call tries
+    /// again.
     ///
     /// # Errors
     /// [`Error::NotFound`], or the reason why its files could not be opened.
@@ -100,6 +117,9 @@ impl Store {
     /// Deletes a log and its files, durably. Its handles fail with [`Error::NotFound`] from then
     /// on, even if a new log takes the name.
     ///
+    /// A store removes only its own files. If the log's directory has other files, it stays under a
+    /// name that ends in `-delete`.
+    ///
     /// # Errors
     /// [`Error::NotFound`].
     pub fn delete(&self, name: impl AsRef<str>) -> Pending<()> {
@@ -109,6 +129,9 @@ impl Store {
 
     /// Finishes the appends in flight, completes the files and unlocks the directory. Later calls
     /// on any handle fail with [`Error::Closed`].
+    ///
+    /// A close applies retention. If the store has appended and was open for less than a minute,
+    /// the close also waits up to a minute for compaction.
     ///
     /// # Errors
     /// [`Error::Io`] or [`Error::DiskFull`] if a file could not be completed, and

@@ -89,7 +89,9 @@ impl Log {
     /// an append, and only [`Log::flush`] or the store's close then tells whether it was stored.
     ///
     /// In a log that is bounded or truncatable, a failed append also fails the later ones, until
-    /// the caller has taken one of these errors, or that of a flush.
+    /// the caller has taken one of these errors, or that of a flush. After [`Error::Full`] or
+    /// [`Error::DiskFull`] in a log that is not truncatable, [`Log::delete_before`] also lets
+    /// appends work again.
     ///
     /// # Errors
     /// [`Error::TooLarge`], [`Error::InvalidRecord`], [`Error::Full`], [`Error::Backlog`] and
@@ -164,11 +166,14 @@ impl Log {
 
     /// Streams the records from the offset `from` on, and waits at the end for more.
     ///
-    /// If a stream has returned records and then fails or is dropped, call this on the same handle
-    /// with the next offset, or with the error's `end` or `start`. The new stream begins with
-    /// [`Error::Truncated`] if a cut has meanwhile removed records before that offset.
+    /// In a truncatable log, a cut can happen while a follower has no stream, because its last one
+    /// has failed or was dropped. The handle therefore remembers where its streams have ended.
+    /// Resume on the same handle, at the next offset or where the error says. If a cut has
+    /// meanwhile removed records before that offset, the new stream begins with
+    /// [`Error::Truncated`].
     ///
-    /// A handle tells its followers apart only by their offsets, so give each a clone of its own.
+    /// A handle remembers the ends of its last 16,384 streams. It tells its followers apart only by
+    /// their offsets, so give each follower a clone of its own.
     pub fn follow(&self, from: u64) -> Tail {
         Tail::new(self, Beginning::At(from), None)
     }
@@ -191,8 +196,8 @@ impl Log {
         })
     }
 
-    /// Deletes the records before an offset, durably. Space is freed in whole segments, and a
-    /// segment that is mostly deleted takes no further records.
+    /// Deletes the records before an offset, durably. Space is freed in whole segments. A segment
+    /// takes no further records once half of it, and at least 1 MiB, is deleted.
     ///
     /// # Errors
     /// [`Error::BeyondEnd`]. [`Error::DiskFull`] only if the store's reserve is used up.
@@ -202,6 +207,10 @@ impl Log {
 
     /// Removes the records from `offset` on, in a [truncatable](LogOptions::truncatable) log. The
     /// cut is ordered with appends, durable on return, and atomic in a crash.
+    ///
+    /// A cut that runs out of disk space or file descriptors midway still succeeds. Reads and
+    /// writes of the log then fail with [`Error::DiskFull`] or [`Error::Io`] until the store can
+    /// finish the cut.
     ///
     /// # Errors
     /// [`Error::InsideBatch`], [`Error::Overtaken`], [`Error::BeyondEnd`], [`Error::DiskFull`], and

@@ -74,6 +74,9 @@ impl LogOptions {
     }
 
     /// Deletes a segment when its newest record is older than this. `None` has no limit.
+    ///
+    /// Age is measured from the records' timestamps. A record that is dated in the future keeps its
+    /// segment and all later ones from expiring by age, and the store warns of that once.
     pub fn retention(self, age: impl Into<Option<Duration>>) -> LogOptions {
         LogOptions { retention_ms: age.into().map(millis), ..self }
     }
@@ -87,13 +90,21 @@ impl LogOptions {
 
     /// Deletes records whose key has a newer record, and tombstones after a day. New records then
     /// need a key, and **earlier records without a key are deleted**.
+    ///
+    /// Compaction runs in the background and leaves the newest segment alone. A key may therefore
+    /// have several records, of which the last counts. Compaction leaves gaps in the offsets. A
+    /// damaged log is not compacted until `uringlog repair` has run.
     pub fn compact(self, is_compacted: bool) -> LogOptions {
         LogOptions { is_compacted, ..self }
     }
 
     /// Refuses appends with [`Error::Full`] that would take the log's [size](crate::Log::size)
-    /// beyond this. An empty log accepts any valid append. In a compacted log the append first
-    /// waits for a compaction. `None` has no limit.
+    /// beyond this. An empty log accepts any valid append. `None` has no limit.
+    ///
+    /// In a compacted log, an append at the bound waits for a compaction of the whole log, and
+    /// fails only if the live records leave no room. Tombstones count as live for their day. Keep
+    /// the bound at twice the live records or more. Otherwise appends wait often, and even a
+    /// tombstone can be refused.
     pub fn max_bytes(self, bytes: impl Into<Option<u64>>) -> LogOptions {
         LogOptions { bytes_max: bytes.into(), ..self }
     }
@@ -106,8 +117,12 @@ impl LogOptions {
     }
 
     /// Starts a new segment at this size: at least 1 MiB, and below 2 GiB. The default is a quarter
-    /// of `retention_bytes` or `max_bytes`, but at least `max_batch_bytes` and at most 1 GiB.
-    /// While the disk has no room for two such segments, smaller ones are used.
+    /// of `retention_bytes` or `max_bytes`, whichever is lower, but at least `max_batch_bytes` and
+    /// at most 1 GiB.
+    ///
+    /// While the disk has no room for two such segments, a log starts a new segment at a fifth of
+    /// the log's size, and at least at 1 MiB. A large segment from before that time stays until all
+    /// its records are deleted.
     pub fn segment_bytes(self, segment_bytes: u64) -> LogOptions {
         LogOptions { segment_bytes: Some(segment_bytes), ..self }
     }
@@ -118,18 +133,21 @@ impl LogOptions {
         LogOptions { segment_ms: Some(millis(age)), ..self }
     }
 
-    /// Limits the uncompressed size of one append: 1 KiB to 128 MiB, and about 1 MiB by default.
+    /// Limits the uncompressed size of one append, including about 75 bytes of framing. The limit
+    /// is 1 KiB to 128 MiB, and 1,048,588 bytes by default. An append must also fit a segment.
     pub fn max_batch_bytes(self, batch_bytes_max: u64) -> LogOptions {
         LogOptions { batch_bytes_max, ..self }
     }
 
-    /// Compresses the records that are appended from now on.
+    /// Compresses the records that are appended from now on. Reads decompress them. The default is
+    /// no compression.
     pub fn compression(self, codec: Codec) -> LogOptions {
         LogOptions { codec, ..self }
     }
 
     /// With [`Durability::PageCache`] an append returns before it is synced. Its records then
-    /// survive a crash of the process, but not always a power cut.
+    /// survive a crash of the process, but not always a power cut. A power cut can even take
+    /// records that a follower has got, and their offsets are then given out again.
     pub fn durability(self, durability: Durability) -> LogOptions {
         LogOptions { durability, ..self }
     }

@@ -65,6 +65,7 @@ impl StoreOptions {
     }
 
     /// Spreads the logs over this many threads, from 1 to 256. Each has its own ring and journal.
+    /// Other threads do the blocking work, such as opening files.
     pub fn threads(self, threads: usize) -> StoreOptions {
         StoreOptions { threads, ..self }
     }
@@ -82,6 +83,9 @@ impl StoreOptions {
     /// Sets the size of the commit journal: 1 MiB to 1 GiB, and 16 MiB by default, or less on a
     /// disk below 112 MiB. The threads divide it in whole MiB, and each has at least one. A small
     /// journal saves disk space, and slows a steady stream of appends.
+    ///
+    /// A store also holds a reserve, whether it is open or closed: half the journal's size, plus 4
+    /// MiB. So a store takes 28 MiB by default, and 5.5 MiB with the smallest journal.
     pub fn journal_bytes(self, journal_bytes: u64) -> StoreOptions {
         StoreOptions { journal_bytes: Some(journal_bytes), ..self }
     }

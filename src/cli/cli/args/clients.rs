@@ -444,17 +444,25 @@ pub struct Consume {
     /// and one above 64 KiB is in the file that URINGLOG_KEY_FILE names.
     ///
     /// Status 65 rejects the record, so it does not come again. Status 75 is a temporary failure:
-    /// the job runs again without using up an attempt. Statuses 126 and 127 release it and end the
-    /// worker. Any other status releases it after a pause, which begins at 1 s and doubles with
-    /// each attempt. After SIGINT or SIGTERM, running jobs have 25 s to finish.
+    /// the job runs again without using up an attempt. Statuses 126 and 127 release the record and
+    /// end the worker. Any other status releases it after a pause, which begins at 1 s and doubles
+    /// with each attempt, up to 30 s. Failed jobs do not change the worker's exit status.
+    ///
+    /// When a job ends, all processes that it has started are killed, so it must wait for its
+    /// background processes. A job cannot ask for a password on the terminal.
+    ///
+    /// After SIGINT or SIGTERM, running jobs have 25 s to finish. A second signal kills them, and
+    /// their records come again.
     #[arg(long, value_name = "COMMAND", requires = "share", conflicts_with_all = NOT_WITH_JOBS,
           value_parser = parse_command)]
     pub exec: Option<String>,
-    /// Run up to this many jobs of --exec at once [default: 1].
+    /// Run up to this many jobs of --exec at once, at most 256 [default: 1].
     #[arg(long, value_name = "N", requires = "exec", conflicts_with_all = NOT_WITH_JOBS,
           value_parser = clap::value_parser!(u16).range(1..=i64::from(JOBS_MAX)))]
     pub jobs: Option<u16>,
     /// End a job of --exec after this time, and count it as failed: 90s, 15m [default: no limit].
+    ///
+    /// The job gets SIGTERM, and SIGKILL two seconds later.
     #[arg(long, value_name = "DURATION", requires = "exec", conflicts_with_all = NOT_WITH_JOBS,
           value_parser = parse_time_limit)]
     pub job_timeout: Option<Duration>,

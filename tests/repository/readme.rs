@@ -270,13 +270,15 @@ fn every_limit_has_its_name() {
     let text = [read(LIMITS_PAGE), read("docs/dev/limits.md")].join("\n");
     let sources = sources(&top().join("src"));
     let settings = [common_markdown_table(), markdown_table(), tuning_markdown_table()].concat();
+    let lists = settings.split("\n\n").filter(|block| block.starts_with("As in Kafka:"));
+    let lists: String = lists.collect();
     let tables = text.split("\n\n").filter(|block| block.starts_with('|'));
     let rows = tables.flat_map(|table| table.lines().skip(2));
     let mut count = 0;
     for row in rows {
         let name = row.rsplit('`').nth(1).expect("a name in code");
         let is_known = if name.contains('.') {
-            settings.contains(&format!("| `{name}` |"))
+            settings.contains(&format!("| `{name}` |")) || lists.contains(&format!("`{name}`"))
         } else {
             sources.contains(&format!("const {name}: "))
         };

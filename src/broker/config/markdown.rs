@@ -1,11 +1,13 @@
 //! The settings as tables for docs/configuration.md and docs/dev/tuning.md; a test compares them.
-//! Each setting of the server is in one table: the common ones, the reference, or those for tuning.
+//! Each setting of the server is in one place: among the common ones, in the reference, or among
+//! those for tuning. The reference only names a setting that is the same as in Kafka.
 
 use std::fmt::Write;
 
+use super::as_in_kafka::{self, Likeness};
 use super::cluster_settings::CLUSTER;
 use super::server_settings::SERVER;
-use super::table::{self, Setting};
+use super::table::{self, Setting, TopicSetting};
 use super::topic_settings::TOPIC;
 use super::value::Kind;
 
@@ -67,6 +69,21 @@ const TUNING_PREFIXES: &[&str] = &[
 /// Kafka writes "no limit" as the largest value of the setting's type.
 const UNLIMITED: &[&str] = &["2147483647", "9223372036854775807", "1.7976931348623157E308"];
 
+/// The words before the names of a section's settings that are the same as in Kafka.
+const LIST_LEAD: &str = "As in Kafka:";
+
+/// The width of the manual's lines.
+const LINE_COLUMNS_MAX: usize = 120;
+
+/// A heading of the reference with its settings.
+struct Section {
+    heading: &'static str,
+    /// The table's rows, without its head.
+    rows: String,
+    /// The items of the list of settings that are the same as in Kafka.
+    listed: Vec<String>,
+}
+
 /// The settings that people change most, as one Markdown table.
 pub fn common_markdown_table() -> String {
     let mut out = String::new();
@@ -87,42 +104,95 @@ pub fn tuning_markdown_table() -> String {
     out
 }
 
-/// The topic configs, the server's other settings and a cluster's settings, as Markdown tables
-/// under headings of the third level.
+/// The topic configs, the server's other settings and a cluster's settings, under headings of the
+/// third level. Each heading has a Markdown table, and a list of the names that are as in Kafka.
 pub fn markdown_table() -> String {
-    let mut out = String::new();
-    begin_table(&mut out, "Topic configs");
+    let mut topics = Section::new("Topic configs");
     for setting in TOPIC.iter().filter(|setting| !setting.is_hidden) {
+        topics.add_topic_config(setting);
+    }
+    let mut sections = vec![topics];
+    for setting in SERVER {
+        if let Some((_, heading)) = SECTIONS.iter().find(|(first, _)| *first == setting.name) {
+            sections.push(Section::new(heading));
+        }
+        if !COMMON.contains(&setting.name) && !is_for_tuning(setting) {
+            let section = sections.last_mut().expect("the topic configs are the first section");
+            section.add_setting(setting, &meaning_cell(setting));
+        }
+    }
+    let mut cluster = Section::new("Settings in a cluster");
+    for setting in CLUSTER {
+        cluster.add_setting(setting, setting.text);
+    }
+    sections.push(cluster);
+    sections.iter().map(Section::to_markdown).collect::<Vec<_>>().join("\n")
+}
+
+impl Section {
+    fn new(heading: &'static str) -> Section {
+        Section { heading, rows: String::new(), listed: Vec::new() }
+    }
+
+    fn add_topic_config(&mut self, setting: &TopicSetting) {
+        if let Some(likeness) = as_in_kafka::compare_topic_config(setting) {
+            self.listed.push(list_item(setting.name, setting.kind, likeness));
+            return;
+        }
         let names: Vec<_> = setting.synonyms.iter().map(|synonym| synonym.name).collect();
         let default =
             if names.is_empty() { default_cell(setting.default) } else { code_list(&names) };
-        write_row(
-            &mut out,
-            [&code(setting.name), &default, &values_cell(setting.kind), setting.text],
-        );
+        let values = values_cell(setting.kind);
+        write_row(&mut self.rows, [&code(setting.name), &default, &values, setting.text]);
     }
-    for setting in SERVER {
-        if let Some((_, heading)) = SECTIONS.iter().find(|(first, _)| *first == setting.name) {
-            begin_table(&mut out, heading);
-        }
-        if !COMMON.contains(&setting.name) && !is_for_tuning(setting) {
-            write_setting_row(&mut out, setting, &meaning_cell(setting));
+
+    fn add_setting(&mut self, setting: &Setting, meaning: &str) {
+        match as_in_kafka::compare_setting(setting) {
+            Some(likeness) => self.listed.push(list_item(setting.name, setting.kind, likeness)),
+            None => write_setting_row(&mut self.rows, setting, meaning),
         }
     }
-    begin_table(&mut out, "Settings in a cluster");
-    for setting in CLUSTER {
-        write_setting_row(&mut out, setting, setting.text);
+
+    fn to_markdown(&self) -> String {
+        let mut out = format!("### {}\n", self.heading);
+        if !self.rows.is_empty() {
+            out.push('\n');
+            write_table_head(&mut out);
+            out.push_str(&self.rows);
+        }
+        if !self.listed.is_empty() {
+            out.push('\n');
+            write_list(&mut out, &self.listed);
+        }
+        out
     }
-    out.trim_start().to_owned()
 }
 
 fn is_for_tuning(setting: &Setting) -> bool {
     TUNING_PREFIXES.iter().any(|prefix| setting.name.starts_with(prefix))
 }
 
-fn begin_table(out: &mut String, heading: &str) {
-    writeln!(out, "\n### {heading}\n").expect("writing to a string can't fail");
-    write_table_head(out);
+fn list_item(name: &str, kind: Kind, likeness: Likeness) -> String {
+    match likeness {
+        Likeness::Same => code(name),
+        Likeness::SameWithMinimum => format!("`{name}` ({})", values_cell(kind)),
+    }
+}
+
+/// Writes one paragraph, and breaks its lines between the items.
+fn write_list(out: &mut String, items: &[String]) {
+    let mut line = LIST_LEAD.to_owned();
+    for (index, item) in items.iter().enumerate() {
+        let punctuation = if index + 1 == items.len() { '.' } else { ',' };
+        let longer = format!("{line} {item}{punctuation}");
+        if longer.chars().count() <= LINE_COLUMNS_MAX {
+            line = longer;
+        } else {
+            writeln!(out, "{line}").expect("writing to a string can't fail");
+            line = format!("{item}{punctuation}");
+        }
+    }
+    writeln!(out, "{line}").expect("writing to a string can't fail");
 }
 
 fn write_table_head(out: &mut String) {
@@ -194,13 +264,15 @@ mod tests {
     }
 
     #[test]
-    fn every_setting_has_its_row() {
+    fn every_setting_has_its_row_or_is_listed() {
         let text = all_tables();
+        let lists: String = text.split("\n\n").filter(|part| part.starts_with(LIST_LEAD)).collect();
         for setting in SERVER {
             let rows = text.matches(&format!("\n| `{}` | ", setting.name)).count();
             let topic_rows = usize::from(table::topic_setting(setting.name).is_some());
             let cluster_rows = CLUSTER.iter().filter(|other| other.name == setting.name).count();
-            assert_eq!(rows, 1 + topic_rows + cluster_rows);
+            let listed = lists.matches(&code(setting.name)).count();
+            assert_eq!(rows + listed, 1 + topic_rows + cluster_rows, "{}", setting.name);
         }
         assert!(!text.contains("internal.segment.bytes"));
         for line in text.lines().filter(|line| line.starts_with('|')) {
@@ -231,7 +303,8 @@ mod tests {
         let text = all_tables();
         assert!(!text.contains("214748364"));
         assert!(!text.contains("922337203685477580"));
-        assert!(text.contains("| `max.connections.per.ip` | unlimited | ≥0 |"));
+        assert!(text.contains("| `max.connection.creation.rate` | unlimited | ≥0 |"));
+        assert!(text.contains("`log.roll.ms` (≥1),"));
         assert!(text.contains("| `uringlog.shards` | unset | 1 to 256 |"));
     }
 }

@@ -12,6 +12,7 @@
 
 mod access;
 mod address;
+mod as_in_kafka;
 mod authorizer;
 mod cluster;
 mod cluster_changes;

@@ -92,21 +92,21 @@ pub(super) const REMOTE: &[Setting] = &[
         "The bucket, if `remote.log.storage.system.enable` is true and `uringlog.remote` is unset.",
     ),
     setting(PREFIX, Kind::Text, None, "The prefix in that bucket. A missing final slash is added."),
-    setting(ENDPOINT, Kind::Text, None, "A store other than AWS. Overrides `AWS_ENDPOINT_URL`."),
+    setting(ENDPOINT, Kind::Text, None, "The URL of the S3 API. Overrides `AWS_ENDPOINT_URL`."),
     setting(REGION, Kind::Text, None, "The bucket's region. Overrides `AWS_REGION`."),
     setting(
         PATH_STYLE,
         Kind::Boolean,
         None,
         "Puts the bucket's name in the path of a URL instead of the host. If unset, this is done \
-         for stores other than AWS.",
+         for providers other than AWS.",
     ),
     setting(
         KEYS[0],
         Kind::Password,
         None,
         "The access key id. Overrides the AWS variables and files. Keys in the configuration file \
-         are read again when the store rejects them.",
+         are read again when the provider rejects them.",
     ),
     setting(KEYS[1], Kind::Password, None, "The secret access key."),
     setting(KEYS[2], Kind::Password, None, "The session token of temporary keys."),

@@ -98,11 +98,11 @@ impl<'a> Member<'a> {
         };
         let help = "Partitions that this broker leads.";
         out.single("uringlog_leaders", help, Some(self.led_partitions().count()));
-        let help = "Those with a replica outside the ISR that is not being added.";
+        let help = "Partitions led here with a replica outside the ISR that is not being added.";
         out.single("uringlog_under_replicated_partitions", help, count(Condition::UnderReplicated));
-        let help = "Those with fewer replicas in sync than min.insync.replicas.";
+        let help = "Partitions led here with fewer replicas in sync than min.insync.replicas.";
         out.single("uringlog_under_min_isr_partitions", help, count(Condition::UnderMinIsr));
-        let help = "The largest lag of any of their followers.";
+        let help = "The largest lag of any follower of a partition led here.";
         out.single("uringlog_max_follower_lag_records", help, Some(self.largest_follower_lag()));
     }
 
@@ -110,7 +110,8 @@ impl<'a> Member<'a> {
         for condition in TROUBLES {
             let name = format!("uringlog_cluster_{}_partitions", condition.name());
             let count = self.placements.iter().filter(|partition| partition.is(condition)).count();
-            out.single(&name, "Such partitions in the whole cluster.", Some(count));
+            let help = format!("Partitions in the whole cluster that are {}.", condition.name());
+            out.single(&name, &help, Some(count));
         }
         let unreplicated = self.placements.iter().filter(|partition| partition.replicas.len() == 1);
         let help = "Partitions with one replica in the whole cluster.";

@@ -44,7 +44,7 @@ impl<'a> ForwardReport<'a> {
         let Forwarding { records, bytes, skipped_records, .. } = self.counters;
         for (name, help, counter) in [
             ("records", "Records that the hub has acknowledged.", records),
-            ("bytes", "Bytes of their batches, as they were sent.", bytes),
+            ("bytes", "Bytes that the hub has acknowledged, as they were sent.", bytes),
             ("skipped_records", "Records that the hub refused, and were skipped.", skipped_records),
         ] {
             let count = counter.load(Ordering::Relaxed);

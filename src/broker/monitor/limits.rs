@@ -288,7 +288,7 @@ impl Usages {
             .collect();
         let help = "What counts against a limit, in the fullest partition, group or address.";
         out.family("uringlog_limit_used", help, &series, |usage| Some(usage.used));
-        out.family("uringlog_limit_max", "The limit there.", &series, |usage| Some(usage.max));
+        out.family("uringlog_limit_max", "The limit itself.", &series, |usage| Some(usage.max));
     }
 
     fn add_share_groups(&mut self, survey: &Survey) {

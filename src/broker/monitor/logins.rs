@@ -24,19 +24,19 @@ pub(super) fn write(out: &mut Exposition, listeners: &Listeners, http: Option<&S
     out.family("uringlog_login_failures_total", help, &by_mechanism, |logins| {
         Some(logins.failures.get())
     });
-    let help = "Connections closed after their session.";
+    let help = "Connections closed because the client did not reauthenticate in time.";
     out.family("uringlog_sessions_expired_total", help, &by_listener, |listener| {
         let has_sasl = !listener.mechanisms.is_empty();
         has_sasl.then(|| listener.policy.expired_sessions.get())
     });
-    let help = "Handshakes that failed or timed out.";
+    let help = "TLS handshakes that failed or timed out.";
     out.family("uringlog_tls_handshake_failures_total", help, &by_listener, |listener| {
         let has_tls = listener.policy.tls.is_some();
         has_tls.then(|| listener.policy.failed_handshakes.get())
     });
 
     let certificates = expiries(listeners, http);
-    let help = "When the certificate expires.";
+    let help = "Expiry of the listener's certificate, as Unix time.";
     out.family("uringlog_certificate_expiry_timestamp_seconds", help, &certificates, |expiry| {
         Some(*expiry)
     });

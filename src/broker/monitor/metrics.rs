@@ -99,7 +99,7 @@ fn write_shards(out: &mut Exposition, survey: &Survey) {
         .enumerate()
         .map(|(number, shard)| (Labels::of("shard", number), shard))
         .collect();
-    let help = "0 if the shard did not answer this scrape; its figures are then the last known.";
+    let help = "0 if the shard did not answer this scrape; its series keep their last values.";
     out.family("uringlog_shard_up", help, &shards, |shard| Some(u8::from(shard.is_up)));
 
     // All shards list the same metrics in the same order, so the first shard supplies the names.
@@ -146,7 +146,7 @@ fn write_host(out: &mut Exposition, Survey { host, started, shared, .. }: &Surve
     let budget = shared.config.memory.bytes.map(|bytes| bytes.0);
     for (name, help, value) in [
         ("uringlog_disk_size_bytes", "Size of the data directory's file system.", host.disk_bytes),
-        ("uringlog_disk_free_bytes", "What of it an ordinary user may fill.", host.disk_free_bytes),
+        ("uringlog_disk_free_bytes", "Free space for the data directory.", host.disk_free_bytes),
         ("process_resident_memory_bytes", "Resident memory.", host.resident_bytes),
         ("uringlog_memory_budget_bytes", "The memory budget, if there is one.", budget),
         ("process_open_fds", "Open file descriptors.", host.descriptors),
@@ -188,7 +188,7 @@ fn write_broker(
         survey.censuses().map(|census| census.image.acls()).max_by_key(|acls| acls.version());
     out.single("uringlog_acls", "ACLs, enforced or not.", acls.map(|acls| acls.count()));
     let denials: u64 = survey.censuses().map(|census| census.denials).sum();
-    let help = "Checks of a right that failed.";
+    let help = "Operations denied by the authorizer.";
     out.single("uringlog_authorization_denials_total", help, Some(denials));
     out.single("uringlog_groups", "Consumer groups and share groups.", Some(groups.len()));
     let largest_lag = groups.iter().filter_map(|group| group.records).max();
@@ -219,7 +219,7 @@ fn write_topics(out: &mut Exposition, topics: &Topics<'_>, limit: usize) -> usiz
     let series = labelled(listed, |(name, _)| Labels::of("topic", name));
     let help = "Partitions of the topic.";
     out.family("uringlog_topic_partitions", help, &series, |(_, rows)| Some(rows.len()));
-    let help = "Size of its .log files.";
+    let help = "Size of the topic's .log files on the disk.";
     out.family("uringlog_topic_size_bytes", help, &series, |(_, rows)| bytes_of(*rows));
     for TrafficMetric { name_suffix, help, value } in TRAFFIC {
         out.family(&format!("uringlog_topic_{name_suffix}"), help, &series, |(_, rows)| {
@@ -235,11 +235,11 @@ fn write_holds(out: &mut Exposition, series: &[(Labels, &Row<'_>)]) {
     out.family("uringlog_partition_held_bytes", help, series, |row| {
         Some(row.figures.hold.as_ref()?.bytes)
     });
-    let help = "Its retention.bytes, if it has a hold and such a limit.";
+    let help = "The retention.bytes of a partition that has a hold and such a limit.";
     out.family("uringlog_partition_held_limit_bytes", help, series, |row| {
         row.figures.hold.as_ref()?.limit_bytes
     });
-    let help = "1 while it refuses producers, until its holding group commits or its limit rises.";
+    let help = "1 while the partition refuses producers, because held records fill its limit.";
     out.family("uringlog_partition_hold_blocked", help, series, |row| {
         Some(u64::from(row.figures.hold.as_ref()?.refusal.is_some()))
     });
@@ -262,9 +262,9 @@ fn write_partitions(out: &mut Exposition, topics: &Topics<'_>, limit: usize) -> 
         .collect();
     let help = "1 for a partition that is offline or read-only.";
     out.family("uringlog_partition_failed", help, &failed, |()| Some(1));
-    let help = "Size of its .log files.";
+    let help = "Size of the partition's .log files on the disk.";
     out.family("uringlog_partition_size_bytes", help, &series, |row| row.figures.bytes);
-    let help = "Its segments.";
+    let help = "Segments of the partition, including those that are only in the bucket.";
     out.family("uringlog_partition_segments", help, &series, |row| {
         row.figures.segments.as_ref().map(|segments| segments.all.segments)
     });
@@ -278,10 +278,10 @@ fn write_partitions(out: &mut Exposition, topics: &Topics<'_>, limit: usize) -> 
     out.family("uringlog_partition_last_stable_offset", help, &series, |row| {
         row.figures.last_stable
     });
-    let help = "First offset of its oldest open transaction, while it has one.";
+    let help = "First offset of the partition's oldest open transaction, while it has one.";
     let name = "uringlog_partition_oldest_open_transaction_first_offset";
     out.family(name, help, &series, |row| row.transaction.map(|oldest| oldest.first_offset));
-    let help = "Age of its oldest open transaction; 0 without one.";
+    let help = "Age of the partition's oldest open transaction; 0 without one.";
     out.family("uringlog_partition_oldest_open_transaction_age_seconds", help, &series, |row| {
         let age = row.transaction.map_or(0.0, |oldest| oldest.age.as_secs_f64());
         let is_open = row.figures.last_stable.is_some();
@@ -355,7 +355,7 @@ fn write_group_partitions(out: &mut Exposition, groups: &[GroupLag<'_>], limit: 
     let series = labelled(listed, |(group, lag)| with_partition(&group_label(group), lag.row));
     let help = "Lag of a group in a partition.";
     out.family("uringlog_group_partition_lag_records", help, &series, |(_, lag)| lag.records);
-    let help = "Its committed offset there, or a share group's start offset.";
+    let help = "A group's committed offset in a partition, or a share group's start offset.";
     out.family("uringlog_group_partition_committed_offset", help, &series, |(_, lag)| {
         Some(lag.committed)
     });

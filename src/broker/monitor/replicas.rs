@@ -56,7 +56,7 @@ pub const COUNTERS: [Counter; 8] = [
     Counter {
         metric_name: "replica_truncations_below_high_watermark",
         status_key: "truncations_below_high_watermark",
-        help: "Those that dropped committed records, as after an unclean election.",
+        help: "Truncations that dropped committed records, as after an unclean election.",
         read: |broker| broker.replication.truncations_below_high_watermark(),
     },
     Counter {
@@ -68,7 +68,7 @@ pub const COUNTERS: [Counter; 8] = [
     Counter {
         metric_name: "replica_healings",
         status_key: "healings",
-        help: "Failed replicas that were made fit again.",
+        help: "Failed replicas that were repaired automatically.",
         read: |broker| broker.replicas.healed(),
     },
     Counter {
@@ -80,19 +80,19 @@ pub const COUNTERS: [Counter; 8] = [
     Counter {
         metric_name: "isr_expands",
         status_key: "isr_expands",
-        help: "ISRs that grew while it led.",
+        help: "ISRs that grew while this broker was the leader.",
         read: |broker| broker.replication.isr_expands(),
     },
     Counter {
         metric_name: "isr_shrinks",
         status_key: "isr_shrinks",
-        help: "ISRs that shrank while it led.",
+        help: "ISRs that shrank while this broker was the leader.",
         read: |broker| broker.replication.isr_shrinks(),
     },
     Counter {
         metric_name: "isr_failed_changes",
         status_key: "isr_failed_changes",
-        help: "Changes that the controller refused.",
+        help: "ISR changes that the controller refused.",
         read: |broker| broker.replication.failed_isr_changes(),
     },
 ];

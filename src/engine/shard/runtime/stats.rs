@@ -219,7 +219,7 @@ stats! {
         segments_deleted,
         #[doc = "Times that retention stopped at a timestamp over an hour in the future."]
         retention_blocked,
-        #[doc = "Wrong indexes, or entries of them, that reads have met and done without."]
+        #[doc = "Wrong indexes or index entries that reads have found and bypassed."]
         index_faults,
         #[doc = "Requests received."]
         requests,
@@ -237,11 +237,11 @@ stats! {
         slices_spliced,
         #[doc = "Slices of answers that were read and sent."]
         slices_copied,
-        #[doc = "Rounds over compacted logs that came to their end."]
+        #[doc = "Completed rounds of compaction."]
         cleaner_rounds,
-        #[doc = "Rounds given up: the log changed meanwhile, or there was no room."]
+        #[doc = "Rounds of compaction given up, because the log changed or space was short."]
         cleaner_aborted,
-        #[doc = "Rounds that failed for good: their partitions are left alone."]
+        #[doc = "Rounds of compaction that failed. Their partitions are no longer compacted."]
         cleaner_failed,
         #[doc = "Bytes read by cleaning, both passes."]
         cleaner_bytes_read,
@@ -251,7 +251,7 @@ stats! {
         cleaner_records_dropped,
         #[doc = "Losses that recovery, readers and the scrubber have reported in lost.jsonl."]
         losses,
-        #[doc = "Offsets that those losses are known to span."]
+        #[doc = "Offsets known to be lost, counted since the start."]
         lost_offsets,
         #[doc = "Times that a partition's appends had to wait for background syncs."]
         plans_held,
@@ -263,7 +263,7 @@ stats! {
         memory_wait_seconds,
         #[doc = "Times that requests of slow senders were moved from memory to a temporary file."]
         memory_spills,
-        #[doc = "Times that the disk had no room for that, so that other requests went on waiting."]
+        #[doc = "Times that the disk had no room for a slow sender's request, so others waited."]
         memory_spills_refused,
         #[doc = "Segments that were rolled early to free the memory of their indexes."]
         memory_rolls,
@@ -277,11 +277,11 @@ stats! {
         write_cache_bytes,
         #[doc = "Disk space for acknowledged records that their segments do not have yet."]
         unwritten_bytes,
-        #[doc = "How much of that the reserve covers. Further records wait for writes."]
+        #[doc = "The limit of unwritten_bytes, from the reserve. Further records wait for writes."]
         unwritten_limit_bytes,
         #[doc = "Partitions that have yet to be opened or recovered."]
         partitions_unopened,
-        #[doc = "Bytes that a start after a kill would read."]
+        #[doc = "Bytes that recovery would read after a crash; 0 without background syncs."]
         recovery_tail_bytes,
         #[doc = "Age of the oldest acknowledged record that waits for its background sync."]
         unsynced_age_seconds,
@@ -289,7 +289,7 @@ stats! {
         last_loss_timestamp_seconds,
         #[doc = "Partitions that can't be cleaned."]
         cleaner_uncleanable_partitions,
-        #[doc = "Dirty part of the filthiest compacted log when the cleaner last looked."]
+        #[doc = "The largest uncompacted share of any log at the cleaner's last check."]
         cleaner_max_dirty_percent,
         #[doc = "How full the last round's map of keys was."]
         cleaner_map_percent,
@@ -341,7 +341,7 @@ impl ShardStats {
                 self.inline_splices,
             ),
             ("ring_durable_writes", "Durable writes in place.", ring.durable_writes),
-            ("ring_fixed_writes", "Of these, from a registered buffer.", ring.fixed_writes),
+            ("ring_fixed_writes", "Durable writes of registered buffers.", ring.fixed_writes),
             ("ring_thread_writes", "Always 0: io_uring makes all durable writes.", 0),
         ]);
 
@@ -362,10 +362,10 @@ impl ShardStats {
                 "Bytes of the commit journal that a replay would look at.",
                 used_bytes,
             ),
-            ("journal_bytes", "Bytes that it has for records.", capacity),
+            ("journal_bytes", "Capacity of the commit journal.", capacity),
             (
                 "journal_serving",
-                "1 while it takes appends, 0 where there is none or it can't be written.",
+                "1 while the commit journal takes appends; 0 if it is absent or has failed.",
                 u64::from(is_serving),
             ),
         ];
@@ -377,7 +377,7 @@ impl ShardStats {
     pub fn with_channel<L>(mut self, channel: &Channel<L>) -> ShardStats {
         self.counts.extend([
             ("handovers", "Requests and results sent to other shards.", channel.messages.get()),
-            ("handover_messages", "Messages that they left in.", channel.bundles.get()),
+            ("handover_messages", "Messages sent to other shards.", channel.bundles.get()),
             ("handover_wakeups", "Messages that had to wake their shard.", channel.wakeups.get()),
         ]);
         self
@@ -393,12 +393,12 @@ impl ShardStats {
 fn journal_counts(journal: JournalCounters) -> [(&'static str, &'static str, u64); 7] {
     [
         ("journal_records", "Records of the commit journal.", journal.records),
-        ("journal_plans", "Writes that a record made durable.", journal.plans),
-        ("journal_copied_bytes", "Bytes copied into records.", journal.copied),
-        ("journal_written_bytes", "Bytes of records, padding included.", journal.written),
-        ("journal_full", "Writes that synced their own file: it was full.", journal.full),
-        ("journal_large", "Writes that synced their own file: too large.", journal.large),
-        ("journal_settles", "Syncs asked for to have space again.", journal.segment_syncs),
+        ("journal_plans", "Writes that the commit journal made durable.", journal.plans),
+        ("journal_copied_bytes", "Bytes copied into the commit journal.", journal.copied),
+        ("journal_written_bytes", "Bytes of the journal's padded records.", journal.written),
+        ("journal_full", "Writes that bypassed a full commit journal.", journal.full),
+        ("journal_large", "Writes too large for the commit journal.", journal.large),
+        ("journal_settles", "Syncs to free space in the journal.", journal.segment_syncs),
     ]
 }
 

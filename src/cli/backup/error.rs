@@ -223,7 +223,7 @@ pub enum BackupError {
     /// The object store refuses uploads, even after the deletion of old backups.
     #[error(
         "{error}. No backup was made (old backups deleted: {deleted}). A run with a lower --keep \
-         deletes old backups also in a full store, provided that the newest one is complete"
+         deletes old backups also in a full bucket, provided that the newest one is complete"
     )]
     StoreFull {
         /// The store's refusal.
@@ -276,7 +276,7 @@ pub enum BackupError {
     )]
     DamagedList(String),
     /// The object store's listings contradict each other.
-    #[error("the store did not list {0} at first, so no backup was made: run the command again")]
+    #[error("the bucket did not list {0} at first, so no backup was made: run the command again")]
     Unlisted(String),
     /// The file list would be too large for a restore to read.
     #[error("the backup's file list would exceed {0} bytes: back up to a directory instead")]

@@ -69,7 +69,7 @@ pub enum Remote {
         /// their offsets.
         #[arg(long)]
         accept_loss: bool,
-        /// Download every segment that is only in the bucket, to find damage that the store's
+        /// Download every segment that is only in the bucket, to find damage that the bucket's
         /// listing does not show.
         #[arg(long)]
         recheck: bool,

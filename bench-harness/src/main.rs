@@ -24,7 +24,6 @@ mod skip;
 // Lowest first. Each uses only those before it, and only `registry` uses `experiments`; a test
 // reads the order from here.
 
-#[expect(dead_code, reason = "no experiment links partitions")]
 #[path = "../../tests/data/aged.rs"]
 mod aged;
 

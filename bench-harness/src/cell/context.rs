@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use uringlog::Durability;
 
-use super::{EngineName, Mode};
+use super::{Appendix, EngineName, Mode};
 use crate::failure::{Doing, ExperimentError};
 use crate::measure::proc_field;
 use crate::parameters::{Parameters, Scale};
@@ -85,6 +85,10 @@ pub struct Context {
     pub engines: Vec<EngineName>,
     /// The number of the round, counted from 0.
     pub round: u32,
+    /// The rounds that an experiment with only one cell gives to the report's appendix.
+    pub appendix: Appendix,
+    /// Whether the cell's round is among those of the appendix.
+    pub is_round_of_appendix: bool,
     /// The seed of all random choices.
     pub seed: u64,
     /// Label of the file system under test.

@@ -46,6 +46,11 @@ impl EngineName {
     /// The engines that can also run as a library.
     pub const OURS: &'static [EngineName] = &[EngineName::Uring, EngineName::PlainFile];
 
+    /// Whether the report's main tables show the engine. Its appendix has all.
+    pub fn is_main(self) -> bool {
+        matches!(self, EngineName::Uring | EngineName::PlainDirect | EngineName::Kafka)
+    }
+
     /// Returns the name that the command line and the figures use.
     pub fn name(self) -> &'static str {
         match self {

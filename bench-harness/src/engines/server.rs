@@ -2,6 +2,7 @@
 //! `serve`), Apache Kafka (started by `scripts/kafka`), or the minimal server [`crate::floor`].
 
 pub mod cluster;
+pub mod tls;
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -17,6 +18,7 @@ use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use uringlog::client::{Client, ClientOptions};
 use uringlog::ring::affinity::allowed_cores;
 
+use self::tls::{Certificate, TlsListener};
 use crate::cell::{Context, Endings, EngineName, Mode};
 use crate::failure::{Doing, DoingTo, ExperimentError};
 use crate::parameters::Scale;
@@ -46,6 +48,8 @@ const END_AFTER_FAILURE: Duration = Duration::from_millis(500);
 pub struct Server {
     /// Host and port of its first listener.
     pub address: String,
+    /// Host and port of its listener with TLS, if it was started with a certificate.
+    pub tls_address: Option<String>,
     /// Holds a directory for each partition, `TOPIC-NUMBER`.
     pub data: PathBuf,
     /// The file that receives the server's messages.
@@ -56,16 +60,18 @@ pub struct Server {
     endings: Endings,
 }
 
-/// The resource limits that a server is started with.
+/// What a server is started with besides its settings.
 #[derive(Default)]
-pub struct Confinement {
+pub struct Surroundings {
     /// The `cgroup.procs` of a cgroup to join.
     pub cgroup: Option<PathBuf>,
     /// Options of Kafka's JVM, in the place of its heap size.
     pub java: Option<String>,
+    /// With a certificate the server gets a second listener, which speaks TLS.
+    pub certificate: Option<Certificate>,
 }
 
-impl Confinement {
+impl Surroundings {
     /// Returns a command that joins the cgroup before it executes `program`. The program therefore
     /// sees the memory limit, and all its memory is charged to the cgroup.
     fn command(&self, program: impl AsRef<OsStr>) -> Command {
@@ -120,7 +126,7 @@ impl Server {
         settings: &[(&str, &str)],
     ) -> Result<Server, ExperimentError> {
         let engine = context.engine().expect("an experiment with servers has cells for engines");
-        Server::launch(context, engine, &Confinement::default(), name, address, settings)
+        Server::launch(context, engine, &Surroundings::default(), name, address, settings)
     }
 
     /// Starts one of several servers of a cell, with its data in the folder `name`.
@@ -130,17 +136,17 @@ impl Server {
         name: &str,
         settings: &[(&str, &str)],
     ) -> Result<Server, ExperimentError> {
-        Server::launch(context, engine, &Confinement::default(), name, ANY_PORT, settings)
+        Server::launch(context, engine, &Surroundings::default(), name, ANY_PORT, settings)
     }
 
-    /// Starts an engine within `confinement`, with its data in a folder of the engine's name.
-    pub fn start_confined(
+    /// Starts an engine in `surroundings`, with its data in a folder of the engine's name.
+    pub fn start_in(
         context: &Context,
         engine: EngineName,
         settings: &[(&str, &str)],
-        confinement: &Confinement,
+        surroundings: &Surroundings,
     ) -> Result<Server, ExperimentError> {
-        Server::launch(context, engine, confinement, engine.name(), ANY_PORT, settings)
+        Server::launch(context, engine, surroundings, engine.name(), ANY_PORT, settings)
     }
 
     /// Starts the [floor](crate::floor), whose data is one `NUMBER.log` for each partition.
@@ -155,6 +161,7 @@ impl Server {
         let (address, process) = spawn(command, FLOOR, &log)?;
         Ok(Server {
             address,
+            tls_address: None,
             data,
             log,
             process,
@@ -166,7 +173,7 @@ impl Server {
     fn launch(
         context: &Context,
         engine: EngineName,
-        confinement: &Confinement,
+        surroundings: &Surroundings,
         name: &str,
         address: &str,
         settings: &[(&str, &str)],
@@ -176,7 +183,9 @@ impl Server {
         fs::create_dir_all(folder).doing_to("make the folder", folder)?;
         let log = context.logs.join(context.file_name(name)).with_added_extension("server.log");
         let mode = context.mode().unwrap_or(Mode::PageCache);
-        let place = Place { engine, mode, folder, log, endings: &context.endings, confinement };
+        let tls = surroundings.certificate.as_ref().map(TlsListener::new).transpose()?;
+        let endings = &context.endings;
+        let place = Place { engine, mode, folder, log, endings, surroundings, tls };
         match engine {
             EngineName::Kafka => start_kafka(&place, settings),
             EngineName::PlainPool | EngineName::PlainDirect | EngineName::PlainNoWriteCache => {
@@ -349,7 +358,8 @@ struct Place<'a> {
     /// The file that receives the server's messages.
     log: PathBuf,
     endings: &'a Endings,
-    confinement: &'a Confinement,
+    surroundings: &'a Surroundings,
+    tls: Option<TlsListener<'a>>,
 }
 
 impl Place<'_> {
@@ -358,6 +368,7 @@ impl Place<'_> {
         let log = self.log.clone();
         Server {
             address,
+            tls_address: self.tls.as_ref().map(|listener| listener.address.clone()),
             data,
             log,
             process,
@@ -391,10 +402,10 @@ fn start_uringlog(
     listen: &str,
     settings: &[(&str, &str)],
 ) -> Result<Server, ExperimentError> {
-    let Place { engine, mode, folder, log, confinement, .. } = place;
+    let Place { engine, mode, folder, log, surroundings, .. } = place;
     let data = folder.join("data");
     let program = std::env::current_exe().doing("find this program")?;
-    let mut command = confinement.command(program);
+    let mut command = surroundings.command(program);
     // The user's variables may configure a production server, and no figure would record them.
     for (name, _) in std::env::vars_os() {
         if name.as_encoded_bytes().starts_with(b"URINGLOG_") {
@@ -408,6 +419,9 @@ fn start_uringlog(
     command.args(["--engine", engine.name(), "--durability", mode.name(), "--dir"]).arg(&data);
     for (name, value) in settings.iter().filter(|setting| **setting != (SHARDS, "")) {
         command.arg("--set").arg(format!("{name}={value}"));
+    }
+    for setting in place.tls.iter().flat_map(|listener| listener.of_uringlog(listen)) {
+        command.arg("--set").arg(setting);
     }
     let (address, process) = spawn(command, engine.name(), log)?;
     Ok(place.server(address, process))
@@ -457,8 +471,8 @@ fn start_kafka(place: &Place<'_>, settings: &[(&str, &str)]) -> Result<Server, E
         None => free_port()?,
     };
 
-    let mut command = place.confinement.command(script);
-    if let Some(heap) = &place.confinement.java {
+    let mut command = place.surroundings.command(script);
+    if let Some(heap) = &place.surroundings.java {
         command.env("KAFKA_HEAP", heap);
     }
     command.arg("start").arg(folder).arg(port.to_string());
@@ -467,6 +481,10 @@ fn start_kafka(place: &Place<'_>, settings: &[(&str, &str)]) -> Result<Server, E
     }
     for (name, value) in settings {
         command.arg(format!("{name}={value}"));
+    }
+    let address = format!("127.0.0.1:{port}");
+    if let Some(listener) = &place.tls {
+        command.args(listener.of_kafka(&address)?);
     }
     let out = File::create(log).doing_to("write", log)?;
     let errors = out.try_clone().doing_to("write", log)?;
@@ -483,7 +501,7 @@ fn start_kafka(place: &Place<'_>, settings: &[(&str, &str)]) -> Result<Server, E
     let pid = fs::read_to_string(folder.join("pid")).unwrap_or_default();
     let pid = pid.trim().parse().ok().and_then(Pid::from_raw);
     let pid = pid.ok_or_else(|| failed("it left no process number"))?;
-    Ok(place.server(format!("127.0.0.1:{port}"), Process::Kafka { pid, folder: folder.into() }))
+    Ok(place.server(address, Process::Kafka { pid, folder: folder.into() }))
 }
 
 /// Finds a script by its path within the project. The search goes upwards from the program, then
@@ -556,6 +574,7 @@ mod tests {
         command.stderr(File::create(&log).expect("a file"));
         Server {
             address: String::new(),
+            tls_address: None,
             data: folder.join("server/data"),
             log,
             process: Process::Child(command.spawn().expect("it starts")),

@@ -20,7 +20,6 @@
 use std::time::{Duration, Instant};
 
 use uringlog::client::NewTopic;
-use uringlog::ring::affinity::allowed_cores;
 
 use super::load::drive::drive_whole;
 use super::load::{IDEMPOTENT, Kind, Measured, Pace, Plan, Reach, kind_of_producers};
@@ -108,7 +107,7 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
     let synced = Contender { name: "kafka", setting: Some(("flush.messages", "1")), ..plain };
     warm_up([&plain, &plain, &synced])?;
     kafka.pause()?;
-    let _claims = Cores(allowed_cores()).claim();
+    let _claims = Cores::allowed().claim();
     let ours = Cluster::start(context, EngineName::Uring)?;
     ours.pause()?;
     let durable = Contender { name: "uring", cluster: &ours, ..plain };

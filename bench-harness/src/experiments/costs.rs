@@ -125,7 +125,10 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
     if parts.is_empty() {
         return Err(ExperimentError::Skipped(format!("{asked} is not measured in this cell")));
     }
-    for part in parts {
+    // The report's main tables have only the footprint of servers that sync.
+    let is_main =
+        |part: &Part| part.name == footprint::PART.name && context.mode() == Some(Mode::Device);
+    for part in parts.into_iter().filter(|part| is_main(part) || context.is_round_of_appendix) {
         recorder.vary("part", part.name);
         let heads =
             Vec::from_iter(["case"].into_iter().chain(part.columns.iter().map(|column| column.2)));

@@ -8,13 +8,17 @@
 //! it. The command `load` gives its [`Plan`] a command line.
 
 mod alarm;
+mod closed;
+mod connections;
 mod consume;
 pub mod drive;
 mod idempotence;
-mod multi_batch;
+mod plan;
+mod produce_frame;
 mod report;
 mod send;
 pub mod served;
+pub mod socket;
 mod tally;
 
 use std::path::PathBuf;
@@ -27,7 +31,7 @@ use crate::engines::server::block_on;
 use crate::failure::ExperimentError;
 use crate::measure::{self, f64_of};
 use crate::parameters::{Parameter, flag};
-pub use drive::{Kind, Pace, Plan, Reach};
+pub use plan::{Kind, Pace, Plan, Reach};
 pub use send::{STAMP_BYTES, due_at, keyed_batch};
 pub use tally::{Measured, Tally};
 

@@ -24,6 +24,7 @@
 //! | `shards` | of `keyed-all-shards`: how many uringlog chose |
 //! | `achieved`, `p50`, `p99` | of `keyed` at each offered `rate` in bytes/s; `backlog` has a p99 |
 
+mod alternation;
 pub(super) mod contender;
 pub mod cores;
 pub mod end_to_end;
@@ -41,8 +42,6 @@ mod system_calls;
 mod work;
 
 use std::time::{Duration, Instant};
-
-use uringlog::ring::affinity::allowed_cores;
 
 use super::warm;
 use crate::cell::rounds::{self, order};
@@ -146,7 +145,7 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
     loads.retain(|load| load.1.is_keyed() || client.is_ok());
     let work = Work { context, librdkafka: client.as_ref().ok().and_then(Option::as_ref) };
     warm::keep_heap();
-    let cores = Cores(allowed_cores());
+    let cores = Cores::allowed();
     // Declared in this order, the servers go first, then their cgroups, then the parent.
     let parent = Parent::find();
     let cgroups = cgroups(context, recorder, parent.as_ref());
@@ -261,7 +260,7 @@ fn ready<'a>(
         if is_new {
             warm_up(work, &contender)?;
         }
-        contender.server.spread_over(if has_all { &cores.0 } else { cores.of_server() })?;
+        contender.server.spread_over(if has_all { &cores.all } else { cores.of_server() })?;
     }
     work.prepare(&contender, load)?;
     if load == Load::Backlog && !is_kafka {

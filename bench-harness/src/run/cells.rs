@@ -5,7 +5,7 @@ use std::ops::Range;
 use itertools::{Itertools, iproduct};
 
 use crate::cell::rounds::order;
-use crate::cell::{EngineName, Experiment, Mode};
+use crate::cell::{Appendix, EngineName, Experiment, Mode};
 use crate::record::Place;
 
 /// The selection that the command line has made.
@@ -21,6 +21,8 @@ pub struct Choice {
     pub file_systems: Range<usize>,
     /// The number of rounds, which is at least 1.
     pub rounds: u32,
+    /// If the appendix has only some rounds, it has them only on the first file system.
+    pub appendix: Appendix,
     /// An estimate of a cell's duration that overrides the experiment's own.
     pub seconds: Option<u64>,
 }
@@ -39,6 +41,10 @@ pub struct Cell {
     pub file_system: usize,
     /// The number of the round, counted from 0.
     pub round: u32,
+    /// The rounds of the appendix on this file system.
+    pub appendix: Appendix,
+    /// Whether this round is among them.
+    pub is_round_of_appendix: bool,
     /// A copy of [`Choice::seconds`].
     pub seconds: Option<u64>,
 }
@@ -76,10 +82,26 @@ pub fn plan(choice: &Choice) -> (Vec<Cell>, Vec<String>) {
         }
         let places = if experiment.file_systems { choice.file_systems.clone() } else { 0..1 };
         for (file_system, &mode, round) in iproduct!(places, &modes, 0..choice.rounds) {
-            for engine in order(engines.len(), round).into_iter().map(|index| engines[index]) {
-                let engines = choice.engines.clone();
-                let seconds = choice.seconds;
-                cells.push(Cell { experiment, engine, engines, mode, file_system, round, seconds });
+            let appendix = match choice.appendix {
+                Appendix::Rounds(_) if 0 < file_system => Appendix::Rounds(0),
+                chosen => chosen,
+            };
+            let is_round_of_appendix = appendix.has_round(round, choice.rounds);
+            let takes_part = |engine: &EngineName| engine.is_main() || is_round_of_appendix;
+            let mut present = engines.clone();
+            present.retain(|engine| engine.as_ref().is_none_or(takes_part));
+            for index in order(present.len(), appendix.place_among_alike(round, choice.rounds)) {
+                cells.push(Cell {
+                    experiment,
+                    engine: present[index],
+                    engines: choice.engines.iter().copied().filter(takes_part).collect(),
+                    mode,
+                    file_system,
+                    round,
+                    appendix,
+                    is_round_of_appendix,
+                    seconds: choice.seconds,
+                });
             }
         }
     }
@@ -121,6 +143,7 @@ mod tests {
             modes: vec![Mode::PageCache],
             file_systems: 0..2,
             rounds: 2,
+            appendix: Appendix::EveryRound,
             seconds: None,
         };
         let labels = ["ext4".to_owned(), "xfs".to_owned()];
@@ -147,5 +170,25 @@ mod tests {
         ];
         assert_eq!(shown, expected);
         assert_eq!(left_out, ["each: there is no such thing on kafka"]);
+    }
+
+    #[test]
+    fn an_engine_of_the_appendix_gets_its_few_rounds_on_the_first_file_system() {
+        let choice = Choice {
+            experiments: vec![&EACH],
+            engines: vec![EngineName::Uring, EngineName::PlainFile],
+            modes: vec![Mode::Device],
+            file_systems: 0..2,
+            rounds: 7,
+            appendix: Appendix::Rounds(3),
+            seconds: None,
+        };
+        let (cells, _) = plan(&choice);
+        let rounds_of = |engine| {
+            let own = cells.iter().filter(|cell| cell.engine == Some(engine));
+            Vec::from_iter(own.map(|cell| (cell.file_system, cell.round)))
+        };
+        assert_eq!(rounds_of(EngineName::PlainFile), [(0, 0), (0, 3), (0, 5)]);
+        assert_eq!(rounds_of(EngineName::Uring).len(), 14);
     }
 }

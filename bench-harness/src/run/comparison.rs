@@ -4,14 +4,13 @@ use std::time::Duration;
 
 use super::cells::Choice;
 use crate::cell::EngineName::{self, Kafka, PlainDirect, PlainFile, PlainPool, Uring};
-use crate::cell::Mode;
+use crate::cell::{Appendix, Mode};
 use crate::parameters::Setting;
 
 /// An experiment of the comparison, and the part of it that the report shows.
 pub struct Part {
     pub experiment: &'static str,
     engines: &'static [EngineName],
-    /// The usual number of rounds.
     rounds: Rounds,
     /// The usual duration of a cell without Kafka.
     seconds: u64,
@@ -20,29 +19,31 @@ pub struct Part {
 #[derive(Clone, Copy)]
 enum Rounds {
     /// Each engine has a cell for each round.
-    Cells(u32),
+    Cells,
     /// One cell has all rounds, and counts them by its parameter `turns`.
-    Turns(u32),
+    Turns,
 }
 
-/// The best configuration of plain files depends on the load and the disk, so all three take part.
+/// The opponent is direct plain files. The other two configurations are for the appendix.
 const OURS: &[EngineName] = &[Uring, PlainFile, PlainPool, PlainDirect];
 const WITH_KAFKA: &[EngineName] = EngineName::SERVERS;
 /// Kafka brings up to three more contenders, and has to warm up.
 const KAFKA_TIME_FACTOR: u64 = 2;
 
 pub const PARTS: [Part; 7] = [
-    Part { experiment: "roll-by-size", engines: OURS, rounds: Rounds::Cells(8), seconds: 3 },
-    Part { experiment: "sparse-index", engines: OURS, rounds: Rounds::Cells(8), seconds: 1 },
-    Part { experiment: "retention", engines: OURS, rounds: Rounds::Cells(5), seconds: 7 },
-    Part { experiment: "device-limit", engines: &[], rounds: Rounds::Turns(5), seconds: 22 },
-    Part { experiment: "one-host", engines: WITH_KAFKA, rounds: Rounds::Turns(8), seconds: 660 },
-    Part { experiment: "reads", engines: WITH_KAFKA, rounds: Rounds::Turns(5), seconds: 200 },
-    Part { experiment: "catch-up", engines: WITH_KAFKA, rounds: Rounds::Turns(5), seconds: 300 },
+    Part { experiment: "roll-by-size", engines: OURS, rounds: Rounds::Cells, seconds: 3 },
+    Part { experiment: "sparse-index", engines: OURS, rounds: Rounds::Cells, seconds: 1 },
+    Part { experiment: "retention", engines: OURS, rounds: Rounds::Cells, seconds: 7 },
+    Part { experiment: "device-limit", engines: &[], rounds: Rounds::Turns, seconds: 30 },
+    Part { experiment: "one-host", engines: WITH_KAFKA, rounds: Rounds::Turns, seconds: 600 },
+    Part { experiment: "reads", engines: WITH_KAFKA, rounds: Rounds::Turns, seconds: 220 },
+    Part { experiment: "catch-up", engines: WITH_KAFKA, rounds: Rounds::Turns, seconds: 330 },
 ];
 
-/// The most rounds that any part has by default.
-pub const ROUNDS_MAX: u32 = 8;
+/// The default number of rounds for each result of the report's main tables.
+const ROUNDS: u32 = 7;
+/// The most rounds for a result that only the appendix shows.
+pub const APPENDIX_ROUNDS: u32 = 3;
 
 /// The parameters that count the rounds of the experiments with only one cell.
 const TURNS: [&str; 5] = [
@@ -76,15 +77,15 @@ pub struct Size {
     /// Rough figures in little time, to try the command.
     #[arg(long)]
     pub quick: bool,
-    /// How often each measurement is made [default: 1 with --quick, else up to 8].
+    /// How often each result of the main tables is measured [default: 7, or 1 with --quick].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub rounds: Option<u32>,
 }
 
 impl Size {
-    /// Returns the value for the option `--rounds` of `run`.
-    pub fn rounds_of_run(self) -> u32 {
-        self.rounds.unwrap_or(if self.quick { 1 } else { ROUNDS_MAX })
+    /// Returns the number of rounds for the main tables.
+    pub fn main_rounds(self) -> u32 {
+        self.rounds.unwrap_or(if self.quick { 1 } else { ROUNDS })
     }
 
     /// Returns the settings of all parts, for a disk on which a sync takes `sync_time`. A slow disk
@@ -98,9 +99,7 @@ impl Size {
                 settings.push(setting(&format!("{key}={}", count / divisor)));
             }
         }
-        if let Some(rounds) = self.rounds {
-            settings.extend(TURNS.map(|key| setting(&format!("{key}={rounds}"))));
-        }
+        settings.extend(TURNS.map(|key| setting(&format!("{key}={}", self.main_rounds()))));
         settings
     }
 }
@@ -120,11 +119,10 @@ impl Part {
     pub fn narrow(&self, mut choice: Choice, size: Size) -> Choice {
         choice.engines.retain(|engine| self.engines.contains(engine));
         choice.modes.retain(|mode| *mode == Mode::Device);
-        let rounds_max = match self.rounds {
-            Rounds::Cells(usual) => size.rounds.unwrap_or(usual),
-            Rounds::Turns(_) => 1,
-        };
-        choice.rounds = choice.rounds.min(rounds_max);
+        choice.appendix = Appendix::Rounds(APPENDIX_ROUNDS);
+        if let Rounds::Turns = self.rounds {
+            choice.rounds = 1;
+        }
         if !size.quick {
             let factor = if choice.engines.contains(&Kafka) { KAFKA_TIME_FACTOR } else { 1 };
             choice.seconds = Some(self.cell_seconds(size) * factor);
@@ -133,11 +131,9 @@ impl Part {
     }
 
     fn cell_seconds(&self, size: Size) -> u64 {
-        match (self.rounds, size.rounds) {
-            (Rounds::Turns(usual), Some(asked)) => {
-                self.seconds * u64::from(asked) / u64::from(usual)
-            }
-            (Rounds::Turns(_), None) | (Rounds::Cells(_), _) => self.seconds,
+        match self.rounds {
+            Rounds::Turns => self.seconds * u64::from(size.main_rounds()) / u64::from(ROUNDS),
+            Rounds::Cells => self.seconds,
         }
     }
 }

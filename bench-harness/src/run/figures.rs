@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::cells::Choice;
-use super::comparison::{PARTS, Part, Size, setting};
+use super::comparison::{APPENDIX_ROUNDS, PARTS, Part, Size, setting};
 use super::options::Destination;
 use super::resume::without_option;
-use crate::cell::{EngineName, Interrupt, Mode};
+use crate::cell::{Appendix, EngineName, Interrupt, Mode};
 use crate::clock;
 use crate::failure::{DoingTo, ExperimentError};
 use crate::machine::{FileSystem, Where};
@@ -25,13 +25,25 @@ use crate::terminal::{Terminal, print_result};
 const WORK: &str = "run-figures";
 /// The experiments that follow the comparison of the ring with plain files.
 const FURTHER_EXPERIMENTS: [&str; 3] = ["growth", "costs", "restart"];
-/// The experiments among the further ones that count their rounds by the parameter `turns`.
-const WITH_TURNS: [&str; 3] = ["growth", "cluster", "embedded"];
+/// The experiments of the appendix that count their rounds by the parameter `turns`, and their
+/// usual numbers of rounds. One stall decides the p99 of a turn of three brokers, so they get more.
+const APPENDIX_TURNS: [(&str, u32); 2] = [("growth", APPENDIX_ROUNDS), ("cluster", 5)];
 const STARTUP_ONLY: &str = "restart.part=startup";
-const STARTUP_UNLESS_QUICK: [&str; 2] =
-    ["restart.startup_partitions=100", "restart.startup_bytes=500000000"];
-/// On a slow disk, the commit journal would absorb much of a shorter turn.
-const LONG_TURNS: &str = "one-host.turn_ms=4000";
+/// These sizes let the whole run end within two hours on two cores.
+const SETTINGS_UNLESS_QUICK: [&str; 10] = [
+    "restart.startup_partitions=100",
+    "restart.startup_bytes=500000000",
+    "roll-by-size.cost_rolls=100",
+    "retention.cost_segments=1000",
+    // On a slow disk, the commit journal would absorb much of a shorter turn.
+    "one-host.turn_ms=2000",
+    "one-host.turn_bytes_max=800000000",
+    "one-host.kafka_warm_up_ms=15000",
+    "reads.kafka_warm_up_ms=10000",
+    "catch-up.kafka_warm_up_ms=15000",
+    "growth.kafka_warm_up_ms=15000",
+];
+const CLUSTER_UNLESS_QUICK: &str = "cluster.kafka_warm_up_ms=120000";
 
 /// The options of `figures`.
 #[derive(clap::Args)]
@@ -54,8 +66,7 @@ pub struct Options {
     /// Measure on this folder's file system, and not on that of --out.
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Repeat the comparisons with plain files, Kafka and the library's peers on this folder's file
-    /// system.
+    /// Repeat the main comparisons with plain files and Kafka on this folder's file system.
     #[arg(long, value_name = "DIR", conflicts_with = "cluster")]
     repeat_on: Option<PathBuf>,
     /// Change a parameter, as with `run`; may be repeated.
@@ -145,15 +156,15 @@ fn run_options(options: &Options, work: &Path) -> Result<super::Options, Experim
         if needs_loads(&options.set)? {
             names.push("loads".to_owned());
         }
+        // The published counts do not depend on the disk's speed.
+        set = size.settings(Duration::ZERO);
         if registry::embedded_program().is_some() {
             names.push("embedded".to_owned());
+            set.push(setting(&format!("embedded.turns={}", size.main_rounds())));
         }
-        // The published figures have the full counts, however long they take.
-        set = size.settings(Duration::ZERO);
         set.push(setting(STARTUP_ONLY));
         if !size.quick {
-            set.extend(STARTUP_UNLESS_QUICK.map(setting));
-            set.push(setting(LONG_TURNS));
+            set.extend(SETTINGS_UNLESS_QUICK.map(setting));
         }
     }
 
@@ -162,10 +173,12 @@ fn run_options(options: &Options, work: &Path) -> Result<super::Options, Experim
         engines.retain(|engine| *engine != EngineName::Kafka);
     } else {
         names.push("cluster".to_owned());
+        set.extend((!size.quick).then(|| setting(CLUSTER_UNLESS_QUICK)));
     }
-    if let Some(rounds) = size.rounds {
-        for name in names.iter().filter(|name| WITH_TURNS.contains(&name.as_str())) {
-            set.push(setting(&format!("{name}.turns={rounds}")));
+    for (name, usual) in APPENDIX_TURNS {
+        if names.iter().any(|chosen| chosen == name) {
+            let turns = size.rounds.unwrap_or(usual.min(size.main_rounds()));
+            set.push(setting(&format!("{name}.turns={turns}")));
         }
     }
     set.extend(options.set.iter().cloned());
@@ -177,7 +190,7 @@ fn run_options(options: &Options, work: &Path) -> Result<super::Options, Experim
         fs: places(options, work)?,
         quick: size.quick,
         full: false,
-        rounds: Some(size.rounds_of_run()),
+        rounds: Some(size.main_rounds()),
         out: Some(work.to_owned()),
         resume: options.resume,
         seed: 1,
@@ -221,9 +234,7 @@ fn narrow(choice: Choice, size: Size) -> Choice {
 
 fn narrow_further(mut choice: Choice, size: Size) -> Choice {
     let name = choice.experiments[0].name;
-    if name != "embedded" {
-        choice.file_systems = 0..1;
-    }
+    choice.file_systems = 0..1;
     if CHECKED_EXPERIMENTS.contains(&name) {
         choice.engines.retain(|engine| EngineName::ALL.contains(engine));
     } else if name != "loads" {
@@ -232,15 +243,15 @@ fn narrow_further(mut choice: Choice, size: Size) -> Choice {
     if name != "costs" {
         choice.modes.retain(|mode| *mode == Mode::Device);
     }
-    let rounds_max = match name {
-        "restart" | "costs" => 3,
-        "loads" => size.rounds.unwrap_or(5),
-        _ => 1,
-    };
-    choice.rounds = choice.rounds.min(rounds_max);
-    // Only a part of these two experiments runs, so their own estimates would be too high.
-    if ["restart", "costs"].contains(&name) && !size.quick {
-        choice.seconds = Some(25);
+    match name {
+        // The main tables have the start-up times and the idle memory of these two.
+        "restart" | "costs" => {
+            choice.appendix = Appendix::Rounds(APPENDIX_ROUNDS);
+            // Only a part of them runs, so their own estimates would be too high.
+            choice.seconds = (!size.quick).then_some(20);
+        }
+        "loads" => choice.rounds = choice.rounds.min(size.rounds.unwrap_or(5)),
+        _ => choice.rounds = 1,
     }
     choice
 }

@@ -203,7 +203,7 @@ fn run_options(options: &Options, place: Where, data: &Path, sync_ns: u64) -> su
         fs: vec![place],
         quick: options.size.quick,
         full: false,
-        rounds: Some(options.size.rounds_of_run()),
+        rounds: Some(options.size.main_rounds()),
         out: Some(data.to_owned()),
         resume: false,
         seed: 1,

@@ -16,7 +16,7 @@ pub use options::Options;
 use cells::{Cell, Choice};
 use options::Destination;
 
-use crate::cell::{Context, Endings, EngineName, Interrupt};
+use crate::cell::{Appendix, Context, Endings, EngineName, Interrupt};
 use crate::failure::{Doing, DoingTo, ExperimentError};
 use crate::machine::Where;
 use crate::noise::{self, Noise, PassTimes};
@@ -76,6 +76,7 @@ fn run_narrowed(
             modes: options.durability.clone(),
             file_systems: 0..options.fs.len().max(1),
             rounds: options.rounds(),
+            appendix: Appendix::EveryRound,
             seconds: None,
         };
         let (planned, left_out) = cells::plan(&narrow(choice));
@@ -287,6 +288,8 @@ impl Run {
             scale: self.options.scale(),
             engines: cell.engines.clone(),
             round: cell.round,
+            appendix: cell.appendix,
+            is_round_of_appendix: cell.is_round_of_appendix,
             seed: self.options.seed,
             file_system: place.label.clone(),
             folder: folder.path().to_owned(),

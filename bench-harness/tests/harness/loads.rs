@@ -407,9 +407,15 @@ fn servers_that_stay_up_take_every_turn_of_every_load() {
     let out = folder.path().join("out");
     succeed(&out, &["one-host", "--quick", "--engines", "uring"], &["turns=2"]);
     // The floor takes part in the 4 kB batches.
-    for (load, turns) in
-        [("large", 2), ("tail", 2), ("keyed", 4), ("tiny", 4), ("fleet", 4), ("paced", 2)]
-    {
+    for (load, turns) in [
+        ("large", 2),
+        ("tail", 2),
+        ("keyed", 4),
+        ("tiny", 4),
+        ("fleet", 4),
+        ("paced", 2),
+        ("tls", 2),
+    ] {
         let costs = numbers(&out, "cpu_per_batch", &[("load", Value::from(load))]);
         assert_eq!(costs.iter().filter(|cost| 0.0 < **cost).count(), turns, "{load}");
     }
@@ -437,6 +443,8 @@ fn reads_consumes_every_batch_and_times_it_from_its_producer() {
     // 2 MB are stored in batches of 16 kB.
     assert_eq!(of("cold", "consumed_batches"), [125.0; 2]);
     assert_eq!(of("restarted", "consumed_batches"), [125.0; 2]);
+    // Twelve partitions each have a share of the 491 batches of 4 kB in a segment of 2 MB.
+    assert_eq!(of("replay", "consumed_batches"), [12.0 * 40.0; 2]);
     // A turn at the tail lasts 105 ms with its lead-in.
     assert_eq!(of("fanout", "consumed_batches"), [3.0 * 53.0; 2]);
     assert_eq!(of("wide", "consumed_batches"), [20.0 * 42.0; 2]);
@@ -464,7 +472,7 @@ fn catch_up_measures_the_producer_and_the_consumers_alone_and_together() {
     succeed(&out, &["catch-up", "--quick", "--engines", "uring,plain-pool"], &set);
     let of = |load: &str, figure| numbers(&out, figure, &[("load", Value::from(load))]);
     let positive = |load, figure| of(load, figure).iter().filter(|value| 0.0 < **value).count();
-    assert_eq!(of("producer", "produce_count"), [40.0; 2]);
+    assert_eq!(of("producer", "produce_count"), [20.0; 2]);
     assert_eq!(of("both", "produce_count"), [40.0; 2]);
     assert!(of("consumers", "produce_count").is_empty());
     assert_eq!(positive("consumers", "throughput"), 2);

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use rustix::process::Pid;
 
-use super::{Confinement, KAFKA_SCRIPT, Process, Server, free_port, script};
+use super::{KAFKA_SCRIPT, Process, Server, Surroundings, free_port, script};
 use crate::cell::{Context, EngineName};
 use crate::failure::{Doing, ExperimentError};
 
@@ -67,9 +67,16 @@ impl Cluster {
             let membership = [("node.id", id), ("uringlog.join", controller.address.as_str())];
             let name = format!("{engine}-{id}");
             let address = format!("127.0.0.1:{port}");
-            let confinement = &Confinement::default();
+            let surroundings = &Surroundings::default();
             let settings = [membership, SETTINGS].concat();
-            brokers.push(Server::launch(context, engine, confinement, &name, &address, &settings)?);
+            brokers.push(Server::launch(
+                context,
+                engine,
+                surroundings,
+                &name,
+                &address,
+                &settings,
+            )?);
         }
         brokers.extend(start_nodes(context, &kafka_nodes, &KAFKA_JAVA)?);
         Ok(Cluster { brokers, controller })
@@ -112,6 +119,7 @@ fn start_nodes(
         let pid_text = fs::read_to_string(folder.join("pid")).ok()?;
         let pid = Pid::from_raw(pid_text.trim().parse().ok()?)?;
         Some(Server {
+            tls_address: None,
             address: format!("127.0.0.1:{port}"),
             data: folder.join("data"),
             log: folder.join("server.log"),

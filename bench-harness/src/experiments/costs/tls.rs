@@ -1,14 +1,12 @@
 //! The server's CPU for producing and fetching, in plain text and over TLS.
 
-use std::collections::BTreeMap;
-use std::process::Command;
-
 use uringlog::client::{Client, ClientOptions, FetchFrom, FetchLimits, Security};
 
 use super::clients::{Load, TOPIC, free_address, leave_first_core, ns};
 use super::{MB, Part, Rows, in_turn, warm, with_server};
 use crate::cell::{Context, Mode};
 use crate::engines::server::block_on;
+use crate::engines::server::tls::Certificate;
 use crate::engines::sink::Sink;
 use crate::failure::ExperimentError;
 use crate::measure::{f64_of, u64_of};
@@ -28,7 +26,7 @@ pub const PART: Part = Part {
 };
 
 fn run(context: &Context, rows: &mut Rows<'_>) -> Result<(), ExperimentError> {
-    let [key, certificate] = certificate(context)?;
+    let certificate = Certificate::create(&context.folder)?;
     let bytes = context.parameters.number("case_mb") * MB;
     let batches = bytes / 250_000;
     let load = Load { partitions: &[0], record_bytes: 250_000, in_flight: 5, batches };
@@ -36,19 +34,13 @@ fn run(context: &Context, rows: &mut Rows<'_>) -> Result<(), ExperimentError> {
         let address = free_address()?;
         let listeners = format!("SETUP://127.0.0.1:0,LOAD://{address}");
         let protocols = format!("SETUP:PLAINTEXT,LOAD:{protocol}");
-        let settings = [
+        let mut settings = vec![
             ("listeners", listeners.as_str()),
             ("listener.security.protocol.map", protocols.as_str()),
-            ("ssl.enabled.protocols", "TLSv1.3"),
-            ("ssl.keystore.location", certificate.as_str()),
-            ("ssl.key.location", key.as_str()),
         ];
-        let properties =
-            [("security.protocol", protocol), ("ssl.ca.location", certificate.as_str())];
-        let properties = BTreeMap::from(
-            properties.map(|property| (property.0.to_owned(), property.1.to_owned())),
-        );
-        let security = Security::from_properties(&properties)?;
+        settings.extend(certificate.server_settings());
+        let security =
+            if protocol == "SSL" { certificate.client_security()? } else { Security::default() };
         with_server(context, &settings, |server| {
             block_on(async {
                 Sink::wire(server, TOPIC, 1, &[]).await?;
@@ -90,21 +82,4 @@ async fn fetch_all(
         }
     }
     Ok(batches)
-}
-
-/// The paths of a new key and its self-signed certificate.
-fn certificate(context: &Context) -> Result<[String; 2], ExperimentError> {
-    let arguments = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=costs \
-                     -days 365 -addext subjectAltName=IP:127.0.0.1 -keyout key.pem -out cert.pem";
-    let mut command = Command::new("openssl");
-    let made = command.args(arguments.split(' ')).current_dir(&context.folder).output();
-    let made =
-        made.map_err(|error| ExperimentError::Skipped(format!("openssl does not run: {error}")))?;
-    if !made.status.success() {
-        return Err(ExperimentError::Wrong(format!(
-            "openssl: {}",
-            String::from_utf8_lossy(&made.stderr)
-        )));
-    }
-    Ok(["key.pem", "cert.pem"].map(|name| context.folder.join(name).display().to_string()))
 }

@@ -1,163 +1,24 @@
-//! Carries a load out: connections, the schedule, and the wait for the last responses.
+//! Carries a load out: its tasks, the schedule, and the wait for the last responses.
 
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use tokio::sync::{Semaphore, mpsc};
-use uringlog::client::{
-    Acks, Client, ClientOptions, Connection, ConnectionOptions, NewTopic, timestamp,
-};
+use tokio::task::JoinSet;
+use uringlog::client::{Client, ClientOptions};
 
 use super::alarm::Alarm;
-use super::idempotence::Sequencer;
+use super::connections::{connect, create_topic, ends, partitions_of, producers, sequencers};
+use super::plan::{Kind, Pace, Plan, Reach};
 use super::tally::{Measured, Tally};
 use super::{consume, send};
 use crate::cell::Context;
-use crate::engines::batches;
 use crate::engines::server::block_on;
 use crate::failure::ExperimentError;
 use crate::measure::{self, f64_of, u64_of, usize_of};
 use crate::record::Latency;
 use crate::sys::priority::punctually;
-
-/// The kind of request that the connections send.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Kind {
-    /// Batches, until they are acknowledged.
-    Produce,
-    /// Reads at offsets spread over what the partitions hold.
-    Fetch,
-    /// Batches, until a consumer that follows has them.
-    EndToEnd,
-}
-
-impl Kind {
-    pub fn name(self) -> &'static str {
-        match self {
-            Kind::Produce => "produce",
-            Kind::Fetch => "fetch",
-            Kind::EndToEnd => "end-to-end",
-        }
-    }
-}
-
-/// How fast requests are sent.
-#[derive(Clone, Copy, PartialEq, Debug)]
-pub enum Pace {
-    /// Open loop: this many requests a second, whether or not they are answered.
-    Rate(f64),
-    /// Closed loop: a request is sent as soon as one is answered, with as many in flight as the
-    /// connections allow. The load ends after `requests_max` requests at the latest.
-    Closed { requests_max: u64 },
-}
-
-/// Which partitions a connection serves.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Reach {
-    /// One partition: the connection's number modulo the partition count.
-    OnePartition,
-    /// Round-robin, every partition whose number modulo the connection count is the connection's
-    /// number, and at least one. These partitions must have the same leader.
-    ItsShare,
-    /// All partitions round-robin, from a different start for each connection. Records have keys.
-    /// This is for producers only.
-    Keyed,
-}
-
-/// Describes a load: its requests, their destination, their rate and its duration.
-#[derive(Clone, Debug)]
-pub struct Plan {
-    pub kind: Kind,
-    /// Host and port of any broker.
-    pub bootstrap: String,
-    /// Whether `bootstrap` is known to lead all partitions, so that it is asked for no metadata.
-    /// Only producers can do without metadata.
-    pub is_direct: bool,
-    /// The topic. If it is missing it is created with `topic_settings`, which have Kafka's names.
-    pub topic: String,
-    pub topic_settings: Vec<(String, String)>,
-    pub partitions: i32,
-    pub pace: Pace,
-    pub connections: i32,
-    pub reach: Reach,
-    /// Requests under way on one connection.
-    pub in_flight: usize,
-    /// The batches in a Produce request, each for the connection's next partition. More than one
-    /// needs acknowledgements.
-    pub request_batches: usize,
-    pub batch_records: usize,
-    /// The size of a record's value; [`send::STAMP_BYTES`] at least.
-    pub record_bytes: usize,
-    pub acks: Acks,
-    /// Whether each connection is an idempotent producer. That needs one batch in a request, and at
-    /// most five requests in flight.
-    pub is_idempotent: bool,
-    /// Whether each produced batch says when it was due, for consumers outside the run.
-    pub is_stamped: bool,
-    /// Bytes that one fetch may bring.
-    pub fetch_bytes: i32,
-    /// The length of the warm-up. Requests that are due within it don't count.
-    pub warm_up: Duration,
-    /// The length of the time after the warm-up. Requests that are due within it count.
-    pub counted: Duration,
-    /// Whether latencies are kept by time, for a picture of them.
-    pub is_sliced: bool,
-}
-
-/// The time limit of `Plan::fill`, long enough that the number of requests ends the load instead.
-const FILL_MAX: Duration = Duration::from_secs(3600);
-
-impl Plan {
-    /// Returns a minimal plan, at full speed and of zero length. Callers set what they mean to
-    /// vary.
-    pub fn new(kind: Kind, bootstrap: &str, topic: &str) -> Plan {
-        Plan {
-            kind,
-            bootstrap: bootstrap.to_owned(),
-            is_direct: false,
-            topic: topic.to_owned(),
-            topic_settings: Vec::new(),
-            partitions: 1,
-            pace: Pace::Closed { requests_max: u64::MAX },
-            connections: 1,
-            reach: Reach::ItsShare,
-            in_flight: 64,
-            request_batches: 1,
-            batch_records: 1,
-            record_bytes: send::STAMP_BYTES,
-            acks: Acks::All,
-            is_idempotent: false,
-            is_stamped: false,
-            fetch_bytes: 1 << 20,
-            warm_up: Duration::ZERO,
-            counted: Duration::ZERO,
-            is_sliced: true,
-        }
-    }
-
-    /// The time of the schedule, warm-up included.
-    pub fn length(&self) -> Duration {
-        self.warm_up + self.counted
-    }
-
-    /// The size of one batch whose records have no keys.
-    pub fn batch_bytes(&self) -> u64 {
-        batches::length(u64_of(self.batch_records), u64_of(self.record_bytes))
-    }
-
-    /// A plan that writes `requests_max` of this plan's batches flat out, for fetches to read.
-    pub fn fill(&self, requests_max: u64) -> Plan {
-        Plan {
-            kind: Kind::Produce,
-            pace: Pace::Closed { requests_max },
-            acks: Acks::All,
-            warm_up: Duration::ZERO,
-            counted: FILL_MAX,
-            ..self.clone()
-        }
-    }
-}
 
 /// The state that all tasks of a run share. They run on one thread.
 pub struct Run {
@@ -167,7 +28,7 @@ pub struct Run {
     /// The schedule's zero.
     start: Instant,
     tally: RefCell<Tally>,
-    /// One permit for each further request that may be in flight. Only a closed loop waits for one.
+    /// One permit for each further request that may be in flight. Only [`closed_loop`] takes them.
     places: Semaphore,
     alarm: Alarm,
 }
@@ -181,15 +42,21 @@ const WATCH_EVERY: Duration = Duration::from_millis(50);
 /// Longest wait for responses after the last request.
 pub const DRAIN: Duration = Duration::from_secs(10);
 
-/// How long a new topic may take to be there.
-const NEW_TOPIC_MAX: Duration = Duration::from_secs(10);
-
 /// Carries the load out, on the thread of the caller's `LocalSet`.
 ///
 /// # Errors
 /// When it can't begin. What ends it early stands in [`Measured::broken_off`], beside what had
 /// been measured by then.
 pub async fn drive(plan: Plan, watch: Watch<'_>) -> Result<Measured, ExperimentError> {
+    drive_after(plan, || {}, watch).await
+}
+
+/// Like [`drive`], and calls `when_connected` between the connecting and the first request.
+async fn drive_after(
+    plan: Plan,
+    when_connected: impl FnOnce(),
+    watch: Watch<'_>,
+) -> Result<Measured, ExperimentError> {
     let client = if plan.is_direct {
         None
     } else {
@@ -198,6 +65,31 @@ pub async fn drive(plan: Plan, watch: Watch<'_>) -> Result<Measured, ExperimentE
         Some(client)
     };
     let client = client.as_ref();
+    let Some(requests_max) = plan.closed_producers_limit() else {
+        return drive_connections(client, plan, when_connected, watch).await;
+    };
+    let producers = producers(client, &plan, requests_max).await?;
+    when_connected();
+    let run = Run::start(plan)?;
+    let mut tasks = JoinSet::new();
+    for producer in producers {
+        tasks.spawn_local(producer.produce(run.clone()));
+    }
+    let sending = async {
+        let all_ended = async { while tasks.join_next().await.is_some() {} };
+        // The responses that are late by then get the time of the drain.
+        let _ = tokio::time::timeout(run.plan.length(), all_ended).await;
+    };
+    Ok(measured(&run, sending, watch).await)
+}
+
+/// Carries a load out with uringlog's client. One task decides when each request is due.
+async fn drive_connections(
+    client: Option<&Client>,
+    plan: Plan,
+    when_connected: impl FnOnce(),
+    watch: Watch<'_>,
+) -> Result<Measured, ExperimentError> {
     let mut connections = Vec::new();
     for number in 0..plan.connections {
         let partitions = partitions_of(&plan, number);
@@ -205,21 +97,8 @@ pub async fn drive(plan: Plan, watch: Watch<'_>) -> Result<Measured, ExperimentE
     }
     let ends = ends(client, &plan).await?;
     let mut sequencers = sequencers(&plan).await?;
-    let places = plan.in_flight * usize_of(u64::from(plan.connections.unsigned_abs()));
-    let mut tally = Tally::new();
-    if !plan.is_sliced {
-        tally.latencies = Latency::unsliced();
-        tally.acknowledged = Latency::unsliced();
-    }
-    let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let run = Rc::new(Run {
-        start: Instant::now(),
-        id: u64::try_from(since_1970.as_nanos()).unwrap_or(u64::MAX),
-        tally: RefCell::new(tally),
-        places: Semaphore::new(places),
-        alarm: Alarm::new()?,
-        plan,
-    });
+    when_connected();
+    let run = Run::start(plan)?;
     if run.plan.kind == Kind::EndToEnd {
         for (partition, end) in (0..).zip(ends.iter().copied()) {
             let connection = connect(client, &run.plan, partition).await?;
@@ -236,7 +115,13 @@ pub async fn drive(plan: Plan, watch: Watch<'_>) -> Result<Measured, ExperimentE
         let sequencer = sequencers.pop();
         tokio::task::spawn_local(send::serve(run.clone(), connection, partitions, sequencer, due));
     }
-    Ok(measured(&run, queues, watch).await)
+    let sending = async {
+        match run.plan.pace {
+            Pace::Rate(rate) => schedule(&run, queues, rate).await,
+            Pace::Closed { requests_max } => closed_loop(&run, queues, requests_max).await,
+        }
+    };
+    Ok(measured(&run, sending, watch).await)
 }
 
 /// Carries the load out with the least delay of the generator's own.
@@ -244,23 +129,26 @@ pub async fn drive(plan: Plan, watch: Watch<'_>) -> Result<Measured, ExperimentE
 /// # Errors
 /// Any request that failed or was not answered.
 pub fn drive_whole(context: &Context, plan: Plan) -> Result<Measured, ExperimentError> {
+    drive_whole_after(context, plan, || {})
+}
+
+/// Like [`drive_whole`], and calls `when_connected` between the connecting and the first request.
+pub fn drive_whole_after(
+    context: &Context,
+    plan: Plan,
+    when_connected: impl FnOnce(),
+) -> Result<Measured, ExperimentError> {
     let is_paced = matches!(plan.pace, Pace::Rate(_));
-    let work = || block_on(drive(Plan { is_sliced: false, ..plan }, &mut |_, _| context.check()));
+    let plan = Plan { is_sliced: false, ..plan };
+    let work = || block_on(drive_after(plan, when_connected, &mut |_, _| context.check()));
     let measured = if is_paced { punctually(work) } else { work() };
     measured?.whole()
 }
 
-async fn measured(
-    run: &Run,
-    queues: Vec<mpsc::UnboundedSender<Duration>>,
-    watch: Watch<'_>,
-) -> Measured {
+async fn measured(run: &Run, sending: impl Future<Output = ()>, watch: Watch<'_>) -> Measured {
     let cpu = measure::thread_cpu();
     let whole = async {
-        match run.plan.pace {
-            Pace::Rate(rate) => schedule(run, queues, rate).await,
-            Pace::Closed { requests_max } => closed(run, queues, requests_max).await,
-        }
+        sending.await;
         let cpu = measure::thread_cpu() - cpu;
         let wall = run.start.elapsed();
         drain(run).await;
@@ -290,6 +178,36 @@ async fn watched(run: &Run, watch: Watch<'_>) -> ExperimentError {
 }
 
 impl Run {
+    /// Begins the schedule of a plan.
+    fn start(plan: Plan) -> Result<Rc<Run>, ExperimentError> {
+        let places = plan.in_flight * usize_of(u64::from(plan.connections.unsigned_abs()));
+        let mut tally = Tally::new();
+        if !plan.is_sliced {
+            tally.latencies = Latency::unsliced();
+            tally.acknowledged = Latency::unsliced();
+        }
+        let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        Ok(Rc::new(Run {
+            start: Instant::now(),
+            id: u64::try_from(since_1970.as_nanos()).unwrap_or(u64::MAX),
+            tally: RefCell::new(tally),
+            places: Semaphore::new(places),
+            alarm: Alarm::new()?,
+            plan,
+        }))
+    }
+
+    /// Counts a request of a closed loop, which is due now. Returns that time, or `None` if the
+    /// plan's time is over.
+    pub fn begin_request(&self) -> Option<Duration> {
+        let due = self.start.elapsed();
+        if self.plan.length() <= due {
+            return None;
+        }
+        self.tally.borrow_mut().scheduled(Duration::ZERO, self.counts(due));
+        Some(due)
+    }
+
     fn counts(&self, due: Duration) -> bool {
         self.plan.warm_up <= due
     }
@@ -355,16 +273,12 @@ pub fn scheduled(rate: f64, length: Duration) -> u64 {
 }
 
 /// Runs a closed loop: hands out a request whenever `places` has a permit.
-async fn closed(run: &Run, queues: Vec<mpsc::UnboundedSender<Duration>>, requests_max: u64) {
+async fn closed_loop(run: &Run, queues: Vec<mpsc::UnboundedSender<Duration>>, requests_max: u64) {
     for (_, queue) in (0..requests_max).zip(queues.iter().cycle()) {
         let left = run.plan.length().saturating_sub(run.start.elapsed());
         let Ok(place) = tokio::time::timeout(left, run.places.acquire()).await else { return };
         place.expect("the semaphore is never closed").forget();
-        let due = run.start.elapsed();
-        if run.plan.length() <= due {
-            return;
-        }
-        run.tally.borrow_mut().scheduled(Duration::ZERO, run.counts(due));
+        let Some(due) = run.begin_request() else { return };
         let _ = queue.send(due);
         // tokio makes a task give way now and then by itself, but a timeout sees that only when
         // there is nothing to acquire.
@@ -380,88 +294,6 @@ async fn drain(run: &Run) {
     }
 }
 
-/// Partitions that the connection serves.
-fn partitions_of(plan: &Plan, connection: i32) -> Vec<i32> {
-    let share =
-        (connection..plan.partitions).step_by(usize_of(u64::from(plan.connections.unsigned_abs())));
-    match plan.reach {
-        Reach::Keyed => {
-            let first = connection * plan.partitions / plan.connections;
-            (first..plan.partitions).chain(0..first).collect()
-        }
-        Reach::ItsShare if connection < plan.partitions => share.collect(),
-        Reach::ItsShare | Reach::OnePartition => vec![connection % plan.partitions],
-    }
-}
-
-async fn create_topic(client: &Client, plan: &Plan) -> Result<(), ExperimentError> {
-    let known = client.metadata(Some(&[plan.topic.as_str()])).await?;
-    if known.topics.iter().any(|topic| topic.error_code == 0) {
-        return Ok(());
-    }
-    let name = plan.topic.clone();
-    let partitions = plan.partitions;
-    let configs = plan.topic_settings.clone();
-    let topic = NewTopic { name, partitions, replication_factor: -1, configs };
-    crate::engines::topic::create(client, topic).await?;
-    Ok(())
-}
-
-/// A connection of one's own to the partition's leader. A broker may need a moment before it knows
-/// of a topic that its controller has just made.
-async fn connect(
-    client: Option<&Client>,
-    plan: &Plan,
-    partition: i32,
-) -> Result<Connection, ExperimentError> {
-    let set = ConnectionOptions {
-        client_id: "bench-harness".to_owned(),
-        in_flight_max: plan.in_flight,
-        ..ConnectionOptions::default()
-    };
-    let Some(client) = client else { return Ok(Connection::open(&plan.bootstrap, &set).await?) };
-    let until = Instant::now() + NEW_TOPIC_MAX;
-    let leader = loop {
-        match client.leader(&plan.topic, partition).await {
-            Ok(leader) => break leader,
-            Err(error) if error.is_retriable() && Instant::now() < until => {
-                client.forget_leaders();
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
-            Err(error) => return Err(error.into()),
-        }
-    };
-    Ok(Connection::open(leader.address(), &set).await?)
-}
-
-/// Returns a new producer for each connection of an idempotent load, and none for another load.
-async fn sequencers(plan: &Plan) -> Result<Vec<Sequencer>, ExperimentError> {
-    let mut sequencers = Vec::new();
-    if plan.is_idempotent {
-        assert_eq!(plan.request_batches, 1, "requests with several batches repeat one batch");
-        let client = Client::connect(&plan.bootstrap, ClientOptions::default()).await?;
-        for _ in 0..plan.connections {
-            sequencers.push(Sequencer::new(client.init_producer_id().await?));
-        }
-    }
-    Ok(sequencers)
-}
-
-/// Where each partition ends now.
-async fn ends(client: Option<&Client>, plan: &Plan) -> Result<Vec<i64>, ExperimentError> {
-    let client = if plan.reach == Reach::Keyed { None } else { client };
-    let Some(client) = client else {
-        // These loads don't use the end offsets, and asking would add to the server's CPU time.
-        return Ok((0..plan.partitions).map(|_| 0).collect());
-    };
-    let mut ends = Vec::new();
-    for partition in 0..plan.partitions {
-        let found = client.list_offsets(&plan.topic, partition, timestamp::LATEST).await?;
-        ends.push(found.offset);
-    }
-    Ok(ends)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -471,20 +303,5 @@ mod tests {
         let of = |rate, ms| scheduled(rate, Duration::from_millis(ms));
         assert_eq!((of(1000.0, 1000), of(1000.0, 1001), of(3.0, 1000)), (1000, 1001, 3));
         assert_eq!((of(0.5, 1000), of(7.0, 0)), (1, 0));
-    }
-
-    #[test]
-    fn connections_share_the_partitions() {
-        let of = |partitions, connections, reach| {
-            let plan = Plan { partitions, connections, reach, ..Plan::new(Kind::Produce, "", "") };
-            (0..plan.connections)
-                .map(|connection| partitions_of(&plan, connection))
-                .collect::<Vec<_>>()
-        };
-        assert_eq!(of(5, 2, Reach::ItsShare), [vec![0, 2, 4], vec![1, 3]]);
-        assert_eq!(of(2, 3, Reach::ItsShare), [[0], [1], [0]]);
-        assert_eq!(of(4, 2, Reach::Keyed), [[0, 1, 2, 3], [2, 3, 0, 1]]);
-        assert_eq!(of(5, 2, Reach::OnePartition), [[0], [1]]);
-        assert_eq!(of(1, 3, Reach::OnePartition), [[0], [0], [0]]);
     }
 }

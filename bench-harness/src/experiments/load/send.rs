@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use tokio::sync::mpsc;
 use uringlog::client::{
     Acks, Answering, ClientError, Connection, Encoded, FetchFrom, FetchLimits, decode_fetched,
@@ -11,9 +11,10 @@ use uringlog::client::{
 };
 use uringlog::{BatchBuilder, Codec, NewRecord, now};
 
-use super::drive::{Kind, Reach, Run};
+use super::drive::Run;
 use super::idempotence::Sequencer;
-use super::multi_batch;
+use super::plan::{Kind, Reach};
+use super::produce_frame;
 use crate::failure::ExperimentError;
 
 /// The size of the stamp that begins a record's value: the run's id, then the due time.
@@ -43,14 +44,16 @@ pub async fn serve(
         let is_stamped = run.plan.is_stamped || run.plan.kind == Kind::EndToEnd;
         let mut batch = if is_stamped { batch(&run, due) } else { same.clone() };
         if let Some(sequencer) = &mut sequencer {
-            batch = sequencer.number(partition, batch);
+            let mut numbered = BytesMut::from(batch);
+            sequencer.number(partition, &mut numbered);
+            batch = numbered.freeze();
         }
         let request = match run.plan.kind {
             Kind::Fetch => fetch(&run, &connection, partition, offsets[turn].next()),
             Kind::Produce if 1 < batches => {
                 let next =
                     partitions[turn..].iter().chain(&partitions).map(|partition| partition.0);
-                let request = multi_batch::encode(&connection, &run.plan, next, &batch);
+                let request = produce_frame::encode(&connection, &run.plan, next, &batch);
                 request.map(|encoded| (encoded, batches * batch.len()))
             }
             Kind::Produce | Kind::EndToEnd => produce(&run, &connection, partition, batch),
@@ -108,7 +111,7 @@ async fn respond(
         return Ok(fetched.iter().map(|one| one.records.len()).sum());
     }
     if 1 < run.plan.request_batches {
-        multi_batch::check(body, run.plan.request_batches)?;
+        produce_frame::check(&body, run.plan.request_batches)?;
     } else if run.plan.acks != Acks::None {
         decode_produced(&connection, version, body)?;
     }
@@ -140,7 +143,8 @@ fn fetch(
     Ok((encode_fetch(connection, &[from], limits)?, 0))
 }
 
-fn batch(run: &Run, due: Duration) -> Bytes {
+/// Builds the plan's batch. Its records say that they were `due` then.
+pub fn batch(run: &Run, due: Duration) -> Bytes {
     let mut value = vec![b'x'; run.plan.record_bytes];
     let due = u64::try_from(due.as_nanos()).expect("a run is far shorter than 500 years");
     value[..8].copy_from_slice(&run.id.to_be_bytes());

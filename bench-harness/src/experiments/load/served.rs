@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use super::drive::{Kind, Plan, drive};
+use super::drive::drive;
+use super::plan::{Kind, Plan};
 use super::tally::{Measured, Tally};
 use crate::cell::Context;
 use crate::engines::server::{self, Server};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use hdrhistogram::Histogram;
 
-use super::drive::{Pace, Plan};
+use super::plan::{Pace, Plan};
 use crate::failure::ExperimentError;
 use crate::measure::f64_of;
 use crate::record::Latency;

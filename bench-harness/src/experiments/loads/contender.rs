@@ -7,10 +7,12 @@ use std::slice;
 use std::time::{Duration, Instant};
 
 use rustix::thread::{CpuSet, sched_setaffinity};
+use uringlog::ring::affinity::allowed_cores;
 
 use crate::cell::{Context, EngineName};
 use crate::engines::cgroup::Cgroup;
-use crate::engines::server::{Confinement, SHARDS, Server};
+use crate::engines::server::tls::Certificate;
+use crate::engines::server::{SHARDS, Server, Surroundings};
 use crate::engines::usage::{Watcher, memory_of};
 use crate::experiments::device::{Meter, Traffic};
 use crate::experiments::page_cache;
@@ -28,7 +30,7 @@ pub const SERVER_SHARDS: Parameter =
 /// waits before it writes out its cache.
 const QUIET: Duration = Duration::from_millis(30);
 const QUIET_AFTER_MAX: Duration = Duration::from_secs(1);
-const MEMORY_EVERY: Duration = Duration::from_millis(200);
+pub const MEMORY_EVERY: Duration = Duration::from_millis(200);
 
 const KAFKA: [(&str, &str); 5] = [
     // Otherwise its controller fences a broker that was paused for 9 s.
@@ -42,8 +44,22 @@ const KAFKA: [(&str, &str); 5] = [
     ("log.cleaner.dedupe.buffer.size", "2097152"),
 ];
 
-/// The cores that the harness may use. Servers run on the first, and clients on the others.
-pub struct Cores(pub Vec<usize>);
+/// The cores that the harness may use. Servers run on the first ones, and clients on the others, or
+/// on the last if there are no others.
+pub struct Cores {
+    pub all: Vec<usize>,
+    server_count: usize,
+}
+
+/// How a server is started, besides its engine and its cores.
+#[derive(Clone, Copy, Default)]
+pub struct Launch<'a> {
+    pub settings: &'a [(&'a str, &'a str)],
+    /// Whether the server gets all cores, and chooses its number of shards.
+    pub has_all_cores: bool,
+    /// With a certificate the server also has a listener with TLS.
+    pub certificate: Option<&'a Certificate>,
+}
 
 /// One of the servers that are compared. It is paused, except in [`Contender::awake`].
 pub struct Contender<'a> {
@@ -82,19 +98,35 @@ pub struct Spent {
 }
 
 impl Cores {
+    /// Returns the cores of the calling thread, of which a server gets one.
+    pub fn allowed() -> Cores {
+        Cores { all: allowed_cores(), server_count: 1 }
+    }
+
+    /// Returns the same cores, of which a server gets `count` if there are that many.
+    pub fn with_server_on(&self, count: usize) -> Cores {
+        Cores { all: self.all.clone(), server_count: count.min(self.all.len()) }
+    }
+
     /// Claims the cores as uringlog does, by binding an abstract socket for each. Otherwise the
     /// first server alone would pin its shards.
     pub fn claim(&self) -> Vec<UnixDatagram> {
         let name = |core: &usize| SocketAddr::from_abstract_name(format!("uringlog/core/{core}"));
-        self.0.iter().filter_map(|core| UnixDatagram::bind_addr(&name(core).ok()?).ok()).collect()
+        self.all.iter().filter_map(|core| UnixDatagram::bind_addr(&name(core).ok()?).ok()).collect()
     }
 
     pub fn of_server(&self) -> &[usize] {
-        &self.0[..1]
+        &self.all[..self.server_count]
     }
 
     pub fn of_clients(&self) -> &[usize] {
-        &self.0[usize::from(1 < self.0.len())..]
+        &self.all[self.server_count.min(self.all.len() - 1)..]
+    }
+}
+
+impl<'a> Launch<'a> {
+    pub fn with(settings: &'a [(&'a str, &'a str)]) -> Launch<'a> {
+        Launch { settings, ..Launch::default() }
     }
 }
 
@@ -119,20 +151,20 @@ impl<'a> Contender<'a> {
             ("log.retention.check.interval.ms", often.as_str()),
             ("log.segment.delete.delay.ms", often.as_str()),
         ];
-        Contender::start_with(context, engine, cgroup, cores, has_all, &settings)
+        let launch = Launch { settings: &settings, has_all_cores: has_all, certificate: None };
+        Contender::start_with(context, engine, cgroup, cores, launch)
     }
 
-    /// Starts a server and pauses it. With `has_all` the server gets all cores instead of one.
-    /// Leaves the calling thread on the clients' cores, and Kafka on all, for its warm-up.
+    /// Starts a server and pauses it. Leaves the calling thread on the clients' cores, and Kafka on
+    /// all, for its warm-up.
     pub fn start_with(
         context: &Context,
         engine: EngineName,
         cgroup: Option<&'a Cgroup>,
         cores: &Cores,
-        has_all: bool,
-        settings: &[(&str, &str)],
+        launch: Launch<'_>,
     ) -> Result<Contender<'a>, ExperimentError> {
-        let mut settings = settings.to_vec();
+        let mut settings = launch.settings.to_vec();
         let is_kafka = engine == EngineName::Kafka;
         if is_kafka {
             settings.retain(|(name, _)| *name != SHARDS);
@@ -144,18 +176,24 @@ impl<'a> Contender<'a> {
             // A start writes the whole journal, so a quick run gets a small one.
             settings
                 .extend((context.scale == Scale::Quick).then_some(("journal.bytes", "4194304")));
-            settings.extend(has_all.then_some((SHARDS, "")));
+            settings.extend(launch.has_all_cores.then_some((SHARDS, "")));
         }
         let heap = context.parameters.number("memory_cap") >> 21;
         // In smaller G1 regions each request of 1 MB would be a humongous object.
         let java = format!(
             "-Xms{heap}m -Xmx{heap}m -XX:+AlwaysPreTouch -XX:G1HeapRegionSize=4m \
-             -XX:ActiveProcessorCount=1"
+             -XX:ActiveProcessorCount={}",
+            cores.server_count,
         );
-        let confinement = Confinement { cgroup: cgroup.map(Cgroup::processes), java: Some(java) };
-        run_on(if is_kafka || has_all { &cores.0 } else { cores.of_server() })?;
-        let _claims = (has_all && !is_kafka).then(|| cores.claim());
-        let server = Server::start_confined(context, engine, &settings, &confinement)?;
+        let surroundings = Surroundings {
+            cgroup: cgroup.map(Cgroup::processes),
+            java: Some(java),
+            certificate: launch.certificate.cloned(),
+        };
+        let own = if is_kafka || launch.has_all_cores { &cores.all } else { cores.of_server() };
+        run_on(own)?;
+        let _claims = (1 < own.len() && !is_kafka).then(|| cores.claim());
+        let server = Server::start_in(context, engine, &settings, &surroundings)?;
         run_on(cores.of_clients())?;
         server.pause()?;
         Ok(Contender { engine, server, cgroup })

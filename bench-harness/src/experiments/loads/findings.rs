@@ -1,5 +1,6 @@
 //! The figures, checks and notes of the loads.
 
+use std::fmt::Display;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
@@ -182,8 +183,8 @@ pub fn notes(context: &Context, recorder: &mut Recorder, cores: &Cores) {
          for all its threads, and the clients have {}. On all shards, servers and clients share \
          all {}, and no shard is pinned. Every batch is durable before it is acknowledged, and a \
          producer has {IN_FLIGHT} requests in flight.",
-        if cores.0.len() == 1 { "the same" } else { "the rest" },
-        cores.0.len(),
+        if cores.all.len() == 1 { "the same" } else { "the rest" },
+        cores.all.len(),
     ));
     recorder.note(&format!(
         "Keyed batches: {} producers each write to all {} partitions, one batch of \
@@ -220,4 +221,11 @@ pub fn notes(context: &Context, recorder: &mut Recorder, cores: &Cores) {
             number("kafka_warm_up_ms") / 1000,
         ));
     }
+}
+
+/// Says at once, and notes for the report, that a load cannot run on this machine.
+pub fn leave_out(context: &Context, recorder: &mut Recorder, load: &str, why: impl Display) {
+    let text = format!("The load `{load}` is left out: {why}.");
+    context.tell(&text);
+    recorder.note(&text);
 }

@@ -19,9 +19,8 @@ use std::slice;
 use std::time::{Duration, Instant};
 
 use uringlog::client::NewTopic;
-use uringlog::ring::affinity::allowed_cores;
 
-use super::contender::{Contender, Cores, SERVER_SHARDS, Spent, run_on};
+use super::contender::{Contender, Cores, Launch, SERVER_SHARDS, Spent, run_on};
 use super::one_host::FLEET;
 use super::system_calls::SystemCalls;
 use super::work::{at_rate, create_topic};
@@ -93,7 +92,7 @@ struct Entrant {
 
 fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     warm::keep_heap();
-    let cores = Cores(allowed_cores());
+    let cores = Cores::allowed();
     let loads = chosen_loads(context.parameters.choice("shape"));
     let progress = context.progress(u64_of(loads.len()), "loads");
     let ratio = "÷ floor";
@@ -129,7 +128,7 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
     }
     recorder.as_engine("none");
     recorder.table(table);
-    run_on(&cores.0)
+    run_on(&cores.all)
 }
 
 fn chosen_loads(shapes: &str) -> Vec<&'static str> {
@@ -228,7 +227,8 @@ impl Entrant {
             let shards = context.parameters.number(SERVER_SHARDS.name).to_string();
             let settings = [(SHARDS, shards.as_str())];
             let server =
-                Contender::start_with(context, engine, None, cores, false, &settings)?.server;
+                Contender::start_with(context, engine, None, cores, Launch::with(&settings))?
+                    .server;
             server.resume()?;
             let name = TOPIC.to_owned();
             let partitions = plan.partitions;

@@ -14,10 +14,10 @@ mod totals;
 use std::time::Duration;
 
 use itertools::iproduct;
-use uringlog::ring::affinity::allowed_cores;
 
+use super::alternation::{self, Rounds};
 use super::contender::{Cores, run_on};
-use super::steady::{self, Servers, Setup};
+use super::steady::{Servers, Setup};
 use crate::cell::{Context, EngineName, Experiment, Mode};
 use crate::engines::batches;
 use crate::experiments::load::{Kind, Plan};
@@ -67,10 +67,10 @@ pub fn compare(
     plan: &Plan,
     count: usize,
 ) -> Result<(), ExperimentError> {
-    let cores = Cores(allowed_cores());
+    let cores = Cores::allowed();
     let servers = Servers::start_setups(context, &cores, setups)?;
     let entrants = servers.entrants();
-    pin(cores.0[cores.0.len() - 1])?;
+    pin(cores.all[cores.all.len() - 1])?;
     let mut turn_bytes = 0;
     for entrant in &entrants {
         if plan.kind == Kind::Fetch {
@@ -82,7 +82,8 @@ pub fn compare(
     }
 
     let mut totals = Vec::from_iter(entrants.iter().map(|entrant| Total::new(entrant.name)));
-    steady::alternate(context, recorder, title, &entrants, count, |entrant, _| {
+    let rounds = Rounds::alike(u32::try_from(count).expect("the parameter is bounded"));
+    alternation::alternate(context, recorder, title, &entrants, rounds, |entrant, _| {
         context.check()?;
         if plan.kind != Kind::Fetch {
             warm::touch_and_free(2 * turn_bytes);
@@ -93,7 +94,7 @@ pub fn compare(
         total.expect("each entrant has a total").add(&turn);
         Ok(())
     })?;
-    run_on(&cores.0)?;
+    run_on(&cores.all)?;
     totals::record(recorder, title, &totals);
     servers.discard()
 }

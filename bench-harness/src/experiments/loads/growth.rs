@@ -1,15 +1,16 @@
 //! What does the same load cost when it is spread over more and more partitions?
 //!
-//! The figures are those of [`steady`], for each number of `partitions`. Kafka does not sync here,
-//! because one core could not sync this many batches one by one. uringlog runs in both modes.
+//! The figures are those of [`steady`](super::steady), for each number of `partitions`. Kafka
+//! does not sync here, because one core could not sync this many batches one by one. uringlog runs
+//! in both modes.
 
 use std::time::Duration;
 
 use itertools::Itertools;
-use uringlog::ring::affinity::allowed_cores;
 
-use super::contender::Cores;
-use super::steady::{self, Entrant, Servers};
+use super::alternation::{self, Rounds};
+use super::contender::{Cores, Launch};
+use super::steady::{Entrant, Servers};
 use super::work::IN_FLIGHT;
 use crate::cell::{Context, Experiment, Mode};
 use crate::engines::server::block_on;
@@ -46,9 +47,9 @@ const PARAMETERS: &[Parameter] = &[
 
 fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     warm::keep_heap();
-    let cores = Cores(allowed_cores());
+    let cores = Cores::allowed();
     let parameters = &context.parameters;
-    let servers = Servers::start(context, &cores, &[])?;
+    let servers = Servers::start(context, &cores, Launch::default())?;
     let entrants = servers.entrants();
     let mut plan = plan(context, recorder);
     for entrant in &entrants {
@@ -70,14 +71,9 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
         warm::rest(context);
         recorder.vary("partitions", partitions);
         let load = format!("{partitions} partitions");
-        steady::compare(
-            context,
-            recorder,
-            &load,
-            &entrants,
-            parameters.length("turns"),
-            |entrant| entrant.turn(context, &plan),
-        )?;
+        let rounds = Rounds::of_main_load(context, "turns");
+        let turn = |entrant: &Entrant<'_>| entrant.turn(context, &plan);
+        alternation::compare(context, recorder, &load, &entrants, rounds, turn)?;
     }
     servers.discard()
 }

@@ -1,25 +1,27 @@
 //! How does one broker compare with Kafka, both with syncs and both without, and with the floor?
 //!
-//! The figures are those of [`steady`], for each `load`. A turn at full speed has a topic of its
-//! own and a limit in bytes, so the experiment needs the same space on a disk of any speed.
+//! The figures are those of [`steady`](super::steady), for each `load`. A turn at full speed
+//! has a topic of its own and a limit in bytes, so the experiment needs the same space on any disk.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rustix::process::{Resource, getrlimit};
-use uringlog::ring::affinity::allowed_cores;
 
-use super::contender::{Cores, run_on};
-use super::steady::{self, Entrant, Servers, Turn};
+use super::alternation::{self, Rounds};
+use super::contender::{Cores, Launch, run_on};
+use super::findings::leave_out;
+use super::steady::{Entrant, Servers, Turn};
 use super::system_calls::SystemCalls;
 use super::work::{IN_FLIGHT, KEYED_RECORDS, KEYED_VALUE_BYTES, keyed_batch_bytes, paced};
 use crate::cell::{Context, EngineName, Experiment, Mode};
-use crate::engines::server::{FLOOR, Server};
+use crate::engines::server::tls::Certificate;
+use crate::engines::server::{FLOOR, SHARDS, Server};
 use crate::experiments::load::{IDEMPOTENT, Kind, Pace, Plan, Reach, kind_of_producers};
 use crate::experiments::warm;
 use crate::failure::ExperimentError;
 use crate::measure::f64_of;
-use crate::parameters::{Parameter, Scaled, flag, number, same, scaled};
+use crate::parameters::{Parameter, Scaled, choice, flag, number, same, scaled};
 use crate::record::Recorder;
 
 /// See the module.
@@ -37,15 +39,25 @@ pub const EXPERIMENT: Experiment = Experiment {
 pub const FLEET: Parameter =
     number("fleet_producers", scaled(20, 2000, 2000), 1..=4000, "", "of the load `fleet`");
 
+const PACED: &str = "paced";
+const TLS: &str = "tls";
+/// The shards and cores of a server in the load `tls`.
+const TLS_SHARDS: usize = 2;
+
 const MB: u64 = 1_000_000;
 const PARAMETERS: &[Parameter] = &[
+    choice(
+        "load",
+        &["all", "large", "tail", "keyed", "tiny", "fleet", PACED, TLS],
+        "which of them",
+    ),
     number("producers", scaled(4, 32, 32), 1..=1000, "", "of small batches"),
     number("keyed_partitions", scaled(8, 128, 128), 1..=10_000, "", "that each of them writes to"),
-    number("tiny_producers", scaled(8, 256, 256), 1..=4000, "", "of the load `tiny`"),
+    number("tiny_producers", scaled(8, 256, 256), 1..=4000, "", "of `tiny` and `tls`"),
     FLEET,
     IDEMPOTENT,
     number("rate", scaled(MB, 3 * MB, 3 * MB), 100_000..=1000 * MB, "bytes/s", "for latencies"),
-    number("turns", scaled(1, 8, 40), 1..=1000, "", "of each contender at full speed"),
+    number("turns", scaled(1, 7, 40), 1..=1000, "", "of each contender at full speed"),
     number("turn_ms", scaled(60, 1200, 2400), 10..=60_000, "ms", "after a quarter as a lead-in"),
     number(
         "turn_bytes_max",
@@ -54,7 +66,7 @@ const PARAMETERS: &[Parameter] = &[
         "bytes",
         "at which a turn at full speed ends early",
     ),
-    number("paced_turns", scaled(1, 5, 30), 1..=1000, "", "of each contender at `rate`"),
+    number("paced_turns", scaled(1, 7, 30), 1..=1000, "", "of each contender at `rate`"),
     // uringlog syncs a slow partition every 8 s, and a turn without that would flatter its p99.
     number("paced_ms", scaled(100, 9000, 10_000), 10..=600_000, "ms", "of such a turn"),
     flag("with_floor", true, "the floor takes part in the loads of small batches"),
@@ -73,16 +85,36 @@ const FIRST_BATCHES: u64 = 3;
 
 fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     warm::keep_heap();
-    let cores = Cores(allowed_cores());
+    let cores = Cores::allowed();
     notes(context, recorder);
-    let servers = Servers::start(context, &cores, &PROMPT_DELETION)?;
+    if context.parameters.choice("load") != TLS {
+        compare_on_one_core(context, recorder, &cores)?;
+    }
+    if is_chosen(context, TLS) {
+        compare_with_tls(context, recorder, &cores.with_server_on(TLS_SHARDS))?;
+    }
+    Ok(())
+}
+
+fn is_chosen(context: &Context, load: &str) -> bool {
+    ["all", load].contains(&context.parameters.choice("load"))
+}
+
+fn compare_on_one_core(
+    context: &Context,
+    recorder: &mut Recorder,
+    cores: &Cores,
+) -> Result<(), ExperimentError> {
+    let servers = Servers::start(context, cores, Launch::with(&PROMPT_DELETION))?;
     let brokers = servers.entrants_with_syncing_kafka();
     let default_kafka = brokers.iter().copied().find(Entrant::is_kafka);
 
     let keyed = keyed(context);
     let tail = Plan { kind: Kind::EndToEnd, is_direct: false, ..large(context, "tail") };
     let large = large(context, "large");
-    let floor = start_floor(context, &cores, keyed.partitions)?;
+    let tiny = single_records(context, "tiny", "tiny_producers");
+    let fleet = single_records(context, "fleet", FLEET.name);
+    let floor = start_floor(context, cores, keyed.partitions)?;
     let mut with_floor = brokers.clone();
     if let Some(server) = &floor {
         with_floor.push(Entrant { name: FLOOR, server });
@@ -91,31 +123,54 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
     // Java compiles a method after a certain number of calls. Large batches would take many minutes
     // to reach that number, so Kafka is warmed up with small ones.
     if let Some(kafka) = &default_kafka {
-        warm_up(context, &cores, kafka, &keyed)?;
-        warm_up(context, &cores, kafka, &Plan { batch_records: 4, ..tail.clone() })?;
+        warm_up(context, cores, kafka, &keyed)?;
+        warm_up(context, cores, kafka, &Plan { batch_records: 4, ..tail.clone() })?;
     }
-    for (plan, entrants) in [(&large, &brokers), (&tail, &brokers), (&keyed, &with_floor)] {
-        recorder.vary("load", plan.topic.as_str());
-        compare_at_full_speed(context, recorder, &cores, entrants, plan)?;
-    }
-    for (load, parameter) in [("tiny", "tiny_producers"), ("fleet", FLEET.name)] {
-        let plan = single_records(context, load, context.parameters.small(parameter));
-        // A server keeps a part of its descriptors for files.
-        let files_min = 2 * u64::from(plan.connections.unsigned_abs());
-        if getrlimit(Resource::Nofile).current.is_some_and(|files| files < files_min) {
-            let text = format!("The load `{load}` is left out: it needs `ulimit -n {files_min}`.");
-            context.tell(&text);
-            recorder.note(&text);
-            continue;
+    for (plan, entrants) in [
+        (&large, &brokers),
+        (&tail, &brokers),
+        (&keyed, &with_floor),
+        (&tiny, &with_floor),
+        (&fleet, &with_floor),
+    ] {
+        if is_chosen(context, &plan.topic) {
+            compare_at_full_speed(context, recorder, cores, entrants, plan)?;
         }
-        recorder.vary("load", load);
-        compare_at_full_speed(context, recorder, &cores, &with_floor, &plan)?;
     }
-    recorder.vary("load", "paced");
-    compare_at_fixed_rate(context, recorder, &with_floor, &keyed)?;
+    if is_chosen(context, PACED) {
+        compare_at_fixed_rate(context, recorder, &with_floor, &keyed)?;
+    }
 
     servers.discard()?;
     floor.map_or(Ok(()), Server::discard)
+}
+
+/// Runs the load `tiny` against servers as they are deployed: with several shards, and with TLS.
+fn compare_with_tls(
+    context: &Context,
+    recorder: &mut Recorder,
+    cores: &Cores,
+) -> Result<(), ExperimentError> {
+    let certificate = match Certificate::create(&context.folder) {
+        Ok(certificate) => certificate,
+        Err(failure) => {
+            leave_out(context, recorder, TLS, failure);
+            return Ok(());
+        }
+    };
+    let shards = TLS_SHARDS.to_string();
+    let settings = [&PROMPT_DELETION[..], &[(SHARDS, &shards)]].concat();
+    let launch = Launch { certificate: Some(&certificate), ..Launch::with(&settings) };
+    let servers = Servers::start(context, cores, launch)?;
+    let entrants = servers.entrants_with_syncing_kafka();
+    let plain = single_records(context, TLS, "tiny_producers");
+    let plan = Plan { certificate: Some(certificate), ..plain };
+    // This Kafka is new, so it needs more than the warm-up that precedes each load.
+    if let Some(kafka) = entrants.iter().find(|entrant| entrant.is_kafka()) {
+        warm_up(context, cores, kafka, &plan)?;
+    }
+    compare_at_full_speed(context, recorder, cores, &entrants, &plan)?;
+    servers.discard()
 }
 
 fn start_floor(
@@ -123,7 +178,7 @@ fn start_floor(
     cores: &Cores,
     partitions: i32,
 ) -> Result<Option<Server>, ExperimentError> {
-    if !context.parameters.flag("with_floor") {
+    if !context.parameters.flag("with_floor") || !context.appendix.is_measured() {
         return Ok(None);
     }
     run_on(cores.of_server())?;
@@ -153,6 +208,13 @@ fn compare_at_full_speed(
     entrants: &[Entrant<'_>],
     plan: &Plan,
 ) -> Result<(), ExperimentError> {
+    // A server keeps a part of its descriptors for files.
+    let files_min = 2 * u64::from(plan.connections.unsigned_abs());
+    if getrlimit(Resource::Nofile).current.is_some_and(|files| files < files_min) {
+        leave_out(context, recorder, &plan.topic, format!("it needs `ulimit -n {files_min}`"));
+        return Ok(());
+    }
+    recorder.vary("load", plan.topic.as_str());
     let mut last_bytes = BTreeMap::new();
     let mut calls = Vec::new();
     for entrant in entrants {
@@ -163,8 +225,8 @@ fn compare_at_full_speed(
         last_bytes.insert(entrant.name, turn.bytes());
         calls.push((entrant.name, calls_per_request));
     }
-    let turns = context.parameters.length("turns");
-    steady::compare(context, recorder, &plan.topic, entrants, turns, |entrant| {
+    let rounds = Rounds::of_main_load(context, "turns");
+    alternation::compare(context, recorder, &plan.topic, entrants, rounds, |entrant| {
         let turn = turn_at_full_speed(context, entrant, plan, last_bytes[entrant.name])?;
         last_bytes.insert(entrant.name, turn.bytes());
         Ok(turn)
@@ -229,7 +291,7 @@ fn compare_at_fixed_rate(
 ) -> Result<(), ExperimentError> {
     let parameters = &context.parameters;
     let plan = Plan {
-        topic: "paced".to_owned(),
+        topic: PACED.to_owned(),
         pace: paced(parameters.number("rate")),
         counted: Duration::from_millis(parameters.number("paced_ms")),
         ..keyed.clone()
@@ -238,9 +300,10 @@ fn compare_at_fixed_rate(
         prepare_topic(context, entrant, &plan)?;
     }
     warm::rest(context);
-    let turns = parameters.length("paced_turns");
-    steady::compare(context, recorder, &plan.topic, entrants, turns, |entrant| {
-        entrant.turn(context, &plan)
+    recorder.vary("load", PACED);
+    let rounds = Rounds::of_main_load(context, "paced_turns");
+    alternation::compare(context, recorder, &plan.topic, entrants, rounds, |entrant| {
+        alternation::unless_paused(context, || entrant.turn(context, &plan), |turn| turn.device)
     })
 }
 
@@ -267,11 +330,12 @@ fn keyed(context: &Context) -> Plan {
     }
 }
 
-/// Each connection has one record in flight, as the senders of a collector do.
-fn single_records(context: &Context, topic: &str, connections: i32) -> Plan {
+/// Each connection has one record in flight, as the senders of a collector do. A parameter has
+/// the number of connections.
+fn single_records(context: &Context, topic: &str, parameter: &str) -> Plan {
     Plan {
         partitions: context.parameters.small("keyed_partitions").min(16),
-        connections,
+        connections: context.parameters.small(parameter),
         reach: Reach::Keyed,
         in_flight: 1,
         is_idempotent: false,
@@ -292,14 +356,17 @@ fn notes(context: &Context, recorder: &mut Recorder) {
     recorder.note(&format!(
         "Each server has one core for all its threads, and the load generator runs on the others \
          if there are any. The servers take turns in changing order, and are paused in between. \
-         After a lead-in, a turn lasts {} s at the fixed rate ({} rounds). At full speed it has a \
-         new topic, and ends after {} s or {} MB ({} rounds).",
+         After a lead-in, a turn lasts {} s at the fixed rate. At full speed it has a new \
+         topic, and ends after {} s or {} MB.",
         seconds("paced_ms"),
-        number("paced_turns"),
         seconds("turn_ms"),
         number("turn_bytes_max") / MB,
-        number("turns"),
     ));
+    if context.appendix.is_measured() {
+        let [paced, at_full_speed] =
+            ["paced_turns", "turns"].map(|name| Rounds::of_main_load(context, name).describe());
+        recorder.note(&format!("The fixed rate has {paced}. Full speed has {at_full_speed}."));
+    }
     recorder.note(&format!(
         "4 kB batches have {KEYED_RECORDS} keyed records and {} bytes, and {} producers each \
          write them to all {} partitions. One producer writes the 1 MB batches to one partition. \
@@ -313,8 +380,14 @@ fn notes(context: &Context, recorder: &mut Recorder) {
     ));
     recorder.note(
         "The producers of single records are not idempotent. Each has one record of 200 bytes in \
-         flight. They connect anew in each turn, which counts towards the CPU time and the calls.",
+         flight. All producers connect anew in each turn, which counts towards the system calls \
+         but not towards the CPU time.",
     );
+    recorder.note(&format!(
+        "With TLS, the servers speak TLS 1.3 and may use {TLS_SHARDS} cores, and uringlog has \
+         {TLS_SHARDS} shards. The load generator shares a core with them if the machine has no \
+         further one.",
+    ));
     if context.engines.contains(&EngineName::Kafka) {
         recorder.note(&format!(
             "Kafka has its default threads, socket buffers that the kernel sizes, and a heap of {} \

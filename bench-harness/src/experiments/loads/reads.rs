@@ -13,6 +13,7 @@
 //! | `cpu_per_gb`, `cpu_per_response`, `server_busy` | of its process less Java's compilers |
 //! | `machine_cpu_per_gb`, `machine_busy` | the machine's busy time less the clients' |
 //! | `generator_busy` | the share of a core that the clients needed |
+//! | `memory` | resident when the turn ends |
 //! | `consumed_batches` | by all consumers together |
 //! | `read_bytes` | from the device by the server |
 //! | `fetch_p99` and so on | of stored records: from a request to its response |
@@ -21,16 +22,17 @@
 
 pub mod catch_up;
 mod consumers;
+mod replay;
 mod session;
 mod turn;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use uringlog::ring::affinity::allowed_cores;
-
-use super::contender::Cores;
-use super::steady::{self, Entrant, Servers};
+use super::alternation::{self, Rounds};
+use super::contender::{Cores, Launch};
+use super::findings::leave_out;
+use super::steady::{Entrant, Servers};
 use super::work::IN_FLIGHT;
 use crate::cell::{Context, Experiment, Mode, rounds};
 use crate::experiments::load::{Kind, Pace, Plan, Reach};
@@ -55,7 +57,11 @@ pub const EXPERIMENT: Experiment = Experiment {
 
 const MB: u64 = 1_000_000;
 const PARAMETERS: &[Parameter] = &[
-    choice("load", &["all", "warm", "cold", "small", "fanout", "wide", RESTARTED], "which of them"),
+    choice(
+        "load",
+        &["all", "warm", "cold", "small", "fanout", "wide", RESTARTED, replay::NAME],
+        "which of them",
+    ),
     number(
         "stored_bytes",
         scaled(2 * MB, 400 * MB, 400 * MB),
@@ -65,20 +71,32 @@ const PARAMETERS: &[Parameter] = &[
     ),
     number("consumers", scaled(3, 50, 50), 1..=500, "", "of `fanout`"),
     number("wide_partitions", scaled(40, 1000, 1000), 20..=10_000, "", "of `wide`"),
-    number("turns", scaled(1, 5, 15), 1..=1000, "", "of each contender with each load"),
+    number("replay_partitions_each", scaled(2, 16, 16), 1..=1000, "", "of six consumers"),
+    number(
+        "replay_segment_bytes",
+        scaled(2 * MB, 1 << 30, 1 << 30),
+        MB..=1 << 30,
+        "bytes",
+        "of each partition's full segment, and of a turn",
+    ),
+    number("turns", scaled(1, 7, 15), 1..=1000, "", "of each contender with each load"),
     number("turn_ms", scaled(100, 1000, 2000), 10..=600_000, "ms", "at the tail twice as long"),
     number("memory_cap", same(2 << 30), 128 << 20..=1 << 40, "bytes", "twice Kafka's heap"),
     number("kafka_warm_up_ms", scaled(0, 20_000, 300_000), 0..=600_000, "ms", "for each load"),
 ];
 
-/// This load comes last, because a restart undoes the warm-up.
 const RESTARTED: &str = "restarted";
+/// These loads come last and get new servers, because a restart undoes the warm-up.
+const WITH_RESTARTS: [&str; 2] = [RESTARTED, replay::NAME];
+/// The loads of the report's main tables.
+const MAIN_LOADS: [&str; 3] = ["warm", "cold", replay::NAME];
 const FEW_PARTITIONS: i32 = 4;
 const FETCH_BYTES: i32 = 1 << 20;
 /// Room for one stored batch.
 const SMALL_FETCH_BYTES: i32 = 17_000;
 
 /// A topic, and the consumers that read it.
+#[derive(Clone)]
 struct Load {
     name: &'static str,
     reading: Reading,
@@ -101,38 +119,76 @@ enum Reading {
     OnceCold,
     /// The records that are produced during the turn.
     AtTail,
+    /// Like `OnceCold`, but partition `n` is read only in the `n`th range of this many offsets.
+    Replay { offsets_each: i64 },
 }
 
 fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     warm::keep_heap();
-    let cores = Cores(allowed_cores());
+    let cores = Cores::allowed();
     notes(context, recorder);
-    let mut servers = Servers::start(context, &cores, &[])?;
+    let mut servers = Servers::start(context, &cores, Launch::default())?;
     let chosen = context.parameters.choice("load");
     let mut topics = BTreeSet::new();
     for load in loads(context).iter().filter(|load| ["all", load.name].contains(&chosen)) {
-        recorder.vary("load", load.name);
-        if load.name == RESTARTED && !topics.is_empty() {
-            // Each restart would otherwise close and open the partitions of the other loads.
-            servers.discard()?;
-            servers = Servers::start(context, &cores, &[])?;
-            topics.clear();
-        }
-        let entrants = servers.entrants();
-        if topics.insert(load.producers.topic.clone()) {
-            entrants.iter().try_for_each(|entrant| prepare(context, entrant, load))?;
-        }
-        if load.name == RESTARTED {
-            servers = compare_after_restarts(context, recorder, &cores, servers, load)?;
+        let rounds = if MAIN_LOADS.contains(&load.name) {
+            Rounds::of_main_load(context, "turns")
+        } else {
+            Rounds::of_further_load(context, "turns")
+        };
+        if rounds.count() == 0 {
             continue;
         }
-        for entrant in &entrants {
-            let turn = || Ok(Turn::take(context, entrant, load)?.compiler_share());
-            entrant.warm_up(context, &cores, turn)?;
+        if load.name == replay::NAME
+            && let Err(error) = replay::check_links(context)
+        {
+            leave_out(context, recorder, load.name, format!("it needs hard links ({error})"));
+            continue;
         }
-        compare(context, recorder, &entrants, load)?;
+        recorder.vary("load", load.name);
+        if WITH_RESTARTS.contains(&load.name) && !topics.is_empty() {
+            // Each restart would otherwise close and open the partitions of the other loads.
+            servers.discard()?;
+            servers = Servers::start(context, &cores, Launch::default())?;
+            topics.clear();
+        }
+        let is_new_topic = topics.insert(load.producers.topic.clone());
+        if load.name == replay::NAME {
+            servers = replay::prepare(context, &cores, servers, load)?;
+        } else if is_new_topic {
+            servers.entrants().iter().try_for_each(|entrant| prepare(context, entrant, load))?;
+        }
+        if load.name == RESTARTED {
+            servers = compare_after_restarts(context, recorder, &cores, servers, load, rounds)?;
+            continue;
+        }
+
+        compare(context, recorder, &cores, &servers.entrants(), load, rounds)?;
     }
     servers.discard()
+}
+
+fn compare(
+    context: &Context,
+    recorder: &mut Recorder,
+    cores: &Cores,
+    entrants: &[Entrant<'_>],
+    load: &Load,
+    rounds: Rounds,
+) -> Result<(), ExperimentError> {
+    // Java compiles a method after a certain number of calls. The Kafka of a replay is new, and
+    // would need many minutes of large fetches to reach that number.
+    let in_small_fetches = Load { fetch_bytes: SMALL_FETCH_BYTES, ..load.clone() };
+    for entrant in entrants {
+        let is_new_kafka = entrant.is_kafka() && load.name == replay::NAME;
+        let warm_up = if is_new_kafka { &in_small_fetches } else { load };
+        let turn = || Ok(Turn::take(context, entrant, warm_up)?.compiler_share());
+        entrant.warm_up(context, cores, turn)?;
+    }
+    alternation::alternate(context, recorder, load.name, entrants, rounds, |entrant, recorder| {
+        Turn::take(context, entrant, load)?.record(recorder, entrant, load);
+        Ok(())
+    })
 }
 
 /// Restarts all servers before each round, and returns the last ones.
@@ -142,9 +198,11 @@ fn compare_after_restarts(
     cores: &Cores,
     mut servers: Servers,
     load: &Load,
+    rounds: Rounds,
 ) -> Result<Servers, ExperimentError> {
-    for number in (0..).take(context.parameters.length("turns")) {
-        servers = servers.restart(context, cores)?;
+    for number in 0..rounds.count() {
+        servers.stop()?;
+        servers = Servers::start_again(context, cores)?;
         recorder.vary("turn", number);
         let entrants = servers.entrants();
         for at in rounds::order(entrants.len(), number) {
@@ -167,20 +225,7 @@ fn prepare(context: &Context, entrant: &Entrant<'_>, load: &Load) -> Result<(), 
     entrant.fill(context, plan, context.parameters.number("stored_bytes") / plan.batch_bytes())
 }
 
-fn compare(
-    context: &Context,
-    recorder: &mut Recorder,
-    entrants: &[Entrant<'_>],
-    load: &Load,
-) -> Result<(), ExperimentError> {
-    let count = context.parameters.length("turns");
-    steady::alternate(context, recorder, load.name, entrants, count, |entrant, recorder| {
-        Turn::take(context, entrant, load)?.record(recorder, entrant, load);
-        Ok(())
-    })
-}
-
-fn loads(context: &Context) -> [Load; 6] {
+fn loads(context: &Context) -> [Load; 7] {
     let time = Duration::from_millis(context.parameters.number("turn_ms"));
     let plan = |topic| Plan {
         is_direct: true,
@@ -226,6 +271,7 @@ fn loads(context: &Context) -> [Load; 6] {
         at_tail("fanout", context.parameters.small("consumers"), fanout),
         at_tail("wide", 1, wide),
         stored(RESTARTED, Reading::OnceCold, FEW_PARTITIONS, FETCH_BYTES),
+        replay::load(context),
     ]
 }
 
@@ -248,9 +294,22 @@ fn notes(context: &Context, recorder: &mut Recorder) {
         number("wide_partitions"),
     ));
     recorder.note(&format!(
-        "Each consumer has a fetch session. Each server has one core, and takes {} turns of {} s \
-         with each load, at the tail twice as long.",
-        number("turns"),
+        "In *replay*, {} consumers divide {} partitions among them as a group does, though without \
+         a coordinator. Each partition has a sealed segment of {} MB in batches of 4 kB. These \
+         segments are links to one file, so each partition is read in another part, once and from \
+         the device. uringlog has checked these records in the warm-up, so it sends them like \
+         records that it has written since its start.",
+        replay::CONSUMERS,
+        replay::partitions(context),
+        number("replay_segment_bytes") / MB,
+    ));
+    recorder.note(&format!(
+        "Each consumer has a fetch session, and each server has one core. Unless the records end \
+         it, a turn lasts {} s, and at the tail twice as long.",
         f64_of(number("turn_ms")) / 1e3,
     ));
+    if context.appendix.is_measured() {
+        recorder
+            .note(&format!("A load has {}.", Rounds::of_main_load(context, "turns").describe()));
+    }
 }

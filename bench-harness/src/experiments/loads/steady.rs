@@ -1,39 +1,42 @@
 //! Compares servers that stay up, so that Kafka is warmed up once and measured in many turns.
 //!
 //! A server is paused (`SIGSTOP`) between its turns, so it does deferred work in its own time.
-//! [`alternate`] orders the turns, and [`Entrant::measure`] measures each.
+//! [`alternation`](super::alternation) orders the turns, and [`Entrant::measure`] measures each.
 //!
 //! # Figures
 //!
-//! With [`compare`], each contender has these for each `turn`, which the report treats as a round.
+//! A contender has these for each `turn`, which the report treats as a round.
 //!
 //! | figure | holds |
 //! |---|---|
 //! | `throughput` | bytes/s of batches, after the lead-in |
-//! | `cpu_per_gb`, `cpu_per_batch` | of the server's process less Java's compilers |
+//! | `cpu_per_gb`, `cpu_per_batch` | of its process, less Java's compilers and the connecting |
 //! | `machine_cpu_per_gb` | at full speed: the machine's busy time less the generator's |
-//! | `memory` | resident when the load ends |
-//! | `generator_busy` | at full speed: the share of its core that the load generator needed |
+//! | `memory` | the most that was resident during the load |
+//! | `generator_busy` | the share of its core that the load generator needed |
 //! | `produce_p99` and so on | at a fixed rate: from when a request was due to its response |
 //! | `generator_late_p99` | at a fixed rate: how late one request in a hundred was sent |
 //! | `compiler_share` | of Kafka's CPU time that Java's compilers took |
 
 use std::fs;
+use std::path::PathBuf;
 use std::slice;
 use std::time::{Duration, Instant};
 
 use uringlog::client::NewTopic;
 
-use super::contender::{Contender, Cores, compiler_cpu, run_on, settle_within};
+use super::contender::{
+    Contender, Cores, Launch, MEMORY_EVERY, compiler_cpu, run_on, settle_within,
+};
 use super::findings::MEMORY;
 use super::work::create_topic;
 use crate::cell::rounds::order;
 use crate::cell::{Context, EngineName, Mode};
 use crate::engines::server::{FLOOR, KAFKA_NO_SYNC, Server, URING_NO_SYNC, block_on};
 use crate::engines::topic::await_partitions;
-use crate::engines::usage::memory_of;
+use crate::engines::usage::{Watcher, memory_of};
 use crate::experiments::device::{Meter, Traffic};
-use crate::experiments::load::drive::drive_whole;
+use crate::experiments::load::drive::{drive_whole, drive_whole_after};
 use crate::experiments::load::{Measured, Pace, Plan};
 use crate::failure::{DoingTo, ExperimentError};
 use crate::measure::{f64_of, machine_cpu, process_cpu, u64_of};
@@ -73,16 +76,25 @@ pub struct Entrant<'a> {
 /// A server's work and its cost, from being resumed to being paused.
 pub struct Turn<Outcome = Produced> {
     pub outcome: Outcome,
-    pub cpu: Duration,
-    compiler_cpu: Duration,
-    machine_cpu: Duration,
+    pub cpu: CpuTimes,
     pub device: Traffic,
+}
+
+/// CPU times since some moment.
+#[derive(Clone, Copy, Default)]
+pub struct CpuTimes {
+    /// This includes `compilers`.
+    pub server: Duration,
+    compilers: Duration,
+    /// The busy time of all cores, which includes the other three.
+    machine: Duration,
+    harness: Duration,
 }
 
 /// The outcome of [`Entrant::turn`].
 pub struct Produced {
     measured: Measured,
-    /// The server's resident bytes when the load ended.
+    /// The most bytes that were resident in the server during the load.
     memory: u64,
 }
 
@@ -92,27 +104,29 @@ impl Servers {
     pub fn start(
         context: &Context,
         cores: &Cores,
-        settings: &[(&str, &str)],
+        launch: Launch<'_>,
     ) -> Result<Servers, ExperimentError> {
-        let start = |context: &Context, engine, settings: &[(&str, &str)]| {
-            let contender = Contender::start_with(context, engine, None, cores, false, settings);
+        let start = |context: &Context, engine, launch: Launch<'_>| {
+            let contender = Contender::start_with(context, engine, None, cores, launch);
             contender.map(|contender| contender.server)
         };
         let mut servers = Vec::new();
         for engine in context.engines.iter().copied() {
             if engine == EngineName::Kafka {
-                let settings = [&KAFKA_DEFAULTS, settings].concat();
-                servers.push((KAFKA_NO_SYNC, start(context, engine, &settings)?));
+                let settings = &[&KAFKA_DEFAULTS, launch.settings].concat();
+                servers
+                    .push((KAFKA_NO_SYNC, start(context, engine, Launch { settings, ..launch })?));
             } else {
-                servers.push((engine.name(), start(context, engine, settings)?));
+                servers.push((engine.name(), start(context, engine, launch)?));
             }
         }
 
         let pair = [EngineName::Uring, EngineName::Kafka];
-        if pair.iter().all(|engine| context.engines.contains(engine)) {
+        let has_both = pair.iter().all(|engine| context.engines.contains(engine));
+        if has_both && context.appendix.is_measured() {
             let mut without_syncs = context.in_mode(Mode::PageCache);
             without_syncs.folder.push(URING_NO_SYNC);
-            servers.push((URING_NO_SYNC, start(&without_syncs, EngineName::Uring, settings)?));
+            servers.push((URING_NO_SYNC, start(&without_syncs, EngineName::Uring, launch)?));
         }
         Ok(Servers(servers))
     }
@@ -131,7 +145,7 @@ impl Servers {
             let Setup { name, engine, settings } = setups[at];
             let server = Server::start_as(context, engine, name, settings)?;
             server.pause()?;
-            server.spread_over(&cores.0)?;
+            server.spread_over(&cores.all)?;
             servers.push((name, server));
         }
         run_on(cores.of_clients())?;
@@ -152,13 +166,18 @@ impl Servers {
         entrants
     }
 
-    /// Stops servers that were started without settings, and starts them on the same data.
-    pub fn restart(self, context: &Context, cores: &Cores) -> Result<Servers, ExperimentError> {
+    /// Stops the servers, and leaves their data.
+    pub fn stop(self) -> Result<(), ExperimentError> {
         for (_, server) in self.0 {
             server.resume()?;
             server.stop()?;
         }
-        let servers = Servers::start(context, cores, &[])?;
+        Ok(())
+    }
+
+    /// Starts servers without settings on the data that [`Servers::stop`] has left.
+    pub fn start_again(context: &Context, cores: &Cores) -> Result<Servers, ExperimentError> {
+        let servers = Servers::start(context, cores, Launch::default())?;
         for kafka in servers.entrants().into_iter().filter(Entrant::is_kafka) {
             kafka.server.spread_over(cores.of_server())?;
         }
@@ -171,43 +190,6 @@ impl Servers {
     }
 }
 
-/// Gives each entrant `count` turns, in changing order. `load` names them in the progress bar.
-pub fn compare(
-    context: &Context,
-    recorder: &mut Recorder,
-    load: &str,
-    entrants: &[Entrant<'_>],
-    count: usize,
-    mut take_turn: impl FnMut(&Entrant<'_>) -> Result<Turn, ExperimentError>,
-) -> Result<(), ExperimentError> {
-    alternate(context, recorder, load, entrants, count, |entrant, recorder| {
-        take_turn(entrant)?.record(recorder, entrant.is_kafka());
-        Ok(())
-    })
-}
-
-/// Like [`compare`], for turns that record figures of their own.
-pub fn alternate(
-    context: &Context,
-    recorder: &mut Recorder,
-    load: &str,
-    entrants: &[Entrant<'_>],
-    count: usize,
-    mut take_turn: impl FnMut(&Entrant<'_>, &mut Recorder) -> Result<(), ExperimentError>,
-) -> Result<(), ExperimentError> {
-    let progress = context.progress(u64_of(count), &format!("rounds of {load}"));
-    for number in (0..).take(count) {
-        recorder.vary("turn", number);
-        for entrant in order(entrants.len(), number).into_iter().map(|at| entrants[at]) {
-            recorder.as_engine(entrant.name);
-            take_turn(&entrant, recorder)?;
-        }
-        recorder.flush();
-        progress.advance(1);
-    }
-    Ok(())
-}
-
 impl<'a> Entrant<'a> {
     /// Pauses the only server of a cell, which runs the cell's engine.
     pub fn alone(context: &Context, server: &'a Server) -> Result<Entrant<'a>, ExperimentError> {
@@ -218,6 +200,12 @@ impl<'a> Entrant<'a> {
 
     pub fn topic(&self, plan: &Plan) -> String {
         format!("{}-{}", plan.topic, self.name)
+    }
+
+    /// Returns the folders of the partitions of the plan's topic.
+    pub fn folders(&self, plan: &Plan) -> Vec<PathBuf> {
+        let folder = |partition| self.server.data.join(format!("{}-{partition}", self.topic(plan)));
+        (0..plan.partitions).map(folder).collect()
     }
 
     /// Creates the plan's topic. The floor has no topics, and takes batches for any.
@@ -308,7 +296,7 @@ impl<'a> Entrant<'a> {
         }
         let time = Duration::from_millis(context.parameters.number("kafka_warm_up_ms"));
         let until = Instant::now() + time;
-        self.server.spread_over(&cores.0)?;
+        self.server.spread_over(&cores.all)?;
         let mut quiet_turns = 0;
         loop {
             let is_quiet = turn()? < WARM_COMPILER_SHARE;
@@ -324,15 +312,29 @@ impl<'a> Entrant<'a> {
         [EngineName::Kafka.name(), KAFKA_NO_SYNC].contains(&self.name)
     }
 
+    /// Whether the report's main tables show this entrant.
+    pub fn is_main(&self) -> bool {
+        self.is_kafka() || self.name.parse().is_ok_and(EngineName::is_main)
+    }
+
     /// Runs a plan as one turn, which begins and ends with an idle server and a clean page cache.
+    /// The CPU time for connecting does not count, because a real client connects only once.
     pub fn turn(&self, context: &Context, plan: &Plan) -> Result<Turn, ExperimentError> {
-        self.measure(context, || {
+        let mut connecting = CpuTimes::default();
+        let mut turn = self.measure(context, || {
             self.settle(context)?;
-            let measured = self.drive(context, plan)?;
-            let memory = memory_of(self.server.pid()).unwrap_or_default();
+            let pid = self.server.pid();
+            let watcher = Watcher::start(MEMORY_EVERY, move || memory_of(pid))?;
+            let before = CpuTimes::read(self.server);
+            let when_connected = || connecting = CpuTimes::read(self.server).less(before);
+            let measured = drive_whole_after(context, self.own_plan(plan), when_connected)?;
+            let samples = watcher.read().into_iter().flatten().chain(memory_of(pid));
+            let memory = samples.max().unwrap_or_default();
             self.settle(context)?;
             Ok(Produced { measured, memory })
-        })
+        })?;
+        turn.cpu = turn.cpu.less(connecting);
+        Ok(turn)
     }
 
     /// Runs `work` as one turn. CPU time counts from resuming the server to pausing it, so work
@@ -343,19 +345,13 @@ impl<'a> Entrant<'a> {
         work: impl FnOnce() -> Result<Outcome, ExperimentError>,
     ) -> Result<Turn<Outcome>, ExperimentError> {
         let server = self.server;
-        let clocks = || [server.cpu(), compiler_cpu(server), machine_cpu(), process_cpu()];
-        let before = clocks();
+        let before = CpuTimes::read(server);
         let meter = Meter::start(&context.folder);
         server.resume()?;
         let outcome = work()?;
         server.pause()?;
-        let after = clocks();
-        let device = meter.stop();
-
-        let [cpu, compiler_cpu, machine, harness] =
-            std::array::from_fn(|at| after[at].saturating_sub(before[at]));
-        let machine_cpu = machine.saturating_sub(harness);
-        Ok(Turn { outcome, cpu, compiler_cpu, machine_cpu, device })
+        let cpu = CpuTimes::read(server).less(before);
+        Ok(Turn { outcome, cpu, device: meter.stop() })
     }
 
     /// Runs a plan against the server, which must not be paused.
@@ -365,7 +361,8 @@ impl<'a> Entrant<'a> {
 
     /// Returns the plan with this entrant's address and topic.
     pub fn own_plan(&self, plan: &Plan) -> Plan {
-        let bootstrap = self.server.address.clone();
+        let tls_address = plan.certificate.as_ref().and(self.server.tls_address.as_ref());
+        let bootstrap = tls_address.unwrap_or(&self.server.address).clone();
         let topic = self.topic(plan);
         // The floor gives out no producer ids.
         let is_idempotent = plan.is_idempotent && self.name != FLOOR;
@@ -375,6 +372,26 @@ impl<'a> Entrant<'a> {
     /// Waits until the server is idle and the page cache is clean.
     pub fn settle(&self, context: &Context) -> Result<(), ExperimentError> {
         settle_within(context, slice::from_ref(self.server), QUIET_AFTER_MAX)
+    }
+}
+
+impl CpuTimes {
+    fn read(server: &Server) -> CpuTimes {
+        CpuTimes {
+            server: server.cpu(),
+            compilers: compiler_cpu(server),
+            machine: machine_cpu(),
+            harness: process_cpu(),
+        }
+    }
+
+    fn less(self, other: CpuTimes) -> CpuTimes {
+        CpuTimes {
+            server: self.server.saturating_sub(other.server),
+            compilers: self.compilers.saturating_sub(other.compilers),
+            machine: self.machine.saturating_sub(other.machine),
+            harness: self.harness.saturating_sub(other.harness),
+        }
     }
 }
 
@@ -390,28 +407,29 @@ impl Turn {
     }
 
     pub fn compiler_share(&self) -> f64 {
-        self.compiler_cpu.div_duration_f64(self.cpu)
+        self.cpu.compilers.div_duration_f64(self.cpu.server)
     }
 
-    fn record(&self, recorder: &mut Recorder, is_kafka: bool) {
+    pub fn record(&self, recorder: &mut Recorder, is_kafka: bool) {
         let Produced { measured, memory } = &self.outcome;
         let Measured { plan, tally, .. } = measured;
         let ns_per = |cpu: Duration, count: u64| {
-            cpu.saturating_sub(self.compiler_cpu).as_secs_f64() * 1e9 / f64_of(count.max(1))
+            cpu.saturating_sub(self.cpu.compilers).as_secs_f64() * 1e9 / f64_of(count.max(1))
         };
+        let CpuTimes { server, machine, harness, .. } = self.cpu;
         let batches = tally.responses() * u64_of(plan.request_batches);
         recorder.figure("throughput", measured.bytes_rate(), unit::BYTES_PER_SECOND);
-        recorder.figure("cpu_per_gb", ns_per(self.cpu, self.bytes()), unit::CPU_SECONDS_PER_GB);
-        recorder.figure("cpu_per_batch", ns_per(self.cpu, batches), unit::NS);
+        recorder.figure("cpu_per_gb", ns_per(server, self.bytes()), unit::CPU_SECONDS_PER_GB);
+        recorder.figure("cpu_per_batch", ns_per(server, batches), unit::NS);
         recorder.figure("memory", *memory, MEMORY);
+        recorder.figure("generator_busy", measured.busy(), unit::RATIO);
         self.device.record(recorder, self.bytes());
         if let Pace::Rate(_) = plan.pace {
             recorder.latency("produce", &tally.latencies);
             recorder.figure("generator_late_p99", tally.late_p99(), unit::NS.told());
         } else {
-            let machine = ns_per(self.machine_cpu, self.bytes());
+            let machine = ns_per(machine.saturating_sub(harness), self.bytes());
             recorder.figure("machine_cpu_per_gb", machine, unit::CPU_SECONDS_PER_GB);
-            recorder.figure("generator_busy", measured.busy(), unit::RATIO);
         }
         if is_kafka {
             recorder.figure("compiler_share", self.compiler_share(), unit::RATIO);

@@ -88,8 +88,9 @@ fn starts(
     let title = format!("seconds of a start: {bytes} bytes, partitions: {partitions}");
     let mut table = Table::new(&title, &[&["case"][..], &TIMES].concat());
     let repeats = context.parameters.number("startup_repeats");
-    let starts =
-        STARTS.into_iter().flat_map(|start| (0..repeats).map(move |repeat| (repeat, start)));
+    // The report's main tables have only the warm starts.
+    let kinds = STARTS.into_iter().filter(|start| !start.is_cold || context.is_round_of_appendix);
+    let starts = kinds.flat_map(|start| (0..repeats).map(move |repeat| (repeat, start)));
     for (repeat, Start { name: case, is_killed, is_cold }) in starts {
         if 1 < repeats {
             recorder.vary("repeat", repeat);

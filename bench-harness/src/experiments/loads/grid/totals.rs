@@ -38,7 +38,7 @@ impl Total {
         let bytes = measured.tally.bytes_ever();
         self.bytes_per_second.push(f64_of(bytes) / measured.after.as_secs_f64());
         self.bytes += bytes;
-        self.cpu += turn.cpu;
+        self.cpu += turn.cpu.server;
         self.generator_busy += measured.busy();
         self.device.append(turn.device);
     }

@@ -1,7 +1,6 @@
 //! How long does a producer wait beside consumers that catch up, and what does it cost them?
 //!
-//! The loads are `producer`, `consumers` and `both`. A contender runs them one after another in
-//! each `turn`, so that a drift of the disk's speed affects all three alike.
+//! The loads are `producer`, `consumers` and `both`. The report's main tables show only `both`.
 //!
 //! # Figures
 //!
@@ -9,6 +8,7 @@
 //! |---|---|
 //! | `produce_p99` and so on | from when a request was due to its response |
 //! | `generator_late_p99` | how late one request in a hundred was sent |
+//! | `generator_busy` | the share of their cores that the clients needed |
 //! | `throughput` | bytes/s of batches that the consumers got together, after the lead-in |
 //! | `read_bytes` | from the device by the server |
 
@@ -17,14 +17,13 @@ mod turn;
 
 use std::time::Duration;
 
-use uringlog::ring::affinity::allowed_cores;
-
 use super::{FETCH_BYTES, FEW_PARTITIONS, Load, MB, Reading, prepare};
 use crate::cell::{Context, Experiment, Mode};
 use crate::engines::server::SHARDS;
 use crate::experiments::load::{Kind, Pace, Plan, Reach};
-use crate::experiments::loads::contender::{Cores, SERVER_SHARDS};
-use crate::experiments::loads::steady::{self, Servers};
+use crate::experiments::loads::alternation::{self, Rounds};
+use crate::experiments::loads::contender::{Cores, Launch, SERVER_SHARDS};
+use crate::experiments::loads::steady::Servers;
 use crate::experiments::loads::work::IN_FLIGHT;
 use crate::experiments::warm;
 use crate::failure::ExperimentError;
@@ -55,9 +54,9 @@ const PARAMETERS: &[Parameter] = &[
     ),
     number("request_rate", same(300), 1..=100_000, "requests/s", "of the producer"),
     SERVER_SHARDS,
-    number("turns", scaled(1, 5, 15), 1..=1000, "", "of each contender with each load"),
-    // The report quotes a p99 only if it comes from at least 1,000 requests.
-    number("turn_ms", scaled(100, 4000, 10_000), 10..=600_000, "ms", "after a lead-in"),
+    number("turns", scaled(1, 7, 15), 1..=1000, "", "of each contender with each load"),
+    // The p99 of a turn then has over twenty requests above it.
+    number("turn_ms", scaled(100, 7000, 15_000), 10..=600_000, "ms", "after a lead-in"),
     number("memory_cap", same(2 << 30), 128 << 20..=1 << 40, "bytes", "twice Kafka's heap"),
     number("kafka_warm_up_ms", scaled(0, 20_000, 300_000), 0..=600_000, "ms", "at most"),
 ];
@@ -68,19 +67,24 @@ const CONNECTIONS: i32 = 32;
 
 fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError> {
     warm::keep_heap();
-    let cores = Cores(allowed_cores());
+    let cores = Cores::allowed();
     notes(context, recorder);
     let producer = producer(context);
     let consumers = consumers(context);
     let both = Clients { producer: Some(&producer), consumers: Some(&consumers) };
+    // The two loads of the appendix get half the time.
+    let shorter = |plan: &Plan| Plan { counted: plan.counted / 2, ..plan.clone() };
+    let lone_producer = shorter(&producer);
+    let lone_consumers = Load { producers: shorter(&consumers.producers), ..consumers.clone() };
+    let few_rounds = Rounds::of_further_load(context, "turns");
     let loads = [
-        ("producer", Clients { consumers: None, ..both }),
-        ("consumers", Clients { producer: None, ..both }),
-        ("both", both),
+        ("producer", Clients { producer: Some(&lone_producer), consumers: None }, few_rounds),
+        ("consumers", Clients { producer: None, consumers: Some(&lone_consumers) }, few_rounds),
+        ("both", both, Rounds::of_main_load(context, "turns")),
     ];
 
     let shards = context.parameters.number(SERVER_SHARDS.name).to_string();
-    let servers = Servers::start(context, &cores, &[(SHARDS, &shards)])?;
+    let servers = Servers::start(context, &cores, Launch::with(&[(SHARDS, &shards)]))?;
     let entrants = servers.entrants_with_syncing_kafka();
     for entrant in &entrants {
         prepare(context, entrant, &consumers)?;
@@ -88,21 +92,18 @@ fn run(context: &Context, recorder: &mut Recorder) -> Result<(), ExperimentError
         let turn = || Ok(Turn::take(context, entrant, both)?.compiler_share);
         entrant.warm_up(context, &cores, turn)?;
     }
-    let turns = context.parameters.length("turns");
-    steady::alternate(
-        context,
-        recorder,
-        EXPERIMENT.name,
-        &entrants,
-        turns,
-        |entrant, recorder| {
-            for (name, clients) in loads {
-                recorder.vary("load", name);
-                Turn::take(context, entrant, clients)?.record(recorder);
-            }
+    for (name, clients, rounds) in loads {
+        recorder.vary("load", name);
+        alternation::alternate(context, recorder, name, &entrants, rounds, |entrant, recorder| {
+            let take = || Turn::take(context, entrant, clients);
+            let turn = match clients.producer {
+                Some(_) => alternation::unless_paused(context, take, |turn| turn.device)?,
+                None => take()?,
+            };
+            turn.record(recorder);
             Ok(())
-        },
-    )?;
+        })?;
+    }
     servers.discard()
 }
 
@@ -161,9 +162,12 @@ fn notes(context: &Context, recorder: &mut Recorder) {
         number("stored_bytes") / MB,
     ));
     recorder.note(&format!(
-        "Each server has one core. In each of {} rounds it serves the producer, the consumers, and \
-         then both, for {} s each after a lead-in.",
-        number("turns"),
+        "Each server has one core. A turn of the producer beside the consumers lasts {} s after a \
+         lead-in, and a turn of either alone half as long.",
         f64_of(number("turn_ms")) / 1e3,
     ));
+    if context.appendix.is_measured() {
+        recorder
+            .note(&format!("A load has {}.", Rounds::of_main_load(context, "turns").describe()));
+    }
 }

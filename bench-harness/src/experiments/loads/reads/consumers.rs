@@ -54,14 +54,18 @@ impl Consumer {
             Session::open(address, topic, partitions, load.fetch_bytes).await?;
         let mut offsets = HashMap::new();
         for Position { partition, offset: end } in ends {
-            let offset = if load.reading == Reading::AtTail { end } else { 0 };
+            let offset = match load.reading {
+                Reading::AtTail => end,
+                Reading::Replay { offsets_each } => i64::from(partition) * offsets_each,
+                Reading::Repeatedly | Reading::OnceCold => 0,
+            };
             session.seek(Position { partition, offset });
             offsets.insert(partition, offset);
         }
         Ok(Consumer { session, reading: load.reading, offsets })
     }
 
-    /// Fetches until it has finished all partitions, which only [`Reading::OnceCold`] does.
+    /// Fetches until it has finished all partitions, which only a single reading does.
     pub async fn consume(&mut self, consumed: &RefCell<Consumed>) -> Result<(), ExperimentError> {
         while !self.offsets.is_empty() {
             let sent = Instant::now();
@@ -90,7 +94,7 @@ impl Consumer {
         self.session.close().await
     }
 
-    /// Returns the offset after the last whole batch.
+    /// Returns the offset after the last whole batch that the consumer wants.
     fn count_batches(
         &self,
         fetched: &Fetched,
@@ -102,7 +106,8 @@ impl Consumer {
             || ExperimentError::Wrong(format!("partition {partition} has unexpected records"));
         let mut next = *self.offsets.get(&partition).ok_or_else(unasked)?;
         let mut records = &fetched.records[..];
-        while let Ok(header) = BatchHeader::decode(records)
+        while next < self.end_of(fetched)
+            && let Ok(header) = BatchHeader::decode(records)
             && let Some((batch, rest)) = records.split_at_checked(usize_of(header.size.0))
         {
             if header.base_offset != next {
@@ -124,15 +129,27 @@ impl Consumer {
         Ok(next)
     }
 
+    /// Returns the offset at which this reading of a partition ends.
+    fn end_of(&self, fetched: &Fetched) -> i64 {
+        match self.reading {
+            Reading::Replay { offsets_each } => i64::from(fetched.partition + 1) * offsets_each,
+            Reading::Repeatedly | Reading::OnceCold => fetched.high_watermark,
+            Reading::AtTail => i64::MAX,
+        }
+    }
+
     fn move_on(&mut self, fetched: &Fetched, next: i64) {
         let partition = fetched.partition;
-        let is_at_end = fetched.high_watermark <= next;
-        let offset = if is_at_end && self.reading == Reading::Repeatedly { 0 } else { next };
-        self.session.seek(Position { partition, offset });
-        if is_at_end && self.reading == Reading::OnceCold {
-            self.offsets.remove(&partition);
+        if next < self.end_of(fetched) {
+            self.session.seek(Position { partition, offset: next });
+            self.offsets.insert(partition, next);
+        } else if self.reading == Reading::Repeatedly {
+            self.session.seek(Position { partition, offset: 0 });
+            self.offsets.insert(partition, 0);
         } else {
-            self.offsets.insert(partition, offset);
+            // At the end of its log, the partition brings no more records.
+            self.session.seek(Position { partition, offset: fetched.high_watermark });
+            self.offsets.remove(&partition);
         }
     }
 }

@@ -2,13 +2,13 @@
 
 use std::ops::Range;
 
-use uringlog::client::{
-    Connection, ConnectionOptions, Encoded, FetchLimits, Fetched, decode_fetched,
-};
+use bytes::BytesMut;
+use uringlog::client::{Connection, ConnectionOptions, FetchLimits, Fetched, decode_fetched};
 use uringlog::units::ByteCount;
 use uringlog::wire::versions::api;
 use uringlog::wire::write::Writer;
 
+use crate::experiments::load::socket::Socket;
 use crate::failure::ExperimentError;
 
 /// The first version with sessions.
@@ -20,6 +20,9 @@ const FINAL_EPOCH: i32 = -1;
 
 /// A session for some partitions of one topic.
 pub struct Session {
+    /// All fetches use this socket, which keeps its buffer.
+    socket: Socket,
+    /// The client's decoder names this connection's broker in its errors.
     connection: Connection,
     topic: String,
     id: i32,
@@ -47,10 +50,12 @@ impl Session {
         fetch_bytes: i32,
     ) -> Result<(Session, Vec<Position>), ExperimentError> {
         let connection = Connection::open(address, &ConnectionOptions::default()).await?;
+        let socket = Socket::open(address, None).await?;
         let moved = partitions.map(|partition| Position { partition, offset: 0 }).collect();
         let topic = topic.to_owned();
         // The first response is wanted only for its high watermarks.
-        let mut session = Session { connection, topic, id: 0, epoch: 0, fetch_bytes: 1, moved };
+        let mut session =
+            Session { socket, connection, topic, id: 0, epoch: 0, fetch_bytes: 1, moved };
         let fetched = session.exchange(0).await?;
         if session.id == 0 {
             return Err(ExperimentError::Wrong("the server has made no fetch session".to_owned()));
@@ -80,17 +85,19 @@ impl Session {
     pub async fn close(mut self) -> Result<(), ExperimentError> {
         self.epoch = FINAL_EPOCH;
         self.moved.clear();
-        // A fetch may still wait on the session's connection.
-        let options = ConnectionOptions::default();
-        self.connection = Connection::open(self.connection.address(), &options).await?;
+        // A fetch may still wait on the session's socket.
+        self.socket = Socket::open(self.connection.address(), None).await?;
         self.exchange(0).await.map(drop)
     }
 
     async fn exchange(&mut self, wait_max_ms: i32) -> Result<Vec<Fetched>, ExperimentError> {
-        let request = self.encode(wait_max_ms)?;
+        // Only one fetch is in flight, so its epoch can serve as its correlation id.
+        let correlation_id = self.epoch;
+        let request = self.encode(correlation_id, wait_max_ms);
         self.moved.clear();
         self.epoch += 1;
-        let body = self.connection.send(request).await?.body().await?;
+        self.socket.send(&request).await?;
+        let body = self.socket.receive(correlation_id).await?;
         let id = body.get(SESSION_ID_AT..).and_then(<[u8]>::first_chunk);
         self.id = id.copied().map_or(0, i32::from_be_bytes);
         let fetched = decode_fetched(&self.connection, VERSION, body)?;
@@ -98,19 +105,17 @@ impl Session {
         Ok(fetched)
     }
 
-    fn encode(&self, wait_max_ms: i32) -> Result<Encoded, ExperimentError> {
+    fn encode(&self, correlation_id: i32, wait_max_ms: i32) -> BytesMut {
         const FIXED_BYTES: usize = 64;
         const PARTITION_BYTES: usize = 24;
-        let mut header = self.connection.header(api::FETCH)?;
-        header.version = VERSION;
         let limits = FetchLimits::default();
         let capacity = FIXED_BYTES + self.topic.len() + PARTITION_BYTES * self.moved.len();
         let mut writer = Writer::new(false, capacity);
         // The frame's size is filled in at the end.
         writer.i32(0);
-        writer.i16(header.api_key);
-        writer.i16(header.version);
-        writer.i32(header.correlation_id);
+        writer.i16(api::FETCH);
+        writer.i16(VERSION);
+        writer.i32(correlation_id);
         writer.text(Some("bench-harness"));
         // A consumer has no replica id.
         writer.i32(-1);
@@ -135,7 +140,6 @@ impl Session {
         }
         // No partition leaves the session.
         writer.array(Some(0));
-        let frame = writer.finish(ByteCount(0)).expect("a request is far below 2 GiB");
-        Ok(Encoded::whole(header, frame.freeze()))
+        writer.finish(ByteCount(0)).expect("a request is far below 2 GiB")
     }
 }

@@ -10,10 +10,12 @@ use super::consumers::{Consumed, Consumer};
 use super::{Load, Reading};
 use crate::cell::Context;
 use crate::engines::server::{Server, block_on};
+use crate::engines::usage::memory_of;
 use crate::experiments::device::{Meter, Traffic};
 use crate::experiments::load::Plan;
 use crate::experiments::load::drive::{DRAIN, drive};
 use crate::experiments::loads::contender::{compiler_cpu, settle};
+use crate::experiments::loads::findings::MEMORY;
 use crate::experiments::loads::steady::Entrant;
 use crate::experiments::page_cache;
 use crate::failure::ExperimentError;
@@ -29,6 +31,8 @@ pub struct Turn {
     before: Clocks,
     after: Clocks,
     device: Traffic,
+    /// The server's resident bytes when the turn ended.
+    memory: u64,
 }
 
 /// The counters at one moment.
@@ -56,11 +60,10 @@ impl Turn {
             let open = |number| Consumer::open(&plan.bootstrap, &plan.topic, load, number);
             let mut consumers = try_join_all((0..load.consumers).map(open)).await?;
             settle(context, slice::from_ref(server))?;
-            for partition in 0..plan.partitions {
-                let folder = server.data.join(format!("{}-{partition}", plan.topic));
+            for folder in entrant.folders(&load.producers) {
                 match load.reading {
                     Reading::Repeatedly => page_cache::load_logs(&folder)?,
-                    Reading::OnceCold => page_cache::drop_folder(&folder)?,
+                    Reading::OnceCold | Reading::Replay { .. } => page_cache::drop_folder(&folder)?,
                     Reading::AtTail => {}
                 }
             }
@@ -74,8 +77,9 @@ impl Turn {
             }
             let after = Clocks::read(server);
             let device = meter.stop();
+            let memory = memory_of(server.pid()).unwrap_or_default();
             try_join_all(consumers.into_iter().map(Consumer::close)).await?;
-            Ok(Turn { consumed: consumed.into_inner(), before, after, device })
+            Ok(Turn { consumed: consumed.into_inner(), before, after, device, memory })
         })?;
         server.pause()?;
         Ok(turn)
@@ -101,6 +105,7 @@ impl Turn {
         recorder.figure("server_busy", server / seconds, unit::RATIO);
         recorder.figure("machine_busy", machine / seconds, unit::RATIO);
         recorder.figure("generator_busy", harness / seconds, unit::RATIO);
+        recorder.figure("memory", self.memory, MEMORY);
         recorder.figure("consumed_batches", *batches, unit::COUNT.told());
         recorder.figure("read_bytes", read_bytes, unit::BYTES.told());
         self.device.record(recorder, *bytes);
@@ -138,7 +143,7 @@ async fn until_end(
     consumed: &RefCell<Consumed>,
 ) -> Result<(), ExperimentError> {
     match load.reading {
-        Reading::OnceCold => wait_until(context, || false).await,
+        Reading::OnceCold | Reading::Replay { .. } => wait_until(context, || false).await,
         Reading::Repeatedly => {
             let end = Instant::now() + Duration::from_millis(context.parameters.number("turn_ms"));
             wait_until(context, || end <= Instant::now()).await

@@ -3,6 +3,8 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
+use uringlog::ring::affinity::allowed_cores;
+
 use super::backlog::{Backlog, Received};
 use crate::cell::Context;
 use crate::experiments::device::{self, Meter, Traffic};
@@ -12,6 +14,7 @@ use crate::experiments::loads::reads::Load;
 use crate::experiments::loads::steady::Entrant;
 use crate::experiments::page_cache;
 use crate::failure::ExperimentError;
+use crate::measure::{f64_of, process_cpu, u64_of};
 use crate::parameters::Scale;
 use crate::record::{Recorder, unit};
 
@@ -32,13 +35,15 @@ pub struct Turn {
     pub compiler_share: f64,
     served: Served,
     read_bytes: u64,
-    device: Traffic,
+    pub device: Traffic,
 }
 
 /// The results of the clients that took part.
 struct Served {
     producer: Option<Measured>,
     consumers: Vec<Received>,
+    /// The share of their cores that the clients needed.
+    busy: f64,
 }
 
 impl Turn {
@@ -78,7 +83,8 @@ impl Turn {
     }
 
     pub fn record(&self, recorder: &mut Recorder) {
-        let Served { producer, consumers } = &self.served;
+        let Served { producer, consumers, busy } = &self.served;
+        recorder.figure("generator_busy", *busy, unit::RATIO);
         let mut client_bytes = consumers.iter().map(|received| received.bytes).sum();
         if let Some(Measured { tally, .. }) = producer {
             client_bytes += tally.bytes_ever();
@@ -102,6 +108,10 @@ fn run_clients(
     producer: Option<&Plan>,
     backlogs: &[Backlog<'_>],
 ) -> Result<Served, ExperimentError> {
+    let thread_count = backlogs.len() + usize::from(producer.is_some());
+    let cores = f64_of(u64_of(thread_count.min(allowed_cores().len())));
+    let started = Instant::now();
+    let cpu_before = process_cpu();
     thread::scope(|scope| {
         let mut threads = Vec::new();
         for backlog in backlogs {
@@ -112,7 +122,9 @@ fn run_clients(
         for thread in threads {
             consumers.push(thread.join().expect("a consumer does not panic")?);
         }
-        Ok(Served { producer, consumers })
+        let cpu = process_cpu().saturating_sub(cpu_before);
+        let busy = cpu.div_duration_f64(started.elapsed()) / cores;
+        Ok(Served { producer, consumers, busy })
     })
 }
 

@@ -1,0 +1,106 @@
+//! Gives the entrants of a comparison their turns, round after round.
+
+use super::steady::{Entrant, Turn};
+use crate::cell::rounds::order;
+use crate::cell::{Appendix, Context};
+use crate::experiments::device::Traffic;
+use crate::failure::ExperimentError;
+use crate::parameters::Scale;
+use crate::record::Recorder;
+
+/// The rounds of a load.
+#[derive(Clone, Copy)]
+pub struct Rounds {
+    count: u32,
+    /// The rounds in which the contenders of the appendix take part.
+    appendix: Appendix,
+}
+
+impl Rounds {
+    /// Returns the rounds of a load of the report's main tables, which a parameter counts.
+    pub fn of_main_load(context: &Context, parameter: &str) -> Rounds {
+        let count = context.parameters.small(parameter).unsigned_abs();
+        Rounds { count, appendix: context.appendix }
+    }
+
+    /// Like [`Rounds::of_main_load`], for a load that only the appendix shows.
+    pub fn of_further_load(context: &Context, parameter: &str) -> Rounds {
+        let count = context.parameters.small(parameter).unsigned_abs();
+        Rounds::alike(context.appendix.rounds_of(count))
+    }
+
+    /// Returns rounds in which every contender takes part.
+    pub fn alike(count: u32) -> Rounds {
+        Rounds { count, appendix: Appendix::EveryRound }
+    }
+
+    pub fn count(self) -> u32 {
+        self.count
+    }
+
+    /// Describes the rounds, for a note on the method.
+    pub fn describe(self) -> String {
+        let count = self.count;
+        match self.appendix.rounds_of(count) {
+            fewer @ 1.. if fewer < count => {
+                format!("{count} rounds, or {fewer} for what only the appendix shows")
+            }
+            _ => format!("{count} rounds"),
+        }
+    }
+}
+
+/// Repeats a turn once if pauses of the machine have spoiled it, because it then gives no tail
+/// latency.
+pub fn unless_paused<T>(
+    context: &Context,
+    mut take_turn: impl FnMut() -> Result<T, ExperimentError>,
+    traffic: impl Fn(&T) -> Traffic,
+) -> Result<T, ExperimentError> {
+    let first = take_turn()?;
+    if context.scale == Scale::Quick || !traffic(&first).pauses.is_spoiled() {
+        return Ok(first);
+    }
+    take_turn()
+}
+
+/// Gives the entrants their turns, in changing order. `load` names them in the progress bar.
+pub fn compare(
+    context: &Context,
+    recorder: &mut Recorder,
+    load: &str,
+    entrants: &[Entrant<'_>],
+    rounds: Rounds,
+    mut take_turn: impl FnMut(&Entrant<'_>) -> Result<Turn, ExperimentError>,
+) -> Result<(), ExperimentError> {
+    alternate(context, recorder, load, entrants, rounds, |entrant, recorder| {
+        take_turn(entrant)?.record(recorder, entrant.is_kafka());
+        Ok(())
+    })
+}
+
+/// Like [`compare`], for turns that record figures of their own.
+pub fn alternate(
+    context: &Context,
+    recorder: &mut Recorder,
+    load: &str,
+    entrants: &[Entrant<'_>],
+    rounds: Rounds,
+    mut take_turn: impl FnMut(&Entrant<'_>, &mut Recorder) -> Result<(), ExperimentError>,
+) -> Result<(), ExperimentError> {
+    let progress = context.progress(rounds.count.into(), &format!("rounds of {load}"));
+    for number in 0..rounds.count {
+        recorder.vary("turn", number);
+        let has_appendix = rounds.appendix.has_round(number, rounds.count);
+        let place = rounds.appendix.place_among_alike(number, rounds.count);
+        let mut present = entrants.to_vec();
+        present.retain(|entrant| entrant.is_main() || has_appendix);
+        for entrant in order(present.len(), place).into_iter().map(|at| present[at]) {
+            recorder.as_engine(entrant.name);
+            take_turn(&entrant, recorder)?;
+        }
+        recorder.flush();
+        progress.advance(1);
+    }
+    Ok(())
+}

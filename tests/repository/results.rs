@@ -68,7 +68,8 @@ fn the_readme_quotes_the_published_figures_and_disk() {
         assert!(prose.contains(without_options), "README.md needs: {without_options}");
     }
     assert_eq!(prose.contains("model"), disks.iter().any(|disk| disk["model"].is_string()));
-    assert!(prose.contains("](results/pictures/ring.svg)"));
+    let position = |name| prose.find(&format!("](results/pictures/{name}.svg)")).expect(name);
+    assert!(position("against-kafka") < position("ring"));
 }
 
 #[test]

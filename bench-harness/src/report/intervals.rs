@@ -129,7 +129,7 @@ impl RatioChart {
             draw_legend(&mut svg, bottom + 4.0);
             top = tallies_at;
             if !self.tallies.is_empty() {
-                svg.text("bold", (MARGIN, tallies_at), "All figures, with those not shown here");
+                svg.text("bold", (MARGIN, tallies_at), "All rows of the report's tables");
                 top += ROW_HEIGHT + 6.0;
             }
         }
@@ -197,7 +197,7 @@ impl RatioChart {
             for line in &group.lines {
                 match line.marks[column] {
                     Some(mark) => ruler.draw_mark(svg, mark, y),
-                    None => svg.text("faint", (ruler.at(1.0) + 5.0, y), "no valid figure"),
+                    None => svg.text("faint", (ruler.at(1.0) + 5.0, y), "no verdict"),
                 }
                 y += ROW_HEIGHT;
             }

@@ -59,7 +59,8 @@ fn it_prints_its_findings_and_leaves_one_html_file() {
     for part in [
         "better in 0 and worse in 0",
         "4 kB batches, throughput",
-        "reads from disk, throughput",
+        "a replay of many partitions, throughput",
+        "TLS on two shards, CPU per request",
         "Segment rolling: ",
         "The sparse index: ",
         "Retention: ",

@@ -346,7 +346,7 @@ fn every_small_load_runs_against_the_floor() {
     let page = fs::read_to_string(out.join("figures.md")).expect("a page");
     assert!(
         page.contains(
-            "| figure | uringlog | a minimal broker | uringlog against a minimal broker |"
+            "| measurement | uringlog | a minimal broker | uringlog against a minimal broker |"
         ),
         "{page}"
     );

@@ -104,18 +104,18 @@ fn the_page_says_whether_the_ring_wins_loses_or_ties() {
         (
             2.0,
             "io_uring is better",
-            "**better in 7 and worse in 0** of 7",
+            "**better in 6 and worse in 0** of 6",
             "better: **2×** (2 to 2)",
         ),
         (
             0.5,
             "io_uring is worse",
-            "**better in 0 and worse in 7** of 7",
+            "**better in 0 and worse in 6** of 6",
             "worse: **0.5×** (0.5 to 0.5)",
         ),
         (
             1.05,
-            "Most figures show no clear difference",
+            "Most comparisons show no clear difference",
             "no row of the chart. It is level in the throughput of 4 kB batches and 1 MB batches,",
             "level: 1.05× (1.05 to 1.05)",
         ),
@@ -152,15 +152,70 @@ fn the_chart_puts_gains_right_and_losses_equally_far_left_for_rates_and_costs() 
 }
 
 #[test]
-fn each_figure_is_judged_against_the_plain_files_that_do_best_in_it() {
-    let mut all = figures(5, &[("uring", 2.0), ("plain-pool", 1.0), ("plain-direct", 4.0)]);
-    scale(&mut all, 8.0, |figure| figure["engine"] == "plain-direct" && figure["unit"] == "ns");
+fn the_opponent_is_fixed_and_a_better_configuration_is_named() {
+    let mut all = figures(5, &[("uring", 2.0), ("plain-pool", 1.0), ("plain-direct", 1.0)]);
+    scale(&mut all, 4.0, |figure| {
+        let is_keyed = figure["parameters"]["load"] == "keyed";
+        figure["engine"] == "plain-pool" && figure["unit"] == "bytes/s" && is_keyed
+    });
     let parts = [
-        "| figure | uringlog | direct plain files | buffered plain files |",
-        "| 4 kB batches, throughput | worse: **0.5×**",
-        "| 4 kB batches, CPU per batch | better: **2×**",
+        "configuration: direct plain files, which is what runs where io_uring is refused.",
+        "**better in 6 and worse in 0**",
+        "buffered plain files are clearly better than io_uring in *4 kB batches, throughput* (2× \
+         in 5 rounds).",
+        "| measurement | uringlog | direct plain files | buffered plain files |",
+        // The appendix also has the ratio to the best configuration.
+        "| 4 kB batches, throughput | better: **2×** (2 to 2) | worse: **0.5×** (0.5 to 0.5) |",
     ];
     check(&all, &parts);
+    let parts = ["configuration: buffered plain files.", "no other configuration was measured"];
+    check(&ring_against_plain_files(2.0), &parts);
+}
+
+#[test]
+fn a_turn_with_a_busy_generator_gives_no_verdict_on_throughput() {
+    let with_busy_rounds = |count| {
+        let mut all = ring_against_plain_files(2.0);
+        let is_meant = |figure: &Value| {
+            figure["engine"] == "uring"
+                && figure["parameters"]["load"] == "keyed"
+                && figure["figure"] == "throughput"
+                && figure["round"].as_u64() < Some(count)
+        };
+        scale(&mut all, 0.25, is_meant);
+        for mut figure in Vec::from_iter(all.iter().filter(|figure| is_meant(figure)).cloned()) {
+            figure["figure"] = "generator_busy".into();
+            figure["value"] = 0.91.into();
+            all.push(figure);
+        }
+        all
+    };
+    let of_cpu = "| 4 kB batches, CPU per batch | better: **2×** (2 to 2) |";
+    let of_other_rounds = "| 4 kB batches, throughput | better: **2×** (2 to 2) |";
+    check(&with_busy_rounds(2), &[of_other_rounds, of_cpu, "MB/s§ |", "§ marks a load"]);
+    let parts = [
+        "| 4 kB batches, throughput | no verdict: busy generator |",
+        "too busy for a verdict in *4 kB batches, throughput*.",
+        "**better in 5 and worse in 0** of 5",
+        of_cpu,
+    ];
+    check(&with_busy_rounds(3), &parts);
+    assert!(picture(&with_busy_rounds(3), "ring").contains(">no verdict<"));
+}
+
+#[test]
+fn a_tail_latency_that_has_lost_rounds_is_named() {
+    let mut all = ring_against_plain_files(2.0);
+    let mut medians = all.clone();
+    medians.retain(|figure| figure["figure"] == "produce_p99");
+    for figure in &mut medians {
+        figure["figure"] = "produce_p50".into();
+    }
+    all.retain(|figure| {
+        figure["figure"] != "produce_p99" || figure["engine"] != "uring" || figure["round"] != 1
+    });
+    all.append(&mut medians);
+    check(&all, &["was paused: 1 of 5 for 4 kB batches, p99 at 50 MB/s (uringlog)."]);
 }
 
 #[test]
@@ -182,7 +237,7 @@ fn a_throughput_stands_beside_the_limit_and_the_bytes_written() {
         all.push(figure);
     }
     let row = "throughput | 125 MB/s | 60 MB/s (writes 2.0×) | 900 MB/s† (writes 0.1×) |";
-    check(&all, &[row, "| 125 MB/s | 60 MB/s | 900 MB/s† |", "A figure with † is more than"]);
+    check(&all, &[row, "| 125 MB/s | 60 MB/s | 900 MB/s† |", "A throughput with † is more than"]);
 }
 
 #[test]
@@ -209,40 +264,34 @@ fn checks_of_behaviour_share_one_table_that_shows_failures() {
 fn rounds_that_scatter_or_are_too_few_leave_it_undecided() {
     let mut scattered = ring_against_plain_files(1.0);
     scale(&mut scattered, 2.0, |figure| figure["engine"] == "uring" && figure["round"] == 4);
-    let parts = ["(0 level, 7 undecided)", "throughput | undecided: 1× to 2× |"];
+    let parts = ["(0 level, 6 undecided)", "throughput | undecided: 1× to 2× |"];
     check(&scattered, &parts);
 
     let two = figures(2, &[("uring", 2.0), ("plain-pool", 1.0)]);
-    check(&two, &["Few rounds", "Most figures need more rounds", "undecided: 2×, may be noise"]);
+    check(
+        &two,
+        &["Few rounds", "Most comparisons need more rounds", "undecided: 2×, may be noise"],
+    );
 }
 
 #[test]
-fn the_first_chart_has_fixed_rows_and_the_counts_have_all_figures() {
-    let is_ring_cpu = |figure: &Value| figure["engine"] == "uring" && figure["unit"] == "ns";
+fn the_first_chart_has_fixed_rows_and_the_counts_have_those_of_the_tables() {
     let mut all = ring_against_plain_files(2.0);
-    // The whole machine's CPU is no main figure, so it is only counted.
-    let mut further = all.clone();
-    further.retain(|figure| figure["figure"] == "cpu_per_batch");
-    for figure in &mut further {
-        figure["figure"] = "machine_cpu_per_gb".into();
-    }
-    scale(&mut further, 8.0, |figure| {
-        is_ring_cpu(figure) && figure["parameters"]["load"] == "large"
+    // The tables have this row, and the chart lacks it.
+    scale(&mut all, 0.125, |figure| {
+        let is_tail = figure["parameters"]["load"] == "tail";
+        figure["engine"] == "uring" && figure["figure"] == "throughput" && is_tail
     });
-    scale(&mut further, 0.125, |figure| {
-        is_ring_cpu(figure) && figure["parameters"]["load"] == "keyed"
-    });
-    all.append(&mut further);
 
-    let page = check(&all, &["**better in 8 and worse in 1** of 9"]);
+    let page = check(&all, &["**better in 5 and worse in 1** of 6"]);
     let blocks = Vec::from_iter(page.split("\n\n"));
     assert!(blocks[1].contains("It loses in no row of the chart."), "{page}");
     assert!(blocks[1].contains("io_uring is more often better."), "{page}");
     assert!(blocks[2].ends_with("](pictures/ring.svg)"), "{page}");
-    assert!(blocks[4].starts_with("Contents: [Throughput](#throughput)"), "{page}");
+    assert!(blocks[6].starts_with("Contents: [Throughput](#throughput)"), "{page}");
     let chart = picture(&all, "ring");
-    assert!(chart.contains(">8 better, 1 worse, of 9<"), "{chart}");
-    assert!(!chart.contains("the whole machine's CPU"), "{chart}");
+    assert!(chart.contains(">5 better, 1 worse, of 6<"), "{chart}");
+    assert!(!chart.contains("and a consumer"), "{chart}");
 }
 
 #[test]
@@ -314,9 +363,9 @@ fn the_page_names_the_limit_of_reads_and_blames_no_device_for_warm_ones() {
 #[test]
 fn kafka_is_compared_like_with_like_and_by_the_defaults() {
     let ratios = "| better: **20×** (20 to 20) | better: **10×** (10 to 10) | better: **8×**";
-    check(&of(4.0, 2.0), &["uringlog 7.8.9 (abc1234)", "xfs with a journal, where", ratios]);
+    check(&of(4.0, 2.0), &["uringlog 7.8.9 (abc1234)", "(xfs with a journal). There,", ratios]);
     let chart = picture(&of(4.0, 2.0), "against-kafka");
-    for parts in [["Both sync", "Neither syncs", "The defaults"], [">20×<", ">10×<", ">8×<"]] {
+    for parts in [["Both sync", "The defaults"], [">20×<", ">8×<"]] {
         assert!(parts.map(|part| chart.rfind(part).expect(part)).is_sorted(), "{chart}");
     }
 }
@@ -343,9 +392,9 @@ fn a_second_disk_gets_its_own_figures_and_is_named_as_a_loop_device_or_a_model()
         and 1 MB batches, in the CPU time for 4 kB batches and 1 MB batches, and in the tail \
         latency of 4 kB batches.";
     assert!(of_image.contains(losses), "{of_image}");
-    assert!(of_image.contains("the xfs disk, io_uring is **better in 7"), "{of_image}");
+    assert!(of_image.contains("the xfs disk, io_uring is **better in 6"), "{of_image}");
     assert!(of_image.contains("the image loop device, io_uring is **better in 0"), "{of_image}");
-    assert!(of_image.contains("ext4 with a journal. It is a loop device"), "{of_image}");
+    assert!(of_image.contains("(ext4 with a journal). It is a loop device"), "{of_image}");
 
     machine["file_systems"][1]["model"] = "cloud".into();
     put(&path, machine.to_string());

@@ -4,8 +4,9 @@ use itertools::{Itertools, iproduct};
 use serde_json::Value;
 
 use super::contender::{
-    AGAINST_PLAIN, BOTH_BY_DEFAULT, BOTH_WITH_SYNCS, BOTH_WITHOUT_SYNCS, FLOOR, KAFKA_NO_SYNC,
-    MAIN, Pair, SERVERS, SYNCING_KAFKA, URINGLOG, URINGLOG_NO_SYNC, label_of,
+    AGAINST_BEST_PLAIN, AGAINST_PLAIN, BEST_PLAIN, BOTH_BY_DEFAULT, BOTH_WITH_SYNCS,
+    BOTH_WITHOUT_SYNCS, FLOOR, KAFKA_NO_SYNC, MAIN, Pair, SERVERS, SYNCING_KAFKA, URINGLOG,
+    URINGLOG_NO_SYNC, label_of,
 };
 use super::keys::{self, Key, catch_up, cluster, read, write};
 use super::row::{ExperimentFigures, Row, Scope, amount, only};
@@ -18,29 +19,42 @@ use crate::report::load::Run;
 use crate::report::markdown::{fenced, plain, table};
 use crate::stats::{Spread, spread};
 
-const PAIRS: [Pair; 5] =
-    [AGAINST_PLAIN, BOTH_WITH_SYNCS, BOTH_WITHOUT_SYNCS, BOTH_BY_DEFAULT, URINGLOG.against(FLOOR)];
+const PAIRS: [Pair; 6] = [
+    AGAINST_PLAIN,
+    AGAINST_BEST_PLAIN,
+    BOTH_WITH_SYNCS,
+    BOTH_WITHOUT_SYNCS,
+    BOTH_BY_DEFAULT,
+    URINGLOG.against(FLOOR),
+];
 
-const ABOUT_WRITES: [Key; 11] = [
+const ABOUT_WRITES: [Key; 14] = [
     write("TINY producers, system calls per request", "tiny", "calls_per_request"),
     write("FLEET producers, system calls per request", "fleet", "calls_per_request"),
     write("4 kB batches, system calls per request", "keyed", "calls_per_request"),
     write("1 MB batches, system calls per request", "large", "calls_per_request"),
-    // Only with a consumer does the write cache grow to its full size.
-    write("1 MB batches and a consumer, resident memory", "tail", "memory"),
     write("generator's delay, p99 at RATE", "paced", "generator_late_p99"),
+    write("generator busy, TINY producers", "tiny", "generator_busy"),
+    write("generator busy, FLEET producers", "fleet", "generator_busy"),
+    write("generator busy, with TLS", "tls", "generator_busy"),
     write("generator busy, 4 kB batches", "keyed", "generator_busy"),
     write("generator busy, 1 MB batches", "large", "generator_busy"),
     write("generator busy, with a consumer", "tail", "generator_busy"),
     write("Java's compilers, 4 kB batches", "keyed", "compiler_share"),
+    write("Java's compilers, with TLS", "tls", "compiler_share"),
     write("Java's compilers at RATE", "paced", "compiler_share"),
 ];
-const ABOUT_READS: [Key; 3] = [
+const ABOUT_READS: [Key; 5] = [
+    read("Java's compilers, a replay", "replay", "compiler_share"),
     read("generator busy, reads from memory", "warm", "generator_busy"),
     read("generator busy, reads from disk", "cold", "generator_busy"),
+    read("generator busy, a replay", "replay", "generator_busy"),
     read("generator busy, many consumers", "fanout", "generator_busy"),
 ];
-const ABOUT_CATCHING_UP: [Key; 2] = [
+const ABOUT_CATCHING_UP: [Key; 5] = [
+    catch_up("a lone producer, p50", "producer", "produce_p50"),
+    catch_up("a lone producer, p99", "producer", "produce_p99"),
+    catch_up("lagging consumers alone, throughput", "consumers", "throughput"),
     catch_up("generator's delay alone, p99", "producer", "generator_late_p99"),
     catch_up("generator's delay beside lagging consumers, p99", "both", "generator_late_p99"),
 ];
@@ -52,18 +66,19 @@ const ABOUT_THREE_BROKERS: [Key; 5] = [
     cluster("Java's compilers at RATE", "paced_compiler_share"),
 ];
 const METHOD: &str = "\
-    - The contenders alternate within each round, and a figure is the median of its rounds.\n\
-    - A ratio is the quotient of two figures, inverted for a time or a cost, so that more is \
-    better. Its interval is the sign test's for the ratios \
-    within the rounds, widened if necessary to include that quotient. Its confidence is 75 % with \
-    three rounds, 87.5 % with four, and at least 90 % with more. It is not corrected for the \
-    number of comparisons.\n\
+    - The contenders alternate within each round, and a result is the median of its rounds.\n\
+    - A ratio is the quotient of two medians, over the rounds that both contenders have. It is \
+    inverted for a time or a cost, so that more is better. Its interval is the sign test's for the \
+    ratios within the rounds, widened if necessary to include that quotient. Its confidence is \
+    75 % with three rounds, 87.5 % with four, and at least 90 % with more. It is not corrected for \
+    the number of comparisons.\n\
     - A table gives only the range of a ratio that is undecided, or uncertain by more than 30 %.\n";
 const METHOD_OF_LOADS: &str = "\
     - CPU is that of the server's process with its io_uring workers. *The whole machine's CPU* \
     adds the kernel's writeback and interrupts.\n\
-    - A latency counts from when the request was due, so it includes *the generator's delay*. A \
-    generator that is nearly always busy may be what limits the throughput.\n";
+    - A latency counts from when the request was due, so it includes *the generator's delay*.\n\
+    - A turn in which the generator was over 90 % busy is left out of the ratios of throughput and \
+    latency. If that holds for most rounds, there is no verdict.\n";
 const METHOD_OF_KAFKA: &str = "\
     - The share of Java's compilers is left out of Kafka's CPU time, but not of its throughput and \
     latency.\n\
@@ -82,7 +97,8 @@ pub fn add(page: &mut Page, scope: Scope) {
     for warning in setup::warnings(scope.runs) {
         page.paragraph(&format!("> {warning}"));
     }
-    let further = SERVERS.into_iter().filter(|server| !MAIN.contains(server)).collect_vec();
+    let mut further = SERVERS.into_iter().filter(|server| !MAIN.contains(server)).collect_vec();
+    further.push(BEST_PLAIN);
     page.paragraph(&setup::contenders(scope.runs, &further));
     loads(page, scope);
     bottlenecks(page, scope);
@@ -208,6 +224,7 @@ fn method(page: &mut Page, scope: Scope) {
     page.paragraph("## Method");
     page.paragraph(&text);
     page.paragraph(device_use::legend(&keys::rows(scope, &[&keys::THROUGHPUTS])));
+    page.explain_busy_generator();
     page.paragraph(&fenced(&unique(scope.runs.iter().map(|run| run.state.command.as_str()))));
 }
 

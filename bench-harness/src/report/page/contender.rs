@@ -25,7 +25,7 @@ pub const URINGLOG: Contender = Contender {
     label: "uringlog",
     meaning: "The server as it comes: it uses io_uring, and syncs before each acknowledgement.",
 };
-const DIRECT: Contender = Contender {
+pub const DIRECT: Contender = Contender {
     engine: "plain-direct",
     label: "direct plain files",
     meaning: "uringlog with ordinary system calls, direct I/O, and syncs on a pool of threads. It \
@@ -48,12 +48,19 @@ const UNCACHED: Contender = Contender {
     label: "uncached plain files",
     meaning: "Buffered plain files without uringlog's write cache.",
 };
-/// No figure is recorded under this contender's engine: each row chooses one of [`PLAIN_FILES`].
+/// The opponent of io_uring. No figure is recorded under this contender's engine: it stands for the
+/// first of [`PLAIN_FILES`] that took part, so no result has a say in the choice.
+pub const OPPONENT: Contender = Contender {
+    engine: "opponent",
+    label: "uringlog without io_uring",
+    meaning: "The same server on *plain files*, that is, with ordinary system calls.",
+};
+/// Like [`OPPONENT`], but each row chooses the configuration that did best in it.
 pub const BEST_PLAIN: Contender = Contender {
     engine: "best-plain",
-    label: "uringlog without io_uring",
-    meaning: "The same server on *plain files*, that is, with ordinary system calls. Each figure \
-              is that of the configuration that did best in it, which favours this contender.",
+    label: "the best plain files",
+    meaning: "In each row, the configuration of plain files with the best median. This choice is \
+              made after the run, so noise favours it.",
 };
 pub const SYNCING_KAFKA: Contender = Contender {
     engine: "kafka",
@@ -79,7 +86,7 @@ pub const FLOOR: Contender = Contender {
 
 pub const PLAIN_FILES: [Contender; 4] = [DIRECT, BUFFERED, ONE_THREAD, UNCACHED];
 /// The columns of the page's tables. The appendix has all [`SERVERS`].
-pub const MAIN: [Contender; 4] = [URINGLOG, BEST_PLAIN, SYNCING_KAFKA, KAFKA_NO_SYNC];
+pub const MAIN: [Contender; 4] = [URINGLOG, OPPONENT, SYNCING_KAFKA, KAFKA_NO_SYNC];
 /// A table leaves out the servers that did not take part.
 pub const SERVERS: [Contender; 9] = [
     URINGLOG,
@@ -93,7 +100,8 @@ pub const SERVERS: [Contender; 9] = [
     FLOOR,
 ];
 
-pub const AGAINST_PLAIN: Pair = URINGLOG.against(BEST_PLAIN);
+pub const AGAINST_PLAIN: Pair = URINGLOG.against(OPPONENT);
+pub const AGAINST_BEST_PLAIN: Pair = URINGLOG.against(BEST_PLAIN);
 pub const BOTH_WITH_SYNCS: Pair = URINGLOG.against(SYNCING_KAFKA);
 pub const BOTH_WITHOUT_SYNCS: Pair = URINGLOG_NO_SYNC.against(KAFKA_NO_SYNC);
 pub const BOTH_BY_DEFAULT: Pair = URINGLOG.against(KAFKA_NO_SYNC);

@@ -61,6 +61,10 @@ impl DeviceUse {
         DeviceUse { limit: self.limit.map(|limit| limit / record_bytes), ..self }
     }
 
+    pub fn without_limit(self) -> DeviceUse {
+        DeviceUse { limit: None, ..self }
+    }
+
     /// Returns the share of the device's limit that a contender's throughput needs.
     pub fn share_of_limit(&self, contender: Contender, throughput: f64) -> Option<f64> {
         let written = self.written.get(contender.engine).copied().unwrap_or(1.0);
@@ -84,9 +88,9 @@ pub fn legend(rows: &[Row]) -> &'static str {
     if rows.iter().all(|row| row.device.limit.is_none()) {
         return "";
     }
-    "*The device's limit* is the disk's speed without a server. A figure with † is more than the \
-     disk can sustain: the bytes that it needs exceed the limit by over a tenth. A cache took part \
-     of the load, or the disk's speed changed."
+    "*The device's limit* is the disk's speed without a server. A throughput with † is more than \
+     the disk can sustain: the bytes that it needs exceed the limit by over a tenth. A cache took \
+     part of the load, or the disk's speed changed."
 }
 
 /// Describes the device's part in write throughputs whose experiment counts none of its bytes.

@@ -6,9 +6,7 @@ use hdrhistogram::Histogram;
 use itertools::{Itertools, iproduct};
 use serde_json::Value;
 
-use super::contender::{
-    AGAINST_PLAIN, BEST_PLAIN, Contender, MAIN, PLAIN_FILES, URINGLOG, label_of,
-};
+use super::contender::{AGAINST_PLAIN, Contender, MAIN, OPPONENT, URINGLOG, label_of};
 use super::row::{ExperimentFigures, Only, Row, Scope, amount, only};
 use super::{Page, pauses, setup};
 use crate::measure::f64_of;
@@ -104,7 +102,7 @@ fn rolling<'a>(source: &ExperimentFigures<'a>, _: &Only) -> Option<Finding<'a>> 
     let rolling = source.row("", "wire_append_that_rolls_p50", &[]);
     let others = source.row("", "wire_other_append_p50", &[]);
     let ratio_of = |contender| Some(rolling.median(contender)? / others.median(contender)?);
-    let times = factor(ratio_of(URINGLOG).or_else(|| ratio_of(BEST_PLAIN))?);
+    let times = factor(ratio_of(URINGLOG).or_else(|| ratio_of(OPPONENT))?);
     let statement = format!("an append that rolls takes {times} times as long as another one");
     Some(Finding { statement: source.scope().with_name(&statement), rows: Vec::new() })
 }
@@ -140,6 +138,15 @@ pub(super) fn sections(page: &mut Page, scope: Scope) {
             subject.section(page, scope, &source);
         }
     }
+}
+
+pub(super) fn has_section(experiment: &str) -> bool {
+    SUBJECTS.iter().any(|subject| subject.experiment == experiment)
+}
+
+/// Returns the latencies that the sections' tables show.
+pub(super) fn median_rows(scope: Scope<'_>) -> Vec<Row<'_>> {
+    SUBJECTS.iter().flat_map(|subject| subject.latency_rows(scope, &["p50"])).collect()
 }
 
 /// Returns the quantiles of every latency of the three experiments.
@@ -264,7 +271,7 @@ fn drawn(source: &ExperimentFigures, picture: Picture) -> Option<(Picture, Chart
     Some((picture, chart))
 }
 
-/// Adds the picture of the latencies. `main_row` tells which plain files are the best.
+/// Adds the picture of the latencies. `main_row` tells which plain files are the opponent.
 fn histograms(
     page: &mut Page,
     source: &ExperimentFigures,
@@ -273,11 +280,7 @@ fn histograms(
     picture: &Picture,
 ) {
     let mut distributions = Vec::new();
-    let plain_files = main_row.best_plain().or_else(|| {
-        // A short run has too few samples for a median, and so no best configuration.
-        PLAIN_FILES.into_iter().find(|contender| main_row.is_thin(*contender))
-    });
-    let contenders = [URINGLOG].into_iter().chain(plain_files);
+    let contenders = [URINGLOG].into_iter().chain(main_row.opponent());
     for (request, contender) in iproduct!(requests.iter().copied(), contenders) {
         let mut files = files(source, request.latency, &picture.only);
         files.retain(|file| file.place.engine == contender.engine);

@@ -1,25 +1,30 @@
-//! The page's answer: one paragraph and one chart that compare io_uring with plain files.
+//! The page's answer: a few paragraphs and one chart that compare io_uring with plain files.
 
 use itertools::Itertools;
 
-use super::contender::AGAINST_PLAIN;
+use super::contender::{AGAINST_PLAIN, PLAIN_FILES, URINGLOG};
 use super::ratios::{self, Comparison};
 use super::row::{Row, Scope};
-use super::{Page, experiments, findings, keys};
+use super::{Page, experiments, findings, keys, setup};
+use crate::report::chart::factor;
 use crate::report::intervals::Verdict;
 use crate::report::markdown::plain;
 
 const TITLE: &str = "What does io_uring gain? The same server with it and without it";
+const ALL_ROWS: &str = "The chart and the sentences above it have a fixed choice of rows. This \
+    list covers all rows of this page's tables:";
 const REASONS: &str = "The two contenders are the same server with the same files, so they are \
-    level where the disk or the network sets the pace. io_uring can gain where slow file \
-    operations, such as deletions, run beside requests. But it has few system calls to save, \
-    because many appends share one write anyway, and it can make more of them. It can also lose \
-    where a request waits for a kernel worker.";
+    level where the disk or the network sets the pace. io_uring can save CPU time with many small \
+    requests, because it needs fewer system calls for them. It can also gain where slow \
+    file operations, such as deletions, run beside requests. It can lose where a request waits for \
+    a kernel worker.";
 
 /// The figures of one disk that both contenders have.
 struct Compared<'a> {
     disk: String,
     rows: Vec<Row<'a>>,
+    /// The rows that have no verdict, because the load generator was too busy.
+    limited: Vec<Row<'a>>,
 }
 
 pub fn add(page: &mut Page, scope: Scope) {
@@ -29,42 +34,59 @@ pub fn add(page: &mut Page, scope: Scope) {
     for disk in scope.disks() {
         let rows =
             comparisons.iter().flat_map(|comparison| comparison.measured(disk)).collect_vec();
+        let mut limited =
+            comparisons.iter().flat_map(|comparison| (comparison.rows)(disk)).collect_vec();
+        limited.retain(|row| row.is_limited_by_generator(AGAINST_PLAIN));
         if !rows.is_empty() {
-            disks.push(Compared { disk: plain(&disk.name()), rows });
+            disks.push(Compared { disk: plain(&disk.name()), rows, limited });
         }
     }
+    let opponent = setup::opponent(scope.runs);
     let mut sentences = vec![format!("**{}.**", answer(&disks))];
+    sentences.push(format!("The opponent is one fixed configuration: {opponent}."));
     sentences.extend(balance(&disks));
     sentences.extend(findings::sentences(&chart));
-    sentences.push(REASONS.to_owned());
-    let counts = disks.iter().map(Compared::counts).join("; on ");
-    let counts = format!(
-        "The chart has a fixed choice of figures, and the gains and losses named above are among \
-         those. Of all that was measured on {counts}."
-    );
     chart.tallies = disks.iter().map(Compared::tally).collect();
+    chart.notes.insert(0, format!("The opponent is {opponent}."));
     page.paragraph(&sentences.join(" "));
     page.summarize(&sentences.join(" "));
     page.show_ratios("ring", &chart);
-    page.paragraph(&counts);
-    page.summarize(&counts);
+
+    let mut details = Vec::new();
+    for disk in &disks {
+        details.push(disk.counts());
+        details.extend(disk.without_verdict());
+        details.extend(disk.better_configurations());
+    }
+    let list = details.iter().map(|sentence| format!("- {sentence}")).join("\n");
+    for paragraph in [ALL_ROWS, &list, REASONS] {
+        page.paragraph(paragraph);
+        page.summarize(paragraph);
+    }
 }
 
 fn comparisons() -> [Comparison; 3] {
     let pair = AGAINST_PLAIN;
     [
-        Comparison { heading: "Producers", pair, rows: |disk| keys::rows(disk, &[&keys::WRITES]) },
+        Comparison { heading: "Producers", pair, rows: |disk| rows_of(disk, &[keys::ONE_HOST]) },
         Comparison {
             heading: "Consumers",
             pair,
-            rows: |disk| keys::rows(disk, &[&keys::READING, &keys::CATCHING_UP]),
+            rows: |disk| rows_of(disk, &[keys::READS, keys::CATCH_UP]),
         },
         Comparison {
             heading: "Rolling, the index and retention",
             pair,
-            rows: experiments::latency_rows,
+            rows: experiments::median_rows,
         },
     ]
+}
+
+/// Returns the rows of the page's tables that come from these experiments.
+fn rows_of<'a>(disk: Scope<'a>, experiments: &[&str]) -> Vec<Row<'a>> {
+    let all = [&keys::THROUGHPUTS[..], &keys::COSTS, &keys::CATCHING_UP].concat();
+    let own = all.iter().filter(|key| experiments.contains(&key.experiment));
+    own.map(|key| key.row(disk)).collect()
 }
 
 /// States what holds for more than half of the figures of every disk.
@@ -76,13 +98,13 @@ fn answer(disks: &[Compared]) -> &'static str {
         })
     };
     if is_mostly(&[Verdict::Better]) {
-        "In most figures, io_uring is better than ordinary system calls"
+        "In most comparisons, io_uring is better than ordinary system calls"
     } else if is_mostly(&[Verdict::Worse]) {
-        "In most figures, io_uring is worse than ordinary system calls"
+        "In most comparisons, io_uring is worse than ordinary system calls"
     } else if is_mostly(&[Verdict::Undecided]) {
-        "Most figures need more rounds to decide"
+        "Most comparisons need more rounds to decide"
     } else if is_mostly(&[Verdict::Level, Verdict::Undecided]) {
-        "Most figures show no clear difference between io_uring and ordinary system calls"
+        "Most comparisons show no clear difference between io_uring and ordinary system calls"
     } else {
         "The result is mixed"
     }
@@ -115,10 +137,43 @@ impl Compared<'_> {
     fn counts(&self) -> String {
         let [better, worse, level, undecided] = Verdict::ALL.map(|verdict| self.count(verdict));
         format!(
-            "{}, io_uring is **better in {better} and worse in {worse}** of {} figures ({level} \
-             level, {undecided} undecided)",
+            "On {}, io_uring is **better in {better} and worse in {worse}** of {} comparisons \
+             ({level} level, {undecided} undecided).",
             self.disk,
             self.rows.len(),
         )
+    }
+
+    fn without_verdict(&self) -> Option<String> {
+        let rows = self.limited.iter().map(|row| format!("*{}*", row.label)).join("; ");
+        let disk = &self.disk;
+        (!rows.is_empty())
+            .then(|| format!("On {disk}, the load generator was too busy for a verdict in {rows}."))
+    }
+
+    /// Returns a sentence for each further configuration of plain files that beats io_uring in a
+    /// row.
+    fn better_configurations(&self) -> Vec<String> {
+        if self.rows.iter().all(|row| row.configuration_count() < 2) {
+            return vec![format!("On {}, no other configuration was measured.", self.disk)];
+        }
+        let mut sentences = Vec::new();
+        for configuration in PLAIN_FILES {
+            let loss = |row: &Row| {
+                let ratio = row.ratio(URINGLOG.against(configuration))?;
+                let is_further = row.opponent() != Some(configuration);
+                let times = factor(ratio.spread.median.recip());
+                (is_further && ratio.verdict == Verdict::Worse)
+                    .then(|| format!("*{}* ({times}× in {} rounds)", row.label, ratio.rounds))
+            };
+            let rows = self.rows.iter().filter_map(loss).join("; ");
+            if !rows.is_empty() {
+                let (disk, label) = (&self.disk, configuration.label);
+                sentences.push(format!(
+                    "On {disk}, {label} are clearly better than io_uring in {rows}."
+                ));
+            }
+        }
+        sentences
     }
 }

@@ -21,27 +21,43 @@ pub const CLUSTER: &str = "cluster";
 
 pub const SMALL: Key = write("4 kB batches, throughput", "keyed", "throughput").main();
 pub const LARGE: Key = write("1 MB batches, throughput", "large", "throughput").main();
-pub const TAIL: Key = write("1 MB batches and a consumer, throughput", "tail", "throughput");
-pub const WARM: Key = read("reads from memory, throughput", "warm", "throughput").main();
-pub const COLD: Key = read("reads from disk, throughput", "cold", "throughput").main();
+const TAIL: Key = write("1 MB batches and a consumer, throughput", "tail", "throughput");
+const WARM: Key = read("reads from memory, throughput", "warm", "throughput");
+const COLD: Key = read("reads from disk, throughput", "cold", "throughput");
+pub const REPLAY: Key =
+    read("a replay of many partitions, throughput", "replay", "throughput").main();
 const TINY: Key = write("TINY producers, throughput", "tiny", "throughput");
 const FLEET: Key = write("FLEET producers, throughput", "fleet", "throughput");
-const RESTARTED: Key =
-    read("reads from disk after a restart, throughput", "restarted", "throughput");
-pub const THROUGHPUTS: [Key; 8] = [TINY, FLEET, SMALL, LARGE, TAIL, WARM, COLD, RESTARTED];
+const TLS: Key = write("TLS on two shards, throughput", "tls", "throughput");
+pub const THROUGHPUTS: [Key; 9] = [TINY, FLEET, TLS, SMALL, LARGE, TAIL, WARM, COLD, REPLAY];
 
+const TINY_CPU: Key = write("TINY producers, CPU per request", "tiny", "cpu_per_batch");
 const FLEET_CPU: Key = write("FLEET producers, CPU per request", "fleet", "cpu_per_batch").main();
+pub const TLS_CPU: Key = write("TLS on two shards, CPU per request", "tls", "cpu_per_batch").main();
 pub const SMALL_CPU: Key = write("4 kB batches, CPU per batch", "keyed", "cpu_per_batch").main();
 const LARGE_CPU: Key = write("1 MB batches, CPU per batch", "large", "cpu_per_batch").main();
+const WARM_CPU: Key = read("reads from memory, CPU", "warm", "cpu_per_gb");
+const REPLAY_CPU: Key = read("a replay of many partitions, CPU", "replay", "cpu_per_gb");
 const P50: Key = write("4 kB batches, p50 at RATE", "paced", "produce_p50");
 pub const P99: Key = write("4 kB batches, p99 at RATE", "paced", "produce_p99").main();
-pub const COSTS: [Key; 5] = [FLEET_CPU, SMALL_CPU, LARGE_CPU, P50, P99];
+pub const COSTS: [Key; 9] =
+    [TINY_CPU, FLEET_CPU, TLS_CPU, SMALL_CPU, LARGE_CPU, WARM_CPU, REPLAY_CPU, P50, P99];
 
-pub const WRITES: [Key; 15] = [
+pub const MEMORY: [Key; 4] = [
+    write("memory with 4 kB batches", "keyed", "memory"),
+    // Only with a consumer does the write cache grow to its full size.
+    write("memory with 1 MB batches and a consumer", "tail", "memory"),
+    write("memory with TLS on two shards", "tls", "memory"),
+    read("memory in a replay of many partitions", "replay", "memory"),
+];
+
+pub const WRITES: [Key; 17] = [
     TINY,
-    write("TINY producers, CPU per request", "tiny", "cpu_per_batch"),
+    TINY_CPU,
     FLEET,
     FLEET_CPU,
+    TLS,
+    TLS_CPU,
     SMALL,
     SMALL_CPU,
     P50,
@@ -55,10 +71,13 @@ pub const WRITES: [Key; 15] = [
     write("1 MB batches, the whole machine's CPU", "large", "machine_cpu_per_gb"),
 ];
 
-pub const READING: [Key; 14] = [
+pub const READING: [Key; 17] = [
     WARM,
+    WARM_CPU,
     COLD,
-    RESTARTED,
+    REPLAY,
+    REPLAY_CPU,
+    read("reads from disk after a restart, throughput", "restarted", "throughput"),
     read("small fetches, p50", "small", "fetch_p50"),
     read("producer to many consumers, p50", "fanout", "end_to_end_p50"),
     read("many consumers, CPU per fetch", "fanout", "cpu_per_response"),
@@ -72,12 +91,9 @@ pub const READING: [Key; 14] = [
     read("producer to a consumer of many partitions, p99", "wide", "end_to_end_p99"),
 ];
 
-pub const CATCHING_UP: [Key; 6] = [
-    catch_up("a lone producer, p50", "producer", "produce_p50"),
-    catch_up("a lone producer, p99", "producer", "produce_p99"),
+pub const CATCHING_UP: [Key; 3] = [
     catch_up("a producer beside lagging consumers, p50", "both", "produce_p50"),
     catch_up("a producer beside lagging consumers, p99", "both", "produce_p99").main(),
-    catch_up("lagging consumers alone, throughput", "consumers", "throughput"),
     catch_up("lagging consumers and a producer, throughput", "both", "throughput"),
 ];
 
@@ -110,8 +126,8 @@ impl Key {
         let of_load = self.load.map(|load| only("load", load).to_vec()).unwrap_or_default();
         // A file system in memory has no reads from disk.
         let device_reads = source.figures("read_bytes", &of_load);
-        let is_cold =
-            matches!(self.load, Some("cold" | "restarted")) || self.experiment == CATCH_UP;
+        let is_cold = matches!(self.load, Some("cold" | "restarted" | "replay"))
+            || self.experiment == CATCH_UP;
         if is_cold && device_reads.iter().any(|figure| figure.number() == Some(0.0)) {
             return Row::default();
         }
@@ -121,6 +137,11 @@ impl Key {
             row.device = self.device_use(&source);
         }
         row
+    }
+
+    /// The number of cores that a server has in this load.
+    pub fn server_cores(self) -> u32 {
+        if self.load == TLS.load { 2 } else { 1 }
     }
 
     /// Returns the key of another figure of the same load.
@@ -152,6 +173,8 @@ pub fn load_label<'a>(experiment: &str, load: &'a str) -> &'a str {
         (ONE_HOST, "tail") => "1 MB batches and a consumer",
         (ONE_HOST, "tiny") => "single records from hundreds of producers",
         (ONE_HOST, "fleet") => "single records from thousands of producers",
+        (ONE_HOST, "tls") => "single records with TLS on two shards",
+        (READS, "replay") => "a replay of many partitions",
         (READS, "restarted") => "reads from disk after a restart",
         (READS, "warm") => "reads from memory",
         (READS, "cold") => "reads from disk",

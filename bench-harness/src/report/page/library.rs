@@ -16,6 +16,9 @@ const RAFT_ENGINE: Contender = Contender::library("raft-engine");
 const CONTENDERS: [Contender; 3] = [STORE, OKAYWAL, RAFT_ENGINE];
 pub const PAIRS: [Pair; 2] = [STORE.against(OKAYWAL), STORE.against(RAFT_ENGINE)];
 
+/// Smaller appends are limited by the device's latency, so its bandwidth says nothing about them.
+const LARGE_RECORD_BYTES: f64 = 1e5;
+
 pub fn section(page: &mut Page, scope: Scope) {
     if scope.experiment(EXPERIMENT).is_none() {
         return;
@@ -53,6 +56,9 @@ fn rows<'a>(scope: Scope<'a>, label: &str, figure: &str) -> Vec<Row<'a>> {
         let mut row = source.row("", figure, &load);
         let record_bytes = row.parameter("record_size").unwrap_or_default();
         row.device = match figure {
+            "append_rate" if record_bytes < LARGE_RECORD_BYTES => {
+                DeviceUse::of_appends(&source, &load, &CONTENDERS).without_limit()
+            }
             "append_rate" => {
                 DeviceUse::of_appends(&source, &load, &CONTENDERS).in_records(record_bytes)
             }

@@ -9,6 +9,7 @@ mod device_use;
 pub mod experiments;
 mod findings;
 mod first_screen;
+mod footprint;
 mod growth;
 mod kafka;
 mod keys;
@@ -19,6 +20,8 @@ mod ratio;
 mod ratios;
 mod row;
 mod setup;
+
+use std::mem::take;
 
 use itertools::Itertools;
 
@@ -48,6 +51,8 @@ pub struct Page<'a> {
     contents: Vec<String>,
     /// The omissions that are yet to be listed.
     left_out: Vec<Omission>,
+    /// Whether a table has the mark of a busy generator, which is yet to be explained.
+    has_busy_mark: bool,
 }
 
 /// Something that a run was to measure, and that the page does not show.
@@ -68,6 +73,7 @@ pub(super) fn of<'a>(runs: &[Run], layout: &'a Layout, note: &str) -> Page<'a> {
         layout,
         contents: Vec::new(),
         left_out: Vec::new(),
+        has_busy_mark: false,
     };
     if !note.is_empty() {
         page.paragraph(&format!("> {}", plain_paragraph(note)));
@@ -87,6 +93,7 @@ pub(super) fn of<'a>(runs: &[Run], layout: &'a Layout, note: &str) -> Page<'a> {
     experiments::sections(&mut page, scope);
     loads::catching_up(&mut page, scope);
     kafka::section(&mut page, scope);
+    footprint::section(&mut page, scope);
     library::section(&mut page, scope);
     page.closing(runs);
     let links = page.contents.join(" · ");
@@ -140,7 +147,7 @@ impl Page<'_> {
 
     /// Adds a table of the contenders' medians on a disk, and of each pair's verdict and ratio.
     fn compare(&mut self, disk: Scope, rows: &[Row], contenders: &[Contender], pairs: &[Pair]) {
-        let mut heads = vec![disk.with_name("figure"), "the device's limit".to_owned()];
+        let mut heads = vec![disk.with_name("measurement"), "the device's limit".to_owned()];
         heads.extend(contenders.iter().map(|contender| contender.label.to_owned()));
         heads.extend(pairs.iter().map(|pair| pair.label()));
 
@@ -157,15 +164,34 @@ impl Page<'_> {
                     cell += &row.device.remark(*contender);
                 }
                 cells.push(cell);
-                if row.is_thin(*contender) {
-                    let subject = format!("{} ({})", row.label, disk.with_name(contender.label));
-                    self.leave_out("Too few samples for the percentile", subject);
-                }
+                self.has_busy_mark |= row.has_busy_generator(*contender);
+                self.note_omissions(disk, row, *contender);
             }
             cells.extend(pairs.iter().map(|pair| comparison(row, *pair)));
             lines.push(cells);
         }
         self.text += &table(&heads.iter().map(String::as_str).collect_vec(), lines);
+    }
+
+    fn note_omissions(&mut self, disk: Scope, row: &Row, contender: Contender) {
+        let subject = format!("{} ({})", row.label, disk.with_name(contender.label));
+        if row.is_thin(contender) {
+            self.leave_out("Too few samples for the percentile", subject);
+        } else if let Some((kept, measured)) = row.kept_rounds(contender) {
+            let lost = measured - kept;
+            let subject = format!("{lost} of {measured} for {subject}");
+            self.leave_out("Rounds in which the machine was paused", subject);
+        }
+    }
+
+    /// Explains the mark §, if a table since the last explanation has it.
+    fn explain_busy_generator(&mut self) {
+        if take(&mut self.has_busy_mark) {
+            self.paragraph(
+                "§ marks a load in which the load generator was over 90 % busy in some turns. The \
+                 server may be faster than that, so those turns count in no verdict.",
+            );
+        }
     }
 
     fn is_in_appendix(&self) -> bool {
@@ -177,16 +203,16 @@ impl Page<'_> {
     }
 
     fn closing(&mut self, runs: &[Run]) {
-        self.heading("About the figures");
+        self.heading("About the results");
         for description in unique(runs.iter().map(setup::description)) {
             self.paragraph(&description);
         }
         self.paragraph(&format!(
-            "A figure is the median of its rounds. A ratio above 1 is always better, and \
+            "A result is the median of its rounds. A ratio above 1 is always better, and \
              its interval is in brackets. *Better* and *worse* need a difference of 10 %, and an \
              interval that excludes 1. *Level* is a smaller difference with a narrow interval. All \
              else is *undecided*. [The appendix]({}) has the method, the numbers of rounds and all \
-             figures.",
+             results.",
             self.layout.tables(),
         ));
         self.leave_out_unfinished(runs);
@@ -245,6 +271,9 @@ impl Page<'_> {
 
 /// Formats a table's cell with a pair's verdict and ratio.
 fn comparison(row: &Row, pair: Pair) -> String {
+    if row.is_limited_by_generator(pair) {
+        return "no verdict: busy generator".to_owned();
+    }
     let Some(ratio) = row.ratio(pair) else { return String::new() };
     format!("{}: {}", ratio.verdict.word(), ratio.shown())
 }

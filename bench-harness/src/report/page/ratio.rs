@@ -18,7 +18,8 @@ const REACH_MAX: f64 = 1.3;
 pub struct Ratio {
     pub spread: Spread,
     pub verdict: Verdict,
-    has_few_rounds: bool,
+    /// The number of rounds that both have.
+    pub rounds: usize,
 }
 
 impl Ratio {
@@ -36,9 +37,9 @@ impl Ratio {
         let max = interval.max.max(median);
         let spread = Spread { min, median, max };
 
-        let has_few_rounds = ratios.len() < ROUNDS_MIN;
+        let rounds = ratios.len();
         let is_small = 1.0 / DIFFERENCE_MIN < median && median < DIFFERENCE_MIN;
-        let verdict = if has_few_rounds {
+        let verdict = if rounds < ROUNDS_MIN {
             Verdict::Undecided
         } else if is_small && is_narrow(spread, 1.0) && is_narrow(spread, median) {
             Verdict::Level
@@ -49,7 +50,7 @@ impl Ratio {
         } else {
             Verdict::Undecided
         };
-        Some(Ratio { spread, verdict, has_few_rounds })
+        Some(Ratio { spread, verdict, rounds })
     }
 
     /// Formats the ratio. An uncertain one is only a range.
@@ -58,7 +59,7 @@ impl Ratio {
         let is_certain = is_narrow(self.spread, median);
         let [min, median, max] = [min, median, max].map(factor);
         match self.verdict {
-            Verdict::Undecided if self.has_few_rounds => format!("{median}×, may be noise"),
+            Verdict::Undecided if self.rounds < ROUNDS_MIN => format!("{median}×, may be noise"),
             Verdict::Level => format!("{median}× ({min} to {max})"),
             Verdict::Better | Verdict::Worse if is_certain => {
                 format!("**{median}×** ({min} to {max})")

@@ -62,7 +62,13 @@ impl Comparison {
     }
 
     fn group(&self, disks: &[Scope]) -> Group {
-        let by_disk = disks.iter().map(|disk| self.measured(*disk)).collect_vec();
+        let mut by_disk = disks.iter().map(|disk| (self.rows)(*disk)).collect_vec();
+        for rows in &mut by_disk {
+            // A row without a verdict keeps its line.
+            rows.retain(|row| {
+                row.ratio(self.pair).is_some() || row.is_limited_by_generator(self.pair)
+            });
+        }
         let mut lines = Vec::new();
         for row in by_disk.iter().flatten().filter(|row| row.is_main).unique_by(|row| &row.label) {
             let marks = by_disk.iter().map(|rows| self.mark(rows, &row.label)).collect_vec();

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use itertools::Itertools;
 use serde_json::Value;
 
-use super::contender::{BEST_PLAIN, Contender, PLAIN_FILES, Pair};
+use super::contender::{BEST_PLAIN, Contender, OPPONENT, PLAIN_FILES, Pair};
 use super::device_use::DeviceUse;
 use super::ratio::Ratio;
 use crate::machine::FileSystem;
@@ -14,6 +14,10 @@ use crate::report::chart::{Scale, digits};
 use crate::report::load::Run;
 use crate::report::markdown::plain;
 use crate::stats::{Spread, middle_half};
+
+/// A turn in which the load generator was busier than this gives no verdict on a throughput or a
+/// latency, because the generator and not the server may have set it.
+const GENERATOR_BUSY_MAX: f64 = 0.9;
 
 /// Parameters and the values that they must have; null for one that must be absent.
 pub type Only = [(String, Value)];
@@ -49,6 +53,10 @@ pub struct Row<'a> {
     pub is_main: bool,
     pub device: DeviceUse,
     figures: Vec<&'a Figure>,
+    /// The figures `generator_busy` of the turns that give no verdict.
+    busy_turns: Vec<&'a Figure>,
+    /// For a p99, the figures of the same latency's p50, which no pause removes.
+    medians: Vec<&'a Figure>,
 }
 
 impl<'a> Scope<'a> {
@@ -115,6 +123,13 @@ impl<'a> ExperimentFigures<'a> {
     /// In `label`, RATE stands for the offered rate, and TINY and FLEET for numbers of producers.
     pub fn row(&self, label: &str, name: &str, only: &Only) -> Row<'a> {
         let mut row = Row { figures: self.figures(name, only), ..Row::default() };
+        if name == "throughput" || name.ends_with("_p50") || name.ends_with("_p99") {
+            row.busy_turns = self.figures("generator_busy", only);
+            row.busy_turns.retain(|figure| Some(GENERATOR_BUSY_MAX) < figure.number());
+        }
+        if let Some(latency) = name.strip_suffix("_p99") {
+            row.medians = self.figures(&format!("{latency}_p50"), only);
+        }
         let rate = amount(row.parameter("rate").unwrap_or_default(), "bytes/s");
         row.label = label.replace("RATE", &rate);
         for (word, parameter) in [("TINY", "tiny_producers"), ("FLEET", "fleet_producers")] {
@@ -123,6 +138,10 @@ impl<'a> ExperimentFigures<'a> {
         }
         row
     }
+}
+
+fn round_and_turn(figure: &Figure) -> (u32, u64) {
+    (figure.place.round, figure.parameters.get("turn").and_then(Value::as_u64).unwrap_or(0))
 }
 
 pub fn only(parameter: &str, value: impl Into<Value>) -> [(String, Value); 1] {
@@ -173,8 +192,34 @@ impl Row<'_> {
         self.figures.first()?.number()
     }
 
-    /// Returns the configuration of plain files that has the best median.
-    pub fn best_plain(&self) -> Option<Contender> {
+    /// Whether a contender took part.
+    pub fn has(&self, contender: Contender) -> bool {
+        self.figures_of(contender).next().is_some()
+    }
+
+    /// Counts the configurations of plain files that took part.
+    pub fn configuration_count(&self) -> usize {
+        PLAIN_FILES.into_iter().filter(|plain| self.has(*plain)).count()
+    }
+
+    /// Returns the numbers of kept and of measured rounds, if pauses have cost a tail latency some.
+    pub fn kept_rounds(&self, contender: Contender) -> Option<(usize, usize)> {
+        let contender = self.recorded_as(contender)?;
+        let own = self.medians.iter().filter(|figure| figure.place.engine == contender.engine);
+        let (kept, measured) = (self.figures_of(contender).count(), own.count());
+        (kept < measured).then_some((kept, measured))
+    }
+
+    /// Returns the configuration of plain files that [`OPPONENT`] stands for.
+    pub fn opponent(&self) -> Option<Contender> {
+        PLAIN_FILES.into_iter().find(|plain| self.has(*plain))
+    }
+
+    /// Returns the configuration of plain files that has the best median, if several took part.
+    fn best_plain(&self) -> Option<Contender> {
+        if self.configuration_count() < 2 {
+            return None;
+        }
         let sign = if self.better() == Some(Better::Higher) { 1.0 } else { -1.0 };
         let scores =
             PLAIN_FILES.iter().filter_map(|plain| Some((*plain, sign * self.median(*plain)?)));
@@ -184,6 +229,7 @@ impl Row<'_> {
 
     /// Whether the recorder has marked a percentile as having fewer than ten values above it.
     pub fn is_thin(&self, contender: Contender) -> bool {
+        let Some(contender) = self.recorded_as(contender) else { return false };
         self.figures_of(contender).any(|figure| {
             let is_marked = figure.unit == "ns" && figure.better == Better::None;
             is_marked && !figure.figure.starts_with("generator")
@@ -198,9 +244,8 @@ impl Row<'_> {
         }
         let mut values = BTreeMap::new();
         for figure in self.figures_of(contender) {
-            let turn = figure.parameters.get("turn").and_then(Value::as_u64).unwrap_or(0);
             if let Some(number) = figure.number() {
-                values.insert((figure.place.round, turn), number);
+                values.insert(round_and_turn(figure), number);
             }
         }
         Rounds::new(values)
@@ -215,7 +260,31 @@ impl Row<'_> {
         let median = self.median(contender)?;
         let excess = if self.device.is_exceeded(contender, median) { "†" } else { "" };
         let pause = if self.is_paused(contender) { "‡" } else { "" };
-        Some(amount(median, self.unit()) + excess + pause)
+        let busy = if self.has_busy_generator(contender) { "§" } else { "" };
+        Some(amount(median, self.unit()) + excess + pause + busy)
+    }
+
+    /// Whether the load generator may have been the limit in any of a contender's turns.
+    pub fn has_busy_generator(&self, contender: Contender) -> bool {
+        self.busy_turns_of(contender).next().is_some()
+    }
+
+    /// Whether a pair has no ratio because the load generator was too busy in most rounds.
+    pub fn is_limited_by_generator(&self, pair: Pair) -> bool {
+        let Some((one, other)) = self.get(pair.one).zip(self.get(pair.other)) else { return false };
+        let common = one.values.keys().filter(|round| other.values.contains_key(round));
+        let busy = common.clone().filter(|round| self.is_busy(pair, **round));
+        common.count() < 2 * busy.count()
+    }
+
+    fn is_busy(&self, pair: Pair, round: (u32, u64)) -> bool {
+        self.busy_turns_of(pair.one).chain(self.busy_turns_of(pair.other)).contains(&round)
+    }
+
+    fn busy_turns_of(&self, contender: Contender) -> impl Iterator<Item = (u32, u64)> {
+        let engine = self.recorded_as(contender).map(|contender| contender.engine);
+        let own = self.busy_turns.iter().filter(move |turn| engine == Some(&turn.place.engine));
+        own.map(|turn| round_and_turn(turn))
     }
 
     /// Whether the figure is a throughput, and pauses of the machine have spoiled any of its turns.
@@ -225,14 +294,28 @@ impl Row<'_> {
     }
 
     fn recorded_as(&self, contender: Contender) -> Option<Contender> {
-        if contender == BEST_PLAIN { self.best_plain() } else { Some(contender) }
+        if contender == OPPONENT {
+            self.opponent()
+        } else if contender == BEST_PLAIN {
+            self.best_plain()
+        } else {
+            Some(contender)
+        }
     }
 
     /// Returns how many times better the pair's first contender is, if the figure is a cost or a
-    /// speed and not a description of the run.
+    /// speed and not a description of the run. A round counts if both have it, and the generator
+    /// was not too busy in it.
     pub fn ratio(&self, pair: Pair) -> Option<Ratio> {
-        let one = self.get(pair.one)?;
-        let other = self.get(pair.other)?;
+        if self.is_limited_by_generator(pair) {
+            return None;
+        }
+        let mut one = self.get(pair.one)?.values;
+        let mut other = self.get(pair.other)?.values;
+        one.retain(|round, _| other.contains_key(round) && !self.is_busy(pair, *round));
+        other.retain(|round, _| one.contains_key(round));
+        let one = Rounds::new(one)?;
+        let other = Rounds::new(other)?;
         if self.better()? == Better::Higher {
             Ratio::paired(&one, &other)
         } else {

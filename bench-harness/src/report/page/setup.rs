@@ -2,7 +2,9 @@
 
 use itertools::Itertools;
 
-use super::contender::{BEST_PLAIN, Contender, PLAIN_FILES};
+use super::contender::{BEST_PLAIN, Contender, DIRECT, OPPONENT, PLAIN_FILES};
+use super::experiments;
+use super::keys::{CATCH_UP, ONE_HOST, READS};
 use super::ratio::ROUNDS_MIN;
 use super::row::ExperimentFigures;
 use crate::machine::{FileSystem, UNKNOWN_REVISION};
@@ -35,7 +37,7 @@ pub fn warnings(runs: &[Run]) -> Vec<String> {
         let needs_rounds = run.figures.iter().any(|figure| !figure.parameters.contains_key("turn"));
         if needs_rounds && usize_of(run.machine.rounds.into()) < ROUNDS_MIN {
             warnings.push(
-                "**Few rounds:** one or two show the behaviour and the size of a figure, but can't \
+                "**Few rounds:** one or two show the behaviour and the size of a result, but can't \
                  tell a difference between engines from noise. Use `--rounds 5` for that."
                     .to_owned(),
             );
@@ -84,13 +86,39 @@ pub fn contenders(runs: &[Run], servers: &[Contender]) -> String {
         runs.iter().flat_map(|run| &run.figures).any(|figure| figure.place.engine == server.engine)
     };
     let has_plain_files = PLAIN_FILES.iter().any(took_part);
-    let is_shown =
-        |server: &&Contender| took_part(server) || (**server == BEST_PLAIN && has_plain_files);
-    let lines = servers
-        .iter()
-        .filter(is_shown)
-        .map(|server| vec![server.label.into(), server.meaning.into()]);
+    let is_shown = |server: &&Contender| {
+        took_part(server) || ([OPPONENT, BEST_PLAIN].contains(server) && has_plain_files)
+    };
+    let lines = servers.iter().filter(is_shown).map(|server| {
+        let mut meaning = server.meaning.to_owned();
+        if *server == OPPONENT {
+            meaning += &format!(" Its configuration is {}.", opponent(runs));
+        }
+        vec![server.label.into(), meaning]
+    });
     table(&["contender", "meaning"], lines.collect())
+}
+
+/// Names the configuration that [`OPPONENT`] stands for, which can differ between experiments.
+pub fn opponent(runs: &[Run]) -> String {
+    let places = runs.iter().flat_map(|run| &run.figures).map(|figure| &figure.place);
+    let engines = places.map(|place| (&place.experiment, place.engine.as_str())).unique();
+    let by_experiment = engines.into_group_map();
+    let first_of =
+        |engines: &Vec<&str>| PLAIN_FILES.into_iter().find(|plain| engines.contains(&plain.engine));
+    let compared = by_experiment.iter().filter(|(experiment, _)| is_compared(experiment));
+    let chosen = compared.filter_map(|(_, engines)| first_of(engines)).collect_vec();
+    let names = PLAIN_FILES.iter().filter(|plain| chosen.contains(plain)).map(|plain| {
+        let remark =
+            if *plain == DIRECT { ", which is what runs where io_uring is refused" } else { "" };
+        format!("{}{remark}", plain.label)
+    });
+    names.collect_vec().join(", or else ")
+}
+
+/// Whether the page compares io_uring with plain files in an experiment.
+fn is_compared(experiment: &str) -> bool {
+    [ONE_HOST, READS, CATCH_UP].contains(&experiment) || experiments::has_section(experiment)
 }
 
 fn build(machine: &MachineRecord) -> String {
@@ -111,16 +139,14 @@ fn cores(machine: &MachineRecord) -> String {
 
 /// Describes a file system, and the time of a sync on it.
 fn disk(run: &Run, file_system: &FileSystem) -> String {
-    let mut text =
-        format!("The file system of {} is {}", file_system.name(), file_system.short_kind());
+    let mut text = format!("The run used {} ({}).", file_system.name(), file_system.short_kind());
     let samples = run.noise.iter().filter(|sample| sample.file_system == file_system.label);
     let sync_times: Vec<f64> = samples.map(|sample| f64_of(sample.sync_ns)).collect();
     if let Some(times) = spread(&sync_times) {
         let [median, min, max] =
             [times.median, times.min, times.max].map(|ns| Scale::Time.shown(ns));
-        text += &format!(", where appending 4 KiB and syncing took {median} ({min} to {max})");
+        text += &format!(" There, appending 4 KiB and syncing took {median} ({min} to {max}).");
     }
-    text += ".";
     if file_system.model.is_some() {
         text += " That disk is a model: a program that keeps the data in memory, and limits the \
                  latency, requests and bandwidth. It has not been compared with a real device.";

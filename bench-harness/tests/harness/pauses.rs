@@ -11,7 +11,8 @@ use crate::support::{PROGRAM, folder, json, values, whole_report};
 
 const RUN: &str = "run reads --quick --engines plain-file --set load=warm --set turn_ms=500 --out";
 
-/// A cgroup with a fifth of a core, which is removed when it is dropped.
+/// A cgroup with a fifth of a core, which is removed when it is dropped. It has the highest weight,
+/// because on a busy machine it might otherwise get less than its quota, and never be throttled.
 struct Quota(PathBuf);
 
 impl Quota {
@@ -19,16 +20,19 @@ impl Quota {
         let membership = fs::read_to_string("/proc/self/cgroup").ok()?;
         membership.lines().find_map(|line| {
             let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
-            let file = match controllers {
-                "cpu" | "cpu,cpuacct" => "cpu.cfs_quota_us",
-                "" => "cpu.max",
+            let settings = match controllers {
+                "cpu" | "cpu,cpuacct" => [("cpu.cfs_quota_us", "20000"), ("cpu.shares", "262144")],
+                "" => [("cpu.max", "20000"), ("cpu.weight", "10000")],
                 _ => return None,
             };
             let name = format!("/sys/fs/cgroup/{controllers}{path}/quota-{}", std::process::id());
             fs::create_dir(&name).ok()?;
             let quota = Quota(name.into());
-            let file = quota.0.join(file);
-            (file.exists() && fs::write(file, "20000").is_ok()).then_some(quota)
+            let is_set = |(name, value): &(&str, &str)| {
+                let file = quota.0.join(name);
+                file.exists() && fs::write(file, value).is_ok()
+            };
+            settings.iter().all(is_set).then_some(quota)
         })
     }
 }

@@ -35,7 +35,7 @@ broker:
   resources:
     requests: {cpu: 500m, memory: 1Gi}
     limits: {memory: 1Gi}
-  # The default profile blocks io_uring; docs/deploy.md says how to allow it.
+  # The default profile blocks io_uring; docs/troubleshooting.md says how to allow it.
   seccompProfile: {type: RuntimeDefault}
   podSecurityContext: {runAsUser: 65532, runAsGroup: 65532, fsGroup: 65532}
   terminationGracePeriodSeconds: 120

@@ -20,7 +20,7 @@ const RELEASED_PATHS: &[(&str, &str)] = &[
     ("::shard::handles::shard_setup", "::shard::hosting"),
     ("::shard::partitions::cell", "::shard::partition"),
     ("::shard::plans::running_journal", "::shard::journal"),
-    ("::shard::reading::entries", "::shard::reader::entries"),
+    ("::shard::reading::index_lookup", "::shard::reader::entries"),
     ("::shard::reading::txn_indexes", "::shard::txn_indexes"),
     ("::shard::runtime::thread", "::shard::thread"),
     ("::shard::upkeep::cleaner", "::shard::cleaner"),

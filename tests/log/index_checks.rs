@@ -10,13 +10,11 @@ use std::sync::Arc;
 use uringlog::disk::Step;
 use uringlog::disk::faults::FaultHook;
 use uringlog::disk::plain::PlainDisk;
-use uringlog::disk::uncached::Uncached;
 use uringlog::format::batch::Codec;
 use uringlog::format::durable_points::RecoveryCheckpoint;
 use uringlog::format::record::{BatchBuilder, NewRecord};
 use uringlog::log::clean::RoundEnd;
 use uringlog::log::corrupt_ranges::{Boundary, CorruptRange};
-use uringlog::log::recovery::Scrub;
 use uringlog::log::{CleanupPolicy, Durability, LogConfig, LogState};
 use uringlog::units::{ByteCount, Offset, Position, Timestamp, u64_of};
 
@@ -285,19 +283,4 @@ fn an_entry_that_points_past_damage_skips_no_batch_before_it() {
         case.open_with(&case.path(0, "index"), |bytes| bytes[20..].copy_from_slice(&wrong));
     store.log.hide(CorruptRange { segment: Offset(0), from: before(10), to: before(11) });
     assert_eq!(store.read_from(Offset(9))[..2], [(9, 9), (11, 11)]);
-}
-
-#[test]
-fn a_check_may_begin_at_an_entry_for_several_batches() {
-    let case = Case::rising();
-    let admit = |_: ByteCount| true;
-    let (mut file, length) = Uncached::open(&case.path(0, "log"), &admit).expect("it is there");
-    let start = Boundary { at: Position(0), offset: Offset(0) };
-    let end = Boundary { at: Position(length.0), offset: Offset(COUNT.unsigned_abs()) };
-    let fifth = Boundary { at: Position(u64_of(4 * case.batch_bytes)), offset: Offset(4) };
-    for (last_offset, reached) in [(3, start), (4, fifth), (7, fifth), (12, start)] {
-        let mut scrub = Scrub::new(&mut file, start, end);
-        assert_eq!(scrub.skip_to(fifth.at, Offset(last_offset)), Ok(reached == fifth));
-        assert_eq!(scrub.reached, reached, "{last_offset}");
-    }
 }

@@ -1,25 +1,23 @@
-//! The ring: plans as chains, and file ranges to sockets, whoever stalls or vanishes meanwhile.
+//! The ring: plans as chains, and their steps as entries.
 
-use std::io::{IoSliceMut, Read};
-use std::net::{TcpListener, TcpStream};
-use std::os::fd::AsFd;
 use std::path::Path;
 use std::sync::Arc;
-use std::thread::JoinHandle;
 
 use bytes::{Bytes, BytesMut};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use uringlog::disk::faults::FaultHook;
+use uringlog::disk::plain::PlainDisk;
+use uringlog::disk::plan::Load;
+use uringlog::disk::read_buffers::BufferPool;
 use uringlog::disk::{
     Aligned, Disk, DiskError, FileId, Lane, Place, Plan, PlanTag, Step, StepFailure, errors,
 };
-use uringlog::ring::{RingDisk, RingOptions, SendError, SendFinished};
+use uringlog::ring::{RingDisk, RingOptions};
 use uringlog::units::{ByteCount, Position};
 
 use crate::refusal::lacks_io_uring;
 
 const FILE: FileId = FileId { owner: 1, number: 1 };
-const PIPES_MAX: usize = 2;
 
 fn contents(length: usize) -> Vec<u8> {
     let mut state = 1_u32;
@@ -36,13 +34,8 @@ fn plan(steps: Vec<Step>) -> Plan {
 
 /// A ring with one open file of these bytes.
 fn ring(directory: &Path, bytes: &[u8]) -> RingDisk {
-    let options = RingOptions {
-        entries: 64,
-        cq_entries: 128,
-        files_max: 4,
-        pipes_max: PIPES_MAX,
-        ..RingOptions::default()
-    };
+    let options =
+        RingOptions { entries: 64, cq_entries: 128, files_max: 4, ..RingOptions::default() };
     let mut disk = RingDisk::new(options).expect("io_uring");
     let place = Place { directory: Arc::from(directory), name: "f".into() };
     let parts = [Bytes::copy_from_slice(bytes)].into_iter().collect();
@@ -52,253 +45,6 @@ fn ring(directory: &Path, bytes: &[u8]) -> RingDisk {
     ]));
     assert_eq!(finished.result, Ok(()));
     disk
-}
-
-/// Our end, non-blocking as the shard keeps it, and the client's.
-fn connection() -> (TcpStream, TcpStream) {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let client = TcpStream::connect(listener.local_addr().expect("an address")).expect("connects");
-    let (ours, _) = listener.accept().expect("accepted");
-    ours.set_nonblocking(true).expect("a flag");
-    (ours, client)
-}
-
-fn send(disk: &mut RingDisk, at: u64, length: u64, socket: &TcpStream, token: u64) {
-    disk.send_slice(FILE, Position(at), ByteCount(length), socket.as_fd(), token);
-}
-
-/// Reads until the end, on a thread of its own.
-fn reader(mut client: TcpStream) -> JoinHandle<Vec<u8>> {
-    std::thread::spawn(move || {
-        let mut bytes = Vec::new();
-        client.read_to_end(&mut bytes).expect("a whole answer");
-        bytes
-    })
-}
-
-/// Waits for the next transfer to be over, woken by the ring's descriptor alone.
-fn next(disk: &mut RingDisk) -> SendFinished {
-    disk.enter();
-    loop {
-        if let Some(finished) = disk.reap_send() {
-            return finished;
-        }
-        assert!(wait(disk, 20), "no transfer ended and the descriptor stayed silent");
-    }
-}
-
-/// Waits until the descriptor is readable.
-fn wait(disk: &RingDisk, seconds: i64) -> bool {
-    let descriptor = disk.descriptor();
-    let mut polled = [PollFd::new(&descriptor, PollFlags::IN)];
-    let timeout = Timespec { tv_sec: seconds, tv_nsec: 0 };
-    loop {
-        match poll(&mut polled, Some(&timeout)) {
-            Ok(count) => return 0 < count,
-            // Work of the ring interrupts blocking calls of its thread.
-            Err(rustix::io::Errno::INTR) => {}
-            Err(errno) => panic!("poll: {errno}"),
-        }
-    }
-}
-
-#[test]
-fn ranges_at_odd_positions_arrive_whole() {
-    if lacks_io_uring() {
-        return;
-    }
-    let directory = tempfile::tempdir().expect("a temporary directory");
-    let bytes = contents(3_000_001);
-    let mut disk = ring(directory.path(), &bytes);
-    let ranges = [
-        (0, 0),
-        (0, 1),
-        (4095, 2),
-        (1, 4095),
-        (100, 65_536),
-        (777, 255 * 4096),
-        (4095, 1 << 20),
-        (3, 2_500_000),
-        (0, 3_000_001),
-    ];
-    let (ours, client) = connection();
-    let reader = reader(client);
-    let mut expected = Vec::new();
-    for (token, (at, length)) in (0..).zip(ranges) {
-        send(&mut disk, at, length, &ours, token);
-        assert_eq!(next(&mut disk), SendFinished { token, result: Ok(()) });
-        let range =
-            usize::try_from(at).expect("small")..usize::try_from(at + length).expect("small");
-        expected.extend_from_slice(&bytes[range]);
-    }
-    drop(ours);
-    assert!(reader.join().expect("the reader ends") == expected);
-    assert_eq!((disk.sends_in_flight(), disk.pipes_open()), (0, 1));
-    assert!(20 < disk.counters().splices + disk.inline_splices());
-}
-
-#[test]
-fn only_a_range_that_is_not_in_memory_goes_to_a_kernel_worker() {
-    let directory = tempfile::tempdir().expect("a temporary directory");
-    if lacks_io_uring() {
-        return;
-    }
-    let bytes = contents(3_000_001);
-    let mut disk = ring(directory.path(), &bytes);
-    let file = std::fs::File::open(directory.path().join("f")).expect("it is there");
-    file.sync_all().expect("it is synced");
-    let flags = rustix::io::ReadWriteFlags::NOWAIT;
-    let can_tell = rustix::io::preadv2(&file, &mut [IoSliceMut::new(&mut [0])], 0, flags).is_ok();
-    let mut uses_worker = |is_cold| {
-        if is_cold {
-            rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed).expect("advice");
-        }
-        let before = disk.counters().linked_sqes;
-        let (ours, client) = connection();
-        let reader = reader(client);
-        send(&mut disk, 777, 2_999_224, &ours, 0);
-        assert_eq!(next(&mut disk).result, Ok(()));
-        drop(ours);
-        assert!(reader.join().expect("the reader ends") == bytes[777..]);
-        before < disk.counters().linked_sqes
-    };
-    // A sample may load its own page in time, and the kernel may evict one.
-    assert!((0..20).any(|_| uses_worker(true)));
-    assert_eq!((0..20).all(|_| uses_worker(false)), !can_tell);
-}
-
-/// Pitfalls H6, H8: a splice to a full socket fails with EAGAIN, or ties up the kernel's workers.
-#[test]
-fn stalled_readers_keep_no_pipe_from_a_live_one() {
-    if lacks_io_uring() {
-        return;
-    }
-    let directory = tempfile::tempdir().expect("a temporary directory");
-    let bytes = contents(8_000_000);
-    let mut disk = ring(directory.path(), &bytes);
-    let length = 8_000_000 - 13;
-    let stalled: Vec<_> = (0..12_u64).map(|_| connection()).collect();
-    for (token, (ours, _)) in (0..).zip(&stalled) {
-        send(&mut disk, 13, length, ours, token);
-    }
-    disk.enter();
-    for round in 100..110 {
-        let (ours, client) = connection();
-        let reader = reader(client);
-        send(&mut disk, 13, length, &ours, round);
-        assert_eq!(next(&mut disk), SendFinished { token: round, result: Ok(()) });
-        drop(ours);
-        assert!(reader.join().expect("the reader ends") == bytes[13..]);
-        assert!(disk.pipes_open() <= PIPES_MAX);
-    }
-    assert_eq!(disk.sends_in_flight(), 12, "the others still wait");
-    let (ours, clients): (Vec<_>, Vec<_>) = stalled.into_iter().unzip();
-    let readers: Vec<_> = clients.into_iter().map(reader).collect();
-    let mut tokens: Vec<u64> = Vec::new();
-    for _ in 0..12 {
-        let finished = next(&mut disk);
-        assert_eq!(finished.result, Ok(()));
-        tokens.push(finished.token);
-    }
-    tokens.sort_unstable();
-    assert_eq!(tokens, (0..12).collect::<Vec<u64>>());
-    drop(ours);
-    for reader in readers {
-        assert!(reader.join().expect("the reader ends") == bytes[13..]);
-    }
-}
-
-/// The descriptor is watched by edges: what is not reaped now is never heard of again.
-#[test]
-fn completions_beyond_the_queue_are_fetched() {
-    if lacks_io_uring() {
-        return;
-    }
-    const READERS: usize = 300;
-    let directory = tempfile::tempdir().expect("a temporary directory");
-    let mut disk = ring(directory.path(), &contents(100));
-    let (mut ours, mut client) = std::os::unix::net::UnixStream::pair().expect("a pair");
-    ours.set_nonblocking(true).expect("a flag");
-    while std::io::Write::write(&mut ours, &[0; 4096]).is_ok() {}
-    // A hop that goes to a worker takes two entries, of which one is linked.
-    let polls =
-        |disk: &RingDisk| disk.counters().sqes.wrapping_sub(2 * disk.counters().linked_sqes);
-    let before = polls(&disk);
-    for token in 0..READERS as u64 {
-        disk.send_slice(FILE, Position(0), ByteCount(100), ours.as_fd(), token);
-    }
-    disk.enter();
-    while polls(&disk).wrapping_sub(before) < READERS as u64 {
-        assert!(wait(&disk, 20) && disk.reap_send().is_none());
-    }
-    client.read_exact(&mut [0; 1]).expect("it is full");
-    drop(client);
-    let began = std::time::Instant::now();
-    while disk.sends_in_flight() != 0 {
-        disk.reap_send();
-        assert!(began.elapsed().as_secs() < 60, "{} hang", disk.sends_in_flight());
-    }
-}
-
-#[test]
-fn a_client_that_vanishes_ends_its_transfer_only() {
-    if lacks_io_uring() {
-        return;
-    }
-    let directory = tempfile::tempdir().expect("a temporary directory");
-    let bytes = contents(8_000_000);
-    let mut disk = ring(directory.path(), &bytes);
-    let (lost, mut vanishing) = connection();
-    let (ours, client) = connection();
-    send(&mut disk, 1, 7_999_999, &lost, 1);
-    disk.enter();
-    let mut first = [0; 1000];
-    vanishing.read_exact(&mut first).expect("the first bytes come");
-    // Unread bytes make this a reset.
-    drop(vanishing);
-    let reader = reader(client);
-    send(&mut disk, 1, 7_999_999, &ours, 2);
-    let mut results = [next(&mut disk), next(&mut disk)];
-    results.sort_by_key(|finished| finished.token);
-    assert!(matches!(results[0].result, Err(SendError::Socket(_))), "{results:?}");
-    assert_eq!(results[1].result, Ok(()));
-    drop(ours);
-    assert!(reader.join().expect("the reader ends") == bytes[1..]);
-    assert_eq!(disk.sends_in_flight(), 0);
-}
-
-#[test]
-fn what_can_not_be_sent_is_refused_with_its_reason() {
-    if lacks_io_uring() {
-        return;
-    }
-    let directory = tempfile::tempdir().expect("a temporary directory");
-    let mut disk = ring(directory.path(), &contents(5000));
-    let (ours, client) = connection();
-    send(&mut disk, 4000, 2000, &ours, 1);
-    assert_eq!(next(&mut disk).result, Err(SendError::FileEnded));
-    let unknown = FileId { owner: 9, number: 9 };
-    disk.send_slice(unknown, Position(0), ByteCount(1), ours.as_fd(), 2);
-    assert!(matches!(next(&mut disk).result, Err(SendError::File(_))));
-    send(&mut disk, 0, 1, &client, 3);
-    assert_eq!(next(&mut disk).result, Err(SendError::Blocking));
-}
-
-#[test]
-fn a_ring_is_dropped_in_spite_of_stalled_readers() {
-    if lacks_io_uring() {
-        return;
-    }
-    let directory = tempfile::tempdir().expect("a temporary directory");
-    let mut disk = ring(directory.path(), &contents(8_000_000));
-    let stalled: Vec<_> = (0..5_u64).map(|_| connection()).collect();
-    for (ours, _) in &stalled {
-        send(&mut disk, 0, 8_000_000, ours, 0);
-    }
-    disk.enter();
-    stalled[0].1.peek(&mut [0]).expect("the transfer has begun");
-    assert_eq!(disk.reap_send(), None);
-    drop(disk);
 }
 
 fn place(directory: &tempfile::TempDir, name: &str) -> Place {
@@ -837,4 +583,39 @@ fn a_long_background_sync_leaves_the_ring_and_its_plan_goes_on() {
     assert_eq!(offloaded_syncs(&mut disk, 1 << 20, Lane::Append), 0);
     assert_eq!(offloaded_syncs(&mut disk, 1 << 20, Lane::WriteOut), 0);
     assert_eq!(offloaded_syncs(&mut disk, 1 << 10, Lane::Housekeeping), 0, "the rest is synced");
+}
+
+#[test]
+fn a_load_reads_directly_unless_that_is_refused_and_fails_past_the_end() {
+    if lacks_io_uring() {
+        return;
+    }
+    let stored = contents(300_000);
+    let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
+    let disks: [Box<dyn Disk>; 2] = [Box::new(small_ring(None)), Box::new(PlainDisk::new(4, None))];
+    for mut disk in disks {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let parts = [Bytes::copy_from_slice(&stored)].into_iter().collect();
+        let written = disk.run(plan(vec![
+            Step::Create { file: FILE, place: place(&directory, "f") },
+            Step::Write { file: FILE, at: Position(0), parts },
+        ]));
+        assert_eq!(written.result, Ok(()));
+
+        let pool = BufferPool::new(ByteCount(0));
+        for name in [None, Some("f"), Some("renamed")] {
+            for (end, is_stored) in [(8_192, true), (300_000, true), (300_001, false)] {
+                let length = end - 4_096;
+                let buffers = runtime.block_on(pool.take(length));
+                let direct = name.map(|name| place(&directory, name));
+                let load = Load { at: Position(4_096), length, direct, buffers };
+                let finished = disk.run(plan(vec![Step::Load { file: FILE, load: load.into() }]));
+                let Step::Load { load, .. } = &finished.plan.steps[0] else { panic!("a load") };
+                let loaded = Vec::from_iter(load.buffers.parts(0..length)).concat();
+                let error = finished.result.err().map(|failure| failure.error);
+                assert_eq!(error, (!is_stored).then_some(DiskError::UnexpectedEnd), "{name:?}");
+                assert!(!is_stored || loaded == stored[4_096..end], "{name:?} {end}");
+            }
+        }
+    }
 }

@@ -122,6 +122,8 @@ const PURE_PLACES: &[&str] = &[
     "src/engine/disk/plan.rs",
     "src/engine/disk/scheduler/window.rs",
     "src/engine/disk/scheduler/queue.rs",
+    "src/engine/disk/scheduler/read_ahead.rs",
+    "src/engine/disk/scheduler/speed.rs",
     "src/engine/disk/scheduler/depth.rs",
     "src/engine/disk/scheduler/burst.rs",
     "src/engine/disk/scheduler/bandwidth.rs",

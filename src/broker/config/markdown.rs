@@ -59,6 +59,7 @@ const TUNING_PREFIXES: &[&str] = &[
     "uringlog.connection.follow.",
     "uringlog.pipes.",
     "uringlog.plain.",
+    "uringlog.reads",
     "uringlog.ring.",
     "uringlog.splice.",
     "uringlog.sync.bytes",

@@ -60,6 +60,10 @@ pub struct MemoryBudget {
 pub enum MemoryUse {
     /// The write cache of all shards.
     WriteCache,
+    /// A shard's buffers for loads of old records.
+    ReadBuffers,
+    /// The pages that a shard has loaded for its readers, and has yet to send.
+    LoadedPages,
     /// The requests that a shard holds.
     Requests,
     /// The largest request. A shard receives one beyond its portion for requests.
@@ -152,8 +156,9 @@ struct Portion {
 
 impl MemoryUse {
     /// The buffers that every server has.
-    pub(super) const COMMON_BUFFERS: [MemoryUse; 17] = [
+    pub(super) const COMMON_BUFFERS: [MemoryUse; 18] = [
         MemoryUse::WriteCache,
+        MemoryUse::ReadBuffers,
         MemoryUse::Requests,
         MemoryUse::LargestRequest,
         MemoryUse::Decompression,
@@ -193,6 +198,9 @@ impl MemoryUse {
         let per_shard = |parts| Portion { is_per_shard: true, ..whole(parts) };
         match self {
             MemoryUse::WriteCache => whole(8),
+            MemoryUse::ReadBuffers => Portion { units_min: 2 * MIB, ..per_shard(4) },
+            // The kernel can reclaim these pages, so they take nothing from the buffers.
+            MemoryUse::LoadedPages => per_shard(16),
             // A request has to hold a batch of the default size.
             MemoryUse::Requests | MemoryUse::LargestRequest => {
                 Portion { units_min: 2 * MIB, ..per_shard(4) }
@@ -204,15 +212,12 @@ impl MemoryUse {
                 Portion { units_min: remote_settings::MEMORY_BYTES_MIN.unsigned_abs(), ..whole(6) }
             }
             MemoryUse::Forward => Portion { units_min: 8 * MIB, ..whole(6) },
-            MemoryUse::Responses
-            | MemoryUse::UnreadResponses
-            | MemoryUse::TlsRecords
-            | MemoryUse::SealedIndexes => per_shard(2),
+            MemoryUse::UnreadResponses | MemoryUse::TlsRecords | MemoryUse::Splices => per_shard(2),
             MemoryUse::Handshakes => Portion { unit_bytes: 128 << 10, ..whole(1) },
-            MemoryUse::Logins => per_shard(1),
+            MemoryUse::Logins | MemoryUse::Responses | MemoryUse::SealedIndexes => per_shard(1),
             MemoryUse::Copies => whole(1),
-            MemoryUse::Sockets | MemoryUse::Replication => per_shard(4),
-            MemoryUse::Splices => per_shard(3),
+            MemoryUse::Sockets => per_shard(3),
+            MemoryUse::Replication => per_shard(4),
             MemoryUse::Unsynced => Portion { units_min: 2 * MIB, ..per_shard(8) },
             MemoryUse::ActiveIndexes => per_shard(8),
             MemoryUse::SessionPartitions => Portion { unit_bytes: 300, ..per_shard(1) },

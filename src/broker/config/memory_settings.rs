@@ -376,7 +376,7 @@ mod tests {
     fn the_buffers_fit_the_budget_or_the_start_warns() {
         for chosen in 0..1 << FEATURES.len() {
             let mut config = with_features(chosen);
-            assert_eq!(config.buffers().len(), 18 + usize_of(chosen.count_ones().into()));
+            assert_eq!(config.buffers().len(), 19 + usize_of(chosen.count_ones().into()));
             for mebibytes in [32, 48, 64, 100, 128, 200, 256, 512, 1000, 1024, 4096, 65_536] {
                 for shards in [1, 2, 3, 8, 16, 64] {
                     let budget = mebibytes * MIB;

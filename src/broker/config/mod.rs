@@ -122,6 +122,7 @@ pub use topic::{TopicConfigError, TopicConfigs};
 pub use topic_patterns::{TopicPatternError, TopicPatterns};
 pub use value::TypeCode;
 
+use crate::internals::FirstPass;
 use crate::log::SyncPolicy;
 use crate::log::config::Durability;
 use crate::ring::Writes;
@@ -265,6 +266,8 @@ pub struct ServerConfig {
     pub loss_pause_ms: u64,
     /// `metadata.log.*` and `metadata.max.retention.*`.
     pub metadata_log: MetadataLogConfig,
+    /// `uringlog.reads`.
+    pub first_pass: FirstPass,
     /// `uringlog.splice.bytes.min`.
     pub splice_bytes_min: ByteCount,
     /// `uringlog.frames.bytes.max`.
@@ -596,6 +599,11 @@ impl ServerConfig {
             scrub_bytes_per_second: values.unsigned("uringlog.scrub.bytes.per.second"),
             scrub_interval_ms: values.unsigned("uringlog.scrub.interval.ms"),
             loss_pause_ms: values.unsigned("uringlog.metadata.loss.pause.ms"),
+            first_pass: match values.text("uringlog.reads") {
+                "splice" => FirstPass::Splice,
+                "direct" => FirstPass::Direct,
+                _ => FirstPass::Auto,
+            },
             splice_bytes_min: values.bytes("uringlog.splice.bytes.min"),
             frames_bytes_max: values.bytes("uringlog.frames.bytes.max"),
             connections_follow: values.flag("uringlog.connection.follow.enable"),

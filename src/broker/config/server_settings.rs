@@ -558,6 +558,14 @@ const BROKER: &[Setting] = &[
          this long. `0` ends the pause.",
     ),
     setting(
+        "uringlog.reads",
+        Kind::OneOf(&["auto", "splice", "direct"]),
+        Some("auto"),
+        "How old records are read for the first time. `splice` loads them into the page cache, and \
+         splices them to the socket. `direct` bypasses the page cache where the file system \
+         allows it. `auto` selects `direct` on a fast device.",
+    ),
+    setting(
         "uringlog.splice.bytes.min",
         Kind::LONG_NOT_NEGATIVE,
         Some("131072"),
@@ -654,7 +662,7 @@ const BROKER: &[Setting] = &[
         "uringlog.workers.unbounded.max",
         Kind::Int(1, 1024),
         Some("2"),
-        "Number of io_uring worker threads for `splice`, per shard.",
+        "Maximum number of io_uring worker threads for other work than file I/O, per shard.",
     ),
     setting(
         "uringlog.partitions.max",

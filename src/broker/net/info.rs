@@ -101,6 +101,13 @@ impl ConnectionInfo {
         RefMut::map(self.state.peer_state.borrow_mut(), |peer_state| &mut peer_state.token)
     }
 
+    /// Borrows the service's notes on earlier fetches, under the rule of
+    /// [`ConnectionInfo::login`].
+    pub fn fetch_notes<T: Any + Send + Default>(&self) -> RefMut<'_, T> {
+        let peer_state = self.state.peer_state.borrow_mut();
+        RefMut::map(peer_state, |peer_state| kept(&mut peer_state.fetch_notes))
+    }
+
     /// Whether the client has closed its side. Nobody reads the socket while a request waits.
     pub fn has_hung_up(&self) -> bool {
         let Some(socket) = self.state.socket.upgrade() else { return true };

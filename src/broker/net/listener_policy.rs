@@ -84,6 +84,8 @@ pub(super) struct PeerState {
     pub login: Option<Box<dyn Any + Send>>,
     /// The service's notes on earlier requests.
     pub notes: Option<Box<dyn Any + Send>>,
+    /// The service's notes on earlier fetches.
+    pub fetch_notes: Option<Box<dyn Any + Send>>,
     /// The service's name for the connection, if it wants to hear of its end.
     pub token: Option<u64>,
 }
@@ -101,6 +103,7 @@ impl PeerState {
             admission,
             login: None,
             notes: None,
+            fetch_notes: None,
             token: None,
         }
     }
@@ -111,6 +114,15 @@ impl PeerState {
         let principal = self.principal.clone();
         let login = self.login.take();
         let notes = self.notes.take();
-        PeerState { policy, principal, admission: self.admission, login, notes, token: self.token }
+        let fetch_notes = self.fetch_notes.take();
+        PeerState {
+            policy,
+            principal,
+            admission: self.admission,
+            login,
+            notes,
+            fetch_notes,
+            token: self.token,
+        }
     }
 }

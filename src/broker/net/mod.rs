@@ -31,8 +31,7 @@ mod reply;
 mod response;
 
 mod bulk;
-mod cached;
-mod sendfile;
+mod sender;
 
 mod info;
 

@@ -5,7 +5,7 @@
 //! records apart, the session reads their headers. The handshake consumes only whole records, so
 //! the first byte that the session receives is the start of a header.
 
-use std::io::{self, BufRead, Read, Write};
+use std::io::{self, BufRead, IoSlice, Read, Write};
 
 use bytes::{BufMut, Bytes};
 use rustls::ServerConnection;
@@ -176,8 +176,8 @@ impl TlsSession {
     }
 
     /// Encrypts plaintext, whose records [`TlsSession::take_records`] returns.
-    pub(super) fn encrypt(&mut self, text: &[u8]) -> io::Result<()> {
-        self.connection.writer().write_all(text)
+    pub(super) fn encrypt(&mut self, text: &[IoSlice<'_>]) -> io::Result<usize> {
+        self.connection.writer().write_vectored(text)
     }
 
     /// Appends the records that are to be sent.

@@ -1,12 +1,12 @@
 //! Sends and receives a connection's bytes, in plain text or through TLS after the handshake.
 
 use std::cell::{Cell, RefCell, RefMut};
-use std::io;
+use std::io::{self, IoSlice};
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
-use bytes::{BufMut, Bytes};
+use bytes::BufMut;
 use rustix::net::SendFlags;
 
 use crate::net::memory::ResponseAccount;
@@ -15,10 +15,6 @@ use crate::net::tls_session::{SMALL_RECORD_BYTES_MAX, TlsSession};
 use crate::net::wakeup_coalescing::WakeupCoalescing;
 use crate::shard::runtime::Socket;
 use crate::units::usize_of;
-
-/// The bytes that are encrypted at a time. The limit keeps a large response from being in memory
-/// twice, and from blocking the shard.
-const SEND_BYTES_MAX: usize = 256 << 10;
 
 /// A connection's socket and TLS session, which its receiving and its sending half share.
 pub struct Transport {
@@ -220,25 +216,18 @@ impl Transport {
             return Ok(());
         }
         let mut tls = self.tls();
-        tls.encrypt(&buffer[start..])?;
+        tls.encrypt(&[IoSlice::new(&buffer[start..])])?;
         buffer.truncate(start);
         tls.take_records(buffer)
     }
 
-    /// As [`Socket::send`].
-    pub async fn send(&self, mut bytes: Bytes) -> io::Result<()> {
-        if !self.is_encrypted {
-            return self.socket.send(bytes).await;
-        }
-        while !bytes.is_empty() {
-            // The last piece is freed before the wait for a slow reader.
-            let length = bytes.len().min(SEND_BYTES_MAX);
-            self.tls().encrypt(&bytes.split_to(length))?;
-            let mut records = Vec::with_capacity(TlsSession::records_bytes(length));
-            self.tls().take_records(&mut records)?;
-            self.socket.send(records.into()).await?;
-        }
-        Ok(())
+    /// Appends the TLS records for all of `text` to `records`, and returns the length of `text`.
+    pub fn encrypt(&self, text: &[IoSlice<'_>], records: &mut Vec<u8>) -> io::Result<usize> {
+        let mut tls = self.tls();
+        let length = tls.encrypt(text)?;
+        records.reserve(TlsSession::records_bytes(length));
+        tls.take_records(records)?;
+        Ok(length)
     }
 
     /// Ends the sending half, after TLS's `close_notify`. The peer still gets all that was sent.

@@ -28,7 +28,7 @@ use crate::config::{MemoryBudget, MemoryUse, ServerConfig};
 use crate::disk::faults::FaultHook;
 use crate::format::journal::PartitionName;
 use crate::internals::EngineInternals;
-use crate::internals::{Hooks, ShardSetup, StateLimits, start_shard_thread};
+use crate::internals::{Hooks, ReadPolicy, ShardSetup, StateLimits, start_shard_thread};
 use crate::net::{self, Arrivals, NetworkMemory, NetworkOptions};
 use crate::server::cores::{self, Claim};
 use crate::server::engine_choice::{ChosenEngine, ring_options};
@@ -251,6 +251,7 @@ async fn run(start: ShardStart, channel: Rc<Channel<Message>>) -> Result<Closed,
     if let Some(limits) = state_limits(&start.shared.config.memory) {
         engine.limit_state(limits);
     }
+    engine.set_read_policy(read_policy(&start.shared.config));
     let options = network_options(&start.shared.config);
     let links = Links {
         controller: start.controller,
@@ -355,6 +356,18 @@ fn engine_options(
         write_behind: write_cache::of_shard(config, shared.shards),
         faults,
         ..defaults
+    }
+}
+
+fn read_policy(config: &ServerConfig) -> ReadPolicy {
+    let defaults = ReadPolicy::default();
+    let limit = |user, own_max: ByteCount| {
+        config.memory.portion(user).map_or(own_max, |portion| own_max.min(ByteCount(portion)))
+    };
+    ReadPolicy {
+        first_pass: config.first_pass,
+        buffer_bytes_max: limit(MemoryUse::ReadBuffers, defaults.buffer_bytes_max),
+        page_cache_bytes_max: limit(MemoryUse::LoadedPages, defaults.page_cache_bytes_max),
     }
 }
 

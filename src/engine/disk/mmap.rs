@@ -1,12 +1,14 @@
-//! Chunks: page-aligned, append-only memory for the write cache.
+//! Page-aligned memory for direct I/O: append-only *chunks* for the write cache, and the *slabs*
+//! that are divided into read buffers.
 //!
 //! One [`Chunk`] appends while any number of [`ChunkSlice`]s read what it appended earlier, on any
 //! thread or in the kernel. Appended bytes never change, so nobody takes a lock. A chunk is an
 //! anonymous mapping of its own: that aligns it for direct I/O, and dropping it returns the memory
 //! to the kernel, which an allocator does not promise.
 
+use std::alloc::{Layout, handle_alloc_error};
 use std::fmt;
-use std::ops::{Deref, Range};
+use std::ops::{Deref, DerefMut, Range};
 use std::sync::atomic::{AtomicPtr, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
@@ -15,6 +17,8 @@ use memmap2::{Advice, MmapMut, MmapRaw};
 use crate::sys::prefetch::prefetch;
 
 const HUGE_PAGE_BYTES: usize = 2 << 20;
+/// The size of a slab.
+pub(super) const SLAB_BYTES: usize = HUGE_PAGE_BYTES;
 /// The limit of [`Chunk::prefetch`]. In a longer copy the processor fetches ahead by itself.
 const PREFETCHED_BYTES_MAX: usize = 1 << 10;
 
@@ -57,6 +61,13 @@ pub struct Mapping {
 #[derive(Debug)]
 struct Lease {
     mapping: Arc<Mapping>,
+}
+
+/// The only owner of a part of a slab. The slab is unmapped with the last of its parts.
+pub(super) struct SlabPart {
+    slab: Arc<MmapRaw>,
+    /// No other part of the slab overlaps this range.
+    range: Range<usize>,
 }
 
 impl Chunk {
@@ -175,6 +186,46 @@ impl Mapping {
     /// The mapping's length in bytes.
     pub fn length(&self) -> usize {
         self.raw.len()
+    }
+}
+
+impl SlabPart {
+    /// Maps a slab, and divides it into parts of `part_bytes`. A huge page is contiguous for the
+    /// device, and is pinned for a direct read in one step.
+    pub fn of_new_slab(part_bytes: usize, is_huge: bool) -> impl Iterator<Item = SlabPart> {
+        assert!(SLAB_BYTES.is_multiple_of(part_bytes));
+        let Ok(memory) = MmapMut::map_anon(SLAB_BYTES) else {
+            handle_alloc_error(Layout::new::<[u8; SLAB_BYTES]>());
+        };
+        // The slab also works if the kernel refuses.
+        let _ = memory.advise(if is_huge { Advice::HugePage } else { Advice::NoHugePage });
+        let slab = Arc::new(MmapRaw::from(memory));
+        let starts = (0..SLAB_BYTES).step_by(part_bytes);
+        starts.map(move |start| SlabPart { slab: slab.clone(), range: start..start + part_bytes })
+    }
+
+    pub fn shares_slab_with(&self, other: &SlabPart) -> bool {
+        Arc::ptr_eq(&self.slab, &other.slab)
+    }
+}
+
+impl Deref for SlabPart {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        let start = self.slab.as_ptr().wrapping_add(self.range.start);
+        // SAFETY: `self.slab` keeps the mapping alive, and the range lies inside it. Only this part
+        // writes there, which the borrow prevents.
+        unsafe { std::slice::from_raw_parts(start, self.range.len()) }
+    }
+}
+
+impl DerefMut for SlabPart {
+    fn deref_mut(&mut self) -> &mut [u8] {
+        let start = self.slab.as_mut_ptr().wrapping_add(self.range.start);
+        // SAFETY: `self.slab` keeps the mapping alive, and the range lies inside it. No other part
+        // covers the range, and the borrow of this one is exclusive.
+        unsafe { std::slice::from_raw_parts_mut(start, self.range.len()) }
     }
 }
 

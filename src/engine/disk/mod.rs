@@ -30,6 +30,8 @@ pub mod aligned;
 
 pub mod mmap;
 
+pub mod read_buffers;
+
 pub mod errors;
 
 pub mod faults;

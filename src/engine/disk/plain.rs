@@ -11,7 +11,10 @@ mod background;
 mod deletion;
 mod direct;
 mod listing;
+mod load;
 mod unwritten;
+
+pub(crate) use self::load::load;
 
 pub(crate) use unwritten::Extents;
 
@@ -158,18 +161,7 @@ impl PlainDisk {
         !self.held.is_empty()
     }
 
-    /// Duplicates the descriptor of an open file. The duplicate stays valid when the file is
-    /// closed, renamed or removed.
-    ///
-    /// # Errors
-    /// The file isn't open, or no descriptor is left.
-    pub fn lend(&self, file: FileId) -> Result<OwnedFd, DiskError> {
-        let descriptor = self.descriptor(file)?;
-        rustix::io::fcntl_dupfd_cloexec(descriptor, 0).map_err(errors::of_errno)
-    }
-
-    /// Returns the descriptor of an open file. Unlike [`PlainDisk::lend`], this uses up no further
-    /// descriptor.
+    /// Returns the descriptor of an open file.
     pub fn share(&self, file: FileId) -> Option<Arc<OwnedFd>> {
         self.files.get(&file).cloned()
     }
@@ -334,6 +326,7 @@ impl PlainDisk {
                 write_durable(self.descriptor(*file)?, *at, buffer.bytes())
             }
             Step::Read { file, at, bytes } => self.read(*file, *at, bytes),
+            Step::Load { file, load } => Ok(load::load(self.descriptor(*file)?, load)?),
             _ => self.attempt_indivisible(step).map_err(StepError::from),
         }
     }
@@ -360,7 +353,8 @@ impl PlainDisk {
             Step::Write { .. }
             | Step::WriteDirect { .. }
             | Step::WriteDurable { .. }
-            | Step::Read { .. } => {
+            | Step::Read { .. }
+            | Step::Load { .. } => {
                 unreachable!("these may be done in part")
             }
         };

@@ -15,6 +15,7 @@ use smallvec::SmallVec;
 use crate::disk::aligned::Aligned;
 use crate::disk::listed::Listed;
 use crate::disk::mmap::ChunkSlice;
+use crate::disk::read_buffers::Buffers;
 use crate::units::{ByteCount, Position};
 
 /// The handle of an open file. The planner chooses it, so a plan can open a file and write to it
@@ -137,6 +138,14 @@ pub enum Step {
         /// The buffer, which the finished plan returns.
         bytes: BytesMut,
     },
+    /// Fills read buffers from the file, past the page cache or through it. The step fails if the
+    /// file ends before the range does.
+    Load {
+        /// The handle under which the file is open for buffered I/O.
+        file: FileId,
+        /// The range and the buffers, which the finished plan returns.
+        load: Box<Load>,
+    },
     /// Shortens a file to `length` bytes (`ftruncate`).
     Truncate {
         /// The file that the step acts on.
@@ -217,6 +226,22 @@ pub enum Step {
         /// The file that the step acts on.
         file: FileId,
     },
+}
+
+/// The read of a [`Step::Load`].
+#[derive(PartialEq, Debug)]
+pub struct Load {
+    /// The position of the first byte in the file. For a direct load it is a multiple of
+    /// [`BLOCK_BYTES`](crate::disk::BLOCK_BYTES).
+    pub at: Position,
+    /// The number of bytes.
+    pub length: usize,
+    /// The file's name, if the disk is to open it with `O_DIRECT` for this step alone. If that is
+    /// refused, the disk reads through the page cache. The bytes may be another file's unless the
+    /// file has had this name throughout the step.
+    pub direct: Option<Place>,
+    /// The buffers for at least `length` bytes.
+    pub buffers: Buffers,
 }
 
 /// The buffers of one write. Up to four need no heap allocation.

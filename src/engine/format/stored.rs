@@ -36,6 +36,56 @@ impl UnpackError {
     }
 }
 
+/// The check of one batch's checksum, for a batch that arrives in pieces.
+pub struct Checksum {
+    stored: u32,
+    /// The bytes that are still to come before the first that the checksum covers.
+    uncovered_bytes: usize,
+    crc: Crc,
+}
+
+enum Crc {
+    Crc32c(u32),
+    /// The old formats use CRC-32.
+    Crc32(flate2::Crc),
+}
+
+impl Checksum {
+    /// Begins the check of the batch whose header is at the start of `bytes`. All bytes of the
+    /// batch, also those of the header, then go to [`Checksum::update`].
+    pub fn new(header: &BatchHeader, bytes: &[u8]) -> Checksum {
+        let stored = header.crc;
+        if legacy::is_at(bytes) {
+            let crc = Crc::Crc32(flate2::Crc::new());
+            Checksum { stored, uncovered_bytes: legacy::CRC_FROM, crc }
+        } else {
+            Checksum { stored, uncovered_bytes: batch::ATTRIBUTES_AT, crc: Crc::Crc32c(0) }
+        }
+    }
+
+    /// Takes the next bytes of the batch.
+    pub fn update(&mut self, bytes: &[u8]) {
+        let (uncovered, covered) = bytes.split_at(self.uncovered_bytes.min(bytes.len()));
+        self.uncovered_bytes -= uncovered.len();
+        match &mut self.crc {
+            Crc::Crc32c(crc) => *crc = crc32c::crc32c_append(*crc, covered),
+            Crc::Crc32(crc) => crc.update(covered),
+        }
+    }
+
+    /// Whether the bytes so far have the header's checksum.
+    pub fn is_right(&self) -> bool {
+        self.computed() == self.stored
+    }
+
+    fn computed(&self) -> u32 {
+        match &self.crc {
+            Crc::Crc32c(crc) => *crc,
+            Crc::Crc32(crc) => crc.sum(),
+        }
+    }
+}
+
 /// Decodes the header at the start of `bytes`. [`HEADER_BYTES`] bytes are always enough. The header
 /// of an old message covers only the message's last offset.
 ///
@@ -55,20 +105,15 @@ pub fn header(bytes: &[u8]) -> Result<BatchHeader, BatchError> {
 /// # Errors
 /// As [`batch::check_crc`].
 pub fn check_crc(header: &BatchHeader, bytes: &[u8]) -> Result<(), BatchError> {
-    if !legacy::is_at(bytes) {
-        return batch::check_crc(header, bytes);
-    }
-    let Some(covered_bytes) = bytes.get(legacy::CRC_FROM..usize_of(header.size.0)) else {
-        // The message is incomplete, which the check of format 2 reports as well.
-        return batch::check_crc(header, bytes);
+    let Some(whole_batch) = bytes.get(..usize_of(header.size.0)) else {
+        return Err(BatchError::Truncated { needed: header.size.0, present: u64_of(bytes.len()) });
     };
-
-    // The old formats use CRC-32, not CRC-32C.
-    let mut crc = flate2::Crc::new();
-    crc.update(covered_bytes);
-    let stored = header.crc;
-    let computed = crc.sum();
-    if stored == computed { Ok(()) } else { Err(BatchError::Crc { stored, computed }) }
+    let mut checksum = Checksum::new(header, whole_batch);
+    checksum.update(whole_batch);
+    if checksum.is_right() {
+        return Ok(());
+    }
+    Err(BatchError::Crc { stored: header.crc, computed: checksum.computed() })
 }
 
 /// Decompresses the records of the one batch in `bytes`. Returns them in format 2, with the header

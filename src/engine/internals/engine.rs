@@ -2,12 +2,13 @@
 
 use std::rc::Rc;
 
-use super::{Core, LentSlice, StateLimits};
+use super::{Core, LentSlice, ReadPolicy, StateLimits};
 use crate::disk::plain::PlainDisk;
 use crate::disk::workers::Workers;
 use crate::format::journal::PartitionName;
 use crate::log::{LogSpec, PartitionLog};
 use crate::shard::{Engine, EngineError, Partition, PartitionSpec, ReadSlice};
+use crate::units::ByteCount;
 
 /// Exposes the private field and methods of [`Engine`] that the broker needs. Each method forwards
 /// to the item of the same name in `shard`, where it is documented.
@@ -29,6 +30,8 @@ pub trait EngineInternals {
     ) -> impl Future<Output = Result<(Partition, T), E>>;
     fn borrow_slice(&self, lent: LentSlice) -> ReadSlice;
     fn limit_state(&self, limits: StateLimits);
+    fn set_read_policy(&self, policy: ReadPolicy);
+    fn has_spare_buffers(&self, held: ByteCount) -> bool;
 }
 
 impl EngineInternals for Engine {
@@ -83,5 +86,15 @@ impl EngineInternals for Engine {
     #[inline]
     fn limit_state(&self, limits: StateLimits) {
         self.core.upkeep.limit_state(limits)
+    }
+
+    #[inline]
+    fn set_read_policy(&self, policy: ReadPolicy) {
+        self.core.reading.set_policy(policy)
+    }
+
+    #[inline]
+    fn has_spare_buffers(&self, held: ByteCount) -> bool {
+        self.core.reading.has_spare_buffers(held)
     }
 }

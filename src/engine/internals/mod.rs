@@ -19,7 +19,7 @@ pub use crate::shard::directory::{
 };
 pub use crate::shard::handles::{Interruptible, ShardSetup};
 pub use crate::shard::partitions::PartitionCell;
-pub use crate::shard::reading::{LentSlice, find_record};
+pub use crate::shard::reading::{FirstPass, InMemory, LentSlice, Pipe, ReadPolicy, find_record};
 pub use crate::shard::runtime::clock::Clocks;
 pub use crate::shard::runtime::stats::Traffic;
 pub use crate::shard::runtime::supervision::on;

@@ -341,18 +341,6 @@ impl PartitionLog {
         indexed_start.max(noted_start).max(from)
     }
 
-    /// The first position at or after `to` at which a batch begins, according to the index.
-    pub(crate) fn position_bound(
-        &self,
-        segment: Offset,
-        file: FileId,
-        to: Position,
-    ) -> Option<Position> {
-        let offset_index = self.offset_index_in_memory(segment, file);
-        let entry = index::upper_position(offset_index, index_position(to))?;
-        Some(Position(entry.position.into()))
-    }
-
     /// The offset index of a segment that still has this `.log`. It is empty if it is only in its
     /// file.
     pub(super) fn offset_index_in_memory(&self, segment: Offset, file: FileId) -> &[u8] {
@@ -388,6 +376,11 @@ impl PartitionLog {
     /// Remembers that the batch with `offset` starts exactly at `at`, for the fetch that follows.
     pub fn note(&mut self, offset: Offset, file: FileId, at: Position) {
         self.notes.note(BatchStart { offset, file, at });
+    }
+
+    /// The position of the boundary before `offset`, if an append or a fetch has ended there.
+    pub(crate) fn noted_start(&self, offset: Offset, file: FileId) -> Option<Position> {
+        self.notes.start_of(offset, file)
     }
 
     /// The `.log` of the segment with this base offset, if that file is open.

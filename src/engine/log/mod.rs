@@ -67,6 +67,8 @@ pub mod index_page;
 
 pub mod corrupt_ranges;
 
+pub(crate) mod checker;
+
 mod stored;
 
 mod hold;

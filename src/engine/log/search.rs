@@ -35,6 +35,8 @@ pub struct Scan {
     pub file: FileId,
     /// The start of the first batch to examine, by the index entries that the log has in memory.
     pub from: Position,
+    /// An offset of the first batch that can have the record, by the same entries.
+    pub from_offset: Offset,
     /// The readable end of the segment.
     pub to: Position,
     /// Records before this offset are deleted, and must be skipped.
@@ -159,6 +161,7 @@ impl PartitionLog {
             segment: base,
             file: segment.file,
             from,
+            from_offset: if segment.offset_index.is_empty() { base } else { start_offset },
             to,
             offset_min: log_start,
             timestamp,

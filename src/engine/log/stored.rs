@@ -73,31 +73,6 @@ impl PartitionLog {
         start..end
     }
 
-    /// Returns a sample of the index entries that lie within `range`, or at its end. The sample
-    /// runs backwards from that end, and each entry is at least twice as far from it as the
-    /// previous entry. The entries come from memory, or else from `page`.
-    pub(crate) fn entries_before(
-        &self,
-        segment: Offset,
-        file: FileId,
-        page: &IndexPage,
-        range: Range<Position>,
-    ) -> Vec<IndexedBatch> {
-        let mut entries = Vec::new();
-        let mut limit = range.end;
-        while let Some(entry) = self.floor_entry(segment, file, page, limit) {
-            if entry.at <= range.start {
-                break;
-            }
-            entries.push(entry);
-
-            let distance = range.end.0.saturating_sub(entry.at.0);
-            let Some(next_limit) = entry.at.0.checked_sub(distance + 1) else { break };
-            limit = Position(next_limit);
-        }
-        entries
-    }
-
     /// A segment's last index entry at or before `limit`, from memory or else from `page`.
     pub(crate) fn floor_entry(
         &self,

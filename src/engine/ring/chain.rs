@@ -20,6 +20,7 @@ use crate::ring::direct::push_direct;
 use crate::ring::durable::push_durable;
 use crate::ring::files::{FileSlot, FileTable};
 use crate::ring::links::Links;
+use crate::ring::load::push_load;
 use crate::ring::setup::FileMode;
 use crate::ring::slots::{
     DeferredStep, InjectedShortWrite, KeptPath, Member, OffChain, Role, Slot, Ticket,
@@ -29,7 +30,7 @@ use crate::units::{ByteCount, u64_of, usize_of};
 /// The most bytes that one entry moves. The kernel's own limit is a page below 2 GiB.
 pub(super) const ENTRY_BYTES_MAX: u64 = 1 << 30;
 
-/// The most entries that one step needs: an open, a sync or a direct write, and a close.
+/// The most entries that one step needs: an open, a sync or a direct transfer, and a close.
 pub(crate) const STEP_ENTRIES_MAX: usize = 3;
 
 /// The parts of a ring that [`build`] needs besides the slot.
@@ -67,7 +68,9 @@ pub(super) enum AfterStep {
 /// Returns an upper bound for the number of entries that [`build`] would make now.
 pub(crate) fn entries_bound(slot: &Slot, entries_max: usize) -> usize {
     let entries_per_step = slot.remaining_steps().iter().map(|step| match step {
-        Step::SyncDirectory { .. } | Step::WriteDirect { .. } => STEP_ENTRIES_MAX,
+        Step::SyncDirectory { .. } | Step::WriteDirect { .. } | Step::Load { .. } => {
+            STEP_ENTRIES_MAX
+        }
         _ => 1,
     });
     entries_per_step.sum::<usize>().min(entries_max)
@@ -89,7 +92,7 @@ pub(crate) fn build(
     slot.paths.clear();
     slot.vectors.clear();
     // Entries point into `vectors`, so it gets its full capacity before the first entry is made.
-    slot.vectors.reserve(count_write_parts(&slot.plan.steps));
+    slot.vectors.reserve(count_vectors(&slot.plan.steps));
 
     for step in slot.progress.step..slot.plan.steps.len() {
         if context.entries_max < entries.len() + STEP_ENTRIES_MAX {
@@ -207,6 +210,7 @@ fn push_step(
         Step::WriteDirect { .. } => push_direct(slot, step, context, entries),
         Step::WriteDurable { .. } => push_durable(slot, step, context, entries),
         Step::Read { .. } => push_read(slot, step, context, entries),
+        Step::Load { .. } => push_load(slot, step, context, entries),
         Step::SyncDirectory { .. } => {
             push_sync_directory(slot, step, context.scratch, entries);
             Ok(AfterStep::Continue)
@@ -310,6 +314,7 @@ fn single_entry(
         | Step::WriteDirect { .. }
         | Step::WriteDurable { .. }
         | Step::Read { .. }
+        | Step::Load { .. }
         | Step::SyncDirectory { .. } => unreachable!("these have functions of their own"),
     }
 }
@@ -464,10 +469,11 @@ fn keep_path(paths: &mut Vec<KeptPath>, path: &Path) -> RawPath {
 }
 
 /// Returns the number of I/O vectors that these steps need at most.
-fn count_write_parts(steps: &[Step]) -> usize {
+fn count_vectors(steps: &[Step]) -> usize {
     let parts_per_step = steps.iter().map(|step| match step {
         Step::Write { parts, .. } => parts.len(),
         Step::WriteDirect { parts, .. } => parts.len(),
+        Step::Load { load, .. } => load.buffers.count(),
         _ => 0,
     });
     parts_per_step.sum()

@@ -35,7 +35,6 @@ use crate::ring::memlock::{self, Charge};
 use crate::ring::outcome::{self, ChainOutcome};
 use crate::ring::setup::{self, FileMode, NewRing, RingOptions, SetupFlags};
 use crate::ring::slots::{Member, Role, Slots, Ticket};
-use crate::ring::splice::Transfers;
 use crate::sys::process::Process;
 use crate::units::{u64_of, usize_of};
 
@@ -50,8 +49,6 @@ pub struct RingCounters {
     pub sqes: u64,
     /// Calls of `io_uring_enter`.
     pub enters: u64,
-    /// Splice entries, both into pipes and out of them.
-    pub splices: u64,
     /// Syncs of files and of directories.
     pub syncs: u64,
     /// The part of `syncs` that the thread pool carried out, on any core.
@@ -86,7 +83,6 @@ pub struct RingDisk {
     owner: Process,
     pub(super) files: FileTable,
     pub(super) counters: RingCounters,
-    pub(super) transfers: Transfers,
     /// Whether the ring is being dropped, so that no new work is pushed.
     pub(super) is_shutting_down: bool,
     /// The number of entries that are pushed but not yet submitted.
@@ -176,7 +172,6 @@ impl RingDisk {
             owner: Process::current(),
             files: FileTable::new(options.files_max, options.entries),
             counters: RingCounters::default(),
-            transfers: Transfers::new(options.pipes_max),
             is_shutting_down: false,
             unsubmitted: 0,
             sq_entries,
@@ -208,10 +203,8 @@ impl RingDisk {
 
     /// The ring's descriptor, which is readable when completions wait.
     ///
-    /// When it becomes readable, and after [`Disk::enter`], call [`Disk::reap`] and
-    /// [`RingDisk::reap_send`] until neither returns anything and [`RingDisk::has_outcomes`] is
-    /// false. Each of the two calls may collect outcomes that only the other returns, and an
-    /// edge-triggered waiter is not woken for those again.
+    /// When it becomes readable, and after [`Disk::enter`], call [`Disk::reap`] until it returns
+    /// nothing. An edge-triggered waiter is not woken again for outcomes that were collected.
     pub fn descriptor(&self) -> BorrowedFd<'_> {
         // SAFETY: `self.ring` owns the descriptor, and the borrow of `self` keeps it open.
         unsafe { BorrowedFd::borrow_raw(self.ring.as_raw_fd()) }
@@ -258,9 +251,9 @@ impl RingDisk {
         self.slots.in_use() + self.waiting_plans.len() + self.inline.plans.len()
     }
 
-    /// Whether finished plans or transfers wait to be reaped.
-    pub fn has_outcomes(&self) -> bool {
-        !self.finished.is_empty() || self.transfers.has_finished()
+    /// Whether completions were collected that only [`Disk::reap`] will act on.
+    pub(crate) fn has_collected(&self) -> bool {
+        !self.finished.is_empty() || !self.continuing_slots.is_empty()
     }
 
     /// Pushes entries that must be submitted together. If the queue has no room for all of them,
@@ -270,8 +263,8 @@ impl RingDisk {
         if self.sq_entries - self.unsubmitted < entries.len() {
             self.submit_and_wait(0);
         }
-        // SAFETY: the entries point into memory that a slot or transfer owns, and neither moves nor
-        // frees before the last completion of these entries (see `Slot`). There are two
+        // SAFETY: the entries point into memory that a slot owns, and that neither moves nor is
+        // freed before the last completion of these entries (see `Slot`). There are two
         // exceptions. `start_fault_timer` has a timespec on its stack, and submits its entry before
         // it returns. `send_all` borrows its bytes and sockets until the last send has completed.
         unsafe { self.ring.submission().push_multiple(entries) }.expect("room was made");
@@ -341,7 +334,7 @@ impl RingDisk {
             while let Some(completion) = self.completions.pop_front() {
                 self.dispatch(Ticket::decode(completion.user_data), completion.result);
             }
-            // Unlike chains, transfers can overflow the completion queue. The excess completions
+            // Entries outside the chains can overflow the completion queue. The excess completions
             // wait in the kernel and wake nobody. Only `io_uring_enter` brings them into the queue
             // (`IORING_FEAT_NODROP`).
             if self.ring.submission().cq_overflow() {
@@ -359,12 +352,9 @@ impl RingDisk {
             Ticket::Eventfd | Ticket::FaultTimer if self.is_shutting_down => {}
             Ticket::Chain { slot, member } => self.complete_member(slot, member, result),
             Ticket::FaultTimer => self.fault_timer_expired(),
-            Ticket::Fill { .. } | Ticket::Drain { .. } | Ticket::Writable { .. } => {
-                self.complete_send(ticket, result);
-            }
             Ticket::Lend => self.lend_result = Some(result),
             Ticket::Eventfd => self.reap_offloaded(),
-            Ticket::Cancel | Ticket::Wake => {}
+            Ticket::Wake => {}
             Ticket::Send { .. } => unreachable!("`send_all` takes these completions"),
         }
     }
@@ -559,11 +549,10 @@ impl RingDisk {
         self.push_continuing();
     }
 
-    /// Waits until the kernel has completed all chains and transfers that were pushed.
+    /// Waits until the kernel has completed all chains that were pushed.
     fn wait_for_kernel(&mut self) {
-        self.give_up_sends();
         self.handle_completions();
-        while self.entries_in_kernel != 0 || self.has_sends_in_kernel() {
+        while self.entries_in_kernel != 0 {
             self.submit_and_wait(1);
             self.handle_completions();
         }
@@ -605,8 +594,7 @@ impl Disk for RingDisk {
 
     fn enter(&mut self) {
         self.push_ready();
-        self.push_sends();
-        if self.has_outcomes() {
+        if !self.finished.is_empty() {
             // The descriptor must also become readable for plans that ended without the kernel.
             self.push(&[opcode::Nop::new().build().user_data(Ticket::Wake.encode())]);
         }
@@ -624,7 +612,6 @@ impl Disk for RingDisk {
             } else {
                 self.push_continuing();
             }
-            self.push_sends();
 
             let finished = self.finished.pop_front();
             if finished.is_some() || !wait || self.in_flight() == 0 {
@@ -658,7 +645,7 @@ impl std::fmt::Debug for RingDisk {
 }
 
 impl Drop for RingDisk {
-    /// Waits for all chains and transfers in the kernel, because their buffers must outlive them.
+    /// Waits for all chains in the kernel, because their buffers must outlive them.
     /// Plans that are not in the kernel are abandoned.
     fn drop(&mut self) {
         if !self.owner.is_current() {

@@ -1,4 +1,4 @@
-//! *Inline* I/O: appends and cached reads that the ring's own thread carries out by system call.
+//! *Inline* I/O: appends that the ring's own thread carries out by system call.
 //!
 //! ext4 cannot promise that a buffered write won't wait, so the ring hands each one to a kernel
 //! worker. That costs two thread switches, for a copy of a few microseconds. On XFS the same
@@ -7,16 +7,14 @@
 //! that the whole shard waits while the kernel throttles writers. A plan with a sync or a direct
 //! write always goes through the ring, since it needs a worker anyway.
 //!
-//! Reads that the page cache can serve use system calls too. Only the other reads enter the ring.
+//! Readers use the same descriptors for what the page cache has.
 
 use std::collections::VecDeque;
-use std::io::IoSliceMut;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
-use rustix::io::{ReadWriteFlags, preadv2};
 
 use crate::disk::faults::{FaultHook, WriteFault};
 use crate::disk::plain::{StepError, file_system_type, parts_bytes, write_at};
@@ -26,7 +24,7 @@ use crate::ring::disk::RingDisk;
 use crate::ring::offload::JobOutcome;
 use crate::ring::probe;
 use crate::ring::writeback::sync_range;
-use crate::units::{Position, u64_of};
+use crate::units::u64_of;
 
 /// The magic numbers of the file systems on which a buffered write waits for no other machine or
 /// process, as it may on NFS and FUSE.
@@ -161,8 +159,7 @@ impl RingDisk {
         true
     }
 
-    /// Updates the descriptors and tails of the files that a plan for the ring closes, syncs or
-    /// reads.
+    /// Updates the descriptors and tails of the files that a plan for the ring closes or syncs.
     fn prepare_for_chain(&mut self, plan: &Plan) {
         for step in &plan.steps {
             match *step {
@@ -177,24 +174,18 @@ impl RingDisk {
                 Step::Sync { file } if plan.tag.lane != Lane::Housekeeping => {
                     self.inline.forget_tail(file);
                 }
-                Step::Read { file, .. } if plan.tag.lane == Lane::Read => {
-                    // With a descriptor, the file's next read can be inline. Reads get only half of
-                    // the limit, so that sealed segments leave descriptors for appends.
-                    self.obtain_descriptor(file, self.inline.descriptors_max / 2);
-                }
                 _ => {}
             }
         }
     }
 
-    /// Tries to fill `bytes` from the page cache. Returns `false` if the file has no descriptor, or
-    /// if any of the bytes is not cached.
-    pub fn read_cached(&self, file: FileId, at: Position, bytes: &mut [u8]) -> bool {
-        if self.inline.descriptors_max == 0 {
-            return false;
-        }
-        let Some(descriptor) = self.descriptor_of(file) else { return false };
-        read_without_waiting(descriptor, at.0, bytes)
+    /// Returns a descriptor of an open file for a reader. Readers get only half of the limit on
+    /// descriptors that are kept, so that sealed segments leave some for appends.
+    ///
+    /// The call may collect the outcomes of plans, so reap after it.
+    pub(crate) fn reader_descriptor(&mut self, file: FileId) -> Option<Arc<OwnedFd>> {
+        self.obtain_descriptor(file, self.inline.descriptors_max / 2);
+        self.share_descriptor(file).ok()
     }
 
     /// Gets a descriptor for the file, unless `descriptors_max` are in use. Returns whether the
@@ -211,7 +202,7 @@ impl RingDisk {
         true
     }
 
-    pub(crate) fn descriptor_of(&self, file: FileId) -> Option<&Arc<OwnedFd>> {
+    pub(super) fn descriptor_of(&self, file: FileId) -> Option<&Arc<OwnedFd>> {
         self.inline.descriptors.get(&file).or_else(|| self.descriptors.get(&file))
     }
 
@@ -252,13 +243,6 @@ impl RingDisk {
             }
         }
     }
-}
-
-/// Returns whether all of `bytes` could be filled without waiting for the device.
-fn read_without_waiting(file: &OwnedFd, at: u64, bytes: &mut [u8]) -> bool {
-    let length = bytes.len();
-    let bytes_read = preadv2(file, &mut [IoSliceMut::new(bytes)], at, ReadWriteFlags::NOWAIT);
-    bytes_read == Ok(length)
 }
 
 fn bytes_written(step: &Step) -> u64 {

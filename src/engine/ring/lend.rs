@@ -13,7 +13,7 @@ impl RingDisk {
     /// Returns a new descriptor of an open file. The descriptor stays valid when the file is
     /// closed, renamed or removed.
     ///
-    /// The call may collect the outcomes of plans and transfers, so reap after it.
+    /// The call may collect the outcomes of plans, so reap after it.
     ///
     /// # Errors
     /// The file isn't open, or no descriptor is left.

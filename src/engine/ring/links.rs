@@ -79,6 +79,8 @@ impl Links {
             Step::WriteDirect { .. } => !(self.open && self.short),
             // A short count may end inside a block, and must be evaluated before anything follows.
             Step::WriteDurable { .. } => true,
+            // The read of the file's last block is short, and cancels what follows it.
+            Step::Load { .. } => true,
             // This step is so rare that `Links::find` does not test its operation.
             Step::Forget { .. } => true,
             // These steps are never part of a chain.

@@ -1,4 +1,4 @@
-//! The io_uring engine: a disk that runs plans as linked entries and splices files to sockets.
+//! The io_uring engine: a disk that runs plans as linked entries.
 //!
 //! Only [`probe`] belongs to the library's stable interface.
 //!
@@ -26,6 +26,7 @@
 //!   more than 1 GiB.
 //! - After a journal write (`Step::WriteDurable`).
 //! - Where the submission queue ends. A chain is never split over two submissions.
+//! - After a load (`Step::Load`), whose read may be longer than its range.
 //! - Before a step that runs as a system call because io_uring has no operation for it.
 //! - Before a step that a test's fault hook intercepts.
 //!
@@ -34,10 +35,7 @@
 //! - Appends without a sync are written by `pwritev` (`Writes`).
 //! - Small reads of cached pages are done by `preadv2`.
 //! - Background syncs of many dirty pages run on a thread pool.
-//! - Cached ranges go to sockets by `splice(2)`.
-//!
-//! `RingDisk::send_slice` splices a range of a file through a pipe to a socket. Only a range
-//! that may wait for the device is spliced by entries of the ring.
+//! - Cached ranges go to sockets by `splice(2)` (`shard/reading/pipes`).
 
 mod admission;
 mod buffers;
@@ -53,17 +51,16 @@ mod files;
 mod inline;
 mod lend;
 mod links;
+mod load;
 pub(crate) mod memlock;
 mod off_chain;
 mod offload;
 mod outcome;
-mod pipes;
 mod sends;
 mod setup;
 mod shared_descriptor;
 mod slots;
 pub(crate) mod socket_set;
-mod splice;
 mod syscall_fallback;
 mod writeback;
 
@@ -85,9 +82,6 @@ pub use sends::Outgoing;
 pub use setup::{RingOptions, SetupFlags};
 pub(crate) use shared_descriptor::SharedDescriptor;
 pub(crate) use socket_set::SocketSet;
-pub(crate) use splice::SpliceRange;
-#[doc(hidden)]
-pub use splice::{SendError, SendFinished, SpliceFile, TRANSFERS_MAX};
 #[doc(hidden)]
 pub use writeback::sync_range;
 pub(crate) use writeback::take_writeback_error;

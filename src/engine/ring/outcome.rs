@@ -61,6 +61,8 @@ fn evaluate_member(slot: &mut Slot, index: usize) -> Option<ChainOutcome> {
         return Some(fail_after_zero_bytes(slot));
     }
 
+    // A direct load reads whole blocks, and so may get more than its range.
+    let bytes = bytes.min(requested_bytes);
     let counted_bytes = bytes_that_count(&slot.plan.steps[member.step], &member, bytes);
     slot.progress.bytes_done += counted_bytes;
     if let Some(fault) = slot.injected_fault_of(member.step) {
@@ -99,12 +101,12 @@ fn evaluate_error(slot: &mut Slot, index: usize, errno: i32) -> Option<ChainOutc
     Some(retry_or_fail(slot, cause))
 }
 
-/// Whether a direct write should go through the page cache instead. If the path can't be opened,
-/// the reason does not matter: the file itself is open and can take the bytes.
+/// Whether a direct write or load should go through the page cache instead. If the path can't be
+/// opened, the reason does not matter: the file itself is open.
 fn is_direct_refused(step: &Step, member: &Member, errno: i32) -> bool {
     match member.role {
-        Role::OpenScratch => matches!(step, Step::WriteDirect { .. }),
-        Role::WriteScratch { .. } => errno == Errno::INVAL.raw_os_error(),
+        Role::OpenScratch => matches!(step, Step::WriteDirect { .. } | Step::Load { .. }),
+        Role::WriteScratch { .. } | Role::ReadScratch => errno == Errno::INVAL.raw_os_error(),
         Role::Operation | Role::CloseScratch => false,
     }
 }
@@ -154,7 +156,7 @@ fn complete_step(slot: &mut Slot) {
 /// has met a device that takes no more.
 fn fail_after_zero_bytes(slot: &Slot) -> ChainOutcome {
     let error = match slot.next_step() {
-        Step::Read { .. } => DiskError::UnexpectedEnd,
+        Step::Read { .. } | Step::Load { .. } => DiskError::UnexpectedEnd,
         _ => errors::input_output(),
     };
     fail_step(slot, slot.progress.step, error)

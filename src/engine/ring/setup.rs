@@ -27,8 +27,8 @@ pub struct RingOptions {
     /// paths. Each sync occupies a worker until the device has finished, and idle workers exit. If
     /// there is a journal, one worker is kept free for it. With 0 the kernel's default applies.
     pub workers_bounded: u32,
-    /// The number of kernel workers for splices into pipes and sockets. Such a worker may wait for
-    /// the device, but never for a socket. With 0 the kernel's default applies.
+    /// The number of kernel workers for all other work, such as that on sockets. With 0 the
+    /// kernel's default applies.
     pub workers_unbounded: u32,
     /// The cores that the kernel's workers run on. With `None` they run on the cores of the thread
     /// that creates the ring.

@@ -37,7 +37,7 @@ pub(crate) struct Slot {
     pub(crate) lacks_worker: bool,
     /// The [`Step::Open`] that was denied for writing, and is retried for reading.
     pub(crate) read_only_step: Option<usize>,
-    /// The [`Step::WriteDirect`] that was refused, and goes through the page cache instead.
+    /// The step whose direct I/O was refused, and that goes through the page cache instead.
     pub(crate) buffered_step: Option<usize>,
     /// The fault hook has been asked about the steps before this index.
     pub(crate) faults_checked_until: usize,
@@ -111,6 +111,8 @@ pub(crate) enum Role {
     OpenScratch,
     /// Writes to the scratch slot with `O_DIRECT`, from a registered buffer if `is_fixed`.
     WriteScratch { is_fixed: bool },
+    /// Reads from the file in the scratch slot.
+    ReadScratch,
     /// Empties the scratch slot.
     CloseScratch,
 }
@@ -258,14 +260,6 @@ pub(crate) enum Ticket {
     Chain { slot: usize, member: usize },
     /// The timer for plans that the fault hook holds or delays.
     FaultTimer,
-    /// A splice from a transfer's file into its pipe.
-    Fill { transfer: usize },
-    /// A splice from a transfer's pipe into its socket.
-    Drain { transfer: usize },
-    /// The poll with which a transfer waits for room in its socket.
-    Writable { transfer: usize },
-    /// The cancellation of such a poll.
-    Cancel,
     /// A no-op that only makes the ring's descriptor readable.
     Wake,
     /// The request for an ordinary descriptor of a file in the table.
@@ -277,7 +271,7 @@ pub(crate) enum Ticket {
 }
 
 // From its highest bit down, `user_data` has 8 bits for the kind of ticket, 32 for the index of the
-// slot or transfer, and 24 for the index of the member.
+// slot or send, and 24 for the index of the member.
 const KIND_SHIFT: u32 = 56;
 const INDEX_SHIFT: u32 = 24;
 const MEMBER_MASK: u64 = (1 << INDEX_SHIFT) - 1;
@@ -288,14 +282,10 @@ impl Ticket {
         let (kind, index, member) = match self {
             Ticket::Chain { slot, member } => (1_u64, slot, member),
             Ticket::FaultTimer => (2, 0, 0),
-            Ticket::Fill { transfer } => (3, transfer, 0),
-            Ticket::Drain { transfer } => (4, transfer, 0),
-            Ticket::Writable { transfer } => (5, transfer, 0),
-            Ticket::Cancel => (6, 0, 0),
-            Ticket::Wake => (7, 0, 0),
-            Ticket::Lend => (8, 0, 0),
-            Ticket::Eventfd => (9, 0, 0),
-            Ticket::Send { index } => (10, index, 0),
+            Ticket::Wake => (3, 0, 0),
+            Ticket::Lend => (4, 0, 0),
+            Ticket::Eventfd => (5, 0, 0),
+            Ticket::Send { index } => (6, index, 0),
         };
         assert!(u64_of(index) <= INDEX_MASK);
         assert!(u64_of(member) <= MEMBER_MASK);
@@ -311,14 +301,10 @@ impl Ticket {
         match kind {
             1 => Ticket::Chain { slot: index, member },
             2 => Ticket::FaultTimer,
-            3 => Ticket::Fill { transfer: index },
-            4 => Ticket::Drain { transfer: index },
-            5 => Ticket::Writable { transfer: index },
-            6 => Ticket::Cancel,
-            7 => Ticket::Wake,
-            8 => Ticket::Lend,
-            9 => Ticket::Eventfd,
-            10 => Ticket::Send { index },
+            3 => Ticket::Wake,
+            4 => Ticket::Lend,
+            5 => Ticket::Eventfd,
+            6 => Ticket::Send { index },
             _ => panic!("the kernel returned a ticket of unknown kind {kind}"),
         }
     }
@@ -333,10 +319,6 @@ mod tests {
         for ticket in [
             Ticket::Chain { slot: 1023, member: 77 },
             Ticket::FaultTimer,
-            Ticket::Fill { transfer: 5 },
-            Ticket::Drain { transfer: usize::try_from(INDEX_MASK).expect("32 bits") },
-            Ticket::Writable { transfer: 0 },
-            Ticket::Cancel,
             Ticket::Wake,
             Ticket::Eventfd,
         ] {

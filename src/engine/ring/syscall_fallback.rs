@@ -53,6 +53,7 @@ impl RingDisk {
             | Step::WriteDirect { file, .. }
             | Step::WriteDurable { file, .. }
             | Step::Read { file, .. }
+            | Step::Load { file, .. }
             | Step::Sync { file }
             | Step::Forget { file, .. } => {
                 let descriptor = self.share_descriptor(file)?;

@@ -78,8 +78,7 @@ impl Core {
             stats.clone(),
         ));
         let reading = Rc::new(Reading::new(
-            options.sealed_index_bytes_max,
-            options.splice_bytes_min,
+            options.for_reading(),
             runner.clone(),
             partitions.clone(),
             host.clone(),

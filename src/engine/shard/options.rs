@@ -8,6 +8,7 @@ use crate::disk::scheduler::Scheduler;
 use crate::ring::RingOptions;
 use crate::shard::directory::{JournalFile, JournalOptions};
 use crate::shard::plans::{EngineKind, RunnerOptions, WriteBehind};
+use crate::shard::reading::ReadingOptions;
 use crate::shard::upkeep::{CleanerOptions, UpkeepOptions};
 use crate::units::ByteCount;
 
@@ -18,9 +19,9 @@ pub struct EngineOptions {
     pub directory: PathBuf,
     /// Whether the plans run on io_uring or on plain files.
     pub kind: EngineKind,
-    /// The ring's settings. Plain files don't use them.
+    /// The ring's settings. Plain files use only the number of pipes.
     pub ring: RingOptions,
-    /// Slices of at least this many bytes are sent by splice, or by `sendfile` with plain files.
+    /// Slices of at least this many bytes are sent from the page cache by splice.
     pub splice_bytes_min: ByteCount,
     /// The interval between retention passes (`log.retention.check.interval.ms`).
     pub retention_check_ms: u64,
@@ -73,6 +74,11 @@ impl EngineOptions {
     pub(super) fn for_runner(&self, scheduler: Arc<Scheduler>) -> RunnerOptions {
         let EngineOptions { kind, sealed_files_max, write_behind, .. } = *self;
         RunnerOptions { kind, sealed_files_max, write_behind, scheduler }
+    }
+
+    pub(super) fn for_reading(&self) -> ReadingOptions {
+        let EngineOptions { sealed_index_bytes_max, splice_bytes_min, .. } = *self;
+        ReadingOptions { sealed_index_bytes_max, splice_bytes_min, pipes_max: self.ring.pipes_max }
     }
 
     pub(super) fn for_upkeep(&self) -> UpkeepOptions {

@@ -6,6 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 
+use rustix::fs::{Advice, fadvise};
 use tokio::task::{spawn_local, yield_now};
 use uringlog::disk::faults::FaultHook;
 use uringlog::log::{Durability, LogConfig, LogState, ReplicateError};
@@ -16,6 +17,7 @@ use uringlog::shard::{
     Engine, EngineKind, EngineOptions, Partition, ReadSlice, TruncateError, WriteBehind,
 };
 use uringlog::units::{ByteCount, Offset};
+use uringlog_engine::internals::{EngineInternals, FirstPass, ReadPolicy};
 
 use super::{bytes_of, stamped};
 use crate::engine::{spec, within, woken};
@@ -137,6 +139,37 @@ fn a_slice_whose_file_is_closed_for_room_does_not_open_the_new_one() {
         }
         assert!(slice.bytes().await.ok().is_none_or(|bytes| bytes == with_epochs(&[1, 1, 1, 1])));
     });
+}
+
+#[test]
+fn a_direct_read_gets_no_bytes_of_the_other_side_of_a_cut() {
+    on_engines(64, async |engine, _| {
+        engine
+            .set_read_policy(ReadPolicy { first_pass: FirstPass::Direct, ..ReadPolicy::default() });
+        let spec = spec(0, LogConfig::defaults(Durability::Device));
+        let replica = engine.create_replica(spec).await.expect("it is made");
+        replica.write_through();
+        follow(&replica, 1, &[0, 2, 4, 6]).await;
+        replica.follow_high_watermark(Offset(8));
+        evict(&replica);
+        let sending = held(&replica).await;
+        let mut stalled = held(&replica).await;
+        assert!(sending.has_buffers() && stalled.has_buffers());
+        stalled.give_up_buffers();
+
+        diverge(&replica).await;
+        evict(&replica);
+        assert_eq!(replica.read(Offset(0), ALL).await, Ok(with_epochs(&[1, 2, 2, 2]).into()));
+        assert_eq!(sending.bytes().await.expect("it has buffers"), with_epochs(&[1, 1, 1, 1]));
+        drop(sending);
+        assert!(stalled.bytes().await.is_err());
+    });
+}
+
+fn evict(replica: &Partition) {
+    let file = File::open(segment(replica)).expect("a file");
+    file.sync_all().expect("it is ours");
+    fadvise(&file, 0, None, Advice::DontNeed).expect("advice");
 }
 
 #[test]

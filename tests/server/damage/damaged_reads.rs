@@ -6,6 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use bytes::BytesMut;
+use rustix::fs::{Advice, fadvise};
 use uringlog::format::batch::{BatchHeader, RecordBatch};
 use uringlog::format::names::TopicName;
 use uringlog::log::Durability;
@@ -54,7 +55,7 @@ fn filled(launch: &Launch, is_preallocated: bool) -> Broker {
     broker
 }
 
-/// Flips bits in the batches with these numbers, in the first segment of a folder.
+/// Flips bits on the device, in the batches with these numbers, in the first segment of a folder.
 fn flip(folder: &Path, flips: &[(i64, Flip)]) {
     let path = folder.join("00000000000000000000.log");
     let bytes = fs::read(&path).expect("it is there");
@@ -64,6 +65,8 @@ fn flip(folder: &Path, flips: &[(i64, Flip)]) {
         let at = (0..*number).fold(0, |at, _| at + size(at)) + byte;
         file.write_all_at(&[bytes[at] ^ bit], u64_of(at)).expect("it is ours");
     }
+    file.sync_all().expect("it is ours");
+    fadvise(&file, 0, None, Advice::DontNeed).expect("advice");
 }
 
 fn all_but(end: i64, lost: &[i64]) -> Vec<i64> {
@@ -286,7 +289,6 @@ fn the_librarys_readers_go_on_after_damage() {
         let name = TopicName::new("topic").expect("a name");
         let spec = PartitionSpec::new(name, Durability::PageCache);
         let partition = engine.create(spec).await.expect("it is made");
-        // A reader at the end makes the batches that follow the tail, which is not checked.
         let mut follow = partition.follow(Offset(0));
         for offset in 0..6 {
             let batch = RecordBatch::decode(BytesMut::from(&record(offset)[..])).expect("a batch");

@@ -199,8 +199,8 @@ fn a_warm_fetch_of_a_mebibyte_travels_by_splice_with_the_defaults() {
     if lacks_io_uring() {
         return;
     }
-    check_spliced("uring", 2);
-    check_spliced("plain-file", 0);
+    check_spliced("uring");
+    check_spliced("plain-file");
 }
 
 /// The larger response does not fit into a socket at once.
@@ -227,11 +227,9 @@ fn cached_ranges_are_spliced_however_many_come_in_a_row() {
         wait::until("each byte is counted once", || broker.count("bytes_out") == bytes_out);
         assert!(splices < broker.count("ring_inline_sends"));
     }
-    assert_eq!(broker.count("ring_splices"), 0, "no cached range needs a kernel worker");
 }
 
-/// `splices_min` is the number of `splice(2)` calls that the ring's thread makes for one response.
-fn check_spliced(engine: &str, splices_min: u64) {
+fn check_spliced(engine: &str) {
     let broker = Launch::new(engine).start();
     let mut client = broker.connect();
     client.create("topic", 1, &[]);
@@ -261,5 +259,5 @@ fn check_spliced(engine: &str, splices_min: u64) {
     let [spliced, copied, splices] = counts();
     assert_eq!(spliced - before[0], 10, "every answer's records are one slice, spliced");
     assert_eq!(copied, before[1], "nothing was read and sent");
-    assert!(10 * splices_min <= splices - before[2]);
+    assert!(20 <= splices - before[2], "each enters a pipe, and leaves it");
 }

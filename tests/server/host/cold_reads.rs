@@ -11,20 +11,19 @@ use kafka_protocol::messages::FetchRequest;
 use rustix::fs::{Advice, fadvise};
 use uringlog::units::u64_of;
 
-use super::cache_budget::cached;
 use crate::damage::losses::{folder, reported, segment};
 use crate::support::client::{Client, FETCH, fetch_request};
 use crate::support::process::{Broker, Launch, directory};
 use crate::support::{ENGINES, batch, wait};
 
 const MIB: u64 = 1 << 20;
-const LARGE_VALUE_BYTES: usize = 500_000;
+pub(super) const LARGE_VALUE_BYTES: usize = 500_000;
 const LARGE_BATCHES: u64 = 100;
 /// A stalled client reads nothing for this long.
 const STALL: Duration = Duration::from_millis(100);
 
 /// A server that has just started on one segment of these batches, with none in the page cache.
-fn cold(launch: &Launch, batches: impl Iterator<Item = Vec<u8>>) -> Broker {
+pub(super) fn cold(launch: &Launch, batches: impl Iterator<Item = Vec<u8>>) -> Broker {
     let launch = launch.clone().set("uringlog.scrub.bytes.per.second=0");
     let broker = launch.start();
     let mut client = broker.connect();
@@ -39,16 +38,16 @@ fn cold(launch: &Launch, batches: impl Iterator<Item = Vec<u8>>) -> Broker {
     broker
 }
 
-fn large_batches() -> impl Iterator<Item = Vec<u8>> {
+pub(super) fn large_batches() -> impl Iterator<Item = Vec<u8>> {
     std::iter::repeat_n(batch::large(0, LARGE_VALUE_BYTES), LARGE_BATCHES.try_into().expect("few"))
 }
 
-fn log_path(launch: &Launch) -> PathBuf {
+pub(super) fn log_path(launch: &Launch) -> PathBuf {
     folder(launch).join("00000000000000000000.log")
 }
 
 /// The offsets that fetches of 1 MiB return, until one has reached the end of the range.
-fn fetch_range(client: &mut Client, range: Range<i64>) -> Vec<i64> {
+pub(super) fn fetch_range(client: &mut Client, range: Range<i64>) -> Vec<i64> {
     let mut offsets = Vec::new();
     let mut next = range.start;
     while next < range.end {
@@ -59,9 +58,18 @@ fn fetch_range(client: &mut Client, range: Range<i64>) -> Vec<i64> {
     offsets
 }
 
-/// The bytes that the server's threads of this name have read by system call.
-fn bytes_read_by(broker: &Broker, name: &str) -> u64 {
-    io_count(broker, name, "rchar: ")
+/// Skips the test, and says so, where no page can be evicted.
+pub(super) fn is_on_tmpfs() -> bool {
+    let file_system = rustix::fs::statfs(directory().path()).expect("it exists").f_type;
+    if file_system == libc::TMPFS_MAGIC {
+        crate::skip::skip("on tmpfs the page cache is the file");
+    }
+    file_system == libc::TMPFS_MAGIC
+}
+
+/// The bytes of all loads, whichever way they took.
+fn loaded_bytes(broker: &Broker) -> u64 {
+    broker.count("direct_read_bytes") + broker.count("buffered_read_bytes")
 }
 
 /// The sum of one of the kernel's I/O counters over the server's threads of this name.
@@ -81,21 +89,20 @@ fn io_count(broker: &Broker, name: &str, counter: &str) -> u64 {
 
 #[test]
 fn a_consumer_is_read_ahead_of_within_a_bound_and_gets_no_damage_from_there() {
-    if rustix::fs::statfs(directory().path()).expect("it exists").f_type == libc::TMPFS_MAGIC {
-        return crate::skip::skip("on tmpfs the page cache is the file");
+    if is_on_tmpfs() {
+        return;
     }
     let batch_bytes = u64_of(batch::large(0, LARGE_VALUE_BYTES).len());
-    for engine in ENGINES {
-        let launch = Launch::new(engine);
+    for (engine, way) in
+        ENGINES.into_iter().flat_map(|engine| [(engine, "direct"), (engine, "splice")])
+    {
+        let launch = Launch::new(engine).set(&format!("uringlog.reads={way}"));
         let broker = cold(&launch, large_batches());
-        let logs = [log_path(&launch)];
         let mut client = broker.connect();
         assert_eq!(fetch_range(&mut client, 0..20), Vec::from_iter(0..20));
         let consumed = 20 * batch_bytes;
-        wait::until("the records after them are loaded", || consumed + 8 * MIB <= cached(&logs));
-        assert!(cached(&logs) <= consumed + 14 * MIB, "{engine}");
-
-        assert!(consumed / 2 < bytes_read_by(&broker, "read-ahead"), "the loaders check");
+        wait::until("the next records are loaded", || consumed + 2 * MIB <= loaded_bytes(&broker));
+        assert!(loaded_bytes(&broker) <= consumed + 10 * MIB, "{engine}");
 
         let log = segment(&launch, 0);
         log.write_all_at(b"damage", 52 * batch_bytes + 1_000).expect("it is ours");
@@ -130,11 +137,11 @@ fn cache_with_holes(log: &File) -> u64 {
 
 #[test]
 fn the_shard_leaves_the_holes_of_a_cached_file_to_other_threads() {
-    if rustix::fs::statfs(directory().path()).expect("it exists").f_type == libc::TMPFS_MAGIC {
-        return crate::skip::skip("on tmpfs the page cache is the file");
+    if is_on_tmpfs() {
+        return;
     }
     for engine in ENGINES {
-        let launch = Launch::new(engine);
+        let launch = Launch::new(engine).set("uringlog.reads=splice");
         let broker = cold(&launch, large_batches());
         let mut client = broker.connect();
         let log = File::open(log_path(&launch)).expect("it is there");
@@ -166,11 +173,12 @@ fn the_shard_leaves_the_holes_of_a_cached_file_to_other_threads() {
 
 #[test]
 fn only_cold_reads_wait_for_the_scheduler() {
-    if rustix::fs::statfs(directory().path()).expect("it exists").f_type == libc::TMPFS_MAGIC {
-        return crate::skip::skip("on tmpfs the page cache is the file");
+    if is_on_tmpfs() {
+        return;
     }
     for engine in ENGINES {
-        let broker = cold(&Launch::new(engine), large_batches().take(20));
+        let launch = Launch::new(engine).set("uringlog.reads=splice");
+        let broker = cold(&launch, large_batches().take(20));
         let seconds = |name: &str| -> f64 {
             let metrics = broker.get("/metrics");
             let value = metrics.lines().find_map(|line| line.strip_prefix(name));
@@ -193,22 +201,17 @@ fn the_checks_of_consecutive_fetches_read_each_byte_once() {
     let broker = cold(&launch, batches);
     fetch_range(&mut broker.connect(), 0..50);
     let stored = fs::metadata(log_path(&launch)).expect("it is there").len();
-    let checked = bytes_read_by(&broker, "read-ahead") + bytes_read_by(&broker, "checks");
+    let checked = loaded_bytes(&broker);
     assert!((stored..stored + stored / 50).contains(&checked), "{checked} of {stored}");
 }
 
 #[test]
-fn a_fetch_of_one_small_batch_reads_one_window_of_headers() {
-    const WINDOW_BYTES: u64 = 8 << 10;
-    let launch = Launch::new("plain-file");
-    let broker = cold(&launch, std::iter::repeat_n(batch::large(0, 1_000), 40));
-    let mut client = broker.connect();
+fn a_fetch_of_one_small_batch_loads_a_few_blocks() {
+    let launch = Launch::new("auto");
+    let broker = cold(&launch, std::iter::repeat_n(batch::large(0, 1_000), 400));
     // No index entry names this batch, so the server walks to it.
-    // A window that is not in memory is read by another thread.
-    let bytes_read = || bytes_read_by(&broker, "shard-0") + bytes_read_by(&broker, "blocking");
-    let before = bytes_read();
-    let records = client.fetch("topic", 0, 18, 1).records.unwrap_or_default();
+    let records = broker.connect().fetch("topic", 0, 18, 1).records.unwrap_or_default();
     assert_eq!(batch::records(&records)[0].0, 18);
-    let read = bytes_read() - before;
-    assert!((WINDOW_BYTES..2 * WINDOW_BYTES).contains(&read), "{read}");
+    let read = loaded_bytes(&broker);
+    assert!((1..=32 << 10).contains(&read), "{read}");
 }

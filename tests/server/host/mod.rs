@@ -13,6 +13,7 @@ mod no_io_uring;
 mod own_files;
 mod pitfalls;
 pub mod places;
+mod read_buffers;
 mod readers;
 mod renamed;
 mod restarts_when_full;

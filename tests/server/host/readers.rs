@@ -18,8 +18,9 @@ const RECORDS: u64 = 24;
 const RECORD_BYTES: usize = 1_000_000;
 const RESPONSE_BYTES_MAX: i32 = 32 << 20;
 
+/// A server that splices. One that sends from its read buffers may give shorter responses.
 fn filled(launch: &Launch) -> Broker {
-    let broker = launch.start();
+    let broker = launch.clone().set("uringlog.reads=splice").start();
     let mut client = broker.connect();
     client.create("large", 1, &[]);
     client.create("small", 1, &[]);
@@ -132,7 +133,7 @@ fn clients_that_vanish_in_an_answer_leave_no_descriptor_and_disturb_nobody() {
         // One leaked descriptor a client would be 150 of them.
         wait::until("their descriptors are closed", || broker.descriptors() <= before + 8);
         if engine == "uring" && !lacks_io_uring() {
-            let splices = broker.count("ring_splices") + broker.count("ring_inline_sends");
+            let splices = broker.count("ring_inline_sends");
             assert!(0 < splices, "the answers travelled by splice");
         }
         assert!(broker.is_alive());

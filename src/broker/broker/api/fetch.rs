@@ -10,6 +10,7 @@
 //!   last stable offset, and is also told the aborted transactions among the records that it gets.
 //! - A `quiet` partition has neither records nor an error for the reader, and is only compared with
 //!   its log. A `parked` partition is a quiet one that a session's requests skip altogether.
+//! - Lagging partitions take `turns` if the read buffers do not suffice for all of them.
 //! - `remote` reads the offsets before the local start from the bucket.
 //! - In a cluster, `leader` serves followers, and `follower` says when a replica serves consumers.
 //!
@@ -40,6 +41,7 @@ mod part;
 mod quiet;
 mod remote;
 mod rights;
+mod turns;
 
 use std::future::{pending, poll_fn};
 use std::pin::Pin;
@@ -59,6 +61,7 @@ use self::limits::Limits;
 pub(super) use self::part::check_epoch;
 use self::part::{Consumer, ReadPass, Reader, Reading, RequestedPartition, ShardPart};
 use self::quiet::{Observation, PartReadings};
+use self::turns::PassedOver;
 use crate::broker::api::caller::Caller;
 use crate::broker::clients::fetch_memory::Room;
 use crate::broker::clients::sessions::{Context, Subscribing};
@@ -146,6 +149,7 @@ pub async fn respond(
     };
 
     round.cut_to_limit(&request).await;
+    connection.fetch_notes::<PassedOver>().note(&round.parts, &round.readings.non_quiet);
     for (_, reading) in &mut round.readings.non_quiet {
         gap::bridge(reading);
     }
@@ -307,6 +311,7 @@ impl<'a> Round<'a> {
         let mut by_shard: PerShard<_> =
             (0..shards).map(|_| Vec::with_capacity(count / shards)).collect();
         let mut readings = PartReadings::unobserved(count, Vec::new());
+        let passed_over = fetch.client.connection.fetch_notes::<PassedOver>().clone();
         let mut partitions = request.partitions.iter().copied().enumerate();
         for group in &request.topics {
             let topic = rights::readable_topic(broker, fetch.caller, request, &group.key);
@@ -315,8 +320,14 @@ impl<'a> Round<'a> {
                     Ok(location) => {
                         let feed_key =
                             subscribing.and_then(|subscribing| subscribing.keys[request_index]);
-                        let requested =
-                            RequestedPartition { request_index, location, params, feed_key };
+                        let was_passed_over = passed_over.contains(location);
+                        let requested = RequestedPartition {
+                            request_index,
+                            location,
+                            params,
+                            feed_key,
+                            was_passed_over,
+                        };
                         by_shard[location.shard].push(requested);
                     }
                     Err(code) => {
@@ -497,6 +508,9 @@ impl<'a> Round<'a> {
         let mut has_read_again = false;
         let mut non_quiet = std::mem::take(&mut self.readings.non_quiet);
         non_quiet.sort_unstable_by_key(|(request_index, _)| *request_index);
+        let mut requested = self.parts.iter().flat_map(|part| &part.partitions);
+        let are_turns_taken = non_quiet.iter().any(|(_, reading)| reading.is_passed_over)
+            || requested.any(|requested| requested.was_passed_over);
         for (request_index, reading) in &mut non_quiet {
             let params = &request.partitions[*request_index];
             let limit = remaining.for_partition(params);
@@ -510,7 +524,10 @@ impl<'a> Round<'a> {
                 }
                 match shorter {
                     Some(shorter) => *reading = shorter,
-                    None => reading.discard_records(),
+                    None => {
+                        reading.discard_records();
+                        reading.is_passed_over = are_turns_taken;
+                    }
                 }
             }
             remaining.charge(reading.length());

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 
 use crate::internals::EngineInternals;
 use crate::internals::LentSlice;
@@ -23,7 +23,7 @@ const ALLOWANCE_MIN: u64 = 256 << 10;
 
 /// Records on their way to the shard of the connection.
 pub(crate) enum Transfer {
-    /// A range of a file, which the connection's shard splices.
+    /// A range of a file, which the connection's shard sends.
     Lent(LentSlice),
     /// Records that are so small that they would be copied anyway.
     Copied(Bytes),
@@ -46,7 +46,7 @@ pub struct Charge {
 
 /// Owns a copy together with its charge.
 struct Charged {
-    bytes: BytesMut,
+    bytes: Bytes,
     _charge: Charge,
 }
 
@@ -98,7 +98,7 @@ impl Copies {
 
 impl Charge {
     /// Ties the charge to its copy, which then counts until the returned bytes are dropped.
-    pub fn attach(self, bytes: BytesMut) -> Bytes {
+    pub fn attach(self, bytes: Bytes) -> Bytes {
         Bytes::from_owner(Charged { bytes, _charge: self })
     }
 }
@@ -122,7 +122,7 @@ mod tests {
     #[test]
     fn what_readers_hold_is_missing_for_the_next_until_they_let_go() {
         let copies = Copies::new(None);
-        let half = || copies.charge(ByteCount(32 << 20)).attach(BytesMut::new());
+        let half = || copies.charge(ByteCount(32 << 20)).attach(Bytes::new());
         let one = half();
         assert_eq!(copies.allowance(), 8 << 20);
         let others = [half(), half()];

@@ -64,7 +64,7 @@ impl Walk {
                 if is_large || self.batches.is_empty() { HEADER_BYTES } else { WINDOW_BYTES };
             match self.take(&rest.prefix(rest.length.min(byte_count(window))).bytes().await?) {
                 0 => break,
-                size => drop(rest.split_to(byte_count(size))),
+                size => rest.skip_batches(byte_count(size)),
             }
         }
         Ok(())

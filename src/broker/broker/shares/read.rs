@@ -3,8 +3,6 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use bytes::BytesMut;
-
 use super::batches::{Batch, Walk};
 use crate::broker::clients::copies::Transfer;
 use crate::broker::process_memory;
@@ -96,7 +94,7 @@ impl Read<'_> {
     async fn copy(&self, slice: ReadSlice) -> Result<ReadOutcome, Miss> {
         let mut walk = self.begin_walk(&slice);
         let charge = self.broker.shared.copies.charge(slice.length);
-        let bytes = slice.read_into(BytesMut::zeroed(usize_of(slice.length.0))).await;
+        let bytes = slice.bytes().await;
         let bytes = charge.attach(bytes.map_err(|error| self.miss(error))?);
         walk.take(&bytes);
         Ok(ReadOutcome::Batches(walk.batches, Transfer::Copied(bytes)))

@@ -54,7 +54,7 @@ pub(super) fn write(
 }
 
 /// Opens `place` with `O_DIRECT`. Returns `None` if that fails, or yields another file than `file`.
-fn reopen_direct(file: &OwnedFd, place: &Place) -> Option<OwnedFd> {
+pub(super) fn reopen_direct(file: &OwnedFd, place: &Place) -> Option<OwnedFd> {
     let direct_file = open_place(place, OFlags::DIRECT).ok()?;
     let is_same_file = Inode::of(&direct_file).ok()? == Inode::of(file).ok()?;
     is_same_file.then_some(direct_file)

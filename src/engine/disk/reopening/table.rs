@@ -415,6 +415,7 @@ impl Table {
             | Step::WriteDirect { file, .. }
             | Step::WriteDurable { file, .. }
             | Step::Read { file, .. }
+            | Step::Load { file, .. }
             | Step::Truncate { file, .. }
             | Step::Sync { file }
             | Step::Forget { file, .. }

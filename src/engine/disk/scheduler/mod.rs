@@ -5,14 +5,19 @@
 //! scheduler the device. Appends never ask and take no lock: each shard only counts them in its
 //! [`Meter`]. From those counts the scheduler also sets how much durable work is in flight.
 //!
-//! The decisions are pure: `window` and `queue` for background work, and `depth`, `burst` and
-//! `bandwidth` for appends. This file adds the clock, the lock and the wake-ups.
+//! The decisions are pure: `window` and `queue` for background work, `read_ahead` and `speed` for
+//! readers, and `depth`, `burst` and `bandwidth` for appends. This file adds the clock, the lock
+//! and the wake-ups.
 
 mod window;
 
 mod queue;
 
 mod lag;
+
+pub(crate) mod read_ahead;
+
+mod speed;
 
 mod trials;
 
@@ -65,6 +70,7 @@ struct State {
     shards: Vec<Arc<Meter>>,
     background: Meter,
     depth: depth::Depth,
+    speed: speed::Speed,
 }
 
 /// The permission to transfer [`Permit::bytes`]. Dropping it makes room for the next request.
@@ -119,6 +125,18 @@ impl Scheduler {
     /// Whether any shard has made a durable append lately.
     pub fn has_appends(&self) -> bool {
         self.foreground(&self.lock(), self.now_us()).is_appending
+    }
+
+    /// Notes that a reader's load, which began at `start_us`, has got `bytes` from the device.
+    pub(crate) fn note_load(&self, bytes: u64, start_us: u64) {
+        let mut state = self.lock();
+        let now_us = self.now_us();
+        state.speed.record(bytes, now_us - start_us, now_us);
+    }
+
+    /// Whether the device is so fast that the processor would limit reads through the page cache.
+    pub(crate) fn is_device_fast(&self) -> bool {
+        self.lock().speed.is_fast()
     }
 
     /// Waits until the request, or its first piece, may start. Dropping the future withdraws it.

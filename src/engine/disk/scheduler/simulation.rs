@@ -4,6 +4,8 @@
 //! adds its latency. It may have to seek from one file to another. A request of the background may
 //! be seen late, as on a busy processor.
 
+mod cursors;
+
 use std::collections::BTreeMap;
 
 use super::lag::Lag;
@@ -45,6 +47,7 @@ enum Event {
     Tick,
     Appended { bytes: u64, since_us: u64 },
     Read { reader: usize, grant: Grant },
+    Returned { reader: usize },
 }
 
 struct World {
@@ -126,6 +129,7 @@ impl World {
                     pieces += 1;
                     self.complete_read(reader, grant);
                 }
+                Event::Returned { .. } => unreachable!("only the reader of a cursor pauses"),
             }
             self.start_reads();
         }

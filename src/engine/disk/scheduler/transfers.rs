@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use super::{Class, Permit, Request, Scheduler};
 use crate::disk::page_cache::{self, Source};
 use crate::disk::writeback::SyncRange;
-use crate::units::Position;
+use crate::sys::residency::absent_bytes;
 
 /// A sequential reader loads at most this much ahead of itself, or four times that if outrun.
 const AHEAD_BYTES_MAX: u64 = 4 << 20;
@@ -44,6 +44,13 @@ impl SequentialReader {
 
     /// Waits until the page cache has a range. The read itself reports any error.
     pub fn load(&self, file: &File, range: Range<u64>) {
+        if let Some(absent) = self.advance(file.as_fd(), range) {
+            self.scheduler.load(file.as_fd(), self.class, absent);
+        }
+    }
+
+    /// Notes the next read, and returns the range to load before it, unless that is in memory.
+    pub(crate) fn advance(&self, file: BorrowedFd<'_>, range: Range<u64>) -> Option<Range<u64>> {
         let loaded = self.loaded_from.get()..=self.loaded_to.get();
         if !loaded.contains(&range.start) {
             self.loaded_from.set(range.start);
@@ -51,7 +58,7 @@ impl SequentialReader {
         }
         let start = self.loaded_to.get();
         if range.end.min(self.end) <= start {
-            return;
+            return None;
         }
 
         // The look-ahead grows with the bytes that were read in sequence.
@@ -62,17 +69,22 @@ impl SequentialReader {
         let ahead = (start - self.loaded_from.get()).min(ahead_max);
         let end = range.end.max(start + ahead).min(self.end);
         self.loaded_to.set(end);
-        let file = file.as_fd();
         page_cache::stop_read_ahead(file);
-        if page_cache::lacks(file, Position(start)..Position(end)) {
-            let _ = self.scheduler.in_pieces(self.class, start..end, |piece, permit| {
-                permit.load(file, piece).map(drop)
-            });
-        }
+        (absent_bytes(file, start..end) != Some(0)).then_some(start..end)
     }
 }
 
 impl Scheduler {
+    /// Loads a range of a file into the page cache. This blocks, and ends at the first error.
+    pub(crate) fn load(self: &Arc<Self>, file: BorrowedFd<'_>, class: Class, range: Range<u64>) {
+        let _ = self.in_pieces(class, range, |piece, permit| {
+            if page_cache::load(file, piece)? == Source::Device {
+                permit.complete();
+            }
+            io::Result::Ok(())
+        });
+    }
+
     /// Calls `transfer` for each piece of a range, when that piece may start. This blocks.
     ///
     /// # Errors
@@ -112,17 +124,5 @@ impl Permit {
             self.complete();
         }
         Ok(())
-    }
-
-    /// Uses the permit to load a piece of a file into the page cache. This blocks.
-    ///
-    /// # Errors
-    /// The device fails, or the file ends before the piece.
-    pub(crate) fn load(self, file: BorrowedFd<'_>, piece: Range<u64>) -> io::Result<Source> {
-        let source = page_cache::load(file, piece)?;
-        if source == Source::Device {
-            self.complete();
-        }
-        Ok(source)
     }
 }

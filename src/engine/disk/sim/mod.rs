@@ -21,6 +21,7 @@ use crate::disk::errors;
 use crate::disk::faults::{FaultHook, WriteFault};
 use crate::disk::listed::Listed;
 use crate::disk::plain::parts_bytes;
+use crate::disk::plan::Load;
 use crate::disk::plan::{
     Disk, DiskError, FileId, Finished, Lane, Plan, PlanTag, Step, StepFailure,
 };
@@ -300,8 +301,18 @@ impl SimDisk {
             Step::WriteDurable { .. } => self.write_durable_with_faults(step),
             Step::Sync { file } => self.sync_with_faults(*file),
             Step::Read { file, at, bytes } => Outcome::from(self.read(*file, at.0, bytes)),
+            Step::Load { file, load } => Outcome::from(self.load(*file, load)),
             _ => Outcome::from(self.run_indivisible_step(step)),
         }
+    }
+
+    fn load(&self, file: FileId, load: &mut Load) -> Result<(), DiskError> {
+        let mut at = load.at.0;
+        for mut vector in load.buffers.vectors(0..load.length) {
+            self.read(file, at, &mut vector)?;
+            at += u64_of(vector.len());
+        }
+        Ok(())
     }
 
     fn read(&self, file: FileId, at: u64, bytes: &mut [u8]) -> Result<(), DiskError> {
@@ -365,6 +376,7 @@ impl SimDisk {
             | Step::WriteDirect { .. }
             | Step::WriteDurable { .. }
             | Step::Read { .. }
+            | Step::Load { .. }
             | Step::Sync { .. } => {
                 unreachable!("these have functions of their own")
             }

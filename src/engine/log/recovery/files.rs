@@ -362,6 +362,7 @@ fn describe(step: &Step) -> String {
         Step::Lock { .. } => "lock a file".to_owned(),
         Step::WriteDurable { at, .. } => format!("write durably at {at}"),
         Step::Read { at, .. } => format!("read at {at}"),
+        Step::Load { load, .. } => format!("read at {}", load.at),
         Step::Truncate { length, .. } => format!("truncate a file to {length} bytes"),
         Step::Sync { .. } => "sync a file".to_owned(),
         Step::Forget { .. } => "drop a file from the page cache".to_owned(),

@@ -29,8 +29,6 @@ pub struct Scrub<'a> {
     pub reached: Boundary,
     /// Whether offsets were missing between valid batches, as compaction leaves them.
     pub has_gaps: bool,
-    /// Whether a valid batch belonged to a transaction.
-    pub has_transactions: bool,
     /// A callback for each valid batch.
     pub observer: Option<Observer<'a>>,
     /// The segment's base offset, to which the entries of its `.index` are relative.
@@ -62,7 +60,6 @@ impl<'a> Scrub<'a> {
             end,
             reached: from,
             has_gaps: false,
-            has_transactions: false,
             observer: None,
             index_base: from.offset,
             read_index: &Vec::new,
@@ -104,7 +101,6 @@ impl<'a> Scrub<'a> {
                 self.has_gaps = true;
             }
 
-            self.has_transactions |= batch.header.is_transactional();
             if let Some(observer) = &mut self.observer {
                 let kind = kind_of(&mut self.files, &mut self.window, at, &batch.header)?;
                 observer(at, &batch.header, kind);
@@ -121,34 +117,6 @@ impl<'a> Scrub<'a> {
         let Some(overlap) = overlap else { return Ok(false) };
         let index = (self.read_index)();
         Ok(overlap.is_first_wrong(self.index_base, &index))
-    }
-
-    /// Skips to the batch of an index entry. Returns `false`, without moving, if the headers there
-    /// disagree with the entry.
-    ///
-    /// # Errors
-    /// A read failed.
-    pub fn skip_to(&mut self, at: Position, last_offset: Offset) -> Result<bool, OpenError> {
-        let Some(batch) = self.batch_at(at)? else { return Ok(false) };
-        let unchecked_offsets = self.reached.offset..self.end.offset;
-        if !unchecked_offsets.contains(&batch.first) {
-            return Ok(false);
-        }
-
-        // Older versions of Kafka wrote one entry for several batches, with the last one's offset.
-        let mut end = batch.end;
-        while end.offset <= last_offset {
-            match self.batch_at(end.at)? {
-                Some(next) if end.offset <= next.first => end = next.end,
-                _ => return Ok(false),
-            }
-        }
-        if end.offset != last_offset + 1 {
-            return Ok(false);
-        }
-
-        self.reached = Boundary { at, offset: batch.first };
-        Ok(true)
     }
 
     /// Advances over damage to the next valid batch, or to the end.

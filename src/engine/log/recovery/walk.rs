@@ -22,6 +22,7 @@ use crate::format::durable_points::BatchMark;
 use crate::format::names::FileKind;
 use crate::format::record::RecordsIter;
 use crate::format::scan::{self, Scan, are_zeros};
+use crate::format::stored::Checksum;
 use crate::format::{control, legacy};
 use crate::log::epochs::LeaderEpochs;
 use crate::log::mismatches::Mismatch;
@@ -270,15 +271,10 @@ impl Window {
         at: Position,
         header: &BatchHeader,
     ) -> Result<bool, OpenError> {
-        if !self.is_legacy(files, at)? {
-            return self.is_crc32c_right(files, at, header);
-        }
-        // Formats 0 and 1 use CRC-32 instead of CRC-32C.
-        let from = at + byte_count(legacy::CRC_FROM);
-        let end = at + header.size;
-        let mut crc = flate2::Crc::new();
-        self.read_in_pieces(files, from, end, |bytes| crc.update(bytes))?;
-        Ok(crc.sum() == header.crc)
+        let header_bytes = self.get(files, at, u64_of(HEADER_BYTES), WINDOW_BYTES)?;
+        let mut checksum = Checksum::new(header, header_bytes);
+        self.read_in_pieces(files, at, at + header.size, |bytes| checksum.update(bytes))?;
+        Ok(checksum.is_right())
     }
 
     /// Whether the bytes at `at` have the magic byte of format 0 or 1.

@@ -84,7 +84,7 @@ impl Partition {
         let open_files = cell.log_mut().abandon();
         core.runner.forget(cell);
         for file in open_files {
-            core.runner.close_after_readers(cell, file);
+            core.reading.close_after_readers(cell, file);
         }
         core.runner.enter_and_reap();
     }

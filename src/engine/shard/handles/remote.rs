@@ -23,7 +23,7 @@ impl Partition {
     pub(crate) fn evict(&self, limit: Offset) -> usize {
         let count = self.change_remote(|log| log.evict(limit));
         if let Some(first_local) = self.cell.log().segments().next() {
-            self.core.runner.forget_sealed_before(&self.cell, first_local.base);
+            self.core.runner.sealed_files().forget_before(self.cell.number, first_local.base);
         }
         count
     }

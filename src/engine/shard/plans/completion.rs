@@ -14,7 +14,10 @@ impl PlanRunner {
     pub(super) fn finish(&self, finished: Finished) {
         let is_journal = self.partitions.logs().is_journal(finished.plan.tag.owner);
         self.pending_writes.borrow_mut().end(&finished.plan, is_journal);
-        self.release_spared(finished.plan.tag);
+        let unpinned = self.spared.borrow_mut().release(finished.plan.tag);
+        for file in unpinned {
+            self.close(file);
+        }
         self.scheduling.note_completion(&finished);
 
         let sender = self.awaited_plans.borrow_mut().remove(&finished.plan.tag);
@@ -84,7 +87,7 @@ impl PlanRunner {
         // Readers are often still in a segment that was just sealed, so its `.log` stays open.
         for &segment in &completed.sealed {
             cell.log_mut().drop_indexes(segment);
-            self.note_loaded(cell, segment);
+            self.note_open(cell, segment);
         }
     }
 
@@ -95,7 +98,7 @@ impl PlanRunner {
         if let Some(first_segment) = cell.log().segments().next()
             && retained.segments > 0
         {
-            self.forget_sealed_before(cell, first_segment.base);
+            self.sealed_files().forget_before(cell.number, first_segment.base);
         }
     }
 }

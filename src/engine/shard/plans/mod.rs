@@ -3,9 +3,7 @@
 //! A *plan* is an ordered list of file operations with one outcome. This folder also decides when
 //! a file is closed, and so owns the rule that no reader loses its file (`pins`, `sealed_files`).
 
-pub(crate) mod blocking_read;
 mod completion;
-mod file_access;
 mod forced_stop;
 mod log_files;
 mod pending_writes;
@@ -14,7 +12,6 @@ mod record_pacing;
 mod running_journal;
 mod scheduling;
 mod sealed_files;
-mod splices;
 mod storage;
 mod turn;
 pub mod write_behind;
@@ -32,26 +29,27 @@ use self::pins::Spared;
 use self::record_pacing::Records;
 use self::scheduling::Scheduling;
 use self::sealed_files::SealedFiles;
-use self::splices::Splice;
 use self::storage::Aside;
 use crate::disk::reopening::Reopening;
 use crate::disk::scheduler::Scheduler;
 use crate::disk::writeback::WritebackPriority;
-use crate::disk::{Disk, FileId, Finished, Plan, PlanTag};
+use crate::disk::{Disk, FileId, Finished, Lane, Plan, PlanTag, Step};
 use crate::ring::RingDisk;
 use crate::shard::directory::Host;
-use crate::shard::partitions::Partitions;
+use crate::shard::partitions::{PartitionCell, Partitions};
 use crate::shard::runtime::Stats;
 use crate::shard::runtime::stats::ShardStats;
 use crate::shard::runtime::watchdog::WriteAges;
-use crate::sys::residency::Residency;
+use crate::units::Offset;
 
-pub(crate) use self::file_access::open_to_read;
-pub(crate) use self::pins::{FilePin, Pins};
+pub(crate) use self::pins::{Pins, Unpinned};
 pub(crate) use self::running_journal::CloseJournalError;
 pub use self::storage::{EngineKind, Storage};
 pub use self::write_behind::WriteBehind;
 pub(crate) use self::write_behind::{follow_unwritten_limit, write_out_periodically};
+
+/// The owner in the tag of a plan that belongs to no log.
+const NO_LOG: u32 = u32::MAX;
 
 /// The disk of one shard, and all that is in flight on it.
 pub struct PlanRunner {
@@ -67,15 +65,11 @@ pub struct PlanRunner {
     scheduling: Scheduling,
     /// The plans whose outcome goes to a waiting task and not to their log.
     awaited_plans: RefCell<FxHashMap<PlanTag, oneshot::Sender<Finished>>>,
-    /// The splices in flight, by token.
-    splices: RefCell<FxHashMap<u64, Splice>>,
-    /// The token that the next read or splice gets.
-    next_token: Cell<u64>,
+    /// The number of the next plan that belongs to no log.
+    next_unowned: Cell<u64>,
     pending_writes: RefCell<PendingWrites>,
     sealed: RefCell<SealedFiles>,
     spared: RefCell<Spared>,
-    /// The mappings of the files whose pages were tested since the last tick.
-    mappings: RefCell<FxHashMap<FileId, Residency>>,
     write_behind: Option<WriteBehind>,
     /// Whether the journal was out of use when its state was last logged.
     is_journal_frozen: Cell<bool>,
@@ -109,12 +103,10 @@ impl PlanRunner {
             records: Records::default(),
             scheduling: Scheduling::new(options.scheduler),
             awaited_plans: RefCell::default(),
-            splices: RefCell::default(),
-            next_token: Cell::new(0),
+            next_unowned: Cell::new(0),
             pending_writes: RefCell::default(),
             sealed: RefCell::new(SealedFiles::new(options.sealed_files_max)),
             spared: RefCell::default(),
-            mappings: RefCell::default(),
             write_behind: options.write_behind,
             is_journal_frozen: Cell::new(false),
             stats,
@@ -127,6 +119,16 @@ impl PlanRunner {
         self.kind
     }
 
+    /// Borrows the disk, for the descriptors and the names of its files.
+    pub(crate) fn storage(&self) -> RefMut<'_, Reopening<Storage>> {
+        self.storage.borrow_mut()
+    }
+
+    /// Borrows the list of open sealed segments.
+    pub(crate) fn sealed_files(&self) -> RefMut<'_, SealedFiles> {
+        self.sealed.borrow_mut()
+    }
+
     /// Borrows the ring, if the disk has one. Call [`PlanRunner::reap`] after entering it.
     pub(crate) fn ring(&self) -> Option<RefMut<'_, RingDisk>> {
         RefMut::filter_map(self.storage.borrow_mut(), |storage| storage.below().ring()).ok()
@@ -134,8 +136,7 @@ impl PlanRunner {
 
     /// Submits a plan whose outcome goes to its log.
     pub(crate) fn submit(&self, mut plan: Plan) {
-        self.drop_closed_mappings(&plan);
-        self.spare_pinned(&mut plan);
+        self.spared.borrow_mut().spare_pinned(&mut plan, &self.partitions);
         self.pending_writes.borrow_mut().begin(plan.tag);
         self.scheduling.note_submission(&plan);
         self.storage.borrow_mut().submit(plan);
@@ -180,31 +181,21 @@ impl PlanRunner {
         self.reap();
     }
 
-    /// Completes every plan and splice that has finished.
-    ///
-    /// While the ring looks for a finished splice it may collect finished plans, and the other way
-    /// round. The ring's descriptor signals each completion only once, so the loop runs until no
-    /// outcome of either kind is left.
+    /// Completes every plan that has finished.
     pub(crate) fn reap(&self) {
         loop {
-            let has_reaped = self.reap_plan() || self.reap_splice();
-            if !has_reaped && !self.has_outcomes() {
-                return;
-            }
+            let wait = false;
+            let finished = self.storage.borrow_mut().reap(wait);
+            let Some(finished) = finished else { return };
+            self.finish(finished);
         }
     }
 
-    fn has_outcomes(&self) -> bool {
-        self.ring().is_some_and(|ring| ring.has_outcomes())
-    }
-
-    /// Completes one finished plan. Returns whether there was one.
-    fn reap_plan(&self) -> bool {
-        let wait = false;
-        let finished = self.storage.borrow_mut().reap(wait);
-        let Some(finished) = finished else { return false };
-        self.finish(finished);
-        true
+    /// Completes the plans whose outcomes the ring has collected in passing, if there are any.
+    pub(crate) fn reap_collected(&self) {
+        if self.ring().is_some_and(|ring| ring.has_collected()) {
+            self.reap();
+        }
     }
 
     /// Tells the disk how soon the background syncs are needed.
@@ -219,11 +210,24 @@ impl PlanRunner {
         }
     }
 
-    /// Returns a new token, which identifies one read or splice.
-    pub(crate) fn read_number(&self) -> u64 {
-        let token = self.next_token.get();
-        self.next_token.set(token + 1);
-        token
+    /// Makes a plan of one step that belongs to no log.
+    pub(crate) fn unowned_plan(&self, step: Step) -> Plan {
+        let number = self.next_unowned.replace(self.next_unowned.get() + 1);
+        let tag = PlanTag { owner: NO_LOG, lane: Lane::Read, number };
+        Plan { tag, steps: [step].into_iter().collect() }
+    }
+
+    /// Closes a file that no log has any more.
+    pub(crate) fn close(&self, file: FileId) {
+        self.submit(self.unowned_plan(Step::Close { file }));
+    }
+
+    /// Counts a sealed segment's `.log` as open, and closes other files that exceed the limit.
+    pub(crate) fn note_open(&self, cell: &PartitionCell, segment: Offset) {
+        let closings = self.sealed_files().note_open(cell, segment, &self.partitions);
+        for plan in closings {
+            self.submit(plan);
+        }
     }
 
     /// A snapshot of the shard's counters and latency histograms.
@@ -238,11 +242,7 @@ impl PlanRunner {
         stats.space_waits.set(self.partitions.logs().space_waits());
         stats.timer_visits.set(self.partitions.logs().timer_visits());
         stats.direct_bytes.set(self.storage.borrow_mut().below().direct_bytes());
-        let mut snapshot = stats.snapshot(ring, self.journal_stats());
-        if let Some(ring) = self.ring() {
-            snapshot.inline_splices = ring.inline_splices();
-        }
-        snapshot
+        stats.snapshot(ring, self.journal_stats())
     }
 
     /// The number of descriptors in the engine's cache of open files.

@@ -7,13 +7,12 @@
 //! limit costs only further openings, and no reader waits for room. A pinned file that is due to be
 //! closed leaves the list, and its last pin puts it back.
 
-use std::cell::RefMut;
 use std::collections::BTreeMap;
 
 use rustc_hash::FxHashMap;
 
-use super::PlanRunner;
-use crate::shard::partitions::PartitionCell;
+use crate::disk::Plan;
+use crate::shard::partitions::{PartitionCell, Partitions};
 use crate::units::Offset;
 
 /// A log's number and a segment's base offset.
@@ -30,50 +29,6 @@ pub struct SealedFiles {
     clock: u64,
 }
 
-impl PlanRunner {
-    pub(super) fn sealed_files(&self) -> RefMut<'_, SealedFiles> {
-        self.sealed.borrow_mut()
-    }
-
-    /// Notes that a reader has used a segment, which is then the last to be closed.
-    pub(crate) fn touch_sealed(&self, cell: &PartitionCell, segment: Offset) {
-        self.sealed_files().touch(cell.number, segment);
-    }
-
-    /// Stops counting a partition's sealed segments, whose files have been closed.
-    pub(crate) fn forget_sealed(&self, cell: &PartitionCell) {
-        self.sealed_files().forget(cell.number);
-    }
-
-    /// Like [`PlanRunner::forget_sealed`], for the segments before `base`.
-    pub(crate) fn forget_sealed_before(&self, cell: &PartitionCell, base: Offset) {
-        self.sealed_files().forget_before(cell.number, base);
-    }
-
-    /// Counts a sealed segment's `.log` as open, and closes other files that exceed the limit.
-    pub(crate) fn note_loaded(&self, cell: &PartitionCell, segment: Offset) {
-        if cell.log().open_log(segment).is_none() {
-            return;
-        }
-        self.sealed_files().note(cell.number, segment);
-        let evicted = self.sealed_files().over_limit();
-        for (log_number, segment) in evicted {
-            self.unload(log_number, segment);
-        }
-    }
-
-    fn unload(&self, log_number: u32, segment: Offset) {
-        let Some(cell) = self.partitions.cell(log_number) else { return };
-        let Some(file) = cell.log().open_log(segment) else { return };
-        if cell.pins.defer_eviction(file) {
-            return;
-        }
-        if let Some(plan) = cell.log_mut().unload(segment) {
-            self.submit(plan);
-        }
-    }
-}
-
 impl SealedFiles {
     /// Makes an empty list with this limit.
     pub fn new(files_max: usize) -> SealedFiles {
@@ -83,6 +38,26 @@ impl SealedFiles {
             by_use: BTreeMap::new(),
             clock: 0,
         }
+    }
+
+    /// Counts a sealed segment's `.log` as open. Returns the plans that close the files beyond the
+    /// limit.
+    pub fn note_open(
+        &mut self,
+        cell: &PartitionCell,
+        segment: Offset,
+        partitions: &Partitions,
+    ) -> Vec<Plan> {
+        if cell.log().open_log(segment).is_none() {
+            return Vec::new();
+        }
+        self.note(cell.number, segment);
+        let closing = |(log_number, segment)| {
+            let cell = partitions.cell(log_number)?;
+            let file = cell.log().open_log(segment)?;
+            if cell.pins.defer_eviction(file) { None } else { cell.log_mut().unload(segment) }
+        };
+        self.over_limit().into_iter().filter_map(closing).collect()
     }
 
     /// Notes that a segment is open, and has just been used.

@@ -1,16 +1,16 @@
 //! The disk on which a shard runs its plans: an io_uring ring, or plain system calls.
 
 use std::io;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::rc::Rc;
+use std::sync::Arc;
 
-use crate::disk::page_cache::read_unless_cold;
 use crate::disk::plain::{PlainDisk, entry_length};
 use crate::disk::writeback::WritebackPriority;
 use crate::disk::{Aligned, Disk, DiskError, FileId, Finished, Lane, Listed, Plan};
 use crate::ring::{RingDisk, probe, sync_range};
-use crate::units::{ByteCount, Position};
+use crate::units::ByteCount;
 
 /// The engine that runs the plans.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -58,14 +58,11 @@ impl Storage {
         }
     }
 
-    /// Tries to fill `bytes` without a plan, and returns whether it has. It does not wait for the
-    /// device, except with plain files on a file system that can't tell what is in memory.
-    pub fn read_at_once(&self, file: FileId, at: Position, bytes: &mut [u8]) -> bool {
+    /// Returns a descriptor of an open file, which is the disk's own if it has one.
+    pub fn descriptor(&mut self, file: FileId) -> Option<Arc<OwnedFd>> {
         match self {
-            Storage::Ring(ring) => ring.read_cached(file, at, bytes),
-            Storage::Plain(plain) => plain
-                .share(file)
-                .is_some_and(|descriptor| read_unless_cold(descriptor.as_fd(), at, bytes)),
+            Storage::Ring(ring) => ring.reader_descriptor(file),
+            Storage::Plain(plain) => plain.share(file),
         }
     }
 
@@ -105,7 +102,7 @@ impl Storage {
         }
     }
 
-    /// Returns the ring, if this disk has one. Only a ring can splice.
+    /// Returns the ring, if this disk has one.
     pub fn ring(&mut self) -> Option<&mut RingDisk> {
         match self {
             Storage::Ring(ring) => Some(ring),

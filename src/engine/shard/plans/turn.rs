@@ -92,7 +92,7 @@ impl PlanRunner {
     /// Removes a partition from the engine. Only its existing handles can still reach it.
     pub(crate) fn forget(&self, cell: &PartitionCell) {
         self.partitions.remove_cell(cell);
-        self.forget_sealed(cell);
+        self.sealed_files().forget(cell.number);
         if let Some(log) = self.in_turn(|logs| logs.remove(cell.number)) {
             cell.keep_removed(log);
         }

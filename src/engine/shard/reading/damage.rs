@@ -56,6 +56,9 @@ impl Reader {
         let mut is_new = true;
         if loss.kind == LossKind::Damaged {
             is_new = self.cell.log_mut().hide(corrupt_range);
+            if is_new {
+                self.distrust();
+            }
         }
 
         if self.cell.log().is_replica() {

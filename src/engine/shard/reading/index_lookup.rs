@@ -6,15 +6,20 @@
 
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
+use std::time::Duration;
 
 use super::Reader;
-use super::entries::INDEX_POLL_INTERVAL;
 use crate::disk::uncached::classify;
 use crate::disk::{DiskError, FileId, fs, page_cache, plain};
 use crate::format::names::SegmentFile;
 use crate::log::index_page::{IndexFile, IndexKey, IndexPage, PageError, PageSearch};
+use crate::logger;
 use crate::shard::runtime::on;
 use crate::units::Offset;
+
+/// A search that waits for the check of an index polls at this interval, because a log that resumes
+/// serving drops its checks without waking anybody.
+pub(super) const INDEX_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 impl Reader {
     /// Returns the page that covers a key. It is empty for an index that the log has in memory.
@@ -83,6 +88,23 @@ impl Reader {
             Err(PageError::Disk(_)) => self.cell.log_mut().note_missing_index(&file),
         }
         Some(IndexPage::default())
+    }
+
+    /// Asks the log to compare a segment's indexes with its batches. Only the first wrong index of
+    /// a partition is logged.
+    pub(super) fn note_wrong_index(&self, segment: Offset) {
+        self.cell.log_mut().compare_indexes(segment);
+        self.reading.stats.index_faults.add(1);
+
+        let was_logged = self.cell.reading.has_wrong_index.replace(true);
+        if !was_logged {
+            logger::warn!(
+                partition = %self.cell.directory.display(),
+                %segment,
+                "an index is wrong about its segment, so reads scan; it is rebuilt unless the \
+                 segment itself is damaged"
+            );
+        }
     }
 }
 

@@ -1,56 +1,93 @@
-//! Reads from a partition: from an offset to a range of whole batches in one file.
+//! Reads from a partition: from an offset to a [`ReadSlice`], a range of whole batches in one file.
 //!
-//! The log's sparse index gives the start of a batch at or before the offset, and an end at a batch
-//! boundary. A walk over the batch headers (`header_walk`) then finds the exact batch. The result
-//! is a [`ReadSlice`], whose bytes are read or spliced later.
-
-use std::ops::Range;
-use std::time::Instant;
+//! The log names the segment, and its sparse index a batch at or before the offset. From there the
+//! batches are found in memory (`in_memory`), or else by a cursor (`cold`).
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-use super::checks::{CHECK_BYTES_MIN, CheckOutcome};
-use super::header_walk::{HeaderWindow, WINDOW_BYTES};
 use super::slice::ReadSlice;
 use super::{ReadError, Reader};
 use crate::disk::Plan;
-use crate::log::index_page::{IndexKey, IndexPage};
+use crate::log::corrupt_ranges::Boundary;
+use crate::log::index_page::{IndexKey, IndexPage, IndexedBatch};
 use crate::log::producers::Ended;
-use crate::log::{Located, ReadLimit, Slice};
-use crate::shard::plans::FilePin;
+use crate::log::{self, Located, PartitionLog, ReadLimit, Slice};
 use crate::shard::runtime::{now, supervision};
 use crate::units::{ByteCount, Offset, Position};
 
-/// The start of a walk to an offset, and the bytes that the walk has read last.
-struct WalkTrace {
-    /// The position at which the walk began. It is before the requested start if the index entry
-    /// there was wrong.
-    start: Position,
-    /// The window in which the walk found its batch.
-    window: HeaderWindow,
+/// The batches that a read asks for.
+#[derive(Clone, Copy)]
+pub(super) struct Wanted {
+    /// The first batch holds this offset, or follows the gap in which it lies.
+    pub offset: Offset,
+    pub limit: ReadLimit,
+    /// Only batches that end before this offset are read.
+    pub stable: Offset,
+    pub bytes_max: ByteCount,
+    /// Whether the first batch is read even if it is larger.
+    pub at_least_one: bool,
+    /// Whether an earlier attempt of the same read has come to nothing.
+    pub is_repeated: bool,
 }
 
-/// The batch at which a read begins.
-struct FirstBatch {
-    /// The readable range of the batch's segment.
-    slice: Slice,
-    at: Position,
-    /// The bytes in which the batch's header was found. They are empty if no walk was needed.
-    window: HeaderWindow,
-    pin: FilePin,
-    /// The end of the bytes that were loaded and checked for the read.
-    checked_end: Position,
-    /// The time until which those bytes count as in the page cache, if they were found there.
-    in_memory_until: Option<Instant>,
+/// A place at or before the batch that a read wants.
+#[derive(Clone, Copy)]
+pub(super) enum Start {
+    Known(Boundary),
+    /// An index entry, which may be wrong. No batch there is before `offset_min`.
+    Entry {
+        entry: IndexedBatch,
+        offset_min: Offset,
+    },
 }
 
-/// The end of the batches that fit into a read.
-struct AlignedEnd {
-    at: Position,
-    /// An offset that is greater than that of every record before `at`. It comes from a header,
-    /// because a wrong index could hide aborted transactions.
-    offset_bound: Option<Offset>,
+/// The outcome of a search in one segment.
+pub(super) enum Found {
+    Batches(ReadSlice),
+    /// The first batch exceeds the read's limits.
+    Nothing,
+    /// The offset lies in a gap at the end of the readable range.
+    SegmentEnd,
+    /// The file ends here, before the offset, and the write cache has the rest.
+    Unwritten(Boundary),
+    /// The file, or what is known about it, has changed.
+    Again,
+}
+
+impl Wanted {
+    pub fn new(
+        offset: Offset,
+        limit: ReadLimit,
+        bytes_max: ByteCount,
+        at_least_one: bool,
+    ) -> Wanted {
+        let stable = Offset(u64::MAX);
+        Wanted { offset, limit, stable, bytes_max, at_least_one, is_repeated: false }
+    }
+
+    /// The position up to which a read from `start` may go, if the batches end at `end`.
+    pub fn limit(self, start: Position, end: Position) -> Position {
+        end.min(Position(start.0.saturating_add(self.bytes_max.0)))
+    }
+
+    /// Whether a read from `start` gets all the rest of a slice.
+    pub fn takes_all(self, start: Position, slice: &Slice, log: &PartitionLog) -> bool {
+        let end_offset = slice.next_segment.unwrap_or(match self.limit {
+            ReadLimit::HighWatermark => log.cursors().high_watermark,
+            ReadLimit::Stored => log.cursors().next,
+        });
+        self.limit(start, slice.end) == slice.end && end_offset <= self.stable
+    }
+}
+
+impl Start {
+    pub fn at(self) -> Position {
+        match self {
+            Start::Known(boundary) => boundary.at,
+            Start::Entry { entry, .. } => entry.at,
+        }
+    }
 }
 
 impl Reader {
@@ -61,8 +98,8 @@ impl Reader {
         bytes_max: ByteCount,
         at_least_one: bool,
     ) -> Result<Option<ReadSlice>, ReadError> {
-        let limit = ReadLimit::HighWatermark;
-        self.past_damage(|| self.locate_once(offset, limit, None, bytes_max, at_least_one)).await
+        let wanted = Wanted::new(offset, ReadLimit::HighWatermark, bytes_max, at_least_one);
+        self.past_damage(|| self.locate_once(wanted)).await
     }
 
     /// Locates batches like [`Reader::locate`], but only those before the offset `stable`.
@@ -73,90 +110,20 @@ impl Reader {
         bytes_max: ByteCount,
         at_least_one: bool,
     ) -> Result<Option<ReadSlice>, ReadError> {
-        let limit = ReadLimit::HighWatermark;
-        self.past_damage(|| self.locate_once(offset, limit, Some(stable), bytes_max, at_least_one))
-            .await
+        let wanted = Wanted::new(offset, ReadLimit::HighWatermark, bytes_max, at_least_one);
+        self.past_damage(|| self.locate_once(Wanted { stable, ..wanted })).await
     }
 
-    /// Makes one attempt to locate batches. The caller repeats it after damage or a truncation.
-    /// `stable` is the last stable offset, if the reader may see only committed records.
-    pub(super) async fn locate_once(
+    /// Locates batches up to the end of what is stored. The read is background work, unless this
+    /// reader comes from [`Reader::awaited`].
+    pub async fn locate_stored(
         &self,
         offset: Offset,
-        limit: ReadLimit,
-        stable: Option<Offset>,
         bytes_max: ByteCount,
         at_least_one: bool,
     ) -> Result<Option<ReadSlice>, ReadError> {
-        let Some(mut first) = self.find_batch(offset, limit, bytes_max).await? else {
-            return Ok(None);
-        };
-
-        if let Some(stable) = stable {
-            if stable <= offset {
-                return Ok(None);
-            }
-            // The last stable offset is at a batch boundary, since a transaction begins at one.
-            let is_in_segment = first.slice.next_segment.is_none_or(|next| stable < next);
-            if is_in_segment
-                && let Some(first_unstable) = self.find_batch(stable, limit, ByteCount(0)).await?
-                && first_unstable.slice.file == first.slice.file
-            {
-                first.slice.end = first.slice.end.min(first_unstable.at);
-            }
-        }
-
-        if first.slice.end <= first.at {
-            return Ok(None);
-        }
-        self.slice_from(first, bytes_max, at_least_one).await
-    }
-
-    /// Implements [`crate::Partition::aborted_in`].
-    pub fn aborted_in(&self, offset: Offset, slice: &ReadSlice) -> Vec<Ended> {
-        let log = self.cell.log();
-        let pin = slice.pin().expect("a slice of this partition");
-        let end = log.offset_bound(pin.segment, pin.file, slice.at + slice.length);
-        let end = slice.offset_bound.map_or(end, |bound| bound.min(end));
-        // The reader never sees a marker in a corrupt range. If that marker's transaction were
-        // listed, the reader would also skip the later transactions of the same producer.
-        let from = log.offset_past_corruption(offset.max(pin.segment));
-        log.confirmed_aborted(pin.segment, from, end)
-    }
-
-    /// Returns the readable batches of a segment, from `first` on, that fit into `bytes_max`.
-    async fn slice_from(
-        &self,
-        first: FirstBatch,
-        bytes_max: ByteCount,
-        at_least_one: bool,
-    ) -> Result<Option<ReadSlice>, ReadError> {
-        let FirstBatch { slice, at, window, pin, checked_end, in_memory_until } = first;
-        let readable = slice.end - at;
-        let mut length = readable;
-        let mut offset_bound = None;
-        if bytes_max < readable {
-            let key = IndexKey::Position(at + bytes_max);
-            let page = self.index_page(slice.segment, slice.file, key).await;
-            let wanted = at..at + bytes_max;
-            let end = self.aligned_end(&slice, &page, wanted, window, at_least_one).await?;
-            length = end.at - at;
-            // For the active segment, the bound comes from the index, as in Kafka.
-            if slice.next_segment.is_some() {
-                offset_bound = end.offset_bound;
-            }
-        }
-        if length.0 == 0 {
-            return Ok(None);
-        }
-
-        let mut batches = ReadSlice::new(self.reading.clone(), pin, at, length);
-        batches.is_limited = length < readable;
-        batches.offset_bound = offset_bound;
-        if at + length <= checked_end {
-            batches.in_memory_until = in_memory_until;
-        }
-        Ok(Some(batches))
+        let wanted = Wanted::new(offset, ReadLimit::Stored, bytes_max, at_least_one);
+        self.past_damage(|| self.locate_once(wanted)).await
     }
 
     /// Implements [`crate::Partition::read`].
@@ -168,8 +135,8 @@ impl Reader {
         }
     }
 
-    /// Reads without a check, for a caller that computes the checksums anyway. No checksum covers a
-    /// batch's offset, so this fails unless the batches before it, or the index, confirm its place.
+    /// Reads for a caller that computes the checksums anyway, and so may get any bytes that the
+    /// page cache has. The batches before the first one, or the index, confirm its offset.
     pub(crate) async fn read_unchecked(
         &self,
         offset: Offset,
@@ -183,73 +150,137 @@ impl Reader {
         }
     }
 
-    /// Finds the batch that holds `offset`, or the next batch if `offset` lies in a gap. The
-    /// `bytes_to_serve` bytes from that batch on are checked for damage, unless they are trusted.
-    async fn find_batch(
+    /// Implements [`crate::Partition::aborted_in`].
+    pub fn aborted_in(&self, offset: Offset, slice: &ReadSlice) -> Vec<Ended> {
+        let log = self.cell.log();
+        let pin = slice.pin().expect("a slice of this partition");
+        let mut end = log.offset_bound(pin.segment, pin.file, slice.at + slice.length);
+        // For the active segment, the bound comes from the index, as in Kafka. Otherwise it comes
+        // from a header, because a wrong index could hide aborted transactions.
+        if log.is_complete(pin.segment) {
+            end = slice.contents.batches.end.offset;
+        }
+        // The reader never sees a marker in a corrupt range. If that marker's transaction were
+        // listed, the reader would also skip the later transactions of the same producer.
+        let from = log.offset_past_corruption(offset.max(pin.segment));
+        log.confirmed_aborted(pin.segment, from, end)
+    }
+
+    /// Runs `read`, and repeats it in two cases:
+    ///
+    /// - A truncation (a *cut*) has begun while it ran.
+    /// - It has met damage that a fresh load and check may skip, or may not find again. If that
+    ///   attempt meets damage too, its error is returned.
+    pub(super) async fn past_damage<T, F: Future<Output = Result<T, ReadError>>>(
         &self,
-        mut offset: Offset,
-        limit: ReadLimit,
-        bytes_to_serve: ByteCount,
-    ) -> Result<Option<FirstBatch>, ReadError> {
+        read: impl Fn() -> F,
+    ) -> Result<T, ReadError> {
+        let mut has_met_damage = false;
         loop {
-            let Some(mut slice) = self.readable_range(offset, limit).await? else {
-                return Ok(None);
-            };
-            let segment = slice.segment;
-            let file = slice.file;
-            let pin = self.pin(segment, file);
-
-            let is_position_known = slice.exact;
-            let mut trace = WalkTrace { start: slice.at, window: HeaderWindow::default() };
-            let search_result = if is_position_known {
-                Ok(Some(slice.at))
-            } else {
-                let page = self.index_page(segment, file, IndexKey::Offset(offset)).await;
-                if !self.cell.log().has_file(segment, file) {
-                    continue;
-                }
-                slice.narrow(&page, offset);
-                self.walk_to_offset(&slice, &page, offset, &mut trace).await
-            };
-
-            // Damage may have misled the walk, so the check covers the batches that the walk has
-            // passed, as well as the bytes to serve.
-            let check_end = match search_result {
-                Ok(Some(at)) => {
-                    let served_end = Position(at.0.saturating_add(bytes_to_serve.0.max(1)));
-                    slice.end.min(served_end)
-                }
-                Err(ReadError::Corrupt { at }) => at + ByteCount(1),
-                Err(error) if !error.shows_damage() => return Err(error),
-                Ok(None) | Err(_) => slice.end,
-            };
-            let checked = self.check(segment, file, trace.start..check_end).await?;
-            if checked.outcome != CheckOutcome::Sound {
+            let cuts_before = self.cell.between_cuts().await;
+            let result = read().await;
+            if cuts_before != self.cell.cuts_begun() {
                 continue;
             }
 
-            let reaches_log_end = check_end == slice.end && slice.next_segment.is_none();
-            if reaches_log_end {
-                self.cell.reading.trust.borrow_mut().note_end((segment, check_end), Instant::now());
-            }
-            if let Some(at) = search_result? {
-                if !is_position_known {
-                    self.cell.log_mut().note(offset, file, at);
-                }
-                return Ok(Some(FirstBatch {
-                    slice,
-                    at,
-                    window: trace.window,
-                    pin,
-                    checked_end: check_end,
-                    in_memory_until: checked.in_memory_until,
-                }));
+            let shows_damage = result.as_ref().is_err_and(|error| error.shows_damage());
+            if shows_damage && !has_met_damage {
+                has_met_damage = true;
+                self.distrust();
+                continue;
             }
 
-            // The offset lies in a gap at the end of this segment.
-            let Some(next_segment) = slice.next_segment else { return Ok(None) };
-            offset = next_segment;
+            self.check_undamaged()?;
+            return result;
         }
+    }
+
+    /// Makes one attempt to locate batches. The caller repeats it after damage or a truncation.
+    pub(super) async fn locate_once(
+        &self,
+        mut wanted: Wanted,
+    ) -> Result<Option<ReadSlice>, ReadError> {
+        let cuts = self.cell.cuts_begun();
+        while let Some(slice) = self.readable_range(wanted.offset, wanted.limit).await? {
+            wanted.offset =
+                self.cell.log().offset_past_corruption(wanted.offset.max(slice.segment));
+            if wanted.stable <= wanted.offset || self.cell.cuts_begun() != cuts {
+                break;
+            }
+            let _pin = self.pin(slice.segment, slice.file);
+            match (self.locate_in(&slice, wanted).await?, slice.next_segment) {
+                (Found::Batches(located), _) => return Ok(Some(located)),
+                (Found::Nothing, _) | (Found::SegmentEnd, None) => break,
+                (Found::SegmentEnd, Some(next_segment)) => wanted.offset = next_segment,
+                (Found::Again | Found::Unwritten(_), _) => wanted.is_repeated = true,
+            }
+        }
+        Ok(None)
+    }
+
+    async fn locate_in(&self, slice: &Slice, wanted: Wanted) -> Result<Found, ReadError> {
+        let mut cursor = self.cursor_for(slice, wanted);
+        // A cursor that has nothing yet may have arrived at bytes that need no load.
+        let is_cursor_ready = cursor.as_ref().is_some_and(|cursor| {
+            self.are_reads_unchecked || cursor.state().has_verified(wanted.offset)
+        });
+        if !is_cursor_ready {
+            let start = self.start_of(*slice, wanted.offset).await;
+            if !self.cell.log().has_file(slice.segment, slice.file) {
+                return Ok(Found::Again);
+            }
+            if let Some(found) = self.locate_in_memory(slice, start, wanted).await {
+                return Ok(found);
+            }
+            let open = || self.open_cursor(slice, start, wanted);
+            cursor = Some(self.cursor_for(slice, wanted).unwrap_or_else(open));
+        }
+
+        let cursor = cursor.expect("it was found or opened");
+        let found = Box::pin(self.locate_cold(slice, cursor, wanted)).await?;
+        let Found::Unwritten(start) = found else { return Ok(found) };
+        let checked = Reader { are_reads_unchecked: false, ..self.clone() };
+        match Box::pin(checked.locate_in_memory(slice, Start::Known(start), wanted)).await {
+            Some(found) => Ok(found),
+            // The batches have been written and evicted meanwhile.
+            None if start.at < self.cell.log().stored_around(slice.segment, start.at).end.at => {
+                Ok(Found::Again)
+            }
+            None => Err(ReadError::Corrupt { at: start.at }),
+        }
+    }
+
+    /// Returns the nearest place from which the batch with `offset` can be found.
+    pub(super) async fn start_of(&self, mut slice: Slice, offset: Offset) -> Start {
+        if self.cell.log().noted_start(offset, slice.file) == Some(slice.at) {
+            return Start::Known(Boundary { at: slice.at, offset });
+        }
+        let mut page = IndexPage::default();
+        if !slice.exact {
+            page = self.index_page(slice.segment, slice.file, IndexKey::Offset(offset)).await;
+            slice.narrow(&page, offset);
+        }
+        self.start_before(&slice, &page, slice.at)
+    }
+
+    /// Returns the last index entry at or before `limit`, or the start of the undamaged part.
+    pub(super) fn start_before(&self, slice: &Slice, page: &IndexPage, limit: Position) -> Start {
+        let log = self.cell.log();
+        let sound_start = log.sound_from(slice.segment, limit);
+        match log.floor_entry(slice.segment, slice.file, page, limit) {
+            Some(entry) if sound_start.at < entry.at => {
+                Start::Entry { entry, offset_min: sound_start.offset }
+            }
+            Some(_) | None => Start::Known(sound_start),
+        }
+    }
+
+    /// Asks the log for the place of the read's last stable offset, which must not be in a later
+    /// segment.
+    pub(super) fn locate_stable_end(&self, wanted: Wanted) -> Result<Located, log::ReadError> {
+        let mut log = self.cell.log_mut();
+        let stable = wanted.stable.min(log.cursors().next);
+        log.locate_to(stable, wanted.limit)
     }
 
     /// Asks the log for the range of a segment that holds `offset`, and loads the segment if
@@ -266,7 +297,7 @@ impl Reader {
                 Located::Load(plan) => self.load_segment(plan).await?,
                 Located::Loading => self.cell.until_loaded().await,
                 Located::Slice(slice) => {
-                    self.reading.runner.touch_sealed(&self.cell, slice.segment);
+                    self.reading.runner.sealed_files().touch(self.cell.number, slice.segment);
                     return Ok(Some(slice));
                 }
             }
@@ -289,14 +320,14 @@ impl Reader {
             let load_error = reader.cell.log_mut().complete(finished, now()).load_failed;
             let file = reader.cell.log().open_log(segment);
             if let Some((earlier, file)) = reader.cell.log().earlier_log(segment).zip(file) {
-                reader.cell.reading.trust.borrow_mut().note_reopened(earlier, file);
+                reader.trust().note_reopened(earlier, file);
             }
             // Without this pin, the loads of other readers could close the file again before the
             // caller runs, and that could repeat for ever.
             let pin = file.map(|file| reader.pin(segment, file));
 
             reader.cell.notify_loaded();
-            reader.reading.runner.note_loaded(&reader.cell, segment);
+            reader.reading.runner.note_open(&reader.cell, segment);
             reader.reading.runner.enter_and_reap();
             reader.note_failed_load(segment, load_error).await;
             // The caller may have been cancelled.
@@ -305,113 +336,5 @@ impl Reader {
 
         let outcome = receiver.await.expect("the task lives as long as its runtime");
         outcome.map(drop).map_err(ReadError::Disk)
-    }
-
-    /// Walks from the start of `slice` to the first batch that reaches `offset`, and returns that
-    /// batch's position. The walk's start is left in `trace` even if the walk fails.
-    async fn walk_to_offset(
-        &self,
-        slice: &Slice,
-        page: &IndexPage,
-        offset: Offset,
-        trace: &mut WalkTrace,
-    ) -> Result<Option<Position>, ReadError> {
-        let known_start = self.cell.log().sound_from(slice.segment, slice.at).at;
-        let range = slice.at..slice.end;
-        trace.start = slice.at;
-        self.prepare_file(slice.segment, slice.file, slice.at);
-        let mut walk = self.begin_walk(slice.segment, slice.file, page, range, known_start).await?;
-        trace.start = walk.at;
-        let mut loaded_to = walk.at + ByteCount(2 * WINDOW_BYTES);
-        let mut expected_base = (walk.at == Position(0)).then_some(slice.segment);
-
-        while let Some((header, at)) = walk.next().await? {
-            let last_offset = header.last_offset().ok_or(ReadError::Corrupt { at })?;
-            let is_doubtful = match expected_base {
-                Some(base) => header.base() != Some(base),
-                None => offset <= last_offset && !slice.exact,
-            };
-            if is_doubtful && self.are_reads_unchecked {
-                return Err(ReadError::Corrupt { at });
-            }
-            expected_base = Some(last_offset + 1);
-            if offset <= last_offset {
-                trace.window = walk.window;
-                return Ok(Some(at));
-            }
-            // With a very sparse index, the walk would wait for the device at each window.
-            if loaded_to <= at {
-                loaded_to = slice.end.min(at + CHECK_BYTES_MIN);
-                self.load(slice.segment, slice.file, at..loaded_to, loaded_to).await;
-            }
-        }
-        Ok(None)
-    }
-
-    /// Returns the end of the whole batches that lie in `wanted`, which begins with a batch.
-    /// `window` has the bytes that were read in the search for that batch.
-    async fn aligned_end(
-        &self,
-        slice: &Slice,
-        page: &IndexPage,
-        wanted: Range<Position>,
-        window: HeaderWindow,
-        at_least_one: bool,
-    ) -> Result<AlignedEnd, ReadError> {
-        let Range { start, end: limit } = wanted;
-        // The walk begins at the last index entry before the limit, so it costs one small read. It
-        // thus sees at least one header, and only those that the check of the read has covered.
-        let last_byte = Position(limit.0.saturating_sub(1));
-        let last_known = self.cell.log().align_end(slice, start, last_byte);
-        let last_indexed = page.floor_by_position(last_byte).map_or(start, |entry| entry.at);
-        let range = last_known.max(last_indexed).max(start)..slice.end;
-        let mut walk = self.begin_walk(slice.segment, slice.file, page, range, start).await?;
-        if walk.at == start {
-            // Reuse the bytes that were read. A new window would reach into a further page, and
-            // wait for the device once more.
-            walk.window = window;
-        }
-
-        let mut end = AlignedEnd { at: walk.at, offset_bound: None };
-        let mut next_offset = None;
-        while let Some((header, at)) = walk.next().await? {
-            let after_batch = header.last_offset().map(|last_offset| last_offset + 1);
-            end.offset_bound = after_batch;
-
-            let batch_end = at + header.size;
-            let may_exceed_limit = at_least_one && at == start;
-            if limit < batch_end && !may_exceed_limit {
-                break;
-            }
-            end.at = batch_end;
-            next_offset = after_batch;
-            if limit <= batch_end {
-                break;
-            }
-        }
-
-        // The reader's next fetch then needs no walk, however sparse the index is.
-        if let Some(next_offset) = next_offset
-            && end.at < slice.end
-            && !self.are_reads_unchecked
-        {
-            self.cell.log_mut().note(next_offset, slice.file, end.at);
-        }
-        Ok(end)
-    }
-
-    /// Locates batches up to the end of what is stored. The read is background work, unless this
-    /// reader comes from [`Reader::awaited`].
-    pub async fn locate_stored(
-        &self,
-        offset: Offset,
-        bytes_max: ByteCount,
-        at_least_one: bool,
-    ) -> Result<Option<ReadSlice>, ReadError> {
-        let limit = ReadLimit::Stored;
-        let slice = self
-            .past_damage(|| self.locate_once(offset, limit, None, bytes_max, at_least_one))
-            .await?;
-        Ok(slice.map(ReadSlice::guarded))
     }
 }

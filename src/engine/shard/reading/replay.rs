@@ -25,7 +25,7 @@ impl Reader {
                 if !is_new_damage {
                     return Err(error);
                 }
-                // The next attempt checks these bytes, and so skips the damage.
+                // The next attempt loads and checks these bytes, and so skips the damage.
                 last_damage = Some(offset);
                 self.distrust();
             }

@@ -3,16 +3,21 @@
 
 use std::cmp::Reverse;
 
-use super::checks::{CHECK_BYTES_MIN, CheckOutcome};
-use super::header_walk::HeaderWalk;
-use super::{FoundRecord, ReadError, Reader};
+use super::headers::SliceBatches;
+use super::index_lookup::INDEX_POLL_INTERVAL;
+use super::locate::Wanted;
+use super::{FoundRecord, ReadError, ReadSlice, Reader};
 use crate::format::batch::BatchHeader;
 use crate::format::record::RecordsIter;
 use crate::format::stored;
-use crate::log::{PartitionLog, SegmentInfo, TimestampScan, TimestampSearch};
-use crate::shard::plans::FilePin;
+use crate::log::index_page::{IndexKey, IndexedTime};
+use crate::log::{PartitionLog, ReadLimit, SegmentInfo, TimestampScan, TimestampSearch};
 use crate::sorting::DynSort;
-use crate::units::{ByteCount, Offset, Position, Timestamp};
+use crate::units::{ByteCount, Offset, Timestamp};
+
+/// A scan doubles its reads from the shorter of these lengths to the longer.
+const SCAN_BYTES_MIN: ByteCount = ByteCount(16 << 10);
+const SCAN_BYTES_MAX: ByteCount = ByteCount(1 << 20);
 
 /// The relation that a record's timestamp must have to the target of a search.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -115,30 +120,100 @@ impl Reader {
         }
     }
 
+    /// A search for `target` from the offset `from` skips the segments whose largest timestamp is
+    /// too small. This waits until those timestamps, which come from the time indexes, have been
+    /// confirmed. Without a target, it waits for all segments.
+    pub(super) async fn confirm_timestamps(
+        &self,
+        target: Option<Timestamp>,
+        from: Offset,
+    ) -> Result<(), ReadError> {
+        loop {
+            let unconfirmed = self.cell.log_mut().confirm_before(target, from);
+            let Some(segment) = unconfirmed else { return Ok(()) };
+            self.reading.partitions.queue_housekeeping(&self.cell);
+            self.wait_for_index_check(segment).await?;
+        }
+    }
+
+    async fn wait_for_index_check(&self, segment: Offset) -> Result<(), ReadError> {
+        loop {
+            self.cell.log().check_readable()?;
+            let outcome = self.cell.log().index_check_outcome(segment);
+            if let Some(outcome) = outcome {
+                return outcome.map_err(ReadError::Disk);
+            }
+            let _ = tokio::time::timeout(INDEX_POLL_INTERVAL, self.cell.until_loaded()).await;
+        }
+    }
+
+    /// Begins the scan of a range.
+    ///
+    /// In a sealed segment, the time index has an entry for the search's target. The entry is right
+    /// if its batch is the first one with its timestamp, and the scan then begins at that batch.
+    /// Otherwise it begins at the start of the segment.
     async fn begin_scan(&self, range: TimestampScan) -> Result<BatchScan<'_>, ReadError> {
-        self.reading.runner.touch_sealed(&self.cell, range.segment);
-        let pin = self.pin(range.segment, range.file);
-        let walk = self.begin_search(&range).await?;
-        Ok(BatchScan { reader: self, range, checked_to: walk.at, walk, _pin: pin })
+        let key = IndexKey::Timestamp(range.timestamp);
+        let page = self.index_page(range.segment, range.file, key).await;
+        let entry = page.floor_by_timestamp(range.timestamp);
+        // A scan from the log start offset does not depend on the entry.
+        let Some(entry) = entry.filter(|entry| range.offset_min < entry.offset) else {
+            return Ok(BatchScan::new(self, range, range.from_offset));
+        };
+
+        // The preceding entry gives an offset before the first batch with that timestamp. If that
+        // entry is the wrong one, its offset is still before this entry's.
+        let previous = page.floor_by_timestamp(Timestamp(entry.timestamp.0 - 1));
+        let previous_offset = previous.map_or(range.segment, |previous| previous.offset);
+        let mut scan = BatchScan::new(self, range, previous_offset);
+        if scan.advance_to(entry).await? {
+            return Ok(scan);
+        }
+        self.note_wrong_index(range.segment);
+        Ok(BatchScan::new(self, range, range.segment))
     }
 }
 
-/// Iterates over the batches of a range. It skips damaged batches, and those whose records all lie
-/// before the log start.
+/// Iterates over the batches of a segment. It skips damaged batches, and those whose records all
+/// lie before the log start.
 struct BatchScan<'a> {
     reader: &'a Reader,
     range: TimestampScan,
-    walk: HeaderWalk<'a>,
-    /// The batches that begin before this position need no further check.
-    checked_to: Position,
-    _pin: FilePin,
+    /// The offset after the last batch that was taken from `batches`.
+    next_offset: Offset,
+    read_bytes: ByteCount,
+    batches: Option<SliceBatches>,
+    /// A batch that was put back.
+    pending: Option<(BatchHeader, ReadSlice)>,
 }
 
-impl BatchScan<'_> {
+impl<'a> BatchScan<'a> {
+    fn new(reader: &'a Reader, range: TimestampScan, from: Offset) -> BatchScan<'a> {
+        let next_offset = from.max(range.offset_min).max(range.segment);
+        let read_bytes = SCAN_BYTES_MIN;
+        BatchScan { reader, range, next_offset, read_bytes, batches: None, pending: None }
+    }
+
+    /// Skips the batches before that of an entry of the time index. Returns `false` if a batch
+    /// contradicts the entry.
+    async fn advance_to(&mut self, entry: IndexedTime) -> Result<bool, ReadError> {
+        while let Some((header, batch)) = self.next().await? {
+            if Some(entry.offset) <= header.last_offset() {
+                let is_entry_batch_lost = Some(entry.offset) < header.base();
+                self.pending = Some((header, batch));
+                return Ok(header.max_timestamp == entry.timestamp || is_entry_batch_lost);
+            }
+            if entry.timestamp <= header.max_timestamp {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
     /// Returns the first record that matches the range's target timestamp.
     async fn first_record(mut self, rule: TimeMatch) -> Result<Option<FoundRecord>, ReadError> {
         let target = self.range.timestamp;
-        while let Some((header, at)) = self.next().await? {
+        while let Some((header, batch)) = self.next().await? {
             let may_have_record = match rule {
                 TimeMatch::AtOrAfter => target <= header.max_timestamp,
                 TimeMatch::Exact => target == header.max_timestamp,
@@ -147,7 +222,8 @@ impl BatchScan<'_> {
                 continue;
             }
 
-            let record = self.find_in_batch(&header, at, |timestamp| target <= timestamp).await?;
+            let record =
+                self.find_in_batch(&header, &batch, |timestamp| target <= timestamp).await?;
             if record.is_some() || rule == TimeMatch::Exact {
                 return Ok(record);
             }
@@ -160,12 +236,12 @@ impl BatchScan<'_> {
         let mut largest = Timestamp::NONE;
 
         // The log may start within the first batch, so that batch's records are visited one by one.
-        if let Some((header, at)) = self.next().await? {
+        if let Some((header, batch)) = self.next().await? {
             let visit_until_bound = |timestamp| {
                 largest = largest.max(timestamp);
                 upper_bound <= largest
             };
-            self.find_in_batch(&header, at, visit_until_bound).await?;
+            self.find_in_batch(&header, &batch, visit_until_bound).await?;
         }
 
         while largest < upper_bound
@@ -179,29 +255,39 @@ impl BatchScan<'_> {
         Ok(largest)
     }
 
-    /// Returns the header and the position of the next batch.
-    async fn next(&mut self) -> Result<Option<(BatchHeader, Position)>, ReadError> {
-        let BatchScan { reader, range, walk, checked_to, .. } = self;
+    /// Returns the next batch and its header.
+    async fn next(&mut self) -> Result<Option<(BatchHeader, ReadSlice)>, ReadError> {
+        if self.pending.is_some() {
+            return Ok(self.pending.take());
+        }
         loop {
-            let start = reader.cell.log().position_past_corruption(range.segment, walk.at);
-            let has_skipped_damage = walk.at < start;
-            walk.at = start;
-
-            // A check stops at a corrupt range, so the batches after that range need a new one.
-            if has_skipped_damage || *checked_to <= start {
-                let until = range.to.min(start + CHECK_BYTES_MIN);
-                let checked = reader.check(range.segment, range.file, start..until).await?;
-                if checked.outcome == CheckOutcome::Damaged {
-                    *checked_to = start;
-                    continue;
-                }
-                *checked_to = until;
+            if let Some(batches) = &mut self.batches
+                && let Some((header, batch)) = batches.next().await?
+            {
+                let last_offset =
+                    header.last_offset().ok_or(ReadError::Corrupt { at: batch.at })?;
+                self.next_offset = last_offset + 1;
+                return Ok(Some((header, batch)));
             }
+            let Some(slice) = self.read_on().await? else { return Ok(None) };
+            self.batches = Some(SliceBatches::new(slice));
+        }
+    }
 
-            let Some((header, at)) = walk.next().await? else { return Ok(None) };
-            let last_offset = header.last_offset().ok_or(ReadError::Corrupt { at })?;
-            if range.offset_min <= last_offset {
-                return Ok(Some((header, at)));
+    /// Locates the segment's next batches.
+    async fn read_on(&mut self) -> Result<Option<ReadSlice>, ReadError> {
+        let log = || self.reader.cell.log();
+        loop {
+            let offset = self.next_offset.max(log().local_start());
+            if log().sealed_of(&self.range).is_some_and(|segment| segment.next_base <= offset) {
+                return Ok(None);
+            }
+            let wanted = Wanted::new(offset, ReadLimit::HighWatermark, self.read_bytes, true);
+            self.read_bytes = (self.read_bytes + self.read_bytes).min(SCAN_BYTES_MAX);
+            match self.reader.locate_once(wanted).await {
+                // Retention has overtaken the scan.
+                Err(ReadError::Log(_)) if offset < log().local_start() => {}
+                located => return located,
             }
         }
     }
@@ -210,13 +296,13 @@ impl BatchScan<'_> {
     async fn find_in_batch(
         &self,
         header: &BatchHeader,
-        at: Position,
+        batch: &ReadSlice,
         mut is_wanted: impl FnMut(Timestamp) -> bool,
     ) -> Result<Option<FoundRecord>, ReadError> {
-        let bytes = self.reader.reading.read_range(self.range.file, at, header.size).await?;
+        let bytes = batch.bytes().await?;
         let limit = self.reader.cell.log().config().decompressed_bytes_max;
         find_record(header, &bytes, self.range.offset_min, limit, &mut is_wanted)
-            .ok_or(ReadError::Corrupt { at })
+            .ok_or(ReadError::Corrupt { at: batch.at })
     }
 }
 

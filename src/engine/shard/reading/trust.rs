@@ -1,31 +1,18 @@
-//! Tracks which bytes of a partition are *trusted*, which means that they may be served without a
-//! check for damage.
+//! Tracks which bytes of a partition are *trusted*: the page cache has them from this process,
+//! which has written or checked them. Only those are served from there without a check.
 //!
-//! | bytes | are checked |
-//! |---|---|
-//! | written before the log was opened | before they are first served |
-//! | written or checked since then | again, as far as the shard's [`Allowance`] lasts |
-//! | at the tail, where consumers keep up with producers | never |
+//! The kernel may evict a page, and whoever reads it next gets it from the device. So a reader that
+//! finds trusted bytes absent ends the trust in the whole partition.
 
 use std::ops::Range;
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::disk::FileId;
-use crate::log::corrupt_ranges::Boundary;
-use crate::units::{ByteCount, Offset, Position};
+use crate::units::{Offset, Position};
 
 /// The number of checked ranges that a partition remembers. It keeps those that grew most recently.
 const CHECKED_RANGES_MAX: usize = 64;
-
-/// The number of trusted bytes that a shard may check anyway in each [`PERIOD`]. That covers every
-/// read of a quiet server, and costs a busy one less than a hundredth of a core.
-const RECHECK_BYTES_MAX: u64 = 16 << 20;
-
-/// A check is charged at least this many bytes, so that the number of checks is bounded as well.
-const RECHECK_BYTES_MIN: u64 = 32 << 10;
-
-/// The interval at which an [`Allowance`] is renewed and the start of a [`Tail`] advances.
-const PERIOD: Duration = Duration::from_secs(1);
 
 /// A segment's base offset and a position in that segment. A later byte compares as greater.
 pub(super) type LogPosition = (Offset, Position);
@@ -35,86 +22,80 @@ pub(super) type LogPosition = (Offset, Position);
 pub(super) struct Trust {
     /// This process has written the bytes from here on.
     written_from: LogPosition,
-    /// The ranges that checks have found valid. The range that grew most recently is the last one.
+    /// The ranges that loads have verified. The range that grew most recently is the last one.
     checked: Vec<CheckedRange>,
-    tail: Option<Tail>,
-    /// If set, readers check nothing, and fail at any damage that they notice.
-    pub(super) is_strict: bool,
+    pub end_flag: TrustEnd,
 }
 
-/// Batches of one file that a check has found valid. A segment gets another [`FileId`] when it is
-/// cleaned, so its old ranges no longer match.
+/// Tells slices on any shard that the trust in which they were located has ended, and lets them
+/// end the partition's current one.
+#[derive(Clone, Default)]
+pub(super) struct TrustEnd {
+    /// The number of ends so far, for the whole partition.
+    ends: Arc<AtomicU64>,
+    ends_before: u64,
+}
+
+/// Verified bytes of one file. A segment gets another [`FileId`] when it is cleaned, so its old
+/// ranges no longer match.
 struct CheckedRange {
     file: FileId,
-    from: Position,
-    to: Boundary,
+    range: Range<Position>,
     has_transactions: bool,
 }
 
-/// The newest part of a log, where consumers keep up with producers. Its start is a position at
-/// which a reader once found the end of the log. The start advances at most once in a [`PERIOD`],
-/// to the end that was noted at the previous advance.
-struct Tail {
-    start: LogPosition,
-    /// The end that a reader reached at `advanced_at`. The next advance makes it the start.
-    next_start: LogPosition,
-    advanced_at: Instant,
-}
-
-/// A shard's budget of [`RECHECK_BYTES_MAX`] for checks of trusted bytes.
-#[derive(Default)]
-pub(super) struct Allowance {
-    period_start: Option<Instant>,
-    spent_bytes: u64,
-}
-
 impl Trust {
-    /// Stops trusting the bytes before `end`.
-    pub(crate) fn begin_at(&mut self, end: LogPosition) {
-        self.written_from = end;
+    /// Trusts nothing but the bytes that are written from `written_end` on.
+    pub fn new(written_end: LogPosition) -> Trust {
+        Trust { written_from: written_end, ..Trust::default() }
+    }
+
+    /// Begins anew after an end, like [`Trust::new`].
+    pub fn renew(&mut self, written_end: LogPosition) {
+        self.written_from = written_end;
         self.checked.clear();
+        self.end_flag.ends_before = self.end_flag.ends.load(Ordering::SeqCst);
     }
 
-    /// Whether this process has written the byte at `position` since [`Trust::begin_at`].
-    pub(super) fn is_freshly_written(&self, position: LogPosition) -> bool {
-        self.written_from <= position
-    }
+    /// Returns the trusted parts of a range of a segment's file, which may overlap. A direct write
+    /// leaves nothing in the page cache, so own bytes count only if `are_writes_buffered`.
+    pub fn within(
+        &self,
+        (segment, file): (Offset, FileId),
+        range: Range<Position>,
+        are_writes_buffered: bool,
+    ) -> impl Iterator<Item = Range<Position>> {
+        let (written_segment, written_at) = self.written_from;
+        let written_start = if written_segment < segment { Position(0) } else { written_at };
+        let is_written = are_writes_buffered && written_segment <= segment;
+        let written = is_written.then_some(written_start..range.end);
 
-    /// Returns the end of the checked range that contains `at` or ends there.
-    pub(super) fn checked_to(&self, file: FileId, at: Position) -> Option<Boundary> {
-        let checked = self.checked.iter().find(|checked| checked.covers(file, at, at))?;
-        Some(checked.to)
-    }
-
-    pub(super) fn is_checked(&self, file: FileId, range: Range<Position>) -> bool {
-        self.checked.iter().any(|checked| checked.covers(file, range.start, range.end))
+        let of_file = self.checked.iter().filter(move |checked| checked.file == file);
+        let all = of_file.map(|checked| checked.range.clone()).chain(written);
+        all.map(move |part| part.start.max(range.start)..part.end.min(range.end))
+            .filter(|part| !part.is_empty())
     }
 
     /// Whether a range was checked, and no batch in it belongs to a transaction.
-    pub(super) fn lacks_transactions(&self, file: FileId, range: Range<Position>) -> bool {
+    pub fn lacks_transactions(&self, file: FileId, range: Range<Position>) -> bool {
         self.checked.iter().any(|checked| {
-            checked.covers(file, range.start, range.end) && !checked.has_transactions
+            let covers = checked.range.start <= range.start && range.end <= checked.range.end;
+            checked.file == file && covers && !checked.has_transactions
         })
     }
 
-    /// Remembers a range of valid batches, and merges it with the ranges that it touches.
-    pub(super) fn note_checked(
-        &mut self,
-        file: FileId,
-        range: Range<Boundary>,
-        has_transactions: bool,
-    ) {
-        let mut merged =
-            CheckedRange { file, from: range.start.at, to: range.end, has_transactions };
+    /// Remembers verified bytes, and merges them with the ranges that they touch.
+    pub fn note_checked(&mut self, file: FileId, range: Range<Position>, has_transactions: bool) {
+        let mut merged = CheckedRange { file, range: range.clone(), has_transactions };
         let touches = |checked: &mut CheckedRange| {
-            checked.file == file && checked.from <= range.end.at && range.start.at <= checked.to.at
+            checked.file == file
+                && checked.range.start <= range.end
+                && range.start <= checked.range.end
         };
         for neighbour in self.checked.extract_if(.., touches) {
             merged.has_transactions |= neighbour.has_transactions;
-            merged.from = merged.from.min(neighbour.from);
-            if merged.to.at <= neighbour.to.at {
-                merged.to = neighbour.to;
-            }
+            merged.range.start = merged.range.start.min(neighbour.range.start);
+            merged.range.end = merged.range.end.max(neighbour.range.end);
         }
 
         if self.checked.len() == CHECKED_RANGES_MAX {
@@ -124,52 +105,66 @@ impl Trust {
     }
 
     /// Keeps the checked ranges of a file that was closed, and is open again under another handle.
-    pub(super) fn note_reopened(&mut self, earlier: FileId, file: FileId) {
+    pub fn note_reopened(&mut self, earlier: FileId, file: FileId) {
         for checked in self.checked.iter_mut().filter(|checked| checked.file == earlier) {
             checked.file = file;
         }
     }
+}
 
-    pub(super) fn is_tail(&self, position: LogPosition) -> bool {
-        self.tail.as_ref().is_some_and(|tail| tail.start <= position)
+impl TrustEnd {
+    pub fn set(&self) {
+        self.ends.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// Notes that a reader has reached the end of the log, which is at `end`.
-    pub(super) fn note_end(&mut self, end: LogPosition, now: Instant) {
-        let tail = self.tail.get_or_insert(Tail { start: end, next_start: end, advanced_at: now });
-        if PERIOD <= now - tail.advanced_at {
-            *tail = Tail { start: tail.next_start, next_start: end, advanced_at: now };
-        }
+    pub fn is_set(&self) -> bool {
+        self.ends.load(Ordering::SeqCst) != self.ends_before
     }
 }
 
-impl CheckedRange {
-    fn covers(&self, file: FileId, from: Position, to: Position) -> bool {
-        self.file == file && self.from <= from && to <= self.to.at
-    }
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-impl Allowance {
-    /// Begins a new period with a full budget, if the current period is over.
-    pub(super) fn renew_if_due(&mut self, now: Instant) {
-        if self.period_start.is_none_or(|start| PERIOD <= now - start) {
-            *self = Allowance { period_start: Some(now), spent_bytes: 0 };
-        }
+    const FILE: FileId = FileId { owner: 1, number: 1 };
+
+    fn trusted(trust: &Trust, segment: u64, are_writes_buffered: bool) -> Vec<(u64, u64)> {
+        let parts =
+            trust.within((Offset(segment), FILE), Position(10)..Position(90), are_writes_buffered);
+        parts.map(|part| (part.start.0, part.end.0)).collect()
     }
 
-    /// Whether the rest of the budget is too small even for the shortest check.
-    pub(super) fn is_used_up(&self) -> bool {
-        RECHECK_BYTES_MAX < self.spent_bytes + RECHECK_BYTES_MIN
+    #[test]
+    fn own_bytes_are_trusted_only_if_they_went_through_the_page_cache() {
+        let trust = Trust::new((Offset(5), Position(40)));
+        assert_eq!(trusted(&trust, 0, true), []);
+        assert_eq!(trusted(&trust, 5, true), [(40, 90)]);
+        assert_eq!(trusted(&trust, 9, true), [(10, 90)]);
+        assert_eq!(trusted(&trust, 9, false), []);
     }
 
-    /// Charges a check of this many bytes. Returns `false`, and charges nothing, if the rest of the
-    /// budget is too small.
-    pub(super) fn try_spend(&mut self, bytes: ByteCount) -> bool {
-        let spent_bytes = self.spent_bytes + bytes.0.max(RECHECK_BYTES_MIN);
-        if RECHECK_BYTES_MAX < spent_bytes {
-            return false;
-        }
-        self.spent_bytes = spent_bytes;
-        true
+    #[test]
+    fn a_slice_of_an_earlier_trust_ends_the_current_one() {
+        let mut trust = Trust::default();
+        let of_slice = trust.end_flag.clone();
+        of_slice.set();
+        trust.renew((Offset(0), Position(0)));
+        assert!(of_slice.is_set() && !trust.end_flag.is_set());
+        of_slice.set();
+        assert!(trust.end_flag.is_set());
+    }
+
+    #[test]
+    fn checked_ranges_merge_within_their_file() {
+        let mut trust = Trust::default();
+        trust.note_checked(FILE, Position(0)..Position(20), false);
+        trust.note_checked(FILE, Position(50)..Position(60), true);
+        trust.note_checked(FileId { number: 2, ..FILE }, Position(20)..Position(50), false);
+        assert_eq!(trusted(&trust, 0, false), [(10, 20), (50, 60)]);
+        assert!(trust.lacks_transactions(FILE, Position(0)..Position(20)));
+
+        trust.note_checked(FILE, Position(20)..Position(50), false);
+        assert_eq!(trusted(&trust, 0, false), [(10, 60)]);
+        assert!(!trust.lacks_transactions(FILE, Position(0)..Position(20)));
     }
 }

@@ -6,6 +6,7 @@
 
 use tokio::sync::{OwnedMutexGuard, oneshot};
 
+use super::headers::SliceBatches;
 use super::slice::ReadSlice;
 use super::{ReadError, Reader};
 use crate::disk::errors;
@@ -44,7 +45,7 @@ impl Reader {
                 return Ok(Some(slice));
             }
             // A slice without transactions needs no index.
-            if self.lacks_transactions(&slice).await {
+            if lacks_transactions(&slice).await {
                 return Ok(Some(slice));
             }
 
@@ -99,7 +100,7 @@ impl Reader {
         }
         let Some(next_segment) = self.cell.log().inherited_after(segment) else { return };
         let is_confirmed = self.cell.log().unconfirmed_for(next_segment).is_none();
-        if is_confirmed || self.is_known_to_lack_transactions(slice) {
+        if is_confirmed || slice.lacks_transactions {
             return;
         }
 
@@ -237,6 +238,23 @@ impl Reader {
 fn run_blocking(check: &TxnIndexCheck) -> Result<Confirmation, OpenError> {
     let ask_coordinator = coordinator_log::beside(&check.directory);
     check.run(&mut PlainDisk::new(FILES_MAX, None), Some(&ask_coordinator))
+}
+
+/// Whether no batch of a slice belongs to a transaction. Returns `false` if a read fails.
+///
+/// Usually a check has found this out. Otherwise this reads the headers, as a client will.
+async fn lacks_transactions(slice: &ReadSlice) -> bool {
+    if slice.lacks_transactions {
+        return true;
+    }
+    let mut batches = SliceBatches::new(slice.prefix(slice.length));
+    loop {
+        match batches.next().await {
+            Ok(Some((header, _))) if !header.is_transactional() => {}
+            Ok(None) => return true,
+            Ok(Some(_)) | Err(_) => return false,
+        }
+    }
 }
 
 #[cfg(test)]

@@ -154,8 +154,6 @@ macro_rules! stats {
             pub ring: Option<RingCounters>,
             /// The commit journal's statistics, or `None` if the shard has no journal.
             pub journal: Option<JournalStats>,
-            /// The splices that the ring's thread has made by system call.
-            pub(crate) inline_splices: u64,
         }
 
         impl ShardStats {
@@ -183,7 +181,6 @@ macro_rules! stats {
                     ),)*],
                     stages: vec![$((stringify!($stage), self.$stage.copy()),)*],
                     ring,
-                    inline_splices: 0,
                     journal,
                 }
             }
@@ -201,6 +198,14 @@ stats! {
         bytes_out,
         #[doc = "Bytes that readers got from the write cache."]
         cache_bytes_out,
+        #[doc = "Bytes that readers got from read buffers, after a load past the page cache."]
+        buffer_bytes_out,
+        #[doc = "Bytes that were spliced from the page cache to sockets."]
+        spliced_bytes_out,
+        #[doc = "Bytes loaded and checked for readers past the page cache, by direct I/O."]
+        direct_read_bytes,
+        #[doc = "Bytes loaded and checked for readers through the page cache."]
+        buffered_read_bytes,
         #[doc = "Bytes written to segments past the page cache, by direct I/O."]
         direct_bytes,
         #[doc = "Times that the write cache had no room for a batch."]
@@ -225,6 +230,8 @@ stats! {
         requests,
         #[doc = "Sends that were entries of the ring, in a batch with others."]
         ring_sends,
+        #[doc = "Calls of splice(2), on either engine."]
+        ring_inline_sends,
         #[doc = "Connections accepted."]
         connections_opened,
         #[doc = "Connections ended."]
@@ -235,7 +242,7 @@ stats! {
         connections_moved,
         #[doc = "Slices of answers that travelled by splice."]
         slices_spliced,
-        #[doc = "Slices of answers that were read and sent."]
+        #[doc = "Slices of answers that were copied to their socket."]
         slices_copied,
         #[doc = "Completed rounds of compaction."]
         cleaner_rounds,
@@ -275,6 +282,8 @@ stats! {
     levels {
         #[doc = "Memory of the write cache."]
         write_cache_bytes,
+        #[doc = "Memory of the read buffers."]
+        read_buffer_bytes,
         #[doc = "Disk space for acknowledged records that their segments do not have yet."]
         unwritten_bytes,
         #[doc = "The limit of unwritten_bytes, from the reserve. Further records wait for writes."]
@@ -325,7 +334,7 @@ impl ShardStats {
             ("ring_linked_sqes", "Entries that were linked to a successor.", ring.linked_sqes),
             ("ring_sqes", "Entries submitted to the shard's io_uring.", ring.sqes),
             ("ring_enters", "Calls of io_uring_enter by the shard.", ring.enters),
-            ("ring_splices", "Splices that were entries of io_uring.", ring.splices),
+            ("ring_splices", "Always 0: splices are system calls.", 0),
             ("ring_syncs", "Syncs of files and directories.", ring.syncs),
             (
                 "ring_short_writes",
@@ -335,11 +344,6 @@ impl ShardStats {
             ("ring_punts", "Entries seen to be handed to a kernel worker.", ring.punts),
             ("ring_inline_plans", "Writes by system call instead of io_uring.", ring.inline_plans),
             ("ring_waited", "Operations that waited for a free slot.", ring.waited),
-            (
-                "ring_inline_sends",
-                "Splices by system call instead of io_uring.",
-                self.inline_splices,
-            ),
             ("ring_durable_writes", "Durable writes in place.", ring.durable_writes),
             ("ring_fixed_writes", "Durable writes of registered buffers.", ring.fixed_writes),
             ("ring_thread_writes", "Always 0: io_uring makes all durable writes.", 0),

@@ -154,7 +154,7 @@ impl Upkeep {
             match self.runner.blocking(cell.number, |disk| cell.log_mut().delete_all(disk, now)) {
                 Ok(()) => {
                     self.stats.segments_deleted.add(u64_of(segment_count));
-                    self.runner.forget_sealed(cell);
+                    self.runner.sealed_files().forget(cell.number);
                     break;
                 }
                 Err(OpenError::Disk { error, .. })

@@ -7,7 +7,7 @@
 //! A held plan blocks the later plans of its log. So it starts as soon as an append waits for it or
 //! for space, and after [`HOLD_MAX`] in any case.
 
-use std::cell::{Cell, OnceCell};
+use std::cell::Cell;
 use std::future::Future;
 use std::ops::Range;
 use std::os::fd::AsFd;
@@ -15,12 +15,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::Upkeep;
-use crate::disk::scheduler::{Class, REQUEST_BYTES_MIN, Request};
-use crate::disk::{FileId, Lane, Place, Plan, Step, page_cache};
+use crate::disk::scheduler::{Class, REQUEST_BYTES_MIN, Request, SequentialReader};
+use crate::disk::{FileId, Lane, Place, Plan, Step};
 use crate::format::names::{FileKind, SegmentFile, Suffix};
 use crate::ring::sync_range;
-use crate::shard::plans::open_to_read;
-use crate::shard::reading::PlannedRead;
+use crate::shard::reading::open_to_read;
 use crate::shard::runtime::{on, supervision};
 use crate::units::u64_of;
 
@@ -28,6 +27,12 @@ use crate::units::u64_of;
 const HOLD_MAX: Duration = Duration::from_millis(500);
 /// The cleaner's output is written back in multiples of this size, so that no page goes twice.
 const WRITEBACK_BYTES_MIN: u64 = 256 << 10;
+
+/// The file that a log's housekeeping has read last.
+pub(super) struct Input {
+    file: FileId,
+    reader: SequentialReader,
+}
 
 /// The segment that the cleaner is writing.
 pub(super) struct Output {
@@ -65,8 +70,7 @@ impl Upkeep {
     }
 
     fn schedule_housekeeping(self: &Rc<Self>, plan: Plan) {
-        let read = self.planned_read(&plan);
-        let loaded = read.and_then(|read| self.reading.begin_load(&read, read.descriptor.clone()));
+        let loaded = self.load_input(&plan);
         let output = self.output_of(&plan);
         let dirty = output.filter(|(output, end)| {
             output.written_back_to.get() < *end && self.runner.scheduler().has_appends()
@@ -110,8 +114,9 @@ impl Upkeep {
         is_disk_full || self.partitions.is_stopped() || self.partitions.logs().is_awaited(number)
     }
 
-    /// Describes the plan's first long read, if it has one.
-    fn planned_read(&self, plan: &Plan) -> Option<PlannedRead> {
+    /// Returns the future that loads the plan's first long read, and the bytes that are likely to
+    /// follow it, unless the page cache has them.
+    fn load_input(&self, plan: &Plan) -> Option<impl Future<Output = ()> + use<>> {
         let (file, range) = plan.steps.iter().find_map(long_read)?;
         let opening = plan.steps.iter().find_map(|step| match step {
             Step::Open { file: opened, place } if *opened == file => Some(place),
@@ -119,21 +124,27 @@ impl Upkeep {
         });
         let descriptor = match opening {
             Some(place) => open_to_read(place).ok()?,
-            None => self.runner.descriptor(file)?,
+            None => self.reading.descriptor(file)?,
         };
-        page_cache::stop_read_ahead(descriptor.as_fd());
         let length = u64::try_from(rustix::fs::fstat(&descriptor).ok()?.st_size).ok()?;
-        let touched_end = range.end.min(length);
-        Some(PlannedRead {
-            file,
-            descriptor,
-            range,
-            touched_end,
-            stored_end: length,
-            inflow: 0,
-            is_awaited: false,
-            presence: OnceCell::new(),
-        })
+        let cell = self.partitions.cell(plan.tag.owner)?;
+        let scheduler = self.runner.scheduler().clone();
+        let input = match cell.upkeep.input.take() {
+            Some(input) if input.file == file => input,
+            Some(_) | None => {
+                let reader = SequentialReader::new(scheduler.clone(), Class::Ordinary, length);
+                Box::new(Input { file, reader })
+            }
+        };
+        let absent = input.reader.advance(descriptor.as_fd(), range);
+        cell.upkeep.input.set(Some(input));
+        let absent = absent?;
+
+        // Consumers must not take the bytes that come from the device now for checked.
+        self.reading.reader(&cell).end_trust();
+        let reading = self.reading.clone();
+        let load = move || scheduler.load(descriptor.as_fd(), Class::Ordinary, absent);
+        Some(async move { on(reading.loaders(), load).await })
     }
 
     /// Writes the cleaner's output back up to `end`. The file is opened anew, because the kernel

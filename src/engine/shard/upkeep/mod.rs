@@ -23,7 +23,7 @@ use std::time::Instant;
 use self::background_syncs::BackgroundSyncs;
 use self::cleaner::Cleaner;
 use self::full_disk::Headroom;
-use self::held_plans::Output;
+use self::held_plans::{Input, Output};
 use self::idle_timers::Rest;
 use self::producer_limit::ProducerUsage;
 use self::retention::Retention;
@@ -88,6 +88,7 @@ pub(crate) struct UpkeepState {
     headroom: Cell<Option<Headroom>>,
     /// Whether appends wait for a compaction, which is then due however little is dirty.
     is_compaction_awaited: Cell<bool>,
+    input: Cell<Option<Box<Input>>>,
 }
 
 impl Upkeep {

@@ -59,7 +59,7 @@ impl Upkeep {
             cell.log_mut().resume_sparing(disk, now, spare_if_pinned)
         });
         for file in pinned_files {
-            self.runner.close_replaced(cell, file);
+            self.reading.close_replaced(cell, file);
         }
 
         // Recovery blocks the shard's other partitions, and takes long for a large log.

@@ -185,11 +185,11 @@ impl Truncator {
         let Truncator { upkeep, cell } = self;
         let old_files = upkeep.runner.in_turn(|logs| logs.replace_truncated(truncated));
         for file in old_files {
-            upkeep.runner.close_after_readers(cell, file);
+            upkeep.reading.close_after_readers(cell, file);
         }
 
         // Discard what the shard knew about the old log, and fail the waits for its offsets.
-        upkeep.runner.forget_sealed(cell);
+        upkeep.runner.sealed_files().forget(cell.number);
         cell.upkeep.headroom.set(None);
         upkeep.reading.reader(cell).distrust();
         cell.end_term(AppendError::Offline { reason: "it was truncated".to_owned() });
@@ -207,7 +207,7 @@ impl Truncator {
             self.upkeep.partitions.check_attached(&self.cell)?;
             let is_ready =
                 self.upkeep.runner.in_turn(|logs| logs.prepare_cut(self.cell.number, now()))?;
-            if is_ready && self.upkeep.runner.detach_pinned(&self.cell) {
+            if is_ready && self.upkeep.reading.detach_pinned(&self.cell) {
                 return Ok(());
             }
             if PREPARATION_MAX < began.elapsed() {

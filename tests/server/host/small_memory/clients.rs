@@ -88,7 +88,8 @@ fn consumers_that_do_not_read_leave_memory_for_the_others() {
             let mut response = consumer.collect::<FetchRequest>(FETCH).expect("an answer");
             let records = response.responses.remove(0).partitions.remove(0).records;
             let read = batch::records(&records.expect("it has records"));
-            assert_eq!(read.len(), 8, "{engine}");
+            // So many readers get less than they ask for.
+            assert!((1..=8).contains(&read.len()), "{engine}");
             assert!(read.iter().all(|(_, value)| batch.ends_with(&[value, &[0][..]].concat())));
         }
     }

@@ -8,6 +8,7 @@
 
 use super::limits::ReadLimit;
 use super::part::{Reading, RequestedPartition, check_epoch, report_read_error};
+use super::turns::Turn;
 use crate::broker::api::caller::Caller;
 use crate::broker::api::key_per_partition;
 use crate::broker::api::topology::Topology;
@@ -107,8 +108,9 @@ impl Follower {
         self,
         broker: &BrokerShard,
         RequestedPartition { location, params, .. }: &RequestedPartition,
-        ReadLimit { bytes_max, at_least_one }: ReadLimit,
+        limit: ReadLimit,
     ) -> Result<Reading<ReadSlice>, ErrorCode> {
+        let ReadLimit { bytes_max, at_least_one, turn } = limit;
         let partition = broker.partition(*location)?;
         let epoch = check_leading(&partition, params.leader_epoch)?;
         let fetch = self.follower_fetch(params);
@@ -127,6 +129,7 @@ impl Follower {
 
         let located = match partition.locate_tail(fetch.offset, Stored, None, bytes_max).await {
             Some(slice) => Ok(Some(slice)),
+            None if turn != Turn::Now => return Ok(reading.without_turn(turn)),
             None if self.is_awaited(broker, *location) => {
                 Box::pin(partition.locate_stored(fetch.offset, bytes_max, at_least_one)).await
             }
@@ -146,7 +149,6 @@ impl Follower {
             broker.check_follower_fetch(*location, &fetch)?;
         }
         let slice = located.map_err(|error| report_read_error(broker, *location, error))?;
-        let limit = ReadLimit { bytes_max, at_least_one };
         reading.set_records(&partition, fetch.offset, limit, slice);
         Ok(reading)
     }

@@ -1,6 +1,7 @@
 //! The byte limits of a Fetch, and the rule for when its response is due.
 
 use super::part::Reading;
+use super::turns::Turn;
 use crate::units::ByteCount;
 use crate::wire::fetch::{FetchPartition, FetchRequest};
 
@@ -15,6 +16,7 @@ pub struct ReadLimit {
     pub bytes_max: ByteCount,
     /// Whether the first batch is read even if it is larger.
     pub at_least_one: bool,
+    pub turn: Turn,
 }
 
 /// The byte limits of a request, and the bytes that have been charged to them.
@@ -38,7 +40,7 @@ impl Limits {
     /// read whatever its size.
     pub fn for_partition(&self, params: &FetchPartition) -> ReadLimit {
         let bytes_max = limit_from_wire(params.bytes_max).min(self.bytes_left);
-        ReadLimit { bytes_max, at_least_one: self.bytes_used.0 == 0 }
+        ReadLimit { bytes_max, at_least_one: self.bytes_used.0 == 0, turn: Turn::Now }
     }
 
     pub fn charge(&mut self, length: ByteCount) {
@@ -119,7 +121,11 @@ mod tests {
 
     #[test]
     fn the_first_partition_with_records_ignores_the_limits_and_the_others_share_them() {
-        let limit = |bytes, at_least_one| ReadLimit { bytes_max: ByteCount(bytes), at_least_one };
+        let limit = |bytes, at_least_one| ReadLimit {
+            bytes_max: ByteCount(bytes),
+            at_least_one,
+            turn: Turn::Now,
+        };
         let mut limits = Limits {
             bytes_min: ByteCount(1),
             bytes_left: ByteCount(1_500),

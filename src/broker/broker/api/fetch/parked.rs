@@ -133,7 +133,7 @@ impl ShardPart {
         &self,
         broker: &BrokerShard,
         feed: &Arc<Feed>,
-        RequestedPartition { request_index, location, params, feed_key }: &RequestedPartition,
+        RequestedPartition { request_index, location, params, feed_key, .. }: &RequestedPartition,
     ) -> Option<Subscribed> {
         let key = (*feed_key)?;
         let partition = broker.open_partition(location.topic, location.partition)?;

@@ -4,11 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use bytes::BytesMut;
-
 use super::leader::{self, Follower};
 use super::limits::{Limits, ReadLimit};
 use super::quiet::{Observation, PartReadings};
+use super::turns::{Turn, Turns};
 use super::{follower, gap, remote};
 use crate::broker::clients::copies::Transfer;
 use crate::broker::metadata::errors;
@@ -22,7 +21,7 @@ use crate::net::ResponsePart;
 use crate::shard::{Feed, Partition, ReadError, ReadSlice};
 use crate::tiered::downloads::Progress;
 use crate::tiered::reader::RemoteRead;
-use crate::units::{BrokerId, ByteCount, LeaderEpoch, Offset, u64_of, usize_of};
+use crate::units::{BrokerId, ByteCount, LeaderEpoch, Offset, u64_of};
 use crate::wire::error::ErrorCode;
 use crate::wire::fetch::{
     AbortedTransaction, EpochEnd, FetchPartition, PartitionResponse, Records,
@@ -76,6 +75,8 @@ pub struct RequestedPartition {
     pub params: FetchPartition,
     /// The partition's key in the session's feed, if the session may park it.
     pub feed_key: Option<u64>,
+    /// Whether the partition is the first of its shard that the last response has passed over.
+    pub was_passed_over: bool,
 }
 
 /// Says whether the request may go on waiting after a read.
@@ -106,6 +107,8 @@ pub struct Reading<R> {
     pub lost_to: Option<Offset>,
     /// The counter of sent bytes to add copied records to. A slice of a file counts itself.
     pub meter: Option<Arc<AtomicU64>>,
+    /// Whether the next response begins its turns with this partition, or an earlier one.
+    pub is_passed_over: bool,
 }
 
 impl ShardPart {
@@ -146,6 +149,7 @@ impl ShardPart {
         }
 
         let mut limits = self.limits;
+        let mut turns = Turns::new(&self.partitions);
         let mut non_quiet = Vec::new();
         let is_first_read = self.is_first_read.swap(false, Ordering::Relaxed);
         for (index, requested) in self.partitions.iter().enumerate() {
@@ -156,11 +160,13 @@ impl ShardPart {
                 observations[index] = quiet;
                 continue;
             }
-            let limit = limits.for_partition(&requested.params);
+            let turn = turns.of(broker, requested);
+            let limit = ReadLimit { turn, ..limits.for_partition(&requested.params) };
             let outcome = self.read_partition(broker, requested, limit).await;
             let reading =
                 outcome.unwrap_or_else(|code| Reading::refused(requested.params.index, code));
             limits.charge_reading(&reading);
+            turns.charge(&reading);
             observations[index] = Observation::of(&reading);
             non_quiet.push((requested.request_index, reading));
         }
@@ -252,9 +258,8 @@ impl ShardPart {
 
         copy_limits.charge(slice.length);
         let charge = broker.shared.copies.charge(slice.length);
-        let buffer = BytesMut::zeroed(usize_of(slice.length.0));
         let bytes = slice
-            .read_into(buffer)
+            .bytes()
             .await
             .map_err(|error| report_read_error(broker, requested.location, error))?;
         broker.engine.core().stats.slices_copied.add(1);
@@ -268,8 +273,9 @@ impl Consumer {
         &self,
         broker: &BrokerShard,
         RequestedPartition { location, params, .. }: &RequestedPartition,
-        ReadLimit { bytes_max, at_least_one }: ReadLimit,
+        read_limit: ReadLimit,
     ) -> Result<Reading<ResponsePart>, ErrorCode> {
+        let ReadLimit { bytes_max, at_least_one, turn } = read_limit;
         let partition = broker.partition(*location)?;
         if !self.may_read_follower && partition.leadership().is_none() {
             check_epoch(params.leader_epoch, partition.leader_epoch())?;
@@ -329,6 +335,7 @@ impl Consumer {
         // The general reads are boxed, because their futures are large and this future is moved.
         let located = match partition.locate_tail(offset, limit, last_stable, bytes_max).await {
             Some(slice) => Ok(Some(slice)),
+            None if turn != Turn::Now && offset < end => return Ok(reading.without_turn(turn)),
             None if self.reads_committed => {
                 Box::pin(partition.locate_stable((offset, end), bytes_max, at_least_one)).await
             }
@@ -350,13 +357,13 @@ impl Consumer {
         if slice.is_none() && Box::pin(gap::is_lost(&partition, offset, end)).await {
             return Ok(Reading { is_final: true, lost_to: Some(end), ..reading });
         }
-        reading.set_records(&partition, offset, ReadLimit { bytes_max, at_least_one }, slice);
+        reading.set_records(&partition, offset, read_limit, slice);
         Ok(reading)
     }
 }
 
 impl Reading<ResponsePart> {
-    fn slice(&self) -> Option<&ReadSlice> {
+    pub fn slice(&self) -> Option<&ReadSlice> {
         if let Some(ResponsePart::Slice(slice)) = &self.records { Some(slice) } else { None }
     }
 }
@@ -380,6 +387,7 @@ impl<R: From<ReadSlice>> Reading<R> {
             download: None,
             lost_to: None,
             meter: None,
+            is_passed_over: false,
         }
     }
 
@@ -426,7 +434,13 @@ impl<R> Reading<R> {
             download: None,
             lost_to: None,
             meter: None,
+            is_passed_over: false,
         }
+    }
+
+    /// Leaves a partition's records to a later response, which makes this one due.
+    pub fn without_turn(self, turn: Turn) -> Reading<R> {
+        Reading { is_final: true, is_passed_over: turn == Turn::Next, ..self }
     }
 
     pub fn length(&self) -> ByteCount {
@@ -461,6 +475,7 @@ impl<R> Reading<R> {
             download: self.download,
             lost_to: self.lost_to,
             meter: self.meter,
+            is_passed_over: self.is_passed_over,
         }
     }
 }

@@ -327,16 +327,6 @@ impl Socket {
         Ok(())
     }
 
-    /// Sends the first part of a response whose records follow by splice. `MSG_MORE` lets both
-    /// parts share TCP segments.
-    ///
-    /// # Errors
-    /// As [`Socket::send`].
-    pub async fn send_before_splice(&self, mut bytes: Bytes) -> io::Result<()> {
-        self.send_now(&mut bytes, SendFlags::MORE)?;
-        self.send(bytes).await
-    }
-
     /// Sends as much as the socket has room for, without waiting, and advances `bytes` past it.
     #[doc(hidden)]
     pub fn send_now(&self, bytes: &mut impl Buf, flags: SendFlags) -> io::Result<()> {

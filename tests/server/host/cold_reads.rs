@@ -13,6 +13,7 @@ use uringlog::units::u64_of;
 
 use crate::damage::losses::{folder, reported, segment};
 use crate::support::client::{Client, FETCH, fetch_request};
+use crate::support::faulty_disk::FaultyDisk;
 use crate::support::process::{Broker, Launch, directory};
 use crate::support::{ENGINES, batch, wait};
 
@@ -214,4 +215,33 @@ fn a_fetch_of_one_small_batch_loads_a_few_blocks() {
     assert_eq!(batch::records(&records)[0].0, 18);
     let read = loaded_bytes(&broker);
     assert!((1..=32 << 10).contains(&read), "{read}");
+}
+
+#[test]
+fn the_shard_answers_others_while_the_device_holds_a_load() {
+    for (engine, way) in [("uring", "direct"), ("uring", "splice"), ("plain-file", "direct")] {
+        let Some(mut disk) = FaultyDisk::with_ext4() else { return };
+        let launch = disk.launch(engine, "data").set(&format!("uringlog.reads={way}"));
+        let launch = launch.set("uringlog.scrub.bytes.per.second=0");
+        let broker = launch.start();
+        let mut client = broker.connect();
+        client.create("topic", 1, &[]);
+        large_batches().take(10).for_each(|batch| _ = client.accepted("topic", 0, batch));
+        broker.stop();
+        disk.remount();
+        let below = File::open(disk.above("image")).expect("it is there");
+        fadvise(&below, 0, None, Advice::DontNeed).expect("advice");
+
+        let broker = launch.start();
+        let mut client = broker.connect();
+        assert_eq!(fetch_range(&mut client, 0..2), [0, 1]);
+        let mut fault = disk.fail("stall read image 0");
+        client.post(&fetch_request("topic", 0, 2, 3 << 20), FETCH).expect("it is sent");
+        wait::until("the device holds a read", || 0 < fault.strikes());
+        assert_eq!(broker.connect().end("topic", 0), 10, "{engine}, {way}");
+        drop(fault);
+        let response = client.collect::<FetchRequest>(FETCH).expect("the response ends");
+        let records = response.responses[0].partitions[0].records.clone().unwrap_or_default();
+        assert_eq!(batch::records(&records)[0].0, 2);
+    }
 }

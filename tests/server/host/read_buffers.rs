@@ -52,7 +52,7 @@ fn ways(broker: &Broker, total: u64) -> [u64; 2] {
 fn stall(broker: &Broker, offset: i64) -> Client {
     let mut client = broker.connect();
     rustix::net::sockopt::set_socket_recv_buffer_size(client.stream(), 64 << 10).expect("a socket");
-    let request = fetch_request("topic", 0, offset, 50 << 20).with_max_bytes(50 << 20);
+    let request = fetch_request("topic", 0, offset, 12 << 20).with_max_bytes(12 << 20);
     client.post(&request, FETCH).expect("it is sent");
     client.stream().peek(&mut [0]).expect("the response begins");
     client
@@ -167,6 +167,21 @@ fn a_reader_goes_on_beside_more_stalled_clients_than_the_buffers_can_serve() {
             assert_eq!(resume(client).expect("the response ends")[0], first, "{engine}");
         }
     }
+}
+
+#[test]
+fn readers_that_crowd_the_buffers_have_each_byte_loaded_once() {
+    let launch = small("auto");
+    let broker = cold(&launch, std::iter::repeat_n(batch::large(0, 20_000), 1_600));
+    let mut clients = Vec::from_iter((0..4).map(|number| (broker.connect(), 400 * number)));
+    std::thread::scope(|scope| {
+        for (client, first) in &mut clients {
+            scope.spawn(move || fetch_range(client, *first..*first + 350));
+        }
+    });
+    let loaded = broker.count("direct_read_bytes") + broker.count("buffered_read_bytes");
+    let sent = broker.count("bytes_out");
+    assert!(loaded <= sent + sent / 4, "{loaded} for {sent}");
 }
 
 #[test]

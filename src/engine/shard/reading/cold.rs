@@ -115,6 +115,7 @@ impl Reader {
                 return Err(Failure::Check(Doubt::Batch(cursor.start)));
             }
             cursor.state().read_ahead.need(needed_to.0);
+            cursor.state().begin_wait(wanted.offset);
             if !cursor.state().has_verified(wanted.offset) {
                 let searched_to = cursor.state().searched_to();
                 self.release(cursor, |load| load.end <= searched_to);
@@ -124,6 +125,7 @@ impl Reader {
                 return Err(failure);
             }
             cursor.changed.notified().await;
+            cursor.state().end_wait();
         }
     }
 

@@ -73,6 +73,8 @@ pub(super) struct State {
     /// The checked loads, in order. The first `released_count` of them are released.
     loads: VecDeque<Arc<Loaded>>,
     released_count: usize,
+    /// The first position that a waiting read needs.
+    awaited_from: Option<Position>,
     /// The end of the loads that were dropped, if any was.
     dropped_to: Option<Position>,
     /// The boundaries of the verified batches whose loads are all still here.
@@ -146,6 +148,7 @@ impl Cursor {
             next_batch: None,
             loads: VecDeque::new(),
             released_count: 0,
+            awaited_from: None,
             dropped_to: None,
             boundaries: verified.into_iter().collect(),
         };
@@ -296,9 +299,24 @@ impl State {
         Some((range.end - range.start).0)
     }
 
-    /// Drops the oldest released load. Slices may still have its buffers.
+    /// Keeps the loads from the batch with the offset on, until [`State::end_wait`].
+    pub fn begin_wait(&mut self, offset: Offset) {
+        let count = self.boundaries.partition_point(|start| start.offset <= offset);
+        let from = count.checked_sub(1).map(|index| self.boundaries[index].at);
+        self.awaited_from = self.awaited_from.into_iter().chain(from).min();
+    }
+
+    pub fn end_wait(&mut self) {
+        self.awaited_from = None;
+    }
+
+    /// Drops the oldest released load. Slices may still have its buffers. If a waiting read needs
+    /// that load, the newest released one stops counting as released instead.
     pub fn drop_released(&mut self) {
         self.released_count -= 1;
+        if self.awaited_from.is_some_and(|from| from < self.loads[0].range.end) {
+            return;
+        }
         let load = self.loads.pop_front().expect("it was released");
         self.dropped_to = Some(load.range.end);
         self.trim_boundaries();

@@ -109,7 +109,7 @@ pub fn look_up_times(aged: &Aged, launch: &Launch) {
 }
 
 /// The bytes that a server may read to serve `served_bytes`. It reads them once for their
-/// checksums, and `sendfile` counts as a read too. Half as much again is for indexes and headers.
+/// checksums, and may copy them once more. Half as much again is for indexes and read-ahead.
 pub fn bytes_to_serve(served_bytes: u64) -> u64 {
     served_bytes * 5 / 2
 }

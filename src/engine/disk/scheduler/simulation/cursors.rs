@@ -115,7 +115,8 @@ impl Replay {
     fn go_on(&mut self, index: usize) {
         let ahead_bytes = self.share(index).ahead_bytes;
         let bytes_max = self.memory().load_bytes_max(self.way(index));
-        let (reader, world) = (&mut self.readers[index], &mut self.world);
+        let reader = &mut self.readers[index];
+        let world = &mut self.world;
         if let Some(end) = reader.waits_for.take_if(|end| *end <= reader.loaded_to) {
             reader.cursor.end_read(reader.at..end, 0, ahead_bytes);
             reader.at = end;

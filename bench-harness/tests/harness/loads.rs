@@ -438,7 +438,8 @@ fn growth_offers_the_same_load_at_every_number_of_partitions() {
 fn reads_consumes_every_batch_and_times_it_from_its_producer() {
     let folder = folder();
     let out = folder.path().join("out");
-    succeed(&out, &["reads", "--quick", "--engines", "uring,plain-file"], &["turn_ms=50"]);
+    let set = ["turn_ms=50", "stored_bytes=2000000", "replay_segment_bytes=2000000"];
+    succeed(&out, &["reads", "--quick", "--engines", "uring,plain-file"], &set);
     let of = |load: &str, figure| numbers(&out, figure, &[("load", Value::from(load))]);
     // 2 MB are stored in batches of 16 kB.
     assert_eq!(of("cold", "consumed_batches"), [125.0; 2]);

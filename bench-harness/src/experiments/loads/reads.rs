@@ -56,6 +56,9 @@ pub const EXPERIMENT: Experiment = Experiment {
 };
 
 const MB: u64 = 1_000_000;
+/// The records of a cold turn must exceed the 32 MiB that a shard's read buffers keep for further
+/// readers, because dropping the page cache leaves those.
+const COLD_BYTES_MIN: u64 = 36 * MB;
 const PARAMETERS: &[Parameter] = &[
     choice(
         "load",
@@ -64,7 +67,7 @@ const PARAMETERS: &[Parameter] = &[
     ),
     number(
         "stored_bytes",
-        scaled(2 * MB, 400 * MB, 400 * MB),
+        scaled(COLD_BYTES_MIN, 400 * MB, 400 * MB),
         MB..=100_000 * MB,
         "bytes",
         "that `warm`, `cold` and `small` read",
@@ -74,7 +77,7 @@ const PARAMETERS: &[Parameter] = &[
     number("replay_partitions_each", scaled(2, 16, 16), 1..=1000, "", "of six consumers"),
     number(
         "replay_segment_bytes",
-        scaled(2 * MB, 1 << 30, 1 << 30),
+        scaled(COLD_BYTES_MIN, 1 << 30, 1 << 30),
         MB..=1 << 30,
         "bytes",
         "of each partition's full segment, and of a turn",
@@ -282,7 +285,7 @@ fn notes(context: &Context, recorder: &mut Recorder) {
         "Four partitions hold {} MB in batches of 16 kB. In *warm*, four consumers each read one \
          of them again and again, 1 MiB at a time. In *cold* they read once, after the files were \
          dropped from the page cache. In *small*, one consumer fetches one batch at a time. \
-         After a restart, uringlog checks every batch that it sends, and no server is warmed up.",
+         After a restart, no server is warmed up.",
         number("stored_bytes") / MB,
     ));
     recorder.note(&format!(
@@ -297,8 +300,8 @@ fn notes(context: &Context, recorder: &mut Recorder) {
         "In *replay*, {} consumers divide {} partitions among them as a group does, though without \
          a coordinator. Each partition has a sealed segment of {} MB in batches of 4 kB. These \
          segments are links to one file, so each partition is read in another part, once and from \
-         the device. uringlog has checked these records in the warm-up, so it sends them like \
-         records that it has written since its start.",
+         the device. The warm-up has read these records before, so uringlog takes them through \
+         the page cache.",
         replay::CONSUMERS,
         replay::partitions(context),
         number("replay_segment_bytes") / MB,

@@ -26,7 +26,11 @@ fn direct(engine: &str) -> Launch {
 
 /// A server with the least memory, and so with few read buffers.
 fn small(engine: &str) -> Launch {
-    direct(engine).set(&format!("uringlog.memory.bytes.max={}", 128 * MIB))
+    with_least_memory(direct(engine))
+}
+
+fn with_least_memory(launch: Launch) -> Launch {
+    launch.set(&format!("uringlog.memory.bytes.max={}", 128 * MIB))
 }
 
 fn evict(log: &File) {
@@ -46,6 +50,15 @@ fn damage(launch: &Launch, offset: u64) {
 fn ways(broker: &Broker, total: u64) -> [u64; 2] {
     wait::until("all bytes are counted", || broker.count("bytes_out") == total);
     [broker.count("buffer_bytes_out"), broker.count("spliced_bytes_out")]
+}
+
+/// A fetch of the first records of each partition, with the default limits of a consumer.
+fn of_all_partitions(count: i32) -> FetchRequest {
+    let mut request = fetch_request("topic", 0, 0, 1 << 20).with_max_bytes(50 << 20);
+    let first = request.topics[0].partitions.remove(0);
+    request.topics[0].partitions =
+        (0..count).map(|partition| first.clone().with_partition(partition)).collect();
+    request
 }
 
 /// Asks for more than a socket holds, and returns once the response has begun.
@@ -185,6 +198,42 @@ fn readers_that_crowd_the_buffers_have_each_byte_loaded_once() {
 }
 
 #[test]
+fn checked_records_are_not_loaded_again_for_a_longer_fetch() {
+    let launch = with_least_memory(Launch::new("auto").set("uringlog.reads=splice"));
+    let broker = cold(&launch, std::iter::repeat_n(batch::large(0, 20_000), 600));
+    let mut client = broker.connect();
+    let mut fetch = |offset, bytes_max| {
+        let records = client.fetch("topic", 0, offset, bytes_max).records.expect("records");
+        batch::records(&records).len()
+    };
+    assert_eq!([fetch(0, 300_000), fetch(14, 300_000)], [14, 14]);
+    // Another reader passes more loads than the shard keeps, so the cursor loses its first one.
+    fetch_range(&mut broker.connect(), 200..600);
+
+    let loaded = broker.count("buffered_read_bytes");
+    assert!(28 <= fetch(0, 3 << 20));
+    assert_eq!(broker.count("buffered_read_bytes"), loaded);
+}
+
+#[test]
+fn a_shard_loads_no_more_than_it_can_lend_or_copy_to_another() {
+    const PARTITIONS: i32 = 60;
+    let launch = with_least_memory(Launch::new("auto").set("uringlog.reads=splice")).shards(2);
+    let broker = launch.wrapped(["prlimit", "--nofile=256"]).start();
+    let mut client = broker.connect();
+    client.create("topic", PARTITIONS, &[]);
+    for partition in 0..PARTITIONS {
+        client.accepted("topic", partition, batch::large(0, LARGE_VALUE_BYTES));
+    }
+    let broker = broker.stop().1.start();
+
+    broker.connect().call(&of_all_partitions(PARTITIONS), FETCH);
+    let loaded = broker.count("buffered_read_bytes");
+    let sent = broker.count("bytes_out");
+    assert!(loaded <= sent + 2 * MIB, "{loaded} for {sent}");
+}
+
+#[test]
 fn a_batch_that_is_larger_than_all_buffers_is_served() {
     const VALUE_BYTES: usize = 20 << 20;
     for engine in ENGINES {
@@ -212,16 +261,13 @@ fn each_partition_gets_its_turn_without_a_session_and_without_a_wait_for_min_byt
         client.accepted("topic", partition, batch::large(0, 200_000));
     }
     let broker = broker.stop().1.start();
-    let mut request = fetch_request("topic", 0, 0, 1 << 20).with_max_bytes(50 << 20);
+    let mut request = of_all_partitions(PARTITIONS);
     request.min_bytes = 20 << 20;
     request.max_wait_ms = i32::try_from(wait::ENDLESS.as_millis()).expect("an hour");
     for partition in 0..PARTITIONS {
         let path = launch.place().join(format!("topic-{partition}/00000000000000000000.log"));
         evict(&File::open(path).expect("it is there"));
     }
-    let first = request.topics[0].partitions.remove(0);
-    request.topics[0].partitions =
-        (0..PARTITIONS).map(|partition| first.clone().with_partition(partition)).collect();
 
     let mut client = broker.connect();
     let mut served = BTreeSet::new();

@@ -479,7 +479,7 @@ impl<'a> Round<'a> {
     ) -> Visit<'a> {
         let broker = self.broker;
         if part.shard == broker.shard {
-            return Box::pin(async move { part.read(broker, previous).await });
+            return Box::pin(async move { part.read(broker, previous, None).await });
         }
 
         let sent_part = part.clone();

@@ -23,6 +23,10 @@ use crate::units::{ByteCount, Offset, Position, byte_count, usize_of};
 /// a shorter one only the ends are, because its copy notices any missing page.
 const TESTED_BYTES_MIN: ByteCount = ByteCount(128 << 10);
 
+/// A read ends early with the bytes that are in memory, if those are at least so many. A cursor's
+/// read may be as short, and is repeated if its response had no room for it.
+const SHORTENED_BYTES_MIN: ByteCount = ByteCount(128 << 10);
+
 /// Iterates over the headers of a segment, as far as its bytes are in memory.
 struct Walk<'a> {
     reader: &'a Reader,
@@ -69,20 +73,25 @@ impl Reader {
         wanted: Wanted,
     ) -> Option<Found> {
         let in_memory_end = self.in_memory_end((slice.segment, slice.file), start.at()..slice.end);
-        if in_memory_end < wanted.limit(start.at(), slice.end) {
+        let has_enough = |from: Position| {
+            wanted.limit(from, slice.end).min(from + SHORTENED_BYTES_MIN) <= in_memory_end
+        };
+        if !has_enough(start.at()) {
             return None;
         }
         let mut walk = Walk { reader: self, slice, in_memory_end, window: HeaderWindow::default() };
         let Some(first) = walk.find_first(start, wanted.offset).await? else {
             return Some(Found::SegmentEnd);
         };
-        if in_memory_end < wanted.limit(first.at, slice.end) {
+        if !has_enough(first.at) {
             return None;
         }
 
-        let end = walk.find_end(first, wanted).await?;
+        let is_shortened = in_memory_end < wanted.limit(first.at, slice.end);
+        let bytes_max = if is_shortened { in_memory_end - first.at } else { wanted.bytes_max };
+        let end = walk.find_end(first, Wanted { bytes_max, ..wanted }).await?;
         if end.at == first.at {
-            return Some(Found::Nothing);
+            return (!is_shortened).then_some(Found::Nothing);
         }
         let mut located = self.slice_in_memory(slice, first..end, wanted)?;
         located.lacks_transactions = self.trust().lacks_transactions(slice.file, first.at..end.at);

@@ -14,7 +14,7 @@ use crate::broker::metadata::errors;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::Location;
 use crate::internals::EngineInternals;
-use crate::internals::PartitionInternals;
+use crate::internals::{LentSlice, PartitionInternals};
 use crate::log::producers::Ended;
 use crate::log::{self, Cause, Cursors};
 use crate::net::ResponsePart;
@@ -121,11 +121,12 @@ impl ShardPart {
     }
 
     /// Reads each partition once. With `previous`, it first waits until a partition differs from
-    /// those observations.
+    /// those observations. `loans` is given if another shard sends the records.
     pub async fn read(
         &self,
         broker: &BrokerShard,
         previous: Option<Vec<Observation>>,
+        mut loans: Option<&mut Vec<LentSlice>>,
     ) -> PartReadings<ResponsePart> {
         let still_valid = match previous {
             Some(previous) => self.wait_for_change(broker, previous).await,
@@ -163,8 +164,19 @@ impl ShardPart {
             let turn = turns.of(broker, requested);
             let limit = ReadLimit { turn, ..limits.for_partition(&requested.params) };
             let outcome = self.read_partition(broker, requested, limit).await;
-            let reading =
+            let mut reading =
                 outcome.unwrap_or_else(|code| Reading::refused(requested.params.index, code));
+            // Records that can be neither lent nor copied would be loaded in vain.
+            if let Some(loans) = &mut loans
+                && let Some(slice) = reading.slice().filter(|slice| !slice.is_small())
+            {
+                if let Some(loan) = slice.lend(broker.shared.lent_files_max) {
+                    loans.push(loan);
+                } else {
+                    limits.bytes_left = limits.bytes_left.min(copy_bytes_max(broker));
+                    reading.is_final = true;
+                }
+            }
             limits.charge_reading(&reading);
             turns.charge(&reading);
             observations[index] = Observation::of(&reading);
@@ -181,14 +193,14 @@ impl ShardPart {
         previous: Option<Vec<Observation>>,
         pass: ReadPass,
     ) -> PartReadings<Transfer> {
-        let readings = self.read(broker, previous).await;
+        // These keep the files lent until the transfers have loans of their own.
+        let mut loans = Vec::new();
+        let readings = self.read(broker, previous, Some(&mut loans)).await;
         if pass == ReadPass::Tentative && !self.limits.is_due(&readings.non_quiet) {
             return readings.map_records(|_| None);
         }
 
-        let other_shards = u64_of(broker.shared.shards - 1);
-        let bytes_left = ByteCount(broker.shared.copies.allowance() / other_shards);
-        let mut copy_limits = Limits { bytes_left, ..self.limits };
+        let mut copy_limits = Limits { bytes_left: copy_bytes_max(broker), ..self.limits };
         let mut non_quiet = Vec::new();
         for (request_index, reading) in readings.non_quiet {
             let requested = self.find(request_index).expect("this part has read it");
@@ -478,6 +490,11 @@ impl<R> Reading<R> {
             is_passed_over: self.is_passed_over,
         }
     }
+}
+
+/// The bytes that one shard may copy for a response of another.
+fn copy_bytes_max(broker: &BrokerShard) -> ByteCount {
+    ByteCount(broker.shared.copies.allowance() / u64_of(broker.shared.shards - 1))
 }
 
 /// Logs a failed read, and returns the error code for the client.

@@ -14,6 +14,7 @@
 //! Kafka's `DefaultRecordBatch` defines the format.
 
 use bytes::{Bytes, BytesMut};
+use crc_fast::{CrcAlgorithm, Digest};
 
 use crate::units::{
     ByteCount, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp, byte_count,
@@ -375,12 +376,19 @@ pub fn check_crc(header: &BatchHeader, bytes: &[u8]) -> Result<(), BatchError> {
         let present = u64_of(bytes.len());
         return Err(BatchError::Truncated { needed, present });
     };
-    let computed = crc32c::crc32c(&batch[ATTRIBUTES_AT..]);
+    let computed = crc_fast::crc32_iscsi(&batch[ATTRIBUTES_AT..]);
     if computed == header.crc {
         Ok(())
     } else {
         Err(BatchError::Crc { stored: header.crc, computed })
     }
+}
+
+/// Extends the CRC of some bytes, which is 0 for none, over the bytes that follow them.
+pub(super) fn continue_crc(crc: u32, bytes: &[u8]) -> u32 {
+    let mut digest = Digest::new_with_init_state(CrcAlgorithm::Crc32Iscsi, u64::from(!crc));
+    digest.update(bytes);
+    u32::try_from(digest.finalize()).expect("a CRC of 32 bits")
 }
 
 /// Overwrites the length and the magic of the header at the start of `bytes`. The CRC covers

@@ -68,7 +68,7 @@ impl Checksum {
         let (uncovered, covered) = bytes.split_at(self.uncovered_bytes.min(bytes.len()));
         self.uncovered_bytes -= uncovered.len();
         match &mut self.crc {
-            Crc::Crc32c(crc) => *crc = crc32c::crc32c_append(*crc, covered),
+            Crc::Crc32c(crc) => *crc = batch::continue_crc(*crc, covered),
             Crc::Crc32(crc) => crc.update(covered),
         }
     }

@@ -1,6 +1,7 @@
 //! A disk that parks files answers as one that holds them all.
 
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use uringlog::disk::faults::FaultHook;
@@ -127,6 +128,30 @@ fn a_parked_file_outlives_its_name_and_follows_its_directory() {
         let Step::Read { bytes, .. } = &finished.plan.steps[0] else { panic!("a read") };
         assert_eq!((finished.result, &bytes[..]), (Ok(()), &number.to_be_bytes()[..]));
     }
+}
+
+/// A rename needs both of its files open, so two of them could park each other's for ever.
+#[test]
+fn renames_finish_in_room_for_only_one_of_them() {
+    let root = tempfile::tempdir().expect("a temporary directory");
+    let directory = root.path().to_owned();
+    let renaming = std::thread::spawn(move || {
+        let mut disk = Reopening::new(PlainDisk::new(2, None), 2);
+        made(&mut disk, &directory, 0..10);
+        for number in 0..4 {
+            let from = place(&directory, 2 * number);
+            let to = place(&directory, 2 * number + 1);
+            disk.submit(plan(number, [Step::Rename { from, to }]));
+        }
+        disk.enter();
+        [(); 4].map(|()| disk.reap(true).expect("it was submitted").result)
+    });
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while !renaming.is_finished() {
+        assert!(Instant::now() < deadline, "the renames never end");
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    assert_eq!(renaming.join().expect("it does not panic"), [Ok(()); 4]);
 }
 
 /// A stalled response keeps the files of deleted and truncated segments open.

@@ -45,6 +45,9 @@ pub struct Reopening<D> {
     holds_left: usize,
     /// Whether a piece was submitted in this round of [`Disk::reap`].
     has_submitted: bool,
+    /// The index of the piece that parks or reopens a file for a step that needs several. Only one
+    /// such step is prepared at a time, or two could park each other's files for ever.
+    gathering: Option<usize>,
 }
 
 /// A submitted plan that has not finished.
@@ -89,6 +92,7 @@ impl<D: Disk> Reopening<D> {
             finished: VecDeque::new(),
             holds_left: files_max / FILES_PER_HOLD,
             has_submitted: false,
+            gathering: None,
         }
     }
 
@@ -145,6 +149,11 @@ impl<D: Disk> Reopening<D> {
                 Some(Obstacle::InTransition(file)) => {
                     self.waiting_for_file.entry(file).or_default().push(job);
                 }
+                Some(Obstacle::Parked(_) | Obstacle::NoRoom)
+                    if self.gathering.is_some() && self.table.needs_several_files(step) =>
+                {
+                    return Some(job);
+                }
                 Some(Obstacle::Parked(file)) => {
                     let steps = self.table.begin_reopening(file);
                     self.start(job, Piece::Reopen(file), steps);
@@ -181,6 +190,11 @@ impl<D: Disk> Reopening<D> {
                 self.running.len() - 1
             }
         };
+        if !matches!(piece, Piece::Steps { .. })
+            && self.table.needs_several_files(&job.remaining[0])
+        {
+            self.gathering = Some(index);
+        }
         let tag = PlanTag { number: u64_of(index), ..job.tag };
         self.inner.submit(Plan { tag, steps });
         self.running[index] = Some(Running { job, piece });
@@ -194,6 +208,7 @@ impl<D: Disk> Reopening<D> {
         let Running { job, piece } =
             self.running[index].take().expect("every piece was started here");
         self.free_indexes.push(index);
+        self.gathering.take_if(|gathering| *gathering == index);
         let waiting_jobs = match piece {
             Piece::Steps { .. } => Vec::new(),
             Piece::Park(file) | Piece::Reopen(file) => {

@@ -404,6 +404,10 @@ impl Table {
         }
     }
 
+    pub fn needs_several_files(&self, step: &Step) -> bool {
+        1 < self.files_needed_by(step).len()
+    }
+
     /// The files that have to be open while a step runs.
     ///
     /// They include the files whose names the step changes. If such a file were reopened during or

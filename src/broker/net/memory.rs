@@ -168,11 +168,13 @@ impl ResponseAccount {
     }
 
     /// Whether so many bytes of a file may be spliced. If so, they count until
-    /// [`ResponseAccount::release_spliced`].
+    /// [`ResponseAccount::release_spliced`]. A shard's first splice is always admitted, because the
+    /// portion of a small budget is less than that.
     pub fn admit_splice(&self, length: ByteCount) -> bool {
         let Some(shard) = &self.shard else { return true };
         let more = (length.0 + FOLIO_BYTES_MAX).min(SPLICED_BYTES_MAX - self.spliced.get());
-        let fits = shard.spliced.get() + more <= shard.portions.splices.0;
+        let fits =
+            shard.spliced.get() == 0 || shard.spliced.get() + more <= shard.portions.splices.0;
         if fits {
             shard.spliced.update(|total| total + more);
             self.spliced.update(|total| total + more);

@@ -108,7 +108,8 @@ fn a_first_pass_bypasses_the_page_cache_and_later_ones_are_spliced_from_there() 
 fn the_setting_and_the_page_cache_mode_splice_the_first_pass_too() {
     for engine in ENGINES {
         let by_setting = Launch::new(engine).set("uringlog.reads=splice");
-        for launch in [by_setting, direct(engine).with(&["--durability", "page-cache"])] {
+        let by_mode = direct(engine).with(&["--durability", "page-cache"]);
+        for launch in [with_least_memory(by_setting), by_mode] {
             let broker = cold(&launch, large_batches().take(20));
             let stored = fs::metadata(log_path(&launch)).expect("it is there").len();
             assert_eq!(fetch_range(&mut broker.connect(), 0..20), Vec::from_iter(0..20));

@@ -59,7 +59,6 @@ const TUNING_PREFIXES: &[&str] = &[
     "uringlog.connection.follow.",
     "uringlog.pipes.",
     "uringlog.plain.",
-    "uringlog.reads",
     "uringlog.ring.",
     "uringlog.splice.",
     "uringlog.sync.bytes",

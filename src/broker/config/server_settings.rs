@@ -563,7 +563,8 @@ const BROKER: &[Setting] = &[
         Some("auto"),
         "How old records are read for the first time. `splice` loads them into the page cache, and \
          splices them to the socket. `direct` bypasses the page cache where the file system \
-         allows it. `auto` selects `direct` on a fast device.",
+         allows it. `auto` selects `direct` while the device delivers several hundred MB/s. \
+         Records that are read again always go through the page cache.",
     ),
     setting(
         "uringlog.splice.bytes.min",

@@ -199,6 +199,27 @@ fn readers_that_crowd_the_buffers_have_each_byte_loaded_once() {
 }
 
 #[test]
+fn a_partly_cached_file_has_each_byte_loaded_once() {
+    if is_on_tmpfs() {
+        return;
+    }
+    for engine in ENGINES {
+        let launch = direct(engine);
+        let broker = cold(&launch, large_batches().take(40));
+        let log = File::open(log_path(&launch)).expect("it is there");
+        fadvise(&log, 0, None, Advice::Random).expect("advice");
+        for at in (0..18 * MIB).step_by(2 << 20) {
+            log.read_exact_at(&mut vec![0; 1 << 20], at).expect("it is so long");
+        }
+
+        let records = broker.connect().fetch("topic", 0, 0, 8 << 20).records.expect("records");
+        assert_eq!(batch::records(&records).len(), 16, "{engine}");
+        let loaded = broker.count("direct_read_bytes") + broker.count("buffered_read_bytes");
+        assert!(loaded <= 9 * MIB, "{engine}: {loaded}");
+    }
+}
+
+#[test]
 fn checked_records_are_not_loaded_again_for_a_longer_fetch() {
     let launch = with_least_memory(Launch::new("auto").set("uringlog.reads=splice"));
     let broker = cold(&launch, std::iter::repeat_n(batch::large(0, 20_000), 600));

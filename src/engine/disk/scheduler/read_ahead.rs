@@ -75,6 +75,8 @@ pub struct ReadAhead {
     needed_to: u64,
     requested_to: u64,
     goal: u64,
+    /// The end of the latest load that leaves its bytes only in the page cache.
+    unkept_to: u64,
     /// The bytes that reads have got, also from the cursors that this one has succeeded.
     consumed: u64,
     /// The limit of the latest read.
@@ -146,6 +148,7 @@ impl ReadAhead {
             needed_to: at,
             requested_to: at,
             goal: at,
+            unkept_to: at,
             consumed: 0,
             asked: 0,
             lag: Lag::new(inflow),
@@ -239,6 +242,17 @@ impl ReadAhead {
         assert!(self.requested_to < end);
         self.requested_to = end;
     }
+
+    /// Notes that the load which has just begun will free its buffers.
+    pub fn note_unkept(&mut self) {
+        self.unkept_to = self.requested_to;
+    }
+
+    /// Whether the next load has to keep its buffers, whatever its way. A read can take only one
+    /// range from the page cache, and the reader has yet to pass an earlier one.
+    pub fn must_keep_buffers(&self) -> bool {
+        self.read_to < self.unkept_to && self.unkept_to < self.requested_to
+    }
 }
 
 #[cfg(test)]
@@ -275,6 +289,21 @@ mod tests {
             all.extend(loads(cursor, END));
         }
         all
+    }
+
+    #[test]
+    fn a_second_range_in_the_page_cache_begins_only_after_the_reader_has_passed_the_first() {
+        let mut cursor = ReadAhead::new(0, 0);
+        cursor.begin_load(MIB);
+        assert!(!cursor.must_keep_buffers());
+        cursor.begin_load(2 * MIB);
+        cursor.note_unkept();
+        assert!(!cursor.must_keep_buffers());
+        cursor.begin_load(3 * MIB);
+        cursor.end_read(0..2 * MIB - 1, 0, 0);
+        assert!(cursor.must_keep_buffers());
+        cursor.end_read(2 * MIB - 1..2 * MIB, 0, 0);
+        assert!(!cursor.must_keep_buffers());
     }
 
     #[test]

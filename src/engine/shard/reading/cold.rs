@@ -156,6 +156,12 @@ impl Reader {
         let mut located = ReadSlice::new(self, slice, batches.clone(), wanted);
         located.lacks_transactions = lacks_transactions;
 
+        // If this attempt fails, the next one then takes all of its bytes through the page cache.
+        if !with_buffers.is_empty() {
+            let offsets = batches.start.offset..batches.end.offset;
+            self.cell.reading.direct_reads.borrow_mut().add(offsets, Instant::now());
+            located.keep(with_buffers);
+        }
         if let Some((first, last)) = in_page_cache.first().zip(in_page_cache.last()) {
             let part = first.range.start.max(range.start)..last.range.end.min(range.end);
             let is_trusted =
@@ -165,11 +171,6 @@ impl Reader {
             if !is_usable && !wanted.is_repeated {
                 return Err(Failure::Ended);
             }
-        }
-        if !with_buffers.is_empty() {
-            let offsets = batches.start.offset..batches.end.offset;
-            self.cell.reading.direct_reads.borrow_mut().add(offsets, Instant::now());
-            located.keep(with_buffers);
         }
         Ok(Found::Batches(located))
     }

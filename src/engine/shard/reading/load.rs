@@ -177,7 +177,9 @@ impl Reader {
         let mut way =
             if admitted.is_mostly_present() { Way::PageCache } else { self.way_of(cursor) };
         // Bytes whose presence in the page cache cannot be tested are not spliced from there.
-        let mut keeps_buffers = way == Way::Direct || admitted.absent.is_none();
+        let mut keeps_buffers = way == Way::Direct
+            || admitted.absent.is_none()
+            || cursor.state().read_ahead.must_keep_buffers();
         let is_needed = cursor.state().read_ahead.is_needed();
         let memory = reading.memory();
         let reserve =
@@ -202,6 +204,9 @@ impl Reader {
         let (next, receiver) = oneshot::channel();
         let previous = std::mem::replace(&mut cursor.state().checker, receiver);
         cursor.state().read_ahead.begin_load(admitted.range.end);
+        if !keeps_buffers {
+            cursor.state().read_ahead.note_unkept();
+        }
         let end = self.stored_end(cursor);
         let trust_end = self.trust().end_flag.clone();
 

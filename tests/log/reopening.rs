@@ -130,28 +130,36 @@ fn a_parked_file_outlives_its_name_and_follows_its_directory() {
     }
 }
 
-/// A rename needs both of its files open, so two of them could park each other's for ever.
+/// A rename needs both of its files open, so two of them could park each other's for ever. A
+/// sync on another thread takes half of the room meanwhile.
 #[test]
 fn renames_finish_in_room_for_only_one_of_them() {
     let root = tempfile::tempdir().expect("a temporary directory");
     let directory = root.path().to_owned();
     let renaming = std::thread::spawn(move || {
-        let mut disk = Reopening::new(PlainDisk::new(2, None), 2);
+        let mut disk = with_threads(2);
         made(&mut disk, &directory, 0..10);
+        // Each file is parked once, so that parking it again needs no sync and no other thread.
+        for number in 0..10 {
+            assert_eq!(disk.run(plan(0, [read(FileId { owner: 0, number })])).result, Ok(()));
+        }
+        let mut sync = plan(9, [Step::Sync { file: FileId { owner: 0, number: 9 } }]);
+        sync.tag.lane = Lane::Housekeeping;
+        disk.submit(sync);
         for number in 0..4 {
             let from = place(&directory, 2 * number);
             let to = place(&directory, 2 * number + 1);
             disk.submit(plan(number, [Step::Rename { from, to }]));
         }
         disk.enter();
-        [(); 4].map(|()| disk.reap(true).expect("it was submitted").result)
+        [(); 5].map(|()| disk.reap(true).expect("it was submitted").result)
     });
     let deadline = Instant::now() + Duration::from_secs(60);
     while !renaming.is_finished() {
         assert!(Instant::now() < deadline, "the renames never end");
         std::thread::sleep(Duration::from_millis(1));
     }
-    assert_eq!(renaming.join().expect("it does not panic"), [Ok(()); 4]);
+    assert_eq!(renaming.join().expect("it does not panic"), [Ok(()); 5]);
 }
 
 /// A stalled response keeps the files of deleted and truncated segments open.

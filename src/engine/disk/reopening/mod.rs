@@ -181,6 +181,13 @@ impl<D: Disk> Reopening<D> {
         }
     }
 
+    /// A plan that has begun to make room waits ahead of the others, which would park its files.
+    fn advance_or_wait_first(&mut self, job: Job) {
+        if let Some(blocked_job) = self.advance(job) {
+            self.waiting_for_room.push_front(blocked_job);
+        }
+    }
+
     /// Submits a piece to the inner disk.
     fn start(&mut self, job: Job, piece: Piece, steps: Steps) {
         let index = match self.free_indexes.pop() {
@@ -220,12 +227,12 @@ impl<D: Disk> Reopening<D> {
             Piece::Steps { held_files } => self.complete_steps(job, &held_files, finished),
             Piece::Park(file) => {
                 self.table.complete_parking(file, finished.result);
-                self.advance_or_wait(job);
+                self.advance_or_wait_first(job);
             }
             Piece::Reopen(file) => {
                 self.table.complete_reopening(file, finished.result);
                 match finished.result {
-                    Ok(()) => self.advance_or_wait(job),
+                    Ok(()) => self.advance_or_wait_first(job),
                     Err(failure) => self.fail(job, failure.error),
                 }
             }

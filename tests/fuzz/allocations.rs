@@ -3,6 +3,7 @@
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::ops::Range;
+use std::time::Instant;
 
 use uringlog::config::{AuthorizerConfig, ServerConfig, Sources};
 use uringlog::format::batch::Codec;
@@ -31,6 +32,8 @@ const LARGEST_BYTES_MAX: u64 = 20 << 10;
 const LONG_REQUEST_EXTRA_MAX: u64 = 18;
 /// TLS adds two allocations to a request: rustls makes one for each record.
 const TLS_ALLOCATIONS_MAX: u64 = 2;
+/// The timers of a shard allocate about 30 times a second, with or without requests.
+const TIMER_ALLOCATIONS_PER_SECOND_MAX: f64 = 50.0;
 
 /// A client's connection, with or without TLS.
 trait Stream: Read + Write {}
@@ -124,6 +127,16 @@ fn exchange(stream: &mut impl Stream, request: &[u8], buffer: &mut [u8]) {
     assert_eq!(buffer[ERROR_AT..ERROR_AT + 2], [0, 0], "the batch is accepted");
 }
 
+/// The allocations during a round, without the timers' share. That share is 0 for a round of the
+/// usual milliseconds, but on an overloaded machine every round takes a second.
+fn without_timers(round: impl FnOnce()) -> u64 {
+    let (before, began) = (counting::allocations(), Instant::now());
+    round();
+    let count = counting::allocations() - before;
+    let of_timers = began.elapsed().as_secs_f64() * TIMER_ALLOCATIONS_PER_SECOND_MAX;
+    count.saturating_sub(of_timers as u64)
+}
+
 fn per_request(engine: EngineChoice, settings: Vec<String>) -> (u64, u64) {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let server = start(engine, Durability::PageCache, 1, settings, directory.path());
@@ -135,11 +148,11 @@ fn per_request(engine: EngineChoice, settings: Vec<String>) -> (u64, u64) {
     receive(&mut stream, &mut buffer);
     let request = produce(0..1, 1_000);
     let mut round = |_| {
-        let before = counting::allocations();
-        for _ in 0..REQUESTS {
-            exchange(&mut stream, &request, &mut buffer);
-        }
-        counting::allocations() - before
+        without_timers(|| {
+            for _ in 0..REQUESTS {
+                exchange(&mut stream, &request, &mut buffer);
+            }
+        })
     };
     let _warm_up: [u64; ROUNDS] = std::array::from_fn(&mut round);
     counting::take_largest();

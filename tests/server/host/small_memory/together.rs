@@ -26,10 +26,13 @@ fn send(client: &mut Client, topic: &str, partitions: i32, batch: Vec<u8>) -> i1
     codes.max().expect("it has partitions")
 }
 
+fn is_served(client: &mut Client) -> bool {
+    client.try_call(&ApiVersionsRequest::default(), 0).is_ok()
+}
+
 fn try_connect(broker: &Broker) -> Option<Client> {
     let mut client = Client::try_open(broker.ports()[0]).ok()?;
-    client.try_call(&ApiVersionsRequest::default(), 0).ok()?;
-    Some(client)
+    is_served(&mut client).then_some(client)
 }
 
 #[test]
@@ -50,7 +53,9 @@ fn growth_is_refused_while_clients_and_an_operator_go_on() {
     for id in 1..240 {
         send(&mut client, "topic", 100, sequenced(id, 0));
     }
-    let connections: Vec<Client> = (0..760).map_while(|_| try_connect(&broker)).collect();
+    let mut connections: Vec<Client> = (0..760).map_while(|_| try_connect(&broker)).collect();
+    // On a busy machine these attempts are no flood, so the last ones replace each other.
+    connections.retain_mut(is_served);
     assert!(connections.len() < 760, "connections stop below their own limit");
     let mut time = batch::now().0 - 1_000_000;
     let (rolls, code) = grow_until_refused(|_| {

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::rc::Rc;
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, Once, mpsc};
 use std::thread::JoinHandle;
 
 use tokio::sync::{Barrier, Notify, oneshot};
@@ -159,6 +159,9 @@ impl Shards {
         }
         let engine = engine_options(shared, &config, chosen, faults);
         let all_disconnected = Arc::new(Barrier::new(shared.shards));
+        // A ring's last worker never exits. At the limit on threads, that of an early shard would
+        // take a later shard's place, so no shard begins before all have their threads.
+        let all_spawned = Arc::new(Once::new());
 
         // For each shard: its commands, its new connections and its channel to the other shards.
         let inputs = inboxes.into_iter().zip(arrivals).zip(Channel::between(shared.shards));
@@ -184,7 +187,9 @@ impl Shards {
             let options =
                 ThreadOptions { name: format!("shard-{shard}"), core, runtime: RuntimeKind::Tokio };
             let group = shared.log_dir().storage.threads.clone();
+            let all_spawned = all_spawned.clone();
             let thread = start_shard_thread(options, group, move || {
+                all_spawned.wait();
                 let channel = Rc::new(channel);
                 channel.clone().drive(run(start, channel))
             });
@@ -193,6 +198,7 @@ impl Shards {
             shards.threads.push(thread);
             Ok(())
         });
+        all_spawned.call_once(|| {});
 
         let Err(error) = spawned.and_then(|()| finish_start(&shards)) else { return Ok(shards) };
         // If a shard has ended, its own error says the most.

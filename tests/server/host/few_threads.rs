@@ -86,6 +86,19 @@ fn a_recovery_needs_only_the_permanent_threads_and_the_probes_worker() {
 }
 
 #[test]
+fn the_workers_of_early_shards_leave_room_for_the_later_shards() {
+    let Some(cgroup) = Cgroup::for_threads() else { return };
+    cgroup.limit_threads(1_000);
+    let launch = Launch::new("auto").shards(16).set("journal.enable=false");
+    let broker = cgroup.around(launch).start();
+    let threads = permanent_threads(&broker);
+    let launch = broker.kill();
+
+    cgroup.limit_threads(threads + 1);
+    load(&launch.start(), "topic");
+}
+
+#[test]
 fn a_start_with_too_few_threads_is_refused_with_the_remedy() {
     let Some(cgroup) = Cgroup::for_threads() else { return };
     cgroup.limit_threads(5);

@@ -110,6 +110,8 @@ def assert_hidden(gateway, secret):
     shown = [gateway.page("/"), gateway.page("/metrics"), gateway.said()]
     shown.append(gateway.run("config", "describe", "broker/1", "--all"))
     equal([text for text in shown if secret in text], [])
+    # A running server renames files, which the search would then miss.
+    equal(gateway.stop(), 0)
     files = [path for top in (gateway.data, backup) for path in top.rglob("*") if path.is_file()]
     equal([path for path in files if secret.encode() in path.read_bytes()], [])
 

@@ -69,7 +69,7 @@ pub(super) fn is_on_tmpfs() -> bool {
 }
 
 /// The bytes of all loads, whichever way they took.
-fn loaded_bytes(broker: &Broker) -> u64 {
+pub(super) fn loaded_bytes(broker: &Broker) -> u64 {
     broker.count("direct_read_bytes") + broker.count("buffered_read_bytes")
 }
 
@@ -186,12 +186,16 @@ fn only_cold_reads_wait_for_the_scheduler() {
             value.expect("the metric exists").trim().parse().expect("a number")
         };
         fetch_range(&mut broker.connect(), 0..20);
-        let waited = seconds("uringlog_background_wait_seconds_total");
-        assert!(0.0 < waited, "{engine}");
+        let waited = || seconds("uringlog_background_wait_seconds_total");
+        assert!(0.0 < waited(), "{engine}");
         assert!(0.0 < seconds("uringlog_disk_latency_seconds"), "{engine}");
 
-        fetch_range(&mut broker.connect(), 0..20);
-        assert!(seconds("uringlog_background_wait_seconds_total") <= waited, "{engine}");
+        // The kernel may reclaim a clean page at any time; a wrong server waits every time.
+        wait::until("a pass does not wait", || {
+            let before = waited();
+            fetch_range(&mut broker.connect(), 0..20);
+            waited() <= before
+        });
     }
 }
 

@@ -10,7 +10,7 @@ use uringlog::units::u64_of;
 
 use super::cache_budget::cached;
 use super::cold_reads::{
-    LARGE_VALUE_BYTES, cold, fetch_range, is_on_tmpfs, large_batches, log_path,
+    LARGE_VALUE_BYTES, cold, fetch_range, is_on_tmpfs, large_batches, loaded_bytes, log_path,
 };
 use crate::damage::losses::{folder, reported, segment};
 use crate::support::client::{Client, FETCH, fetch_request};
@@ -90,17 +90,25 @@ fn a_first_pass_bypasses_the_page_cache_and_later_ones_are_spliced_from_there() 
         let stored = fs::metadata(&logs[0]).expect("it is there").len();
         let pass =
             || assert_eq!(fetch_range(&mut broker.connect(), 0..100), Vec::from_iter(0..100));
+        // The server has read its metadata log from the device if the kernel had reclaimed that.
+        let of_start = broker.count("buffer_bytes_out");
         pass();
-        assert_eq!(ways(&broker, stored), [stored, 0], "{engine}");
+        assert_eq!(ways(&broker, stored), [of_start + stored, 0], "{engine}");
         assert!(cached(&logs) < MIB, "{engine}");
         wait::until("the buffers show", || 0 < broker.gauge("read_buffer_bytes"));
         wait::until("the buffers are given back", || broker.gauge("read_buffer_bytes") == 0);
 
         pass();
-        let loaded = broker.count("buffered_read_bytes");
-        pass();
-        assert_eq!(ways(&broker, 3 * stored), [stored, 2 * stored], "{engine}");
-        assert_eq!(broker.count("buffered_read_bytes"), loaded, "{engine}");
+        let mut sent = 2 * stored;
+        assert!(stored / 2 < ways(&broker, sent)[1], "{engine}");
+        // The kernel may reclaim a clean page at any time; a wrong server fails every time.
+        wait::until("a pass is spliced without a load", || {
+            let spliced = ways(&broker, sent)[1];
+            let loaded = loaded_bytes(&broker);
+            pass();
+            sent += stored;
+            ways(&broker, sent)[1] == spliced + stored && loaded_bytes(&broker) == loaded
+        });
     }
 }
 
@@ -113,7 +121,9 @@ fn the_setting_and_the_page_cache_mode_splice_the_first_pass_too() {
             let broker = cold(&launch, large_batches().take(20));
             let stored = fs::metadata(log_path(&launch)).expect("it is there").len();
             assert_eq!(fetch_range(&mut broker.connect(), 0..20), Vec::from_iter(0..20));
-            assert_eq!(ways(&broker, stored), [0, stored], "{engine}");
+            // The server copies the rest of a response whose pages the kernel has just reclaimed.
+            let [from_buffers, spliced] = ways(&broker, stored);
+            assert!(from_buffers == 0 && stored / 2 < spliced, "{engine}: {spliced} of {stored}");
             assert_eq!(broker.count("direct_read_bytes"), 0, "{engine}");
         }
     }
@@ -193,7 +203,7 @@ fn readers_that_crowd_the_buffers_have_each_byte_loaded_once() {
             scope.spawn(move || fetch_range(client, *first..*first + 350));
         }
     });
-    let loaded = broker.count("direct_read_bytes") + broker.count("buffered_read_bytes");
+    let loaded = loaded_bytes(&broker);
     let sent = broker.count("bytes_out");
     assert!(loaded <= sent + sent / 4, "{loaded} for {sent}");
 }
@@ -214,27 +224,30 @@ fn a_partly_cached_file_has_each_byte_loaded_once() {
 
         let records = broker.connect().fetch("topic", 0, 0, 8 << 20).records.expect("records");
         assert_eq!(batch::records(&records).len(), 16, "{engine}");
-        let loaded = broker.count("direct_read_bytes") + broker.count("buffered_read_bytes");
+        let loaded = loaded_bytes(&broker);
         assert!(loaded <= 9 * MIB, "{engine}: {loaded}");
     }
 }
 
 #[test]
 fn checked_records_are_not_loaded_again_for_a_longer_fetch() {
-    let launch = with_least_memory(Launch::new("auto").set("uringlog.reads=splice"));
-    let broker = cold(&launch, std::iter::repeat_n(batch::large(0, 20_000), 600));
-    let mut client = broker.connect();
-    let mut fetch = |offset, bytes_max| {
-        let records = client.fetch("topic", 0, offset, bytes_max).records.expect("records");
-        batch::records(&records).len()
-    };
-    assert_eq!([fetch(0, 300_000), fetch(14, 300_000)], [14, 14]);
-    // Another reader passes more loads than the shard keeps, so the cursor loses its first one.
-    fetch_range(&mut broker.connect(), 200..600);
+    // The kernel may reclaim a clean page at any time; a wrong server loads it every time.
+    wait::until("the longer fetch loads nothing", || {
+        let launch = with_least_memory(Launch::new("auto").set("uringlog.reads=splice"));
+        let broker = cold(&launch, std::iter::repeat_n(batch::large(0, 20_000), 600));
+        let mut client = broker.connect();
+        let mut fetch = |offset, bytes_max| {
+            let records = client.fetch("topic", 0, offset, bytes_max).records.expect("records");
+            batch::records(&records).len()
+        };
+        assert_eq!([fetch(0, 300_000), fetch(14, 300_000)], [14, 14]);
+        // Another reader passes more loads than the shard keeps, so the cursor loses its first one.
+        fetch_range(&mut broker.connect(), 200..600);
 
-    let loaded = broker.count("buffered_read_bytes");
-    assert!(28 <= fetch(0, 3 << 20));
-    assert_eq!(broker.count("buffered_read_bytes"), loaded);
+        let loaded = broker.count("buffered_read_bytes");
+        assert!(28 <= fetch(0, 3 << 20));
+        broker.count("buffered_read_bytes") == loaded
+    });
 }
 
 #[test]
@@ -247,12 +260,16 @@ fn a_shard_loads_no_more_than_it_can_lend_or_copy_to_another() {
     for partition in 0..PARTITIONS {
         client.accepted("topic", partition, batch::large(0, LARGE_VALUE_BYTES));
     }
-    let broker = broker.stop().1.start();
+    let launch = broker.stop().1;
 
-    broker.connect().call(&of_all_partitions(PARTITIONS), FETCH);
-    let loaded = broker.count("buffered_read_bytes");
-    let sent = broker.count("bytes_out");
-    assert!(loaded <= sent + 2 * MIB, "{loaded} for {sent}");
+    // The kernel may reclaim a clean page at any time; a wrong server loads too much every time.
+    wait::until("little more is loaded than is sent", || {
+        let broker = launch.start();
+        broker.connect().call(&of_all_partitions(PARTITIONS), FETCH);
+        let is_little = broker.count("buffered_read_bytes") <= broker.count("bytes_out") + 2 * MIB;
+        broker.stop();
+        is_little
+    });
 }
 
 #[test]

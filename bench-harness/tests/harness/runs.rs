@@ -333,7 +333,8 @@ fn the_figures_of_the_program_beside_the_harness_become_the_librarys_table() {
     fs::write(&script, text).expect("a file");
     let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
     fs::set_permissions(&script, mode).expect("it is ours");
-    let report = report_of("with");
+    // The rates are marked if the machine was paused while the script ran.
+    let report = report_of("with").replace('‡', "");
     let row = "| appends of 200 B, 64 writers, 1 log | 4,000/s (writes 2.5×) | 2,000/s | \
                8,000/s | better: **2×** (2 to 2) | worse: **0.5×** (0.5 to 0.5) |";
     assert!(report.contains(row), "{report}");

@@ -29,6 +29,8 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
+          environment-name: tests
+          create-args: python=3.15
       # It keeps the downloaded crates, the compiled dependencies and the outside clients.
       - uses: Swatinem/rust-cache@v2
         with:
@@ -36,3 +38,4 @@ jobs:
           cache-on-failure: true
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/run
+        shell: micromamba-shell {0}

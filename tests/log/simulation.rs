@@ -461,10 +461,11 @@ fn damage_costs_only_itself_even_if_recovery_is_cut() {
         let slice = store.locate(Offset(segment)).expect("there");
         let byte = store.bytes(slice.file, Position(at), Position(at + 1))[0] ^ 0x41;
         let file = slice.file;
-        let steps = smallvec::smallvec![
+        let steps = [
             Step::Write { file, at: Position(at), parts: Parts::from_iter([vec![byte].into()]) },
             Step::Sync { file },
-        ];
+        ]
+        .into();
         let tag = PlanTag { owner: 99, lane: Lane::Append, number: 0 };
         assert_eq!(store.disk.run(Plan { tag, steps }).result, Ok(()));
         (run, store.disk.reopen())

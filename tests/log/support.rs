@@ -4,7 +4,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use smallvec::smallvec;
 use uringlog::disk::{Disk, FileId, Finished, Lane, Place, Plan, PlanTag, Step};
 use uringlog::format::batch::{BatchHeader, Codec, RecordBatch};
 use uringlog::format::names::SegmentFile;
@@ -184,15 +183,14 @@ impl<D: Disk> Store<D> {
         let place = Place { directory: self.log.directory().clone(), name };
         let file = FileId { owner: READER, number: 0 };
         let tag = PlanTag { owner: READER, lane: Lane::Read, number: 0 };
-        if self.disk.run(Plan { tag, steps: smallvec![Step::Open { file, place }] }).result.is_err()
-        {
+        if self.disk.run(Plan { tag, steps: [Step::Open { file, place }].into() }).result.is_err() {
             return IndexPage::default();
         }
         let page = PageSearch::new(index, key).run(|at, bytes| {
             bytes.copy_from_slice(&self.bytes(file, at, at + byte_count(bytes.len())));
             Ok(())
         });
-        self.disk.run(Plan { tag, steps: smallvec![Step::Close { file }] });
+        self.disk.run(Plan { tag, steps: [Step::Close { file }].into() });
         page.unwrap_or_default()
     }
 
@@ -201,7 +199,7 @@ impl<D: Disk> Store<D> {
         let length = usize::try_from((to - from).0).expect("small");
         let tag = PlanTag { owner: READER, lane: Lane::Read, number: 0 };
         let bytes = BytesMut::zeroed(length);
-        let steps = smallvec![Step::Read { file, at: from, bytes }];
+        let steps = [Step::Read { file, at: from, bytes }].into();
         let mut finished = self.disk.run(Plan { tag, steps });
         assert_eq!(finished.result, Ok(()));
         let Some(Step::Read { bytes, .. }) = finished.plan.steps.pop() else {

@@ -171,6 +171,7 @@ const ROOT: &[&str] = &[
     ".ci",
     ".github",
     ".gitignore",
+    ".python-version",
     "ARCHITECTURE.md",
     "CHANGELOG.md",
     "CONTRIBUTING.md",

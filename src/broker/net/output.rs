@@ -46,7 +46,7 @@ impl Output {
             return;
         }
         let began = Instant::now();
-        let mut sends = SmallVec::<[_; GROUP_CONNECTIONS_MAX]>::new();
+        let mut sends = SmallVec::<_, GROUP_CONNECTIONS_MAX>::new();
         for (index, range) in &self.parts {
             let socket = connections[*index].transport.socket.as_fd();
             sends.push(Outgoing { socket, unsent: &self.buffer[range.clone()] });

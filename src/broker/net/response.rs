@@ -42,7 +42,7 @@ impl ResponsePart {
     }
 
     /// Appends the part to `buffer` if all of it is in memory, and returns whether it has.
-    fn try_copy(&self, buffer: &mut Vec<u8>, copied: &mut SmallVec<[InMemory; 2]>) -> bool {
+    fn try_copy(&self, buffer: &mut Vec<u8>, copied: &mut SmallVec<InMemory, 2>) -> bool {
         match self {
             ResponsePart::Bytes(bytes) => buffer.extend_from_slice(bytes),
             ResponsePart::Slice(slice) => {
@@ -68,7 +68,7 @@ impl ResponsePart {
 
 /// The pieces of one response, in order. Only one is stored inline: most responses have one, and
 /// each is moved several times.
-pub type ResponseParts = SmallVec<[ResponsePart; 1]>;
+pub type ResponseParts = SmallVec<ResponsePart, 1>;
 
 /// The work of a request that goes on after its response has left.
 pub type Rest = Pin<Box<dyn Future<Output = ()>>>;

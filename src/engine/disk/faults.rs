@@ -66,7 +66,7 @@ impl Countdown {
     /// Counts one event. Returns the errno if this event fires the countdown.
     fn count_down(&self) -> Option<i32> {
         let decrement = |left: u64| left.checked_sub(1);
-        let previous = self.events_left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, decrement);
+        let previous = self.events_left.try_update(Ordering::SeqCst, Ordering::SeqCst, decrement);
         (previous == Ok(1)).then(|| self.errno.load(Ordering::SeqCst))
     }
 }

@@ -720,7 +720,7 @@ pub(crate) fn slices_from(
     parts: &[impl AsRef<[u8]>],
     done: u64,
     bytes: u64,
-) -> SmallVec<[IoSlice<'_>; 8]> {
+) -> SmallVec<IoSlice<'_>, 8> {
     let mut slices = SmallVec::new();
     let mut to_skip = usize_of(done);
     let mut to_take = usize_of(bytes);
@@ -743,7 +743,6 @@ pub(crate) fn slices_from(
 #[cfg(test)]
 mod tests {
     use bytes::{Bytes, BytesMut};
-    use smallvec::smallvec;
 
     use super::*;
     use crate::disk::plan::{Lane, Parts, PlanTag};
@@ -766,7 +765,7 @@ mod tests {
     fn a_plan_is_carried_out_and_its_reads_come_home() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let mut disk = PlainDisk::new(4, None);
-        let parts: Parts = smallvec![Bytes::from_static(b"ab"), Bytes::new(), "cde".into()];
+        let parts: Parts = [Bytes::from_static(b"ab"), Bytes::new(), "cde".into()].into();
         let finished = disk.run(plan(vec![
             Step::Create { file: FILE, place: place(&directory, "f") },
             write(1, parts),
@@ -786,7 +785,7 @@ mod tests {
         let mut disk = PlainDisk::new(4, None);
         let finished = disk.run(plan(vec![
             Step::Create { file: FILE, place: place(&directory, "f") },
-            write(0, smallvec![Bytes::from_static(b"abc")]),
+            write(0, [Bytes::from_static(b"abc")].into()),
             Step::Read { file: FILE, at: Position(1), bytes: BytesMut::zeroed(3) },
             Step::Close { file: FILE },
         ]));
@@ -830,7 +829,7 @@ mod tests {
 
     #[test]
     fn slices_skip_what_is_done_and_stop_at_the_limit() {
-        let parts: Parts = smallvec!["abc".into(), Bytes::new(), "de".into(), "fgh".into()];
+        let parts: Parts = ["abc".into(), Bytes::new(), "de".into(), "fgh".into()].into();
         let check = |done, bytes, expected: &[&[u8]]| {
             let slices = slices_from(&parts, done, bytes);
             let got: Vec<&[u8]> = slices.iter().map(|slice| &slice[..]).collect();

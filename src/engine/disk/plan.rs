@@ -245,13 +245,13 @@ pub struct Load {
 }
 
 /// The buffers of one write. Up to four need no heap allocation.
-pub type Parts = SmallVec<[Bytes; 4]>;
+pub type Parts = SmallVec<Bytes, 4>;
 
 /// The buffers of one direct write.
-pub type Blocks = SmallVec<[ChunkSlice; 2]>;
+pub type Blocks = SmallVec<ChunkSlice, 2>;
 
 /// The steps of one plan. A write, two index writes and a sync need no heap allocation.
-pub type Steps = SmallVec<[Step; 4]>;
+pub type Steps = SmallVec<Step, 4>;
 
 /// The kind of work that a plan does. An owner has at most one plan in flight in each lane, except
 /// in [`Lane::Read`]. A disk gives priority to the lanes that clients wait for.

@@ -77,7 +77,8 @@ impl AbortedTransaction {
 /// Iterates over the entries of a file, whatever their versions. A partial entry at the end is
 /// ignored.
 pub fn whole_entries(bytes: &[u8]) -> impl Iterator<Item = AbortedTransaction> {
-    bytes.chunks_exact(ENTRY_BYTES).filter_map(|chunk| AbortedTransaction::decode(chunk).ok())
+    let (chunks, _partial) = bytes.as_chunks::<ENTRY_BYTES>();
+    chunks.iter().filter_map(|chunk| AbortedTransaction::decode(chunk).ok())
 }
 
 /// Iterates over the entries of a file. The iterator ends after its first error.

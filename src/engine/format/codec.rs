@@ -465,6 +465,8 @@ fn compress_lz4(records: &[u8]) -> io::Result<Vec<u8>> {
         .content_checksum(false);
     let mut encoder = FrameEncoder::with_frame_info(info, Vec::new());
     encoder.write_all(records)?;
+    // Otherwise a frame of one block would get its content's size, which Kafka's frames lack.
+    encoder.flush()?;
     encoder.finish().map_err(io::Error::from)
 }
 

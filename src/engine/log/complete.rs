@@ -24,7 +24,7 @@ pub struct Completed {
     pub stopped: Option<LogState>,
     /// The base offsets of sealed segments whose flush has completed. Their indexes are still in
     /// memory, until [`PartitionLog::drop_indexes`] or [`PartitionLog::unload`].
-    pub sealed: SmallVec<[Offset; 1]>,
+    pub sealed: SmallVec<Offset, 1>,
     /// The range of offsets whose segments compaction has replaced with one segment.
     pub swapped: Option<(Offset, Offset)>,
     /// Whether files were removed, so that there may be more free space.

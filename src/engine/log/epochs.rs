@@ -13,7 +13,7 @@ use crate::units::{LeaderEpoch, Offset};
 /// entry.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct LeaderEpochs {
-    entries: SmallVec<[EpochStart; 1]>,
+    entries: SmallVec<EpochStart, 1>,
 }
 
 impl LeaderEpochs {

@@ -313,19 +313,12 @@ impl PartitionLog {
     /// Rounds `limit` down to a known batch boundary in the slice's segment, but not below `from`.
     /// The readable end of the segment counts as a boundary.
     pub fn align_end(&self, slice: &Slice, from: Position, limit: Position) -> Position {
-        let offset_index;
-        let size;
-        let current_file;
-        if slice.segment == self.active.base {
-            offset_index = self.active.index.offsets.as_slice();
-            size = self.active.size;
-            current_file = Some(self.active.files.log);
+        let (offset_index, size, current_file) = if slice.segment == self.active.base {
+            (self.active.index.offsets.as_slice(), self.active.size, Some(self.active.files.log))
         } else {
             let Some(sealed) = self.sealed_floor_segment(slice.segment) else { return from };
-            offset_index = sealed.offset_index();
-            size = sealed.size;
-            current_file = sealed.log;
-        }
+            (sealed.offset_index(), sealed.size, sealed.log)
+        };
         if current_file != Some(slice.file) {
             // Compaction has replaced the slice's file, so the index describes another file.
             return if limit >= slice.end { slice.end } else { from };

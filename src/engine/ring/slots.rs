@@ -22,7 +22,7 @@ pub(crate) struct Slot {
     pub(crate) plan: Plan,
     pub(crate) progress: Progress,
     /// One member for each entry of the latest chain.
-    pub(crate) members: SmallVec<[Member; 8]>,
+    pub(crate) members: SmallVec<Member, 8>,
     /// The number of members whose completion is still to come.
     pub(crate) pending: usize,
     /// The class in which admission control counts the current chain.

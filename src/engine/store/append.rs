@@ -26,14 +26,14 @@ const WAITING_BYTES: usize = 2 * size_of::<Append>() + 128;
 
 /// The records of one call, which are stored together or not at all.
 pub(super) struct Append {
-    records: SmallVec<[Record; 1]>,
+    records: SmallVec<Record, 1>,
     /// An upper bound on the size of the records in a batch.
     pub bytes_max: usize,
     pub ticket: Ticket<u64>,
 }
 
 impl Append {
-    pub fn new(log: &Log, records: SmallVec<[Record; 1]>) -> (Append, Pending<u64>) {
+    pub fn new(log: &Log, records: SmallVec<Record, 1>) -> (Append, Pending<u64>) {
         // Even an empty append takes room in the queue.
         let bytes_max = records.iter().map(Record::bytes_max).sum::<usize>().max(1);
         let memory_bytes = bytes_max + size_of_val(&records[..]) + WAITING_BYTES;
@@ -110,7 +110,7 @@ fn is_barred(append: &Append) -> bool {
 struct Batch {
     log: Rc<OpenLog>,
     builder: BatchBuilder,
-    callers: SmallVec<[Caller; 2]>,
+    callers: SmallVec<Caller, 2>,
     /// The room that the batch's appends take in the shard's queue.
     admitted_bytes: usize,
 }

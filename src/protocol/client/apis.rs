@@ -8,9 +8,9 @@ pub(super) fn range(api_key: i16) -> Option<ApiRange> {
     let max = match api_key {
         // From version 10 on topics are named by id, which the client has no use for.
         api::OFFSET_COMMIT | api::OFFSET_FETCH => Some(9),
-        // `kafka-protocol` has no version 5.
+        // Version 5 adds only the cordon, which the client reads from the broker's settings.
         api::DESCRIBE_LOG_DIRS => Some(4),
-        // `kafka-protocol` has no version 2, which only a coordinator needs.
+        // Only a coordinator needs version 2.
         api::WRITE_TXN_MARKERS => Some(1),
         _ => None,
     };
@@ -50,7 +50,7 @@ mod tests {
 
     #[test]
     fn versions_are_those_of_kafka_protocol() {
-        // `wire::control` encodes these, in versions that `kafka-protocol` may lack.
+        // `wire::control` encodes these.
         let elsewhere = [
             api::LIST_OFFSETS,
             api::METADATA,
@@ -66,10 +66,8 @@ mod tests {
             let range = range(advertised.key).expect("advertised");
             let theirs = key.valid_versions();
             assert_eq!(range.min, theirs.min, "{key:?}");
-            // Versions that name topics by id are not for a client that has names.
-            let by_id = [api::OFFSET_COMMIT, api::OFFSET_FETCH].contains(&advertised.key);
-            assert_eq!(range.max, if by_id { 9 } else { theirs.max }, "{key:?}");
-            for version in theirs.min..=theirs.max {
+            assert!(range.max <= theirs.max, "{key:?}");
+            for version in range.min..=range.max {
                 let flexible = range.is_flexible(version);
                 assert_eq!(key.request_header_version(version) == 2, flexible, "{key:?}");
                 assert_eq!(key.response_header_version(version) == 1, flexible, "{key:?}");

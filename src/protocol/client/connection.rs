@@ -584,10 +584,10 @@ impl Inner {
 
 /// Frames a request of [`Connection::ask`]. It is not generic, so that it is compiled once.
 fn encode_guarded(header: RequestHeader, request: &dyn Message) -> Result<Encoded, ClientError> {
-    let RequestHeader { api_key, version, .. } = header;
+    let api_key = header.api_key;
     assert!(guard::response_fields(api_key).is_some(), "the client asks for what it can check");
     let range = apis::range(api_key).expect("what is called is advertised");
-    let frame = control::request_frame(&header, &range, version, request);
+    let frame = control::request_frame(&header, &range, request);
     Ok(Encoded::whole(header, frame.map_err(ClientError::Encode)?))
 }
 

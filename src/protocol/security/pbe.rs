@@ -6,7 +6,7 @@
 use std::num::NonZeroU32;
 
 use cbc::cipher::block_padding::Pkcs7;
-use cbc::cipher::{BlockCipher, BlockDecryptMut, InnerIvInit, KeyInit};
+use cbc::cipher::{BlockCipherDecrypt, BlockModeDecrypt, InnerIvInit, KeyInit};
 use md5::{Digest, Md5};
 use ring::{digest, hmac, pbkdf2};
 
@@ -219,11 +219,11 @@ fn decrypt_pbes2(mut parameters: Der<'_>, ciphertext: &[u8], password: &str) -> 
 
 fn decrypt_cbc<C>(key: &[u8], iv: &[u8], ciphertext: &[u8]) -> Option<Vec<u8>>
 where
-    C: BlockCipher + BlockDecryptMut + KeyInit,
+    C: BlockCipherDecrypt + KeyInit,
 {
     let cipher = C::new_from_slice(key).ok()?;
     let decryptor = cbc::Decryptor::inner_iv_slice_init(cipher, iv).ok()?;
-    decryptor.decrypt_padded_vec_mut::<Pkcs7>(ciphertext).ok()
+    decryptor.decrypt_padded_vec::<Pkcs7>(ciphertext).ok()
 }
 
 fn sha1(parts: &[&[u8]]) -> [u8; SHA1_BYTES] {

@@ -2,7 +2,6 @@
 //! it does the messages of [`super::control`].
 
 use bytes::Bytes;
-use kafka_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
 use kafka_protocol::messages::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, AlterConfigsRequest, AlterConfigsResponse,
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
@@ -25,12 +24,9 @@ use kafka_protocol::messages::{
 };
 use uuid::Uuid;
 
-use super::control::{self, ControlResponse, decode_body};
+use super::control::{ControlResponse, decode_body};
 use super::error::WireError;
-use super::frame::RequestHeader;
-use super::versions::{self, api};
-use super::write::Writer;
-use crate::units::ByteCount;
+use super::versions::api;
 
 macro_rules! requests {
     ($($(#[$about:meta])* $name:ident($request:ident) = $key:ident,)*) => {
@@ -205,10 +201,6 @@ impl ControlResponse for UpdateFeaturesResponse {
     }
 }
 
-/// The first version of DescribeLogDirs that says whether a directory is cordoned, that is, closed
-/// to new replicas (KIP-1066). `kafka-protocol` lacks this version.
-const CORDONED_FROM: i16 = 5;
-
 impl ControlResponse for DescribeLogDirsResponse {
     const API: i16 = api::DESCRIBE_LOG_DIRS;
 
@@ -222,54 +214,8 @@ impl ControlResponse for DescribeLogDirsResponse {
                 directory.usable_bytes = -1;
             }
         }
-    }
-}
-
-/// Encodes the response to DescribeLogDirs. `is_cordoned` applies to the broker's only directory.
-///
-/// # Errors
-/// As [`control::encode`].
-pub fn encode_log_dirs(
-    header: &RequestHeader,
-    response: DescribeLogDirsResponse,
-    is_cordoned: bool,
-) -> Result<Bytes, WireError> {
-    if header.version < CORDONED_FROM {
-        return control::encode(header, response);
-    }
-
-    let range = versions::check(api::DESCRIBE_LOG_DIRS, header.version)?;
-    let has_tags = range.response_header_has_tags(header.version);
-    let mut writer = Writer::response(header.correlation_id, has_tags, 0);
-
-    writer.i32(response.throttle_time_ms);
-    writer.i16(response.error_code);
-    writer.array(Some(response.results.len()));
-    for directory in &response.results {
-        put_log_dir(&mut writer, directory, is_cordoned);
-    }
-    writer.no_tags();
-    Ok(writer.finish(ByteCount(0))?.freeze())
-}
-
-fn put_log_dir(writer: &mut Writer, directory: &DescribeLogDirsResult, is_cordoned: bool) {
-    writer.i16(directory.error_code);
-    writer.text(Some(&directory.log_dir));
-    writer.array(Some(directory.topics.len()));
-    for topic in &directory.topics {
-        writer.text(Some(&topic.name));
-        writer.array(Some(topic.partitions.len()));
-        for partition in &topic.partitions {
-            writer.i32(partition.partition_index);
-            writer.i64(partition.partition_size);
-            writer.i64(partition.offset_lag);
-            writer.i8(i8::from(partition.is_future_key));
-            writer.no_tags();
+        if version < 5 {
+            self.results.iter_mut().for_each(|directory| directory.is_cordoned = false);
         }
-        writer.no_tags();
     }
-    writer.i64(directory.total_bytes);
-    writer.i64(directory.usable_bytes);
-    writer.i8(i8::from(is_cordoned));
-    writer.no_tags();
 }

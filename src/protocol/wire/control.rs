@@ -33,7 +33,6 @@ use super::admin::{self, AdminRequest};
 use super::error::{ErrorCode, WireError};
 use super::frame::{HEADER_BYTES_MIN, RequestHeader};
 use super::guard;
-use super::offsets;
 use super::share_state::{self, ShareStateRequest};
 use super::text::{self, InvalidIds};
 use super::versions::{self, ADVERTISED, ApiRange, api};
@@ -137,16 +136,6 @@ fn decode_checked(
     let key = header.api_key;
     let version = header.version;
 
-    // The requests that the codec cannot read have handwritten decoders.
-    if version >= offsets::IDS_FROM {
-        match key {
-            api::OFFSET_COMMIT => {
-                return offsets::decode_commit(body, ids).map(Request::OffsetCommit);
-            }
-            api::OFFSET_FETCH => return offsets::decode_fetch(body, ids).map(Request::OffsetFetch),
-            _ => {}
-        }
-    }
     if share_state::has(key) {
         return ShareStateRequest::decode(key, version, body, ids).map(Request::ShareState);
     }
@@ -218,7 +207,7 @@ pub(super) fn decode_body<M: Decodable>(
     body: &mut Bytes,
 ) -> Result<M, WireError> {
     // `map_err` and its closure would be compiled for each type of message.
-    match M::decode(body, codec_version(key, version)) {
+    match M::decode(body, version) {
         Ok(message) => Ok(message),
         Err(error) => Err(malformed(key, version, error)),
     }
@@ -228,20 +217,6 @@ pub(super) fn decode_body<M: Decodable>(
 #[cold]
 pub(crate) fn malformed(api_key: i16, version: i16, error: impl Display) -> WireError {
     WireError::Malformed { api_key, version, text: error.to_string() }
-}
-
-/// Maps a version that `kafka-protocol` lacks to an older one with the same layout.
-///
-/// ListOffsets 11 differs from 10 only in allowing one more special timestamp (-6). The request of
-/// DescribeLogDirs is the same in versions 4 and 5, and the response to WriteTxnMarkers is the same
-/// in versions 1 and 2.
-fn codec_version(api_key: i16, version: i16) -> i16 {
-    match api_key {
-        api::LIST_OFFSETS => version.min(10),
-        api::DESCRIBE_LOG_DIRS => version.min(4),
-        api::WRITE_TXN_MARKERS => version.min(1),
-        _ => version,
-    }
 }
 
 /// A response that [`encode`] can write in any version that is served.
@@ -275,15 +250,14 @@ fn encode_fitted(
     response: &dyn Message,
 ) -> Result<Bytes, WireError> {
     let range = versions::check(api_key, version)?;
-    let body_version = codec_version(api_key, version);
     let to_wire_error = |error: EncodeError| malformed(api_key, version, error);
-    let body_bytes = response.encoded_bytes(body_version).map_err(to_wire_error)?;
+    let body_bytes = response.encoded_bytes(version).map_err(to_wire_error)?;
 
     let has_tags = range.response_header_has_tags(version);
     // The extra byte is the header's count of tagged fields.
     let capacity = HEADER_BYTES_MIN + 1 + body_bytes;
     let mut writer = Writer::response(correlation_id, has_tags, capacity);
-    writer.message(response, body_version).map_err(to_wire_error)?;
+    writer.message(response, version).map_err(to_wire_error)?;
     Ok(writer.finish(ByteCount(0))?.freeze())
 }
 
@@ -482,22 +456,21 @@ fn encode_any_request(
 ) -> Result<Bytes, WireError> {
     let range = versions::check(api_key, header.version)?;
     assert_eq!(header.api_key, range.key, "the header is the request's own");
-    request_frame(header, range, codec_version(api_key, header.version), request)
+    request_frame(header, range, request)
 }
 
-/// Encodes a request as a whole frame, with the body in `body_version`.
+/// Encodes a request as a whole frame.
 pub(crate) fn request_frame(
     header: &RequestHeader,
     range: &ApiRange,
-    body_version: i16,
     request: &dyn Message,
 ) -> Result<Bytes, WireError> {
     let api_key = header.api_key;
     let version = header.version;
     let to_wire_error = |error: EncodeError| malformed(api_key, version, error);
-    let body_bytes = request.encoded_bytes(body_version).map_err(to_wire_error)?;
+    let body_bytes = request.encoded_bytes(version).map_err(to_wire_error)?;
     let mut writer = header.start(range, body_bytes);
-    writer.message(request, body_version).map_err(to_wire_error)?;
+    writer.message(request, version).map_err(to_wire_error)?;
     Ok(writer.finish(ByteCount(0))?.freeze())
 }
 

@@ -33,8 +33,6 @@ pub mod txn_markers;
 
 pub mod guard;
 
-pub mod offsets;
-
 pub mod share_offsets;
 
 pub mod share_state;

@@ -55,7 +55,7 @@ pub struct ProduceFrame {
     /// The topics, and how many of `partitions` each has.
     pub topics: TopicGroups,
     /// The partitions of all topics, in the request's order.
-    pub partitions: SmallVec<[ProducePartition; 2]>,
+    pub partitions: SmallVec<ProducePartition, 2>,
 }
 
 /// One partition's batch.

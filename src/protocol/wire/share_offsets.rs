@@ -1,4 +1,4 @@
-//! The response to DescribeShareGroupOffsets. `kafka-protocol` lacks version 1, which has the lag.
+//! The response to DescribeShareGroupOffsets.
 
 use bytes::Bytes;
 

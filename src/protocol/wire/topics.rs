@@ -44,7 +44,7 @@ impl TopicGroup {
 }
 
 /// The topics of a request. Nearly all requests have only one.
-pub type TopicGroups = SmallVec<[TopicGroup; 1]>;
+pub type TopicGroups = SmallVec<TopicGroup, 1>;
 
 /// The leader of a partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -1,4 +1,4 @@
-//! Decodes WriteTxnMarkers requests in versions 1 and 2, because `kafka-protocol` lacks version 2.
+//! Decodes WriteTxnMarkers requests in versions 1 and 2.
 //!
 //! ```text
 //! markers { producer id i64 | producer epoch i16 | committed i8

@@ -193,6 +193,9 @@ const fn range(
 /// The `flexible_from` of an API that has no flexible version.
 const NEVER: i16 = i16::MAX;
 
+/// The first version of OffsetCommit and OffsetFetch that names topics by id.
+pub const OFFSET_TOPIC_IDS_FROM: i16 = 10;
+
 /// All advertised APIs, in the order of their numbers. The last column is the first flexible
 /// version.
 pub const ADVERTISED: &[ApiRange] = &[
@@ -322,40 +325,14 @@ mod tests {
             let key = ApiKey::try_from(range.key).expect("an API of Kafka");
             let theirs = key.valid_versions();
             assert!(range.served_min >= theirs.min, "{}", range.name);
-            for version in range.served_min..=range.max.min(theirs.max) {
+            assert!(range.max <= theirs.max, "{}", range.name);
+            for version in range.served_min..=range.max {
                 let header = key.request_header_version(version);
                 assert_eq!(header == 2, range.request_header_has_tags(version), "{}", range.name);
                 let header = key.response_header_version(version);
                 assert_eq!(header == 1, range.response_header_has_tags(version), "{}", range.name);
             }
         }
-    }
-
-    #[test]
-    fn few_apis_are_ahead_of_kafka_protocol() {
-        let ahead: Vec<_> = ADVERTISED
-            .iter()
-            .filter(|range| {
-                let key = ApiKey::try_from(range.key).expect("an API of Kafka");
-                range.max > key.valid_versions().max
-            })
-            .map(|range| range.name)
-            .collect();
-        // `kafka-protocol` has the responses of OffsetCommit 10 and OffsetFetch 10. The requests
-        // are in `wire::offsets`.
-        assert_eq!(
-            ahead,
-            [
-                "ListOffsets",
-                "WriteTxnMarkers",
-                "DescribeLogDirs",
-                "ShareFetch",
-                "ShareAcknowledge",
-                "WriteShareGroupState",
-                "ReadShareGroupStateSummary",
-                "DescribeShareGroupOffsets"
-            ]
-        );
     }
 
     #[test]

@@ -55,6 +55,8 @@ pub fn pack(dice: &mut Dice, codec: Codec, plain: &[u8]) -> Vec<u8> {
                 .content_size(dice.one_in(2).then_some(plain.len() as u64));
             let mut encoder = lz4_flex::frame::FrameEncoder::with_frame_info(info, Vec::new());
             std::io::Write::write_all(&mut encoder, plain).expect("it packs");
+            // Otherwise every short frame would get its content's size.
+            std::io::Write::flush(&mut encoder).expect("it packs");
             encoder.finish().expect("it packs")
         }
         (_, 1) => {

@@ -155,7 +155,7 @@ fn disk_with(tree: &Tree) -> SimDisk {
     let file = FileId { owner: 9, number: 0 };
     disk.set_now(THEN);
     let files = tree.iter().flat_map(|(path, bytes)| {
-        let parts = smallvec::smallvec![Bytes::copy_from_slice(bytes)];
+        let parts = [Bytes::copy_from_slice(bytes)].into();
         let write = Step::Write { file, at: Position(0), parts };
         [Step::Create { file, place: place(path) }, write, Step::Close { file }]
     });

@@ -243,7 +243,7 @@ fn moved(index: &[u8], ours: &[u8], theirs: &[u8]) -> Vec<u8> {
     const POSITION_AT: usize = 4;
     let ours = positions(ours);
     let theirs = positions(theirs);
-    let entries = index.chunks_exact(OFFSET_ENTRY_BYTES).flat_map(|entry| {
+    let entries = index.as_chunks::<OFFSET_ENTRY_BYTES>().0.iter().flat_map(|entry| {
         let (offset, position) = entry.split_at(POSITION_AT);
         let number = ours.iter().position(|candidate| candidate == position);
         let to = number

@@ -272,7 +272,7 @@ fn a_batch_whose_offsets_lie_outside_of_its_segment_ends_a_compaction() {
         let file = FileId { owner: 9, number: 0 };
         let place =
             Place { directory: Path::new(FOLDER).into(), name: format!("{:020}.log", 0).into() };
-        let parts = smallvec::smallvec![base.to_be_bytes().to_vec().into()];
+        let parts = [base.to_be_bytes().to_vec().into()].into();
         let steps = [Step::Create { file, place }, Step::Write { file, at: Position(0), parts }];
         let tag = PlanTag { owner: file.owner, lane: Lane::Append, number: 0 };
         assert_eq!(store.disk.run(Plan { tag, steps: steps.into_iter().collect() }).result, Ok(()));

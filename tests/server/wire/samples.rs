@@ -62,14 +62,8 @@ pub struct Sample {
 
 impl Sample {
     fn new<M: Encodable>(api_key: i16, version: i16, message: &M) -> Sample {
-        // Two requests of versions that the crate lacks are laid out as those before.
-        let theirs = match api_key {
-            api::LIST_OFFSETS => version.min(10),
-            api::DESCRIBE_LOG_DIRS => version.min(4),
-            _ => version,
-        };
         let mut body = BytesMut::new();
-        message.encode(&mut body, theirs).expect("fitted to the version");
+        message.encode(&mut body, version).expect("fitted to the version");
         Sample { api_key, version, body: body.freeze() }
     }
 }

@@ -12,7 +12,7 @@ use crate::broker::api::{
     sasl_authenticate, sasl_handshake, unregister_broker, update_features,
 };
 use crate::broker::state::BrokerShard;
-use crate::wire::admin::{self, AdminRequest as Admin};
+use crate::wire::admin::AdminRequest as Admin;
 use crate::wire::control;
 use crate::wire::error::WireError;
 use crate::wire::frame::RequestHeader;
@@ -36,8 +36,7 @@ pub async fn respond(
     }
     match request {
         Admin::DescribeLogDirs(request) => {
-            let response = describe_log_dirs::respond(broker, request).await;
-            admin::encode_log_dirs(header, response, describe_log_dirs::is_cordoned(broker))
+            control::encode(header, describe_log_dirs::respond(broker, request).await)
         }
         Admin::DeleteRecords(request) => dispatch!(delete_records, caller, request),
         Admin::AlterConfigs(request) => dispatch!(alter_configs, caller, request),

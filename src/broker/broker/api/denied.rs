@@ -12,7 +12,7 @@ use crate::broker::api::{create_acls, delete_acls};
 use crate::wire::control::encode;
 use crate::wire::error::{ErrorCode, WireError};
 use crate::wire::frame::RequestHeader;
-use crate::wire::{StrBytes, admin, txn_markers};
+use crate::wire::{StrBytes, txn_markers};
 
 type Frame = Result<Bytes, WireError>;
 
@@ -131,9 +131,7 @@ impl Deny for DeleteAclsRequest {
 
 impl Deny for DescribeLogDirsRequest {
     fn deny(&self, header: &RequestHeader, code: i16) -> Frame {
-        let response = DescribeLogDirsResponse::default().with_error_code(code);
-        let is_cordoned = false;
-        admin::encode_log_dirs(header, response, is_cordoned)
+        encode(header, DescribeLogDirsResponse::default().with_error_code(code))
     }
 }
 

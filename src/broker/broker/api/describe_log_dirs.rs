@@ -45,6 +45,7 @@ pub async fn respond(
     let directory = directory.unwrap_or_else(|_| broker.shared.log_dir().path().to_owned());
     let result = DescribeLogDirsResult::default()
         .with_log_dir(text(&directory.display().to_string()))
+        .with_is_cordoned(is_cordoned(broker))
         .with_topics(topics);
     let result = match disk_space(&directory) {
         Ok(space) => {
@@ -59,7 +60,7 @@ pub async fn respond(
 }
 
 /// Whether the controllers place no new replicas here.
-pub fn is_cordoned(broker: &BrokerShard) -> bool {
+fn is_cordoned(broker: &BrokerShard) -> bool {
     broker.image().broker(broker.shared.node).is_some_and(|registration| registration.is_cordoned())
 }
 

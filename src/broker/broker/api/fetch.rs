@@ -89,7 +89,7 @@ const POLL_PAUSE: Duration = Duration::from_millis(100);
 const DOWNLOAD_WAIT_MIN: Duration = Duration::from_millis(500);
 
 /// A value for each shard, without an allocation on a small host.
-type PerShard<T> = SmallVec<[T; 2]>;
+type PerShard<T> = SmallVec<T, 2>;
 
 type Readings = PartReadings<ResponsePart>;
 

@@ -24,8 +24,8 @@ use crate::coordinator::group::{GroupResponse, Request};
 use crate::format::acl::Operation;
 use crate::units::{PartitionId, TopicId};
 use crate::wire::error::ErrorCode;
-use crate::wire::offsets::IDS_FROM;
 use crate::wire::topics::TopicKey;
+use crate::wire::versions::OFFSET_TOPIC_IDS_FROM;
 
 /// Last version that has a retention time.
 const RETENTION_UNTIL: i16 = 4;
@@ -98,7 +98,7 @@ fn look_up(
     offsets: &mut Vec<NewOffset>,
 ) -> OffsetCommitResponseTopic {
     let key = match version {
-        IDS_FROM.. => TopicKey::Id(TopicId(requested.topic_id.into_bytes())),
+        OFFSET_TOPIC_IDS_FROM.. => TopicKey::Id(TopicId(requested.topic_id.into_bytes())),
         _ => TopicKey::Name(requested.name.0.clone()),
     };
     let topic = caller.topic(Operation::Read, &key);
@@ -108,7 +108,8 @@ fn look_up(
         let error_code = match &topic {
             Err(code) => code.to_wire(),
             Ok(topic) if has_partition(topic, index) => {
-                let topic_id = if version >= IDS_FROM { topic.id } else { TopicId::ZERO };
+                let topic_id =
+                    if version >= OFFSET_TOPIC_IDS_FROM { topic.id } else { TopicId::ZERO };
                 offsets.push(new_offset(topic, topic_id, partition));
                 PENDING
             }

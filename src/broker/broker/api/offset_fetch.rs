@@ -36,8 +36,8 @@ use crate::format::acl::Operation;
 use crate::format::group_records::CommittedOffset;
 use crate::units::TopicId;
 use crate::wire::error::ErrorCode;
-use crate::wire::offsets::IDS_FROM;
 use crate::wire::unread::{self, UNREAD_TAG, UnreadCount};
+use crate::wire::versions::OFFSET_TOPIC_IDS_FROM;
 
 /// First version with an error for the whole group.
 const GROUP_ERROR_FROM: i16 = 2;
@@ -189,7 +189,7 @@ impl RequestedTopics {
         version: i16,
     ) -> RequestedTopics {
         let topics = topics.into_iter().map(|mut topic| {
-            if version >= IDS_FROM {
+            if version >= OFFSET_TOPIC_IDS_FROM {
                 let Some(known_topic) = image.topic_by_id(TopicId(topic.topic_id.into_bytes()))
                 else {
                     return RequestedTopic { topic, error: Some(ErrorCode::UnknownTopicId) };
@@ -257,7 +257,7 @@ fn describe_all(
     let mut topics: Vec<OffsetFetchResponseTopics> = Vec::new();
     for offset in offsets {
         let id = image.topic(&offset.topic).map(|topic| Uuid::from_bytes(topic.id.0));
-        if version >= IDS_FROM && id.is_none() {
+        if version >= OFFSET_TOPIC_IDS_FROM && id.is_none() {
             continue;
         }
         if topics.last().is_none_or(|last| last.name.as_str() != &*offset.topic) {

@@ -171,7 +171,7 @@ impl Request {
 
         let mut pendings = Pendings::with_capacity(batch_count);
         let mut by_shard = BatchesByShard::new(batch_count);
-        let mut shards = SmallVec::<[_; 8]>::new();
+        let mut shards = SmallVec::<_, 8>::new();
         let mut partitions = frame.partitions.into_iter();
         for group in &mut frame.topics {
             let topic = match caller.topic(Operation::Write, &group.key) {

@@ -152,7 +152,7 @@ async fn commit(
     let instance = request.group_instance_id.clone();
     let producer = producer(request.producer_id.0, request.producer_epoch);
     let commit = TransactionalCommit {
-        identity: groups::identity(group, member, instance, request.generation_id),
+        identity: groups::identity(group, member, instance, request.generation_id_or_member_epoch),
         producer_id: producer.id,
         producer_epoch: producer.epoch,
         offsets,

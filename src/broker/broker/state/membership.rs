@@ -89,10 +89,8 @@ impl Shared {
     ) -> Option<RetentionPause> {
         let cluster = self.cluster.as_ref()?;
         let is_registered = |broker| image.broker(broker).is_some();
-        let mut brokers = match &*cluster.retention_survey.borrow() {
-            Some(survey) => survey.awaited(self.node, is_registered),
-            None => return None,
-        };
+        let mut brokers =
+            cluster.retention_survey.borrow().as_ref()?.awaited(self.node, is_registered);
         let overdue = cluster.overdue_responses.borrow();
         brokers.retain(|broker| overdue.contains(broker) || !is_registered(*broker));
 

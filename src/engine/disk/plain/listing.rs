@@ -27,7 +27,7 @@ struct Entry {
     inode: u64,
     /// The name of a segment's file fits inline. Reading and freeing 400,000 heap allocations in
     /// another order than they were made would cost 0.2 s.
-    name: SmallVec<[u8; 32]>,
+    name: SmallVec<u8, 32>,
 }
 
 /// Returns the entries of a directory, sorted by name. The call blocks.
@@ -86,7 +86,7 @@ fn list_matching(directory: &Path, part: &str) -> rustix::io::Result<Vec<Listed>
         let name = entry.file_name();
         let is_self_or_parent = name == c"." || name == c"..";
         if !is_self_or_parent && name.to_string_lossy().contains(part) {
-            entries.push(Entry { inode: entry.ino(), name: SmallVec::from_slice(name.to_bytes()) });
+            entries.push(Entry { inode: entry.ino(), name: name.to_bytes().into() });
         }
     }
 

@@ -18,7 +18,7 @@ use crate::disk::plain::path_of;
 use crate::disk::plan::Steps;
 use crate::disk::{DiskError, FileId, Place, Step, StepFailure};
 
-pub(super) type FileIds = SmallVec<[FileId; 8]>;
+pub(super) type FileIds = SmallVec<FileId, 8>;
 
 /// The lower bound for range queries on [`Table::names`].
 const SMALLEST_ID: FileId = FileId { owner: 0, number: 0 };
@@ -390,7 +390,7 @@ impl Table {
         let file = self.file_mut(id);
         file.state = State::InTransition;
         let place = file.place.clone().expect("the step of a file without a name fails");
-        smallvec::smallvec![Step::Open { file: id, place }]
+        [Step::Open { file: id, place }].into()
     }
 
     /// Records the result of the steps from [`Table::begin_reopening`].
@@ -424,7 +424,7 @@ impl Table {
             | Step::Sync { file }
             | Step::Forget { file, .. }
             | Step::Lock { file, .. }
-            | Step::Close { file } => FileIds::from_slice(&[*file]),
+            | Step::Close { file } => FileIds::from(&[*file]),
             Step::Rename { from, to } => {
                 let mut files = self.files_at(from);
                 files.extend(self.files_at(to));

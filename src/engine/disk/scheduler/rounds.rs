@@ -97,7 +97,7 @@ impl Scheduler {
         let advance =
             |next_us: u64| (spacing_us != 0).then(|| next_us.clamp(now_us, latest_us) + spacing_us);
         let reserved_us =
-            self.published.next_record_us.fetch_update(Relaxed, Relaxed, advance).ok()?;
+            self.published.next_record_us.try_update(Relaxed, Relaxed, advance).ok()?;
         Some(reserved_us.min(latest_us))
     }
 

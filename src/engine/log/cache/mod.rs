@@ -125,7 +125,7 @@ struct Extent {
 #[derive(Debug)]
 pub struct CachedSuffix {
     start: Position,
-    parts: SmallVec<[ChunkSlice; 2]>,
+    parts: SmallVec<ChunkSlice, 2>,
 }
 
 /// A [`CachedSuffix`] for a reader that may wait. Its chunks can be evicted meanwhile.

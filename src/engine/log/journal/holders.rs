@@ -29,7 +29,7 @@ struct Holder {
     /// 1. one for the entries that the sync in flight covers, if there is such a sync,
     /// 2. one for the entries since then,
     /// 3. one each for the newest entry and those in flight, which a sync would not cover yet.
-    marks: SmallVec<[Mark; 4]>,
+    marks: SmallVec<Mark, 4>,
     /// The number of leading marks that the sync in flight covers.
     marks_in_sync: usize,
     is_syncing: bool,

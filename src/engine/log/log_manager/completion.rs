@@ -9,7 +9,7 @@ use crate::log::{Completed, Journal, LogState, PartitionLog};
 use crate::units::{Offset, Timestamp};
 
 /// The numbers of the logs that a completion concerned, each with what has changed in that log.
-pub type Moved = SmallVec<[(u32, Completed); 1]>;
+pub type Moved = SmallVec<(u32, Completed), 1>;
 
 impl Logs {
     /// Takes the outcome of a plan, which belongs either to a log or to the journal.

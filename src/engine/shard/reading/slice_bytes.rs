@@ -37,7 +37,7 @@ const SECOND_LOAD_BYTES_MAX: ByteCount = ByteCount(256 << 10);
 /// This value keeps that memory from being reused, so it must not be held across a wait.
 pub struct InMemory {
     /// Consecutive ranges of loads, each relative to the start of its load.
-    loads: SmallVec<[(Arc<Loaded>, Range<usize>); 2]>,
+    loads: SmallVec<(Arc<Loaded>, Range<usize>), 2>,
     /// The bytes after those.
     cached: Option<CachedSuffix>,
     length: usize,

@@ -36,8 +36,9 @@ pub(super) fn decode(
     Ok(match key {
         api::SHARE_GROUP_HEARTBEAT => Request::Heartbeat(decode_body(key, version, body)?),
         api::SHARE_GROUP_DESCRIBE => Request::Describe(decode_body(key, version, body)?),
-        // The request is the same in versions 0 and 1, and `kafka-protocol` has only version 0.
-        api::DESCRIBE_SHARE_GROUP_OFFSETS => Request::DescribeOffsets(decode_body(key, 0, body)?),
+        api::DESCRIBE_SHARE_GROUP_OFFSETS => {
+            Request::DescribeOffsets(decode_body(key, version, body)?)
+        }
         api::ALTER_SHARE_GROUP_OFFSETS => Request::AlterOffsets(decode_body(key, version, body)?),
         api::DELETE_SHARE_GROUP_OFFSETS => Request::DeleteOffsets(decode_body(key, version, body)?),
         _ => return Err(WireError::Unsupported { api_key: key, version }),

@@ -54,7 +54,7 @@ pub struct FetchRequest {
     /// The topics, and how many of `partitions` each has.
     pub topics: TopicGroups,
     /// The partitions of all topics, in the request's order.
-    pub partitions: SmallVec<[FetchPartition; 2]>,
+    pub partitions: SmallVec<FetchPartition, 2>,
     /// The partitions that leave the session.
     pub forgotten: Vec<ForgottenTopic>,
     /// The client's rack; empty when it has none.

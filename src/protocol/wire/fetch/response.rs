@@ -136,7 +136,7 @@ pub struct SlicePart {
 }
 
 /// A whole frame, size prefix included.
-pub type Parts = SmallVec<[Part; 4]>;
+pub type Parts = SmallVec<Part, 4>;
 
 impl PartitionResponse {
     /// A response without records.
@@ -293,7 +293,7 @@ struct Hole {
     partition_index: usize,
 }
 
-type Holes = SmallVec<[Hole; 4]>;
+type Holes = SmallVec<Hole, 4>;
 
 #[cfg(test)]
 mod tests {

@@ -1,7 +1,4 @@
 //! The requests of a share consumer and of the group commands, with their responses.
-//!
-//! They are handwritten, because `kafka-protocol` lacks the versions that have an exact record
-//! limit, renewal and lag.
 
 #![expect(missing_docs, reason = "the types and their fields are those of Kafka's messages")]
 

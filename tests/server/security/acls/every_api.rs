@@ -147,18 +147,9 @@ fn alternative(key: i16) -> Option<Right<'static>> {
     }
 }
 
-/// The errors of authorization anywhere in a response, each once. Versions that the codec lacks
-/// begin as its newest.
+/// The errors of authorization anywhere in a response, each once.
 fn denials<A: Decodable + Message + Debug>(mut body: Bytes, version: i16) -> Vec<i16> {
-    if version == 1 && type_name::<A>() == type_name::<ReadShareGroupStateSummaryResponse>() {
-        // The codec lacks the done count, which only three empty lists of tags follow.
-        body = [&body[..body.len() - 7], &[0; 3][..]].concat().into();
-    }
-    if version == 2 && type_name::<A>() == type_name::<ShareAcknowledgeResponse>() {
-        // The codec lacks the lock duration, which follows the error and its null message.
-        body = [&body[..7], &body[11..]].concat().into();
-    }
-    let response = A::decode(&mut body, version.min(A::VERSIONS.max)).expect("it is an answer");
+    let response = A::decode(&mut body, version).expect("it is an answer");
     let fields = format!("{response:#?}");
     let all = [TOPIC_DENIED, GROUP_DENIED, CLUSTER_DENIED, ID_DENIED].into_iter();
     all.filter(|code| fields.contains(&format!("error_code: {code},"))).collect()

@@ -64,7 +64,7 @@ pub fn sample(key: i16, version: i16) -> Option<(Sample, Option<Request>)> {
     })
 }
 
-/// The version that the crate lacks has an id in the place of each topic's name.
+/// The newest version has an id in the place of each topic's name.
 fn with_ids<M: Encodable>(key: i16, version: i16, named: &M) -> Sample {
     if version < IDS {
         return Sample::new(key, version, named);

@@ -1,4 +1,4 @@
-//! ShareFetch and ShareAcknowledge. The codec lacks version 2, so its fields are put in by hand.
+//! ShareFetch and ShareAcknowledge. The fields of version 2 are put in by hand.
 
 use kafka_protocol::messages::share_acknowledge_request::{
     AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch,

@@ -8,7 +8,7 @@ use uringlog::wire::write::Writer;
 
 use super::Sample;
 
-/// Encodes a request as a broker sends it, since the codec lacks the newest versions.
+/// Encodes a request as a broker sends it.
 pub fn sample(api_key: i16, version: i16) -> (Sample, Option<Request>) {
     let state_epoch = 3;
     let leader_epoch = LeaderEpoch(4);

@@ -95,7 +95,7 @@ impl Fetch<'_> {
         let mut sessions = broker.sessions.borrow_mut();
         let feed = sessions.feed(self.session)?;
 
-        let mut quiet = SmallVec::<[_; 4]>::new();
+        let mut quiet = SmallVec::<_, 4>::new();
         let mut awake = request.partitions.iter().zip(sessions.last_told(self.session).ok()?);
         for group in &request.topics {
             let topic = rights::readable_topic(broker, self.caller, request, &group.key);

@@ -26,7 +26,7 @@ use crate::wire::error::ErrorCode;
 use crate::wire::produce::PartitionResponse;
 
 /// The pending batches of a request. Many clients send only one, which needs no allocation.
-pub type Pendings = SmallVec<[Pending; 1]>;
+pub type Pendings = SmallVec<Pending, 1>;
 
 /// The limit on a request's wait.
 #[derive(Clone, Copy)]

@@ -17,7 +17,7 @@ use crate::broker::state::peers::Peers;
 use crate::wire::produce::PartitionResponse;
 
 /// The index in the request of each batch of a part.
-pub type RequestIndexes = SmallVec<[usize; 1]>;
+pub type RequestIndexes = SmallVec<usize, 1>;
 
 /// The sent parts of all requests of one shard.
 #[derive(Default)]
@@ -29,7 +29,7 @@ pub struct SentParts {
 /// The sent parts of one request.
 #[derive(Default)]
 pub struct RequestParts {
-    handles: SmallVec<[PartHandle; 1]>,
+    handles: SmallVec<PartHandle, 1>,
 }
 
 /// Owns an entry of [`SentParts`], and removes it when dropped.
@@ -44,7 +44,7 @@ struct SentPart {
     stage: Stage,
     request_indexes: RequestIndexes,
     /// The responses that have arrived, and that the request has not taken yet.
-    responses: SmallVec<[PartitionResponse; 1]>,
+    responses: SmallVec<PartitionResponse, 1>,
     /// The request, if it waits for the next stage.
     waker: Option<Waker>,
 }

@@ -20,14 +20,14 @@ const COPIED_BYTES_MAX: usize = 2 << 10;
 pub struct BatchesByShard {
     /// The number of all batches in the request.
     batch_count: usize,
-    shards: SmallVec<[ShardBatches; 1]>,
+    shards: SmallVec<ShardBatches, 1>,
 }
 
 /// The batches for one shard.
 struct ShardBatches {
     shard: usize,
     request_indexes: RequestIndexes,
-    appends: SmallVec<[PartitionAppend; 1]>,
+    appends: SmallVec<PartitionAppend, 1>,
 }
 
 impl BatchesByShard {

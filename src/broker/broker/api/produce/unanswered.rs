@@ -91,8 +91,7 @@ impl Unanswered {
     }
 
     fn encode(&self, broker: &BrokerShard) -> Response {
-        let mut partitions: SmallVec<[_; 1]> =
-            self.pendings.iter().map(Pending::response).collect();
+        let mut partitions: SmallVec<_, 1> = self.pendings.iter().map(Pending::response).collect();
         let nodes = self.terms.hints.for_produce(broker, &self.topics, &mut partitions);
         let response = ProduceResponse {
             version: self.terms.version,

@@ -7,7 +7,6 @@ import shlex
 import signal
 import subprocess
 from collections import Counter
-from contextlib import suppress
 from pathlib import Path
 
 from system.cluster import observing
@@ -221,10 +220,8 @@ def a_worker_may_be_the_first_process_and_inherit_an_ignored_signal(trial):
     command = f"[ -e children ] && ! kill -0 $(cat children) && {NOTE} && sleep 600; {WITH_A_CHILD}"
     parent = start(trial, queue, command, "--follow", wrapper=container)
     equal(await_lines(trial, 1), ["1:1"])
-    worker = os.pidfd_open(int(lib.run(["pgrep", "-P", str(parent.pid)]).stdout))
-    trial.callback(os.close, worker)
-    with suppress(ProcessLookupError):
-        lib.wait_until(lambda: signal.pidfd_send_signal(worker, signal.SIGTERM), "the worker's end")
+    terminate = ["pkill", "-TERM", "-P", str(parent.pid)]
+    lib.wait_until(lambda: lib.run(terminate).returncode == 1, "the worker's end")
     equal(parent.wait(lib.DEADLINE_S), 128 + signal.SIGTERM)
 
 

@@ -1,6 +1,5 @@
 //! Every API of the version table, in every version, with and without each right that it needs.
 
-use std::any::type_name;
 use std::collections::HashMap;
 use std::fmt::Debug;
 use std::net::Ipv4Addr;

@@ -102,7 +102,7 @@ fn offset_commit(version: i16) -> TxnOffsetCommitRequest {
         .with_producer_epoch(6)
         .with_topics(vec![topic]);
     if version >= 3 {
-        request.generation_id = 3;
+        request.generation_id_or_member_epoch = 3;
         request.member_id = StrBytes::from_static_str("member");
         request.group_instance_id = Some(StrBytes::from_static_str("instance"));
     }

@@ -189,7 +189,7 @@ mod tests {
 
     fn request(sent: &Rc<SentParts>) -> (RequestParts, PartId) {
         let mut parts = RequestParts::default();
-        let id = parts.add(sent, 1, RequestIndexes::from_slice(&[0]));
+        let id = parts.add(sent, 1, RequestIndexes::from([0]));
         (parts, id)
     }
 

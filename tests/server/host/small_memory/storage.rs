@@ -221,7 +221,8 @@ fn a_small_zstd_batch_with_the_largest_window_is_stored() {
     let broker = cgroup.around(Launch::new("auto")).start();
     let mut client = broker.connect();
     client.create("topic", 1, &[]);
-    let sent = batch::packed(Codec::Zstd, &["hello"]);
+    // The frame of records below 128 KiB would state their size instead of a window.
+    let sent = batch::packed(Codec::Zstd, &[vec![0; 256 << 10]]);
     let window = |log: u8| [(log - 10) << 3];
     assert_eq!(sent[WINDOW_AT..=WINDOW_AT], window(21));
     let sent = batch::sealed(batch::patched(&sent, WINDOW_AT, &window(27)));

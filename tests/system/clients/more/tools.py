@@ -17,7 +17,7 @@ CACHE = (
     Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache")) / "uringlog" / "more-clients"
 )
 AIOKAFKA = (
-    "aiokafka==0.14.0",
+    "aiokafka==0.15.0",
     "async-timeout==5.0.1",
     "typing_extensions==4.16.0",
     "packaging==26.4",
@@ -95,7 +95,7 @@ def build_librdkafka(folder):
         ["npx", "--no-install", "node-pre-gyp", "install", "--build-from-source"],
         folder,
         CKJS_LINKING="dynamic",
-        npm_config_nodedir="/usr",
+        npm_config_nodedir=str(Path(shutil.which("node")).resolve().parents[1]),
     )
 
 

@@ -64,6 +64,8 @@ pub struct History {
     pub seed: u64,
     /// The seed that decides what the disk reorders, tears and loses.
     pub disk: u64,
+    /// Whether a record is a write and a linked sync.
+    pub links_syncs: bool,
     /// The last one is a restart.
     pub events: Vec<Event>,
 }
@@ -97,7 +99,7 @@ struct Flip {
 
 impl Kind {
     /// One to three lives; from [`SHORT_FROM`] on a short one.
-    pub fn history(self, seed: u64) -> History {
+    pub fn history(self, seed: u64, links_syncs: bool) -> History {
         let salt = crc32c::crc32c(self.name.as_bytes());
         let mut random = Random::new(seed ^ (u64::from(salt) << 32));
         let mut events = Vec::new();
@@ -110,12 +112,13 @@ impl Kind {
             events.extend((0..5 + random.below(actions)).map(|_| Event::Act(random.next())));
             events.push(Event::Restart { dice: random.next(), cuts: random.below(3) });
         }
-        History { seed: random.next(), disk: seed, events }
+        History { seed: random.next(), disk: seed, links_syncs, events }
     }
 
     pub fn play(self, history: &History, is_told: bool) -> Counts {
         let mut random = Random::new(history.seed);
         let mut settings = Settings::of(history.disk, &mut random);
+        settings.links_syncs = history.links_syncs;
         if self.has_cache {
             settings = settings.with_cache(&mut random);
         }

@@ -23,7 +23,7 @@ const KEPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/journal/seeds.txt
 pub fn play_all(kind: Kind, count: u64, is_telling: impl Fn(&Counts) -> bool) {
     let number = |name: &str| std::env::var(name).ok().map(|text| text.parse().expect("a number"));
     if let Some(seed) = number("JOURNAL_SEED") {
-        play(kind, seed);
+        play_both_ways(kind, seed);
         return;
     }
     let first = number("JOURNAL_FROM").unwrap_or(0);
@@ -34,9 +34,11 @@ pub fn play_all(kind: Kind, count: u64, is_telling: impl Fn(&Counts) -> bool) {
     let began = Instant::now();
     let mut total = Counts::default();
     let mut seeds = first..first + count_min;
-    kept(kind).into_iter().chain(seeds.clone()).for_each(|seed| total.add(play(kind, seed)));
+    let play_one_way = |seed| play(kind, seed, seed % 2 == 1);
+    kept(kind).into_iter().for_each(|seed| total.add(play_both_ways(kind, seed)));
+    seeds.clone().for_each(|seed| total.add(play_one_way(seed)));
     while seeds.end < first + count_max && !is_telling(&total) {
-        total.add(play(kind, seeds.end));
+        total.add(play_one_way(seeds.end));
         seeds.end += 1;
     }
     // Past the capture of the test's output: whoever looks at CI sees how many there were.
@@ -55,8 +57,15 @@ fn kept(kind: Kind) -> Vec<u64> {
         .collect()
 }
 
-fn play(kind: Kind, seed: u64) -> Counts {
-    let history = kind.history(seed);
+/// Plays a seed with a record as a single write, and as a write with a linked sync.
+fn play_both_ways(kind: Kind, seed: u64) -> Counts {
+    let mut counts = play(kind, seed, false);
+    counts.add(play(kind, seed, true));
+    counts
+}
+
+fn play(kind: Kind, seed: u64, links_syncs: bool) -> Counts {
+    let history = kind.history(seed, links_syncs);
     catch_unwind(|| kind.play(&history, false)).unwrap_or_else(|failure| {
         eprintln!("JOURNAL_SEED={seed} fails; add `{seed} {}` to seeds.txt", kind.name);
         let short = shortest(history.clone(), |candidate| _ = kind.play(candidate, false));

@@ -43,6 +43,8 @@ pub struct Settings {
     pub config: LogConfig,
     /// `None`: every append is in its file when it is acknowledged.
     pub cache: Option<Cache>,
+    /// Whether a record is a write and a linked sync.
+    pub links_syncs: bool,
 }
 
 impl Settings {
@@ -70,6 +72,7 @@ impl Settings {
             plan_bytes_max: ByteCount(random.of(&[1_500, 4_000, 12_000])),
             config,
             cache: None,
+            links_syncs: false,
         }
     }
 }
@@ -226,6 +229,7 @@ impl World {
             seed: settings.seed,
             root: ROOT.into(),
             reorders: true,
+            links_syncs: settings.links_syncs,
             faults: Some(hook.clone()),
             ..SimOptions::default()
         };

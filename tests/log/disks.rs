@@ -10,7 +10,7 @@ use uringlog::disk::faults::FaultHook;
 use uringlog::disk::plain::PlainDisk;
 use uringlog::disk::sim::{SimDisk, SimOptions};
 use uringlog::disk::{Disk, DiskError, FileId, Lane, Place, Plan, PlanTag, Step, StepFailure};
-use uringlog::ring::{RingDisk, RingOptions};
+use uringlog::ring::{DurableWrites, RingDisk, RingOptions};
 use uringlog::units::{ByteCount, Position};
 
 use crate::refusal::lacks_io_uring;
@@ -30,12 +30,16 @@ fn ring_options(faults: Option<FaultHook>) -> RingOptions {
 fn disks(faults: impl Fn() -> Option<FaultHook>) -> Vec<(&'static str, Box<dyn Disk>)> {
     let mut all: Vec<(_, Box<dyn Disk>)> = vec![("plain", Box::new(PlainDisk::new(400, faults())))];
     if !lacks_io_uring() {
-        let ring = || RingDisk::new(ring_options(faults())).expect("io_uring");
+        let ring = |way| {
+            let mut ring = RingDisk::new(ring_options(faults())).expect("io_uring");
+            ring.write_durably(way);
+            ring
+        };
         let registered = RingDisk::with_registered_files(ring_options(faults()));
-        let mut inline = ring();
+        let mut inline = ring(DurableWrites::Single);
         // Fewer than a history has files, so that some of its writes are chains.
         inline.write_inline(2);
-        all.push(("ring", Box::new(ring())));
+        all.push(("ring", Box::new(ring(DurableWrites::Linked))));
         all.push(("ring, registered files", Box::new(registered.expect("io_uring"))));
         all.push(("ring, inline writes", Box::new(inline)));
     }

@@ -12,7 +12,7 @@ use uringlog::disk::read_buffers::BufferPool;
 use uringlog::disk::{
     Aligned, Disk, DiskError, FileId, Lane, Place, Plan, PlanTag, Step, StepFailure, errors,
 };
-use uringlog::ring::{RingDisk, RingOptions};
+use uringlog::ring::{DurableWrites, RingDisk, RingOptions};
 use uringlog::units::{ByteCount, Position};
 
 use crate::refusal::lacks_io_uring;
@@ -258,8 +258,8 @@ fn write_durably(
     let finished = disk.run(plan(vec![step]));
     assert_eq!(finished.result, Ok(()));
     let after = disk.counters();
-    assert_eq!(after.syncs, before.syncs, "the write carries its sync");
-    assert_eq!(after.sqes, before.sqes + 1);
+    assert_eq!(after.syncs, before.syncs, "its sync counts as a part of the write");
+    assert_eq!(after.chains, before.chains + 1);
     let step = finished.plan.steps.into_iter().next().expect("one");
     let Step::WriteDurable { buffer, .. } = step else { panic!("a durable write") };
     let durable = after.durable_writes - before.durable_writes;
@@ -267,7 +267,26 @@ fn write_durably(
 }
 
 #[test]
-fn a_durable_write_is_one_entry_and_a_registered_one_names_its_buffer() {
+fn a_durable_write_has_a_linked_sync_where_the_device_needs_a_flush() {
+    if lacks_io_uring() {
+        return;
+    }
+    let entries_of = |way: Option<DurableWrites>| {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let mut disk = small_ring(None);
+        way.inspect(|way| disk.write_durably(*way));
+        let file = direct_file(&mut disk, &directory);
+        let before = disk.counters();
+        write_durably(&mut disk, file, filled(2));
+        disk.counters().sqes - before.sqes
+    };
+    assert_eq!(entries_of(Some(DurableWrites::Single)), 1);
+    assert_eq!(entries_of(Some(DurableWrites::Linked)), 2);
+    assert_eq!(entries_of(None), entries_of(Some(DurableWrites::best_for(&std::env::temp_dir()))));
+}
+
+#[test]
+fn a_registered_durable_write_names_its_buffer() {
     if lacks_io_uring() {
         return;
     }
@@ -363,27 +382,28 @@ fn a_large_durable_write_stays_in_the_ring() {
 }
 
 #[test]
-fn chains_leave_a_kernel_worker_to_the_journal() {
+fn chains_leave_a_kernel_worker_to_each_record_of_the_journal() {
     if lacks_io_uring() {
         return;
     }
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let options = RingOptions { workers_bounded: 4, ..RingOptions::default() };
+    let options = RingOptions { workers_bounded: 8, ..RingOptions::default() };
     let mut disk = RingDisk::new(options).expect("io_uring");
     let file = direct_file(&mut disk, &directory);
-    let (buffer, _) = write_durably(&mut disk, file, filled(2));
     let before = disk.counters();
     for (owner, lane) in (2..).zip([Lane::WriteOut, Lane::Append].repeat(10)) {
         let tag = PlanTag { owner, lane, number: 0 };
         disk.submit(Plan { tag, ..plan(vec![Step::Sync { file: FILE }]) });
     }
-    disk.submit(plan(vec![Step::WriteDurable { file, at: Position(4096), buffer }]));
+    for at in [0, 8192, 16_384, 24_576].map(Position) {
+        disk.submit(plan(vec![Step::WriteDurable { file, at, buffer: filled(2) }]));
+    }
     disk.enter();
     let after = disk.counters();
-    assert_eq!((after.syncs - before.syncs, after.durable_writes - before.durable_writes), (3, 1));
+    assert_eq!((after.syncs - before.syncs, after.durable_writes - before.durable_writes), (4, 4));
     let outcomes =
         Vec::from_iter(std::iter::from_fn(|| disk.reap(true).map(|finished| finished.result)));
-    assert_eq!(outcomes, [Ok(()); 21]);
+    assert_eq!(outcomes, [Ok(()); 24]);
 }
 
 #[test]
@@ -393,6 +413,7 @@ fn a_durable_write_ends_its_chain() {
     }
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut disk = small_ring(None);
+    disk.write_durably(DurableWrites::Linked);
     let file = direct_file(&mut disk, &directory);
     let before = disk.counters();
     let finished = disk.run(plan(vec![
@@ -403,7 +424,7 @@ fn a_durable_write_ends_its_chain() {
     ]));
     assert_eq!(finished.result, Ok(()));
     let after = disk.counters();
-    assert_eq!((after.chains - before.chains, after.linked_sqes - before.linked_sqes), (2, 2));
+    assert_eq!((after.chains - before.chains, after.linked_sqes - before.linked_sqes), (2, 3));
     assert_eq!(after.durable_writes - before.durable_writes, 1);
 }
 

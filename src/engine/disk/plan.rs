@@ -110,10 +110,9 @@ pub enum Step {
         /// size.
         parts: Blocks,
     },
-    /// Writes [`Aligned::bytes`] at `at` with `RWF_DSYNC`, so the step completes when the bytes are
-    /// durable. The commit journal uses this step to overwrite blocks of a file from
-    /// [`Step::OpenDirect`]. Overwriting changes no metadata, so one request does the work of a
-    /// write and a sync.
+    /// Writes [`Aligned::bytes`] at `at`, and completes when the bytes are durable. The commit
+    /// journal uses this step to overwrite blocks of a file from [`Step::OpenDirect`]. Overwriting
+    /// changes no metadata, so the step takes one write, and at most a flush of the device's cache.
     ///
     /// After a power failure each sector is either old or new. The same holds if the step fails,
     /// since the error may be that of the write or of the flush. So a failure always counts as

@@ -1,14 +1,15 @@
-//! Admission control for the kernel's workers (io-wq), so that one is always free for the journal.
+//! Admission control for the kernel's workers (io-wq), so that one is always free for each journal
+//! record in flight.
 //!
 //! A chain occupies a worker while it waits for the device, and the kernel serves waiting work in
-//! order of arrival. A journal write mostly needs no worker, but it does when the file's
-//! modification time is due for an update. The write would then wait for every chain before it, and
-//! so would all producers. So a ring that has a journal gives the kernel one chain fewer than there
-//! are workers, and queues the other chains here.
+//! order of arrival. A record needs a worker for its linked sync, and for its write when the file's
+//! modification time is due for an update. The record would then wait for every chain before it,
+//! and so would all producers. So a ring that has a journal gives the kernel fewer chains than
+//! there are workers, and queues the other chains here.
 
 use std::collections::VecDeque;
 
-use crate::disk::scheduler::depth::CHAINS_MIN;
+use crate::disk::scheduler::depth::{CHAINS_MIN, RECORDS_MAX};
 use crate::disk::{Lane, Step};
 use crate::ring::slots::Slot;
 
@@ -28,6 +29,8 @@ pub(super) struct Admission {
     /// The number of chains that may run beside the journal. It is `None` if the ring has the
     /// kernel's default number of workers, which is not known here.
     chains_max: Option<usize>,
+    /// The number of workers that are left to the journal. It is at most half of them.
+    records_max: usize,
     /// The scheduler's limit on chains of [`Class::Background`].
     background_max: usize,
     has_journal: bool,
@@ -47,7 +50,7 @@ struct Queue {
 impl Class {
     /// Returns the class of the slot's next chain, or `None` if that chain is never held back.
     pub(super) fn of(slot: &Slot) -> Option<Class> {
-        // The spare worker is there for durable writes, and a buffered read waits for its pages
+        // The spare workers are there for durable writes, and a buffered read waits for its pages
         // without a worker.
         if matches!(slot.next_step(), Step::WriteDurable { .. } | Step::Read { .. }) {
             return None;
@@ -63,9 +66,11 @@ impl Admission {
     /// `workers` is the ring's number of bounded workers, which are those that the kernel uses for
     /// work on files. With 0 the kernel's default applies.
     pub(super) fn new(workers: usize) -> Admission {
-        let chains_max = if workers == 0 { None } else { Some((workers - 1).max(1)) };
+        let records_max =
+            if workers == 0 { RECORDS_MAX } else { (workers / 2).clamp(1, RECORDS_MAX) };
         Admission {
-            chains_max,
+            chains_max: workers.checked_sub(records_max).map(|chains| chains.max(1)),
+            records_max,
             background_max: CHAINS_MIN,
             has_journal: false,
             foreground: Queue::default(),
@@ -73,7 +78,11 @@ impl Admission {
         }
     }
 
-    /// Keeps a worker free for the journal from now on.
+    pub(super) fn records_max(&self) -> usize {
+        self.records_max
+    }
+
+    /// Keeps workers free for the journal from now on.
     pub(super) fn note_journal(&mut self) {
         self.has_journal = true;
     }
@@ -170,8 +179,18 @@ mod tests {
     }
 
     #[test]
-    fn one_worker_is_left_to_the_journal_and_neither_class_starves() {
-        let mut admission = Admission::new(5);
+    fn each_record_has_a_worker_that_no_chain_takes() {
+        for (workers, records) in [(2, 1), (6, 3), (11, 5), (30, 5)] {
+            let mut admission = Admission::new(workers);
+            admission.note_journal();
+            assert_eq!(admission.records_max(), records);
+            assert_eq!(started(&mut admission, 0..200).len(), workers - records);
+        }
+    }
+
+    #[test]
+    fn neither_class_starves() {
+        let mut admission = Admission::new(8);
         admission.note_journal();
         assert_eq!(started(&mut admission, 100..110), [100, 101, 102]);
         assert_eq!(started(&mut admission, 0..10), [0]);

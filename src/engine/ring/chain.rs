@@ -17,7 +17,7 @@ use crate::disk::plain::{DIRECTORY_MODE, Deletion, FILE_MODE, parts_bytes, path_
 use crate::disk::{FileId, Place, Step, dirfd, errors};
 use crate::ring::buffers::Buffers;
 use crate::ring::direct::push_direct;
-use crate::ring::durable::push_durable;
+use crate::ring::durable::{DurableWrites, push_durable};
 use crate::ring::files::{FileSlot, FileTable};
 use crate::ring::links::Links;
 use crate::ring::load::push_load;
@@ -38,6 +38,7 @@ pub(crate) struct ChainContext<'a> {
     pub(crate) files: &'a mut FileTable,
     pub(crate) mode: FileMode,
     pub(crate) links: Links,
+    pub(crate) durable_writes: DurableWrites,
     /// The plan's slot in the file table for a file that a step opens and closes again.
     pub(crate) scratch: FileSlot,
     pub(crate) faults: Option<&'a FaultHook>,
@@ -71,6 +72,7 @@ pub(crate) fn entries_bound(slot: &Slot, entries_max: usize) -> usize {
         Step::SyncDirectory { .. } | Step::WriteDirect { .. } | Step::Load { .. } => {
             STEP_ENTRIES_MAX
         }
+        Step::WriteDurable { .. } => 2,
         _ => 1,
     });
     entries_per_step.sum::<usize>().min(entries_max)
@@ -273,9 +275,7 @@ fn single_entry(
         }
         Step::Sync { file } => {
             let file_slot = context.file_slot(*file)?;
-            let flags = types::FsyncFlags::DATASYNC;
-            let sync = opcode::Fsync::new(types::Fixed(file_slot)).flags(flags);
-            Ok(SingleEntry::on_file(sync.build(), file_slot))
+            Ok(SingleEntry::on_file(sync_entry(file_slot), file_slot))
         }
         Step::Forget { file, .. } => {
             let file_slot = context.file_slot(*file)?;
@@ -317,6 +317,11 @@ fn single_entry(
         | Step::Load { .. }
         | Step::SyncDirectory { .. } => unreachable!("these have functions of their own"),
     }
+}
+
+/// Makes an `fdatasync`.
+pub(super) fn sync_entry(file: FileSlot) -> Entry {
+    opcode::Fsync::new(types::Fixed(file)).flags(types::FsyncFlags::DATASYNC).build()
 }
 
 /// Reserves a slot in the file table, and makes the entry that opens the file into that slot.
@@ -535,6 +540,15 @@ mod tests {
     /// Builds the first chain of a plan and completes it with `results`. Returns the outcome, the
     /// index of the next step, and the bytes of that step that are done.
     fn run_first_chain(steps: Vec<Step>, results: &[i32]) -> (ChainOutcome, usize, u64) {
+        run_chains(DurableWrites::Single, steps, &[results])
+    }
+
+    /// Like [`run_first_chain`], for as many chains as there are results.
+    fn run_chains(
+        durable_writes: DurableWrites,
+        steps: Vec<Step>,
+        chains: &[&[i32]],
+    ) -> (ChainOutcome, usize, u64) {
         let mut slots = Slots::new(1);
         let tag = PlanTag { owner: 1, lane: Lane::Append, number: 0 };
         slots.insert(Plan { tag, steps: steps.into() });
@@ -552,6 +566,7 @@ mod tests {
             files: &mut files,
             mode: FileMode::Direct,
             links,
+            durable_writes,
             scratch: 4,
             faults: None,
             may_offload: false,
@@ -559,13 +574,18 @@ mod tests {
             entries_max: 8,
         };
         let slot = slots.get(0);
-        let mut entries = Vec::new();
-        build(0, slot, &mut context, &mut entries).expect("no detour");
-        assert_eq!(entries.len(), results.len(), "{entries:?}");
-        for (member, result) in slot.members.iter_mut().zip(results) {
-            member.result = Some(*result);
+        let mut outcome = ChainOutcome::Again;
+        for results in chains {
+            assert_eq!(outcome, ChainOutcome::Again);
+            let mut entries = Vec::new();
+            build(0, slot, &mut context, &mut entries).expect("no detour");
+            assert_eq!(entries.len(), results.len(), "{entries:?}");
+            for (member, result) in slot.members.iter_mut().zip(*results) {
+                member.result = Some(*result);
+            }
+            slot.pending = 0;
+            outcome = evaluate(slot);
         }
-        let outcome = evaluate(slot);
         (outcome, slot.progress.step, slot.progress.bytes_done)
     }
 
@@ -654,6 +674,33 @@ mod tests {
         assert_eq!(outcome, (ChainOutcome::Again, 2, 0));
         let transient = DiskError::Transient(libc::EAGAIN);
         assert_eq!(run_first_chain(vec![durable(1)], &[-libc::EAGAIN]).0, over(0, true, transient));
+    }
+
+    #[test]
+    fn a_linked_write_is_durable_only_after_all_its_bytes_and_then_its_sync() {
+        let check = |chains: &[&[i32]]| run_chains(DurableWrites::Linked, vec![durable(3)], chains);
+        let durable = (ChainOutcome::Over(Ok(())), 1, 0);
+        let failed = over(0, true, errors::input_output());
+        assert_eq!(check(&[&[12288, 0]]), durable);
+        assert_eq!(check(&[&[12288, -libc::EIO]]).0, failed);
+        assert_eq!(check(&[&[-libc::EIO, CANCELED]]).0, failed);
+        assert_eq!(check(&[&[0, CANCELED]]).0, failed);
+        // A sync says nothing about a write that was short or has failed, even if the link held.
+        for sync in [CANCELED, 0] {
+            assert_eq!(check(&[&[9000, sync]]), (ChainOutcome::Again, 0, 8192));
+            assert_eq!(check(&[&[9000, sync], &[4096, 0]]), durable);
+            assert_eq!(check(&[&[-libc::EIO, sync]]).0, failed);
+        }
+        let transient = DiskError::Transient(libc::EINTR);
+        assert_eq!(check(&[&[12288, -libc::EINTR]]).0, over(0, true, transient));
+    }
+
+    #[test]
+    fn a_linked_sync_that_got_no_worker_gives_way_to_a_single_write_of_all_bytes() {
+        let chains: &[&[i32]] = &[&[8192, CANCELED], &[4096, CANCELED], &[12288]];
+        let check = |count| run_chains(DurableWrites::Linked, vec![durable(3)], &chains[..count]);
+        assert_eq!(check(2), (ChainOutcome::Again, 0, 0));
+        assert_eq!(check(3), (ChainOutcome::Over(Ok(())), 1, 0));
     }
 
     #[test]

@@ -25,6 +25,7 @@ use crate::ring::admission::{Admission, Class};
 use crate::ring::buffers::Buffers;
 use crate::ring::chain::{self, ChainContext};
 use crate::ring::direct;
+use crate::ring::durable::DurableWrites;
 use crate::ring::error::RingError;
 use crate::ring::fault_injection::HeldPlan;
 use crate::ring::files::FileTable;
@@ -49,11 +50,11 @@ pub struct RingCounters {
     pub sqes: u64,
     /// Calls of `io_uring_enter`.
     pub enters: u64,
-    /// Syncs of files and of directories.
+    /// Syncs of files and of directories, except those of `durable_writes`.
     pub syncs: u64,
     /// The part of `syncs` that the thread pool carried out, on any core.
     pub offloaded_syncs: u64,
-    /// Writes that carry their own sync. A write that is resumed after a short count counts again.
+    /// Writes of [`Step::WriteDurable`]. One that is resumed after a short count counts again.
     pub durable_writes: u64,
     /// The part of `durable_writes` that came from a registered buffer.
     pub fixed_writes: u64,
@@ -93,6 +94,8 @@ pub struct RingDisk {
     pub(super) cq_entries: usize,
     pub(super) mode: FileMode,
     pub(super) links: Links,
+    /// This is `None` until the journal's device is known.
+    pub(super) durable_writes: Option<DurableWrites>,
     pub(super) flags: SetupFlags,
     /// The descriptors of the table's files that were opened by system call.
     pub(super) descriptors: FxHashMap<FileId, Arc<OwnedFd>>,
@@ -178,6 +181,7 @@ impl RingDisk {
             cq_entries,
             mode: new_ring.mode,
             links: new_ring.links,
+            durable_writes: None,
             flags: new_ring.flags,
             descriptors: FxHashMap::default(),
             lend_result: None,
@@ -213,6 +217,11 @@ impl RingDisk {
     /// Limits the chains in flight that no client waits for, if the ring has a journal.
     pub(crate) fn limit_background_chains(&mut self, chains: usize) {
         self.admission.limit_background(chains);
+    }
+
+    /// The number of journal records in flight for which a kernel worker is kept free.
+    pub(crate) fn records_max(&self) -> usize {
+        self.admission.records_max()
     }
 
     /// The counts of the ring's work so far.
@@ -473,6 +482,7 @@ impl RingDisk {
             files: &mut self.files,
             mode: self.mode,
             links: self.links,
+            durable_writes: self.durable_writes.unwrap_or(DurableWrites::Linked),
             scratch,
             faults: self.options.faults.as_ref(),
             may_offload: is_housekeeping && self.inline.pool.is_some(),
@@ -499,12 +509,14 @@ impl RingDisk {
 
     fn count_chain(&mut self, slot_index: usize, entries: &[Entry]) {
         let has_opcode = |entry: &Entry, code: u8| entry.get_opcode() == u32::from(code);
-        let syncs = entries.iter().filter(|entry| has_opcode(entry, opcode::Fsync::CODE));
+        let durable_write = self.slots.get(slot_index).durable_write();
+        let other_entries = &entries[..durable_write.unwrap_or(entries.len())];
+        let syncs = other_entries.iter().filter(|entry| has_opcode(entry, opcode::Fsync::CODE));
         self.counters.syncs += u64_of(syncs.count());
 
-        if self.slots.get(slot_index).ends_with_durable_write() {
+        if let Some(index) = durable_write {
             self.counters.durable_writes += 1;
-            if entries.last().is_some_and(|write| has_opcode(write, opcode::WriteFixed::CODE)) {
+            if has_opcode(&entries[index], opcode::WriteFixed::CODE) {
                 self.counters.fixed_writes += 1;
             }
         }
@@ -574,9 +586,7 @@ impl Disk for RingDisk {
             self.enter();
         }
 
-        if matches!(plan.steps[0], Step::WriteDurable { .. }) {
-            self.admission.note_journal();
-        }
+        self.note_journal(&plan);
         self.buffers.register_mappings(&self.ring, &plan);
         self.identify_direct_files(&plan);
 

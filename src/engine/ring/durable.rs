@@ -1,21 +1,58 @@
-//! The entry of a [`Step::WriteDurable`]. Such a write bypasses the page cache, overwrites blocks
+//! The entries of a [`Step::WriteDurable`]. Such a write bypasses the page cache, overwrites blocks
 //! in place, and completes only when the bytes are on the device. The commit journal writes its
 //! records this way.
+
+use std::path::Path;
 
 use io_uring::squeue::Entry;
 use io_uring::{opcode, types};
 
-use crate::disk::Step;
 use crate::disk::aligned::{check_alignment, whole_blocks};
-use crate::disk::errors;
 use crate::disk::faults::WriteFault;
-use crate::ring::chain::{AfterStep, ChainContext, ENTRY_BYTES_MAX};
+use crate::disk::plain::path_of;
+use crate::disk::{Plan, Step, device, errors};
+use crate::ring::chain::{AfterStep, ChainContext, ENTRY_BYTES_MAX, sync_entry};
+use crate::ring::disk::RingDisk;
 use crate::ring::files::FileSlot;
 use crate::ring::slots::{InjectedShortWrite, Member, OffChain, Role, Slot};
 use crate::units::{ByteCount, u64_of, usize_of};
 
-/// Appends the one entry of a durable write. The caller ends the chain after this entry, even if
-/// the entry covers the whole step.
+/// The way in which a ring makes a write durable. Both ways are durable on every device.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum DurableWrites {
+    /// One write with `RWF_DSYNC`. If the device needs a flush after it, the kernel leaves that to
+    /// a worker of the system, which on a busy core runs only at the next tick.
+    Single,
+    /// A write and a linked `fdatasync`. The sync runs on a worker of the ring, which belongs to
+    /// the process and so gets a busy core as soon as the process's other threads would.
+    Linked,
+}
+
+impl DurableWrites {
+    /// The faster way for this file. An unknown device may need a flush.
+    pub fn best_for(file: &Path) -> DurableWrites {
+        if device::writes_through(file) { DurableWrites::Single } else { DurableWrites::Linked }
+    }
+}
+
+impl RingDisk {
+    /// Makes all further durable writes in this way, whatever their device.
+    pub fn write_durably(&mut self, way: DurableWrites) {
+        self.durable_writes = Some(way);
+    }
+
+    /// Prepares the ring for a journal's records, if this plan opens the journal.
+    pub(super) fn note_journal(&mut self, plan: &Plan) {
+        for step in &plan.steps {
+            let Step::OpenDirect { place, .. } = step else { continue };
+            self.durable_writes.get_or_insert_with(|| DurableWrites::best_for(&path_of(place)));
+            self.admission.note_journal();
+        }
+    }
+}
+
+/// Appends the entries of a durable write. The caller ends the chain after them, even if they cover
+/// the whole step.
 pub(super) fn push_durable(
     slot: &mut Slot,
     step: usize,
@@ -42,35 +79,48 @@ pub(super) fn push_durable(
     let unwritten = &buffer.bytes()[usize_of(bytes_done)..];
     let requested_bytes = u64_of(unwritten.len()).min(bytes_max);
     let bytes = &unwritten[..usize_of(requested_bytes)];
-    let ends_step = bytes.len() == unwritten.len();
+    let is_last_write = bytes.len() == unwritten.len();
 
+    let way = if slot.lacks_sync_worker { DurableWrites::Single } else { context.durable_writes };
     let buffer_number = context.buffers.number_of(buffer);
-    entries.push(durable_write_entry(file_slot, position.0, bytes, buffer_number));
+    entries.push(write_entry(way, file_slot, position.0, bytes, buffer_number));
     slot.members.push(Member {
         requested_bytes: Some(requested_bytes),
-        ends_step,
+        ends_step: is_last_write && way == DurableWrites::Single,
         pinned_file: Some(file_slot),
         ..Member::new(step, Role::Operation)
     });
     context.files.pin(file_slot);
 
-    if ends_step { Ok(AfterStep::Continue) } else { Ok(AfterStep::EndChain) }
+    // The sync after the last write also covers those of earlier chains.
+    if is_last_write && way == DurableWrites::Linked {
+        entries.push(sync_entry(file_slot));
+        slot.members.push(Member { ends_step: true, ..Member::new(step, Role::LinkedSync) });
+    }
+    Ok(AfterStep::EndChain)
 }
 
-/// Makes a write with `RWF_DSYNC`. The bytes must stay where they are until the entry's completion,
-/// so they must belong to the slot's plan.
-fn durable_write_entry(file: FileSlot, at: u64, bytes: &[u8], buffer_number: Option<u16>) -> Entry {
+/// Makes the write. The bytes must stay where they are until the entry's completion, so they must
+/// belong to the slot's plan.
+fn write_entry(
+    way: DurableWrites,
+    file: FileSlot,
+    at: u64,
+    bytes: &[u8],
+    buffer_number: Option<u16>,
+) -> Entry {
     let length = u32::try_from(bytes.len()).expect("an entry moves at most 1 GiB");
     let file = types::Fixed(file);
     let start = bytes.as_ptr();
+    let flags = match way {
+        DurableWrites::Single => libc::RWF_DSYNC,
+        DurableWrites::Linked => 0,
+    };
     match buffer_number {
-        Some(number) => opcode::WriteFixed::new(file, start, length, number)
-            .offset(at)
-            .rw_flags(libc::RWF_DSYNC)
-            .build(),
-        None => {
-            opcode::Write::new(file, start, length).offset(at).rw_flags(libc::RWF_DSYNC).build()
+        Some(number) => {
+            opcode::WriteFixed::new(file, start, length, number).offset(at).rw_flags(flags).build()
         }
+        None => opcode::Write::new(file, start, length).offset(at).rw_flags(flags).build(),
     }
 }
 
@@ -99,12 +149,12 @@ mod tests {
     }
 
     #[test]
-    fn every_durable_write_carries_the_flag_that_makes_it_one() {
+    fn a_single_write_carries_the_flag_that_makes_it_durable() {
         let mut buffer = Aligned::new(2 * BLOCK_BYTES);
         buffer.set_length(2 * BLOCK_BYTES);
         let flag = u32::try_from(libc::RWF_DSYNC).expect("a small flag");
         for (number, code) in [(None, opcode::Write::CODE), (Some(3), opcode::WriteFixed::CODE)] {
-            let entry = durable_write_entry(7, 1 << 33, buffer.bytes(), number);
+            let entry = write_entry(DurableWrites::Single, 7, 1 << 33, buffer.bytes(), number);
             assert_eq!(entry.get_opcode(), u32::from(code));
             let words = words(&entry);
             assert_eq!((words[1], words[3], words[6], words[7]), (7, 2, 8192, flag));

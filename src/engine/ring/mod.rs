@@ -72,6 +72,8 @@ pub mod probe;
 pub(crate) use descriptor::{set_receive_low_water, undelivered_bytes};
 #[doc(hidden)]
 pub use disk::{RingCounters, RingDisk};
+#[doc(hidden)]
+pub use durable::DurableWrites;
 pub use error::{Cause, RingError};
 pub(crate) use extents::{is_unwritten, stays_unwritten};
 #[doc(hidden)]

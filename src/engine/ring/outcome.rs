@@ -68,11 +68,14 @@ fn evaluate_member(slot: &mut Slot, index: usize) -> Option<ChainOutcome> {
     if let Some(fault) = slot.injected_fault_of(member.step) {
         return Some(retry_or_fail(slot, fault.errno));
     }
-    if !member.ends_step || counted_bytes != requested_bytes {
+    let awaits_sync = slot.members.get(index + 1).is_some_and(|next| next.role == Role::LinkedSync);
+    if counted_bytes != requested_bytes || !(member.ends_step || awaits_sync) {
         assert_rest_is_canceled(slot, index);
         return Some(resume_step(slot, &member, counted_bytes));
     }
-    complete_step(slot);
+    if member.ends_step {
+        complete_step(slot);
+    }
     None
 }
 
@@ -83,7 +86,14 @@ fn evaluate_error(slot: &mut Slot, index: usize, errno: i32) -> Option<ChainOutc
     // The kernel cancels work for which it can start no worker, as under a limit on threads. That
     // work has not begun, so even a sync may be repeated.
     if slot.members[index..].iter().all(|member| member.result == Some(CANCELED)) {
-        slot.lacks_worker = true;
+        if member.role == Role::LinkedSync {
+            // A system call would block the shard. `RWF_DSYNC` needs no worker of the ring, and
+            // covers only its own bytes, so all of them are written again.
+            slot.lacks_sync_worker = true;
+            slot.progress.bytes_done = 0;
+        } else {
+            slot.lacks_worker = true;
+        }
         return Some(ChainOutcome::Again);
     }
     if is_direct_refused(step, &member, errno) {
@@ -107,7 +117,7 @@ fn is_direct_refused(step: &Step, member: &Member, errno: i32) -> bool {
     match member.role {
         Role::OpenScratch => matches!(step, Step::WriteDirect { .. } | Step::Load { .. }),
         Role::WriteScratch { .. } | Role::ReadScratch => errno == Errno::INVAL.raw_os_error(),
-        Role::Operation | Role::CloseScratch => false,
+        Role::Operation | Role::LinkedSync | Role::CloseScratch => false,
     }
 }
 

@@ -25,7 +25,8 @@ pub struct RingOptions {
     pub pipes_max: usize,
     /// The number of kernel workers for all work on files: reads, writes, syncs and operations on
     /// paths. Each sync occupies a worker until the device has finished, and idle workers exit. If
-    /// there is a journal, one worker is kept free for it. With 0 the kernel's default applies.
+    /// there is a journal, a worker is kept free for each of its records in flight. With 0 the
+    /// kernel's default applies.
     pub workers_bounded: u32,
     /// The number of kernel workers for all other work, such as that on sockets. With 0 the
     /// kernel's default applies.

@@ -35,6 +35,8 @@ pub(crate) struct Slot {
     pub(crate) retries: u32,
     /// Whether the kernel could start no worker for a chain, so that system calls run the rest.
     pub(crate) lacks_worker: bool,
+    /// Whether it could start none for a [`Role::LinkedSync`], so that the write carries its sync.
+    pub(crate) lacks_sync_worker: bool,
     /// The [`Step::Open`] that was denied for writing, and is retried for reading.
     pub(crate) read_only_step: Option<usize>,
     /// The step whose direct I/O was refused, and that goes through the page cache instead.
@@ -106,6 +108,8 @@ pub(crate) struct Member {
 pub(crate) enum Role {
     /// The step's own operation.
     Operation,
+    /// Makes the write before it durable, as the second entry of a [`Step::WriteDurable`].
+    LinkedSync,
     /// Opens a path into the plan's *scratch slot*, which is a slot of the file table for a file
     /// that a step opens and closes again.
     OpenScratch,
@@ -165,6 +169,7 @@ impl Slot {
             vectors,
             retries: 0,
             lacks_worker: false,
+            lacks_sync_worker: false,
             read_only_step: None,
             buffered_step: None,
             faults_checked_until: 0,
@@ -195,10 +200,10 @@ impl Slot {
         self.injected_fault.filter(|fault| fault.step == step)
     }
 
-    /// Whether the last entry of the current chain is a durable write.
-    pub(crate) fn ends_with_durable_write(&self) -> bool {
-        let Some(last) = self.members.last() else { return false };
-        matches!(self.plan.steps[last.step], Step::WriteDurable { .. })
+    /// The index of the current chain's entry that writes a [`Step::WriteDurable`], if it has one.
+    pub(crate) fn durable_write(&self) -> Option<usize> {
+        let is_durable = |step| matches!(self.plan.steps[step], Step::WriteDurable { .. });
+        self.members.iter().position(|member| is_durable(member.step))
     }
 }
 

@@ -54,7 +54,7 @@ fn disk_names() -> &'static [&'static str] {
     if lacks_io_uring() {
         return &["plain", "simulated"];
     }
-    &["plain", "ring", "ring, registered files", "simulated"]
+    &["plain", "ring", "ring, registered files", "ring, inline writes", "simulated"]
 }
 
 /// Runs `test` on each disk, with a fault hook and a prepared file.

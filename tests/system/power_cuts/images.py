@@ -3,7 +3,9 @@
 import ctypes
 import os
 import subprocess
+from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 
 from system.support import lib
 
@@ -59,6 +61,21 @@ def mounted(image, file_system, folder):
         yield folder
     finally:
         unmount(folder)
+
+
+@contextmanager
+def showing_fua(top: Path, has_fua: bool) -> Iterator[None]:
+    """Sets what sysfs says of the device below `top`, from which a ring chooses how it writes the
+    journal. The device stays as it is, and either way must be durable on it."""
+    device = top.stat().st_dev
+    shown = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/queue/fua")
+    text = top.with_name("fua")
+    text.write_text(f"{has_fua:d}\n")
+    run("mount", "--bind", text, shown)
+    try:
+        yield
+    finally:
+        unmount(shown)
 
 
 @contextmanager

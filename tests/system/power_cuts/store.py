@@ -62,7 +62,8 @@ class Trial:
             images.mounted(disk, self.plan.file_system, work / "mount") as top,
         ):
             for run in range(runs):
-                done = self.child(self.plan.workload, top, run=run)
+                with images.showing_fua(top, has_fua=run % 2 == 1):
+                    done = self.child(self.plan.workload, top, run=run)
                 if done.returncode != -signal.SIGKILL:
                     raise Broken(f"run {run} ends with {done.returncode}: {done.stderr}")
         return cuts.intervals((work / "trace").read_bytes())

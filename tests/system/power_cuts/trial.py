@@ -43,14 +43,15 @@ class Trial:
         images.make(self.origin, self.plan.setup.file_system, self.plan.is_crowded)
         try:
             history = History([self.make_crowd()] if self.plan.is_crowded else [])
-            first = self.record(judge.Case(self.plan.setup, history, 0))
+            has_fua = self.plan.seed // 8 % 2 == 1
+            first = self.record(judge.Case(self.plan.setup, history, 0), has_fua)
             if self.plan.control:
                 for part in judge.PARTS:
                     self.expect_loss(first, part)
                 return
             self.judge_cuts(first, self.plan.images // 2)
             if not self.failures:
-                second = self.record(self.cut_origin(first))
+                second = self.record(self.cut_origin(first), not has_fua)
                 self.judge_cuts(second, self.plan.images - self.counts["images"])
         except FAILURES as error:
             self.fail(f"while recording: {error}")
@@ -68,12 +69,13 @@ class Trial:
         (self.work / "crowded").replace(self.origin)
         return topic
 
-    def record(self, before):
+    def record(self, before, has_fua):
         setup, work = self.plan.setup, self.work
         images.copy(self.origin, work / "live")
         with (
             images.recorded(work / "live", work / "trace", work / "fuse") as disk,
             images.mounted(disk, setup.file_system, work / "mount") as top,
+            images.showing_fua(top, has_fua),
         ):
             if before.moment:
                 history = self.recover(before, top / "data")

@@ -2,15 +2,16 @@
 //!
 //! Nothing here waits for the disk, except the probe's own thread.
 
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use rustix::fs::{Timespec, Timestamps, UTIME_NOW, futimens, major, minor};
+use rustix::fs::{Timespec, Timestamps, UTIME_NOW, futimens};
 
 use crate::broker::cluster::agent::Agent;
 use crate::broker::state::Shared;
+use crate::disk::device;
 use crate::internals::fs::{self, File};
 use crate::logger;
 use crate::replica::hung_disk::{CHECK_EVERY_MS, Detector, Sample};
@@ -128,8 +129,7 @@ fn probe(directory: &Path) {
 }
 
 fn open_device_stat(directory: &Path) -> Option<File> {
-    let device = fs::metadata(directory).ok()?.dev();
-    fs::open(format!("/sys/dev/block/{}:{}/stat", major(device), minor(device))).ok()
+    fs::open(device::folder_of(directory).ok()?.join("stat")).ok()
 }
 
 fn read_device(stat: &File) -> Option<Sample> {

@@ -13,7 +13,7 @@ pub const ROUND_US_MIN: u64 = 20_000;
 pub const ROUND_RECORDS_MIN: u64 = 8;
 
 /// The bounds of [`Limits::records`] and of [`Limits::chains`].
-const RECORDS_MAX: usize = 5;
+pub const RECORDS_MAX: usize = 5;
 pub const CHAINS_MIN: usize = 4;
 const CHAINS_MAX: usize = 32;
 

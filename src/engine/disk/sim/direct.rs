@@ -36,10 +36,10 @@ pub(super) enum LockMode {
 }
 
 #[derive(Debug)]
-struct DirectWrite {
-    node: Node,
-    at: u64,
-    bytes: Vec<u8>,
+pub(super) struct DirectWrite {
+    pub node: Node,
+    pub at: u64,
+    pub bytes: Vec<u8>,
 }
 
 impl SimDisk {

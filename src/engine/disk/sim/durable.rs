@@ -7,6 +7,7 @@ use crate::disk::aligned::{check_alignment, whole_blocks};
 use crate::disk::errors;
 use crate::disk::faults::{FaultHook, SyncFault, WriteFault};
 use crate::disk::plan::{DiskError, FileId, Step};
+use crate::disk::sim::direct::DirectWrite;
 use crate::disk::sim::files::{LostSectors, Node};
 use crate::disk::sim::{Outcome, SimDisk};
 use crate::units::{u64_of, usize_of};
@@ -105,6 +106,24 @@ impl SimDisk {
     pub(super) fn tear_durable(&mut self, step: &Step) {
         if let Ok(DurableWrite { node, at, bytes }) = self.durable_write_of(step) {
             self.files.tear_durable(node, at, bytes, LostSectors::ReadAsOld, &mut self.random);
+        }
+    }
+
+    /// Lets some of the durable writes in flight reach the device's cache without their syncs,
+    /// because the process ends. The next process reads them, and a later power cut may take them.
+    pub(super) fn cancel_linked_syncs(&mut self) {
+        if !self.options.links_syncs {
+            return;
+        }
+        for index in self.eligible_plans() {
+            let running = &self.running[index];
+            let step = &running.plan.steps[running.next_step];
+            if matches!(step, Step::WriteDurable { .. })
+                && self.random.one_in(2)
+                && let Ok(DurableWrite { node, at, bytes }) = self.durable_write_of(step)
+            {
+                self.unflushed_writes.push(DirectWrite { node, at, bytes: bytes.to_vec() });
+            }
         }
     }
 

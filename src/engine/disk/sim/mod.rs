@@ -25,7 +25,7 @@ use crate::disk::plan::Load;
 use crate::disk::plan::{
     Disk, DiskError, FileId, Finished, Lane, Plan, PlanTag, Step, StepFailure,
 };
-use crate::disk::sim::direct::{LateWrite, LockMode};
+use crate::disk::sim::direct::{DirectWrite, LateWrite, LockMode};
 use crate::disk::sim::files::{IfMissing, Node, SimFiles};
 use crate::disk::sim::random::Random;
 use crate::units::{ByteCount, Timestamp, u64_of, usize_of};
@@ -46,6 +46,8 @@ pub struct SimOptions {
     pub sync_fails_one_in: u64,
     /// Whether plans of different owners and lanes, and reads, overtake each other.
     pub reorders: bool,
+    /// Whether a durable write is a write and a linked sync, between which a kill can fall.
+    pub links_syncs: bool,
     /// The hook through which a test injects particular faults.
     pub faults: Option<FaultHook>,
 }
@@ -60,6 +62,7 @@ impl Default for SimOptions {
             write_fails_one_in: 0,
             sync_fails_one_in: 0,
             reorders: false,
+            links_syncs: false,
             faults: None,
         }
     }
@@ -76,6 +79,8 @@ pub struct SimDisk {
     locks: BTreeMap<FileId, LockMode>,
     /// The direct writes of killed processes that have not taken effect yet, oldest first.
     late_writes: Vec<LateWrite>,
+    /// The durable writes that a kill has parted from their linked syncs.
+    unflushed_writes: Vec<DirectWrite>,
     running: Vec<Running>,
     finished: VecDeque<Finished>,
     /// The number of steps that still run normally. The power fails during the step after them.
@@ -115,6 +120,7 @@ impl SimDisk {
             open_files: HashMap::new(),
             locks: BTreeMap::new(),
             late_writes: Vec::new(),
+            unflushed_writes: Vec::new(),
             running: Vec::new(),
             finished: VecDeque::new(),
             steps_until_crash: None,
@@ -164,6 +170,10 @@ impl SimDisk {
     pub fn reopen(mut self) -> SimDisk {
         if !self.is_crashed {
             self.orphan_direct_writes();
+            self.cancel_linked_syncs();
+        }
+        for DirectWrite { node, at, bytes } in self.unflushed_writes {
+            self.files.write(node, at, &bytes, self.now.0);
         }
         let now = self.now;
         let late_writes = self.late_writes;
@@ -224,6 +234,7 @@ impl SimDisk {
             // This step ends the process. The test decides afterwards whether that was a kill
             // (`reopen`) or a power cut (`crash`).
             self.orphan_direct_writes();
+            self.cancel_linked_syncs();
         }
         let mut running = self.running.remove(index);
         let step_index = running.next_step;

@@ -176,10 +176,11 @@ impl PlanRunner {
             now_us,
         );
 
-        let limits = scheduler.limits();
+        let records_max = self.ring().map_or(usize::MAX, |ring| ring.records_max());
+        let records = scheduler.limits().records.min(records_max);
         let mut logs = self.partitions.logs_mut();
-        logs.limit_records(limits.records);
-        if limits.records == 1 && in_flight.is_empty() {
+        logs.limit_records(records);
+        if records == 1 && in_flight.is_empty() {
             let count = logs.appended().count;
             self.records.burst.borrow_mut().note_acknowledged(count, scheduler.device_us(), now_us);
         }

@@ -74,7 +74,7 @@ fn place_of_failure(play: impl FnOnce()) -> Option<String> {
 fn what_a_failure_needs_stays_and_another_failure_does_not_count() {
     let restart = |cuts| Event::Restart { dice: 0, cuts };
     let events = (0..200).map(Event::Act).chain([restart(2)]).collect();
-    let found = shortest(History { seed: 0, disk: 0, events }, |history| {
+    let found = shortest(History { seed: 0, disk: 0, links_syncs: false, events }, |history| {
         let has = |dice| history.events.contains(&Event::Act(dice));
         assert!(has(17));
         assert!(!has(150));

@@ -286,7 +286,7 @@ fn a_durable_write_has_a_linked_sync_where_the_device_needs_a_flush() {
 }
 
 #[test]
-fn a_registered_durable_write_names_its_buffer() {
+fn a_durable_write_registers_its_buffer_once() {
     if lacks_io_uring() {
         return;
     }
@@ -294,20 +294,16 @@ fn a_registered_durable_write_names_its_buffer() {
     let mut disk = small_ring(None);
     let file = direct_file(&mut disk, &directory);
     let (mut buffer, counts) = write_durably(&mut disk, file, filled(2));
-    assert_eq!(counts, (1, 0));
-    disk.register(&mut buffer);
-    assert_eq!(buffer.registration(), Some(0));
-    disk.register(&mut buffer);
-    assert_eq!(buffer.registration(), Some(0), "once is enough");
+    assert_eq!((buffer.registration(), counts), (Some(0), (1, 1)));
     buffer.memory_mut().fill(3);
     let (buffer, counts) = write_durably(&mut disk, file, buffer);
-    assert_eq!(counts, (1, 1));
+    assert_eq!((buffer.registration(), counts), (Some(0), (1, 1)));
     let bytes = std::fs::read(directory.path().join("f")).expect("it is there");
     assert_eq!(bytes[4096..12_288], [3; 8192], "what the buffer holds now, not when registered");
     // What takes its place after it is gone, most likely at the same address, is another buffer.
     drop(buffer);
     let (buffer, counts) = write_durably(&mut disk, file, filled(4));
-    assert_eq!((buffer.registration(), counts), (None, (1, 0)));
+    assert_eq!((buffer.registration(), counts), (Some(1), (1, 1)));
     let bytes = std::fs::read(directory.path().join("f")).expect("it is there");
     assert_eq!(bytes[4096..12_288], [4; 8192]);
 }
@@ -321,10 +317,9 @@ fn a_buffer_of_another_ring_and_one_too_many_are_written_all_the_same() {
     let mut disk = small_ring(None);
     let mut other = small_ring(None);
     let file = direct_file(&mut disk, &directory);
-    let mut foreign = filled(5);
-    other.register(&mut foreign);
-    let mut ours: Vec<_> = (0..9).map(|_| filled(6)).collect();
-    ours.iter_mut().for_each(|buffer| disk.register(buffer));
+    let other_file = direct_file(&mut other, &directory);
+    let (foreign, _) = write_durably(&mut other, other_file, filled(5));
+    let mut ours: Vec<_> = (0..9).map(|_| write_durably(&mut disk, file, filled(6)).0).collect();
     let numbers: Vec<_> = ours.iter().map(|buffer| buffer.registration()).collect();
     let expected: Vec<_> = (0..8).map(Some).chain([None]).collect();
     assert_eq!(numbers, expected, "a ring has eight places");
@@ -353,7 +348,6 @@ fn a_large_durable_write_stays_in_the_ring() {
     let file = direct_file(&mut disk, &directory);
     let mut kept = Some(Box::new(Aligned::new(LARGE)));
     let mut byte = 1;
-    disk.register(kept.as_mut().expect("it is at home"));
     let mut write = |disk: &mut RingDisk, at: u64, length: usize| {
         let mut buffer = kept.take().expect("it came back");
         let before = disk.counters();
@@ -437,8 +431,7 @@ fn a_ring_is_dropped_with_a_registered_write_under_way() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut disk = small_ring(None);
     let file = direct_file(&mut disk, &directory);
-    let mut buffer = filled(2);
-    disk.register(&mut buffer);
+    let buffer = filled(2);
     disk.submit(plan(vec![Step::WriteDurable { file, at: Position(4096), buffer }]));
     disk.enter();
     drop(disk);

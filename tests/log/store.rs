@@ -1,6 +1,7 @@
 //! The embedded API as a program uses it: `Store` and `Log`.
 
 mod appends;
+mod conditions;
 mod cuts;
 mod failures;
 mod foreign_files;
@@ -13,7 +14,8 @@ mod resumptions;
 use std::path::Path;
 
 use tempfile::TempDir;
-use uringlog::{Log, LogOptions, Record, Store, StoredRecord};
+use uringlog::disk::faults::FaultHook;
+use uringlog::{Log, LogOptions, Record, Store, StoreOptions, StoredRecord};
 
 const MIB: u64 = 1 << 20;
 
@@ -24,6 +26,12 @@ fn directory() -> TempDir {
 
 fn open(directory: &Path) -> Store {
     Store::open(directory).wait().expect("the store opens")
+}
+
+fn open_with_faults(directory: &Path) -> (Store, FaultHook) {
+    let faults = FaultHook::new();
+    let options = StoreOptions::new().faults(faults.clone());
+    (Store::open_with(directory, options).wait().expect("the store opens"), faults)
 }
 
 fn create(store: &Store, name: &str, options: LogOptions) -> Log {

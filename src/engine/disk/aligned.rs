@@ -33,6 +33,7 @@ pub struct Aligned {
     identity: u64,
     /// The number under which a disk has registered the buffer.
     registration: Option<u16>,
+    is_used: bool,
 }
 
 impl Aligned {
@@ -46,7 +47,7 @@ impl Aligned {
         // A kernel without huge pages refuses the advice.
         let _ = memory.advise(Advice::NoHugePage);
         let identity = NEXT_IDENTITY.fetch_add(1, Ordering::Relaxed);
-        Aligned { memory, capacity, length: 0, identity, registration: None }
+        Aligned { memory, capacity, length: 0, identity, registration: None, is_used: false }
     }
 
     /// The number of bytes that the buffer can hold.
@@ -82,6 +83,12 @@ impl Aligned {
     /// The number under which a disk has registered the buffer, if any has.
     pub fn registration(&self) -> Option<u16> {
         self.registration
+    }
+
+    /// Notes that a disk that registers buffers writes this one. Returns whether it is the first
+    /// time, so that a refused registration is not tried for each write.
+    pub(crate) fn note_use(&mut self) -> bool {
+        !std::mem::replace(&mut self.is_used, true)
     }
 
     /// Records the registration. Only the disk that registers the buffer calls this.

@@ -346,13 +346,6 @@ pub trait Disk {
     /// has finished, and `None` then means that no plan is in flight.
     fn reap(&mut self, wait: bool) -> Option<Finished>;
 
-    /// Registers a buffer of [`Step::WriteDurable`] with the kernel, which then need not pin the
-    /// buffer's pages for each write. Only this disk may write from the buffer afterwards. If the
-    /// disk has no such feature, or the kernel refuses, the buffer still works.
-    fn register(&mut self, buffer: &mut Aligned) {
-        let _ = buffer;
-    }
-
     /// Unregisters the chunks of the write cache that were dropped since the last call. The kernel
     /// keeps their pages pinned until then.
     fn unregister_dropped(&mut self) {}

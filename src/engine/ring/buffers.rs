@@ -84,14 +84,16 @@ impl Buffers {
         self.mappings.get(&address).map(|registered| registered.number)
     }
 
-    /// Registers a buffer of the journal, if the kernel allows it.
-    pub(super) fn register(&mut self, ring: &IoUring, buffer: &mut Aligned) {
-        if self.number_of(buffer).is_some() || buffer.capacity() == 0 {
-            return;
-        }
-
-        if let Err(error) = self.register_buffer(ring, buffer) {
-            log_refusal_once(buffer.capacity(), &error);
+    /// Registers the buffers that the plan's durable writes use for the first time, if the kernel
+    /// allows it. Pinning all of a journal's buffers would take a tenth of a store's opening.
+    pub(super) fn register_journal_buffers(&mut self, ring: &IoUring, plan: &mut Plan) {
+        for step in &mut plan.steps {
+            if let Step::WriteDurable { buffer, .. } = step
+                && buffer.note_use()
+                && let Err(error) = self.register_buffer(ring, buffer)
+            {
+                log_refusal_once(buffer.capacity(), &error);
+            }
         }
     }
 

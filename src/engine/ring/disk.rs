@@ -18,7 +18,7 @@ use rustix::io::Errno;
 use crate::disk::file_lock::FileLock;
 use crate::disk::plain::list_directory;
 use crate::disk::{
-    Aligned, Disk, DiskError, FileId, Finished, Lane, Listed, Plan, Step, StepFailure, thread_group,
+    Disk, DiskError, FileId, Finished, Lane, Listed, Plan, Step, StepFailure, thread_group,
 };
 use crate::logger;
 use crate::ring::admission::{Admission, Class};
@@ -144,7 +144,7 @@ impl RingDisk {
     /// # Errors
     /// The error names what was refused, the likely cause, and the remedy.
     pub fn new(options: RingOptions) -> Result<RingDisk, RingError> {
-        let mut options = options.fitted(limits::read().nofile);
+        let mut options = options.fitted(limits::nofile());
         let wanted_entries = options.entries;
         let new_ring = setup::create_fitting_ring(&mut options)?;
         if options.entries < wanted_entries {
@@ -578,7 +578,7 @@ impl RingDisk {
 }
 
 impl Disk for RingDisk {
-    fn submit(&mut self, plan: Plan) {
+    fn submit(&mut self, mut plan: Plan) {
         assert!(!plan.steps.is_empty(), "a plan has at least one step");
         // Pending appends are written before a housekeeping plan begins. Otherwise that plan's sync
         // would reach the device together with the journal's record, which responses wait for.
@@ -587,6 +587,7 @@ impl Disk for RingDisk {
         }
 
         self.note_journal(&plan);
+        self.buffers.register_journal_buffers(&self.ring, &mut plan);
         self.buffers.register_mappings(&self.ring, &plan);
         self.identify_direct_files(&plan);
 
@@ -630,10 +631,6 @@ impl Disk for RingDisk {
             }
             self.submit_and_wait(1);
         }
-    }
-
-    fn register(&mut self, buffer: &mut Aligned) {
-        self.buffers.register(&self.ring, buffer);
     }
 
     fn unregister_dropped(&mut self) {

@@ -33,16 +33,30 @@ pub struct Limits {
     pub io_uring_disabled: Option<u32>,
 }
 
+/// Returns the number of descriptors that the process may have, or `None` if there is no limit.
+pub(crate) fn nofile() -> Option<u64> {
+    getrlimit(Resource::Nofile).current
+}
+
 impl Limits {
     /// Returns the number of descriptors that files may take. A quarter of the limit is reserved
     /// for sockets and pipes. If the limit is low, up to half of it is reserved.
     pub fn descriptors_for_files(&self) -> usize {
-        const LOW_LIMIT: usize = 4096;
-        let limit = self.nofile.map_or(usize::MAX, usize_of);
-        let reserved_min = limit.min(LOW_LIMIT) / 2;
-        let reserved = (limit / 4).max(reserved_min);
-        limit - reserved
+        files_within(self.nofile)
     }
+}
+
+/// Like [`Limits::descriptors_for_files`], without reading the other limits from procfs.
+pub(crate) fn descriptors_for_files() -> usize {
+    files_within(nofile())
+}
+
+fn files_within(nofile: Option<u64>) -> usize {
+    const LOW_LIMIT: usize = 4096;
+    let limit = nofile.map_or(usize::MAX, usize_of);
+    let reserved_min = limit.min(LOW_LIMIT) / 2;
+    let reserved = (limit / 4).max(reserved_min);
+    limit - reserved
 }
 
 /// Reads all limits.

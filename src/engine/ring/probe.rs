@@ -95,7 +95,7 @@ fn tested_ring() -> Result<setup::NewRing, RingError> {
     memlock::check_room(1)?;
     let options =
         RingOptions { entries: 64, cq_entries: 128, files_max: 16, ..RingOptions::default() };
-    let mut options = options.fitted(limits::read().nofile);
+    let mut options = options.fitted(limits::nofile());
     let mut created = setup::create_fitting_ring(&mut options)?;
 
     let links = created.links;

@@ -148,7 +148,7 @@ async fn reaper(runner: Rc<PlanRunner>, descriptor: AsyncFd<OwnedFd>) {
 
 /// Sets up the disk that the options ask for.
 fn open_storage(options: &EngineOptions) -> Result<Reopening<Storage>, EngineError> {
-    let descriptors_max = options.files_max.min(limits::read().descriptors_for_files());
+    let descriptors_max = options.files_max.min(limits::descriptors_for_files());
     match options.kind {
         EngineKind::Ring => {
             let faults = options.faults.clone();

@@ -1,12 +1,14 @@
 //! Appends on a shard. Appends that arrive together for the same log share one record batch.
 
 use std::rc::Rc;
+use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
 
 use super::ledger::Ticket;
 use super::open_log::OpenLog;
+use super::sequence::{Link, Sequence};
 use super::shard::Shard;
 use super::write::Write;
 use super::{Error, Log, LogOptions, Pending, Record};
@@ -27,18 +29,25 @@ const WAITING_BYTES: usize = 2 * size_of::<Append>() + 128;
 /// The records of one call, which are stored together or not at all.
 pub(super) struct Append {
     records: SmallVec<Record, 1>,
+    /// The offset that the first record must get, if the caller has named one.
+    offset: Option<Offset>,
     /// An upper bound on the size of the records in a batch.
     pub bytes_max: usize,
     pub ticket: Ticket<u64>,
 }
 
 impl Append {
-    pub fn new(log: &Log, records: SmallVec<Record, 1>) -> (Append, Pending<u64>) {
+    pub fn new(
+        log: &Log,
+        records: SmallVec<Record, 1>,
+        offset: Option<Offset>,
+        sequence: Option<Arc<Sequence>>,
+    ) -> (Append, Pending<u64>) {
         // Even an empty append takes room in the queue.
         let bytes_max = records.iter().map(Record::bytes_max).sum::<usize>().max(1);
         let memory_bytes = bytes_max + size_of_val(&records[..]) + WAITING_BYTES;
-        let (ticket, pending) = Ticket::new(log, memory_bytes);
-        (Append { records, bytes_max, ticket }, pending)
+        let (ticket, pending) = Ticket::new(log, memory_bytes, sequence);
+        (Append { records, offset, bytes_max, ticket }, pending)
     }
 
     /// Checks in advance every rule for which the log would refuse a batch, so that one invalid
@@ -80,9 +89,18 @@ impl Batches {
             let full_batch = std::mem::replace(batch, Batch::new(log.clone()));
             full_batch.submit(shard);
         }
+        if let Err(error) = batch.check_order(&append) {
+            // The failure that is the cause has barred whatever it should.
+            shard.queue.release(append.bytes_max);
+            return append.ticket.finish(Err(error));
+        }
+        if let Some(offset) = append.offset.filter(|offset| *offset != batch.next_offset()) {
+            std::mem::replace(batch, Batch::new(log.clone())).submit(shard);
+            return report_conflict(shard.clone(), log, append, offset);
+        }
         match batch.admit(&append) {
             Ok(()) => batch.add(append, now),
-            Err(Error::Full { .. }) if !is_barred(&append) && log.may_compact_for_room() => {
+            Err(Error::Full { .. }) if log.may_compact_for_room() => {
                 self.submit(shard);
                 shard.hold_for_compaction(log, Write::Append(append));
             }
@@ -101,10 +119,23 @@ impl Batches {
     }
 }
 
-/// Whether an earlier failure fails this append too.
-fn is_barred(append: &Append) -> bool {
-    let receipt = &append.ticket.receipt;
-    receipt.log.ledger().check(receipt.number).is_err()
+/// Fails an append that would not get its offset. The error waits for the log's unfinished batches,
+/// so that its caller can read all records before the next offset.
+fn report_conflict(shard: Rc<Shard>, log: Rc<OpenLog>, append: Append, offset: Offset) {
+    let next = log.partition.cursors().next;
+    let conflict = Error::Conflict { offset: offset.0, next: next.0 };
+    append.ticket.link.as_ref().expect("such an append is in a sequence").note_failure(&conflict);
+
+    // A flush waits for this result as for that of a batch.
+    log.note_begun();
+    let until_stored = log.partition.wait_for_high_watermark(next);
+    runtime::spawn(async move {
+        let error = until_stored.await.map_or_else(Error::from_append, |()| conflict);
+        log.publish_offsets();
+        shard.queue.release(append.bytes_max);
+        append.ticket.finish(Err(shard.root_cause(&log, error)));
+        log.note_finished();
+    });
 }
 
 struct Batch {
@@ -138,12 +169,23 @@ impl Batch {
         self.callers.is_empty() || (fits && !options.is_truncatable)
     }
 
-    /// Checks that the append is valid, follows no failed one, and stays within the log's bound.
-    fn admit(&self, append: &Append) -> Result<(), Error> {
-        let options = self.log.options.borrow();
-        if options.forbids_holes() {
+    /// The offset that the first record of a further append would get.
+    fn next_offset(&self) -> Offset {
+        let records = self.builder.count().unsigned_abs();
+        Offset(self.log.partition.cursors().next.0 + u64::from(records))
+    }
+
+    /// Fails if an earlier failure fails this append too.
+    fn check_order(&self, append: &Append) -> Result<(), Error> {
+        if self.log.options.borrow().forbids_holes() {
             self.log.handle.ledger().check(append.ticket.receipt.number)?;
         }
+        append.ticket.link.as_ref().map_or(Ok(()), Link::check)
+    }
+
+    /// Checks that the append is valid, and stays within the log's bound.
+    fn admit(&self, append: &Append) -> Result<(), Error> {
+        let options = self.log.options.borrow();
         append.check(&options)?;
 
         let Some(limit) = options.bytes_max else { return Ok(()) };
@@ -178,6 +220,11 @@ impl Batch {
                 result.map_err(|error| shard.root_cause(&finished_log, Error::from_append(error)));
             finished_log.publish_offsets();
             shard.queue.release(admitted_bytes);
+            shard.note_answer();
+            // The new task runs after those of the other batches that are stored by now.
+            if let Some(deferral) = shard.queue.waiters.defer() {
+                runtime::spawn(async move { drop(deferral) });
+            }
             for Caller { ticket, offset_delta } in callers {
                 match &result {
                     Ok(base_offset) => ticket.finish(Ok(base_offset.0 + u64::from(offset_delta))),

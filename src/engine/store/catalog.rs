@@ -27,6 +27,7 @@ use crate::logger;
 use crate::shard::EngineError;
 use crate::shard::directory::{CloseError, LastStop, Stop};
 use crate::shard::journals::{self, Journals};
+use crate::sys::cores::Cores;
 use crate::units::{ByteCount, Offset, PartitionId, TopicId};
 
 /// Each shard that is not idle asks for a look at the reserve every second.
@@ -125,6 +126,8 @@ impl Catalog {
                 control: self.control.clone(),
                 engine: engine.clone(),
                 may_fall_back: options.kind.is_none(),
+                // This thread has the cores of the one that opened the store, and is never pinned.
+                polling_cores: options.polls.then(Cores::of_current_thread),
                 directory: self.directory.shared.clone(),
             })?;
             self.shards.push(shard);

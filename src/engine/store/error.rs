@@ -102,8 +102,18 @@ pub enum Error {
     /// that. Nothing was stored. Await a [flush](crate::Log::flush), and append again.
     #[error("appends whose results were dropped hold 64 MiB; await a flush before the next")]
     Backlog,
-    /// An append or a cut before this append has failed, in a log that is bounded or truncatable.
-    /// Nothing was stored. Handle the earlier failure, and append again.
+    /// The records of a [`Log::append_at`](crate::Log::append_at) would have got another offset.
+    /// Nothing was stored. The log's records before `next` are acknowledged, and can be read.
+    #[error("the append is for offset {offset}, and the log's next offset is {next}")]
+    Conflict {
+        /// The offset that was asked for.
+        offset: u64,
+        /// The offset that the first record would have got.
+        next: u64,
+    },
+    /// An append or a cut before this append has failed, in a log that is bounded or truncatable,
+    /// or an earlier [`Log::append_at`](crate::Log::append_at) on the same handle has. Nothing was
+    /// stored. Handle the earlier failure, and append again.
     #[error("the append is not stored, because a call before it has failed: {0}")]
     AfterFailure(String),
     /// A cut has removed records that the reader has got already, or that its range has. Discard
@@ -182,8 +192,19 @@ impl Error {
             Error::Closed
             | Error::Poisoned
             | Error::Forked
+            | Error::Conflict { .. }
             | Error::AfterFailure(_)
             | Error::Truncated { .. } => ErrorKind::Other,
+        }
+    }
+
+    /// The error of the appends that fail because of this one.
+    pub(super) fn for_later_appends(&self) -> Error {
+        match self {
+            Error::Full { .. } | Error::DiskFull(_) | Error::Backlog | Error::AfterFailure(_) => {
+                self.clone()
+            }
+            _ => Error::AfterFailure(self.to_string()),
         }
     }
 

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::pending::Reply;
+use super::sequence::{Link, Sequence};
 use super::unseen::{Report, Unseen};
 use super::{Error, Log, Pending};
 
@@ -34,11 +35,15 @@ pub(super) struct Receipt {
     bytes: isize,
     /// Only a flush has this.
     report: Option<Arc<Report>>,
+    /// The sequence of the call's handle, if the call is in it or is a flush.
+    sequence: Option<Arc<Sequence>>,
 }
 
 /// The shard's end of a write.
 pub(super) struct Ticket<T> {
     pub receipt: Receipt,
+    /// Only an append in a sequence has this.
+    pub link: Option<Link>,
     reply: Reply<T>,
 }
 
@@ -71,11 +76,7 @@ impl Ledger {
         if barred.iter().any(|failure| failure.calls.contains(&number)) {
             return;
         }
-        let error = match error {
-            Error::Full { .. } | Error::DiskFull(_) | Error::Backlog => error.clone(),
-            _ => Error::AfterFailure(error.to_string()),
-        };
-        barred.push(Failure { calls: number + 1..u64::MAX, error });
+        barred.push(Failure { calls: number + 1..u64::MAX, error: error.for_later_appends() });
     }
 
     fn barred(&self) -> MutexGuard<'_, Vec<Failure>> {
@@ -90,6 +91,9 @@ impl Receipt {
         if let Some(report) = &self.report {
             ledger.unseen.note_reported(report);
         }
+        if let Some(sequence) = &self.sequence {
+            sequence.lock().note_seen(self.number);
+        }
         ledger.barred().retain_mut(|failure| {
             if failure.calls.start <= self.number + 1 {
                 failure.calls.end =
@@ -97,6 +101,13 @@ impl Receipt {
             }
             !failure.calls.is_empty()
         });
+    }
+
+    /// Notes that the caller has received or dropped the call's result.
+    pub fn note_released(&self) {
+        if let Some(sequence) = &self.sequence {
+            sequence.lock().forget(self.number);
+        }
     }
 
     /// Notes that the call has failed, and that its result was dropped. The next flush finds the
@@ -114,22 +125,32 @@ impl Receipt {
 }
 
 impl<T> Ticket<T> {
-    pub fn new(log: &Log, bytes: usize) -> (Ticket<T>, Pending<T>) {
+    /// Numbers a write. The caller gives it its [`Ticket::link`] if it is in a `sequence`.
+    pub fn new(
+        log: &Log,
+        bytes: usize,
+        sequence: Option<Arc<Sequence>>,
+    ) -> (Ticket<T>, Pending<T>) {
         let number = log.ledger().next_number();
-        Ticket::with(Receipt { log: log.clone(), number, bytes: bytes.cast_signed(), report: None })
+        let bytes = bytes.cast_signed();
+        Ticket::with(Receipt { log: log.clone(), number, bytes, report: None, sequence })
     }
 
-    /// Numbers a flush. `watermark` belongs to the flush's handle.
-    pub fn for_flush(log: &Log, watermark: Arc<AtomicU64>) -> (Ticket<T>, Pending<T>) {
+    /// Numbers a flush. `watermark` and `sequence` belong to the flush's handle.
+    pub fn for_flush(
+        log: &Log,
+        watermark: Arc<AtomicU64>,
+        sequence: Option<Arc<Sequence>>,
+    ) -> (Ticket<T>, Pending<T>) {
         let number = log.ledger().next_number();
         let report = Some(Arc::new(log.ledger().unseen.begin_flush(number, watermark)));
-        Ticket::with(Receipt { log: log.clone(), number, bytes: 0, report })
+        Ticket::with(Receipt { log: log.clone(), number, bytes: 0, report, sequence })
     }
 
     fn with(receipt: Receipt) -> (Ticket<T>, Pending<T>) {
         let (reply, pending) = Pending::new(receipt.log.liveness());
         let pending = pending.with_receipt(receipt.clone());
-        (Ticket { receipt, reply }, pending)
+        (Ticket { receipt, link: None, reply }, pending)
     }
 
     /// Fails a write, and the appends behind it if its log forbids holes.
@@ -142,7 +163,10 @@ impl<T> Ticket<T> {
     }
 
     pub fn finish(self, mut result: Result<T, Error>) {
-        let Ticket { receipt, reply } = self;
+        let Ticket { receipt, link, reply } = self;
+        if let (Some(link), Err(error)) = (link, &result) {
+            link.note_failure(error);
+        }
         if let Some(report) = &receipt.report {
             let earlier_calls = receipt.log.ledger().unseen.end_flush(receipt.number, report);
             result = earlier_calls.and(result);

@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use smallvec::SmallVec;
+
 use super::append::Append;
 use super::backlog;
 use super::control::Control;
@@ -13,9 +15,10 @@ use super::cut::CutHistory;
 use super::ledger::{Ledger, Ticket};
 use super::liveness::Liveness;
 use super::open_log::OpenLog;
-use super::queue::Queue;
+use super::queue::{Command, Queue};
 use super::record::to_timestamp;
 use super::resumption::Resumptions;
+use super::sequence::Sequence;
 use super::tail::Beginning;
 use super::write::{Change, Write};
 use super::{Error, LogOptions, Pending, Record, StoredRecord, Tail};
@@ -25,8 +28,8 @@ use crate::units::{Offset, Timestamp, TopicId};
 
 /// A sequence of records, numbered by their offsets.
 ///
-/// Clones are cheap, and all refer to the same log, but each has its own [flush](Log::flush). A
-/// handle does not keep its [`Store`](crate::Store) open.
+/// Clones are cheap, and all refer to the same log, but each has its own [flush](Log::flush) and
+/// its own order of [`Log::append_at`]. A handle does not keep its [`Store`](crate::Store) open.
 pub struct Log {
     shared: Arc<Shared>,
     /// The number of the log's dropped calls that had failed when this handle was made.
@@ -35,6 +38,7 @@ pub struct Log {
     /// flush on.
     watermark: OnceLock<Arc<AtomicU64>>,
     resumptions: OnceLock<Arc<Resumptions>>,
+    sequence: OnceLock<Arc<Sequence>>,
 }
 
 struct Shared {
@@ -106,16 +110,32 @@ impl Log {
     /// # Errors
     /// As [`Log::append`]. The size limit applies to all the records together.
     pub fn append_batch(&self, records: impl IntoIterator<Item = Record>) -> Pending<u64> {
-        if let Err(error) = self.shared.control.liveness.check() {
-            return Pending::failed(error);
-        }
-        let (append, pending) = Append::new(self, records.into_iter().collect());
-        if self.shared.control.backlog.refuses(&self.shared.backlog, append.bytes_max) {
-            append.ticket.refuse(Error::Backlog);
-        } else {
-            self.shared.queue.write(Write::Append(append));
-        }
-        pending
+        // After a failed `append_at`, this append would leave a hole. In a forked child, a thread
+        // of the parent may hold the lock of the options.
+        let forbids_holes = || self.liveness().check().is_ok() && self.options().forbids_holes();
+        let sequence = self.sequence.get().filter(|_| forbids_holes());
+        self.submit(records.into_iter().collect(), None, sequence)
+    }
+
+    /// Appends records like [`Log::append_batch`], but only if the first of them gets `offset`. So
+    /// of two writers that have read the log up to the same offset, only one extends it.
+    ///
+    /// Several calls may be in flight. One that fails also fails the later ones that are made on
+    /// this handle before you have received its error, even if their offsets fit. If you drop its
+    /// result, the error of a later call or of a flush on this handle takes its place. So give each
+    /// writer a clone of its own. In a log that is bounded or truncatable, the handle's other
+    /// appends fail too. A conflict never fails the appends of another handle.
+    ///
+    /// # Errors
+    /// [`Error::Conflict`] has the log's next offset, and stores nothing. The others are those of
+    /// [`Log::append_batch`].
+    pub fn append_at(
+        &self,
+        offset: u64,
+        records: impl IntoIterator<Item = Record>,
+    ) -> Pending<u64> {
+        let sequence = self.sequence.get_or_init(Arc::default);
+        self.submit(records.into_iter().collect(), Some(Offset(offset)), Some(sequence))
     }
 
     /// Waits until all earlier appends are durable, with [`PageCache`](crate::Durability) too.
@@ -137,7 +157,13 @@ impl Log {
     /// # Errors
     /// [`Error::Overtaken`], [`Error::BeyondEnd`], [`Error::Damaged`].
     pub fn read(&self, from: u64, count: usize) -> Pending<Vec<StoredRecord>> {
-        self.call(async move |log| log.read(from, count).await)
+        let handle = self.clone();
+        let read = self.queue().call_as(Command::Read, move |shard| async move {
+            let result = shard.with_log(&handle, async |log| log.read(from, count).await).await;
+            shard.note_answer();
+            result
+        });
+        read.with_queue(self.queue().clone())
     }
 
     /// Reads the newest record, unless the log is empty.
@@ -167,13 +193,14 @@ impl Log {
     /// Streams the records from the offset `from` on, and waits at the end for more.
     ///
     /// In a truncatable log, a cut can happen while a follower has no stream, because its last one
-    /// has failed or was dropped. The handle therefore remembers where its streams have ended.
-    /// Resume on the same handle, at the next offset or where the error says. If a cut has
-    /// meanwhile removed records before that offset, the new stream begins with
-    /// [`Error::Truncated`].
+    /// has failed or was dropped. Such a stream leaves a note on its handle if it has got a record,
+    /// has resumed another stream, or has failed with [`Error::Truncated`]. Resume on the same
+    /// handle, at the next offset or where the error says. If a cut has meanwhile removed records
+    /// before that offset, the new stream begins with [`Error::Truncated`]. A [range](Log::range)
+    /// leaves a note only when it fails.
     ///
-    /// A handle remembers the ends of its last 16,384 streams. It tells its followers apart only by
-    /// their offsets, so give each follower a clone of its own.
+    /// A handle keeps its last 16,384 notes. It tells its followers apart only by their offsets, so
+    /// give each follower a clone of its own.
     pub fn follow(&self, from: u64) -> Tail {
         Tail::new(self, Beginning::At(from), None)
     }
@@ -281,7 +308,13 @@ impl Log {
 
     fn with(shared: Arc<Shared>) -> Log {
         let earlier_failures = shared.ledger.unseen.count();
-        Log { shared, earlier_failures, watermark: OnceLock::new(), resumptions: OnceLock::new() }
+        Log {
+            shared,
+            earlier_failures,
+            watermark: OnceLock::new(),
+            resumptions: OnceLock::new(),
+            sequence: OnceLock::new(),
+        }
     }
 
     pub(super) fn topic(&self) -> &TopicName {
@@ -325,6 +358,26 @@ impl Log {
         self.shared.control.backlog.add(&self.shared.backlog, bytes);
     }
 
+    fn submit(
+        &self,
+        records: SmallVec<Record, 1>,
+        offset: Option<Offset>,
+        sequence: Option<&Arc<Sequence>>,
+    ) -> Pending<u64> {
+        if let Err(error) = self.liveness().check() {
+            return Pending::failed(error);
+        }
+        let mut calls = sequence.map(|sequence| sequence.lock());
+        let (mut append, pending) = Append::new(self, records, offset, sequence.cloned());
+        append.ticket.link = calls.as_mut().map(|calls| calls.add(append.ticket.receipt.number));
+        if self.shared.control.backlog.refuses(&self.shared.backlog, append.bytes_max) {
+            append.ticket.refuse(Error::Backlog);
+        } else {
+            self.shared.queue.write(Write::Append(append));
+        }
+        pending
+    }
+
     fn change(&self, change: Change) -> Pending<()> {
         if let Err(error) = self.liveness().check() {
             return Pending::failed(error);
@@ -333,9 +386,9 @@ impl Log {
             Change::Flush => {
                 let watermark =
                     self.watermark.get_or_init(|| Arc::new(self.earlier_failures.into()));
-                Ticket::for_flush(self, watermark.clone())
+                Ticket::for_flush(self, watermark.clone(), self.sequence.get().cloned())
             }
-            Change::DeleteBefore(_) | Change::Cut(_) => Ticket::new(self, 0),
+            Change::DeleteBefore(_) | Change::Cut(_) => Ticket::new(self, 0, None),
         };
         let write = Write::Change(change, ticket);
         let is_configuring = 0 < self.shared.running_configures.load(Ordering::SeqCst);
@@ -371,12 +424,7 @@ impl Log {
         work: impl AsyncFnOnce(&OpenLog) -> Result<T, Error> + Send + 'static,
     ) -> Pending<T> {
         let handle = self.clone();
-        self.shared.queue.call(move |shard| async move {
-            let log = shard.find(&handle)?;
-            let result = work(&log).await;
-            log.publish_offsets();
-            result.map_err(|error| shard.root_cause(&log, error))
-        })
+        self.queue().call(move |shard| async move { shard.with_log(&handle, work).await })
     }
 }
 

@@ -27,14 +27,17 @@ mod open_log;
 mod opening;
 mod options;
 mod pending;
+mod polling;
 mod queue;
 mod read;
 mod record;
 mod resumption;
+mod sequence;
 mod shard;
 mod size;
 mod tail;
 mod unseen;
+mod waiters;
 mod write;
 
 pub use error::Error;

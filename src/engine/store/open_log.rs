@@ -156,8 +156,12 @@ impl OpenLog {
     pub fn append(&self, batch: RecordBatch) -> Result<Appended, AppendError> {
         self.partition.core.upkeep.check_reserve(&self.partition.cell)?;
         let appended = self.partition.append(batch)?;
-        self.begun_batches.update(|count| count + 1);
+        self.note_begun();
         Ok(appended)
+    }
+
+    pub fn note_begun(&self) {
+        self.begun_batches.update(|count| count + 1);
     }
 
     pub fn note_finished(&self) {

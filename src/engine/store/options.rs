@@ -2,6 +2,7 @@
 
 use std::ops::RangeInclusive;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::Error;
 use super::log_options::check_range;
@@ -9,7 +10,7 @@ use crate::disk::faults::FaultHook;
 use crate::logger;
 use crate::ring::affinity::allowed_cores;
 use crate::ring::probe;
-use crate::ring::{RingOptions, limits, memlock};
+use crate::ring::{RingError, RingOptions, limits, memlock};
 use crate::shard::journals::ReplayLimits;
 use crate::shard::runtime::RuntimeKind;
 use crate::shard::{
@@ -43,6 +44,7 @@ pub struct StoreOptions {
     pub(super) kind: Option<EngineKind>,
     /// `None` stands for the default, which a small disk lowers.
     journal_bytes: Option<u64>,
+    pub(super) polls: bool,
     faults: Option<FaultHook>,
 }
 
@@ -53,6 +55,7 @@ impl Default for StoreOptions {
             cores: Vec::new(),
             kind: None,
             journal_bytes: None,
+            polls: true,
             faults: None,
         }
     }
@@ -88,6 +91,16 @@ impl StoreOptions {
     /// MiB. So a store takes 28 MiB by default, and 5.5 MiB with the smallest journal.
     pub fn journal_bytes(self, journal_bytes: u64) -> StoreOptions {
         StoreOptions { journal_bytes: Some(journal_bytes), ..self }
+    }
+
+    /// Allows or forbids polling for a lone caller that appends or [reads](crate::Log::read) in a
+    /// tight loop. It is allowed by default.
+    ///
+    /// Such a caller and its store's thread then stay awake while they wait for each other. That
+    /// saves them their wake-ups, and keeps two cores busy for as long as the loop runs. A store
+    /// never polls on one core, under a CPU quota, on a slow device, or while its cores are busy.
+    pub fn polling(self, polls: bool) -> StoreOptions {
+        StoreOptions { polls, ..self }
     }
 
     /// Lets a test fail or hold the disk's operations.
@@ -141,7 +154,7 @@ impl StoreOptions {
     }
 
     fn files_per_thread(&self) -> usize {
-        let descriptors = limits::read().descriptors_for_files() / DESCRIPTOR_SHARE;
+        let descriptors = limits::descriptors_for_files() / DESCRIPTOR_SHARE;
         (descriptors / self.threads).max(FILES_PER_THREAD_MIN)
     }
 
@@ -183,7 +196,7 @@ impl StoreOptions {
                 room().map_err(|error| Error::from_engine(error.into()))?;
                 Ok(EngineKind::Ring)
             }
-            None => match probe::check_for_files().and_then(|()| room()) {
+            None => match check_kernel().and_then(|()| room()) {
                 Ok(()) => Ok(EngineKind::Ring),
                 Err(error) => {
                     logger::warn!("{error}. The store uses plain files instead");
@@ -194,6 +207,17 @@ impl StoreOptions {
     }
 }
 
+/// Tests io_uring, unless an earlier store has found that it works. If the process has lost the
+/// right to a ring since then, each shard falls back by itself.
+fn check_kernel() -> Result<(), RingError> {
+    static HAS_PASSED: AtomicBool = AtomicBool::new(false);
+    if !HAS_PASSED.load(Ordering::Relaxed) {
+        probe::check_for_files()?;
+        HAS_PASSED.store(true, Ordering::Relaxed);
+    }
+    Ok(())
+}
+
 impl std::fmt::Debug for StoreOptions {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("StoreOptions")
@@ -201,6 +225,7 @@ impl std::fmt::Debug for StoreOptions {
             .field("cores", &self.cores)
             .field("engine", &self.kind)
             .field("journal_bytes", &self.total_journal_bytes())
+            .field("polling", &self.polls)
             .finish_non_exhaustive()
     }
 }

@@ -2,14 +2,18 @@
 
 use std::fmt;
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 use std::thread;
+use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
 
 use super::Error;
 use super::ledger::Receipt;
 use super::liveness::Liveness;
+use super::polling::POLL_US_MAX;
+use super::queue::Queue;
 use super::unseen::NoteUnseen;
 use crate::disk::thread_group::{self, GroupId};
 use crate::sys::process::Process;
@@ -38,6 +42,8 @@ pub struct Pending<T> {
     guard: Option<Box<dyn Send + Sync>>,
     /// A write has this until the caller has received its result.
     receipt: Option<Receipt>,
+    /// A read has this, to see whether its shard polls.
+    queue: Option<Arc<Queue>>,
     /// A change to the catalog has this in place of a receipt.
     note_unseen: Option<NoteUnseen>,
 }
@@ -55,6 +61,7 @@ impl<T> Pending<T> {
             threads,
             guard: None,
             receipt: None,
+            queue: None,
             note_unseen: None,
         };
         (Reply { sender: Some(sender) }, pending)
@@ -76,6 +83,11 @@ impl<T> Pending<T> {
         self
     }
 
+    pub(super) fn with_queue(mut self, queue: Arc<Queue>) -> Pending<T> {
+        self.queue = Some(queue);
+        self
+    }
+
     pub(super) fn with_note_unseen(mut self, note_unseen: NoteUnseen) -> Pending<T> {
         self.note_unseen = Some(note_unseen);
         self
@@ -88,12 +100,31 @@ impl<T> Pending<T> {
     /// store's own threads, where a `tracing` subscriber or a waker may run.
     pub fn wait(self) -> Result<T, Error> {
         if self.threads.is_none() || self.threads != thread_group::current_id() {
-            return block_on(self);
+            self.poll_beside_shard();
+            return match &self.receipt {
+                Some(receipt) => receipt.log.queue().waiters.clone().block_on(self),
+                None => block_on(self),
+            };
         }
         let future = pin!(tokio::task::unconstrained(self));
         match future.poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(result) => result,
             Poll::Pending => Err(Error::WouldDeadlock),
+        }
+    }
+
+    /// Keeps a [lone caller](super::polling) awake for as long as its shard polls.
+    fn poll_beside_shard(&self) {
+        let queue = self.queue.as_ref().or_else(|| Some(self.receipt.as_ref()?.log.queue()));
+        let Some((queue, result)) =
+            queue.filter(|queue| queue.is_polled()).zip(self.result.as_ref())
+        else {
+            return;
+        };
+        // The limit is for a shard that hangs, or that is missing in a forked child.
+        let end = Instant::now() + Duration::from_micros(POLL_US_MAX);
+        while result.is_empty() && queue.is_polled() && Instant::now() < end {
+            thread::yield_now();
         }
     }
 
@@ -115,10 +146,11 @@ impl<T> Future for Pending<T> {
             ready!(Pin::new(receiver).poll(context)).expect("a reply always sends a result");
         self.guard = None;
         self.note_unseen = None;
-        if let Some(receipt) = self.receipt.take()
-            && result.is_err()
-        {
-            receipt.note_seen();
+        if let Some(receipt) = self.receipt.take() {
+            if result.is_err() {
+                receipt.note_seen();
+            }
+            receipt.note_released();
         }
         Poll::Ready(result)
     }
@@ -137,6 +169,7 @@ impl<T> Drop for Pending<T> {
             std::mem::forget(self.result.take());
             std::mem::forget(self.guard.take());
             std::mem::forget(self.receipt.take());
+            std::mem::forget(self.queue.take());
             std::mem::forget(self.note_unseen.take());
         }
         if let (Some(note_unseen), Some(receiver)) = (&self.note_unseen, &mut self.result) {
@@ -152,6 +185,7 @@ impl<T> Drop for Pending<T> {
                 Ok(Err(error)) => receipt.note_unseen(error),
                 Err(_) => receipt.note_dropped(),
             }
+            receipt.note_released();
         }
     }
 }

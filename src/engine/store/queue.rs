@@ -6,7 +6,8 @@
 
 use std::collections::VecDeque;
 use std::rc::Rc;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Notify;
 
@@ -14,6 +15,7 @@ use super::Error;
 use super::liveness::Liveness;
 use super::pending::Pending;
 use super::shard::Shard;
+use super::waiters::Waiters;
 use super::write::Write;
 use crate::shard::runtime;
 
@@ -22,15 +24,23 @@ pub(super) const ADMITTED_BYTES_MAX: usize = 8 << 20;
 
 pub(super) enum Command {
     Write(Write),
-    /// Any other work. The closure spawns it as a task on the shard.
-    Call(Box<dyn FnOnce(Rc<Shard>) + Send>),
+    /// A read that answers without waiting for further records.
+    Read(SpawnTask),
+    /// Any other work.
+    Call(SpawnTask),
 }
+
+/// Spawns a command's work as a task on the shard.
+pub(super) type SpawnTask = Box<dyn FnOnce(Rc<Shard>) + Send>;
 
 pub(super) struct Queue {
     liveness: Liveness,
     state: Mutex<State>,
     /// Wakes the shard for a new command, for room that a waiting append may use, or for the close.
     changed: Notify,
+    /// Whether the shard is [polling](super::polling).
+    is_polled: AtomicBool,
+    pub waiters: Arc<Waiters>,
 }
 
 #[derive(Default)]
@@ -46,7 +56,13 @@ struct State {
 
 impl Queue {
     pub fn new(liveness: Liveness) -> Queue {
-        Queue { liveness, state: Mutex::default(), changed: Notify::new() }
+        Queue {
+            liveness,
+            state: Mutex::default(),
+            changed: Notify::new(),
+            is_polled: AtomicBool::new(false),
+            waiters: Arc::default(),
+        }
     }
 
     /// Queues a write behind all earlier ones.
@@ -69,6 +85,19 @@ impl Queue {
         T: Send + 'static,
         F: Future<Output = Result<T, Error>> + 'static,
     {
+        self.call_as(Command::Call, work)
+    }
+
+    /// Like [`Queue::call`], for the kind of command that `command` makes.
+    pub fn call_as<T, F>(
+        &self,
+        command: fn(SpawnTask) -> Command,
+        work: impl FnOnce(Rc<Shard>) -> F + Send + 'static,
+    ) -> Pending<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, Error>> + 'static,
+    {
         let state = match self.lock_if_open() {
             Ok(state) => state,
             Err(error) => return Pending::failed(error),
@@ -83,7 +112,7 @@ impl Queue {
                 }
             });
         };
-        self.push(state, Command::Call(Box::new(spawn_task)));
+        self.push(state, command(Box::new(spawn_task)));
         pending
     }
 
@@ -106,8 +135,12 @@ impl Queue {
     }
 
     /// Waits for commands and moves them into the empty `commands`. Returns `false` once the queue
-    /// is closed and every append has its result.
-    pub async fn receive(&self, commands: &mut Vec<Command>) -> bool {
+    /// is closed and every append has its result. While `should_poll` says so, it does not sleep.
+    pub async fn receive(
+        &self,
+        commands: &mut Vec<Command>,
+        should_poll: impl Fn() -> bool,
+    ) -> bool {
         loop {
             let is_finished = {
                 let mut state = self.lock();
@@ -116,22 +149,40 @@ impl Queue {
                 state.is_closed && state.admitted_bytes == 0
             };
             if !commands.is_empty() {
+                self.waiters.begin_group();
                 return true;
             }
             if is_finished {
                 return false;
             }
-            self.changed.notified().await;
+            self.is_polled.store(should_poll(), Ordering::Relaxed);
+            if self.is_polled() {
+                // The kernel's worker that syncs the journal may need this core.
+                std::thread::yield_now();
+                // This runs the shard's tasks, and looks for completions without sleeping.
+                tokio::task::yield_now().await;
+            } else {
+                self.changed.notified().await;
+            }
         }
     }
 
-    /// Frees the room of admitted appends that have finished.
+    pub fn is_polled(&self) -> bool {
+        self.is_polled.load(Ordering::Relaxed)
+    }
+
+    /// Frees the room of admitted writes that have finished.
     pub fn release(&self, bytes: usize) {
         let mut state = self.lock();
         state.admitted_bytes -= bytes;
         if state.is_closed || !state.waiting.is_empty() {
             self.changed.notify_one();
         }
+    }
+
+    /// Whether any admitted write has no result yet.
+    pub fn is_writing(&self) -> bool {
+        self.lock().admitted_bytes != 0
     }
 
     /// Adds a command and releases the lock. Only the first ready command needs to wake the shard.

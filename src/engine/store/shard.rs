@@ -13,6 +13,7 @@ use super::append::Batches;
 use super::control::Control;
 use super::open_log::OpenLog;
 use super::pending::Reply;
+use super::polling::Polling;
 use super::queue::{Command, Queue};
 use super::{Error, Log, Pending};
 use crate::disk::Place;
@@ -23,6 +24,7 @@ use crate::shard::directory::{DataDirectory, OPENINGS_MAX};
 use crate::shard::handles::ShardSetup;
 use crate::shard::runtime::thread::start_shard_thread;
 use crate::shard::{Engine, EngineError, EngineOptions, ThreadOptions, now, runtime};
+use crate::sys::cores::Cores;
 use crate::units::TopicId;
 
 const PUBLISH_EVERY: Duration = Duration::from_secs(1);
@@ -37,6 +39,8 @@ pub(super) struct ThreadSetup {
     pub control: Control,
     pub engine: EngineOptions,
     pub may_fall_back: bool,
+    /// The cores of the store, unless its options forbid polling.
+    pub polling_cores: Option<Cores>,
     pub directory: Arc<DataDirectory>,
 }
 
@@ -131,7 +135,15 @@ async fn run(setup: ThreadSetup, receiver: Receiver, started: Reply<()>) -> Resu
     engine.core.upkeep.retention().warn_of_future_once();
 
     let queue = receiver.queue.clone();
-    let shard = Rc::new(Shard { engine, queue, openers, reserve, logs: RefCell::default() });
+    let shard = Rc::new(Shard {
+        engine,
+        queue,
+        openers,
+        reserve,
+        logs: RefCell::default(),
+        polling: RefCell::default(),
+        polling_cores: setup.polling_cores,
+    });
     runtime::spawn(shard.clone().look_after(setup.control));
     started.send(Ok(()));
 
@@ -154,6 +166,8 @@ pub(super) struct Shard {
     pub openers: Workers,
     pub reserve: Arc<Reserve>,
     logs: RefCell<FxHashMap<TopicId, Rc<OpenLog>>>,
+    polling: RefCell<Polling>,
+    polling_cores: Option<Cores>,
 }
 
 impl Shard {
@@ -170,6 +184,18 @@ impl Shard {
 
     pub fn find(&self, handle: &Log) -> Result<Rc<OpenLog>, Error> {
         self.logs.borrow().get(&handle.id()).cloned().ok_or_else(|| handle.not_found())
+    }
+
+    /// Runs `work` on the log of a handle.
+    pub async fn with_log<T>(
+        &self,
+        handle: &Log,
+        work: impl AsyncFnOnce(&OpenLog) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let log = self.find(handle)?;
+        let result = work(&log).await;
+        log.publish_offsets();
+        result.map_err(|error| self.root_cause(&log, error))
     }
 
     /// Closes a log and renames its folder, durably.
@@ -192,17 +218,39 @@ impl Shard {
         }
     }
 
+    /// Notes that appends or a read have finished. Their callers do not have the results yet.
+    pub fn note_answer(&self) {
+        let mut polling = self.polling.borrow_mut();
+        if let Some(cores) = &self.polling_cores
+            && !self.queue.is_writing()
+            && polling.note_idle(self.now_us())
+        {
+            polling.note_cores(cores.has_spare(), self.now_us());
+        }
+    }
+
+    fn now_us(&self) -> u64 {
+        self.engine.core.runner.scheduler().now_us()
+    }
+
     /// Carries out the commands until the queue is closed and every append has its result.
     async fn serve(self: &Rc<Self>) {
         let mut commands = Vec::new();
         let mut batches = Batches::default();
-        while self.queue.receive(&mut commands).await {
+        let should_poll = || self.polling.borrow().is_on(self.now_us());
+        while self.queue.receive(&mut commands, should_poll).await {
             self.engine.core.upkeep.note_call();
             let now = now();
+            let now_us = self.now_us();
             for command in commands.drain(..) {
+                if !matches!(command, Command::Call(_)) {
+                    self.polling.borrow_mut().note_call(now_us);
+                }
                 match command {
                     Command::Write(write) => self.begin(write, &mut batches, now),
-                    Command::Call(spawn_task) => spawn_task(self.clone()),
+                    Command::Read(spawn_task) | Command::Call(spawn_task) => {
+                        spawn_task(self.clone());
+                    }
                 }
             }
             batches.submit(self);

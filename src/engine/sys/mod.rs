@@ -3,6 +3,7 @@
 #[cfg(any(target_env = "musl", test))]
 mod block_cache;
 pub mod cgroup;
+pub(crate) mod cores;
 pub mod heap;
 pub mod prefetch;
 pub mod process;

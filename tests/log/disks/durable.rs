@@ -88,17 +88,14 @@ fn a_durable_write_overwrites_in_place() {
     on_each(|name, _, disk, root| {
         let mut expected = vec![1; FILE_BYTES];
         let mut bytes = buffer(2, 12_288);
-        for (round, registers) in [(2, false), (3, true), (4, true)] {
-            if registers {
-                disk.register(&mut bytes);
-            }
+        for round in [2, 3, 4] {
             let at = usize::from(round) * 4096;
             bytes.memory_mut().fill(round);
             let finished = disk.run(plan(vec![durable(u64::from(round) * 4096, bytes)]));
             assert_eq!(finished.result, Ok(()), "{name}");
             bytes = buffer_of(finished, 0);
             expected[at..at + 12_288].fill(round);
-            assert_eq!(bytes.registration().is_some(), registers && name.starts_with("ring"));
+            assert_eq!(bytes.registration().is_some(), name.starts_with("ring"));
         }
         // Fewer bytes than the buffer holds, its last block, and steps around it.
         bytes.set_length(4096);

@@ -4,16 +4,9 @@ use std::pin::Pin;
 use std::task::{Context, Waker};
 use std::time::{Duration, UNIX_EPOCH};
 
-use uringlog::disk::faults::FaultHook;
 use uringlog::{EngineKind, Error, Pending, StoreOptions, Tail};
 
 use super::*;
-
-fn open_with_faults(directory: &Path) -> (Store, FaultHook) {
-    let faults = FaultHook::new();
-    let options = StoreOptions::new().faults(faults.clone());
-    (Store::open_with(directory, options).wait().expect("the store opens"), faults)
-}
 
 fn is_pending<T>(append: &mut Pending<T>) -> bool {
     Pin::new(append).poll(&mut Context::from_waker(Waker::noop())).is_pending()
@@ -181,4 +174,18 @@ fn both_forms_work_inside_tokio() {
         append_numbers(&log, 0..300);
         assert_eq!(log.append(Record::new("awaited")).await, Ok(300));
     });
+}
+
+#[test]
+fn every_blocked_writer_is_woken_with_its_own_offset() {
+    let directory = directory();
+    let store = open(directory.path());
+    let logs =
+        Vec::from_iter((0..40).map(|log| create(&store, &format!("l{log}"), LogOptions::new())));
+    std::thread::scope(|scope| {
+        for log in &logs {
+            scope.spawn(|| append_numbers(log, 0..100));
+        }
+    });
+    assert!(logs.iter().all(|log| log.end() == 100));
 }

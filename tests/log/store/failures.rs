@@ -5,16 +5,9 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, mpsc};
 use std::task::{Context, Wake, Waker};
 
-use uringlog::disk::faults::FaultHook;
-use uringlog::{Durability, Error, Pending, StoreOptions};
+use uringlog::{Durability, Error, Pending};
 
 use super::*;
-
-fn open_with_faults(directory: &Path) -> (Store, FaultHook) {
-    let faults = FaultHook::new();
-    let options = StoreOptions::new().faults(faults.clone());
-    (Store::open_with(directory, options).wait().expect("the store opens"), faults)
-}
 
 /// Drops the result of an invalid append, and waits until the append has failed.
 fn fail_unseen(log: &Log) {

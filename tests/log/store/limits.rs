@@ -3,12 +3,14 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::process::Command;
 use std::time::{Duration, SystemTime};
 
 use uringlog::format::store::{CONFIG_NAME, Extras, StoredConfig};
 use uringlog::{Codec, Durability, Error, Log, LogOptions, Pending, Record, Store, StoreOptions};
 
 use super::{MIB, create, directory, eventually, open, segment_count};
+use crate::refusal::lacks_io_uring;
 
 fn record(bytes: usize) -> Record {
     Record::from(vec![1; bytes]).with_key("key")
@@ -234,4 +236,47 @@ fn options_can_be_read() {
         (options.get_compression(), options.get_durability()),
         (Codec::Lz4, Durability::PageCache)
     );
+}
+
+#[test]
+fn a_journal_that_a_copy_has_made_sparse_gets_its_blocks_back() {
+    let directory = directory();
+    let store = open(directory.path());
+    create(&store, "log", LogOptions::new()).append(record(10)).wait().expect("it is stored");
+    store.close().wait().expect("it closes");
+    let path = directory.path().join("shard-0.journal");
+    let Ok(journal) = fs::File::options().write(true).open(&path) else {
+        return crate::skip::skip("this file system gets no journal");
+    };
+    let length = journal.metadata().expect("it is open").len();
+    journal.set_len(MIB).and_then(|()| journal.set_len(length)).expect("it gets a hole");
+
+    let store = open(directory.path());
+    assert!(length <= 512 * fs::metadata(path).expect("it is there").blocks());
+    assert_eq!(store.log("log").wait().expect("it is there").end(), 1);
+}
+
+/// A cached page would send the completion of each record through a worker of the system.
+#[test]
+fn a_journal_that_takes_records_leaves_the_page_cache() {
+    let directory = directory();
+    let store = open(directory.path());
+    let log = create(&store, "log", LogOptions::new());
+    let path = directory.path().join("shard-0.journal");
+    let cached_pages = || {
+        let output = Command::new("fincore").args(["-no", "PAGES"]).arg(&path).output().ok()?;
+        String::from_utf8(output.stdout).ok()?.trim().parse::<u64>().ok()
+    };
+    let is_in_memory =
+        rustix::fs::statfs(directory.path()).expect("it is there").f_type == libc::TMPFS_MAGIC;
+    if lacks_io_uring() || is_in_memory || cached_pages().is_none() {
+        return crate::skip::skip("it needs io_uring, fincore and a journal on a device");
+    }
+    for _ in 0..2 {
+        fs::read(&path).expect("a backup reads it");
+        eventually("the journal is evicted", || {
+            log.append(record(10)).wait().expect("it is stored");
+            cached_pages() == Some(0)
+        });
+    }
 }

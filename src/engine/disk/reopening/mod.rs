@@ -18,7 +18,7 @@ use rustc_hash::FxHashMap;
 
 use crate::disk::plan::Steps;
 use crate::disk::{
-    Aligned, Disk, DiskError, FileId, Finished, Listed, Plan, PlanTag, Step, StepFailure, errors,
+    Disk, DiskError, FileId, Finished, Listed, Plan, PlanTag, Step, StepFailure, errors,
 };
 use crate::units::{ByteCount, Position, u64_of, usize_of};
 use table::{Admission, FileIds, Obstacle, Table};
@@ -315,10 +315,6 @@ impl<D: Disk> Disk for Reopening<D> {
             }
         }
         self.finished.pop_front()
-    }
-
-    fn register(&mut self, buffer: &mut Aligned) {
-        self.inner.register(buffer);
     }
 
     fn unregister_dropped(&mut self) {

@@ -64,10 +64,6 @@ impl InFlight {
         self.record_bytes_max
     }
 
-    pub fn free_buffers(&mut self) -> impl Iterator<Item = &mut Aligned> {
-        self.buffers.iter_mut().rev().map(Box::as_mut)
-    }
-
     /// The memory in which the next record is built.
     pub fn next_buffer(&mut self) -> &mut Aligned {
         self.buffers.last_mut().expect("each record in flight has its buffer")

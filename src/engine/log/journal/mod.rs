@@ -37,7 +37,7 @@ mod in_flight;
 mod reclaim;
 mod replay;
 
-use crate::disk::{Aligned, DiskError, FileId, Finished, Lane, Place, Plan, PlanTag, Step};
+use crate::disk::{DiskError, FileId, Finished, Lane, Place, Plan, PlanTag, Step};
 use crate::format::journal::{
     BLOCK_BYTES, Data, ENTRY_HEADER_BYTES, RECORDS_START, RecordBuilder, RecordHeader, Superblock,
     Version,
@@ -242,9 +242,9 @@ impl Journal {
         self.plan_with_steps([Step::Close { file: self.file }])
     }
 
-    /// Returns the buffers for records, so that the caller can register them with the disk.
-    pub fn buffers(&mut self) -> impl Iterator<Item = &mut Aligned> {
-        self.in_flight.free_buffers()
+    /// Returns the step that drops the file from the page cache.
+    pub fn eviction(&self) -> Step {
+        Step::Forget { file: self.file, from: Position(0) }
     }
 
     /// Sets the most records in flight, from 1 to [`DEPTH_MAX`]. A journal begins with 1.

@@ -4,6 +4,7 @@
 //! any other, a probe measures whether a durable write in place is faster than an append with a
 //! sync. If it is, each shard gets a journal.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
@@ -15,6 +16,7 @@ use super::writeback_errors::recovery_disk;
 use crate::disk::plain::{PlainDisk, file_system_type};
 use crate::disk::plan::{Parts, Steps};
 use crate::disk::reopening::Reopening;
+use crate::disk::sparse::is_sparse;
 use crate::disk::writeback::WritebackPriority;
 use crate::disk::{
     Aligned, BLOCK_BYTES, Disk, DiskError, FileId, Lane, Place, Plan, PlanTag, Step, fs, reserve,
@@ -108,7 +110,7 @@ pub struct ReplayLimits {
 
 impl Default for ReplayLimits {
     fn default() -> ReplayLimits {
-        let files_max = limits::read().descriptors_for_files();
+        let files_max = limits::descriptors_for_files();
         ReplayLimits { part_bytes_max: REPLAY_PART_BYTES_MIN, files_max }
     }
 }
@@ -387,6 +389,7 @@ pub fn prepare_journals(
     let probe =
         if has_usable_journal(root) { None } else { Some(try_journal(root, options.mode)?) };
 
+    remove_sparse_journals(root, shards);
     let root: Arc<Path> = root.into();
     let mut disk = PlainDisk::new(FILES_MAX, None);
     let layout = JournalLayout { directory, shards, length: options.bytes };
@@ -402,6 +405,19 @@ pub fn prepare_journals(
         files.push(JournalFile { place, superblock, plan_bytes_max: options.plan_bytes_max });
     }
     Ok((files, probe))
+}
+
+/// Removes the empty journals that a copy of the directory has made sparse, so that they are made
+/// anew. A write into a hole changes metadata, and fails on a full disk.
+fn remove_sparse_journals(root: &Path, shards: u32) {
+    for path in (0..shards).map(|shard| root.join(file_name(shard))) {
+        if fs::symlink_metadata(&path)
+            .is_ok_and(|file| file.is_file() && is_sparse(file.len(), file.blocks()))
+        {
+            // A journal that stays still works.
+            let _ = fs::remove_file(path);
+        }
+    }
 }
 
 /// Finds out by a probe whether a journal should be used in a directory. Leaves no file there.
@@ -469,10 +485,7 @@ impl JournalFile {
         };
         let directory = place.directory.to_path_buf();
         let name = place.name.clone();
-        let (mut journal, plan) = Journal::new(owner, place, superblock, plan_bytes_max);
-        for buffer in journal.buffers() {
-            disk.register(buffer);
-        }
+        let (journal, plan) = Journal::new(owner, place, superblock, plan_bytes_max);
         disk.run(plan).result.map_err(|failure| {
             let what = format!("open {name} for direct writing");
             JournalError::Disk { directory, what, error: failure.error }

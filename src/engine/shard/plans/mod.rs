@@ -73,6 +73,8 @@ pub struct PlanRunner {
     write_behind: Option<WriteBehind>,
     /// Whether the journal was out of use when its state was last logged.
     is_journal_frozen: Cell<bool>,
+    /// The time from which the journal's next record drops it from the page cache.
+    next_eviction_us: Cell<u64>,
     stats: Rc<Stats>,
     partitions: Rc<Partitions>,
     host: Rc<Host>,
@@ -109,6 +111,7 @@ impl PlanRunner {
             spared: RefCell::default(),
             write_behind: options.write_behind,
             is_journal_frozen: Cell::new(false),
+            next_eviction_us: Cell::new(0),
             stats,
             partitions,
             host,

@@ -53,6 +53,10 @@ enum Wait {
 }
 
 impl Records {
+    pub fn is_any_in_flight(&self) -> bool {
+        !self.in_flight.borrow().is_empty()
+    }
+
     /// Ends the next record's wait, if a change of the logs has removed the reason for it.
     pub fn check_wait(&self, logs: &Logs) {
         let Some(wait) = self.wait.get() else { return };

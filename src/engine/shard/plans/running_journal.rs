@@ -1,8 +1,8 @@
 //! The shard's commit journal while the engine runs: opening it, reporting its state, and emptying
 //! it at a clean stop. `directory/journal_preparation` prepares the file before that.
 
-use super::PlanRunner;
 use super::write_behind::check_direct_writes;
+use super::{EngineKind, PlanRunner};
 use crate::disk::DiskError;
 use crate::disk::plain::path_of;
 use crate::log::journal::JournalState;
@@ -10,6 +10,9 @@ use crate::log::{Journal, JournalError, Logs};
 use crate::logger;
 use crate::shard::directory::{CloseError, JournalFile, JournalOptions, nonce};
 use crate::shard::runtime::stats::JournalStats;
+
+/// The interval between evictions of a journal that takes records.
+const EVICT_EVERY_US: u64 = 1_000_000;
 
 /// The reason why a clean stop has left a journal that the next start needs.
 #[derive(Debug, thiserror::Error)]
@@ -54,6 +57,22 @@ impl PlanRunner {
         *self.partitions.logs_mut() = logs;
         self.apply_unwritten_limit();
         Ok(())
+    }
+
+    /// Drops the journal from the page cache, where its creation, a replay or a backup has put it.
+    ///
+    /// While a file has any cached page, the kernel completes a direct write from the ring on a
+    /// worker of the system, which on a busy core runs only at the next tick.
+    pub(super) fn evict_journal_if_due(&self) {
+        let now_us = self.scheduler().now_us();
+        if now_us < self.next_eviction_us.get() {
+            return;
+        }
+        self.next_eviction_us.set(now_us + EVICT_EVERY_US);
+        let eviction = self.partitions.logs().journal().map(Journal::eviction);
+        if let Some(step) = eviction.filter(|_| self.kind == EngineKind::Ring) {
+            self.submit(self.unowned_plan(step));
+        }
     }
 
     /// Logs a line if the journal has gone out of use or come back since the last call.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::disk::plain::{PlainDisk, entry_length};
 use crate::disk::writeback::WritebackPriority;
-use crate::disk::{Aligned, Disk, DiskError, FileId, Finished, Lane, Listed, Plan};
+use crate::disk::{Disk, DiskError, FileId, Finished, Lane, Listed, Plan};
 use crate::ring::{RingDisk, probe, sync_range};
 use crate::units::ByteCount;
 
@@ -133,13 +133,6 @@ impl Disk for Storage {
         }
     }
 
-    fn register(&mut self, buffer: &mut Aligned) {
-        match self {
-            Storage::Ring(ring) => ring.register(buffer),
-            Storage::Plain(plain) => plain.register(buffer),
-        }
-    }
-
     fn unregister_dropped(&mut self) {
         match self {
             Storage::Ring(ring) => ring.unregister_dropped(),
@@ -201,10 +194,6 @@ impl Disk for Aside<'_> {
             }
             self.set_aside.push(finished);
         }
-    }
-
-    fn register(&mut self, buffer: &mut Aligned) {
-        self.storage.register(buffer);
     }
 
     fn unregister_dropped(&mut self) {

@@ -40,6 +40,9 @@ impl PlanRunner {
         // statistics count one for it.
         self.stats.plans.add(self.partitions.logs().cached());
         self.note_turn(plans, submitted_at);
+        if self.records.is_any_in_flight() {
+            self.evict_journal_if_due();
+        }
         for plan in plans.iter().filter(|plan| plan.tag.lane == Lane::Append) {
             if let Some(cell) = self.partitions.cell(plan.tag.owner) {
                 let has_sync = plan.steps.iter().any(|step| matches!(step, Step::Sync { .. }));

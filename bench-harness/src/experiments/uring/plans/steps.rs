@@ -8,9 +8,7 @@ use std::rc::Rc;
 
 use uringlog::ByteCount;
 use uringlog::disk::plan::Steps;
-use uringlog::disk::{
-    Aligned, Disk, DiskError, FileId, Finished, Listed, Plan, PlanTag, Step, StepFailure,
-};
+use uringlog::disk::{Disk, DiskError, FileId, Finished, Listed, Plan, PlanTag, Step, StepFailure};
 use uringlog::ring::{RingCounters, RingDisk};
 
 use crate::measure::u64_of;
@@ -42,10 +40,6 @@ impl Disk for CountedRing {
         let finished = self.ring.reap(wait);
         self.counters.set(self.ring.counters());
         finished
-    }
-
-    fn register(&mut self, buffer: &mut Aligned) {
-        self.ring.register(buffer);
     }
 
     fn list(&mut self, directory: &Path) -> Result<Vec<Listed>, DiskError> {
@@ -171,10 +165,6 @@ impl<D: Disk> Disk for StepDisk<D> {
             self.step_over(finished);
             self.inner.enter();
         }
-    }
-
-    fn register(&mut self, buffer: &mut Aligned) {
-        self.inner.register(buffer);
     }
 
     fn list(&mut self, directory: &Path) -> Result<Vec<Listed>, DiskError> {

@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 
 use super::ledger::Ticket;
 use super::open_log::OpenLog;
-use super::sequence::{Link, Sequence};
+use super::sequence::Sequence;
 use super::shard::Shard;
 use super::write::Write;
 use super::{Error, Log, LogOptions, Pending, Record};
@@ -29,8 +29,6 @@ const WAITING_BYTES: usize = 2 * size_of::<Append>() + 128;
 /// The records of one call, which are stored together or not at all.
 pub(super) struct Append {
     records: SmallVec<Record, 1>,
-    /// The offset that the first record must get, if the caller has named one.
-    offset: Option<Offset>,
     /// An upper bound on the size of the records in a batch.
     pub bytes_max: usize,
     pub ticket: Ticket<u64>,
@@ -46,8 +44,8 @@ impl Append {
         // Even an empty append takes room in the queue.
         let bytes_max = records.iter().map(Record::bytes_max).sum::<usize>().max(1);
         let memory_bytes = bytes_max + size_of_val(&records[..]) + WAITING_BYTES;
-        let (ticket, pending) = Ticket::new(log, memory_bytes, sequence);
-        (Append { records, offset, bytes_max, ticket }, pending)
+        let (ticket, pending) = Ticket::new(log, memory_bytes, offset, sequence);
+        (Append { records, bytes_max, ticket }, pending)
     }
 
     /// Checks in advance every rule for which the log would refuse a batch, so that one invalid
@@ -85,18 +83,18 @@ impl Batches {
     /// of a compacted log, the append waits for a compaction.
     pub fn add(&mut self, shard: &Rc<Shard>, log: Rc<OpenLog>, append: Append, now: Timestamp) {
         let batch = self.by_log.entry(log.handle.id()).or_insert_with(|| Batch::new(log.clone()));
-        if !batch.has_room(&append) {
+        // A conflict is certain only once the log has taken the records before it.
+        if !batch.has_room(&append) || batch.check_offset(&append).is_err() {
             let full_batch = std::mem::replace(batch, Batch::new(log.clone()));
             full_batch.submit(shard);
         }
-        if let Err(error) = batch.check_order(&append) {
-            // The failure that is the cause has barred whatever it should.
-            shard.queue.release(append.bytes_max);
-            return append.ticket.finish(Err(error));
+        if let Err(error) = batch.check_ledger(&append) {
+            return shard.fail(Write::Append(append), error);
         }
-        if let Some(offset) = append.offset.filter(|offset| *offset != batch.next_offset()) {
+        if let Err(error) = append.ticket.receipt.check_sequence().and(batch.check_offset(&append))
+        {
             std::mem::replace(batch, Batch::new(log.clone())).submit(shard);
-            return report_conflict(shard.clone(), log, append, offset);
+            return fail_after_batches(shard.clone(), log, append, error);
         }
         match batch.admit(&append) {
             Ok(()) => batch.add(append, now),
@@ -104,10 +102,7 @@ impl Batches {
                 self.submit(shard);
                 shard.hold_for_compaction(log, Write::Append(append));
             }
-            Err(error) => {
-                shard.queue.release(append.bytes_max);
-                append.ticket.refuse(error);
-            }
+            Err(error) => shard.fail(Write::Append(append), error),
         }
     }
 
@@ -119,18 +114,20 @@ impl Batches {
     }
 }
 
-/// Fails an append that would not get its offset. The error waits for the log's unfinished batches,
-/// so that its caller can read all records before the next offset.
-fn report_conflict(shard: Rc<Shard>, log: Rc<OpenLog>, append: Append, offset: Offset) {
-    let next = log.partition.cursors().next;
-    let conflict = Error::Conflict { offset: offset.0, next: next.0 };
-    append.ticket.link.as_ref().expect("such an append is in a sequence").note_failure(&conflict);
+/// Fails an append of a sequence, without barring those of other handles. The error waits for the
+/// log's unfinished batches, so that its caller can read the records that it has missed.
+fn fail_after_batches(shard: Rc<Shard>, log: Rc<OpenLog>, append: Append, error: Error) {
+    append.ticket.receipt.note_failure(&error);
 
     // A flush waits for this result as for that of a batch.
     log.note_begun();
-    let until_stored = log.partition.wait_for_high_watermark(next);
+    let until_stored = log.partition.wait_for_high_watermark(log.partition.cursors().next);
     runtime::spawn(async move {
-        let error = until_stored.await.map_or_else(Error::from_append, |()| conflict);
+        let error = match (error, until_stored.await) {
+            // Some of the records before the next offset were not stored.
+            (Error::Conflict { .. }, Err(cause)) => Error::from_append(cause),
+            (error, _) => error,
+        };
         log.publish_offsets();
         shard.queue.release(append.bytes_max);
         append.ticket.finish(Err(shard.root_cause(&log, error)));
@@ -169,18 +166,20 @@ impl Batch {
         self.callers.is_empty() || (fits && !options.is_truncatable)
     }
 
-    /// The offset that the first record of a further append would get.
-    fn next_offset(&self) -> Offset {
-        let records = self.builder.count().unsigned_abs();
-        Offset(self.log.partition.cursors().next.0 + u64::from(records))
+    /// Fails if the log forbids holes, and an earlier failure has barred the append.
+    fn check_ledger(&self, append: &Append) -> Result<(), Error> {
+        if !self.log.options.borrow().forbids_holes() {
+            return Ok(());
+        }
+        self.log.handle.ledger().check(append.ticket.receipt.number)
     }
 
-    /// Fails if an earlier failure fails this append too.
-    fn check_order(&self, append: &Append) -> Result<(), Error> {
-        if self.log.options.borrow().forbids_holes() {
-            self.log.handle.ledger().check(append.ticket.receipt.number)?;
-        }
-        append.ticket.link.as_ref().map_or(Ok(()), Link::check)
+    /// Fails if the append would not get the offset that it names.
+    fn check_offset(&self, append: &Append) -> Result<(), Error> {
+        let Some(Offset(offset)) = append.ticket.receipt.offset else { return Ok(()) };
+        let staged_records = u64::from(self.builder.count().unsigned_abs());
+        let next = self.log.partition.cursors().next.0 + staged_records;
+        if offset == next { Ok(()) } else { Err(Error::Conflict { offset, next }) }
     }
 
     /// Checks that the append is valid, and stays within the log's bound.

@@ -9,9 +9,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::pending::Reply;
-use super::sequence::{Link, Sequence};
+use super::sequence::{Call, Sequence};
 use super::unseen::{Report, Unseen};
 use super::{Error, Log, Pending};
+use crate::units::Offset;
 
 #[derive(Default)]
 pub(super) struct Ledger {
@@ -35,15 +36,15 @@ pub(super) struct Receipt {
     bytes: isize,
     /// Only a flush has this.
     report: Option<Arc<Report>>,
-    /// The sequence of the call's handle, if the call is in it or is a flush.
+    /// The sequence of the call's handle, if that can fail the call, or the call is a flush.
     sequence: Option<Arc<Sequence>>,
+    /// The offset that the first record of an append must get, if the caller has named one.
+    pub offset: Option<Offset>,
 }
 
 /// The shard's end of a write.
 pub(super) struct Ticket<T> {
     pub receipt: Receipt,
-    /// Only an append in a sequence has this.
-    pub link: Option<Link>,
     reply: Reply<T>,
 }
 
@@ -86,13 +87,19 @@ impl Ledger {
 
 impl Receipt {
     /// Notes that the caller has taken the call's error, so that its next appends know of it.
-    pub fn note_seen(&self) {
+    pub fn note_seen(&self, error: &Error) {
         let ledger = self.log.ledger();
         if let Some(report) = &self.report {
             ledger.unseen.note_reported(report);
         }
         if let Some(sequence) = &self.sequence {
-            sequence.lock().note_seen(self.number);
+            let mut failures = sequence.failures();
+            let next = ledger.next_number.load(Ordering::SeqCst);
+            failures.note_seen(self.call(), next);
+            // An append gets this error without regard to the calls before it.
+            if self.report.is_some() || *error != Error::Backlog {
+                failures.note_dropped_seen(self.call(), next);
+            }
         }
         ledger.barred().retain_mut(|failure| {
             if failure.calls.start <= self.number + 1 {
@@ -103,18 +110,28 @@ impl Receipt {
         });
     }
 
-    /// Notes that the caller has received or dropped the call's result.
-    pub fn note_released(&self) {
+    /// Fails if a failure in the handle's sequence fails this append too.
+    pub fn check_sequence(&self) -> Result<(), Error> {
+        self.sequence.as_ref().map_or(Ok(()), |sequence| sequence.failures().check(self.call()))
+    }
+
+    /// Lets the failure of this call fail later ones in its handle's sequence.
+    pub fn note_failure(&self, error: &Error) {
         if let Some(sequence) = &self.sequence {
-            sequence.lock().forget(self.number);
+            sequence.failures().add(self.call(), error);
         }
     }
 
     /// Notes that the call has failed, and that its result was dropped. The next flush finds the
     /// error of a dropped flush by itself.
     pub fn note_unseen(&self, error: Error) {
+        let ledger = self.log.ledger();
+        if let Some(sequence) = &self.sequence {
+            let mut failures = sequence.failures();
+            failures.note_unseen(self.call(), ledger.next_number.load(Ordering::SeqCst));
+        }
         if self.report.is_none() {
-            self.log.ledger().unseen.add(self.number, error);
+            ledger.unseen.add(self.number, error);
         }
     }
 
@@ -122,18 +139,23 @@ impl Receipt {
     pub fn note_dropped(&self) {
         self.log.add_to_backlog(self.bytes);
     }
+
+    fn call(&self) -> Call {
+        Call { number: self.number, offset: self.offset }
+    }
 }
 
 impl<T> Ticket<T> {
-    /// Numbers a write. The caller gives it its [`Ticket::link`] if it is in a `sequence`.
+    /// Numbers a write.
     pub fn new(
         log: &Log,
         bytes: usize,
+        offset: Option<Offset>,
         sequence: Option<Arc<Sequence>>,
     ) -> (Ticket<T>, Pending<T>) {
         let number = log.ledger().next_number();
         let bytes = bytes.cast_signed();
-        Ticket::with(Receipt { log: log.clone(), number, bytes, report: None, sequence })
+        Ticket::with(Receipt { log: log.clone(), number, bytes, report: None, sequence, offset })
     }
 
     /// Numbers a flush. `watermark` and `sequence` belong to the flush's handle.
@@ -144,13 +166,13 @@ impl<T> Ticket<T> {
     ) -> (Ticket<T>, Pending<T>) {
         let number = log.ledger().next_number();
         let report = Some(Arc::new(log.ledger().unseen.begin_flush(number, watermark)));
-        Ticket::with(Receipt { log: log.clone(), number, bytes: 0, report, sequence })
+        Ticket::with(Receipt { log: log.clone(), number, bytes: 0, report, sequence, offset: None })
     }
 
     fn with(receipt: Receipt) -> (Ticket<T>, Pending<T>) {
         let (reply, pending) = Pending::new(receipt.log.liveness());
         let pending = pending.with_receipt(receipt.clone());
-        (Ticket { receipt, link: None, reply }, pending)
+        (Ticket { receipt, reply }, pending)
     }
 
     /// Fails a write, and the appends behind it if its log forbids holes.
@@ -163,9 +185,9 @@ impl<T> Ticket<T> {
     }
 
     pub fn finish(self, mut result: Result<T, Error>) {
-        let Ticket { receipt, link, reply } = self;
-        if let (Some(link), Err(error)) = (link, &result) {
-            link.note_failure(error);
+        let Ticket { receipt, reply } = self;
+        if let Err(error) = &result {
+            receipt.note_failure(error);
         }
         if let Some(report) = &receipt.report {
             let earlier_calls = receipt.log.ledger().unseen.end_flush(receipt.number, report);

@@ -112,8 +112,10 @@ impl Log {
     pub fn append_batch(&self, records: impl IntoIterator<Item = Record>) -> Pending<u64> {
         // After a failed `append_at`, this append would leave a hole. In a forked child, a thread
         // of the parent may hold the lock of the options.
-        let forbids_holes = || self.liveness().check().is_ok() && self.options().forbids_holes();
-        let sequence = self.sequence.get().filter(|_| forbids_holes());
+        let is_in_sequence = self.sequence.get().is_some()
+            && self.liveness().check().is_ok()
+            && self.options().forbids_holes();
+        let sequence = if is_in_sequence { self.sequence.get() } else { None };
         self.submit(records.into_iter().collect(), None, sequence)
     }
 
@@ -122,9 +124,11 @@ impl Log {
     ///
     /// Several calls may be in flight. One that fails also fails the later ones that are made on
     /// this handle before you have received its error, even if their offsets fit. If you drop its
-    /// result, the error of a later call or of a flush on this handle takes its place. So give each
-    /// writer a clone of its own. In a log that is bounded or truncatable, the handle's other
-    /// appends fail too. A conflict never fails the appends of another handle.
+    /// result, the error of a later call or of a flush on this handle takes its place. Each of
+    /// those later calls in turn fails the ones with higher offsets, while you hold its result.
+    ///
+    /// In a log that is bounded or truncatable, the handle's other appends fail too. A conflict
+    /// never fails the appends of another handle, so give each writer a clone of its own.
     ///
     /// # Errors
     /// [`Error::Conflict`] has the log's next offset, and stores nothing. The others are those of
@@ -367,9 +371,8 @@ impl Log {
         if let Err(error) = self.liveness().check() {
             return Pending::failed(error);
         }
-        let mut calls = sequence.map(|sequence| sequence.lock());
-        let (mut append, pending) = Append::new(self, records, offset, sequence.cloned());
-        append.ticket.link = calls.as_mut().map(|calls| calls.add(append.ticket.receipt.number));
+        let _in_order = sequence.map(|sequence| sequence.begin_submission());
+        let (append, pending) = Append::new(self, records, offset, sequence.cloned());
         if self.shared.control.backlog.refuses(&self.shared.backlog, append.bytes_max) {
             append.ticket.refuse(Error::Backlog);
         } else {
@@ -388,7 +391,7 @@ impl Log {
                     self.watermark.get_or_init(|| Arc::new(self.earlier_failures.into()));
                 Ticket::for_flush(self, watermark.clone(), self.sequence.get().cloned())
             }
-            Change::DeleteBefore(_) | Change::Cut(_) => Ticket::new(self, 0, None),
+            Change::DeleteBefore(_) | Change::Cut(_) => Ticket::new(self, 0, None, None),
         };
         let write = Write::Change(change, ticket);
         let is_configuring = 0 < self.shared.running_configures.load(Ordering::SeqCst);

@@ -146,11 +146,10 @@ impl<T> Future for Pending<T> {
             ready!(Pin::new(receiver).poll(context)).expect("a reply always sends a result");
         self.guard = None;
         self.note_unseen = None;
-        if let Some(receipt) = self.receipt.take() {
-            if result.is_err() {
-                receipt.note_seen();
-            }
-            receipt.note_released();
+        if let Some(receipt) = self.receipt.take()
+            && let Err(error) = &result
+        {
+            receipt.note_seen(error);
         }
         Poll::Ready(result)
     }
@@ -185,7 +184,6 @@ impl<T> Drop for Pending<T> {
                 Ok(Err(error)) => receipt.note_unseen(error),
                 Err(_) => receipt.note_dropped(),
             }
-            receipt.note_released();
         }
     }
 }

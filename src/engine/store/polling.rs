@@ -29,6 +29,8 @@ const REST_US_MAX: u64 = 1_000_000;
 pub(super) struct Polling {
     phase: Phase,
     streak: u32,
+    /// Quick reads can make a streak, and must not let the shard poll for a slow device.
+    was_write_quick: bool,
     spell_end_us: Option<u64>,
     rest_us: u64,
     rest_end_us: u64,
@@ -40,21 +42,21 @@ enum Phase {
     #[default]
     Crowded,
     /// The shard has one unfinished call.
-    Answering { since_us: u64 },
+    Answering { since_us: u64, is_write: bool },
     /// Every call has its result.
     Idle { since_us: u64 },
 }
 
 impl Polling {
     /// Notes that the shard has received a write or a read.
-    pub fn note_call(&mut self, now_us: u64) {
+    pub fn note_call(&mut self, is_write: bool, now_us: u64) {
         let Phase::Idle { since_us } = self.phase else {
             self.phase = Phase::Crowded;
             self.streak = 0;
             self.spell_end_us = None;
             return;
         };
-        self.phase = Phase::Answering { since_us: now_us };
+        self.phase = Phase::Answering { since_us: now_us, is_write };
         let gap_us = now_us.saturating_sub(since_us);
         if POLL_US_MAX < gap_us {
             self.streak = 0;
@@ -68,9 +70,13 @@ impl Polling {
     /// [`Polling::note_cores`] follows.
     pub fn note_idle(&mut self, now_us: u64) -> bool {
         let phase = std::mem::replace(&mut self.phase, Phase::Idle { since_us: now_us });
-        let Phase::Answering { since_us } = phase else { return false };
+        let Phase::Answering { since_us, is_write } = phase else { return false };
         let latency_us = now_us - since_us;
-        self.streak = if latency_us <= QUICK_US {
+        let is_quick = latency_us <= QUICK_US;
+        if is_write {
+            self.was_write_quick = is_quick;
+        }
+        self.streak = if is_quick {
             STREAK_MAX.min(self.streak + 1)
         } else {
             self.streak.saturating_sub(SLOW_PENALTY)
@@ -97,7 +103,9 @@ impl Polling {
         self.spell_end_us.is_some()
             && match self.phase {
                 Phase::Crowded => false,
-                Phase::Answering { since_us } => now_us < since_us + POLL_US_MAX,
+                Phase::Answering { since_us, is_write } => {
+                    (self.was_write_quick || !is_write) && now_us < since_us + POLL_US_MAX
+                }
                 Phase::Idle { since_us } => now_us < since_us + PROMPT_US,
             }
     }
@@ -152,7 +160,7 @@ mod tests {
         let mut polled = 0;
         let mut looks = 0;
         for call in 1..=CALLS {
-            (0..case.callers).for_each(|_| polling.note_call(*now_us));
+            (0..case.callers).for_each(|_| polling.note_call(true, *now_us));
             if polling.is_on(*now_us) {
                 polled += 1;
                 *now_us += case.lost_us;
@@ -178,7 +186,7 @@ mod tests {
         assert!(98_000 < check(&mut polling, &mut now_us, TIGHT).0);
         assert!(polling.is_on(now_us));
         assert!(!polling.is_on(now_us + PROMPT_US));
-        polling.note_call(now_us);
+        polling.note_call(true, now_us);
         assert!(!polling.is_on(now_us + POLL_US_MAX), "the device hangs");
     }
 
@@ -189,6 +197,24 @@ mod tests {
         }
         assert_eq!(polled(Case { latency_us: 400, ..TIGHT }), 0);
         assert_eq!(polled(Case { callers: 2, ..TIGHT }), 0);
+    }
+
+    #[test]
+    fn quick_reads_bring_no_polling_for_a_slow_device() {
+        let mut polling = Polling::default();
+        let mut now_us = 0;
+        let mut polled_reads = 0;
+        for call in 0..1_000 {
+            let is_write = call % 10 == 0;
+            polling.note_call(is_write, now_us);
+            assert!(!(is_write && polling.is_on(now_us)));
+            polled_reads += u32::from(polling.is_on(now_us));
+            now_us += if is_write { 500 } else { 10 };
+            if polling.note_idle(now_us) {
+                polling.note_cores(true, now_us);
+            }
+        }
+        assert!(500 < polled_reads, "{polled_reads}");
     }
 
     #[test]

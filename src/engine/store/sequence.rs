@@ -1,74 +1,100 @@
-//! The *sequence* of a handle: its calls of [`Log::append_at`](super::Log::append_at), each of which
-//! builds on those whose results the caller had not received when it made the call.
+//! The *sequence* of a handle: its calls of [`Log::append_at`](super::Log::append_at), and those of
+//! their failures that fail later calls. Calls have their numbers from the log's ledger.
 //!
-//! A call needs to know only the newest of these, its *predecessor*, because that one fails if any
-//! of the others does.
+//! A call that fails by itself is a *cause*, and fails every call that is made before its error is
+//! received. A call that fails for that reason is an *effect*. It fails only the calls with higher
+//! offsets, which may build on its records. Otherwise tasks that share a handle and try again would
+//! keep failing each other.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::Error;
-
-/// The error of the calls that build on one call, once that has failed.
-type Failure = Arc<OnceLock<Error>>;
+use crate::units::Offset;
 
 #[derive(Default)]
-pub(super) struct Sequence(Mutex<Calls>);
-
-/// The calls that a new one builds on, by their numbers in the log's ledger.
-#[derive(Default)]
-pub(super) struct Calls {
-    /// The calls whose results the caller can still receive.
-    awaited: BTreeMap<u64, Failure>,
-    /// The newest call. It stands for those whose results were dropped, until the caller has
-    /// received an error.
-    newest: Option<(u64, Failure)>,
+pub(super) struct Sequence {
+    /// The shard must check the calls in the order of their numbers, so a call is numbered and
+    /// queued under this lock.
+    submission: Mutex<()>,
+    failures: Mutex<Failures>,
 }
 
-/// A call's place in a sequence.
-pub(super) struct Link {
-    predecessor: Option<Failure>,
-    own: Failure,
+/// The failures of a sequence, each with the error for the later calls.
+#[derive(Default)]
+pub(super) struct Failures {
+    causes: BTreeMap<u64, Error>,
+    effects: BTreeMap<(Offset, u64), Error>,
+    /// The causes whose results were dropped. The next error that is received stands for theirs.
+    dropped: BTreeSet<u64>,
+    /// The failures that the caller knows of, each with the first call that it no longer fails.
+    known: VecDeque<(u64, Call)>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Call {
+    pub number: u64,
+    /// A call without an offset can be failed by the sequence, but fails no other.
+    pub offset: Option<Offset>,
 }
 
 impl Sequence {
-    /// The shard must check the calls in their order, so a call is queued under this lock.
-    pub fn lock(&self) -> MutexGuard<'_, Calls> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    pub fn begin_submission(&self) -> MutexGuard<'_, ()> {
+        self.submission.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn failures(&self) -> MutexGuard<'_, Failures> {
+        self.failures.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Calls {
-    pub fn add(&mut self, number: u64) -> Link {
-        let own = Failure::default();
-        let newest = self.newest.replace((number, own.clone())).map(|(_, failure)| failure);
-        let predecessor = newest.or_else(|| self.awaited.values().next_back().cloned());
-        self.awaited.insert(number, own.clone());
-        Link { predecessor, own }
+impl Failures {
+    /// Fails if an earlier failure fails this call, which is then noted as an effect.
+    pub fn check(&mut self, call: Call) -> Result<(), Error> {
+        while let Some((_, known)) = self.known.pop_front_if(|(end, _)| *end <= call.number) {
+            self.causes.remove(&known.number);
+            if let Some(offset) = known.offset {
+                self.effects.remove(&(offset, known.number));
+            }
+        }
+
+        let cause = self.causes.range(..call.number).map(|(_, error)| error).next();
+        let lower_effect = || Some(self.effects.range(..(call.offset?, 0)).next()?.1);
+        let Some(error) = cause.or_else(lower_effect).cloned() else { return Ok(()) };
+        if let Some(offset) = call.offset {
+            self.effects.insert((offset, call.number), error.clone());
+        }
+        Err(error)
     }
 
-    /// Notes that the caller has received or dropped the result of a call.
-    pub fn forget(&mut self, number: u64) {
-        self.awaited.remove(&number);
+    /// Notes that a call has failed.
+    pub fn add(&mut self, call: Call, error: &Error) {
+        if call.offset.is_some_and(|offset| !self.effects.contains_key(&(offset, call.number))) {
+            self.causes.entry(call.number).or_insert_with(|| error.for_later_appends());
+        }
     }
 
-    /// Notes that the caller has received the error of a call, which may be a flush. The error of a
-    /// flush says nothing about later calls.
-    pub fn note_seen(&mut self, number: u64) {
-        let is_own_call = self.awaited.contains_key(&number);
-        self.newest.take_if(|(newest, _)| is_own_call || *newest < number);
-    }
-}
-
-impl Link {
-    /// Fails if the call builds on one that has failed.
-    pub fn check(&self) -> Result<(), Error> {
-        let failure = self.predecessor.as_ref().and_then(|failure| failure.get());
-        failure.map_or(Ok(()), |error| Err(error.clone()))
+    /// Notes that the caller has received the error of a call before it made the call `next`.
+    pub fn note_seen(&mut self, call: Call, next: u64) {
+        if call.offset.is_some() {
+            self.known.push_back((next, call));
+        }
     }
 
-    /// Fails the calls that build on this one.
-    pub fn note_failure(&self, error: &Error) {
-        self.own.get_or_init(|| error.for_later_appends());
+    /// Notes that this error has also told the caller that the dropped calls before it have failed.
+    pub fn note_dropped_seen(&mut self, call: Call, next: u64) {
+        for number in self.dropped.extract_if(..call.number, |_| true) {
+            self.known.push_back((next, Call { number, offset: None }));
+        }
+    }
+
+    /// Notes that the result of a failed call was dropped before the call `next` was made.
+    pub fn note_unseen(&mut self, call: Call, next: u64) {
+        if self.causes.contains_key(&call.number) {
+            self.dropped.insert(call.number);
+        } else {
+            // The error of its cause tells the caller of this effect too.
+            self.note_seen(call, next);
+        }
     }
 }

@@ -244,7 +244,8 @@ impl Shard {
             let now_us = self.now_us();
             for command in commands.drain(..) {
                 if !matches!(command, Command::Call(_)) {
-                    self.polling.borrow_mut().note_call(now_us);
+                    let is_write = matches!(command, Command::Write(_));
+                    self.polling.borrow_mut().note_call(is_write, now_us);
                 }
                 match command {
                     Command::Write(write) => self.begin(write, &mut batches, now),

@@ -93,7 +93,8 @@ impl Shard {
         });
     }
 
-    fn fail(&self, write: Write, error: Error) {
+    /// Fails a write that the queue has admitted.
+    pub fn fail(&self, write: Write, error: Error) {
         self.queue.release(write.bytes());
         write.fail(error);
     }

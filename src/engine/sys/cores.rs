@@ -63,8 +63,9 @@ fn runnable_threads() -> Option<u32> {
 mod tests {
     use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+    use rustix::thread::{CpuSet, sched_getcpu, sched_setaffinity};
+
     use super::*;
-    use crate::ring::affinity::{allowed_cores, pin_current_thread};
     use crate::units::usize_of;
 
     fn check(cores: u32, counts: &[u32]) -> bool {
@@ -88,7 +89,9 @@ mod tests {
     #[test]
     fn one_core_has_none_to_spare() {
         let on_one_core = std::thread::spawn(|| {
-            pin_current_thread(allowed_cores()[0]).expect("it is allowed");
+            let mut cores = CpuSet::new();
+            cores.set(sched_getcpu());
+            sched_setaffinity(None, &cores).expect("it runs there");
             Cores::of_current_thread().has_spare()
         });
         assert!(!on_one_core.join().expect("it ends"));
@@ -96,7 +99,7 @@ mod tests {
 
     #[test]
     fn busy_cores_have_none_to_spare() {
-        let cores = allowed_cores().len();
+        let cores = usize_of(sched_getaffinity(None).expect("it has cores").count().into());
         let running = AtomicUsize::new(0);
         let is_over = AtomicBool::new(false);
         let (threads, has_spare) = std::thread::scope(|scope| {

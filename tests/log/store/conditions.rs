@@ -1,5 +1,6 @@
 //! Conditional appends: `append_at` stores its records at the named offset, or not at all.
 
+use std::borrow::Cow;
 use std::collections::VecDeque;
 
 use uringlog::{Error, Pending};
@@ -62,6 +63,47 @@ fn a_failure_fails_the_later_calls_although_a_rival_makes_their_offsets_fit() {
         assert_eq!(at(log, 3, &["e"]).wait(), Ok(3));
         assert_eq!(values(log), ["r0", "r1", "r2", "e"]);
     });
+}
+
+#[test]
+fn a_retry_does_not_build_on_the_failed_calls_with_its_own_or_a_higher_offset() {
+    on_each_kind(|log, _| {
+        let first = at(log, 0, &["a", "b"]);
+        let held = [at(log, 2, &["c"]), at(log, 3, &["d"])];
+        assert!(first.wait().is_err());
+        assert_eq!(at(log, 2, &["e"]).wait(), Ok(2));
+        assert!(log.append(Record::new("f")).wait().is_ok());
+        held.into_iter().for_each(assert_follows_failure);
+    });
+}
+
+#[test]
+fn a_full_log_takes_appends_after_a_deletion_whatever_its_handle_has_called_before() {
+    let directory = directory();
+    let store = open(directory.path());
+    let log = create(&store, "log", LogOptions::new().max_bytes(MIB));
+    let large = "x".repeat(600_000);
+    assert_eq!(at(&log, 0, &[&large]).wait(), Ok(0));
+    drop(log.append(Record::new(&large)));
+    log.delete_before(1).wait().expect("it is deleted");
+    assert_eq!(log.append(Record::new(&large)).wait(), Ok(1));
+}
+
+#[test]
+fn a_refusal_for_the_backlog_says_nothing_about_the_dropped_calls_before_it() {
+    let directory = directory();
+    let (store, faults) = open_with_faults(directory.path());
+    let log = create(&store, "log", LogOptions::new());
+    let rival = log.clone();
+    faults.hold_syncs();
+    drop(at(&log, 7, &["a"]));
+    let large = "x".repeat(1_000_000);
+    (0..70).for_each(|_| drop(rival.append(Record::new(&large))));
+    assert_eq!(at(&log, 0, &[&large]).wait(), Err(Error::Backlog));
+    faults.release_syncs();
+    assert!(rival.flush().wait().is_err());
+    assert_follows_failure(at(&log, log.end(), &["b"]));
+    assert!(at(&log, log.end(), &["b"]).wait().is_ok());
 }
 
 #[test]
@@ -156,11 +198,10 @@ fn the_offset_is_that_after_the_cuts_and_openings_before_the_call() {
 
 /// Each record names the one that its writer took for its predecessor. The records of all writers
 /// have equal lengths, so a rival's often make a stale offset fit.
-#[test]
-fn racing_writers_never_both_extend_one_state() {
+fn race(shares_handle: bool) {
     const RECORDS: u64 = 1_500;
     const IN_FLIGHT: usize = 4;
-    let write = |log: Log, writer: usize| {
+    let write = |log: &Log, writer: usize| {
         let mut stored = 0;
         let mut serial = 0;
         while log.end() < RECORDS {
@@ -186,8 +227,8 @@ fn racing_writers_never_both_extend_one_state() {
     log.append(Record::new("").with_key("first")).wait().expect("it is stored");
     let stored: usize = std::thread::scope(|scope| {
         let writers = [0, 1, 2].map(|writer| {
-            let log = log.clone();
-            scope.spawn(move || write(log, writer))
+            let log = if shares_handle { Cow::Borrowed(&log) } else { Cow::Owned(log.clone()) };
+            scope.spawn(move || write(&log, writer))
         });
         writers.map(|writer| writer.join().expect("it ends")).iter().sum()
     });
@@ -196,4 +237,14 @@ fn racing_writers_never_both_extend_one_state() {
     for [earlier, later] in records.array_windows() {
         assert_eq!(later.value, earlier.key, "at {}", later.offset);
     }
+}
+
+#[test]
+fn racing_writers_never_both_extend_one_state() {
+    race(false);
+}
+
+#[test]
+fn racing_writers_on_one_handle_get_on_too() {
+    race(true);
 }

@@ -65,12 +65,12 @@ impl PlanRunner {
     /// worker of the system, which on a busy core runs only at the next tick.
     pub(super) fn evict_journal_if_due(&self) {
         let now_us = self.scheduler().now_us();
-        if now_us < self.next_eviction_us.get() {
+        if self.kind != EngineKind::Ring || now_us < self.next_eviction_us.get() {
             return;
         }
         self.next_eviction_us.set(now_us + EVICT_EVERY_US);
         let eviction = self.partitions.logs().journal().map(Journal::eviction);
-        if let Some(step) = eviction.filter(|_| self.kind == EngineKind::Ring) {
+        if let Some(step) = eviction {
             self.submit(self.unowned_plan(step));
         }
     }

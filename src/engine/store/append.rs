@@ -221,7 +221,9 @@ impl Batch {
             shard.queue.release(admitted_bytes);
             shard.note_answer();
             // The new task runs after those of the other batches that are stored by now.
-            if let Some(deferral) = shard.queue.waiters.defer() {
+            if (1 < callers.len() || shard.queue.is_writing())
+                && let Some(deferral) = shard.queue.waiters.defer()
+            {
                 runtime::spawn(async move { drop(deferral) });
             }
             for Caller { ticket, offset_delta } in callers {

@@ -22,6 +22,7 @@ use crate::shard::runtime;
 /// The bound on the bytes of admitted appends. A larger append is admitted when it is the only one.
 pub(super) const ADMITTED_BYTES_MAX: usize = 8 << 20;
 
+#[expect(clippy::large_enum_variant, reason = "a box would cost each append an allocation")]
 pub(super) enum Command {
     Write(Write),
     /// A read that answers without waiting for further records.

@@ -125,13 +125,20 @@ impl Receipt {
     /// Notes that the call has failed, and that its result was dropped. The next flush finds the
     /// error of a dropped flush by itself.
     pub fn note_unseen(&self, error: Error) {
-        let ledger = self.log.ledger();
         if let Some(sequence) = &self.sequence {
-            let mut failures = sequence.failures();
-            failures.note_unseen(self.call(), ledger.next_number.load(Ordering::SeqCst));
+            sequence.failures().note_unseen(self.call());
         }
         if self.report.is_none() {
-            ledger.unseen.add(self.number, error);
+            self.log.ledger().unseen.add(self.number, error);
+        }
+    }
+
+    /// Notes that the result was dropped, whether it had arrived or not.
+    pub fn note_unwanted(&self) {
+        if let Some(sequence) = &self.sequence {
+            let mut failures = sequence.failures();
+            failures
+                .note_dropped(self.call(), self.log.ledger().next_number.load(Ordering::SeqCst));
         }
     }
 

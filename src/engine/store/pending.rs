@@ -179,6 +179,7 @@ impl<T> Drop for Pending<T> {
         }
         if let (Some(receipt), Some(receiver)) = (&self.receipt, &mut self.result) {
             receiver.close();
+            receipt.note_unwanted();
             match receiver.try_recv() {
                 Ok(Ok(_)) => {}
                 Ok(Err(error)) => receipt.note_unseen(error),

@@ -28,7 +28,12 @@ pub(super) struct Failures {
     /// The causes whose results were dropped. The next error that is received stands for theirs.
     dropped: BTreeSet<u64>,
     /// The failures that the caller knows of, each with the first call that it no longer fails.
-    known: VecDeque<(u64, Call)>,
+    known: VecDeque<(u64, Known)>,
+}
+
+enum Known {
+    Cause(u64),
+    Effect((Offset, u64)),
 }
 
 #[derive(Clone, Copy)]
@@ -52,10 +57,10 @@ impl Failures {
     /// Fails if an earlier failure fails this call, which is then noted as an effect.
     pub fn check(&mut self, call: Call) -> Result<(), Error> {
         while let Some((_, known)) = self.known.pop_front_if(|(end, _)| *end <= call.number) {
-            self.causes.remove(&known.number);
-            if let Some(offset) = known.offset {
-                self.effects.remove(&(offset, known.number));
-            }
+            match known {
+                Known::Cause(number) => self.causes.remove(&number),
+                Known::Effect(key) => self.effects.remove(&key),
+            };
         }
 
         let cause = self.causes.range(..call.number).map(|(_, error)| error).next();
@@ -77,24 +82,30 @@ impl Failures {
     /// Notes that the caller has received the error of a call before it made the call `next`.
     pub fn note_seen(&mut self, call: Call, next: u64) {
         if call.offset.is_some() {
-            self.known.push_back((next, call));
+            self.known.push_back((next, Known::Cause(call.number)));
         }
+        self.note_dropped(call, next);
     }
 
     /// Notes that this error has also told the caller that the dropped calls before it have failed.
     pub fn note_dropped_seen(&mut self, call: Call, next: u64) {
         for number in self.dropped.extract_if(..call.number, |_| true) {
-            self.known.push_back((next, Call { number, offset: None }));
+            self.known.push_back((next, Known::Cause(number)));
         }
     }
 
-    /// Notes that the result of a failed call was dropped before the call `next` was made.
-    pub fn note_unseen(&mut self, call: Call, next: u64) {
+    /// Notes that the result of a call was dropped before the call `next` was made. If the call is
+    /// or becomes an effect, the error of its cause tells the caller of that.
+    pub fn note_dropped(&mut self, call: Call, next: u64) {
+        if let Some(offset) = call.offset {
+            self.known.push_back((next, Known::Effect((offset, call.number))));
+        }
+    }
+
+    /// Notes that a call has failed, and that its result was dropped.
+    pub fn note_unseen(&mut self, call: Call) {
         if self.causes.contains_key(&call.number) {
             self.dropped.insert(call.number);
-        } else {
-            // The error of its cause tells the caller of this effect too.
-            self.note_seen(call, next);
         }
     }
 }

@@ -5,12 +5,12 @@ use std::sync::atomic::Ordering;
 
 use serde_json::{Value, json};
 
+use crate::broker::state::forwarding::{ForwardProblem, Forwarding};
 use crate::config::ForwardConfig;
 use crate::internals::text::is_unprintable;
 use crate::monitor::Monitor;
 use crate::monitor::backlog::{self, Backlog};
 use crate::monitor::exposition::Exposition;
-use crate::monitor::forwarding::{ForwardProblem, Forwarding};
 use crate::monitor::listing::highest;
 use crate::monitor::survey::Survey;
 
@@ -33,7 +33,7 @@ impl<'a> ForwardReport<'a> {
     pub async fn of(monitor: &'a Monitor, survey: &Survey) -> Option<ForwardReport<'a>> {
         let config = monitor.shared.config.forward.as_ref()?;
         let backlogs = backlog::measure(monitor, survey, config).await;
-        let counters = &*monitor.forwarding;
+        let counters = &*monitor.shared.forwarding;
         let (mut problems, of_topics): (Vec<_>, Vec<_>) =
             counters.problems().into_iter().partition(|problem| problem.topic.is_none());
         problems.extend(of_topics);

@@ -17,7 +17,6 @@ use crate::broker::state::{BrokerShard, Shared};
 use crate::logger;
 use crate::monitor::beyond_end::{self, LoadedOffsets, Tracker};
 use crate::monitor::census::{self, Census};
-use crate::monitor::forwarding::Forwarding;
 use crate::monitor::histories::Histories;
 use crate::monitor::host::Host;
 use crate::monitor::limits::{LimitWarnings, Usages};
@@ -44,7 +43,6 @@ const OPENING_WAIT: Duration = Duration::from_millis(500);
 pub struct Monitor {
     pub(super) shared: Arc<Shared>,
     pub(crate) rest: Arc<RestTraffic>,
-    pub(crate) forwarding: Arc<Forwarding>,
     pub(super) shards: Vec<Mailbox<ShardCommand>>,
     started: Timestamp,
     /// Locked for the whole of a survey.
@@ -105,7 +103,6 @@ impl Monitor {
         Monitor {
             shared,
             rest: Arc::default(),
-            forwarding: Arc::default(),
             shards,
             started,
             state: Arc::new(Mutex::new(state)),

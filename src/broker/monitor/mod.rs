@@ -95,8 +95,6 @@ mod window;
 
 pub mod groups;
 
-pub mod forwarding;
-
 mod backlog;
 
 mod forward_report;

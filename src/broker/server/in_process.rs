@@ -12,6 +12,7 @@ use crate::broker::clients::quota::{self, PRODUCER_BYTE_RATE};
 use crate::broker::listeners::Listener;
 use crate::broker::metadata::settings::Settings;
 use crate::broker::state::Shared;
+use crate::broker::state::forwarding::Forwarding;
 use crate::broker::state::write_rules::WriteRules;
 use crate::client::Security;
 use crate::client::join_address;
@@ -19,7 +20,6 @@ use crate::config::{ConfigFault, ServerConfig};
 use crate::format::acl::Operation;
 use crate::format::names::TopicName;
 use crate::monitor::Monitor;
-use crate::monitor::forwarding::Forwarding;
 use crate::monitor::rest::RestTraffic;
 use crate::net::{ConnectionLimits, Dispatcher, ListenerPolicy};
 use crate::security::tls::ServerTls;
@@ -103,7 +103,7 @@ impl InProcess {
 
     /// The forwarder's counters and problems, which the metrics and the status page show.
     pub fn forwarding(&self) -> Arc<Forwarding> {
-        self.monitor.forwarding.clone()
+        self.shared.forwarding.clone()
     }
 
     /// Keeps other clients from changing the forwarder's group, for as long as the result lives.

@@ -582,6 +582,7 @@ fn shared_state(
         tier,
         started: Instant::now(),
         meters: Mutex::default(),
+        forwarding: Arc::default(),
         forward_positions: Arc::default(),
         share_sessions: Mutex::default(),
         shards: options.shards,

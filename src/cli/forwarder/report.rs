@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::trouble::Trouble;
+use crate::broker::state::forwarding::{ForwardProblem, Forwarding};
 use crate::client::TopicPartition;
 use crate::forward::Contents;
 use crate::logger;
-use crate::monitor::forwarding::{ForwardProblem, Forwarding};
 use crate::shard::now;
 use crate::units::u64_of;
 
@@ -90,7 +90,7 @@ pub(super) fn problem(
     trouble: &Trouble,
 ) -> ForwardProblem {
     let Trouble { cause, remedy } = trouble.clone();
-    ForwardProblem { topic: topic.map(str::to_owned), partition, cause, remedy }
+    ForwardProblem { topic: topic.map(str::to_owned), partition, cause, remedy, obstacle: None }
 }
 
 fn subject(topic: Option<&str>, partition: Option<i32>) -> String {

@@ -28,7 +28,7 @@ mod partition;
 mod simulation;
 
 pub use partition::{Answer, Commit, Contents, LogBounds, Outcome, Partition, Rules, Selection};
-pub use position::{Place, Producer};
+pub use position::{Place, Producer, hub_partition, metadata_of_reset};
 pub use retry::Retry;
 pub use sizing::SizeLimits;
 pub use window::{Flight, Window};

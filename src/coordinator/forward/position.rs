@@ -60,6 +60,18 @@ pub(super) struct Position {
     pub plan: Option<Plan>,
 }
 
+/// The metadata for an offset that an operator sets in the place of `previous`.
+pub fn metadata_of_reset(_previous: Option<&super::Commit>) -> String {
+    String::new()
+}
+
+/// The hub's topic and partition that a committed position names, if it has been mapped.
+pub fn hub_partition(commit: &super::Commit) -> Option<(String, i32)> {
+    let Destination { name, partition } =
+        Position::decode(commit.place, &commit.metadata)?.destination?;
+    Some((name.rsplit_once('/')?.1.to_owned(), partition))
+}
+
 impl Place {
     /// An offset whose leader epoch is unknown.
     pub fn at(offset: i64) -> Place {

@@ -18,6 +18,8 @@ pub mod replication;
 
 pub mod unread;
 
+pub mod forwarding;
+
 mod deletions;
 
 mod shared;

@@ -11,6 +11,7 @@ use crate::broker::files::log_dir::LogDir;
 use crate::broker::listeners::Listeners;
 use crate::broker::metadata::log_levels::LogLevels;
 use crate::broker::state::commands::{Decide, ProducerIdBlock};
+use crate::broker::state::forwarding::Forwarding;
 use crate::broker::state::membership::Membership;
 use crate::broker::state::progress::Progress;
 use crate::broker::state::unread::Unread;
@@ -53,6 +54,8 @@ pub struct Shared {
     /// The bytes that clients with a quota have sent and fetched, on all shards. Clients without a
     /// quota never take this lock.
     pub meters: std::sync::Mutex<Meters>,
+    /// The counters and problems of the forwarder.
+    pub forwarding: Arc<Forwarding>,
     /// Held by whoever is changing the offsets of the forwarder's group.
     pub forward_positions: Arc<tokio::sync::Mutex<()>>,
     /// The share sessions, whose requests may come to any shard.

@@ -18,10 +18,10 @@ use super::hub::Hub;
 use super::local::Local;
 use super::report::{Report, problem};
 use super::trouble::Trouble;
+use crate::broker::state::forwarding::ForwardProblem;
 use crate::client::{ClientError, TopicPartition, key_hash};
 use crate::config::{ForwardConfig, TopicConfigs};
 use crate::forward::{Partition, Retry, Rules, Window};
-use crate::monitor::forwarding::ForwardProblem;
 use crate::server::in_process::InProcess;
 use crate::units::ByteCount;
 

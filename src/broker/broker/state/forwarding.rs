@@ -1,5 +1,7 @@
-//! The forwarder's counters and problems. A broker without a forwarder has no such series.
+//! The state that the forwarder shares with the broker: its counters, its problems, and the requests
+//! to verify the hub.
 
+use std::ops::Range;
 use std::sync::atomic::{AtomicI64, AtomicU64};
 use std::sync::{Mutex, PoisonError};
 
@@ -10,10 +12,20 @@ pub struct Forwarding {
     pub records: AtomicU64,
     /// The bytes of their batches, as they were sent.
     pub bytes: AtomicU64,
-    /// Records that the hub has refused, and that `errors.tolerance=all` has skipped.
+    /// Records that were given up: by a skip, a reset, a deletion or `errors.tolerance=all`.
     pub skipped_records: AtomicU64,
+    /// Records that the hub has lost, and that are sent again.
+    pub resent_records: AtomicU64,
+    /// Records that the hub has or may have lost, and that are not sent again.
+    pub lost_records: AtomicU64,
+    /// Records that the hub may have got twice.
+    pub possible_repeats: AtomicU64,
     /// The time of the hub's last acknowledgement, in milliseconds since 1970, or 0 without one.
     pub last_success_ms: AtomicI64,
+    /// The number of requests to verify that the hub still has what it has acknowledged.
+    pub verifications_wanted: AtomicU64,
+    /// The number of those requests that are fulfilled. It is 0 while any partition is unverified.
+    pub verifications_done: AtomicU64,
     problems: Mutex<Vec<ForwardProblem>>,
 }
 
@@ -28,6 +40,8 @@ pub struct ForwardProblem {
     pub cause: String,
     /// The advice for the operator.
     pub remedy: String,
+    /// The offsets that stop the partition: a refused record, or a batch that can't be read.
+    pub obstacle: Option<Range<i64>>,
 }
 
 impl Forwarding {

@@ -8,7 +8,7 @@
 //! snappy  82 'S' 'N' 'A' 'P' 'P' 'Y' 00 | version i32 | compatible i32 | (length i32 | raw block)*
 //!         or one bare raw block, as librdkafka sends it
 //! lz4     LZ4 frame; we write independent blocks of 64 KiB without checksums
-//! zstd    Zstandard frame
+//! zstd    Zstandard frame; ours state the size of their content
 //! ```
 //!
 //! The end of a stream is handled as in Java's readers, so that uringlog accepts and rejects the
@@ -432,13 +432,13 @@ fn compress_gzip(level: i32, records: &[u8]) -> io::Result<Vec<u8>> {
 }
 
 fn compress_zstd(level: i32, records: &[u8]) -> io::Result<Vec<u8>> {
-    if level <= ZSTD_SMALL_LEVEL_MAX {
-        return zstd::stream::encode_all(records, level);
-    }
-    // This compressor knows the size of the records, and shrinks its tables to fit small ones.
+    // This compressor knows the size of the records. It shrinks its tables to fit small ones, and
+    // states the size in the frame, without which kafka-python unpacks at most 1 MiB.
     let mut compressor = zstd::bulk::Compressor::new(level)?;
-    for bound in ZSTD_BOUNDS {
-        compressor.set_parameter(bound)?;
+    if ZSTD_SMALL_LEVEL_MAX < level {
+        for bound in ZSTD_BOUNDS {
+            compressor.set_parameter(bound)?;
+        }
     }
     compressor.compress(records)
 }
@@ -593,6 +593,18 @@ mod tests {
         assert!(spoilt(info.clone().content_checksum(true), 1));
         assert!(!spoilt(info.clone().block_checksums(true), 5));
         assert!(!spoilt(info.content_size(Some(23)), 4));
+    }
+
+    #[test]
+    fn a_zstd_frame_states_the_size_of_its_content() {
+        for zstd in [-5, 1, 3, 4, 22] {
+            for size in [0, 100, 3 << 20] {
+                let levels = Levels { zstd, ..Levels::default() };
+                let frame = compress(Codec::Zstd, levels, &vec![7; size]).expect("packs");
+                let stated = zstd::zstd_safe::get_frame_content_size(&frame).expect("a frame");
+                assert_eq!(stated, Some(u64_of(size)), "level {zstd}");
+            }
+        }
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 
 use kafka_protocol::messages::ProduceRequest;
-use uringlog::format::batch::{Codec, HEADER_BYTES};
+use uringlog::format::batch::{BatchHeader, Codec, HEADER_BYTES, encode};
 use uringlog::format::record::{BatchBuilder, NewRecord};
 use uringlog::units::Timestamp;
 
@@ -222,7 +222,11 @@ fn a_small_zstd_batch_with_the_largest_window_is_stored() {
     let mut client = broker.connect();
     client.create("topic", 1, &[]);
     // The frame of records below 128 KiB would state their size instead of a window.
-    let sent = batch::packed(Codec::Zstd, &[vec![0; 256 << 10]]);
+    let plain = batch::of(&[vec![0; 256 << 10]]);
+    let streamed = zstd::stream::encode_all(&plain[HEADER_BYTES..], 3).expect("in memory");
+    let header = BatchHeader::decode(&plain).expect("it is a batch");
+    let sent = encode(&BatchHeader { attributes: Codec::Zstd.attribute(), ..header }, &streamed);
+    let sent = sent.to_vec();
     let window = |log: u8| [(log - 10) << 3];
     assert_eq!(sent[WINDOW_AT..=WINDOW_AT], window(21));
     let sent = batch::sealed(batch::patched(&sent, WINDOW_AT, &window(27)));

@@ -102,7 +102,7 @@ pub(super) fn read(path: &Path) -> Result<(Vec<Given>, Vec<SyntaxError>), Config
     if properties.len() > SETTINGS_MAX {
         return Err(unreadable(format!("it has more than {SETTINGS_MAX} settings")));
     }
-    if toml::de::DeTable::parse(&text).is_ok() || is_meant_as_toml(&properties) {
+    if source::is_toml(&text) || is_meant_as_toml(&properties) {
         return Ok(source::parse_file(path, &text));
     }
     Ok(settings_of_properties(path, properties))

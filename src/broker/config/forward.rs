@@ -5,13 +5,14 @@ use std::fmt;
 use std::time::Duration;
 
 use super::forward_settings::{
-    CLIENT_ID, COMPRESSION, HUB, HUB_SECURITY, IDEMPOTENCE, LINGER, NAME_CHECK, ORIGIN_HEADER,
-    PREFIX, PROTOCOL, REQUEST_SIZE, TOLERANCE, TOPIC_PREFIX, TOPICS,
+    CLIENT_ID, COMPRESSION, EXCLUDE, HUB, HUB_SECURITY, IDEMPOTENCE, LINGER, NAME_CHECK,
+    ORIGIN_HEADER, PREFIX, PROTOCOL, REQUEST_SIZE, TOLERANCE, TOPIC_PREFIX, TOPICS, UNPREFIXED,
 };
 use super::mode::Mode;
 use super::value::items;
 use super::{
-    ConfigFault, HostPort, Notes, ServerConfig, TopicPatterns, Values, address, host_name,
+    ConfigFault, ForwardedTopics, HostPort, Notes, ServerConfig, TopicPatterns, Values, address,
+    host_name,
 };
 use crate::client::{ClientError, Security};
 use crate::format::batch::Codec;
@@ -36,10 +37,12 @@ const NOT_IN_CLUSTER: &str = "a cluster's member does not forward, because the o
 pub struct ForwardConfig {
     /// `bootstrap.servers`: at least one `HOST:PORT`.
     pub bootstrap: Vec<String>,
-    /// `topics`.
-    pub topics: TopicPatterns,
+    /// `topics` and `topics.exclude`.
+    pub topics: ForwardedTopics,
     /// `topic.prefix`.
     pub topic_prefix: String,
+    /// `unprefixed.topics`.
+    pub unprefixed: TopicPatterns,
     /// `client.id`.
     pub client_id: String,
     /// `origin.header`.
@@ -64,6 +67,17 @@ pub struct ForwardConfig {
 /// them are secrets.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct HubSecurity(BTreeMap<String, String>);
+
+impl ForwardConfig {
+    /// The name that a local topic has on the hub.
+    pub fn hub_name(&self, topic: &str) -> String {
+        if TopicName::new(topic).is_ok_and(|name| self.unprefixed.matches(&name)) {
+            topic.to_owned()
+        } else {
+            format!("{}{topic}", self.topic_prefix)
+        }
+    }
+}
 
 impl HubSecurity {
     /// Reads the files that the settings name.
@@ -121,8 +135,12 @@ impl ServerConfig {
 
     /// The thing without which this setting of the forwarder has no effect, if it is missing.
     fn missing_for(&self, name: &str) -> Option<&'static str> {
-        if self.given_text(HUB).is_none() {
+        // Without a hub, the exclude list still applies to the holds of an earlier start.
+        if self.given_text(HUB).is_none() && name != EXCLUDE {
             return Some("a hub; name one with --forward");
+        }
+        if name == UNPREFIXED && self.given_text(TOPIC_PREFIX).is_none() {
+            return Some(TOPIC_PREFIX);
         }
         let protocol = SecurityProtocol::named(self.value(PROTOCOL)?)?;
         match name.trim_start_matches(PREFIX).split_once('.')? {
@@ -140,6 +158,7 @@ impl ServerConfig {
             bootstrap: self.hub_addresses()?,
             topics: self.forwarded_topics()?,
             topic_prefix: self.hub_topic_prefix()?,
+            unprefixed: self.topic_patterns(UNPREFIXED)?,
             client_id: self.short_name(CLIENT_ID)?.unwrap_or_else(host_name::node_name),
             origin_header: self.short_name(ORIGIN_HEADER)?,
             security: self.hub_security(),
@@ -167,12 +186,18 @@ impl ServerConfig {
         Ok(addresses)
     }
 
-    fn forwarded_topics(&self) -> Result<TopicPatterns, ConfigFault> {
-        let patterns = Values(&self.given).text(TOPICS);
-        if patterns.is_empty() {
+    fn forwarded_topics(&self) -> Result<ForwardedTopics, ConfigFault> {
+        let included = self.topic_patterns(TOPICS)?;
+        if included.texts().is_empty() {
             return Err(self.fault(TOPICS, "it is empty; name topics, or write .* for all"));
         }
-        TopicPatterns::new(items(patterns)).map_err(|error| self.fault(TOPICS, &error.to_string()))
+        Ok(ForwardedTopics { included, excluded: self.topic_patterns(EXCLUDE)? })
+    }
+
+    /// The value of a setting that lists topics by names or patterns.
+    pub(super) fn topic_patterns(&self, setting: &str) -> Result<TopicPatterns, ConfigFault> {
+        let patterns = TopicPatterns::parse(self.value(setting).unwrap_or_default());
+        patterns.map_err(|error| self.fault(setting, &error.to_string()))
     }
 
     fn hub_topic_prefix(&self) -> Result<String, ConfigFault> {

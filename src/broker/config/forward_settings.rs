@@ -10,6 +10,8 @@ pub(super) const PREFIX: &str = "uringlog.forward.";
 
 pub(super) const HUB: &str = "uringlog.forward.bootstrap.servers";
 pub(super) const TOPICS: &str = "uringlog.forward.topics";
+pub(super) const EXCLUDE: &str = "uringlog.forward.topics.exclude";
+pub(super) const UNPREFIXED: &str = "uringlog.forward.unprefixed.topics";
 pub(super) const TOPIC_PREFIX: &str = "uringlog.forward.topic.prefix";
 pub(super) const CLIENT_ID: &str = "uringlog.forward.client.id";
 pub(super) const ORIGIN_HEADER: &str = "uringlog.forward.origin.header";
@@ -33,11 +35,23 @@ pub(super) const FORWARD: &[Setting] = &[
         TOPICS,
         Kind::List,
         Some(".*"),
-        "Names or regular expressions of the topics to forward. Internal topics never match.",
+        "Names or regular expressions of the topics to forward. Internal topics never match. A \
+         tool's state needs its exact name: `_*`, `*.internal`, `*-internal`, `connect-configs`, \
+         `connect-offsets` and `connect-status`.",
+    ),
+    setting(
+        EXCLUDE,
+        Kind::List,
+        None,
+        "Topics, by name or pattern, that are never forwarded or held for the hub.",
     ),
     setting(TOPIC_PREFIX, Kind::Text, Some(""), "Text before each topic's name on the hub."),
+    setting(UNPREFIXED, Kind::List, None, "Topics, by name or pattern, that get no prefix."),
     text(CLIENT_ID, "This server's name towards the hub. If unset, the host name."),
-    text(ORIGIN_HEADER, "Adds a header of this name, valued `CLIENT-ID/PARTITION/OFFSET`."),
+    text(
+        ORIGIN_HEADER,
+        "Adds a header of this name, valued `CLIENT-ID/PARTITION/OFFSET/CHECKSUM`.",
+    ),
     text(
         PROTOCOL,
         "The hub's protocol. With the same prefix, a client's `ssl.*` and `sasl.*` settings \
@@ -46,8 +60,9 @@ pub(super) const FORWARD: &[Setting] = &[
     setting(
         COMPRESSION,
         Kind::OneOf(&["none", "gzip", "snappy", "lz4", "zstd"]),
-        Some("zstd"),
-        "Codec of the batches that are sent to the hub.",
+        Some("gzip"),
+        "Codec of the batches that are sent to the hub. One that does not shrink goes \
+         uncompressed.",
     ),
     setting(
         LINGER,

@@ -41,12 +41,16 @@ fn a_hub_is_all_that_it_takes() {
     let found = forward(ServerConfig::review(&Sources { flags, ..Sources::default() }));
     let expected = ForwardConfig {
         bootstrap: ["hub:9092", "[::1]:1", "127.0.0.1:9093"].map(str::to_owned).to_vec(),
-        topics: TopicPatterns::new([".*"]).expect("it is valid"),
+        topics: ForwardedTopics {
+            included: TopicPatterns::new([".*"]).expect("it is valid"),
+            excluded: TopicPatterns::default(),
+        },
         topic_prefix: String::new(),
+        unprefixed: TopicPatterns::default(),
         client_id: rustix::system::uname().nodename().to_string_lossy().into_owned(),
         origin_header: None,
         security: HubSecurity::default(),
-        codec: Codec::Zstd,
+        codec: Codec::Gzip,
         linger: Duration::from_secs(1),
         request_bytes_max: MIB,
         is_idempotent: true,
@@ -63,7 +67,9 @@ fn toml_properties_and_variables_say_the_same() {
     let pairs = [
         ("bootstrap.servers", "a:1,b:2"),
         ("topics", "events,alarms-.*"),
+        ("topics.exclude", "alarms-[0-9]{1,3}"),
         ("topic.prefix", "edge."),
+        ("unprefixed.topics", "ev.{1,4}"),
         ("client.id", "edge-7"),
         ("origin.header", "origin"),
         ("compression.type", "lz4"),
@@ -79,7 +85,11 @@ fn toml_properties_and_variables_say_the_same() {
     let properties = pairs.map(|(name, value)| format!("~{name}={value}\n")).concat();
     let found = forward(review(&properties, &[]));
     assert_eq!(found.bootstrap, ["a:1", "b:2"]);
-    assert_eq!(found.topics.texts(), ["events", "alarms-.*"]);
+    assert_eq!(found.topics.to_string(), "events,alarms-.* except alarms-[0-9]{1,3}");
+    assert_eq!(
+        ["events", "alarms-a"].map(|name| found.hub_name(name)),
+        ["events", "edge.alarms-a"]
+    );
     assert_eq!((found.topic_prefix.as_str(), found.client_id.as_str()), ("edge.", "edge-7"));
     assert_eq!((found.origin_header.as_deref(), found.codec), (Some("origin"), Codec::Lz4));
     assert_eq!((found.linger, found.request_bytes_max), (Duration::from_secs(2), 64 << 10));
@@ -107,6 +117,25 @@ fn the_hub_may_have_the_name_of_its_option() {
 }
 
 #[test]
+fn toml_takes_the_exclude_list_beside_the_topics() {
+    let tables = [("", "~"), ("[uringlog]", "forward."), ("[uringlog.forward]", "")];
+    for (header, prefix) in tables {
+        for (topics, exclude) in [("\"a,b\"", "'c'"), ("[\n\"a\",\n\"b\",\n]", "[\"c\"] # why")] {
+            let topics = format!("{prefix}topics = {topics}");
+            let exclude = format!("  {prefix}topics.exclude={exclude}");
+            for lines in [format!("{topics}\n{exclude}"), format!("{exclude}\r\n{topics}")] {
+                // These numbers look like the bare words of a file with properties.
+                let numbers = "log.roll.ms = 1_000\nlog.retention.ms = 1_000_000\n\
+                               num.partitions = 0x1\nlog.retention.bytes = 1_000_000_000";
+                let file = format!("{numbers}\n{header}\n{lines}\n");
+                let found = forward(review(&file, &[("URINGLOG_FORWARD", "a:1")]));
+                assert_eq!(found.topics.to_string(), "a,b except c", "{file}");
+            }
+        }
+    }
+}
+
+#[test]
 fn bad_values_are_refused() {
     for (pairs, cause) in [
         (["forward=hub", ""], "write HOST:PORT"),
@@ -114,6 +143,11 @@ fn bad_values_are_refused() {
         (["forward=0.0.0.0:9092", ""], "no client can connect"),
         ([HUB, "~topics="], "it is empty"),
         ([HUB, "~topics=a,*"], "no valid pattern"),
+        ([HUB, "~topics=sensors/#"], "can match no topic"),
+        ([HUB, "~topics=.*,!cmd"], "without ! in uringlog.forward.topics.exclude"),
+        ([HUB, "~topics.exclude=a;b"], "can match no topic"),
+        (["~topics.exclude=a;b", ""], "can match no topic"),
+        ([HUB, "~unprefixed.topics=a b"], "can match no topic"),
         ([HUB, "~topic.prefix=edge/"], "no valid topic name"),
         ([HUB, &format!("~topic.prefix={}", "a".repeat(249))], "no valid topic name"),
         ([HUB, &format!("~client.id={}", "a".repeat(256))], "at most 255"),
@@ -156,6 +190,7 @@ fn security_that_cannot_be_loaded_names_its_setting() {
 fn settings_without_an_effect_are_named() {
     let warnings = |pairs: &[&str]| set(pairs).accepted().expect("valid").1.warnings.join("\n");
     assert!(warnings(&["~topics=a"]).contains("topics has no effect without a hub"));
+    assert!(warnings(&[HUB, "~unprefixed.topics=a"]).contains("without uringlog.forward.topic."));
     let plain = "~security.protocol=PLAINTEXT";
     assert!(warnings(&[HUB, plain, "~ssl.ca.location=a"]).contains("without the protocol SSL"));
     assert!(warnings(&[HUB, plain, "~sasl.username=a"]).contains("without the protocol SASL"));

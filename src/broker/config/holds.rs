@@ -5,20 +5,23 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::forward_settings::{EXCLUDE, HUB as FORWARD_SERVERS, TOPICS as FORWARD_TOPICS};
 use super::mode::Mode;
-use super::value::items;
-use super::{ConfigFault, FORWARD_GROUP, Notes, ServerConfig, TopicPatterns};
+use super::topic_patterns::{exact_name, pattern_items};
+use super::{
+    ConfigFault, Exclusion, FORWARD_GROUP, Notes, OMITTED_REMEDY, ServerConfig, TopicPatterns,
+};
 use crate::format::names::TopicName;
 
 pub(super) const GROUPS: &str = "uringlog.retention.groups";
 pub(super) const DROP_TOPICS: &str = "uringlog.retention.drop.topics";
-const FORWARD_SERVERS: &str = "uringlog.forward.bootstrap.servers";
-const FORWARD_TOPICS: &str = "uringlog.forward.topics";
 
 /// The holds of a server.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Holds {
     holders: Vec<Holder>,
+    /// The topics that the forwarder's group does not hold, whichever start has made its holds.
+    excluded: TopicPatterns,
     drop_topics: TopicPatterns,
     /// Whether `drop_topics` comes from an earlier start.
     keeps_drop_topics: bool,
@@ -57,7 +60,7 @@ impl Holds {
 
     /// The groups that hold a topic, each once.
     pub fn groups_of(&self, topic: &TopicName) -> Vec<Arc<str>> {
-        distinct_groups(self.holders.iter().filter(|holder| holder.topics.matches(topic)))
+        distinct_groups(self.holders.iter().filter(|holder| self.applies(holder, topic)))
     }
 
     /// Whether the topic's `retention.bytes` overrides its hold.
@@ -90,6 +93,10 @@ impl Holds {
                 remedies.join(", or ")
             ));
         }
+        let has_hub = self.forwarder_holders().any(|holder| !holder.is_kept);
+        if has_hub && self.forwarder_holders().any(|holder| holder.is_kept) {
+            sentences.push(format!("If a topic is held but not forwarded, {OMITTED_REMEDY}."));
+        }
         if self.keeps_drop_topics && !self.is_empty() {
             sentences.push(format!(
                 "{DROP_TOPICS}={} of an earlier start still applies; an empty value ends it.",
@@ -113,24 +120,40 @@ impl Holds {
         let of = |setting| self.holders.iter().filter(move |holder| holder.setting == setting);
         let groups: Vec<String> = of(GROUPS).map(Holder::item).collect();
         let forwarded: Vec<&str> = of(FORWARD_TOPICS).map(Holder::pattern).collect();
+        let excluded = if self.has_group(FORWARD_GROUP) { self.excluded.texts() } else { &[] };
         let values = [
             (GROUPS, groups.join(",")),
             (FORWARD_TOPICS, forwarded.join(",")),
+            (EXCLUDE, excluded.join(",")),
             (DROP_TOPICS, self.drop_topics.texts().join(",")),
         ];
         let given = values.into_iter().filter(|(_, value)| !value.is_empty());
         given.map(|(name, value)| (name.to_owned(), value))
     }
 
-    /// Adds a hold of an earlier start, unless a present one plainly includes it.
+    fn forwarder_holders(&self) -> impl Iterator<Item = &Holder> {
+        self.holders.iter().filter(|holder| *holder.group == *FORWARD_GROUP)
+    }
+
+    /// Whether a holder holds the topic. The forwarder would never release an excluded topic.
+    fn applies(&self, holder: &Holder, topic: &TopicName) -> bool {
+        let is_excluded = *holder.group == *FORWARD_GROUP
+            && Exclusion::of(topic, &holder.topics, &self.excluded).is_some();
+        holder.topics.matches(topic) && !is_excluded
+    }
+
+    /// Adds a hold of an earlier start, unless a present one or the exclude list plainly covers it.
     fn keep(&mut self, earlier: Holder) {
-        let name = TopicName::new(earlier.pattern()).ok();
-        let includes = |holder: &Holder| {
-            let matches_name = name.as_ref().is_some_and(|name| holder.topics.matches(name));
-            let has_topics = matches_name || [".*", earlier.pattern()].contains(&holder.pattern());
-            holder.group == earlier.group && has_topics
+        let is_covered = if let Some(name) = exact_name(earlier.pattern()) {
+            !self.applies(&earlier, &name) || self.groups_of(&name).contains(&earlier.group)
+        } else {
+            let covers = |pattern: &str| pattern == ".*" || pattern == earlier.pattern();
+            let is_excluded = *earlier.group == *FORWARD_GROUP
+                && self.excluded.texts().iter().any(|pattern| covers(pattern));
+            let mut of_group = self.holders.iter().filter(|holder| holder.group == earlier.group);
+            is_excluded || of_group.any(|holder| covers(holder.pattern()))
         };
-        if !self.holders.iter().any(includes) {
+        if !is_covered {
             self.holders.push(Holder { is_kept: true, ..earlier });
         }
     }
@@ -199,7 +222,7 @@ impl ServerConfig {
         }
 
         let mut holds = Holds::default();
-        for item in items(self.value(GROUPS).unwrap_or_default()) {
+        for item in pattern_items(self.value(GROUPS).unwrap_or_default()) {
             match Holder::parse(item) {
                 Ok(holder) if holder.pattern().is_empty() => notes.warnings.push(format!(
                     "{GROUPS}: {item} names no topics, and only ends the group's earlier holds"
@@ -211,9 +234,15 @@ impl ServerConfig {
         for pattern in self.forward.iter().flat_map(|forward| forward.topics.texts()) {
             holds.holders.extend(Holder::new(FORWARD_GROUP, pattern, FORWARD_TOPICS));
         }
-        match TopicPatterns::new(items(self.value(DROP_TOPICS).unwrap_or_default())) {
+        match self.topic_patterns(DROP_TOPICS) {
             Ok(topics) => holds.drop_topics = topics,
-            Err(error) => faults.push(self.fault(DROP_TOPICS, &error.to_string())),
+            Err(fault) => faults.push(fault),
+        }
+        match self.topic_patterns(EXCLUDE) {
+            Ok(topics) => holds.excluded = topics,
+            // With a hub, the forwarder's settings report the fault.
+            Err(_) if self.non_empty(FORWARD_SERVERS).is_some() => {}
+            Err(fault) => faults.push(fault),
         }
         notes.warnings.extend(holds.holders.iter().filter_map(Holder::doubt));
         self.holds = holds;
@@ -225,29 +254,31 @@ impl ServerConfig {
         if self.mode == Mode::Cluster {
             return;
         }
-        let recorded_items = |name| items(recorded.get(name).map_or("", String::as_str));
+        let recorded_list = |name| recorded.get(name).map_or("", String::as_str);
+        let recorded_items = |name| pattern_items(recorded_list(name));
         let is_ended = |name| self.is_given(name) && self.non_empty(name).is_none();
 
         let forwarder = |pattern| Holder::new(FORWARD_GROUP, pattern, FORWARD_TOPICS);
         let forwarded = recorded_items(FORWARD_TOPICS).flat_map(forwarder);
         let earlier = recorded_items(GROUPS).flat_map(Holder::parse).chain(forwarded);
-        let given = items(self.value(GROUPS).unwrap_or_default()).flat_map(Holder::parse);
+        let given = pattern_items(self.value(GROUPS).unwrap_or_default()).flat_map(Holder::parse);
         let endings: Vec<Holder> = given.filter(|holder| holder.pattern().is_empty()).collect();
         let (ended, kept): (Vec<Holder>, Vec<Holder>) = earlier.partition(|holder| {
             let switch = if holder.setting == GROUPS { GROUPS } else { FORWARD_SERVERS };
             is_ended(switch) || endings.iter().any(|ending| ending.group == holder.group)
         });
         self.holds.ended = ended.iter().map(Holder::item).collect();
+        // A start with a hub forwards all that it does not exclude itself, and has to hold that.
+        if self.forward.is_none() && !self.is_given(EXCLUDE) {
+            self.holds.excluded = TopicPatterns::recorded(recorded_list(EXCLUDE));
+        }
         for holder in kept {
             self.holds.keep(holder);
         }
 
-        if !self.is_given(DROP_TOPICS)
-            && recorded.contains_key(DROP_TOPICS)
-            && let Ok(topics) = TopicPatterns::new(recorded_items(DROP_TOPICS))
-        {
-            self.holds.drop_topics = topics;
-            self.holds.keeps_drop_topics = true;
+        if !self.is_given(DROP_TOPICS) {
+            self.holds.drop_topics = TopicPatterns::recorded(recorded_list(DROP_TOPICS));
+            self.holds.keeps_drop_topics = !self.holds.drop_topics.texts().is_empty();
         }
     }
 }
@@ -274,10 +305,8 @@ mod tests {
         ServerConfig::load(&Sources { set, ..Sources::default() })
     }
 
-    /// Makes these starts on one directory, and checks the last one's holds and whether it warns.
-    #[track_caller]
-    fn check(starts: &[&[&str]], expected: &[&str], warns: bool) {
-        let mut recorded = Retention::default();
+    /// Makes these starts on a directory with this record, and returns the last one's holds.
+    fn holds_after(mut recorded: Retention, starts: &[&[&str]]) -> Holds {
         let mut holds = Holds::default();
         for settings in starts {
             let mut config = load(settings).expect("they are valid");
@@ -285,6 +314,13 @@ mod tests {
             recorded = config.retention();
             holds = config.holds;
         }
+        holds
+    }
+
+    /// Checks the holds of the last start on a new directory, and whether it warns.
+    #[track_caller]
+    fn check(starts: &[&[&str]], expected: &[&str], warns: bool) {
+        let holds = holds_after(Retention::default(), starts);
         assert_eq!(Vec::from_iter(holds.holders.iter().map(Holder::item)), expected);
         assert_eq!(holds.warning().is_some(), warns);
     }
@@ -311,6 +347,74 @@ mod tests {
         check(&[&[FORWARD], &ending, &narrow], &["uringlog-forward:x"], false);
     }
 
+    /// Checks which of four topics the last start on a new directory holds.
+    #[track_caller]
+    fn check_held(starts: &[&[&str]], expected: &[&str]) {
+        let holds = holds_after(Retention::default(), starts);
+        let is_held = |topic: &&str| !holds.groups_of(&name(topic)).is_empty();
+        let held = ["alarms", "debug", "s12", "_schemas"].into_iter().filter(is_held);
+        assert_eq!(Vec::from_iter(held), expected);
+    }
+
+    fn name(topic: &str) -> TopicName {
+        TopicName::new(topic).expect("it is valid")
+    }
+
+    #[test]
+    fn the_forwarder_holds_no_excluded_topic() {
+        let exclude = "uringlog.forward.topics.exclude=deb.*,s[0-9]{1,3}";
+        let narrow = "uringlog.forward.topics=alarms";
+        let all = ["alarms", "debug", "s12"];
+        check_held(&[&[FORWARD]], &all);
+        check_held(&[&[FORWARD], &[FORWARD, narrow]], &all);
+        check_held(&[&[FORWARD], &[FORWARD, narrow, exclude]], &["alarms"]);
+        check_held(&[&[FORWARD], &[exclude]], &["alarms"]);
+        check_held(&[&[FORWARD, exclude], &[], &[]], &["alarms"]);
+        check_held(&[&[FORWARD, exclude], &[FORWARD]], &all);
+        check_held(&[&[FORWARD, exclude], &["uringlog.forward.topics.exclude="]], &all);
+        let other_group = "uringlog.retention.groups=a:debug|_.*";
+        check_held(&[&[FORWARD, exclude, other_group]], &["alarms", "debug", "_schemas"]);
+    }
+
+    #[test]
+    fn an_exactly_named_state_topic_stays_held_until_it_is_excluded() {
+        let named = [FORWARD, "uringlog.forward.topics=_schemas,t.*"];
+        check(&[&named, &[FORWARD]], &["uringlog-forward:.*", "uringlog-forward:_schemas"], true);
+        check_held(&[&named, &[FORWARD], &[]], &["alarms", "debug", "s12", "_schemas"]);
+        let excluding =
+            [FORWARD, "uringlog.forward.topics=x", "uringlog.forward.topics.exclude=_.*,t.*"];
+        check(&[&named, &excluding], &["uringlog-forward:x"], false);
+    }
+
+    #[test]
+    fn the_warning_about_an_omitted_topic_names_the_cures() {
+        let starts: [&[&str]; 2] = [&[FORWARD], &[FORWARD, "uringlog.forward.topics=x"]];
+        let warning = holds_after(Retention::default(), &starts).warning();
+        assert!(warning.is_some_and(|text| text.contains(OMITTED_REMEDY)));
+    }
+
+    #[test]
+    fn a_repetition_survives_the_record() {
+        let groups = "uringlog.retention.groups=a:s[0-9]{1,3}";
+        check(&[&[groups], &[]], &["a:s[0-9]{1,3}"], true);
+        check_held(&[&[FORWARD, "uringlog.forward.topics=s[0-9]{1,3}"], &[]], &["s12"]);
+        let dropping = [groups, "uringlog.retention.drop.topics=s[0-9]{1,3}"];
+        assert!(holds_after(Retention::default(), &[&dropping, &[]]).drops(&name("s12")));
+    }
+
+    #[test]
+    fn recorded_patterns_that_match_nothing_are_forgotten() {
+        let record = serde_json::json!({
+            GROUPS: "a:x;y,b:x",
+            FORWARD_TOPICS: "sensors/#,!cmd,.*",
+            DROP_TOPICS: "a;b,x",
+        });
+        let holds = holds_after(serde_json::from_value(record).expect("it is a map"), &[&[]]);
+        let items = Vec::from_iter(holds.holders.iter().map(Holder::item));
+        assert_eq!(items, ["b:x", "uringlog-forward:.*"]);
+        assert_eq!(holds.drop_topics.texts(), ["x"]);
+    }
+
     #[test]
     fn omitted_drop_topics_stay_until_they_are_given() {
         let held = "uringlog.retention.groups=a:x";
@@ -322,7 +426,7 @@ mod tests {
     #[test]
     fn a_hold_that_is_probably_mistyped_gets_a_warning() {
         let doubts = |item| Holder::parse(item).expect("it is valid").doubt().is_some();
-        assert!(["a:sensors-*", "a:sensor*", "a:x;b:y", "\"a:x\""].into_iter().all(doubts));
+        assert!(["a:sensors-*", "a:sensor*", "a:x;b:y", "\"a\":x"].into_iter().all(doubts));
         assert!(!["a:sensors-.*", "my group:t[0-9]*", r"a:t\d*"].into_iter().any(doubts));
     }
 
@@ -336,7 +440,14 @@ mod tests {
 
     #[test]
     fn invalid_values_and_a_cluster_are_refused() {
-        for value in ["groups=a", "groups=:x", "groups=a:*", "drop.topics=("] {
+        for value in [
+            "groups=a",
+            "groups=:x",
+            "groups=a:*",
+            "groups=a:x/#",
+            "drop.topics=(",
+            "drop.topics=a;b",
+        ] {
             assert!(load(&[&format!("uringlog.retention.{value}")]).is_err(), "{value}");
         }
         for name in [GROUPS, DROP_TOPICS] {

@@ -32,6 +32,7 @@ mod file;
 mod foreign;
 mod forward;
 mod forward_settings;
+mod forwarded_topics;
 mod groups;
 mod holds;
 mod host_name;
@@ -99,6 +100,7 @@ pub use dynamic::{
 };
 pub use file::{FileError, read_client_properties, read_password, read_properties, read_toml};
 pub use forward::{FORWARD_GROUP, ForwardConfig, HubSecurity};
+pub use forwarded_topics::{Exclusion, ForwardedTopics, OMITTED_REMEDY};
 pub use groups::{GroupConfigError, describe_group, group_number, validate_group};
 pub use holds::Holds;
 pub use host_name::canonical_host_name;

@@ -92,6 +92,11 @@ pub fn parse_file(path: &Path, text: &str) -> (Vec<Given>, Vec<SyntaxError>) {
     parse_toml(path, &quote_prefix_keys(text), AS_TOML)
 }
 
+/// Whether [`parse_file`] finds no syntax error in the text.
+pub fn is_toml(text: &str) -> bool {
+    DeTable::parse(&quote_prefix_keys(text)).is_ok()
+}
+
 /// Reads any TOML text as [`parse_file`] does. `hint` follows the message of a syntax error.
 pub fn parse_toml(path: &Path, text: &str, hint: &str) -> (Vec<Given>, Vec<SyntaxError>) {
     let mut flattener =
@@ -107,15 +112,15 @@ pub fn parse_toml(path: &Path, text: &str, hint: &str) -> (Vec<Given>, Vec<Synta
 }
 
 /// Quotes the keys that are both a setting and the prefix of other settings, above the first table.
-/// Without quotes, TOML allows no `uringlog.rest` beside `uringlog.rest.hosts`.
+/// Without quotes, TOML allows no `uringlog.rest` beside `uringlog.rest.hosts`. Of the forwarder's
+/// `topics` and `topics.exclude`, the longer key is quoted, because that also works in a table.
 fn quote_prefix_keys(text: &str) -> String {
     let mut quoted = String::new();
     let mut is_in_table = false;
     for line in text.split_inclusive('\n') {
         is_in_table |= line.trim_start().starts_with('[');
-        if !is_in_table
-            && let Some((name, value)) = line.split_once('=')
-            && let Some(key) = prefix_key(name.trim())
+        if let Some((name, value)) = line.split_once('=')
+            && let Some(key) = key_to_quote(name.trim(), is_in_table)
         {
             quoted.push_str(&format!("'{key}' ={value}"));
         } else {
@@ -125,9 +130,13 @@ fn quote_prefix_keys(text: &str) -> String {
     quoted
 }
 
-/// The full name of a setting whose name is also the prefix of other settings.
-fn prefix_key(name: &str) -> Option<&'static str> {
+/// The text to put in quotes in place of a key that may conflict with another one.
+fn key_to_quote(name: &str, is_in_table: bool) -> Option<&str> {
     match name {
+        "uringlog.forward.topics.exclude" | "forward.topics.exclude" | "topics.exclude" => {
+            Some(name)
+        }
+        _ if is_in_table => None,
         "uringlog.rest" => Some("uringlog.rest"),
         "uringlog.forward" => Some("uringlog.forward"),
         "uringlog.remote" | "remote" => Some("uringlog.remote"),

@@ -110,7 +110,7 @@ impl Hub {
 
     /// The name that a local topic has at the hub.
     pub fn name_of(&self, topic: &str) -> String {
-        format!("{}{topic}", self.config.topic_prefix)
+        self.config.hub_name(topic)
     }
 
     /// Begins a round of questions. The first lookup is always wanted, so that a wrong setting

@@ -52,8 +52,7 @@ pub async fn run(
 ) -> Result<Trial, Trouble> {
     let failed = |error| Trouble::at_hub(&error);
     let link = open_any(&config.bootstrap, config, own_cluster_id).await?;
-    let names: Vec<String> =
-        topics.iter().map(|topic| config.topic_prefix.clone() + topic).collect();
+    let names: Vec<String> = topics.iter().map(|topic| config.hub_name(topic)).collect();
     let (cluster, denied) = describe(&link, &names).await.map_err(failed)?;
 
     let partitions = cluster.topics.iter().flat_map(|topic| &topic.partitions);

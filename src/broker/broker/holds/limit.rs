@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use crate::broker::state::BrokerShard;
 use crate::broker::state::openings::Id;
-use crate::config::FORWARD_GROUP;
+use crate::config::{FORWARD_GROUP, OMITTED_REMEDY};
 use crate::format::batch::BatchHeader;
 use crate::internals::PartitionInternals;
 use crate::log::AppendOrigin;
@@ -51,6 +51,19 @@ pub fn describe(broker: &BrokerShard, id: Id, partition: &Partition) -> Option<S
     let position = broker.holds.slowest(id)?;
     let group = &position.group;
     let start = log.backlog_start()?;
+    let cause = format!(
+        "the partition holds {} bytes from offset {start} on for the group {group}, and \
+         retention.bytes is {}",
+        log.held_bytes()?.0,
+        log.config().retention_bytes?.0,
+    );
+    if **group == *FORWARD_GROUP
+        && let Some(forward) = &broker.shared.config.forward
+        && !forward.topics.matches(&broker.holds.topic(id)?)
+    {
+        return Some(format!("{cause}. This start does not forward the topic; {OMITTED_REMEDY}"));
+    }
+
     let remedy = if log.last_stable() <= start && log.producers().oldest_open().is_some() {
         "An open transaction stops the group; end it or let it time out (`uringlog transaction` \
          shows it)"
@@ -64,11 +77,8 @@ pub fn describe(broker: &BrokerShard, id: Id, partition: &Partition) -> Option<S
         "Let the group read and commit"
     };
     Some(format!(
-        "the partition holds {} bytes from offset {start} on for the group {group}, and \
-         retention.bytes is {}. {remedy}, or raise retention.bytes. To give up unread records \
-         instead, trim the topic or name it in uringlog.retention.drop.topics",
-        log.held_bytes()?.0,
-        log.config().retention_bytes?.0,
+        "{cause}. {remedy}, or raise retention.bytes. To give up unread records instead, trim the \
+         topic or name it in uringlog.retention.drop.topics"
     ))
 }
 

@@ -15,6 +15,7 @@ use crate::broker::metadata::image::Topic;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::openings::Id;
 use crate::config::Holds;
+use crate::format::names::TopicName;
 use crate::internals::PartitionInternals;
 use crate::log::retention::Hold;
 use crate::shard::{Partition, now};
@@ -85,6 +86,11 @@ impl ShardHolds {
     /// The position of the group that is furthest behind in a partition.
     pub(crate) fn slowest(&self, id: Id) -> Option<GroupPosition> {
         Some(self.partitions.borrow().get(&id)?.slowest().clone())
+    }
+
+    /// The topic of a held partition.
+    pub(crate) fn topic(&self, id: Id) -> Option<TopicName> {
+        TopicName::new(&self.partitions.borrow().get(&id)?.key.0).ok()
     }
 }
 

@@ -147,7 +147,7 @@ pub fn run(
     }
     let forwarder = Forwarder::start(server.in_process()).map_err(ServeError::Process)?;
     if let Some(forward) = &config.forward {
-        let topics = forward.topics.texts().join(",");
+        let topics = &forward.topics;
         say(&format!("forwarding the topics {topics} to {}", forward.bootstrap.join(",")));
     }
     let attached = Attached { http, rest, forwarder };

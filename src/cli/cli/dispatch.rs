@@ -177,7 +177,8 @@ fn run_doctor(doctor: &args::Doctor) -> ExitCode {
         Err(error) => return exit(Err(error.to_string())),
     };
     let bucket = bucket.or(config.remote());
-    match doctor::run(&doctor.dir, &config, bucket.as_ref(), &mut io::stdout().lock()) {
+    let directory = serve::directory(doctor.dir.as_deref(), &config);
+    match doctor::run(&directory, &config, bucket.as_ref(), &mut io::stdout().lock()) {
         Ok(status) => ExitCode::from(status),
         // Whoever read the output has seen enough.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,

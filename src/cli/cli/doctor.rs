@@ -160,7 +160,7 @@ pub fn run(
     let writes = punting(&storage.directory).map_err(|error| error.to_string());
     let findings = RingFindings::of(&probe(), writes);
     let remote = bucket.map(|location| remote::examine(config, location)).unwrap_or_default();
-    let hub = config.forward.as_ref().map(|forward| hub::examine(forward, directory));
+    let hub = config.forward.as_ref().map(|forward| hub::examine(config, forward, directory));
     let remote = remote.and(hub.unwrap_or_default());
     out.write_all(report(&examine_host(config), &storage, &findings, &remote).as_bytes())?;
     if verdict::obstacle(&storage).is_some() {

@@ -269,9 +269,9 @@ pub struct Man {
 /// `uringlog doctor`.
 #[derive(Clone, PartialEq, Debug, Args)]
 pub struct Doctor {
-    /// Data directory to check.
-    #[arg(long, value_name = "DIR", default_value = DIRECTORY_DEFAULT)]
-    pub dir: PathBuf,
+    /// Data directory to check [default: log.dirs in the configuration, or ./data].
+    #[arg(long, value_name = "DIR")]
+    pub dir: Option<PathBuf>,
     /// Also try a bucket, s3://BUCKET/PREFIX: put, get, list and delete a small object.
     #[arg(long, alias = "bucket", value_name = "URL")]
     pub remote: Option<PathBuf>,

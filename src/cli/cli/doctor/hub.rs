@@ -5,18 +5,21 @@ use std::fs;
 use std::path::Path;
 
 use super::{Lines, Remote};
-use crate::config::ForwardConfig;
+use crate::broker::files::settings_record::SettingsRecord;
+use crate::config::{FORWARD_GROUP, ForwardConfig, Holds, OMITTED_REMEDY, ServerConfig};
 use crate::format::names::{DirectoryState, PartitionDirectory, TopicName};
 use crate::format::properties;
 use crate::forwarder::trial::{self, TopicState, Trouble};
 use crate::inspect::words::plural;
 
-pub(super) fn examine(config: &ForwardConfig, directory: &Path) -> Remote {
+pub(super) fn examine(server: &ServerConfig, config: &ForwardConfig, directory: &Path) -> Remote {
     let mut out = Lines(String::new());
     out.line("hub", &config.bootstrap.join(","));
     let mut found = Remote { subject: "hub", ..Remote::default() };
     let own_cluster_id = cluster_id(directory);
-    let topics = topics(config, directory);
+    let (forwarded, others): (Vec<TopicName>, Vec<TopicName>) =
+        topics(config, directory).partition(|topic| config.topics.matches(topic));
+    let topics: Vec<String> = forwarded.iter().map(TopicName::to_string).collect();
     let tried = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime.block_on(trial::run(config, &own_cluster_id, &topics)).map_err(text),
         Err(error) => Err(format!("cannot set the process up: {error}")),
@@ -33,7 +36,27 @@ pub(super) fn examine(config: &ForwardConfig, directory: &Path) -> Remote {
             found.failure = Some(failure);
         }
     }
+    let holds = holds_of_start(server, directory);
+    for topic in others {
+        let remedy = match config.topics.exclusion(&topic) {
+            Some(exclusion) => exclusion.remedy(),
+            None => "add it to uringlog.forward.topics",
+        };
+        out.line("  not forwarded", &format!("{topic}: to forward it, {remedy}"));
+        if holds.groups_of(&topic).contains(&FORWARD_GROUP.into()) {
+            let problem = format!("the topic {topic} is held for the hub, but not forwarded");
+            found.warnings.push(super::verdict::warning(&problem, OMITTED_REMEDY));
+        }
+    }
     Remote { lines: out.0, ..found }
+}
+
+/// The holds that a start would have, including those that the directory has recorded.
+fn holds_of_start(server: &ServerConfig, directory: &Path) -> Holds {
+    let recorded = SettingsRecord::read_unconfirmed(directory).and_then(|record| record.retention);
+    let mut server = server.clone();
+    server.keep_retention(&recorded.unwrap_or_default());
+    server.holds
 }
 
 /// Describes a topic, and adds its fault to `found`.
@@ -66,8 +89,8 @@ fn cluster_id(directory: &Path) -> String {
     parsed.map_or_else(|| uuid::Uuid::new_v4().to_string(), |parsed| parsed.cluster_id)
 }
 
-/// The directory's topics that would be forwarded, and those that the settings name.
-fn topics(config: &ForwardConfig, directory: &Path) -> Vec<String> {
+/// The directory's topics and those that the settings name, without the internal ones.
+fn topics(config: &ForwardConfig, directory: &Path) -> impl Iterator<Item = TopicName> {
     let named = config.topics.texts().iter().filter_map(|text| TopicName::new(text).ok());
     let mut topics: BTreeSet<TopicName> = named.collect();
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
@@ -78,5 +101,5 @@ fn topics(config: &ForwardConfig, directory: &Path) -> Vec<String> {
             topics.insert(folder.topic);
         }
     }
-    topics.iter().filter(|topic| config.topics.matches(topic)).map(TopicName::to_string).collect()
+    topics.into_iter().filter(|topic| !topic.is_internal())
 }

@@ -59,19 +59,25 @@ groups:
           description: Disk space or open files ran out. Writing resumes by itself when there is room.
 
       - alert: UringlogBacklogNearLimit
-        expr: uringlog_partition_held_bytes / (uringlog_partition_held_limit_bytes > 0) > 0.8
+        # The last line stands in where the scraper is shown no names.
+        expr: >
+          uringlog_partition_held_bytes / (uringlog_partition_held_limit_bytes > 0) > 0.8
+          or on (job, instance) uringlog_max_held_ratio > 0.8
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The backlog of {{ $labels.topic }}-{{ $labels.partition }} on {{ $labels.instance }} is at {{ $value | humanizePercentage }} of retention.bytes"
+          summary: "The backlog of {{ if $labels.topic }}{{ $labels.topic }}-{{ $labels.partition }}{{ else }}a partition{{ end }} on {{ $labels.instance }} is at {{ $value | humanizePercentage }} of retention.bytes"
           description: At the limit, producers are refused or unread records are dropped. The status page names the holding group. Let it catch up, or raise retention.bytes.
 
       - alert: UringlogHoldBlocksProducers
-        expr: uringlog_partition_hold_blocked == 1
+        # The last line stands in where the scraper is shown no names.
+        expr: >
+          uringlog_partition_hold_blocked == 1
+          or on (job, instance) uringlog_hold_blocked_partitions > 0
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.topic }}-{{ $labels.partition }} on {{ $labels.instance }} refuses producers"
+          summary: "{{ if $labels.topic }}{{ $labels.topic }}-{{ $labels.partition }}{{ else }}A partition{{ end }} on {{ $labels.instance }} refuses producers"
           description: Its backlog has reached retention.bytes. The status page names the holding group. Let it catch up, or raise retention.bytes.
 
       - alert: UringlogDiskAlmostFull
@@ -133,6 +139,15 @@ groups:
           summary: "{{ $labels.instance }} cannot forward records to its hub"
           description: The status page names the cause and the remedy.
 
+      - alert: UringlogForwardingFallsBehind
+        # The age comes from the records' timestamps. Fit the threshold to the outages that you expect.
+        expr: uringlog_forward_backlog_age_seconds > 3600
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Records on {{ $labels.instance }} have waited {{ $value | humanizeDuration }} for the hub"
+          description: The status page shows each backlog. If it names no problem, the link is too slow, or the timestamps are old.
+
       - alert: UringlogForwardingSkipsRecords
         # The second line catches records that were skipped before the first scrape.
         expr: >
@@ -140,8 +155,26 @@ groups:
           or (uringlog_forward_skipped_records_total > 0 unless uringlog_forward_skipped_records_total offset 15m)
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has skipped records that its hub refuses"
-          description: The server's log names their offsets, and the hub's reason.
+          summary: "{{ $labels.instance }} has given up records without forwarding them"
+          description: The hub refused them, or forward skip, a forward reset of the position or the deletion of a backlog gave them up. The server's log names their offsets and the cause.
+
+      - alert: UringlogHubLostRecords
+        expr: >
+          increase(uringlog_forward_lost_records_total[15m]) > 0
+          or (uringlog_forward_lost_records_total > 0 unless uringlog_forward_lost_records_total offset 15m)
+        labels: {severity: warning}
+        annotations:
+          summary: "The hub of {{ $labels.instance }} has or may have lost records that are not sent again"
+          description: The server's log names the partitions and the cause.
+
+      - alert: UringlogForwardingMayRepeatRecords
+        expr: >
+          increase(uringlog_forward_possible_repeats_total[15m]) > 0
+          or (uringlog_forward_possible_repeats_total > 0 unless uringlog_forward_possible_repeats_total offset 15m)
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} may have sent records to its hub twice"
+          description: The server's log names the partitions and the cause. Consumers at the hub can detect repeats by uringlog.forward.origin.header.
 
       - alert: UringlogShareGroupHeldUp
         expr: uringlog_share_partitions_held_up > 0

@@ -45,6 +45,12 @@ impl HoldFigures {
         0 < self.bytes && self.limit_bytes.is_some_and(|limit| limit / 4 * 3 <= self.bytes)
     }
 
+    /// The backlog's size divided by its limit, if there is a limit above 0.
+    pub fn share_of_limit(&self) -> Option<f64> {
+        let limit = self.limit_bytes.filter(|limit| *limit != 0)?;
+        Some(self.bytes as f64 / limit as f64)
+    }
+
     pub fn json(&self) -> Value {
         json!({
             "group": &*self.group,

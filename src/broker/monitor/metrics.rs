@@ -10,6 +10,7 @@ use crate::monitor::census::State;
 use crate::monitor::cluster::Member;
 use crate::monitor::damage;
 use crate::monitor::exposition::{Exposition, Labels};
+use crate::monitor::holds::HoldFigures;
 use crate::monitor::lag::{self, GroupLag};
 use crate::monitor::listing::{bounded, highest};
 use crate::monitor::survey::{Row, Survey, Topics, bytes_of};
@@ -199,6 +200,18 @@ fn write_broker(
         + survey.share_coordinators_loading();
     out.single("uringlog_coordinators_loading", help, Some(loading));
     damage::write(out, topics);
+    write_hold_totals(out, topics);
+}
+
+/// Writes the series on holds that need no names, so that every scraper gets them.
+fn write_hold_totals(out: &mut Exposition, topics: &Topics<'_>) {
+    let holds = || topics.values().flatten().filter_map(|row| row.figures.hold.as_deref());
+    let blocked = holds().filter(|hold| hold.refusal.is_some()).count();
+    let help = "Partitions that refuse producers, because held records fill their limit.";
+    out.single("uringlog_hold_blocked_partitions", help, Some(blocked));
+    let fullest = holds().filter_map(HoldFigures::share_of_limit).reduce(f64::max);
+    let help = "The largest share of its retention.bytes that a partition's held records take.";
+    out.single("uringlog_max_held_ratio", help, fullest);
 }
 
 fn write_transactions(out: &mut Exposition, survey: &Survey, topics: &Topics<'_>) {

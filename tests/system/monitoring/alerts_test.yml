@@ -43,6 +43,35 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'uringlog_max_held_ratio{instance="ill"}', values: 0.5+0.01x60}
+      - {series: 'uringlog_max_held_ratio{instance="well"}', values: 0.95x3 0.79x56}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogBacklogNearLimit", instance="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'uringlog_hold_blocked_partitions{instance="ill"}', values: 0x9 2x50}
+      - {series: 'uringlog_hold_blocked_partitions{instance="well"}', values: 0 1 0x58}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogHoldBlocksProducers", instance="ill"}', value: 1}]
+
+  # A scraper that gets names gets no second alert from the total.
+  - interval: 1m
+    input_series:
+      - {series: 'uringlog_hold_blocked_partitions{instance="ill"}', values: 0x9 1x50}
+      - {series: 'uringlog_hold_blocked_partitions{instance="well"}', values: 0 1 0x58}
+      - {series: 'uringlog_partition_hold_blocked{instance="ill", topic="t", partition="0"}', values: 0x9 1x50}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogHoldBlocksProducers", instance="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
       - {series: 'uringlog_partition_hold_blocked{instance="ill"}', values: 0x9 1x50}
       - {series: 'uringlog_partition_hold_blocked{instance="well"}', values: 0 1 0x58}
     promql_expr_test:
@@ -216,6 +245,51 @@ tests:
       - expr: *fired
         eval_time: 1h
         exp_samples: [{labels: '{alertname="UringlogUnreadOffsetsDeleted", instance="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'uringlog_forward_backlog_age_seconds{instance="ill"}', values: 3000+60x60}
+      - {series: 'uringlog_forward_backlog_age_seconds{instance="well"}', values: 9000x9 3500x50}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogForwardingFallsBehind", instance="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'uringlog_forward_lost_records_total{instance="ill"}', values: 0x30 1x29}
+      - {series: 'uringlog_forward_lost_records_total{instance="well"}', values: 0x60}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogHubLostRecords", instance="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'uringlog_forward_lost_records_total{instance="ill"}', values: _x30 1x29}
+      - {series: 'uringlog_forward_lost_records_total{instance="well"}', values: 0x60}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogHubLostRecords", instance="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'uringlog_forward_possible_repeats_total{instance="ill"}', values: 0x30 1x29}
+      - {series: 'uringlog_forward_possible_repeats_total{instance="well"}', values: 0x60}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogForwardingMayRepeatRecords", instance="ill"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'uringlog_forward_possible_repeats_total{instance="ill"}', values: _x30 1x29}
+      - {series: 'uringlog_forward_possible_repeats_total{instance="well"}', values: 0x60}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="UringlogForwardingMayRepeatRecords", instance="ill"}', value: 1}]
 
   - interval: 1m
     input_series:

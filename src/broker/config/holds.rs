@@ -2,7 +2,7 @@
 //!
 //! A hold of an earlier start stays in force until an empty value ends it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::forward_settings::{EXCLUDE, HUB as FORWARD_SERVERS, TOPICS as FORWARD_TOPICS};
@@ -26,7 +26,7 @@ pub struct Holds {
     /// Whether `drop_topics` comes from an earlier start.
     keeps_drop_topics: bool,
     /// The holds of an earlier start that this one has ended.
-    ended: Vec<String>,
+    ended: BTreeSet<String>,
 }
 
 /// One group's hold on the topics of one pattern.
@@ -109,7 +109,7 @@ impl Holds {
     /// A sentence that names the holds which this start has ended. An unset variable in a script
     /// ends them too.
     pub fn ending(&self) -> Option<String> {
-        let ended = self.ended.join(", ");
+        let ended = Vec::from_iter(self.ended.iter().map(String::as_str)).join(", ");
         let sentence =
             format!("These holds have ended, and their unread records can expire: {ended}.");
         (!ended.is_empty()).then_some(sentence)
@@ -249,7 +249,8 @@ impl ServerConfig {
         faults
     }
 
-    /// Adds the recorded holds that this start neither gives nor ends.
+    /// Adds the recorded holds that this start neither gives nor ends. A start calls this for
+    /// several records, so one that lacks a value must not undo what another one has brought.
     pub(super) fn keep_holds(&mut self, recorded: &BTreeMap<String, String>) {
         if self.mode == Mode::Cluster {
             return;
@@ -267,16 +268,16 @@ impl ServerConfig {
             let switch = if holder.setting == GROUPS { GROUPS } else { FORWARD_SERVERS };
             is_ended(switch) || endings.iter().any(|ending| ending.group == holder.group)
         });
-        self.holds.ended = ended.iter().map(Holder::item).collect();
+        self.holds.ended.extend(ended.iter().map(Holder::item));
         // A start with a hub forwards all that it does not exclude itself, and has to hold that.
-        if self.forward.is_none() && !self.is_given(EXCLUDE) {
+        if self.forward.is_none() && !self.is_given(EXCLUDE) && recorded.contains_key(EXCLUDE) {
             self.holds.excluded = TopicPatterns::recorded(recorded_list(EXCLUDE));
         }
         for holder in kept {
             self.holds.keep(holder);
         }
 
-        if !self.is_given(DROP_TOPICS) {
+        if !self.is_given(DROP_TOPICS) && recorded.contains_key(DROP_TOPICS) {
             self.holds.drop_topics = TopicPatterns::recorded(recorded_list(DROP_TOPICS));
             self.holds.keeps_drop_topics = !self.holds.drop_topics.texts().is_empty();
         }
@@ -311,6 +312,8 @@ mod tests {
         for settings in starts {
             let mut config = load(settings).expect("they are valid");
             config.keep_retention(&recorded);
+            // A server goes on with the record of a former cluster, which has no holds.
+            config.keep_retention(&Retention::default());
             recorded = config.retention();
             holds = config.holds;
         }
@@ -432,10 +435,9 @@ mod tests {
 
     #[test]
     fn the_start_that_ends_a_hold_names_it() {
-        let recorded = load(&[FORWARD]).expect("it is valid").retention();
-        let mut config = load(&["uringlog.forward.bootstrap.servers="]).expect("it is valid");
-        config.keep_retention(&recorded);
-        assert!(config.holds.ending().is_some_and(|text| text.ends_with("uringlog-forward:.*.")));
+        let ending = ["uringlog.forward.bootstrap.servers="];
+        let holds = holds_after(Retention::default(), &[&[FORWARD], &ending]);
+        assert!(holds.ending().is_some_and(|text| text.ends_with("uringlog-forward:.*.")));
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! Retention and compaction that wait for consumer groups. Plain commits play the groups.
 
+use std::net::TcpListener;
+
 use kafka_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
@@ -8,6 +10,7 @@ use kafka_protocol::messages::offset_commit_request::{
 };
 use kafka_protocol::messages::{DeleteGroupsRequest, GroupId, TopicName};
 use serde_json::{Value, json};
+use uringlog::config::OMITTED_REMEDY;
 
 use super::transactions::client::{Cluster, named};
 use crate::api::commits::coordinated;
@@ -17,7 +20,7 @@ use crate::monitor::monitoring::commit;
 use crate::support::batch::{self, consume, large};
 use crate::support::client::{Client, only, produce_request, text};
 use crate::support::mount::Mount;
-use crate::support::process::{Broker, Launch};
+use crate::support::process::{Broker, Launch, http_get};
 use crate::support::{ENGINES, sampled, wait};
 
 const STORAGE_ERROR: i16 = 56;
@@ -187,6 +190,68 @@ fn at_the_limit_only_that_partition_refuses_until_the_hold_moves() {
         .with_partitions(vec![DeleteRecordsPartition::default().with_offset(-1)]);
     client.call(&DeleteRecordsRequest::default().with_topics(vec![topic]), 2);
     assert_eq!([try_append(&mut client), try_append(&mut client)], [0, STORAGE_ERROR]);
+}
+
+#[test]
+fn a_scraper_that_gets_no_names_sees_a_full_backlog() {
+    let broker = holding(&launch(), "g:.*").start();
+    let mut client = broker.connect();
+    client.create("t", 2, &[LIMIT]);
+    let shows = |line: &str| {
+        let metrics = http_get(broker.http, "/metrics", "X-Forwarded-For: 192.0.2.1\r\n");
+        assert!(!metrics.contains("topic=\"t\""), "{metrics}");
+        metrics.contains(&format!("\nuringlog_{line}\n"))
+    };
+    let size = u32::try_from(large(1, 1000).len()).expect("small");
+    let ratio = |batches: u32| format!("max_held_ratio {}", f64::from(batches * size) / 5000.0);
+    client.accepted("t", 1, large(1, 1000));
+    append(&mut client, "t", 4);
+    wait::until("the fullest partition", || shows(&ratio(4)) && shows("hold_blocked_partitions 0"));
+    append(&mut client, "t", 1);
+    wait::until("the refusal", || shows(&ratio(5)) && shows("hold_blocked_partitions 1"));
+}
+
+#[test]
+fn the_forwarder_holds_an_omitted_topic_with_advice_and_no_excluded_one() {
+    let hub = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let address = hub.local_addr().expect("it is bound").to_string();
+    std::thread::spawn(move || hub.incoming().for_each(drop));
+    let forgetful = launch();
+    let forwarding = forgetful.clone().with(&["--forward", &address]);
+    let broker = forwarding.start();
+    let mut client = broker.connect();
+    client.create("t", 1, &[LIMIT]);
+    client.create("_schemas", 1, &[LIMIT]);
+    append(&mut client, "t", 5);
+    append(&mut client, "_schemas", 10);
+    assert_eq!(try_append(&mut client), STORAGE_ERROR);
+    drop(broker.stop());
+
+    let omitting = forwarding.set("uringlog.forward.topics=other");
+    let broker = omitting.start();
+    let refusal = broker.connect().produce("t", 0, large(1, 1)).error_message.expect("a message");
+    assert!(refusal.ends_with(OMITTED_REMEDY), "{refusal}");
+    wait::until("the problem", || problems(&broker, OMITTED_REMEDY).len() == 1);
+    assert!(status(&broker)["warnings"].to_string().contains(OMITTED_REMEDY));
+    drop(broker.stop());
+
+    // `doctor` has to find the directory in the file, and the hold in the directory.
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let settings = format!("log.dirs = {:?}\nuringlog.forward.topics = '_.*'", omitting.place());
+    std::fs::write(&file, settings).expect("it is written");
+    let mut doctor = omitting.command(&["doctor", "--forward", &address, "--config"]);
+    let report = doctor.arg(file.path()).output().expect("it starts").stdout;
+    let report = String::from_utf8(report).expect("text");
+    assert!(report.contains("_schemas: to forward it, add its exact name"), "{report}");
+    assert!(report.contains("the topic t is held for the hub, but not forwarded"), "{report}");
+    assert_eq!(report.matches(OMITTED_REMEDY).count(), 1, "{report}");
+
+    let broker = omitting.set("uringlog.forward.topics.exclude=t").start();
+    assert_eq!(try_append(&mut broker.connect()), 0);
+    assert!(broker.output().contains("forwarding the topics other except t to"));
+    drop(broker.stop());
+    let broker = forgetful.start();
+    assert_eq!(try_append(&mut broker.connect()), 0);
 }
 
 #[test]

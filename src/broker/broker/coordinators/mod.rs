@@ -48,7 +48,7 @@ use crate::broker::coordinators::topics::ImageTopics;
 use crate::broker::metadata::features::TRANSACTION_VERSION;
 use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::metadata::registration::Role;
-use crate::config::{MemoryUse, ServerConfig};
+use crate::config::{FORWARD_GROUP, MemoryUse, ServerConfig};
 use crate::coordinator::group::share::{MEMBER_BYTES, SHARE_MEMBERS_MAX, ShareLimits, StateTask};
 use crate::coordinator::group::{GroupContext, GroupCoordinator, Request};
 use crate::coordinator::share::{SHARE_STATES_MAX, ShareCoordinator, StateContext, StateRequest};
@@ -214,6 +214,7 @@ fn group_context(
             used_bytes: share_bytes.clone(),
         },
         keeps_unserved: config.cluster.is_some(),
+        unlimited_group: config.holds.has_group(FORWARD_GROUP).then_some(FORWARD_GROUP),
     }
 }
 

@@ -54,7 +54,8 @@ impl GroupCoordinator {
             Ok(checked) => checked,
             Err(error) => return refuse(error),
         };
-        if self.offsets.growth(&group, &checked.offsets) > self.room.existing_bytes {
+        let growth = self.offsets.growth(&group, &checked.offsets);
+        if growth > self.room.existing_bytes && self.is_limited(&group) {
             return refuse(GroupError::InvalidCommitOffsetSize);
         }
 
@@ -170,7 +171,8 @@ impl GroupCoordinator {
         now: Timestamp,
         expire_timestamp: Timestamp,
     ) -> Result<CheckedOffsets, GroupError> {
-        if self.room.is_backlogged {
+        let is_limited = self.is_limited(group);
+        if is_limited && self.room.is_backlogged {
             return Err(GroupError::CoordinatorNotAvailable);
         }
 
@@ -180,7 +182,7 @@ impl GroupCoordinator {
         for offset in offsets {
             let metadata = offset.metadata.unwrap_or_default();
             let metadata_units = i32::try_from(metadata.encode_utf16().count()).unwrap_or(i32::MAX);
-            if metadata_units > self.settings.metadata_max {
+            if is_limited && metadata_units > self.settings.metadata_max {
                 checked.outcomes.push(Err(GroupError::OffsetMetadataTooLarge));
                 continue;
             }
@@ -213,7 +215,8 @@ impl GroupCoordinator {
             checked.records.push(record);
         }
 
-        if new_partitions > 0
+        if is_limited
+            && new_partitions > 0
             && self.offsets.count(group) + new_partitions > self.settings.offsets_max
         {
             return Err(GroupError::InvalidCommitOffsetSize);

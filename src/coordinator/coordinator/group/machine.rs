@@ -57,6 +57,8 @@ pub struct GroupCoordinator {
     pub(super) sizes: GroupSizes,
     /// The memory by which the state may still grow.
     pub(super) room: Room,
+    /// See [`GroupContext::unlimited_group`].
+    pub(super) unlimited_group: Option<&'static str>,
     /// The offsets as they were loaded, until monitoring takes them.
     pub(super) loaded_offsets: RefCell<Option<Vec<LoadedOffset>>>,
 }
@@ -472,6 +474,7 @@ impl Coordinator for GroupCoordinator {
             timers: Timers::default(),
             sizes: GroupSizes::default(),
             room: Room::UNLIMITED,
+            unlimited_group: context.unlimited_group,
             loaded_offsets: RefCell::default(),
         }
     }

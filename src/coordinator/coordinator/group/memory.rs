@@ -92,9 +92,16 @@ impl GroupCoordinator {
         assert_eq!(counted, sizes.values().sum::<usize>());
     }
 
+    /// Whether the limits apply to a group.
+    pub(super) fn is_limited(&self, name: &str) -> bool {
+        self.unlimited_group != Some(name)
+    }
+
     /// Checks that another group may be created, and notes that its size has to be counted.
     pub(super) fn admit_group(&mut self, name: &str) -> Result<(), GroupError> {
-        if self.count() >= self.settings.groups_max || group_bytes(name) > self.room.new_bytes {
+        let is_full =
+            self.count() >= self.settings.groups_max || group_bytes(name) > self.room.new_bytes;
+        if is_full && self.is_limited(name) {
             return Err(GroupError::CoordinatorNotAvailable);
         }
         self.sizes.mark_stale(name);

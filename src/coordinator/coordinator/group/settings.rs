@@ -92,6 +92,10 @@ pub struct GroupContext {
     pub share_limits: ShareLimits,
     /// Whether the ids of streams groups, which this broker does not serve, stay reserved.
     pub keeps_unserved: bool,
+    /// The server's own group. Neither the memory nor the limits on groups, offsets and metadata
+    /// refuse its commits, because other groups could use them up. The number of partitions bounds
+    /// its size.
+    pub unlimited_group: Option<&'static str>,
 }
 
 /// The time in which a new member of a classic group has to complete its first join, whatever its

@@ -1,7 +1,8 @@
 //! Many groups, many members.
 
 use super::members::Consumer;
-use super::world::{World, identity, new_offset};
+use super::world::{GROUP, World, identity, new_offset};
+use crate::coordinator::Room;
 use crate::coordinator::group::GroupSettings;
 use crate::coordinator::group::request::{Commit, ConsumerHeartbeat, Identity, Join, Request};
 use crate::coordinator::group::response::GroupResponse;
@@ -82,4 +83,13 @@ fn a_thousand_members_join_a_classic_group() {
     let leaders: Vec<_> = joined.iter().filter(|response| !response.members.is_empty()).collect();
     assert_eq!(leaders.len(), 1);
     assert_eq!(leaders[0].members.len(), 1_000);
+}
+
+#[test]
+fn only_the_unlimited_group_commits_when_the_memory_is_used_up() {
+    let mut world = World::new();
+    world.machine.room = Room { new_bytes: 0, existing_bytes: 0, is_backlogged: true };
+    assert!(world.commit(identity("", -1), 1).is_err());
+    world.machine.unlimited_group = Some(GROUP);
+    assert_eq!(world.commit(identity("", -1), 1), Ok(()));
 }

@@ -81,6 +81,7 @@ fn context(settings: &GroupSettings, topics: &TopicTable, limits: &ShareLimits) 
         topics,
         share_limits: limits.clone(),
         keeps_unserved: true,
+        unlimited_group: None,
     }
 }
 

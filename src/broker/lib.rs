@@ -18,7 +18,7 @@ pub mod monitor;
 pub mod server;
 
 // The layers of the crates below, under the paths that they have in `uringlog`.
-use uringlog_coordinator::{coordinator, replica};
+use uringlog_coordinator::{coordinator, forward, replica};
 use uringlog_engine::internals::{self, backoff, logger, sorting, tasks, threads};
 use uringlog_engine::{disk, log, ring, shard, units};
 use uringlog_metadata::format;

@@ -72,6 +72,7 @@ const BROKER_MODULES: &[&str] = &[
     "cluster",
     "declared_topics",
     "holds",
+    "forward_status",
     "share_state",
     "share_groups",
     "shares",

@@ -45,6 +45,8 @@ pub mod declared_topics;
 
 pub(crate) mod holds;
 
+pub mod forward_status;
+
 pub mod share_state;
 
 pub mod share_groups;

@@ -352,7 +352,8 @@ async fn respond(
             response.and_then(|response| control::encode(&header, response))
         }
         Request::DescribeCluster(request) => {
-            control::encode(&header, api::describe_cluster::respond(broker, caller, &request))
+            let response = api::describe_cluster::respond(broker, caller, &request).await;
+            control::encode(&header, response)
         }
         Request::FindCoordinator(request) => control::encode(
             &header,

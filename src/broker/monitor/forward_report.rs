@@ -1,161 +1,110 @@
 //! The forwarder in `/metrics` and `/status`. No health check depends on it.
 
-use std::collections::HashMap;
-use std::sync::atomic::Ordering;
+use std::mem::take;
+use std::rc::Rc;
+use std::time::Duration;
 
 use serde_json::{Value, json};
+use tokio::sync::oneshot;
 
-use crate::broker::state::forwarding::{ForwardProblem, Forwarding};
-use crate::config::ForwardConfig;
-use crate::internals::text::is_unprintable;
+use crate::broker::forward_status::backlog::{Backlog, MEASURING_TIME_MAX};
+use crate::broker::forward_status::{self, ForwardStatus};
+use crate::broker::state::BrokerShard;
+use crate::broker::state::commands::ShardCommand;
+use crate::broker::state::forwarding::ForwardProblem;
+use crate::broker::state::peers::SILENCE_MAX;
 use crate::monitor::Monitor;
-use crate::monitor::backlog::{self, Backlog};
 use crate::monitor::exposition::Exposition;
 use crate::monitor::listing::highest;
-use crate::monitor::survey::Survey;
+use crate::shard::runtime;
 
 /// `/status` names at most this many problems, and counts the others.
 const PROBLEMS_MAX: usize = 10;
-/// A longer text of a problem is cut, because the hub chooses a part of it.
-const TEXT_CHARACTERS_MAX: usize = 2_000;
+/// A shard that has not sent the status after this time hangs.
+const RESPONSE_TIMEOUT: Duration = MEASURING_TIME_MAX.saturating_add(Duration::from_millis(200));
 
-/// The forwarder at one moment.
-pub struct ForwardReport<'a> {
-    config: &'a ForwardConfig,
-    counters: &'a Forwarding,
-    /// The problems with the hub come first.
-    problems: Vec<ForwardProblem>,
-    backlogs: Vec<Backlog>,
-}
-
-impl<'a> ForwardReport<'a> {
-    /// Returns `None` if the server forwards nothing.
-    pub async fn of(monitor: &'a Monitor, survey: &Survey) -> Option<ForwardReport<'a>> {
-        let config = monitor.shared.config.forward.as_ref()?;
-        let backlogs = backlog::measure(monitor, survey, config).await;
-        let counters = &*monitor.shared.forwarding;
-        let (mut problems, of_topics): (Vec<_>, Vec<_>) =
-            counters.problems().into_iter().partition(|problem| problem.topic.is_none());
-        problems.extend(of_topics);
-        Some(ForwardReport { config, counters, problems, backlogs })
-    }
-
-    pub fn write(&self, out: &mut Exposition) {
-        let Forwarding { records, bytes, skipped_records, .. } = self.counters;
-        for (name, help, counter) in [
-            ("records", "Records that the hub has acknowledged.", records),
-            ("bytes", "Bytes that the hub has acknowledged, as they were sent.", bytes),
-            ("skipped_records", "Records that the hub refused, and were skipped.", skipped_records),
-        ] {
-            let count = counter.load(Ordering::Relaxed);
-            out.single(&format!("uringlog_forward_{name}_total"), help, Some(count));
+impl Monitor {
+    /// The forwarder's status, or `None` if the server neither forwards nor holds records for the
+    /// forwarder. The shard that was active most recently measures it.
+    pub async fn forward_status(&self) -> Option<ForwardStatus> {
+        if !forward_status::exists(&self.shared) {
+            return None;
         }
-        let help = "Reasons why records are not forwarded; the status page names them.";
-        out.single("uringlog_forward_problems", help, Some(self.problems.len()));
-        let help = "Age of the oldest record that is next to be forwarded; 0 without a backlog.";
-        let age = self.age_ms().map(|ms| ms as f64 / 1_000.0);
-        out.single("uringlog_forward_backlog_age_seconds", help, age);
-    }
-
-    /// The sentences for the list of problems.
-    pub fn sentences(&self) -> Vec<String> {
-        let mut sentences = Vec::new();
-        for problem in self.problems.iter().take(PROBLEMS_MAX) {
-            let subject = match (&problem.topic, problem.partition) {
-                (Some(topic), Some(partition)) => format!("Forwarding of {topic}-{partition}"),
-                (Some(topic), None) => format!("Forwarding of topic {topic}"),
-                (None, _) => "Forwarding".to_owned(),
-            };
-            let cause = plain(problem.cause.trim_end_matches('.'));
-            sentences.push(format!("{subject} waits: {cause}; {}", plain(&problem.remedy)));
+        let (response, receiver) = oneshot::channel();
+        let measure = Box::new(move |broker: &Rc<BrokerShard>| {
+            let broker = broker.clone();
+            runtime::spawn(
+                async move { drop(response.send(ForwardStatus::measure(&broker).await)) },
+            );
+        });
+        let silences = self.shared.watchdogs.iter().map(|watchdog| watchdog.silence());
+        match silences.zip(&self.shards).min_by_key(|(silence, _)| *silence) {
+            Some((silence, shard)) if silence < SILENCE_MAX => {
+                shard.offer(ShardCommand::Look(measure));
+            }
+            // Requests would fill the mailbox of a shard that hangs.
+            _ => drop(measure),
         }
-        if let omitted @ 1.. = self.problems.len().saturating_sub(PROBLEMS_MAX) {
-            sentences.push(format!("Further problems of forwarding: {omitted}."));
+        match tokio::time::timeout(RESPONSE_TIMEOUT, receiver).await {
+            Ok(Ok(status)) => Some(status),
+            _ => Some(ForwardStatus::unmeasured(&self.shared)),
         }
-        sentences
-    }
-
-    /// The field `forward`. It lists at most `rows_max` of the partitions that `is_wanted` accepts:
-    /// first those with a problem, and then those with the largest backlogs.
-    pub fn json(&self, is_wanted: impl Fn(&Backlog) -> bool, rows_max: usize) -> Value {
-        let mut problems = HashMap::new();
-        for problem in &self.problems {
-            problems.insert((problem.topic.as_deref(), problem.partition), problem);
-        }
-        let problem_of = |backlog: &Backlog| {
-            let topic = Some(backlog.topic.as_str());
-            let of_partition = problems.get(&(topic, Some(backlog.partition.0.cast_signed())));
-            of_partition.or(problems.get(&(topic, None))).map(|problem| problem_json(problem))
-        };
-        let wanted = self.backlogs.iter().filter(|backlog| is_wanted(backlog));
-        let (listed, omitted) =
-            highest(wanted, rows_max, |backlog| (problem_of(backlog).is_some(), backlog.bytes));
-        let row = |backlog: &Backlog| {
-            json!({
-                "topic": backlog.topic.as_str(),
-                "partition": backlog.partition.0,
-                "backlog_offsets": backlog.offsets,
-                "backlog_bytes": backlog.bytes,
-                "backlog_age_ms": backlog.age_ms,
-                "problem": problem_of(backlog),
-            })
-        };
-
-        let last_success_ms = self.counters.last_success_ms.load(Ordering::Relaxed);
-        let bytes: Option<u64> = self.backlogs.iter().map(|backlog| backlog.bytes).sum();
-        json!({
-            "hub": self.config.bootstrap.join(","),
-            "last_success_ms": (last_success_ms != 0).then_some(last_success_ms),
-            "records": self.counters.records.load(Ordering::Relaxed),
-            "bytes": self.counters.bytes.load(Ordering::Relaxed),
-            "skipped_records": self.counters.skipped_records.load(Ordering::Relaxed),
-            "backlog_bytes": bytes,
-            "backlog_age_ms": self.age_ms(),
-            "problem_count": self.problems.len(),
-            "problems": Value::from_iter(self.problems.iter().take(PROBLEMS_MAX).map(problem_json)),
-            "partition_count": self.backlogs.len(),
-            "partitions": Value::from_iter(listed.into_iter().map(row)),
-            "partitions_omitted": omitted,
-        })
-    }
-
-    /// The largest known age. It is 0 only if all backlogs are known to be empty.
-    fn age_ms(&self) -> Option<i64> {
-        let oldest = self.backlogs.iter().filter_map(|backlog| backlog.age_ms).max().unwrap_or(0);
-        let is_complete = self.backlogs.iter().all(|backlog| backlog.age_ms.is_some());
-        (0 < oldest || is_complete).then_some(oldest)
     }
 }
 
-fn problem_json(problem: &ForwardProblem) -> Value {
-    json!({
-        "topic": problem.topic,
-        "partition": problem.partition,
-        "cause": plain(&problem.cause),
-        "remedy": plain(&problem.remedy),
-    })
+/// Writes the metrics.
+pub(super) fn write(out: &mut Exposition, status: &ForwardStatus) {
+    for (name, count, help) in [
+        ("records", status.records, "Records that the hub has acknowledged."),
+        ("bytes", status.bytes, "Bytes that the hub has acknowledged, as they were sent."),
+        (
+            "skipped_records",
+            status.skipped_records,
+            "Records that were given up: by a skip, a reset, a deletion or errors.tolerance=all.",
+        ),
+        ("resent_records", status.resent_records, "Records that the hub lost and gets again."),
+        ("lost_records", status.lost_records, "Records that the hub may have lost for good."),
+        ("possible_repeats", status.possible_repeats, "Records that the hub may have got twice."),
+    ] {
+        out.single(&format!("uringlog_forward_{name}_total"), help, Some(count));
+    }
+    let help = "Reasons why records are not forwarded; the status page names them.";
+    out.single("uringlog_forward_problems", help, Some(status.problems.len()));
+    let help = "Age of the oldest record that is next to be forwarded; 0 without a backlog.";
+    let age = status.backlog_age_ms.map(|ms| ms as f64 / 1_000.0);
+    out.single("uringlog_forward_backlog_age_seconds", help, age);
 }
 
-/// Shortens a text, and escapes the characters that control a terminal or the text's direction.
-fn plain(text: &str) -> String {
-    let mut plain = String::new();
-    for character in text.chars().take(TEXT_CHARACTERS_MAX) {
-        if is_unprintable(character) {
-            plain.extend(character.escape_default());
-        } else {
-            plain.push(character);
-        }
+/// The sentences for the list of problems.
+pub fn sentences(problems: &[ForwardProblem]) -> Vec<String> {
+    let named = problems.iter().take(PROBLEMS_MAX);
+    let mut sentences: Vec<String> = named.map(ForwardProblem::sentence).collect();
+    if let omitted @ 1.. = problems.len().saturating_sub(PROBLEMS_MAX) {
+        sentences.push(format!("Further problems of forwarding: {omitted}."));
     }
-    plain
+    sentences
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// The field `forward`. It lists at most `rows_max` of the partitions that `is_wanted` accepts:
+/// first those with a problem, and then those with the largest backlogs.
+pub(super) fn json(
+    mut status: ForwardStatus,
+    is_wanted: impl Fn(&Backlog) -> bool,
+    rows_max: usize,
+) -> Value {
+    let problem_count = status.problems.len();
+    let partition_count = status.partitions.len();
+    let wanted = take(&mut status.partitions).into_iter().filter(is_wanted);
+    let (listed, omitted) =
+        highest(wanted, rows_max, |backlog| (backlog.problem.is_some(), backlog.backlog_bytes));
+    status.partitions = listed;
+    status.problems.truncate(PROBLEMS_MAX);
+    status.excluded_topics.truncate(rows_max);
+    status.excluded_partitions.truncate(rows_max);
 
-    #[test]
-    fn the_words_of_a_hub_are_short_and_control_no_terminal() {
-        assert_eq!(plain("<b>出\n\u{1b}[2J\u{202e}"), r"<b>出\n\u{1b}[2J\u{202e}");
-        assert_eq!(plain(&"出".repeat(9_000)).chars().count(), TEXT_CHARACTERS_MAX);
-    }
+    let mut json = json!(status);
+    json["problem_count"] = problem_count.into();
+    json["partition_count"] = partition_count.into();
+    json["partitions_omitted"] = omitted.into();
+    json
 }

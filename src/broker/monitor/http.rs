@@ -16,7 +16,7 @@ use crate::broker::listeners::Bound;
 use crate::broker::state::peers::SILENCE_MAX;
 use crate::logger;
 use crate::monitor::exposition::{Exposition, Format};
-use crate::monitor::forward_report::ForwardReport;
+use crate::monitor::forward_report;
 use crate::monitor::lock::{Access, Lock};
 use crate::monitor::window::Windows;
 use crate::monitor::{Monitor, connections, logins, metrics, replicas, status};
@@ -166,8 +166,8 @@ async fn serve_metrics(
         }
         let survey = monitor.survey().await;
         metrics::write(&mut out, &survey, series_max);
-        if let Some(forward) = ForwardReport::of(monitor, &survey).await {
-            forward.write(&mut out);
+        if let Some(forward) = monitor.forward_status().await {
+            forward_report::write(&mut out, &forward);
         }
     }
     ([(header::CONTENT_TYPE, format.content_type())], out.finish()).into_response()
@@ -189,16 +189,10 @@ async fn serve_status(
     let Some(monitor) = sources.monitor.get() else { return readiness(&sources) };
 
     let window = windows.next(monitor).await;
-    let forward = ForwardReport::of(monitor, &window.now).await;
+    let forward = monitor.forward_status().await;
     let is_ready = sources.ready.load(Ordering::Acquire);
-    let status = status::of(
-        &window,
-        &monitor.histories(),
-        forward.as_ref(),
-        &query,
-        &sources.version,
-        is_ready,
-    );
+    let status =
+        status::of(&window, &monitor.histories(), forward, &query, &sources.version, is_ready);
     ([(header::CONTENT_TYPE, "application/json")], status.to_string()).into_response()
 }
 

@@ -11,7 +11,7 @@
 //! survey through `shares`, and the leaders of their partitions add `slow_records` and
 //! `stalled_shares`.
 //!
-//! The `forward_report` joins what the forwarder says of its `forwarding` with its `backlog`.
+//! The `forward_report` shows the forwarder's status, which a shard measures apart from a survey.
 //!
 //! In a `cluster`, only this broker's `replicas` count as partitions. The `overview` has the
 //! `placement` of all partitions, and `remote` asks other brokers. The `verdict` judges those
@@ -95,9 +95,7 @@ mod window;
 
 pub mod groups;
 
-mod backlog;
-
-mod forward_report;
+pub mod forward_report;
 
 pub mod status;
 

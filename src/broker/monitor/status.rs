@@ -9,13 +9,14 @@ use hdrhistogram::Histogram;
 use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 
+use crate::broker::forward_status::ForwardStatus;
+use crate::broker::forward_status::backlog::Backlog;
 use crate::config::HostPort;
 use crate::disk::reserve::lacks_only_inodes;
-use crate::monitor::backlog::Backlog;
 use crate::monitor::census::State;
 use crate::monitor::cluster::Member;
 use crate::monitor::damage;
-use crate::monitor::forward_report::ForwardReport;
+use crate::monitor::forward_report;
 use crate::monitor::groups::{self, Groups};
 use crate::monitor::histories::Histories;
 use crate::monitor::lag::{self, GroupLag, TopicLag};
@@ -157,7 +158,7 @@ impl Query {
 pub(super) fn of(
     window: &Window,
     histories: &Histories,
-    forward: Option<&ForwardReport<'_>>,
+    forward: Option<ForwardStatus>,
     query: &Query,
     version: &str,
     is_ready: bool,
@@ -248,12 +249,12 @@ fn count_internal(topics: &Topics<'_>) -> (usize, usize) {
 }
 
 /// Adds the forwarder, and appends its problems.
-fn add_forward(status: &mut Value, forward: &ForwardReport<'_>, query: &Query) {
+fn add_forward(status: &mut Value, forward: ForwardStatus, query: &Query) {
     let is_wanted =
         |backlog: &Backlog| query.matches(format_args!("{}-{}", backlog.topic, backlog.partition));
-    status["forward"] = forward.json(is_wanted, query.limit);
     let problems = status["problems"].as_array_mut().expect("they are a list");
-    problems.extend(forward.sentences().into_iter().map(Value::from));
+    problems.extend(forward_report::sentences(&forward.problems).into_iter().map(Value::from));
+    status["forward"] = forward_report::json(forward, is_wanted, query.limit);
 }
 
 /// The traffic of all partitions together.

@@ -73,6 +73,7 @@ fn run_command(command: Command, version: Version, log_levels: LogLevels) -> Exi
         Command::Topic(options) => run_client(topic::run(&options, &mut out())),
         Command::Group(options) => run_client(group::run(&options, &mut out())),
         Command::Transaction(options) => run_client(transaction::run(&options, &mut out())),
+        Command::Forward(options) => run_client(super::forward::run(&options, &mut out())),
         Command::Produce(options) => run_client(produce(&options)),
         Command::Consume(options) => run_client(async {
             let codes = [ErrorCode::TopicAuthorizationFailed, ErrorCode::GroupAuthorizationFailed];

@@ -48,6 +48,8 @@ pub mod group;
 
 pub mod transaction;
 
+pub mod forward;
+
 pub mod acl;
 
 pub mod offsets;

@@ -19,7 +19,8 @@ static CONNECTION: OnceLock<Connection> = OnceLock::new();
 /// Matches a suggested command. Its three groups are the delimiter before the command, the command
 /// up to the place where options can be added, and the text that ends it.
 static COMMAND: LazyLock<Regex> = LazyLock::new(|| {
-    let names = "acl|cluster|config|consume|group|offsets|produce|quota|topic|transaction|user";
+    let names =
+        "acl|cluster|config|consume|forward|group|offsets|produce|quota|topic|transaction|user";
     let word = r"(?:[^ '`;()\\]|\\'|'[^']*')+";
     let command = format!("uringlog (?:{names})(?: {word})*?");
     Regex::new(&format!(r"(^ *|[:|] |`)({command})((?: -- {word})?(?:[`;)]| \(|$))"))
@@ -90,6 +91,11 @@ fn with_options(line: &str, options: &str, address: &str) -> String {
             [_, "acl", "add", ..] => address,
             _ => options,
         };
+        // A server's own address may not be the one by which this client reaches it.
+        let command = match command.rsplit_once(" -b ") {
+            Some((rest, _)) if words[1] == "forward" && addition.starts_with(" -b") => rest,
+            _ => command,
+        };
         format!("{before}{command}{addition}{after}")
     };
     COMMAND.replace_all(line, add).into_owned()
@@ -111,5 +117,12 @@ mod tests {
         ] {
             assert_eq!(with_options(&line.replace('@', ""), "@", ""), line);
         }
+    }
+
+    #[test]
+    fn a_typed_address_replaces_that_of_the_server() {
+        let line = |options| format!("run: uringlog forward skip t --offset 1{options}");
+        assert_eq!(with_options(&line(" -b own:1"), " -b typed:2", ""), line(" -b typed:2"));
+        assert_eq!(with_options(&line(" -b own:1"), "", ""), line(" -b own:1"));
     }
 }

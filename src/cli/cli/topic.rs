@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::args::clients::Deletion;
 use super::command::{self, CommandError};
 use super::consume::From;
+use super::forward::preview::{self, GivenUp};
 use super::output::{self, Cell, Output, Table, Tone, left, right};
 use super::transaction::coordinated;
 use super::transaction::partitions::{self, Oldest, Stability};
@@ -137,7 +138,11 @@ async fn delete_one<W: Write>(
             (format!("{} topic {name}", deletion.verb()), !deletion.dry_run)
         }
     };
-    output.line(out, &line, &json!({"topic": name, "deleted": deleted}))
+    let mut json = json!({"topic": name, "deleted": deleted});
+    let backlogs = preview::backlogs(client, deletion.dry_run).await;
+    let of_topic = backlogs.values().filter(|backlog| backlog.topic == name);
+    preview::tell(&mut json, of_topic.map(|backlog| backlog.backlog_offsets));
+    output.line(out, &line, &json)
 }
 
 async fn add_partitions(client: &Client, name: &str, total: i32) -> Result<(), CommandError> {
@@ -522,6 +527,8 @@ async fn trim<W: Write>(
         }
         cuts.push(Cut { at, offset, first, end });
     }
+    let backlogs = preview::backlogs(client, deletion.dry_run).await;
+    let mut given_up = GivenUp::default();
     for Cut { at, offset, first, end } in cuts {
         let start = if !deletion.dry_run {
             client.delete_records(&at, offset).await?
@@ -532,10 +539,11 @@ async fn trim<W: Write>(
         };
         total += start - first;
         table.row([Cell::from(name), Cell::from(at.partition), Cell::from(start)]);
-        json.push(json!({
-            "topic": name, "partition": at.partition, "log_start_offset": start,
-        }));
+        let mut row = json!({"topic": name, "partition": at.partition, "log_start_offset": start});
+        given_up.add(&mut row, backlogs.get(&at).map(|backlog| backlog.offsets_before(start)));
+        json.push(row);
     }
+    given_up.warn();
     output.show(out, &table, &Value::Array(json))?;
     if !output.json {
         // The total counts offsets, not records, since compaction leaves gaps.

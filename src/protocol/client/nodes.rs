@@ -1,5 +1,6 @@
 //! The brokers of a cluster, their features and their log directories.
 
+use bytes::Bytes;
 use kafka_protocol::messages::{
     ApiVersionsRequest, DescribeClusterRequest, DescribeLogDirsRequest,
 };
@@ -10,6 +11,7 @@ use super::connection::Connection;
 use super::error::ClientError;
 use super::groups::{TopicPartition, text};
 use crate::sorting::DynSort;
+use crate::wire::forward_status::{FORWARD_STATUS_TAG, VERIFY};
 use crate::wire::versions::api;
 
 /// A cluster and its brokers.
@@ -96,6 +98,25 @@ impl Client {
             Some(response.cluster_id.to_string())
         };
         Ok(ClusterDescription { id, controller: response.controller_id.0, brokers })
+    }
+
+    /// The status of a gateway's forwarder as JSON, or `None` from any other server. With `verify`,
+    /// the forwarder is asked to verify that its hub still has all records.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    #[doc(hidden)]
+    pub async fn forward_status(&self, verify: bool) -> Result<Option<Bytes>, ClientError> {
+        let connection = self.any_connection().await?;
+        if !connection.speaks(api::DESCRIBE_CLUSTER) {
+            return Ok(None);
+        }
+        let field = Bytes::from_static(if verify { VERIFY } else { b"" });
+        let request =
+            DescribeClusterRequest::default().with_unknown_tagged_field(FORWARD_STATUS_TAG, field);
+        let mut response = connection.ask(&request).await?;
+        ClientError::check(response.error_code, || "ask for the forwarder's status".to_owned())?;
+        Ok(response.unknown_tagged_fields.remove(&FORWARD_STATUS_TAG))
     }
 
     /// Uses Metadata, because brokers before Kafka 2.8 lack DescribeCluster.

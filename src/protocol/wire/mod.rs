@@ -19,6 +19,9 @@ pub mod write;
 pub mod frame;
 
 pub mod unread;
+
+pub mod forward_status;
+
 pub mod versions;
 
 pub mod topics;

@@ -231,7 +231,9 @@ fn the_forwarder_holds_an_omitted_topic_with_advice_and_no_excluded_one() {
     let broker = omitting.start();
     let refusal = broker.connect().produce("t", 0, large(1, 1)).error_message.expect("a message");
     assert!(refusal.ends_with(OMITTED_REMEDY), "{refusal}");
-    wait::until("the problem", || problems(&broker, OMITTED_REMEDY).len() == 1);
+    // One problem is the full partition, and the other is the topic that nobody sends.
+    wait::until("the problems", || problems(&broker, OMITTED_REMEDY).len() == 2);
+    assert_eq!(problems(&broker, "held for the forwarder, but is not forwarded").len(), 1);
     assert!(status(&broker)["warnings"].to_string().contains(OMITTED_REMEDY));
     drop(broker.stop());
 

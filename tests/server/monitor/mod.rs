@@ -2,6 +2,7 @@
 
 mod cluster_verdict;
 mod deletions;
+mod forward_commands;
 mod forwarding;
 mod group_offsets;
 mod lag;

@@ -8,7 +8,7 @@ use kafka_protocol::messages::delete_groups_response::{
 
 use crate::broker::api::caller::Caller;
 use crate::broker::api::groups::{ask, wire_code};
-use crate::broker::api::{forward_group, share_groups};
+use crate::broker::api::{forward_changes, forward_group, share_groups};
 use crate::broker::authorization::Resource;
 use crate::broker::state::BrokerShard;
 use crate::coordinator::group::share::ShareRequest;
@@ -39,11 +39,14 @@ async fn delete(broker: &BrokerShard, caller: Caller<'_>, name: &str) -> i16 {
     if let Err(code) = forward_group::check_change(caller, name) {
         return code.to_wire();
     }
-    if forward_group::is_protected(caller, name) {
+    let delete = Request::Delete(name.to_owned());
+    let response = if forward_group::is_protected(caller, name) {
         forward_group::log_request(caller, "delete", &["all partitions".to_owned()]);
-    }
-    let _exclusion = forward_group::exclude_forwarder(caller, name).await;
-    match ask(broker, name, Request::Delete(name.to_owned())).await {
+        forward_changes::change_group(broker, delete).await
+    } else {
+        ask(broker, name, delete).await
+    };
+    match response {
         Ok(GroupResponse::Delete(Err(GroupError::OtherKindOfGroup))) => {
             match share_groups::ask(broker, name, ShareRequest::Delete).await {
                 Ok(_) => ErrorCode::None.to_wire(),

@@ -14,10 +14,10 @@ use kafka_protocol::messages::delete_topics_response::{
 use uuid::Uuid;
 
 use crate::broker::api::caller::Caller;
-use crate::broker::api::forward_group;
-use crate::broker::api::{text, topic_name};
+use crate::broker::api::{forward_changes, forward_group, text, topic_name};
 use crate::broker::authorization::Resource;
 use crate::broker::authorization::audit::Author;
+use crate::broker::forward_status;
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::state::BrokerShard;
@@ -50,7 +50,13 @@ pub async fn respond(
     refuse_repeated(&mut lookups);
 
     let ids = lookups.iter().flatten().map(|topic| topic.id).collect();
-    let mut outcomes = broker.delete_topics(ids, Author::of(caller.connection)).await.into_iter();
+    let author = Author::of(caller.connection);
+    let outcomes = if forward_status::exists(&broker.shared) {
+        forward_changes::delete_topics(broker, ids, author).await
+    } else {
+        broker.delete_topics(ids, author).await
+    };
+    let mut outcomes = outcomes.into_iter();
 
     let results = requested.into_iter().zip(lookups).map(|(state, lookup)| {
         let result = match &lookup {

@@ -3,6 +3,8 @@
 //!
 //! From version 1 on, a request asks for either brokers or controllers. This listener is not one
 //! for controllers, so it refuses the latter.
+//!
+//! A request may also ask for [the forwarder's status](crate::wire::forward_status).
 
 use kafka_protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use kafka_protocol::messages::describe_cluster_response::{
@@ -13,15 +15,40 @@ use crate::broker::api::caller::Caller;
 use crate::broker::api::topology::Topology;
 use crate::broker::api::{AUTHORIZED_OPERATIONS_NONE, broker_id, text};
 use crate::broker::authorization::Resource;
+use crate::broker::forward_status::{self, ForwardStatus};
 use crate::broker::state::BrokerShard;
+use crate::format::acl::Operation;
 use crate::wire::error::ErrorCode;
+use crate::wire::forward_status::{FORWARD_STATUS_TAG, VERIFY};
 
 // The endpoint types of a request.
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
 /// Answers a request.
-pub fn respond(
+pub async fn respond(
+    broker: &BrokerShard,
+    caller: Caller<'_>,
+    request: &DescribeClusterRequest,
+) -> DescribeClusterResponse {
+    let field = request.unknown_tagged_fields.get(&FORWARD_STATUS_TAG);
+    if field.is_none() || !forward_status::exists(&broker.shared) {
+        return describe(broker, caller, request);
+    }
+    broker.served().await;
+    if let Err(code) = caller.check(Operation::Describe, Resource::Cluster) {
+        return refuse(code, "the forwarder's status needs Describe on the cluster");
+    }
+    if field.is_some_and(|field| field == VERIFY) {
+        broker.shared.forwarding.request_verification();
+    }
+    // The future is boxed, because the future of every request would contain it.
+    let status = Box::pin(ForwardStatus::measure(broker)).await;
+    let json = serde_json::to_vec(&status).expect("a status has only strings as keys");
+    describe(broker, caller, request).with_unknown_tagged_field(FORWARD_STATUS_TAG, json.into())
+}
+
+fn describe(
     broker: &BrokerShard,
     caller: Caller<'_>,
     request: &DescribeClusterRequest,

@@ -6,7 +6,6 @@
 
 use bytes::Bytes;
 use kafka_protocol::messages::ConsumerGroupHeartbeatResponse;
-use tokio::sync::OwnedMutexGuard;
 
 use crate::broker::api::caller::Caller;
 use crate::broker::api::denied::Deny;
@@ -15,7 +14,6 @@ use crate::broker::authorization::Resource;
 use crate::broker::coordinators::Kind;
 use crate::broker::state::BrokerShard;
 use crate::config::FORWARD_GROUP;
-use crate::coordinator::group::request::NewOffset;
 use crate::format::acl::Operation;
 use crate::wire::control::{Request, TransactionRequest, encode};
 use crate::wire::error::{ErrorCode, WireError};
@@ -107,28 +105,6 @@ pub(super) fn refusal(
     };
     let code = outcome.err()?;
     Some(request.deny(header, code.to_wire()))
-}
-
-/// Waits until the forwarder is not between reading its positions and committing them, where it
-/// would overwrite a change. The caller keeps the result until its change is made.
-pub(super) async fn exclude_forwarder(
-    caller: Caller<'_>,
-    group: &str,
-) -> Option<OwnedMutexGuard<()>> {
-    if !is_protected(caller, group) {
-        return None;
-    }
-    Some(caller.broker.shared.forward_positions.clone().lock_owned().await)
-}
-
-/// Logs an operator's commit and empties its metadata, which the forwarder would take for a plan.
-pub(super) fn prepare_reset(caller: Caller<'_>, offsets: &mut [NewOffset]) {
-    let mut positions = Vec::with_capacity(offsets.len());
-    for new in offsets {
-        new.metadata = Some(String::new());
-        positions.push(format!("{}-{} to {}", new.topic, new.partition, new.offset));
-    }
-    log_request(caller, "reset", &positions);
 }
 
 /// Logs that the caller wants to do `verb` to the positions of these partitions. The line precedes

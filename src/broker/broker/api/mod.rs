@@ -5,6 +5,7 @@
 pub(super) mod admission;
 pub(super) mod caller;
 mod denied;
+mod forward_changes;
 mod forward_group;
 pub(super) mod forwarded;
 mod forwarded_deletion;

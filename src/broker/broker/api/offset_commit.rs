@@ -16,7 +16,7 @@ use kafka_protocol::messages::offset_commit_response::{
 
 use crate::broker::api::caller::Caller;
 use crate::broker::api::groups::{ask, error_code, identity, owned_string, wire_code};
-use crate::broker::api::{forward_group, topic_name};
+use crate::broker::api::{forward_changes, forward_group, topic_name};
 use crate::broker::metadata::image::Topic;
 use crate::broker::state::BrokerShard;
 use crate::coordinator::group::request::{Commit, NewOffset};
@@ -53,10 +53,6 @@ pub async fn respond(
     let outcomes = if offsets.is_empty() {
         Vec::new()
     } else {
-        if forward_group::is_protected(caller, &group) {
-            forward_group::prepare_reset(caller, &mut offsets);
-        }
-        let _exclusion = forward_group::exclude_forwarder(caller, &group).await;
         let count = offsets.len();
         let commit = Commit {
             identity: identity(&group, member, instance, request.generation_id_or_member_epoch),
@@ -67,7 +63,16 @@ pub async fn respond(
             },
             offsets,
         };
-        match ask(broker, &group, Request::Commit(commit)).await {
+        let response = if forward_group::is_protected(caller, &group) {
+            let name =
+                |new: &NewOffset| format!("{}-{} to {}", new.topic, new.partition, new.offset);
+            let positions: Vec<_> = commit.offsets.iter().map(name).collect();
+            forward_group::log_request(caller, "reset", &positions);
+            forward_changes::change_group(broker, Request::Commit(commit)).await
+        } else {
+            ask(broker, &group, Request::Commit(commit)).await
+        };
+        match response {
             Ok(GroupResponse::Commit(Ok(outcomes))) => {
                 outcomes.into_iter().map(wire_code).collect()
             }

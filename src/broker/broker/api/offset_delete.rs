@@ -10,8 +10,8 @@ use kafka_protocol::messages::offset_delete_response::{
 };
 
 use crate::broker::api::caller::Caller;
-use crate::broker::api::forward_group;
 use crate::broker::api::groups::{ask_named, error_code, wire_code};
+use crate::broker::api::{forward_changes, forward_group};
 use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::existing;
 use crate::coordinator::group::request::DeleteOffsets;
@@ -40,16 +40,21 @@ pub async fn respond(
         }
     }
 
-    if !partitions.is_empty() && forward_group::is_protected(caller, &group) {
+    let is_protected = forward_group::is_protected(caller, &group);
+    if is_protected && !partitions.is_empty() {
         let names: Vec<_> =
             partitions.iter().map(|(topic, index)| format!("{topic}-{index}")).collect();
         forward_group::log_request(caller, "delete offsets of", &names);
     }
 
-    let _exclusion = forward_group::exclude_forwarder(caller, &group).await;
-    let delete = DeleteOffsets { group: group.clone(), partitions };
+    let delete = Request::DeleteOffsets(DeleteOffsets { group: group.clone(), partitions });
+    let response = if is_protected {
+        forward_changes::change_group(broker, delete).await
+    } else {
+        ask_named(broker, &group, delete).await
+    };
     let refused = |code: ErrorCode| OffsetDeleteResponse::default().with_error_code(code.to_wire());
-    let mut outcomes = match ask_named(broker, &group, Request::DeleteOffsets(delete)).await {
+    let mut outcomes = match response {
         Ok(GroupResponse::DeleteOffsets(Ok(outcomes))) => outcomes.into_iter(),
         Ok(GroupResponse::DeleteOffsets(Err(error))) => return refused(error_code(error)),
         Ok(_) => unreachable!("a deletion is answered as one"),

@@ -1,9 +1,11 @@
-//! The state that the forwarder shares with the broker: its counters, its problems, and the requests
-//! to verify the hub.
+//! The state that the forwarder shares with the broker: its counters, its problems, and the
+//! requests to verify the hub.
 
 use std::ops::Range;
-use std::sync::atomic::{AtomicI64, AtomicU64};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
+
+use serde::{Deserialize, Serialize};
 
 /// The forwarder's counters, and the problems that it has now.
 #[derive(Debug, Default)]
@@ -30,7 +32,7 @@ pub struct Forwarding {
 }
 
 /// A reason why records are not forwarded.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ForwardProblem {
     /// The local topic that waits, or `None` for a problem with the hub or one of its brokers.
     pub topic: Option<String>,
@@ -44,7 +46,32 @@ pub struct ForwardProblem {
     pub obstacle: Option<Range<i64>>,
 }
 
+impl ForwardProblem {
+    /// The problem and its remedy in one line.
+    pub fn sentence(&self) -> String {
+        let subject = match (&self.topic, self.partition) {
+            (Some(topic), Some(partition)) => format!("Forwarding of {topic}-{partition}"),
+            (Some(topic), None) => format!("Forwarding of topic {topic}"),
+            (None, _) => "Forwarding".to_owned(),
+        };
+        format!("{subject} waits: {}; {}", self.cause.trim_end_matches('.'), self.remedy)
+    }
+}
+
 impl Forwarding {
+    /// Asks the forwarder to verify the hub. The verification at the start has the number 1, so the
+    /// first request gets the number 2.
+    pub fn request_verification(&self) {
+        self.verifications_wanted.fetch_max(1, Ordering::SeqCst);
+        self.verifications_wanted.fetch_add(1, Ordering::SeqCst);
+    }
+
+    /// Whether the forwarder has verified the hub, and has fulfilled all requests to do so.
+    pub fn is_verified(&self) -> bool {
+        let done = self.verifications_done.load(Ordering::SeqCst);
+        0 < done && self.verifications_wanted.load(Ordering::SeqCst) <= done
+    }
+
     /// The current problems.
     pub fn problems(&self) -> Vec<ForwardProblem> {
         self.problems.lock().unwrap_or_else(PoisonError::into_inner).clone()
@@ -53,5 +80,22 @@ impl Forwarding {
     /// Replaces the current problems.
     pub fn report(&self, problems: Vec<ForwardProblem>) {
         *self.problems.lock().unwrap_or_else(PoisonError::into_inner) = problems;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_verification_at_the_start_fulfils_no_later_request() {
+        let forwarding = Forwarding::default();
+        assert!(!forwarding.is_verified());
+        forwarding.verifications_done.store(1, Ordering::SeqCst);
+        assert!(forwarding.is_verified());
+        forwarding.request_verification();
+        assert!(!forwarding.is_verified());
+        forwarding.verifications_done.store(2, Ordering::SeqCst);
+        assert!(forwarding.is_verified());
     }
 }

@@ -312,13 +312,16 @@ function backlogRow(it) {
     : [note(idle ? "all forwarded" : it.backlog_offsets === null ? "not known yet" : "records wait")];
   const age = idle || it.backlog_age_ms === null ? UNKNOWN : span(it.backlog_age_ms);
   const figures = [bytes(it.backlog_bytes), known(it.backlog_offsets), age].map((text) => figure(text));
-  return row(named(`${it.topic}-${it.partition}`), ...figures, element("td", "name", ...state));
+  const mapping = it.hub_topic === null ? UNKNOWN : `${it.hub_topic}-${it.hub_partition}`;
+  return row(named(`${it.topic}-${it.partition}`), element("td", "name", mapping), ...figures, element("td", "name", ...state));
 }
 
 function drawForward({ forward, time_ms: now }, unmatched) {
   byId("forward").hidden = !forward;
   if (!forward) return;
-  update("forward-summary", `${plural(forward.partition_count, "partition")} to the hub ${forward.hub}. The totals count since the start.`);
+  const hub = forward.hub === null ? "held for a hub, but none is set" : `to the hub ${forward.hub}`;
+  const rare = [["Sent again", forward.resent_records], ["Lost by the hub", forward.lost_records], ["Possibly repeated", forward.possible_repeats]];
+  update("forward-summary", `${plural(forward.partition_count, "partition")} ${hub}. The totals count since the start.`);
   const age = forward.backlog_age_ms ? `, ${span(forward.backlog_age_ms)} old` : "";
   update(
     "forward-totals",
@@ -326,6 +329,7 @@ function drawForward({ forward, time_ms: now }, unmatched) {
     fact("Backlog", bytes(forward.backlog_bytes) + age),
     fact("Forwarded", `${plural(forward.records, "record")}, ${bytes(forward.bytes)}`),
     fact("Skipped", plural(forward.skipped_records, "record")),
+    ...rare.filter(([, count]) => count).map(([name, count]) => fact(name, plural(count, "record"))),
   );
   fill("backlogs", forward.partitions.map(backlogRow), forward.partitions_omitted, unmatched || "No topic is forwarded yet.");
 }

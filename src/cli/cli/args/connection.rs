@@ -6,6 +6,7 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
 
 use super::admin::{ClusterCommand, LiveCluster, LiveConfig};
+use super::forward::Forward;
 use super::quota::Quota;
 use super::user::User;
 use super::{
@@ -127,9 +128,11 @@ impl Command {
                 | Quota::Delete { server, .. },
             )
             | Command::Transaction(Transaction::Describe { server, .. })
+            | Command::Forward(Forward::Status(server) | Forward::Drain { server, .. })
             | Command::Acl(Acl::List { server, .. })
             | Command::User(User::List(server)) => server,
             Command::Topic(Topic::Create(options)) => &mut options.server,
+            Command::Forward(Forward::Skip(options)) => &mut options.server,
             Command::Group(Group::Reset(options)) => &mut options.server,
             Command::Transaction(Transaction::List(options)) => &mut options.server,
             Command::Transaction(Transaction::Abort(options)) => &mut options.server,

@@ -35,6 +35,8 @@ pub mod top;
 
 pub mod transaction;
 
+pub mod forward;
+
 pub mod user;
 
 pub mod quota;
@@ -173,6 +175,9 @@ pub enum Command {
     /// List, describe and abort transactions.
     #[command(subcommand, aliases = ["transactions", "txn"])]
     Transaction(Transaction),
+    /// Show a gateway's backlog, wait for its hub, or skip a record.
+    #[command(subcommand)]
+    Forward(forward::Forward),
     /// Send lines, JSON values or CSV rows, each as a record.
     Produce(Produce),
     /// Print records of a topic.

@@ -2,7 +2,7 @@
 //! the groups are written into the help's template. Man pages and completions don't use it.
 
 const GROUPS: &[(&str, &[&str])] = &[
-    ("Run a server", &["serve", "doctor", "config", "cluster"]),
+    ("Run a server", &["serve", "doctor", "config", "cluster", "forward"]),
     ("Topics and records", &["topic", "produce", "consume", "group", "offsets", "transaction"]),
     ("Monitoring", &["health", "top", "bench"]),
     ("Access control", &["user", "acl", "quota"]),

@@ -28,12 +28,15 @@ use serde_json::{Value, json};
 use self::lag::Total;
 use super::args::clients::Deletion;
 use super::command::CommandError;
+use super::forward::preview::{self, Backlogs};
 use super::output::{self, Cell, Output, Table, Tone, left, right};
 use super::{args, misspelt};
+use crate::broker::forward_status::backlog::Backlog;
 use crate::cli::suggestion::with_connection;
 use crate::client::{
     Broker, Client, ClientError, GroupDescription, GroupListing, GroupMember, TopicPartition,
 };
+use crate::config::FORWARD_GROUP;
 use crate::monitor::diagnosis::Diagnosis;
 use crate::sorting::DynSort;
 use crate::wire::error::ErrorCode;
@@ -77,7 +80,10 @@ pub async fn run(action: &args::Group, out: &mut impl Write) -> Result<(), Comma
                     misspelt::advised(&client, group, outcome).await?;
                 }
                 let line = format!("{} group {group}", deletion.verb());
-                output.line(out, &line, &json!({"group": group, "deleted": !deletion.dry_run}))?;
+                let mut json = json!({"group": group, "deleted": !deletion.dry_run});
+                let backlogs = forward_backlogs(&client, group, deletion.dry_run).await;
+                preview::tell(&mut json, backlogs.values().map(Backlog::offsets_lost_with_commit));
+                output.line(out, &line, &json)?;
             }
             Ok(())
         }
@@ -92,9 +98,15 @@ pub async fn run(action: &args::Group, out: &mut impl Write) -> Result<(), Comma
                 _ => client.delete_offsets(group, &partitions).await,
             };
             let deleted = misspelt::advised(&client, group, deleted).await?;
-            show_deleted(group, &deleted, *deletion, &output, out)
+            let backlogs = forward_backlogs(&client, group, deletion.dry_run).await;
+            show_deleted(group, &deleted, &backlogs, *deletion, &output, out)
         }
     }
+}
+
+/// The backlogs for a dry run that concerns the forwarder's group, and otherwise none.
+async fn forward_backlogs(client: &Client, group: &str, is_dry_run: bool) -> Backlogs {
+    preview::backlogs(client, is_dry_run && group == FORWARD_GROUP).await
 }
 
 /// For a dry run, returns the error that the broker gives for deleting a group with members.
@@ -379,6 +391,7 @@ fn members_json(group: &GroupDescription, brokers: &[Broker]) -> Value {
 fn show_deleted<W: Write>(
     group: &str,
     deleted: &[(TopicPartition, i16)],
+    backlogs: &Backlogs,
     deletion: Deletion,
     output: &Output,
     out: &mut W,
@@ -393,7 +406,10 @@ fn show_deleted<W: Write>(
         all.iter().map(|at| json!({"topic": at.topic, "partition": at.partition})).collect();
     let line = format!("{} offsets of group {group}: {}", deletion.verb(), partition_ranges(&all));
     let field = if deletion.dry_run { "would_delete" } else { "deleted" };
-    output.line(out, &line, &json!({"group": group, field: json}))
+    let mut json = json!({"group": group, field: json});
+    let affected = all.iter().filter_map(|at| backlogs.get(at));
+    preview::tell(&mut json, affected.map(Backlog::offsets_lost_with_commit));
+    output.line(out, &line, &json)
 }
 
 #[cfg(test)]

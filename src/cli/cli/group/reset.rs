@@ -9,6 +9,7 @@ use super::selection::{Selection, parse_plan};
 use super::share;
 use crate::cli::args::group::Reset;
 use crate::cli::command::CommandError;
+use crate::cli::forward::preview::{Backlogs, GivenUp};
 use crate::cli::output::{self, Cell, Output, Table, Tone, left, right};
 use crate::cli::{misspelt, time, topic};
 use crate::client::{
@@ -216,11 +217,14 @@ pub(super) async fn run<W: Write>(
             client.commit_offsets(&options.group, &offsets).await?;
         }
     }
+    let mut json = json(&options.group, &planned, options.execute);
+    let backlogs = super::forward_backlogs(client, &options.group, !options.execute).await;
+    tell_effect_on_hub(&planned, &backlogs, &mut json);
     if options.csv {
         warn_of_repeats(&planned);
         return output::print(out, &csv(&planned));
     }
-    output.show(out, &table(&planned), &json(&options.group, &planned, options.execute))?;
+    output.show(out, &table(&planned), &json)?;
     if !output.json {
         warn_of_repeats(&planned);
         output::say(&if options.execute {
@@ -259,6 +263,25 @@ async fn consumer_progress(client: &Client, group: &str) -> Result<Progress, Cli
         progress.partitions.push(entry.at);
     }
     Ok(progress)
+}
+
+/// Says how many records a reset of the forwarder's group gives up, and how many it sends again.
+fn tell_effect_on_hub(planned: &[PlannedReset], backlogs: &Backlogs, json: &mut Value) {
+    let mut given_up = GivenUp::default();
+    let mut repeated = 0;
+    for (index, reset) in planned.iter().enumerate() {
+        let Some(backlog) = backlogs.get(&reset.at) else { continue };
+        let row = &mut json["partitions"][index];
+        given_up.add(row, [backlog.offsets_before(reset.after)]);
+        let rewound = backlog.position.map(|position| (position - reset.after).max(0));
+        row["repeated_records_max"] = rewound.into();
+        repeated += rewound.unwrap_or(0);
+    }
+    given_up.warn();
+    if repeated != 0 {
+        let records = output::plural(repeated, "record");
+        output::say(&format!("warning: this sends {records} to the hub again"));
+    }
 }
 
 fn warn_of_repeats(planned: &[PlannedReset]) {

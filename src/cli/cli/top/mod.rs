@@ -5,7 +5,7 @@
 
 mod by_http;
 mod by_kafka;
-mod forward;
+pub(super) mod forward;
 mod group;
 mod lags;
 mod screen;

@@ -25,6 +25,7 @@ use uringlog::config::{AuthorizerConfig, FORWARD_GROUP, ServerConfig, Sources};
 use uringlog::format::acl::ResourceType::Cluster;
 use uringlog::format::acl::{CLUSTER_NAME, Operation};
 use uringlog::server::{EngineChoice, Listen, Server, ServerOptions};
+use uringlog::wire::forward_status::{FORWARD_STATUS_TAG, encode_skip};
 
 use super::{
     ADMIN, CLUSTER_DENIED, GROUP_DENIED, GUEST, TOPIC_DENIED, authorizing, create, deny,
@@ -37,6 +38,7 @@ use crate::support::client::{Client, FETCH, PRODUCE, fetch_request, only, produc
 use crate::support::process::{Broker, Launch, directory};
 use crate::support::{batch, wait};
 
+const OFFSET_OUT_OF_RANGE: i16 = 1;
 const INVALID_TOPIC: i16 = 17;
 const INVALID_GROUP_ID: i16 = 24;
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
@@ -69,9 +71,13 @@ fn topic() -> TopicName {
 
 /// Commits an offset with the metadata `plan`.
 fn commit(client: &mut Client, offset: i64) -> i16 {
+    commit_with(client, offset, "plan")
+}
+
+fn commit_with(client: &mut Client, offset: i64, metadata: &str) -> i16 {
     let partition = OffsetCommitRequestPartition::default()
         .with_committed_offset(offset)
-        .with_committed_metadata(Some(text("plan")));
+        .with_committed_metadata(Some(text(metadata)));
     let topic =
         OffsetCommitRequestTopic::default().with_name(topic()).with_partitions(vec![partition]);
     let request = OffsetCommitRequest::default()
@@ -285,6 +291,39 @@ fn changing_the_forwarders_group_needs_alter_on_the_cluster_and_is_logged() {
         wait::until(&line, || broker.output().contains(&line));
     }
     assert!(!broker.output().contains("127.0.0.2 asked"));
+}
+
+#[test]
+fn the_status_needs_describe_on_the_cluster_and_is_sent_only_on_request() {
+    let (broker, _hub) = forwarding(authorizing(Launch::new("uring")));
+    let mut admin = broker.connect();
+    create(&mut admin, everything(ADMIN));
+    let plain = DescribeClusterRequest::default();
+    let asking = plain.clone().with_unknown_tagged_field(FORWARD_STATUS_TAG, Bytes::new());
+    let ask = |client: &mut Client, request: &DescribeClusterRequest| {
+        let response = client.call(request, 0);
+        (response.error_code, response.unknown_tagged_fields.len())
+    };
+    assert_eq!(ask(&mut admin, &asking), (0, 1));
+    assert_eq!(ask(&mut admin, &plain), (0, 0));
+    assert_eq!(ask(&mut guest(&broker), &asking), (CLUSTER_DENIED, 0));
+    assert_eq!(ask(&mut guest(&broker), &plain), (0, 0));
+}
+
+#[test]
+fn the_broker_compares_the_position_of_a_skip_and_sets_its_leader_epoch() {
+    let (broker, _hub) = forwarding(Launch::new("uring"));
+    let mut client = broker.connect();
+    assert_eq!(commit(&mut client, 1), 0);
+    for (from, to) in [(0, 1), (2, 3), (1, 0), (1, 4)] {
+        assert_eq!(commit_with(&mut client, to, &encode_skip(from)), OFFSET_OUT_OF_RANGE);
+    }
+    assert_eq!(commit_with(&mut client, 2, &encode_skip(1)), 0);
+    assert_eq!(commit_with(&mut client, 2, &encode_skip(1)), OFFSET_OUT_OF_RANGE);
+
+    let request = OffsetFetchRequest::default().with_group_id(group()).with_topics(None);
+    let committed = client.call(&request, 7).topics.remove(0).partitions.remove(0);
+    assert_eq!((committed.committed_offset, committed.committed_leader_epoch), (2, 0));
 }
 
 #[test]

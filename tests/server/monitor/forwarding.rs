@@ -3,12 +3,16 @@
 use std::net::TcpListener;
 
 use serde_json::Value;
+use uringlog::config::{ServerConfig, Sources};
+use uringlog::disk::faults::FaultHook;
+use uringlog::server::{EngineChoice, Listen, Server, ServerOptions};
 use uringlog::units::Timestamp;
 
 use crate::monitor::group_offsets::said;
 use crate::monitor::limits::problems;
 use crate::monitor::monitoring::{commit, launch};
-use crate::support::process::Broker;
+use crate::support::client::{Client, PRODUCE, produce_request};
+use crate::support::process::{Broker, directory};
 use crate::support::{batch, wait};
 
 const HOUR_MS: i64 = 3_600_000;
@@ -81,4 +85,45 @@ fn a_server_without_a_forwarder_shows_none() {
     let broker = launch().start();
     assert!(status(&broker).get("forward").is_none());
     assert!(!broker.get("/metrics").contains("uringlog_forward_"));
+}
+
+#[test]
+fn a_shard_that_hangs_hides_only_its_own_backlogs() {
+    crate::panics::forbid();
+    let directory = directory();
+    let faults = FaultHook::new();
+    // A background sync would take the delay that is meant for the append.
+    let set = ["forward=127.0.0.1:1", "journal.enable=false", "uringlog.sync.interval.ms=0"];
+    let sources = Sources { set: set.map(str::to_owned).to_vec(), ..Sources::default() };
+    let options = ServerOptions {
+        config: ServerConfig::load(&sources).expect("valid settings"),
+        directory: directory.path().to_owned(),
+        listen: Listen::resolve("127.0.0.1", 0).expect("an address"),
+        advertise: None,
+        shards: 2,
+        // The syncs of this engine block the thread.
+        engine: EngineChoice::PlainFile,
+        log_levels: None,
+        faults: Some(faults.clone()),
+    };
+    let server = Server::start(options).expect("the broker starts");
+    let mut client = Client::open(server.addresses().next().expect("a port").port());
+    client.create("t", 2, &[]);
+    client.accepted("t", 0, batch::of(&["a", "b"]));
+    faults.delay_syncs(1, wait::ENDLESS);
+    let hanging = produce_request("t", 1, batch::of(&["hangs"]).into(), -1);
+    client.post(&hanging, PRODUCE).expect("it is sent");
+    wait::until("the sync has begun", || 0 < faults.syncs_waiting());
+
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
+    let runtime = runtime.expect("a runtime");
+    let status = wait::for_some("the other shard measures", || {
+        let status = runtime.block_on(server.monitor().forward_status());
+        status.filter(|status| !status.partitions.is_empty())
+    });
+    let offsets = Vec::from_iter(status.partitions.iter().map(|row| row.backlog_offsets));
+    assert_eq!((offsets, status.backlog_offsets), (vec![Some(2), None], None));
+    faults.end_delays();
+    drop(client);
+    server.stop().expect("it stops cleanly");
 }

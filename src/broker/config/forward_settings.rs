@@ -36,8 +36,8 @@ pub(super) const FORWARD: &[Setting] = &[
         Kind::List,
         Some(".*"),
         "Names or regular expressions of the topics to forward. Internal topics never match. A \
-         tool's state needs its exact name: `_*`, `*.internal`, `*-internal`, `connect-configs`, \
-         `connect-offsets` and `connect-status`.",
+         tool's state needs its exact name: `_.*`, `.*[.-]internal` and `connect-configs`, \
+         `-offsets` and `-status`.",
     ),
     setting(
         EXCLUDE,

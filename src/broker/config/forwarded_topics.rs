@@ -57,7 +57,9 @@ impl Exclusion {
     /// How to get the topic forwarded after all.
     pub fn remedy(self) -> &'static str {
         match self {
-            Exclusion::ToolState => "add its exact name to uringlog.forward.topics",
+            Exclusion::ToolState => {
+                "add its exact name to uringlog.forward.topics, whose default is .*"
+            }
             Exclusion::Listed => "take it out of uringlog.forward.topics.exclude",
         }
     }

@@ -30,12 +30,22 @@ pub enum TopicPatternError {
          forwarded, write its name without ! in uringlog.forward.topics.exclude"
     )]
     Negated(String),
+    /// The pattern is a shell's pattern or a list in brackets, which means something else here.
+    #[error(
+        "{0:?} is read as a regular expression, and would miss the topics that are meant; write \
+         .* for any characters, and a list without brackets"
+    )]
+    Misleading(String),
 }
 
 impl TopicPatterns {
     /// Compiles the items of a setting.
     pub(super) fn parse(list: &str) -> Result<TopicPatterns, TopicPatternError> {
-        TopicPatterns::new(pattern_items(list))
+        let patterns = TopicPatterns::new(pattern_items(list))?;
+        match patterns.texts.iter().find(|text| is_misleading(text)) {
+            Some(text) => Err(TopicPatternError::Misleading(text.clone())),
+            None => Ok(patterns),
+        }
     }
 
     /// Compiles the items that an earlier start has recorded. An earlier release may have recorded
@@ -111,6 +121,14 @@ fn check(pattern: &str) -> Result<(), TopicPatternError> {
     }
 }
 
+/// As regular expressions, `debug-*` does not match `debug-1`, and `[debug]` matches one letter.
+fn is_misleading(pattern: &str) -> bool {
+    let inside = pattern.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+    let is_name = |text: &str| TopicName::new(text.trim_matches(['"', '\'', ' '])).is_ok();
+    let stem = pattern.strip_suffix('*').filter(|stem| stem.ends_with(['-', '_']));
+    inside.or(stem).is_some_and(is_name)
+}
+
 /// Whether the expression can match text that has only the characters of topic names. In doubt, the
 /// answer is yes.
 fn can_match_name(expression: &Hir) -> bool {
@@ -170,6 +188,16 @@ mod tests {
         for pattern in ["a/?", "a|b/c", "[^/]+", r"^\w+$", "(?i)A", "(?-u:[a-c])"] {
             assert!(matches(&[pattern], "a"), "{pattern}");
         }
+    }
+
+    #[test]
+    fn a_shells_pattern_and_a_list_in_brackets_are_refused() {
+        for pattern in ["debug-*", "_*", "[debug]", r#"["debug"]"#, "[ 'debug' ]"] {
+            let refusal = TopicPatternError::Misleading(pattern.to_owned());
+            assert_eq!(TopicPatterns::parse(&format!("a,{pattern}")), Err(refusal));
+            assert_eq!(TopicPatterns::recorded(pattern).texts(), [pattern]);
+        }
+        assert!(TopicPatterns::parse("debug-.*,[a-z][0-9],[a-z]+_*").is_ok());
     }
 
     #[test]

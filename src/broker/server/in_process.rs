@@ -12,6 +12,7 @@ use crate::broker::clients::quota::{self, PRODUCER_BYTE_RATE};
 use crate::broker::listeners::Listener;
 use crate::broker::metadata::settings::Settings;
 use crate::broker::state::Shared;
+use crate::broker::state::circles::Circles;
 use crate::broker::state::forwarding::Forwarding;
 use crate::broker::state::write_rules::WriteRules;
 use crate::client::Security;
@@ -104,6 +105,11 @@ impl InProcess {
     /// The forwarder's counters and problems, which the metrics and the status page show.
     pub fn forwarding(&self) -> Arc<Forwarding> {
         self.shared.forwarding.clone()
+    }
+
+    /// The routes of the forwarded topics, by which the broker notices a circle.
+    pub fn circles(&self) -> Arc<Circles> {
+        self.shared.circles.clone()
     }
 
     /// Keeps other clients from changing the forwarder's group, for as long as the result lives.

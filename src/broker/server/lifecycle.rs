@@ -584,6 +584,7 @@ fn shared_state(
         meters: Mutex::default(),
         forwarding: Arc::default(),
         forward_positions: Arc::default(),
+        circles: Arc::default(),
         share_sessions: Mutex::default(),
         shards: options.shards,
         cluster_id: directory.identity.cluster_id.clone(),

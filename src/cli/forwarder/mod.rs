@@ -3,9 +3,12 @@
 //! It is a client of both sides, on a thread of its own. The layer `forward` makes its decisions.
 //!
 //! ```text
-//! local (read, commit) <- pump -> hub (routes, attempts) -> link -> a broker of the hub
-//!     `-> batch             `-> report
+//! local <- reading <- pump -> hub (routes, attempts) -> link -> socket -> a broker of the hub
+//!             `-> batch  |-> verification -> read_back ---^
+//!                        `-> report
 //! ```
+//!
+//! `sides` has the requests to both, so that the simulation can answer them.
 //!
 //! This module is not a stable interface.
 
@@ -13,11 +16,21 @@ mod trouble;
 
 mod batch;
 
+mod sides;
+
 mod local;
+
+mod reading;
 
 mod link;
 
+mod socket;
+
 mod hub;
+
+mod read_back;
+
+mod verification;
 
 mod report;
 
@@ -25,12 +38,21 @@ mod pump;
 
 pub mod trial;
 
+#[cfg(test)]
+mod simulation;
+
+use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use tokio::sync::watch;
+use tokio::task::LocalSet;
 
-use self::pump::Pump;
+use self::local::OwnBroker;
+use self::pump::{Pump, Setup};
+use self::socket::Socket;
+use crate::config::{ForwardConfig, TopicConfigs};
 use crate::logger;
 use crate::server::in_process::InProcess;
 
@@ -51,11 +73,11 @@ impl Forwarder {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let (is_ready, mut readiness) = watch::channel(false);
         let work = move || {
-            runtime.block_on(async {
+            LocalSet::new().block_on(&runtime, async {
                 if readiness.changed().await.is_ok() {
                     tokio::select! {
                         _ = readiness.changed() => {}
-                        never = Pump::new(broker, config).run() => match never {},
+                        never = pump(broker, config).run() => match never {},
                     }
                 }
             });
@@ -78,4 +100,18 @@ impl Forwarder {
             logger::warn!("the thread of the forwarder had panicked");
         }
     }
+}
+
+fn pump(broker: InProcess, config: ForwardConfig) -> Pump<OwnBroker, Socket> {
+    let defaults = TopicConfigs::new(broker.config()).resolve(&BTreeMap::new());
+    let config = Arc::new(config);
+    let setup = Setup {
+        config: config.clone(),
+        holds: broker.config().holds.clone(),
+        address: broker.address(),
+        unpacked_bytes_max: defaults.decompressed_bytes_max,
+        status: broker.forwarding(),
+        circles: broker.circles(),
+    };
+    Pump::new(setup, broker, config)
 }

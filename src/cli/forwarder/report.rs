@@ -7,7 +7,10 @@ use std::sync::atomic::Ordering;
 use super::trouble::Trouble;
 use crate::broker::state::forwarding::{ForwardProblem, Forwarding};
 use crate::client::TopicPartition;
-use crate::forward::Contents;
+use crate::config::{Exclusion, FORWARD_GROUP};
+use crate::coordinator::group::beyond_end::shell_word;
+use crate::forward::{Contents, Loss, Verdict};
+use crate::inspect::words::plural;
 use crate::logger;
 use crate::shard::now;
 use crate::units::u64_of;
@@ -45,6 +48,67 @@ impl Report {
         );
     }
 
+    /// Reports that so many records from `offset` on may be at the hub twice, for this reason.
+    pub fn possible_repeats(&mut self, at: &TopicPartition, offset: i64, records: i32, why: &str) {
+        self.status.possible_repeats.fetch_add(records.unsigned_abs().into(), Ordering::Relaxed);
+        let records = plural(records, "record");
+        self.warn(at, &format!("the hub may get {records} from offset {offset} on twice: {why}"));
+    }
+
+    pub fn verdict(&mut self, at: &TopicPartition, verdict: Verdict) {
+        match verdict {
+            Verdict::Unproven(records @ 1..) => {
+                self.status.lost_records.fetch_add(records.unsigned_abs(), Ordering::Relaxed);
+                let text = format!(
+                    "the hub may have lost the last {} or more; only with the right to read the \
+                     topic could the forwarder tell, and send them again",
+                    plural(records, "record")
+                );
+                self.warn(at, &text);
+            }
+            Verdict::Lost(Loss { kept, records, deleted, resume: Some(offset) }) => {
+                let resent = records - deleted;
+                let repeats = kept.possible_repeats;
+                self.status.resent_records.fetch_add(resent.unsigned_abs(), Ordering::Relaxed);
+                self.status.lost_records.fetch_add(deleted.unsigned_abs(), Ordering::Relaxed);
+                self.status.possible_repeats.fetch_add(repeats.unsigned_abs(), Ordering::Relaxed);
+                let mut text = format!(
+                    "the hub has lost {} that it had acknowledged, so forwarding goes back to \
+                     offset {offset}",
+                    plural(records, "record")
+                );
+                if 0 < deleted {
+                    text += &format!(". This server has deleted {deleted} of them too");
+                }
+                if 0 < repeats {
+                    text += &format!(". The hub may get {repeats} twice");
+                }
+                self.warn(at, &text);
+            }
+            Verdict::Intact | Verdict::Unproven(_) | Verdict::Lost(_) => {}
+        }
+    }
+
+    /// Names a topic that stays behind. `has_position` says that it was forwarded earlier, and
+    /// `address` is the server's.
+    pub fn excluded(&self, topic: &str, exclusion: Exclusion, has_position: bool, address: &str) {
+        let remedy = exclusion.remedy();
+        if has_position {
+            logger::warn!(
+                "the topic {topic} was forwarded earlier but is excluded now, so the hub gets no \
+                 more of its records, and retention does not wait for them. To forward it, \
+                 {remedy}. Otherwise give them up, which ends this warning: uringlog group \
+                 delete-offsets {FORWARD_GROUP} --topic={topic} -b {}",
+                shell_word(address)
+            );
+        } else if exclusion == Exclusion::ToolState {
+            logger::warn!(
+                "the topic {topic} is not forwarded, because its name is that of a tool's own \
+                 state. To forward it, {remedy}"
+            );
+        }
+    }
+
     /// Replaces the problems, and logs those that are new or have ended.
     pub fn problems(&mut self, problems: Vec<ForwardProblem>) {
         let mut current = BTreeSet::new();
@@ -78,19 +142,16 @@ impl Report {
         } else if self.warnings == WARNINGS_MAX + 1 {
             logger::warn!(
                 "forwarding: further warnings are left out for a minute; the status page has all \
-                 problems, and forward_skipped_records_total counts all skipped records"
+                 problems, and the metrics forward_* count all skipped, lost and repeated records"
             );
         }
     }
 }
 
-pub(super) fn problem(
-    topic: Option<&str>,
-    partition: Option<i32>,
-    trouble: &Trouble,
-) -> ForwardProblem {
-    let Trouble { cause, remedy } = trouble.clone();
-    ForwardProblem { topic: topic.map(str::to_owned), partition, cause, remedy, obstacle: None }
+pub(super) fn problem(topic: Option<&str>, trouble: Trouble) -> ForwardProblem {
+    let Trouble { cause, remedy, .. } = trouble;
+    let topic = topic.map(str::to_owned);
+    ForwardProblem { topic, partition: None, cause, remedy, obstacle: None }
 }
 
 fn subject(topic: Option<&str>, partition: Option<i32>) -> String {

@@ -11,7 +11,7 @@ const QUICK_MS: u64 = 5_000;
 
 /// The time that the hub may take for an answer once it has the request. The request itself gives
 /// the hub 30 s for its replicas.
-const ANSWER_MS_MAX: u64 = 45_000;
+pub const ANSWER_MS_MAX: u64 = 45_000;
 
 /// The limit, and its use.
 #[derive(Clone, Copy, Debug)]

@@ -18,9 +18,9 @@
 use std::borrow::Cow;
 use std::io::{self, Read, Write};
 
-use flate2::Compression;
 use lz4_flex::block;
 use lz4_flex::frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo};
+use sirocco::deflate::Level;
 use twox_hash::XxHash32;
 use zstd::zstd_safe::CParameter;
 
@@ -137,7 +137,7 @@ pub fn decompress_format_0(
 pub fn compress(codec: Codec, levels: Levels, records: &[u8]) -> Result<Vec<u8>, CodecError> {
     let result = match codec {
         Codec::None => Ok(records.to_vec()),
-        Codec::Gzip => compress_gzip(levels.gzip, records),
+        Codec::Gzip => Ok(compress_gzip(levels.gzip, records)),
         Codec::Snappy => compress_snappy(records),
         Codec::Lz4 => compress_lz4(records),
         Codec::Zstd => compress_zstd(levels.zstd, records),
@@ -424,11 +424,9 @@ fn truncated(part: &str) -> Fault {
     Fault::Corrupt(format!("the bytes end inside a {part}"))
 }
 
-fn compress_gzip(level: i32, records: &[u8]) -> io::Result<Vec<u8>> {
-    let level = u32::try_from(level).map_or(Compression::default(), Compression::new);
-    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), level);
-    encoder.write_all(records)?;
-    encoder.finish()
+fn compress_gzip(level: i32, records: &[u8]) -> Vec<u8> {
+    let level = u8::try_from(level).map_or(Level::DEFAULT, Level::new);
+    sirocco::compress(sirocco::Format::Gzip, level, records)
 }
 
 fn compress_zstd(level: i32, records: &[u8]) -> io::Result<Vec<u8>> {

@@ -13,6 +13,7 @@ use kafka_protocol::messages::{
 };
 
 use super::cluster::Client;
+use super::connection::Connection;
 use super::error::ClientError;
 use super::produce::check_topic;
 use crate::units::{ProducerEpoch, ProducerId, TopicId};
@@ -262,11 +263,18 @@ impl Client {
     }
 
     async fn try_init_producer_id(&self) -> Result<ProducerIdentity, ClientError> {
-        let connection = self.any_connection().await?;
+        self.any_connection().await?.init_producer_id().await
+    }
+}
+
+impl Connection {
+    /// Asks this broker once for an id for an idempotent producer.
+    #[doc(hidden)]
+    pub async fn init_producer_id(&self) -> Result<ProducerIdentity, ClientError> {
         let request = InitProducerIdRequest::default()
             .with_transactional_id(None)
             .with_transaction_timeout_ms(i32::MAX);
-        let response = connection.call(&request).await?;
+        let response = self.call(&request).await?;
         ClientError::check(response.error_code, || "ask for a producer id".to_owned())?;
         let id = response.producer_id.0;
         let epoch = response.producer_epoch;

@@ -38,7 +38,7 @@ use crate::wire::read::Reader;
 use crate::wire::versions::api;
 use crate::wire::write::Message;
 
-/// Highest version of Produce and Fetch that this client sends: the newer ones name topics by id.
+/// The highest version of Produce and Fetch that names topics by name, as most callers do.
 const BY_NAME_MAX: i16 = 12;
 
 /// A response up to this size is read without a share of a [`ReceiveBudget`].

@@ -106,7 +106,7 @@ pub use nodes::{ClusterDescription, Feature, LogDirectory, Node, features};
 pub use peer::Peer;
 pub use produce::{Acks, Produced, decode_produced, encode_produce};
 #[doc(hidden)]
-pub use produce::{ProduceOutcome, decode_produce_outcome};
+pub use produce::{ProduceOutcome, decode_produce_outcome, encode_produce_by_id};
 #[doc(hidden)]
 pub use reassignment::Election;
 pub use resources::{Alteration, Resource, Setting};

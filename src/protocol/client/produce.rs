@@ -4,11 +4,14 @@ use bytes::{Bytes, BytesMut};
 
 use super::connection::{Connection, Encoded};
 use super::error::ClientError;
-use crate::units::{ByteCount, byte_count};
+use crate::units::{ByteCount, TopicId, byte_count};
 use crate::wire::error::WireError;
 use crate::wire::frame::RequestHeader;
 use crate::wire::read::Reader;
 use crate::wire::versions::{self, api};
+
+/// The first version that names a topic by its id.
+const BY_ID_FROM: i16 = 13;
 
 /// The replicas that must have a batch before the leader responds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -52,6 +55,7 @@ impl Produced {
 #[derive(Clone, Debug)]
 pub(super) struct ProduceOne<'a> {
     pub topic: &'a str,
+    pub topic_id: TopicId,
     pub partition: i32,
     pub batch: Bytes,
     pub acks: Acks,
@@ -69,9 +73,26 @@ pub fn encode_produce(
     batch: Bytes,
     (acks, timeout_ms): (Acks, i32),
 ) -> Result<Encoded, ClientError> {
+    encode_produce_by_id(connection, (topic, partition), TopicId::ZERO, batch, (acks, timeout_ms))
+}
+
+/// Like [`encode_produce`], but a broker that can refuses the batch if the topic has another id.
+pub fn encode_produce_by_id(
+    connection: &Connection,
+    (topic, partition): (&str, i32),
+    topic_id: TopicId,
+    batch: Bytes,
+    (acks, timeout_ms): (Acks, i32),
+) -> Result<Encoded, ClientError> {
     check_topic(topic)?;
-    let header = connection.header(api::PRODUCE)?;
-    let request = ProduceOne { topic, partition, batch, acks, timeout_ms };
+    let takes_ids =
+        connection.spoken().iter().any(|&(key, _, max)| key == api::PRODUCE && BY_ID_FROM <= max);
+    let header = if takes_ids && topic_id != TopicId::ZERO {
+        connection.header_in(api::PRODUCE, BY_ID_FROM)
+    } else {
+        connection.header(api::PRODUCE)?
+    };
+    let request = ProduceOne { topic, topic_id, partition, batch, acks, timeout_ms };
     encode(header, &request).map_err(ClientError::Encode)
 }
 
@@ -94,7 +115,11 @@ pub(super) fn encode(header: RequestHeader, request: &ProduceOne) -> Result<Enco
     writer.i16(request.acks.to_wire());
     writer.i32(request.timeout_ms);
     writer.array(Some(1));
-    writer.text(Some(request.topic));
+    if header.version < BY_ID_FROM {
+        writer.text(Some(request.topic));
+    } else {
+        writer.raw(&request.topic_id.0);
+    }
     writer.array(Some(1));
     writer.i32(request.partition);
     writer.records_length(byte_count(request.batch.len()))?;
@@ -173,7 +198,11 @@ pub(super) fn decode(version: i16, body: BytesMut) -> Result<OneResponse, WireEr
     let range = versions::check(api::PRODUCE, version)?;
     let mut reader = Reader::new(body, range.is_flexible(version));
     check_single(reader.array(1, "topics")?, "topics")?;
-    let topic = reader.text("topic name")?.to_string();
+    let topic = if version < BY_ID_FROM {
+        reader.text("topic name")?.to_string()
+    } else {
+        reader.topic_id("topic id")?.to_string()
+    };
     check_single(reader.array(1, "partitions")?, "partitions")?;
     let index = reader.i32("partition index")?;
     let error_code = reader.i16("error code")?;
@@ -237,6 +266,7 @@ mod tests {
         for version in 3..=12 {
             let batch = Bytes::from(vec![9; 300]);
             let request = ProduceOne {
+                topic_id: TopicId::ZERO,
                 topic: "flights",
                 partition: 4,
                 batch: batch.clone(),

@@ -20,6 +20,7 @@ pub mod frame;
 
 pub mod unread;
 
+pub mod circle;
 pub mod forward_status;
 
 pub mod versions;

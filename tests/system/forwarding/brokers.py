@@ -3,7 +3,7 @@
 import re
 import urllib.request
 
-from system.forwarding.relay import Relay
+from system.forwarding.relay import GATEWAY_HOST, Relay
 from system.support import fetching, lib, protocol, raw, reading
 from system.support.cases import equal
 from system.support.nodes import Apache, Uringlog, kafka
@@ -11,6 +11,14 @@ from system.support.nodes import Apache, Uringlog, kafka
 GROUP = "uringlog-forward"
 CLUSTER_ID = "aHViLW9mLXRoZS10ZXN0cw"
 TOPIC_RESOURCE, SET = 2, 0
+LITERAL, ALL, READ, DENY, ALLOW = 3, 2, 3, 2, 3
+# A topic without ACLs is open to all, and producers with old records are forgotten at once.
+HUB_SETTINGS = (
+    "auto.create.topics.enable=false",
+    "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "allow.everyone.if.no.acl.found=true",
+    "producer.id.expiration.check.interval.ms=100",
+)
 SMALL_FILES = (
     "journal.bytes=4194304",
     "uringlog.reserve.bytes=0",
@@ -57,6 +65,11 @@ class Topics:
         resource = {"ResourceType": TOPIC_RESOURCE, "ResourceName": topic, "Configs": [change]}
         answer = self.ask("IncrementalAlterConfigs", 1, Resources=[resource])
         equal(answer.Responses[0].ErrorCode, 0)
+
+    def trim(self, topic, offset):
+        asked = {"Name": topic, "Partitions": [{"PartitionIndex": 0, "Offset": offset}]}
+        answer = self.ask("DeleteRecords", 2, Topics=[asked], TimeoutMs=60_000)
+        equal(answer.Topics[0].Partitions[0].ErrorCode, 0)
 
     def partitions(self, topic):
         answer = self.ask("Metadata", 12, Topics=[{"Name": topic}], AllowAutoTopicCreation=False)
@@ -115,12 +128,18 @@ class Server(Topics, Uringlog):
         with opener.open(f"http://{self.flags['http']}{path}", timeout=lib.DEADLINE_S) as response:
             return response.read().decode()
 
-    def wait_for_metric(self, name, wanted):
-        def has_value():
-            values = re.findall(rf"(?m)^uringlog_{name}(?:{{.*}})? (\S+)$", self.page("/metrics"))
-            return values and sum(map(float, values)) == wanted
+    def metric(self, name):
+        """The sum of a metric's series, or `None` if it has none."""
+        values = re.findall(rf"(?m)^uringlog_{name}(?:{{.*}})? (\S+)$", self.page("/metrics"))
+        return sum(map(float, values)) if values else None
 
-        lib.wait_until(has_value, f"{name} to be {wanted}", pause=0.2)
+    def wait_for_metric(self, name, wanted):
+        lib.wait_until(lambda: self.metric(name) == wanted, f"{name} to be {wanted}", pause=0.2)
+
+    def alarms(self):
+        """The records that were sent again, that were lost, and that may have been repeated."""
+        names = ("resent_records", "lost_records", "possible_repeats")
+        return [self.metric(f"forward_{name}_total") for name in names]
 
     def positions(self, topic):
         """The forwarder's committed offsets. There are none while its group is loading."""
@@ -130,16 +149,21 @@ class Server(Topics, Uringlog):
         found.sort(key=lambda partition: partition.PartitionIndex)
         return [max(partition.CommittedOffset, 0) for partition in found]
 
-    def wait_for_positions(self, topic, wanted, seconds=None):
+    def wait_for_positions(self, topic, wanted=None, seconds=None):
+        """Without `wanted` it waits for the ends, which a transaction's late marker can move."""
+
+        def targets():
+            return wanted or self.ends(topic)
+
         try:
-            lib.wait_until(lambda: self.positions(topic) == wanted, topic, seconds)
+            lib.wait_until(lambda: self.positions(topic) == targets(), topic, seconds)
         except TimeoutError as error:
-            found = f"{topic} is forwarded up to {self.positions(topic)}, not {wanted}"
+            found = f"{topic} is forwarded up to {self.positions(topic)}, not {targets()}"
             raise TimeoutError(f"{found}: {self.said()[-3000:]}") from error
 
     def drain(self, topic, seconds=None):
         """Waits until the forwarder has reached the end of each partition."""
-        self.wait_for_positions(topic, self.ends(topic), seconds)
+        self.wait_for_positions(topic, seconds=seconds)
 
 
 class KafkaBroker(Topics, Apache):
@@ -148,6 +172,15 @@ class KafkaBroker(Topics, Apache):
     def __init__(self, work, relay, environment=None):
         super().__init__(work, environment)
         self.relay = relay
+
+    def deny_reading(self, topic):
+        """Call this before a gateway looks the topic up."""
+        acl = {"ResourceType": TOPIC_RESOURCE, "ResourceName": topic, "Principal": "User:*"}
+        acl["ResourcePatternType"] = LITERAL
+        allowed = acl | {"Host": "*", "Operation": ALL, "PermissionType": ALLOW}
+        denied = acl | {"Host": GATEWAY_HOST, "Operation": READ, "PermissionType": DENY}
+        answer = self.ask("CreateAcls", 3, Creations=[allowed, denied])
+        equal([result.ErrorCode for result in answer.Results], [0, 0])
 
 
 def link_settings(address, relay, more_listeners=()):

@@ -93,3 +93,4 @@ def leaders_that_move_stop_and_die_lose_and_repeat_nothing(trial):
             old.start()
     wait_until_in_sync(brokers, topic)
     assert_forwarded(writer, brokers[1])
+    equal(gateway.alarms(), [0, 0, 0])

@@ -80,11 +80,17 @@ class History:
             for moment, interrupt in faults:
                 moment(interrupt)
         assert_forwarded(self.writer, self.hub)
+        equal(self.gateway.alarms()[:2], [0, 0])
 
 
 @case
 def kills_and_cut_links_lose_and_repeat_nothing(trial):
     History(trial).play(trial.sized(1, 10))
+
+
+@case
+def the_same_holds_without_the_right_to_read(trial):
+    History(trial, may_read=False).play(trial.sized(1, 10))
 
 
 @full_case
@@ -139,6 +145,15 @@ def a_connection_that_stays_silent_is_replaced(trial):
     hub.relay.restore()
     writer.write(50)
     assert_forwarded(writer, hub, 3 * lib.DEADLINE_S)
+
+
+@full_case
+def a_hub_that_hangs_is_a_problem_before_its_request_is_given_up(trial):
+    hub, gateway, writer = trial.route()
+    hub.relay.lose_request(lambda: writer.write(5))
+    gateway.wait_to_say("has not answered for over 35 s")
+    hub.relay.reconnect()
+    assert_forwarded(writer, hub)
 
 
 @case

@@ -4,7 +4,7 @@ import time
 
 from system.forwarding.records import now_ms
 from system.forwarding.trial import assert_forwarded
-from system.support import lib
+from system.support import lib, raw
 from system.support.cases import case, equal, full_case
 
 JSON_BYTES, LINK_BYTES_MAX = 112, 30
@@ -24,6 +24,24 @@ def an_idle_forwarder_sends_and_commits_nothing(trial):
     time.sleep(trial.sized(3, 70))
     equal(activity(), before)
     writer.write(20)
+    assert_forwarded(writer, hub)
+
+
+@case
+def a_steady_batch_is_one_request_and_a_flapping_link_takes_no_producer_id(trial):
+    hub, gateway, writer = trial.route()
+    writer.write(1, "single")
+    gateway.drain(writer.topic)
+    before = hub.relay.requests.copy()
+    for _ in range(10):
+        writer.write(1, "single")
+        gateway.drain(writer.topic)
+    equal(hub.relay.requests - before, {raw.PRODUCE: 10})
+    for lose in (hub.relay.lose_request, hub.relay.lose_response) * 2:
+        lose(lambda: writer.write(1, "single"))
+        hub.relay.reconnect()
+        gateway.drain(writer.topic)
+    equal((hub.relay.requests - before)[raw.INIT_PRODUCER_ID], 0)
     assert_forwarded(writer, hub)
 
 
@@ -77,7 +95,22 @@ def a_record_of_1_mb_crosses_64_kbit_once(trial):
 
 @full_case
 def alarms_pass_a_backlog_at_64_kbit(trial):
-    hub, gateway, bulk = slow_route(trial)
+    check_that_alarms_pass(trial, *slow_route(trial))
+
+
+@full_case
+def alarms_pass_a_backlog_under_a_quota_of_64_kbit(trial):
+    hub, gateway, bulk = trial.route(client_id="throttled", linger_ms=1000)
+    quota = ("--client-id", "throttled", "-b", hub.address)
+    gateway.run("quota", "set", *quota, f"producer_byte_rate={SLOW_BYTES_PER_S}")
+
+    def lift():
+        gateway.run("quota", "set", *quota, "producer_byte_rate=1000000000")
+
+    check_that_alarms_pass(trial, hub, gateway, bulk, lift)
+
+
+def check_that_alarms_pass(trial, hub, gateway, bulk, lift=None):
     alarms = trial.writer(gateway, trial.topic(hub, gateway))
     # librdkafka packs these records into batches of 1 MB, which each take two minutes.
     bulk.send([bulk.record(value=trial.random.randbytes(1000)) for _ in range(3000)], "zstd")
@@ -90,7 +123,7 @@ def alarms_pass_a_backlog_at_64_kbit(trial):
         print(f"an alarm has waited for {after - before} kB of the backlog")
         assert after - before < 200
         assert after < len(bulk.committed)
-    hub.relay.reconnect()
+    (lift or hub.relay.reconnect)()
     assert_forwarded(alarms, hub)
     assert_forwarded(bulk, hub)
 
@@ -117,3 +150,15 @@ def a_backlog_moves_while_trickling_partitions_fill_64_kbit(trial):
     hub.relay.reconnect()
     assert_forwarded(sensors, hub)
     assert_forwarded(bulk, hub)
+
+
+@full_case
+def a_quota_on_reads_does_not_stop_forwarding(trial):
+    hub, gateway, writer = trial.route(client_id="slow-reader")
+    quota = ("--client-id", "slow-reader", "consumer_byte_rate=10000")
+    gateway.run("quota", "set", *quota, "-b", hub.address)
+    writer.write(1, value=trial.random.randbytes(300_000))
+    gateway.drain(writer.topic)
+    gateway.restart()
+    writer.write(1)
+    assert_forwarded(writer, hub)

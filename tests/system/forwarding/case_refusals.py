@@ -14,7 +14,7 @@ STRICT = {
     "message.timestamp.before.max.ms": 86_400_000,
     "cleanup.policy": "compact",
 }
-ADVICE = re.compile(r"uringlog (group reset uringlog-forward .*?--execute)")
+ADVICE = re.compile(r"uringlog (forward skip .* -b \S+)")
 
 
 def strict_route(trial, partitions, **forward):
@@ -49,7 +49,7 @@ def write_amid_good_records(writer, bad, partition):
 
 
 @case
-def a_refused_record_stops_its_partition_until_the_printed_reset_skips_it(trial):
+def a_refused_record_stops_its_partition_until_the_printed_command_skips_it(trial):
     hub, gateway, writer = strict_route(trial, 4)
     for partition, bad in enumerate(bad_records(writer)):
         write_amid_good_records(writer, bad, partition)
@@ -68,6 +68,10 @@ def a_refused_record_stops_its_partition_until_the_printed_reset_skips_it(trial)
         gateway.run(*shlex.split(command))
     assert_forwarded(writer, hub)
     gateway.wait_for_metric("forward_problems", 0)
+    gateway.wait_for_metric("forward_skipped_records_total", 3)
+    for command in commands:
+        equal(lib.run([gateway.binary, *shlex.split(command)]).returncode, 1)
+    assert_forwarded(writer, hub)
 
 
 @full_case
@@ -99,6 +103,39 @@ def tolerance_skips_and_counts_only_the_refused_records(trial):
     assert_forwarded(writer, hub)
     gateway.wait_for_metric("forward_skipped_records_total", 3)
     gateway.wait_for_metric("forward_records_total", 30)
+
+
+@case
+def a_timestamp_before_1970_is_skipped_although_kafka_names_no_reason(trial):
+    hub, gateway, writer = trial.route(errors_tolerance="all")
+    hub.configure(writer.topic, "compression.type", "lz4")
+    hub.relay.go_down()
+    writer.write(5)
+    batch = record_batch.encode([record_batch.Record(-5000, None, b"x")], (-1, -1, -1), False)
+    raw.insist(gateway.address, raw.produce, writer.topic, 0, batch)
+    writer.write(5)
+    hub.relay.restore()
+    assert_forwarded(writer, hub)
+    gateway.wait_for_metric("forward_skipped_records_total", 1)
+
+
+@case
+def the_largest_record_of_a_client_is_not_made_larger(trial):
+    hub, _, writer = trial.route()
+    writer.write(1, key=None, headers=[], value=trial.random.randbytes(1_048_500))
+    assert_forwarded(writer, hub)
+
+
+@case
+def a_lower_request_size_frees_a_batch_on_which_the_hub_hangs_up(trial):
+    hub = trial.server("socket.request.max.bytes=50000").start()
+    gateway = trial.gateway(hub.address).start()
+    writer = trial.writer(gateway, trial.topic(hub, gateway))
+    writer.send([writer.record(value=trial.random.randbytes(1000)) for _ in range(300)])
+    gateway.wait_to_say("lower uringlog.forward.max.request.size")
+    gateway.settings = [*gateway.settings, "uringlog.forward.max.request.size=40000"]
+    gateway.restart()
+    assert_forwarded(writer, hub)
 
 
 @case
@@ -148,9 +185,23 @@ def a_hub_that_has_lost_its_topic_gets_the_later_records(trial):
 
 @case
 def a_gateway_does_not_forward_to_itself(trial):
-    gateway = trial.gateway(None)
-    gateway.flags["forward"] = f"localhost:{gateway.port}"
-    writer = trial.writer(gateway, trial.topic(gateway.start()))
+    for prefix in ("", "site."):
+        gateway = trial.gateway(None, topics="topic-.*", topic_prefix=prefix)
+        gateway.flags["forward"] = f"localhost:{gateway.port}"
+        writer = trial.writer(gateway, trial.topic(gateway.start()))
+        writer.write(5)
+        gateway.wait_to_say("it is this server")
+        equal([gateway.ends(writer.topic), gateway.partitions(f"site.{writer.topic}")], [[5], []])
+
+
+@case
+def a_drain_fails_while_the_hub_lacks_a_topic_that_it_had(trial):
+    hub = trial.server("auto.create.topics.enable=false").start()
+    gateway = trial.gateway(hub.address).start()
+    writer = trial.writer(gateway, trial.topic(hub, gateway))
     writer.write(5)
-    gateway.wait_for_metric("forward_problems", 1)
-    equal(gateway.ends(writer.topic), [5])
+    gateway.run("forward", "drain")
+    hub.delete(writer.topic)
+    done = lib.run([gateway.binary, "forward", "drain", "--timeout=2s", "-b", gateway.address])
+    equal(done.returncode, 1)
+    gateway.wait_to_say("create the topic at the hub")

@@ -20,7 +20,7 @@ SETTINGS = {
 PRODUCERS = {
     # A sensor sends each record in a batch of its own.
     "single": {"batch.num.messages": 1},
-    "transactional": {"transactional.id": "writer", "compression.type": "lz4"},
+    "transactional": {"compression.type": "lz4"},
     **{codec: {"compression.type": codec} for codec in lib.CODECS},
 }
 NUMBERS = itertools.count()
@@ -96,6 +96,8 @@ class Writer:
     def producer(self, kind):
         if kind not in self.producers:
             settings = {"bootstrap.servers": self.gateway.address} | SETTINGS | PRODUCERS[kind]
+            if kind == "transactional":
+                settings["transactional.id"] = self.topic
             producer = Producer(settings)
             # librdkafka would look for the topic only after a second.
             producer.list_topics(self.topic, lib.DEADLINE_S)

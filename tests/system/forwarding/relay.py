@@ -5,6 +5,7 @@ import socket
 import struct
 import threading
 import time
+from collections import Counter
 from contextlib import suppress
 
 from system.support import lib, raw
@@ -12,6 +13,8 @@ from system.support import lib, raw
 # A request begins with its size and its API key.
 REQUEST_HEAD = struct.Struct(">ih")
 PACKET_BYTES, CHUNK_BYTES = 1400, 1 << 16
+# The broker sees the gateways at this address, so an ACL can tell them from the cases.
+GATEWAY_HOST = "127.0.0.2"
 
 
 class Direction:
@@ -53,6 +56,8 @@ class Relay:
         self.downstream = Direction()
         self.accepted = 0
         self.lost_responses = 0
+        # The number of requests by their API keys.
+        self.requests = Counter()
         # The time at which the relay last passed bytes of a Produce request to the broker.
         self.last_produce_at = 0
         self.restore()
@@ -126,7 +131,7 @@ class Relay:
         if self.is_down:
             return None
         try:
-            return socket.create_connection(self.target)
+            return socket.create_connection(self.target, source_address=(GATEWAY_HOST, 0))
         except OSError:
             return None
 
@@ -187,6 +192,7 @@ class Connection:
             if len(chunk) < REQUEST_HEAD.size:
                 return
             size, key = REQUEST_HEAD.unpack(chunk)
+            relay.requests[key] += 1
             if key == raw.PRODUCE:
                 self.is_silent |= relay.loses_requests
                 self.is_deaf |= relay.loses_requests or relay.loses_responses

@@ -5,7 +5,7 @@ import random
 import shutil
 from contextlib import ExitStack
 
-from system.forwarding.brokers import Server, forwarding, single_kafka
+from system.forwarding.brokers import HUB_SETTINGS, Server, forwarding, single_kafka
 from system.forwarding.records import Writer
 from system.support import lib
 
@@ -22,7 +22,7 @@ class CommonHub(ExitStack):
 
     def running(self):
         if not self.broker:
-            broker = single_kafka(self.work, ["auto.create.topics.enable=false"])
+            broker = single_kafka(self.work, HUB_SETTINGS)
             self.broker = self.enter_context(broker)
         return self.broker if self.broker.is_running() else self.broker.start()
 
@@ -73,11 +73,13 @@ class Trial(ExitStack):
     def writer(self, gateway, topic):
         return self.enter_context(Writer(gateway, topic, self.random))
 
-    def route(self, partitions=1, **forward):
+    def route(self, partitions=1, may_read=True, **forward):
         """Returns the common hub, a running gateway, and a writer of a topic that both have."""
         hub = self.hub()
         gateway = self.gateway(hub.relay.address, **forward).start()
         topic = self.topic(hub, gateway, partitions=partitions)
+        if not may_read:
+            hub.deny_reading(topic)
         return hub, gateway, self.writer(gateway, topic)
 
 

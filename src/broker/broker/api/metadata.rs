@@ -9,6 +9,7 @@
 //!   request doesn't forbid it (from version 4 on). Unlike Kafka's, a standalone broker's response
 //!   already shows the new topic. If the missing topics would have more than 10,000 partitions
 //!   together, none is created.
+//! - A forwarder also says [where its records come from](crate::wire::circle).
 
 use std::collections::HashSet;
 use std::rc::Rc;
@@ -21,6 +22,7 @@ use kafka_protocol::messages::metadata_response::{
 use uuid::Uuid;
 
 use crate::broker::api::caller::Caller;
+use crate::broker::api::circle;
 use crate::broker::api::topology::Topology;
 use crate::broker::api::{AUTHORIZED_OPERATIONS_NONE, broker_id, broker_ids, text, topic_name};
 use crate::broker::authorization::Resource;
@@ -52,14 +54,17 @@ pub async fn respond(
     let mut selection = topic_selection(request.topics, version);
     let may_create = request.allow_auto_topic_creation && broker.shared.config.creates_topics;
     let mut denied = Vec::new();
+    let mut circling = Vec::new();
     if let TopicSelection::Listed(requested) = &mut selection {
         let image = broker.image_for_clients();
         denied = requested
             .extract_if(.., |topic| authorize(&image, caller, topic, may_create).is_err())
             .collect();
+        circling = circle::refuse(caller, requested);
         if may_create {
             create_missing(broker, caller, requested).await;
         }
+        circle::note_sources(caller, requested);
     }
 
     let image = broker.image_for_clients();
@@ -82,6 +87,7 @@ pub async fn respond(
             caller.authorized_operations(include_topic_operations, Resource::Topic(name));
     }
     topics.extend(denied.into_iter().map(deny));
+    topics.extend(circling);
 
     let live_brokers = topology.brokers().into_iter().filter(|node| !node.is_fenced);
     let include_cluster_operations = request.include_cluster_authorized_operations;

@@ -4,6 +4,7 @@
 // Shared by several APIs.
 pub(super) mod admission;
 pub(super) mod caller;
+mod circle;
 mod denied;
 mod forward_changes;
 mod forward_group;

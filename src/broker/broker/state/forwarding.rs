@@ -25,9 +25,9 @@ pub struct Forwarding {
     /// The time of the hub's last acknowledgement, in milliseconds since 1970, or 0 without one.
     pub last_success_ms: AtomicI64,
     /// The number of requests to verify that the hub still has what it has acknowledged.
-    pub verifications_wanted: AtomicU64,
-    /// The number of those requests that are fulfilled. It is 0 while any partition is unverified.
-    pub verifications_done: AtomicU64,
+    verification_requests: AtomicU64,
+    /// The number of those that are fulfilled, or `None` while any partition is unverified.
+    fulfilled_requests: Mutex<Option<u64>>,
     problems: Mutex<Vec<ForwardProblem>>,
 }
 
@@ -59,17 +59,25 @@ impl ForwardProblem {
 }
 
 impl Forwarding {
-    /// Asks the forwarder to verify the hub. The verification at the start has the number 1, so the
-    /// first request gets the number 2.
+    /// Asks the forwarder to verify the hub.
     pub fn request_verification(&self) {
-        self.verifications_wanted.fetch_max(1, Ordering::SeqCst);
-        self.verifications_wanted.fetch_add(1, Ordering::SeqCst);
+        self.verification_requests.fetch_add(1, Ordering::SeqCst);
+    }
+
+    /// The number of such requests so far.
+    pub fn verification_requests(&self) -> u64 {
+        self.verification_requests.load(Ordering::SeqCst)
+    }
+
+    /// Says that so many requests are fulfilled, or with `None` that a partition is unverified.
+    pub fn set_fulfilled_requests(&self, count: Option<u64>) {
+        *self.fulfilled_requests.lock().unwrap_or_else(PoisonError::into_inner) = count;
     }
 
     /// Whether the forwarder has verified the hub, and has fulfilled all requests to do so.
     pub fn is_verified(&self) -> bool {
-        let done = self.verifications_done.load(Ordering::SeqCst);
-        0 < done && self.verifications_wanted.load(Ordering::SeqCst) <= done
+        let fulfilled = *self.fulfilled_requests.lock().unwrap_or_else(PoisonError::into_inner);
+        fulfilled == Some(self.verification_requests())
     }
 
     /// The current problems.
@@ -91,11 +99,11 @@ mod tests {
     fn the_verification_at_the_start_fulfils_no_later_request() {
         let forwarding = Forwarding::default();
         assert!(!forwarding.is_verified());
-        forwarding.verifications_done.store(1, Ordering::SeqCst);
+        forwarding.set_fulfilled_requests(Some(0));
         assert!(forwarding.is_verified());
         forwarding.request_verification();
         assert!(!forwarding.is_verified());
-        forwarding.verifications_done.store(2, Ordering::SeqCst);
+        forwarding.set_fulfilled_requests(Some(1));
         assert!(forwarding.is_verified());
     }
 }

@@ -16,6 +16,8 @@ pub mod outage;
 
 pub mod replication;
 
+pub mod circles;
+
 pub mod unread;
 
 pub mod forwarding;

@@ -10,6 +10,7 @@ use crate::broker::coordinators::CoordinatorMemory;
 use crate::broker::files::log_dir::LogDir;
 use crate::broker::listeners::Listeners;
 use crate::broker::metadata::log_levels::LogLevels;
+use crate::broker::state::circles::Circles;
 use crate::broker::state::commands::{Decide, ProducerIdBlock};
 use crate::broker::state::forwarding::Forwarding;
 use crate::broker::state::membership::Membership;
@@ -58,6 +59,8 @@ pub struct Shared {
     pub forwarding: Arc<Forwarding>,
     /// Held by whoever is changing the offsets of the forwarder's group.
     pub forward_positions: Arc<tokio::sync::Mutex<()>>,
+    /// Where the records of forwarded topics come from, and where they go.
+    pub circles: Arc<Circles>,
     /// The share sessions, whose requests may come to any shard.
     pub share_sessions: std::sync::Mutex<ShareSessions>,
     /// The offsets that were deleted before consumer groups had read them.

@@ -16,17 +16,21 @@ pub(super) fn examine(server: &ServerConfig, config: &ForwardConfig, directory: 
     let mut out = Lines(String::new());
     out.line("hub", &config.bootstrap.join(","));
     let mut found = Remote { subject: "hub", ..Remote::default() };
-    let own_cluster_id = cluster_id(directory);
     let (forwarded, others): (Vec<TopicName>, Vec<TopicName>) =
         topics(config, directory).partition(|topic| config.topics.matches(topic));
     let topics: Vec<String> = forwarded.iter().map(TopicName::to_string).collect();
     let tried = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-        Ok(runtime) => runtime.block_on(trial::run(config, &own_cluster_id, &topics)).map_err(text),
+        Ok(runtime) => runtime.block_on(trial::run(config, &topics)).map_err(text),
         Err(error) => Err(format!("cannot set the process up: {error}")),
     };
     match tried {
         Ok(trial) => {
             out.line("  login", &format!("works, in cluster {}", trial.cluster_id.escape_debug()));
+            if cluster_id(directory).is_some_and(|own| own == trial.cluster_id) {
+                let problem = "the hub has this directory's cluster id, so it may be this server";
+                let remedy = "check its address, unless both were given the same CLUSTER_ID";
+                found.warnings.push(super::verdict::warning(problem, remedy));
+            }
             for (name, state) in trial.topics {
                 out.line("  topic", &format!("{name}: {}", describe(&name, state, &mut found)));
             }
@@ -62,8 +66,9 @@ fn holds_of_start(server: &ServerConfig, directory: &Path) -> Holds {
 /// Describes a topic, and adds its fault to `found`.
 fn describe(name: &str, state: TopicState, found: &mut Remote) -> String {
     match state {
-        TopicState::Writable(partitions) => {
-            format!("writable, {}", plural(partitions, "partition"))
+        TopicState::Writable { partitions, is_readable } => {
+            let reading = if is_readable { "and" } else { "but not" };
+            format!("writable {reading} readable, {}", plural(partitions, "partition"))
         }
         TopicState::Missing => {
             let problem = format!("the hub has no topic {name}");
@@ -82,11 +87,9 @@ fn text(trouble: Trouble) -> String {
     format!("{}; {}", trouble.cause.replace(char::is_control, " "), trouble.remedy)
 }
 
-/// A directory without an id gets one that no hub has.
-fn cluster_id(directory: &Path) -> String {
-    let bytes = fs::read(directory.join(properties::FILE_NAME)).unwrap_or_default();
-    let parsed = properties::parse(&bytes).ok();
-    parsed.map_or_else(|| uuid::Uuid::new_v4().to_string(), |parsed| parsed.cluster_id)
+fn cluster_id(directory: &Path) -> Option<String> {
+    let bytes = fs::read(directory.join(properties::FILE_NAME)).ok()?;
+    Some(properties::parse(&bytes).ok()?.cluster_id)
 }
 
 /// The directory's topics and those that the settings name, without the internal ones.

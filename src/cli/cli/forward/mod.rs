@@ -14,6 +14,7 @@ use super::output::{self, Output, plural, printable};
 use super::suggestion::with_connection;
 use super::{denial, top, topic};
 use crate::broker::forward_status::ForwardStatus;
+use crate::broker::forward_status::backlog::Backlog;
 use crate::client::{Client, ClientError, Committed, TopicPartition};
 use crate::config::FORWARD_GROUP;
 use crate::wire::error::ErrorCode;
@@ -64,6 +65,13 @@ async fn show(client: &Client, output: Output, out: &mut impl Write) -> Result<(
     let bytes = output::bytes(status.bytes.cast_signed());
     lines.push(format!("forwarded since the start: {}, {bytes}", plural(status.records, "record")));
     lines.extend(top::forward::backlogs(&json, usize::MAX, output));
+    for backlog in &status.excluded_partitions {
+        if let Some(offsets @ 1..) = backlog.backlog_offsets {
+            let Backlog { topic, partition, .. } = backlog;
+            let records = plural(offsets, "record");
+            lines.push(printable(&format!("{topic}-{partition} is excluded, with {records} left")));
+        }
+    }
     for problem in &status.problems {
         lines.push(printable(&with_connection(&problem.sentence())));
     }

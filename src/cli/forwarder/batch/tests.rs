@@ -135,13 +135,61 @@ fn a_range_without_committed_records_has_only_an_end() {
 
 #[test]
 fn the_origin_header_follows_the_records_own() {
-    let origin = Some(Origin { name: "from", client_id: "edge-1", partition: 4 });
+    let at = &TopicPartition::new("events", 4);
+    let origin = Some(Origin { name: "from", client_id: "edge-1", at });
     let batch = merge(&log(), selection(8, 1), Shape { origin, ..SHAPE }).expect("all is readable");
     let last = visit(&batch, |record| {
         let (name, value) = record.headers.last().expect("it has headers");
         (record.headers.len(), name.to_vec(), value.map(<[u8]>::to_vec))
     });
-    assert_eq!(last, [(2, b"from".to_vec(), Some(b"edge-1/4/10".to_vec()))]);
+    assert_eq!(last, [(2, b"from".to_vec(), Some(b"edge-1/4/10/5461b6773a1679c6".to_vec()))]);
+}
+
+/// A log with one batch of these records.
+fn log_of(codec: Codec, records: &[NewRecord<'_>]) -> Fetched {
+    let mut builder = BatchBuilder::new(codec);
+    records.iter().for_each(|record| builder.push(record));
+    Fetched { records: builder.build().freeze(), aborted: Vec::new(), ..log() }
+}
+
+#[test]
+fn records_at_one_offset_have_the_same_origin_only_if_they_are_the_same() {
+    let at = &TopicPartition::new("events", 0);
+    let shape = Shape { origin: Some(Origin { name: "from", client_id: "edge", at }), ..SHAPE };
+    let origin = |codec, record| {
+        let batch = merge(&log_of(codec, &[record]), selection(0, 1), shape).expect("readable");
+        visit(&batch, |record| record.headers.last()?.1.map(<[u8]>::to_vec))
+    };
+    let first = NewRecord::value(Timestamp(1), b"ab");
+    assert_eq!(origin(Codec::None, first), origin(Codec::Lz4, first));
+    let others = [
+        first,
+        NewRecord { timestamp: Timestamp(2), ..first },
+        NewRecord { key: Some(b""), ..first },
+        NewRecord { key: Some(b"a"), value: Some(b"b"), ..first },
+        NewRecord { headers: &[(b"unit", None)], ..first },
+    ];
+    let origins = others.map(|record| origin(Codec::None, record));
+    assert_eq!(std::collections::BTreeSet::from(origins).len(), others.len());
+}
+
+#[test]
+fn a_batch_has_the_wanted_codec_unless_it_is_smaller_without_or_only_fits_in_its_producers() {
+    let codec_of = |stored, values: &[&[u8]]| {
+        let records =
+            Vec::from_iter(values.iter().map(|value| NewRecord::value(Timestamp(1), value)));
+        let shape = Shape { codec: Codec::Gzip, ..SHAPE };
+        let batch = merge(&log_of(stored, &records), selection(0, 9), shape).expect("readable");
+        BatchHeader::decode(&batch.bytes).and_then(|header| header.codec()).expect("it is valid")
+    };
+    let noise = (0_u32..10_000).map(|seed| crc32c::crc32c(format!("{seed:x}{seed}").as_bytes()));
+    let noise = Vec::from_iter(noise.flat_map(|word| word.wrapping_mul(word).to_be_bytes()));
+    // gzip finds no repetition that is over 32 kB away.
+    let repeated = noise.repeat(4);
+    assert_eq!(codec_of(Codec::Zstd, &[&[0; 500]]), Codec::Gzip);
+    assert_eq!(codec_of(Codec::Zstd, &[b"21.5"]), Codec::None);
+    assert_eq!(codec_of(Codec::Zstd, &[&repeated]), Codec::Zstd);
+    assert_ne!(codec_of(Codec::Zstd, &[&repeated, b"21.5"]), Codec::Zstd);
 }
 
 #[test]

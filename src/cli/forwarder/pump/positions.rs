@@ -4,58 +4,62 @@ use std::collections::BTreeMap;
 
 use super::{Pump, Source};
 use crate::client::{ClientError, Topic, TopicPartition};
+use crate::config::{Exclusion, FORWARD_GROUP};
 use crate::format::names::TopicName;
 use crate::forward::Partition;
-use crate::forwarder::local::Local;
+use crate::forwarder::reading;
+use crate::forwarder::sides::{Channel, Local};
 use crate::forwarder::trouble::Trouble;
+use crate::wire::error::ErrorCode;
 
-/// The records of one commit have to fit a batch of `__consumer_offsets`.
-const COMMITTED_AT_ONCE_MAX: usize = 1000;
-
-impl Pump {
+impl<L: Local, C: Channel> Pump<L, C> {
     /// Follows the creation and deletion of topics, and the operator's changes of the group.
-    pub(super) async fn survey(&mut self, local: &Local) -> Result<(), ClientError> {
-        let mut topics = local.topics(None).await?;
-        topics.retain(|topic| {
-            TopicName::new(&topic.name).is_ok_and(|name| self.config.topics.matches(&name))
-        });
-        let topics: BTreeMap<&str, &Topic> =
-            topics.iter().map(|topic| (topic.name.as_str(), topic)).collect();
-        self.hub.retain_topics(|name| topics.contains_key(name));
-        self.sources.retain(|at, source| {
-            let topic = topics.get(at.topic.as_str());
-            topic.is_some_and(|topic| topic.error_code != 0 || topic.id == source.state.topic_id())
-        });
+    pub(super) async fn survey(&mut self, local: &L) -> Result<(), ClientError> {
+        let all_topics = local.topics(None).await?;
+        let mut topics: BTreeMap<&str, &Topic> = BTreeMap::new();
+        for topic in &all_topics {
+            let Ok(name) = TopicName::new(&topic.name) else { continue };
+            if self.setup.config.topics.matches(&name) {
+                topics.insert(&topic.name, topic);
+            } else if let Some(exclusion) = self.setup.config.topics.exclusion(&name)
+                && !self.setup.holds.groups_of(&name).contains(&FORWARD_GROUP.into())
+            {
+                self.name_excluded(local, topic, exclusion).await?;
+            }
+        }
+        let is_kept = |name: &str, id| {
+            topics.get(name).is_some_and(|topic| topic.error_code != 0 || topic.id == id)
+        };
+        self.hub.retain_topics(is_kept);
+        let gone =
+            self.sources.extract_if(.., |at, source| !is_kept(&at.topic, source.state.topic_id()));
+        gone.for_each(|(_, source)| self.setup.circles.forget(source.state.topic_id()));
 
-        let mut partitions = Vec::new();
-        for topic in topics.values() {
-            let indexes = topic.partitions.iter().map(|partition| partition.index);
-            partitions.extend(indexes.map(|index| TopicPartition::new(&topic.name, index)));
-        }
-        if partitions.is_empty() {
-            return Ok(());
-        }
-        let committed = local.committed(&partitions).await?;
+        let partitions: Vec<TopicPartition> =
+            topics.values().copied().flat_map(partitions).collect();
+        let committed = if partitions.is_empty() {
+            BTreeMap::new()
+        } else {
+            local.committed(&partitions).await?
+        };
         for at in partitions {
             let topic = topics[at.topic.as_str()];
             let commit = committed.get(&at);
-            let source = self.sources.entry(at).or_insert_with(|| Source {
-                state: Partition::new(self.rules, topic.id, commit),
-                siblings: 0,
-                is_awaiting_producer: false,
-                has_backlog: false,
-                last_sent_ms: 0,
-                due_since_ms: None,
-                trouble: None,
+            let source = self.sources.entry(at).or_insert_with(|| {
+                let state = Partition::new(self.rules, topic.id, commit);
+                self.setup.circles.add_sources(topic.id, state.circle().as_slice());
+                Source::new(state)
             });
             source.siblings = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
             source.state.observe(commit);
         }
+        let destinations = self.sources.values().filter_map(|source| source.state.hub_topic_id());
+        self.setup.circles.set_destinations(destinations.collect());
         Ok(())
     }
 
     /// Looks for new records. A partition with an error is offline, which the server reports.
-    pub(super) async fn poll(&mut self, local: &Local) -> Result<(), ClientError> {
+    pub(super) async fn poll(&mut self, local: &L) -> Result<(), ClientError> {
         let partitions: Vec<TopicPartition> = self.sources.keys().cloned().collect();
         if partitions.is_empty() {
             return Ok(());
@@ -73,14 +77,14 @@ impl Pump {
     }
 
     /// Compares the positions that are new, or were out of range, with their logs.
-    pub(super) async fn check_positions(&mut self, local: &Local) {
+    pub(super) async fn check_positions(&mut self, local: &L) {
         let now_ms = self.now_ms();
         for (at, source) in &mut self.sources {
             if !source.state.needs_check() || now_ms < source.state.retry().due_ms() {
                 continue;
             }
             let before = source.state.place();
-            match local.bounds(at, before.leader_epoch).await {
+            match reading::bounds(local.logs(), at, source.state.epoch_to_check()).await {
                 Ok(bounds) => {
                     source.state.check(bounds);
                     source.trouble = None;
@@ -99,38 +103,75 @@ impl Pump {
         }
     }
 
-    /// Commits all positions that have changed. Each is read first, in case an operator has set it.
-    pub(super) async fn commit(&mut self, local: &Local) -> Result<(), ClientError> {
-        let changed = self.sources.iter().filter(|(_, source)| source.state.commit().is_some());
+    /// Commits all positions that have changed, in as few requests as fit.
+    pub(super) async fn commit(&mut self, local: &L) -> Result<(), ClientError> {
+        let changed = self.sources.iter().filter(|(_, source)| source.state.needs_commit());
         let changed: Vec<TopicPartition> = changed.map(|(at, _)| at.clone()).collect();
-        for partitions in changed.chunks(COMMITTED_AT_ONCE_MAX) {
-            let _exclusion = self.broker.lock_forward_positions().await;
-            let committed = local.committed(partitions).await?;
-            let mut commits = Vec::new();
-            for at in partitions {
-                let state = &mut self.source(at).state;
-                state.observe(committed.get(at));
-                commits.extend(state.commit().map(|commit| (at.clone(), commit)));
-            }
-            self.has_more |= commits.len() < partitions.len();
-
-            let mut failure = None;
-            for (at, result) in local.commit(&commits).await? {
-                match result {
-                    Ok(()) => self.source(&at).state.committed(),
-                    Err(error) => failure = Some(error),
+        let mut rest = changed.as_slice();
+        while !rest.is_empty() {
+            let (partitions, later) = rest.split_at(self.committed_at_once.min(rest.len()));
+            match self.commit_together(local, partitions).await {
+                Ok(()) => rest = later,
+                // A commit is one batch, and this is the error for one that is too large.
+                Err(error)
+                    if error.code() == Some(ErrorCode::UnknownServerError)
+                        && 1 < partitions.len() =>
+                {
+                    self.committed_at_once = partitions.len() / 2;
                 }
-            }
-            if let Some(error) = failure {
-                // The topic may have been deleted.
-                self.next_survey_ms = 0;
-                return Err(error);
+                Err(error) => {
+                    // The topic may have been deleted.
+                    self.next_survey_ms = 0;
+                    return Err(error);
+                }
             }
         }
         Ok(())
     }
 
-    pub(super) fn source(&mut self, at: &TopicPartition) -> &mut Source {
-        self.sources.get_mut(at).expect("only a survey removes partitions")
+    /// Each position is read first, in case an operator has set it.
+    async fn commit_together(
+        &mut self,
+        local: &L,
+        partitions: &[TopicPartition],
+    ) -> Result<(), ClientError> {
+        let _exclusion = local.lock_group().await;
+        let committed = local.committed(partitions).await?;
+        let mut commits = Vec::new();
+        for at in partitions {
+            let state = &mut self.source(at).state;
+            state.observe(committed.get(at));
+            commits.extend(state.commit().map(|commit| (at.clone(), commit)));
+        }
+        self.has_more |= commits.len() < partitions.len();
+
+        let mut outcome = Ok(());
+        for (at, result) in local.commit(&commits).await? {
+            match result {
+                Ok(()) => self.source(&at).state.committed(),
+                Err(error) => outcome = Err(error),
+            }
+        }
+        outcome
     }
+
+    /// Names a topic that stays behind, once in each run.
+    async fn name_excluded(
+        &mut self,
+        local: &L,
+        topic: &Topic,
+        exclusion: Exclusion,
+    ) -> Result<(), ClientError> {
+        if topic.partitions.is_empty() || self.excluded.contains(&topic.id) {
+            return Ok(());
+        }
+        let committed = local.committed(&Vec::from_iter(partitions(topic))).await?;
+        self.report.excluded(&topic.name, exclusion, !committed.is_empty(), &self.setup.address);
+        self.excluded.insert(topic.id);
+        Ok(())
+    }
+}
+
+fn partitions(topic: &Topic) -> impl Iterator<Item = TopicPartition> {
+    topic.partitions.iter().map(|partition| TopicPartition::new(&topic.name, partition.index))
 }

@@ -246,7 +246,7 @@ fn only_the_forwarder_needs_no_login_no_right_and_no_quota() {
     assert_eq!(namesake.list_offset("topic", 0, -2).0, TOPIC_DENIED);
     assert_eq!(commit(&mut namesake, 0), GROUP_DENIED);
     assert_eq!(commit(&mut admin, 1), 0);
-    assert_eq!(position(&mut forwarder), Some((1, String::new())), "the plan is discarded");
+    assert_eq!(position(&mut forwarder), Some((1, "reset 1 -1 plan".to_owned())));
     assert!(0 < admin.call(&fetch, FETCH).throttle_time_ms, "the quota holds for others");
     server.stop().expect("it stops cleanly");
 }

@@ -288,7 +288,7 @@ impl Error {
 }
 
 impl From<Error> for io::Error {
-    /// Keeps the error inside, where [`io::Error::downcast`] finds it.
+    /// Keeps the error inside, where `io::Error::downcast` finds it.
     fn from(error: Error) -> io::Error {
         io::Error::new(error.kind(), error)
     }

@@ -255,6 +255,24 @@ fn retention_removes_no_segment_before_the_snapshot_has_its_producers() {
 }
 
 #[test]
+fn no_power_cut_while_retention_empties_a_log_takes_its_producers() {
+    let later = Timestamp(START.0 + 2);
+    let mut spec = Roll::BySize.spec();
+    spec.config.retention_ms = Some(1);
+    for seed in 0..64 {
+        let disk = SimDisk::new(SimOptions { root: "/data".into(), seed, ..SimOptions::default() });
+        let mut store = Store::create(disk, spec.clone());
+        store.append(idempotent(IDEMPOTENT_PRODUCER, 0, 1));
+        store.settle();
+        assert_eq!(store.log.retain(later).segments, 1);
+        store.settle();
+
+        let (store, _) = Store::open(store.disk.crash(), spec.clone(), KILLED).expect("it opens");
+        assert_eq!(store.log.producers().len(), 1, "seed {seed}");
+    }
+}
+
+#[test]
 fn at_most_four_snapshots_wait_in_memory() {
     let mut store = Roll::BySize.staged(SimOptions::default());
     acknowledge(&mut store);

@@ -743,8 +743,9 @@ impl PartitionLog {
             && !self.awaits_log_start();
         if may_rename {
             let segment = self.housekeeping.deleted.pop_front().expect("it was just seen");
+            let mut steps = self.end_snapshot_sync(&segment);
             let pending_delete = PendingDelete::new(segment, self.unlink_at(now));
-            let steps = self.rename_steps(&pending_delete);
+            steps.extend(self.rename_steps(&pending_delete));
             return Some((Job::Rename(pending_delete), steps));
         }
 
@@ -754,6 +755,23 @@ impl PartitionLog {
             return Some((Job::Unlink(pending_delete), steps));
         }
         None
+    }
+
+    /// The steps that sync the snapshot at the end of a deleted segment that was never flushed.
+    /// After the rename, nothing else remembers the segment's producers.
+    fn end_snapshot_sync(&mut self, segment: &SealedSegment) -> Steps {
+        let has_snapshot = match self.housekeeping.deleted.front() {
+            Some(successor) => successor.extras.snapshot,
+            None => self.has_snapshot(segment.next_base),
+        };
+        // A log that has stopped serving may never have written the file.
+        let is_written = has_snapshot && self.state == LogState::Serving;
+        let mut steps = Steps::new();
+        if is_written && segment.unflushed.is_some() && !self.producers.is_empty() {
+            steps.extend(self.sync_steps(SegmentFile::new(segment.next_base, FileKind::Snapshot)));
+            steps.push(Step::SyncDirectory { directory: self.directory.clone() });
+        }
+        steps
     }
 
     fn epochs_job(&mut self) -> (Job, Steps) {

@@ -290,7 +290,7 @@ impl PartitionLog {
     /// Builds a log from new or recovered parts.
     pub(super) fn assemble(spec: LogSpec, parts: LogParts) -> PartitionLog {
         let end = parts.boundaries.end();
-        let log_start = parts.boundaries.cursors().log_start;
+        let first_base = parts.sealed.front().map_or(parts.active.base, |first| first.base);
         let name = journaled::name_of(spec.topic_id, &spec.directory);
         PartitionLog {
             number: spec.number,
@@ -318,7 +318,7 @@ impl PartitionLog {
             producers: parts.producers,
             aborted: parts.aborted,
             txn_indexes: TxnIndexes::new(end.segment),
-            last_snapshot: parts.snapshot.unwrap_or(log_start),
+            last_snapshot: parts.snapshot.unwrap_or(first_base),
             has_last_snapshot: parts.snapshot.is_some(),
             epochs: parts.epochs,
             housekeeping: Housekeeping::default(),

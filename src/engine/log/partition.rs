@@ -211,8 +211,8 @@ pub struct PartitionLog {
     /// The aborted transactions, ordered by the offsets of their markers.
     pub(super) aborted: Vec<Ended>,
     pub(super) txn_indexes: TxnIndexes,
-    /// The offset of the newest `.snapshot`. Without one (see `has_last_snapshot`), it is the log
-    /// start at the time when the log was opened.
+    /// The offset of the newest `.snapshot`. Without one (see `has_last_snapshot`), it is the base
+    /// offset of the first segment at the time when the log was opened.
     pub(super) last_snapshot: Offset,
     pub(super) has_last_snapshot: bool,
     pub(super) remote: Remote,

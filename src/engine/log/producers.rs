@@ -226,6 +226,9 @@ pub struct Producers {
     /// The highest value that `listed` has had. Kafka's hash table never shrinks, and its size
     /// determines the order of a snapshot's entries.
     listed_max: usize,
+    /// The producers whose oldest known batch lies before this offset were recovered from a log
+    /// that has deleted segments, so their earlier batches may be unknown.
+    recovered_end: Offset,
 }
 
 /// A marker that a coordinator writes to commit or abort a transaction.

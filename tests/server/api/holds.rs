@@ -2,9 +2,6 @@
 
 use std::net::TcpListener;
 
-use kafka_protocol::messages::delete_records_request::{
-    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
-};
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -185,10 +182,7 @@ fn at_the_limit_only_that_partition_refuses_until_the_hold_moves() {
     // The smallest limit admits one batch at a time, and a trim overrides the hold.
     set_config(&mut client, "t", "retention.bytes", "0");
     assert_eq!(try_append(&mut client), STORAGE_ERROR);
-    let topic = DeleteRecordsTopic::default()
-        .with_name(TopicName(text("t")))
-        .with_partitions(vec![DeleteRecordsPartition::default().with_offset(-1)]);
-    client.call(&DeleteRecordsRequest::default().with_topics(vec![topic]), 2);
+    client.trim("t", 0, -1);
     assert_eq!([try_append(&mut client), try_append(&mut client)], [0, STORAGE_ERROR]);
 }
 

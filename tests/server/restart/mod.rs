@@ -1,5 +1,6 @@
 //! Stops, kills and starts, also on directories that other programs have left.
 
+mod deleted_producers;
 mod draining;
 mod kept_files;
 mod kills;

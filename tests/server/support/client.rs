@@ -8,6 +8,9 @@ use std::os::unix::net::UnixStream;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use kafka_protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
+};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -308,6 +311,17 @@ impl Client {
         let (error, offset) = self.list_offset(topic, partition, -1);
         assert_eq!(error, 0, "the end of {topic}-{partition}");
         offset
+    }
+
+    /// DeleteRecords. Offset -1 stands for the end.
+    pub fn trim(&mut self, topic: &str, partition: i32, offset: i64) {
+        let partition =
+            DeleteRecordsPartition::default().with_partition_index(partition).with_offset(offset);
+        let topic = DeleteRecordsTopic::default()
+            .with_name(TopicName(text(topic)))
+            .with_partitions(vec![partition]);
+        let response = self.call(&DeleteRecordsRequest::default().with_topics(vec![topic]), 2);
+        assert_eq!(response.topics[0].partitions[0].error_code, 0);
     }
 
     /// A new producer's id and epoch.

@@ -2,11 +2,13 @@
 //! batch of each producer.
 //!
 //! A client has up to five batches in flight. If it never got their responses it sends all of them
-//! again, and each has to be recognised as a duplicate.
+//! again, and each has to be recognised as a duplicate. If retention has deleted the earlier
+//! batches, their offsets are lost, but their sequence numbers still show that they were stored.
 
 use std::collections::BTreeMap;
 
 use super::{BATCHES_REMEMBERED, Batches, PRODUCERS_MAX, Producer, Producers};
+use crate::format::batch::BatchHeader;
 use crate::units::{Offset, ProducerId, Sequence};
 
 /// The most *unlisted* producers, which a snapshot leaves out, that a start takes from a durable
@@ -14,7 +16,27 @@ use crate::units::{Offset, ProducerId, Sequence};
 /// without a limit a daily restart would keep them all for ever.
 const UNLISTED_RECALLED_MAX: usize = 1_000;
 
+/// Sequence numbers wrap around. One that is further back than this counts as being ahead.
+const SEQUENCES_BACK_MAX: i64 = 1 << 30;
+
 impl Producers {
+    /// Notes that a recovery up to `log_end` could not read the batches of deleted segments.
+    pub(in crate::log) fn note_deleted_batches(&mut self, log_end: Offset) {
+        self.recovered_end = log_end;
+    }
+
+    /// Whether a batch that is out of sequence repeats one that a recovery could not recall.
+    pub fn is_unrecalled(&self, header: &BatchHeader) -> bool {
+        let Some(producer) = self.producers.get(&header.producer_id) else { return false };
+        let lacks_batches = producer.unknown_before().is_some_and(|at| at < self.recovered_end);
+        if !lacks_batches || producer.epoch != header.producer_epoch {
+            return false;
+        }
+        let oldest_known = producer.batches.as_slice()[0].base_sequence;
+        let difference = i64::from(oldest_known.0) - i64::from(header.last_sequence().0);
+        (1..=SEQUENCES_BACK_MAX).contains(&difference.rem_euclid(2 * SEQUENCES_BACK_MAX))
+    }
+
     /// Returns the producers that may have written batches before their known ones. The key is the
     /// base offset of a producer's oldest known batch.
     pub(in crate::log) fn incomplete(&self) -> BTreeMap<Offset, ProducerId> {

@@ -3,7 +3,8 @@
 //! to the producer state. A replay also finds the aborted transactions for each `.txnindex`.
 //!
 //! If all snapshots are missing after a clean stop, Kafka assumes that there was no state. This
-//! code rebuilds the state from the log.
+//! code rebuilds the state from the log. Kafka also ignores the snapshots and the batches up to the
+//! log start, and so forgets the producers whose records were deleted. This code uses them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -55,8 +56,7 @@ pub(super) struct ProducerRebuild<'a, 'b> {
     pub spans: &'a [Span],
     /// The first local offset.
     pub log_start: Offset,
-    /// Whether the log has segments in a bucket. A snapshot at `log_start` is then needed, because
-    /// it stands for the records in those segments.
+    /// Whether the log has segments in a bucket.
     pub is_tiered: bool,
     /// The segments that Kafka replays as a whole.
     pub kafka_recovery: KafkaRecovery,
@@ -116,7 +116,7 @@ struct SegmentAborts {
 /// The rebuilt producer state, and the files that record it.
 pub(super) struct RebuiltProducers {
     pub producers: Producers,
-    /// The offset of the snapshot that the replay began with, or the log start if there was none.
+    /// The offset of the snapshot that the replay began with, or else of the first segment.
     loaded_at: Offset,
     /// The offsets of all `.snapshot` files.
     pub snapshots: BTreeSet<Offset>,
@@ -147,6 +147,9 @@ impl ProducerRebuild<'_, '_> {
     ) -> Result<RebuiltProducers, OpenError> {
         let mut rebuilt = self.replay_log(snapshots, txn_indexes)?;
         self.recall_recent_batches(&mut rebuilt.producers, rebuilt.loaded_at)?;
+        if Offset(0) < self.first_base() {
+            rebuilt.producers.note_deleted_batches(self.log_end());
+        }
 
         // After a clean stop the active segment is not replayed, so its `.txnindex` is checked here
         // unless a durable point has the file's checksum.
@@ -180,7 +183,7 @@ impl ProducerRebuild<'_, '_> {
         let mut replays = Replays { main, older, unflushed };
 
         let mut snapshots: BTreeSet<Offset> = snapshot_files.into_keys().collect();
-        let mut newest_snapshot = snapshots.last().copied().unwrap_or(self.log_start);
+        let mut newest_snapshot = snapshots.last().copied().unwrap_or(self.first_base());
         let mut was_previous_recovered = false;
         let mut aborted = Vec::new();
         let mut aborted_files = BTreeMap::new();
@@ -246,9 +249,6 @@ impl ProducerRebuild<'_, '_> {
             let from = if is_recovered { span.base } else { main.offset.max(span.base) };
             aborted = self.replay_segment(span, from, &mut main.producers)?;
             main.offset = span.end;
-        } else if is_recovered && span.base < span.end {
-            // The segment lies before the log start, so its producers are discarded.
-            aborted = self.replay_segment(span, span.base, &mut Producers::default())?;
         }
 
         if let Some(older) = &mut replays.older
@@ -295,6 +295,10 @@ impl ProducerRebuild<'_, '_> {
         Ok(replay.aborted)
     }
 
+    fn first_base(&self) -> Offset {
+        self.spans.first().map_or(self.log_start, |first| first.base)
+    }
+
     fn log_end(&self) -> Offset {
         self.spans.last().map_or(self.log_start, |last| last.end)
     }
@@ -313,7 +317,7 @@ impl ProducerRebuild<'_, '_> {
                 producers.recall_batches(&validated.producers);
                 producers.recall_unlisted(&validated.producers);
             }
-            _ if self.log_start < loaded_at => {
+            _ if self.first_base() < loaded_at => {
                 recent_batches::recall(self.files, self.spans, producers)?;
             }
             // All of the log was replayed.
@@ -456,9 +460,10 @@ impl ProducerRebuild<'_, '_> {
         Ok(Some(new_length))
     }
 
-    /// Removes stale snapshots and returns the rest. A snapshot is stale if it lies outside the
-    /// log, after `first_recovered`, or at no segment's base offset. However, the newest snapshot
-    /// within the last segment need not lie at a base offset.
+    /// Removes stale snapshots and returns the rest. A snapshot is stale if it lies after the log's
+    /// end, after `first_recovered`, or at no segment's base offset. However, the newest snapshot
+    /// within the last segment need not lie at a base offset. Up to the log start, only snapshots
+    /// with producers stay, so that other logs have the same files as in Kafka.
     fn remove_stale_snapshots(
         &mut self,
         snapshots: FileLengths,
@@ -474,9 +479,10 @@ impl ProducerRebuild<'_, '_> {
 
         let mut remaining = BTreeMap::new();
         for (offset, length) in snapshots {
-            let has_records_before = self.log_start < offset || self.is_tiered;
+            let has_producers = byte_count(producer_snapshot::file_bytes(0)) < length;
+            let is_needed = has_producers || self.log_start < offset || self.is_tiered;
             let is_well_placed = is_segment_base(offset) || Some(offset) == exempt;
-            if has_records_before && offset <= highest_usable && is_well_placed {
+            if is_needed && offset <= highest_usable && is_well_placed {
                 remaining.insert(offset, length);
             } else {
                 // Kafka removes such snapshots at every start too, so the removal is not reported.
@@ -486,8 +492,8 @@ impl ProducerRebuild<'_, '_> {
         Ok(remaining)
     }
 
-    /// Returns the state in the newest valid snapshot, or an empty state at the log start. Removes
-    /// the newer, invalid snapshots.
+    /// Returns the state in the newest valid snapshot, or an empty state at the first segment.
+    /// Removes the newer, invalid snapshots.
     fn load_newest_snapshot(&mut self, snapshots: &mut FileLengths) -> Result<StateAt, OpenError> {
         // The recovery point may have reached a segment's end before the roll. So the snapshot at
         // that offset may never have been flushed, and must be read from the device.
@@ -508,7 +514,7 @@ impl ProducerRebuild<'_, '_> {
             self.files.remove(&name)?;
             self.report.removed.push(name);
         }
-        Ok(StateAt { offset: self.log_start, producers: Producers::default() })
+        Ok(StateAt { offset: self.first_base(), producers: Producers::default() })
     }
 
     /// Loads an older snapshot if a segment before `loaded_at` needs a new `.txnindex`. A segment
@@ -561,7 +567,7 @@ impl ProducerRebuild<'_, '_> {
     }
 
     /// Returns the state in the newest valid snapshot at or before `limit`, or an empty state at
-    /// the log start.
+    /// the first segment.
     fn load_snapshot_before(
         &mut self,
         limit: Offset,
@@ -573,7 +579,7 @@ impl ProducerRebuild<'_, '_> {
                 return Ok(self.state_from_entries(offset, &entries));
             }
         }
-        Ok(StateAt { offset: self.log_start, producers: Producers::default() })
+        Ok(StateAt { offset: self.first_base(), producers: Producers::default() })
     }
 
     fn read_snapshot(&mut self, offset: Offset, length: ByteCount) -> Result<BytesMut, OpenError> {

@@ -48,11 +48,15 @@ impl ProducerRebuild<'_, '_> {
             .map(|entry| entry.producer_id.0)
             .collect();
 
+        // A transaction that has no record left hides nothing. The replay opens it again if it has
+        // records after the snapshot.
+        let are_all_deleted = snapshot_offset <= self.log_start && !self.is_tiered;
         for entry in entries {
-            // A transaction that began before the log start stays, because retention also removes
-            // the batches of a transaction that is still open.
+            // Otherwise a transaction that began before the log start stays, because retention also
+            // removes the batches of a transaction that is still open.
             let begins_in_log = entry.transaction.is_some_and(|first| self.log_start <= first);
-            if begins_in_log && !producers_in_transaction.contains(&entry.producer_id.0) {
+            let has_batches = producers_in_transaction.contains(&entry.producer_id.0);
+            if are_all_deleted || (begins_in_log && !has_batches) {
                 entry.transaction = None;
             }
         }

@@ -16,6 +16,7 @@ use crate::internals::Clocks;
 use crate::internals::PartitionInternals;
 use crate::log::{AppendError, AppendOrigin};
 use crate::shard::Partition;
+use crate::wire::error::ErrorCode;
 use crate::wire::produce::PartitionResponse;
 
 /// A batch whose CRC is checked, or the reason why it is invalid.
@@ -97,6 +98,7 @@ impl PartitionAppend {
             }
         }
 
+        let header = batch.as_ref().ok().map(|batch| *batch.header());
         let outcome = batch.and_then(|batch| {
             let producer_id = batch.header().producer_id;
             if guard == Some(VerificationGuard::WholeEpoch)
@@ -122,6 +124,15 @@ impl PartitionAppend {
                     }
                 };
                 Pending { response: accepted(index, &appended), due }
+            }
+            // Clients take this code for success without an offset. After OUT_OF_ORDER_SEQUENCE_NUMBER
+            // they would send the records again in a new epoch.
+            Err(AppendError::OutOfOrderSequence { .. })
+                if header.is_some_and(|header| gaps::is_unrecalled(&partition, &header)) =>
+            {
+                let response =
+                    PartitionResponse::refused(index, ErrorCode::DuplicateSequenceNumber);
+                with_log_start(&partition, response).into()
             }
             Err(error) if error.is_not_leader() => failed(broker, index, &error).into(),
             Err(error) => {

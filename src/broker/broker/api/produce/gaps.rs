@@ -56,3 +56,8 @@ pub fn accepts_any_sequence(partition: &Partition, header: &BatchHeader) -> bool
     let last_data = partition.cell().log().producers().last_data(header.producer_id);
     last_data.is_none_or(|(last_offset, _epoch)| last_offset.is_none())
 }
+
+/// Whether the batch is a duplicate of one that was deleted before the last start.
+pub fn is_unrecalled(partition: &Partition, header: &BatchHeader) -> bool {
+    partition.cell().log().producers().is_unrecalled(header)
+}

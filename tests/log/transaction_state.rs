@@ -27,6 +27,7 @@ const SETTINGS: Settings = Settings {
     expiration_interval_ms: 3_600_000,
     version: TransactionVersion::Two,
     ids_max: uringlog::coordinator::transactions::TRANSACTIONAL_IDS_MAX,
+    retired_before: uringlog::units::ProducerId(0),
 };
 
 /// The logs of the topic's partitions in a case, in every state of it.

@@ -68,10 +68,11 @@ fn no_producer_id_of_another_cluster_is_given_although_its_folder_cannot_be_open
     let broker = launch.start();
     let mut client = broker.connect();
     client.create("new", 1, &[]);
-    assert_eq!(init(&mut client), Ok(0));
+    let before = init(&mut client).expect("an id");
+    assert_eq!(init(&mut client), Ok(before + 1));
     assert_eq!(client.try_create("u", 1, &[]), 0);
-    let id = init(&mut client).expect("an id");
-    assert!((SKIPPED_MIN..=2 * SKIPPED_MIN).contains(&id), "{id}");
+    let skipped = init(&mut client).expect("an id") - before;
+    assert!((SKIPPED_MIN..=2 * SKIPPED_MIN).contains(&skipped), "{skipped}");
 }
 
 /// Kafka's coordinators say COORDINATOR_LOAD_IN_PROGRESS for ever, and clients try for ever.

@@ -25,6 +25,7 @@ use crate::broker::metadata::features::{FEATURES, METADATA_VERSION, SHARE_VERSIO
 use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::metadata::memory;
 use crate::broker::metadata::new_topics::{self, NewTopic};
+use crate::broker::metadata::producer_ids::{self, PRODUCER_ID_BLOCK};
 use crate::broker::state::commands::{
     Applied, ControllerCommand, Decide, Phase, ProducerIdBlock, ShardCommand,
 };
@@ -37,14 +38,6 @@ use crate::shard::journals::nonce;
 use crate::shard::{Inbox, Mailbox, runtime};
 use crate::units::{LeaderEpoch, PartitionId, ProducerId, TopicId};
 use crate::wire::error::ErrorCode;
-
-/// The number of producer ids that are reserved at a time (Kafka's
-/// `ProducerIdsBlock.PRODUCER_ID_BLOCK_SIZE`).
-pub const PRODUCER_ID_BLOCK: i64 = 1000;
-
-/// The least number of blocks of producer ids that `skip_producer_ids` skips. It is more than a
-/// cluster reserves in its life.
-const SKIPPED_BLOCKS_MIN: i64 = 100_000_000;
 
 /// The number of topics of one request that are admitted before clients get a turn.
 const TOPICS_PER_TURN: usize = 32;
@@ -91,6 +84,8 @@ pub struct Controller {
     deferred: VecDeque<ControllerCommand>,
     /// The names of deleted topics that the checkpoint files may still contain.
     stale_names: HashSet<String>,
+    /// Whether the next block of producer ids must come after a skip.
+    must_skip_ids: bool,
 }
 
 impl Controller {
@@ -113,8 +108,10 @@ impl Controller {
         let checkpointed_names = checkpoints.topics().into_iter().map(|name| name.to_string());
         let stale_names =
             checkpointed_names.filter(|name| log.image().topic(name).is_none()).collect();
+        let must_skip_ids = log.image().feature(METADATA_VERSION).is_some() || log.has_losses();
+        let deferred = VecDeque::new();
         let mut controller =
-            Controller { broker, log, shards, inbox, deferred: VecDeque::new(), stale_names };
+            Controller { broker, log, shards, inbox, deferred, stale_names, must_skip_ids };
         controller
             .spawn_blocking(|shared, image| {
                 shared.listeners.check_stored(&shared.config, image.settings())
@@ -129,8 +126,9 @@ impl Controller {
         if is_store {
             controller.take_over_store().await?;
         }
-        if controller.log.has_losses() {
-            controller.skip_producer_ids().await?;
+        if shared.log_dir().startup_state().unclean_shutdown.is_restored {
+            let next = controller.log.image().next_producer_id();
+            controller.reserve_producer_ids(producer_ids::next_era(next)).await?;
         }
 
         // Compare the data directory with the metadata.
@@ -322,11 +320,9 @@ impl Controller {
             }
         }
 
-        // To *adopt* is to take over the records in an existing folder. Producer ids are skipped
-        // before the topic exists, because a crash may keep its adopted logs from forgetting their
-        // producers.
-        if adopts_records && let Err(error) = self.skip_producer_ids().await {
-            return vec![Err(storage_refusal(&error)); topics.len()];
+        // To *adopt* is to take over the records in an existing folder.
+        if adopts_records {
+            self.skip_producer_ids();
         }
         let committed = self.commit_topics(&groups, &new_ids).await;
 
@@ -487,7 +483,7 @@ impl Controller {
         let applied = self.publish().await.ok_or_else(stopping)?;
         self.raise_epochs(&applied).await.map_err(|error| storage_refusal(&error))?;
         if !applied.adopting.is_empty() {
-            self.skip_producer_ids().await.map_err(|error| storage_refusal(&error))?;
+            self.skip_producer_ids();
         }
         self.checkpoint_adopted(&applied).await;
         let mut failed_partitions = HashSet::new();
@@ -500,23 +496,23 @@ impl Controller {
     }
 
     async fn producer_ids(&mut self) -> Result<ProducerIdBlock, Refusal> {
-        let block = block_at(self.log.image().next_producer_id())?;
+        let mut next = self.log.image().next_producer_id();
+        if self.must_skip_ids {
+            next = producer_ids::after_skip(next, nonce());
+        }
+        let block = block_at(next)?;
         self.reserve_producer_ids(block.end).await.map_err(|error| storage_refusal(&error))?;
+        self.must_skip_ids = false;
         Ok(block)
     }
 
-    /// Skips a large range of producer ids. Partition logs may contain ids that the metadata log
-    /// does not know, because it has lost records or because the logs come from another cluster. If
-    /// such an id were given out again, new batches would be taken for duplicates. The distance is
-    /// random, because that other cluster may have skipped too.
-    async fn skip_producer_ids(&mut self) -> Result<(), MetadataError> {
-        let blocks = SKIPPED_BLOCKS_MIN + nonce().cast_signed().rem_euclid(SKIPPED_BLOCKS_MIN);
-        let next = self.log.image().next_producer_id();
-        self.reserve_producer_ids(next.saturating_add(blocks * PRODUCER_ID_BLOCK)).await?;
+    /// Makes the next producer id come after a skip, because adopted logs have the ids of another
+    /// cluster.
+    fn skip_producer_ids(&mut self) {
+        self.must_skip_ids = true;
         let mut current_block =
             self.broker.shared.producer_ids.lock().expect("nobody panics with it");
         *current_block = ProducerIdBlock::default();
-        Ok(())
     }
 
     async fn reserve_producer_ids(&mut self, end: i64) -> Result<(), MetadataError> {

@@ -47,6 +47,7 @@ use crate::broker::coordinators::service::{ClusterRules, Service};
 use crate::broker::coordinators::topics::ImageTopics;
 use crate::broker::metadata::features::TRANSACTION_VERSION;
 use crate::broker::metadata::image::{Image, Topic};
+use crate::broker::metadata::producer_ids;
 use crate::broker::metadata::registration::Role;
 use crate::config::{FORWARD_GROUP, MemoryUse, ServerConfig};
 use crate::coordinator::group::share::{MEMBER_BYTES, SHARE_MEMBERS_MAX, ShareLimits, StateTask};
@@ -56,7 +57,7 @@ use crate::coordinator::transactions::{Effect, Settings, TransactionVersion, Tra
 use crate::replica::coordinators::{LeadershipId, PartitionRole};
 use crate::shard::Partition;
 use crate::sorting::DynSort;
-use crate::units::{BrokerId, LeaderEpoch, PartitionId, TopicId, usize_of};
+use crate::units::{BrokerId, LeaderEpoch, PartitionId, ProducerId, TopicId, usize_of};
 
 /// The coordinators of one shard.
 pub struct Coordinators {
@@ -249,6 +250,10 @@ fn transaction_settings(config: &ServerConfig, image: &Image) -> Settings {
     } else {
         TransactionVersion::Two
     };
+    let retired_before = match config.cluster {
+        Some(_) => ProducerId(0),
+        None => producer_ids::era_start(image.next_producer_id()),
+    };
     let transactions = &config.coordinators.transactions;
     Settings {
         timeout_ms_max: transactions.timeout_ms_max,
@@ -257,5 +262,6 @@ fn transaction_settings(config: &ServerConfig, image: &Image) -> Settings {
         expiration_interval_ms: transactions.expiration_interval_ms,
         ids_max: config.transactional_ids_max(),
         version,
+        retired_before,
     }
 }

@@ -5,6 +5,9 @@
 //! A killed process loses neither the page cache nor a journal, so the next start need not write to
 //! each partition. The file `boot-id` tells a kill from a crash of the machine. It names the boot
 //! of the machine during which the last server became ready.
+//!
+//! A restore loses all that happened after its backup. A restored directory has no `boot-id` until
+//! a server has opened all its partitions.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -30,6 +33,8 @@ pub struct UncleanShutdown {
     has_lost_cache: bool,
     /// Whether the last server is known to have run since the machine's last boot.
     pub is_same_boot: bool,
+    /// Whether the directory was restored from a backup, and no server has become ready on it.
+    pub is_restored: bool,
     /// Whether a partition in doubt could not be opened, and so has not got its new epoch.
     has_unopened: AtomicBool,
     /// The count of the losses in the report at the data directory's root.
@@ -54,6 +59,7 @@ impl UncleanShutdown {
             has_lost_journal,
             has_lost_cache,
             is_same_boot,
+            is_restored: last_boot.is_none() && fs::exists(root.join(root_files::BACKUP_MANIFEST)),
             has_unopened: AtomicBool::new(false),
             tally: report.tally(),
         }

@@ -14,6 +14,8 @@ pub mod image;
 
 pub mod features;
 
+pub mod producer_ids;
+
 pub mod settings;
 
 mod network;

@@ -54,9 +54,12 @@ impl Transactions {
         fresh_id: Option<ProducerId>,
         now: Timestamp,
     ) -> Result<Outcome<Ended>, Refused> {
+        let retired_before = self.settings.retired_before;
         let entry = self.entry(&request.id)?;
         if request.version.raises_epoch() {
-            entry.end_raising_epoch(request, fresh_id, now)
+            let next_id =
+                if entry.is_used_up(retired_before) { fresh_id } else { Some(ProducerId::NONE) };
+            entry.end_raising_epoch(request, next_id, now)
         } else {
             entry.end_keeping_epoch(request, now)
         }
@@ -95,11 +98,12 @@ impl Entry {
         }
     }
 
-    /// Ends a transaction under transaction version 2, which raises the producer's epoch.
+    /// Ends a transaction under transaction version 2, which raises the producer's epoch. `next_id`
+    /// is [`ProducerId::NONE`] if the producer keeps its id, and `None` if it lacks a fresh one.
     fn end_raising_epoch(
         &mut self,
         request: &End,
-        fresh_id: Option<ProducerId>,
+        next_id: Option<ProducerId>,
         now: Timestamp,
     ) -> Result<Outcome<Ended>, Refused> {
         if self.pending.is_some() {
@@ -127,7 +131,7 @@ impl Entry {
 
         let is_retry = has_raised_epoch || has_replaced_id;
         match (self.current.state, request.commits) {
-            (State::Ongoing, _) => self.decide(request, fresh_id, now),
+            (State::Ongoing, _) => self.decide(request, next_id, now),
             (State::CompleteCommit, true) | (State::CompleteAbort, false) if is_retry => {
                 let producer = Producer { id: self.current.producer_id, epoch: self.current.epoch };
                 Ok(Outcome::Response(Ended(producer)))
@@ -135,7 +139,7 @@ impl Entry {
             // A client cannot know whether its first record has arrived, so it may abort a
             // transaction that has never begun.
             (State::CompleteCommit | State::CompleteAbort | State::Empty, false) if !is_retry => {
-                self.decide(request, fresh_id, now)
+                self.decide(request, next_id, now)
             }
             (State::PrepareCommit, true) | (State::PrepareAbort, false) => Err(Refused::Concurrent),
             (state, _) => Err(Refused::State(state)),
@@ -151,7 +155,7 @@ impl Entry {
     /// given the producer a new id.
     fn has_replaced_id(&self, producer: Producer) -> bool {
         self.current.previous_producer_id == producer.id
-            && producer.epoch == LAST_EPOCH
+            && (producer.epoch == LAST_EPOCH || producer.epoch == self.current.last_epoch)
             && self.current.epoch == ProducerEpoch(0)
     }
 
@@ -159,23 +163,17 @@ impl Entry {
     fn decide(
         &mut self,
         request: &End,
-        fresh_id: Option<ProducerId>,
+        next_id: Option<ProducerId>,
         now: Timestamp,
     ) -> Result<Outcome<Ended>, Refused> {
-        let is_used_up = is_exhausted(self.current.epoch);
-        if is_used_up && fresh_id.is_none() {
-            return Ok(Outcome::NeedsProducerId);
-        }
+        let Some(next_id) = next_id else { return Ok(Outcome::NeedsProducerId) };
         let mut target = decided(&self.current, Decision::of(request), now);
         if self.current.state != State::Ongoing {
             // The transaction has never begun, but its record needs a start time.
             target.started = now;
         }
         raise_epoch(&mut target, request.version);
-        target.next_producer_id = match fresh_id {
-            Some(id) if is_used_up => id,
-            Some(_) | None => ProducerId::NONE,
-        };
+        target.next_producer_id = next_id;
         Ok(Outcome::Change(self.begin_change(&request.id, target)))
     }
 

@@ -5,7 +5,7 @@
 //! is still open, it is aborted first, and the client retries.
 
 use crate::coordinator::transactions::{
-    Entry, Outcome, Producer, Refused, TransactionalId, Transactions, memory,
+    Entry, Outcome, Producer, Refused, Settings, TransactionalId, Transactions, memory,
 };
 use crate::format::transaction_state::{State, Transaction, is_exhausted, raised};
 use crate::units::{ProducerEpoch, ProducerId, Timestamp};
@@ -56,7 +56,7 @@ impl Transactions {
             self.insert(request.id.clone(), Transaction::new(producer_id, timeout_ms, now));
         }
 
-        let version = self.settings.version;
+        let Settings { version, retired_before, .. } = self.settings;
         let entry = self.entry(&request.id)?;
         if entry.pending.is_some() {
             return Err(Refused::Concurrent);
@@ -72,7 +72,9 @@ impl Transactions {
                 None => Ok(Outcome::NeedsProducerId),
             },
             State::Empty | State::CompleteCommit | State::CompleteAbort | State::Dead => {
-                let Some(mut target) = entry.next_holder(request.expected, fresh_id)? else {
+                let is_used_up = entry.is_used_up(retired_before);
+                let Some(mut target) = entry.next_holder(request.expected, is_used_up, fresh_id)?
+                else {
                     return Ok(Outcome::NeedsProducerId);
                 };
                 target.timeout_ms = timeout_ms;
@@ -92,9 +94,15 @@ impl Entry {
         let is_new = self.current.epoch == EPOCH_NONE;
         let is_holder = producer.id == self.current.producer_id;
         // The client repeats the request that replaced its id because its epochs were used up.
-        let is_retry =
-            producer.id == self.current.previous_producer_id && is_exhausted(producer.epoch);
+        let had_last_epoch =
+            is_exhausted(producer.epoch) || producer.epoch == self.current.last_epoch;
+        let is_retry = producer.id == self.current.previous_producer_id && had_last_epoch;
         is_new || is_holder || is_retry
+    }
+
+    /// Whether the producer id has no epoch left that may be given out.
+    pub(super) fn is_used_up(&self, retired_before: ProducerId) -> bool {
+        is_exhausted(self.current.epoch) || self.current.producer_id < retired_before
     }
 
     /// Returns the transaction with the epoch of the next holder, and with a new producer id if the
@@ -103,11 +111,12 @@ impl Entry {
     fn next_holder(
         &self,
         expected: Option<Producer>,
+        is_used_up: bool,
         fresh_id: Option<ProducerId>,
     ) -> Result<Option<Transaction>, Refused> {
         let epoch = self.current.epoch;
         let mut target = self.current.next(State::Empty);
-        if is_exhausted(epoch) && expected.is_none_or(|expected| expected.epoch == epoch) {
+        if is_used_up && expected.is_none_or(|expected| expected.epoch == epoch) {
             let Some(id) = fresh_id else { return Ok(None) };
             target.producer_id = id;
             target.epoch = ProducerEpoch(0);

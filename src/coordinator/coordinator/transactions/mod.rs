@@ -93,6 +93,9 @@ pub struct Settings {
     pub ids_max: usize,
     /// The finalized `transaction.version`.
     pub version: TransactionVersion,
+    /// The producer ids before this one are *retired*: a restore has lost their newest epochs. Such
+    /// an id is replaced like one whose epochs are used up.
+    pub retired_before: ProducerId,
 }
 
 /// A producer, as requests identify it.

@@ -19,6 +19,7 @@ pub(super) fn settings() -> Settings {
         abort_interval_ms: 10_000,
         expiration_interval_ms: 3_600_000,
         ids_max: super::TRANSACTIONAL_IDS_MAX,
+        retired_before: ProducerId(0),
         version: TransactionVersion::Two,
     }
 }

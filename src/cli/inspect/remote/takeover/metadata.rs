@@ -1,8 +1,8 @@
 //! The metadata records with which a server can serve the new folders.
 
 use super::new_folder::NewFolder;
-use crate::broker::control::controller::PRODUCER_ID_BLOCK;
 use crate::broker::files::tiered;
+use crate::broker::metadata::producer_ids::PRODUCER_ID_BLOCK;
 use crate::format::kraft::{ConfigResource, MetadataRecord, PartitionRecord};
 use crate::format::names::TopicName;
 use crate::format::remote::RemotePartition;

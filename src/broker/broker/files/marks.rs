@@ -11,19 +11,16 @@
 //! `crc` is computed as in [`settings_record`](super::settings_record).
 
 use std::collections::BTreeSet;
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
+use crate::broker::files::checked_json::{self, Envelope};
 use crate::broker::files::directory::{DirectoryError, PartitionKey, replace};
-use crate::broker::files::settings_record::checksum;
 use crate::format::root_files;
 use crate::internals::fs;
-use crate::internals::text;
 
 /// The file's name in the data directory.
 pub const FILE_NAME: &str = root_files::CLUSTER_MARKS;
@@ -31,7 +28,7 @@ pub const FILE_NAME: &str = root_files::CLUSTER_MARKS;
 /// The length of a run's id. All incarnation ids of one run begin with that id.
 pub const RUN_ID_BYTES: usize = 8;
 
-const VERSION: u64 = 1;
+const ENVELOPE: Envelope = Envelope { version: 1, key: "marks" };
 
 /// The file's content.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Default, Debug)]
@@ -61,7 +58,7 @@ pub enum ControllerLog {
 /// Why the file can't be used although it exists.
 #[derive(Debug, thiserror::Error)]
 #[error("{FILE_NAME} cannot be read: {0}")]
-pub struct Unreadable(String);
+pub struct Unreadable(checked_json::Unreadable);
 
 /// The marks of a running node, which all its threads share.
 #[derive(Debug)]
@@ -90,27 +87,12 @@ impl Marks {
     /// # Errors
     /// The file can't be read, is damaged, or has another version.
     pub fn read(root: &Path) -> Result<Marks, Unreadable> {
-        match fs::read(root.join(FILE_NAME)) {
-            Ok(bytes) => Marks::decode(&bytes)
-                .ok_or_else(|| Unreadable("it is damaged, or a newer uringlog wrote it".into())),
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Marks::default()),
-            Err(error) => Err(Unreadable(error.to_string())),
-        }
+        ENVELOPE.read(&root.join(FILE_NAME)).map_err(Unreadable)
     }
 
     /// The file's text.
     pub fn encode(&self) -> String {
-        let marks = json!(self);
-        let file = json!({"version": VERSION, "crc": checksum(&marks), "marks": marks});
-        format!("{file:#}\n")
-    }
-
-    fn decode(bytes: &[u8]) -> Option<Marks> {
-        let file: Value = serde_json::from_str(text::of(bytes)?).ok()?;
-        if file["version"] != VERSION || file["crc"] != checksum(&file["marks"]) {
-            return None;
-        }
-        Marks::deserialize(&file["marks"]).ok()
+        format!("{:#}\n", ENVELOPE.wrap(self))
     }
 }
 
@@ -204,7 +186,7 @@ mod tests {
     fn version_1_is_read_as_written_and_as_an_editor_saves_it() {
         let saved = format!("\u{feff}{}", SAMPLE.replace('\n', "\r\n"));
         for text in [SAMPLE, &saved, &sample().encode()] {
-            assert_eq!(Marks::decode(text.as_bytes()), Some(sample()));
+            assert_eq!(ENVELOPE.decode(text.as_bytes()).ok(), Some(sample()));
         }
     }
 
@@ -213,7 +195,10 @@ mod tests {
         for bit in 0..8 * SAMPLE.len() {
             let mut bytes = SAMPLE.as_bytes().to_vec();
             bytes[bit / 8] ^= 1 << (bit % 8);
-            assert!(Marks::decode(&bytes).is_none_or(|marks| marks == sample()), "bit {bit}");
+            assert!(
+                ENVELOPE.decode(&bytes).ok().is_none_or(|marks: Marks| marks == sample()),
+                "bit {bit}"
+            );
         }
     }
 }

@@ -30,6 +30,8 @@ pub mod founding;
 
 pub mod member;
 
+pub mod checked_json;
+
 pub mod marks;
 
 pub mod truncated;

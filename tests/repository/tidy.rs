@@ -65,6 +65,7 @@ const BROKER_MODULES: &[&str] = &[
     // The services on it.
     "overtaking",
     "coordinator_routing",
+    "lowering",
     "transactions",
     "background",
     "tiering",

@@ -31,6 +31,8 @@ pub mod overtaking;
 
 pub mod coordinator_routing;
 
+pub(crate) mod lowering;
+
 pub mod transactions;
 
 pub mod background;

@@ -8,6 +8,8 @@
 //! all their figures) at different moments, so a group may seem ahead of a log that it merely keeps
 //! up with. Such an offset is a *suspect*, and counts only if the log still ends before it in a
 //! second survey.
+//!
+//! A standalone server lowers the offsets beyond a known cut itself, so those are not reported.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, mpsc};
@@ -68,6 +70,8 @@ struct Suspect {
     /// Tells the topic from a later one of the same name.
     topic_id: TopicId,
     committed: Offset,
+    /// Whether the log was open. Otherwise its opening may have found a cut since.
+    was_open: bool,
 }
 
 /// The state that is kept between surveys. It has at most two entries for each committed offset.
@@ -104,10 +108,11 @@ impl Suspects {
 
     /// Returns the log's end if a commit of the second survey confirms a suspect: the log is open,
     /// and ends before the committed offsets of both surveys.
-    fn confirmed_end(&self, key: &Key, commit: &Commit<'_>) -> Option<Offset> {
+    fn confirmed_end(&self, survey: &Survey, key: &Key, commit: &Commit<'_>) -> Option<Offset> {
         let suspect = self.offsets.get(key)?;
         let row = commit.row;
-        if suspect.topic_id != row.topic.id || !is_open(row) {
+        let may_be_lowered = !suspect.was_open && was_cut(survey, row);
+        if suspect.topic_id != row.topic.id || !is_open(row) || may_be_lowered {
             return None;
         }
         let end = row.figures.high_watermark?;
@@ -131,12 +136,19 @@ impl Tracker {
             if !has_current_end || !is_beyond_end {
                 return;
             }
+            if survey.shared.cuts.is_active() && was_cut(survey, row) {
+                return;
+            }
             let key = commit.key();
             let known = self.findings.get(&key);
             if known.is_some_and(|known| known.committed == commit.offset.to_wire()) {
                 return;
             }
-            let suspect = Suspect { topic_id: row.topic.id, committed: commit.offset };
+            let suspect = Suspect {
+                topic_id: row.topic.id,
+                committed: commit.offset,
+                was_open: is_open(row),
+            };
             suspects.offsets.insert(key, suspect);
             if !is_open(row) {
                 suspects.unopened.push((row.topic.id, row.number));
@@ -195,6 +207,9 @@ impl Tracker {
                     }
                     continue;
                 };
+                if was_cut(survey, row) {
+                    continue;
+                }
 
                 let key =
                     Key { group: loaded.group, topic: loaded.topic, partition: loaded.partition };
@@ -223,7 +238,7 @@ impl Tracker {
             let key = commit.key();
             let committed = commit.offset.to_wire();
             let old_finding = old_findings.remove(&key);
-            let finding = match (old_finding, suspects.confirmed_end(&key, &commit)) {
+            let finding = match (old_finding, suspects.confirmed_end(survey, &key, &commit)) {
                 (Some(old), _) if old.committed == committed => old,
                 (Some(old), Some(_)) => BeyondEnd { committed, ..old },
                 (None, Some(end)) => {
@@ -299,6 +314,10 @@ fn for_each_commit(survey: &Survey, topics: &Topics<'_>, mut visit: impl FnMut(C
 
 fn is_open(row: &Row<'_>) -> bool {
     matches!(row.state, State::Serving | State::ReadOnly)
+}
+
+fn was_cut(survey: &Survey, row: &Row<'_>) -> bool {
+    survey.shared.cuts.has_had(row.topic.id, row.number)
 }
 
 fn new_finding(key: &Key, committed: Offset, end: Offset) -> BeyondEnd {

@@ -8,7 +8,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::rc::Rc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
@@ -24,6 +24,7 @@ use crate::broker::control::takeover;
 use crate::broker::coordinators::CoordinatorMemory;
 use crate::broker::declared_topics;
 use crate::broker::files::capacity;
+use crate::broker::files::cuts::CutFile;
 use crate::broker::files::directory::{DataDirectory, DirectoryError};
 use crate::broker::files::log_dir::LogDir;
 use crate::broker::files::remote_guard;
@@ -588,9 +589,11 @@ fn shared_state(
         share_sessions: Mutex::default(),
         shards: options.shards,
         cluster_id: directory.identity.cluster_id.clone(),
+        cuts: CutFile::load(directory.path()),
         log_dirs: [LogDir::new(directory, options.shards, options.config.reserve_bytes)],
         cluster,
         progress: Progress::default(),
+        unopened: AtomicU64::new(0),
         is_stopping: AtomicBool::new(false),
         stop_began: OnceLock::new(),
         producer_ids: Mutex::default(),

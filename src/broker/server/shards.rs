@@ -15,6 +15,7 @@ use crate::broker::control::{apply, opener};
 use crate::broker::files::capacity;
 use crate::broker::files::startup_state::keeps_points;
 use crate::broker::holds;
+use crate::broker::lowering;
 use crate::broker::overtaking;
 use crate::broker::service::BrokerService;
 use crate::broker::share_state::pruning;
@@ -283,6 +284,7 @@ async fn run(start: ShardStart, channel: Rc<Channel<Message>>) -> Result<Closed,
     runtime::spawn(given_up::write_lines(broker.clone()));
     runtime::spawn(given_up::search_deleted(broker.clone()));
     runtime::spawn(cuts::check_after_start(broker.clone()));
+    runtime::spawn(lowering::run(broker.clone()));
     runtime::spawn(tiering::run(broker.clone()));
     let service = BrokerService::new(broker.clone());
     runtime::spawn(service.clone().serve_shards());

@@ -29,11 +29,12 @@ use crate::ring::limits;
 use crate::units::{Offset, Timestamp, TopicId, u64_of, usize_of};
 
 /// The files at the root of the data directory that a backup copies unchanged.
-pub const ROOT_NAMES: [&str; 6] = [
+pub const ROOT_NAMES: [&str; 7] = [
     properties::FILE_NAME,
     root_files::BOOTSTRAP,
     loss_report::FILE_NAME,
     founding::FILE_NAME,
+    root_files::CUTS,
     root_files::CLUSTER_RETENTION,
     root_files::REMOTE_LOCATION,
 ];

@@ -60,8 +60,9 @@ pub enum Write {
     Transactional {
         /// The producer of the transaction.
         producer_id: ProducerId,
-        /// The producer's epoch.
-        producer_epoch: ProducerEpoch,
+        /// The producer's epoch. `None` continues the transaction that is open in the log, and
+        /// writes nothing if none is.
+        producer_epoch: Option<ProducerEpoch>,
         /// The records to append.
         records: Vec<Record>,
     },

@@ -106,6 +106,12 @@ impl Launch {
         command
     }
 
+    /// Runs a command on directories, such as `backup`, which has to succeed.
+    pub fn run(&self, arguments: &[&str], directories: &[&Path]) {
+        let output = self.command(arguments).args(directories).output().expect("it starts");
+        assert!(output.status.success(), "{arguments:?}: {output:?}");
+    }
+
     /// With `--set NAME=VALUE`.
     pub fn set(self, setting: &str) -> Launch {
         self.with(&["--set", setting])

@@ -9,8 +9,8 @@ use futures_util::{FutureExt, StreamExt, stream};
 
 use crate::broker::authorization::audit::java_address;
 use crate::broker::coordinator_routing::GROUPS;
-use crate::broker::holds;
 use crate::broker::state::BrokerShard;
+use crate::broker::{holds, lowering};
 use crate::coordinator::group::request::{Client, Identity};
 use crate::coordinator::group::{GroupError, GroupResponse, Request};
 use crate::net::ConnectionInfo;
@@ -50,11 +50,14 @@ pub(super) async fn ask(
     request: Request,
 ) -> Result<GroupResponse, ErrorCode> {
     broker.served().await;
+    // The rare futures are boxed, because the future of every group request would contain them.
+    if lowering::is_possible(broker) {
+        Box::pin(lowering::prepare(broker, &request)).await?;
+    }
     let may_change_offsets =
         matches!(request, Request::Commit(_) | Request::DeleteOffsets(_) | Request::Delete(_));
     let response = GROUPS.ask(broker, group, request).await;
     if may_change_offsets && response.is_ok() && broker.shared.config.holds.has_group(group) {
-        // The future is boxed, because the future of every group request would contain it.
         Box::pin(holds::catch_up(broker, group)).await;
     }
     response

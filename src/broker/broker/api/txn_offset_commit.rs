@@ -27,6 +27,7 @@ use crate::broker::api::transactions::{
 use crate::broker::authorization::Resource;
 use crate::broker::coordinator_routing::{self, GROUPS, internal_topic};
 use crate::broker::coordinators::Kind;
+use crate::broker::lowering;
 use crate::broker::state::BrokerShard;
 use crate::coordinator::group::request::{NewOffset, TransactionalCommit};
 use crate::coordinator::group::{GroupResponse, Request};
@@ -143,11 +144,16 @@ async fn commit(
     offsets: Vec<NewOffset>,
 ) -> Vec<ErrorCode> {
     let count = offsets.len();
+    let group = request.group_id.0.as_str();
+    if lowering::is_possible(broker)
+        && let Err(code) = Box::pin(lowering::prepare_commit(broker, group, &offsets)).await
+    {
+        return vec![code; count];
+    }
     if let Err(code) = ensure_in_transaction(broker, request, version).await {
         return vec![code; count];
     }
 
-    let group = request.group_id.0.as_str();
     let member = &request.member_id;
     let instance = request.group_instance_id.clone();
     let producer = producer(request.producer_id.0, request.producer_epoch);

@@ -132,7 +132,7 @@ impl BrokerShard {
             self.openings.applied.borrow_mut().adopting.push(topic.id);
         }
 
-        let (partition, Findings { report, tally }) = outcome?;
+        let (partition, Findings { report, tally, .. }) = outcome?;
         tally.count(&self.engine.core().stats);
         Ok((partition, report))
     }

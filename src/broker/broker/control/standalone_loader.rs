@@ -2,7 +2,7 @@
 //!
 //! Such a server has no leader from which it could fetch lost records. So the loader reports lost
 //! records, ends the transactions whose markers are lost, and raises the leader epoch, by which
-//! consumers notice a loss.
+//! consumers notice a loss. If the log has lost its end, the loader records that cut for the groups.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,6 +11,7 @@ use crate::broker::control::leftovers::{self, Arrival};
 use crate::broker::control::load_failure::LoadFailure;
 use crate::broker::control::log_loader::{self, LogLoader};
 use crate::broker::control::tiered_losses;
+use crate::broker::coordinators::Kind;
 use crate::broker::files::offset_copies::Confirmed;
 use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::state::replicas::Past;
@@ -23,9 +24,16 @@ use crate::log::recovery::{CoordinatorLog, EndLoss, Evidence, MarkerSource};
 use crate::log::{LogSpec, OpenError, OpenOptions, PartitionLog, RecoveryReport};
 use crate::logger;
 use crate::shard::{EngineError, now};
-use crate::units::Offset;
+use crate::units::{LeaderEpoch, Offset, Timestamp};
 
 const LOGGER: &str = "uringlog::broker::control::log_loader";
+
+/// The time at which the clock gives leader epoch 0: the beginning of 2026.
+const EPOCH_ORIGIN: Timestamp = Timestamp(1_767_225_600_000);
+/// A clock that gives a higher leader epoch is taken to be wrong.
+const CLOCK_EPOCH_MAX: i32 = i32::MAX / 2;
+/// The leader epochs that a restore skips if the clock is wrong.
+const SKIPPED_EPOCHS: i32 = 1000;
 
 /// Opens or makes one partition of a standalone server.
 pub(super) struct StandaloneLoader {
@@ -44,15 +52,20 @@ pub(super) struct Findings {
     pub report: Option<RecoveryReport>,
     /// The counts of the log's losses.
     pub tally: Tally,
+    /// Whether the log may have lost its end, so that new records reuse offsets.
+    is_cut: bool,
 }
 
 type Loaded = (PartitionLog, Findings);
 
 impl StandaloneLoader {
-    pub fn run(self, disk: &mut PlainDisk, spec: LogSpec) -> Result<Loaded, LoadFailure> {
+    pub fn run(self, disk: &mut PlainDisk, mut spec: LogSpec) -> Result<Loaded, LoadFailure> {
         let loader = &self.loader;
         let image = &self.image;
         let is_old = self.is_old();
+        if is_old && loader.state().unclean_shutdown.is_restored {
+            spec.leader_epoch = epoch_after_restore(spec.leader_epoch, now());
+        }
         if let Some(conflict) = loader.state().conflict(loader.name) {
             return Err(conflict.with_advice().into());
         }
@@ -76,7 +89,7 @@ impl StandaloneLoader {
                 let mut log = loader.create(disk, spec, PartitionLog::create)?;
                 let tally =
                     if is_old { self.report_lost_folder(&mut log) } else { Tally::default() };
-                Ok((log, Findings { report: None, tally }))
+                Ok((log, Findings { report: None, tally, is_cut: is_old }))
             }
             Arrival::Open => {
                 let (_, confirmed) = loader.confirm()?;
@@ -88,7 +101,12 @@ impl StandaloneLoader {
             }
         };
         let checked = opened.and_then(|(log, findings)| {
-            self.compare_with_points(&log)?;
+            // The cut is recorded first, because the steps after it remove the evidence.
+            let is_short = self.is_short_of_points(&log);
+            if findings.is_cut || is_short {
+                self.record_cut(&log);
+            }
+            loader.state().points.opened(loader.name, is_short)?;
             Ok((log, findings))
         });
 
@@ -166,8 +184,25 @@ impl StandaloneLoader {
         log_loader::log_recovery(&loader.key, report);
         ended?;
 
+        // A loss that `repair` has found counts too. The metadata does not have its epoch yet.
+        let is_loss_new = self.recorded_epoch().is_some_and(|epoch| losses.has_cut_since(epoch));
+        let is_cut = self.is_old() && (is_loss_new || recovered.may_lack_writes(last_stop));
         recovered.lead(last_stop, &losses);
-        Ok((recovered.log, Findings { report: Some(recovered.report), tally: losses.tally() }))
+        let findings = Findings { report: Some(recovered.report), tally: losses.tally(), is_cut };
+        Ok((recovered.log, findings))
+    }
+
+    /// The partition's leader epoch according to the metadata.
+    fn recorded_epoch(&self) -> Option<LeaderEpoch> {
+        let name = self.loader.name;
+        self.image.topic_by_id(name.topic)?.leader_epoch(name.partition)
+    }
+
+    fn record_cut(&self, log: &PartitionLog) {
+        let has_groups = self.image.topic(Kind::Groups.topic_name()).is_some();
+        if has_groups {
+            self.loader.shared.cuts.add(self.loader.name, log.cursors().log_end);
+        }
     }
 
     /// Reports the loss of all records, if a partition whose log was just made anew had any.
@@ -181,9 +216,8 @@ impl StandaloneLoader {
         losses.tally()
     }
 
-    /// Warns if the log ends before an offset that it had made durable, and voids its durable
-    /// points in that case.
-    fn compare_with_points(&self, log: &PartitionLog) -> Result<(), OpenError> {
+    /// Whether the log ends before an offset that it had made durable. If so, this warns.
+    fn is_short_of_points(&self, log: &PartitionLog) -> bool {
         let name = self.loader.name;
         let points = &self.loader.state().points;
         let end = log.cursors().log_end;
@@ -196,7 +230,34 @@ impl StandaloneLoader {
                  it was restored, repaired or cut short"
             );
         }
-        let is_short = lost_point.is_some();
-        points.opened(name, is_short)
+        lost_point.is_some()
+    }
+}
+
+/// Returns a leader epoch above all that clients may have seen since the backup. Running consumers
+/// then notice where the log was cut, and no client takes the metadata for outdated. The epoch is
+/// the clock's second, so that it also exceeds those of an earlier restore of the same backup.
+fn epoch_after_restore(restored: LeaderEpoch, now: Timestamp) -> LeaderEpoch {
+    match i32::try_from((now.0 - EPOCH_ORIGIN.0) / 1000) {
+        Ok(second) if restored.0 < second && second <= CLOCK_EPOCH_MAX => LeaderEpoch(second),
+        Ok(_) | Err(_) => LeaderEpoch(restored.0.saturating_add(SKIPPED_EPOCHS)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restore_raises_the_epoch_whatever_the_clock_says() {
+        let check = |restored, seconds: i64, expected| {
+            let now = Timestamp(EPOCH_ORIGIN.0 + seconds * 1000);
+            assert_eq!(epoch_after_restore(LeaderEpoch(restored), now), LeaderEpoch(expected));
+        };
+        check(3, 40_000_000, 40_000_000);
+        check(40_000_000, 40_000_000, 40_001_000);
+        check(3, -1_767_225_600, 1003);
+        check(3, 2_000_000_000, 1003);
+        check(3, 9_000_000_000, 1003);
     }
 }

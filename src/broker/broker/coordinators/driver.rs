@@ -552,7 +552,11 @@ impl<C: Coordinator> Driver<C> {
                 self.partition.append(build_batch(builder, &records))?
             }
             Write::Transactional { producer_id, producer_epoch, records } => {
-                let builder = new_builder(producer_id, producer_epoch, C::SEQUENCE).transactional();
+                let open = self.partition.producer_state(producer_id).filter(|state| state.is_open);
+                let Some(epoch) = producer_epoch.or(open.map(|state| state.epoch)) else {
+                    return Ok(());
+                };
+                let builder = new_builder(producer_id, epoch, C::SEQUENCE).transactional();
                 let batch = build_batch(builder, &records);
                 let appended = self.partition.append_guarded(batch, AppendOrigin::Coordinator)?;
                 self.replay(&records, Origin::Transaction(producer_id), appended);

@@ -34,6 +34,8 @@ pub mod checked_json;
 
 pub mod marks;
 
+pub mod cuts;
+
 pub mod truncated;
 
 pub mod settings_record;

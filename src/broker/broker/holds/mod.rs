@@ -14,6 +14,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use crate::broker::coordinator_routing::GROUPS;
+use crate::broker::lowering;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::holds::{Commit, Commits};
 use crate::coordinator::group::request::Fetch;
@@ -87,6 +88,7 @@ async fn distribute(broker: &BrokerShard, name: &Arc<str>) {
 /// Returns `None` if the coordinator does not answer. The offsets that it gave last stay valid,
 /// because they were durable.
 async fn fetch(broker: &BrokerShard, group: &str) -> Option<Commits> {
+    lowering::apply_known(broker, group).await.ok()?;
     let fetch =
         Fetch { group: group.to_owned(), member: None, wanted: None, require_stable: false };
     let response = GROUPS.ask(broker, group, Request::Fetch(fetch)).await;

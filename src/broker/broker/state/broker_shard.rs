@@ -132,6 +132,8 @@ pub struct BrokerShard {
     pub(crate) large_requests: Semaphore,
     /// The advances of log starts that have yet to be compared with the offsets of groups.
     pub(crate) deletions: Deletions,
+    /// Held while the shard's group coordinators apply cuts, so that none applies a cut twice.
+    pub(crate) lowering: tokio::sync::Mutex<()>,
     /// Partitions that have yet to be opened.
     pub(crate) openings: Openings,
     /// The replicas that are closed or failed. Only a cluster's member has any.
@@ -190,6 +192,7 @@ impl BrokerShard {
             spare: RefCell::default(),
             large_requests: Semaphore::new(1),
             deletions: Deletions::default(),
+            lowering: tokio::sync::Mutex::default(),
             openings: Openings::new(),
             replicas: Replicas::default(),
             unopened: RefCell::default(),

@@ -7,6 +7,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::sync::{Notify, oneshot};
@@ -311,11 +312,13 @@ impl BrokerShard {
     }
 
     /// Adds a partition to this shard as pending. The start waits for the partition if it has to be
-    /// recovered or created, or if it has a coordinator, whose timers run without any request.
+    /// recovered or created, if it was restored, or if it has a coordinator, whose timers run
+    /// without any request.
     pub(crate) fn expect(&self, topic: &Topic, partition: PartitionId) {
         let startup_state = self.shared.log_dir_of(&topic.name, partition).startup_state();
         let id = (topic.id, partition);
         let is_deferred = startup_state.was_clean
+            && !startup_state.unclean_shutdown.is_restored
             && !topic.name.is_internal()
             && startup_state.names.contains(&(topic.name.clone(), partition));
         let is_awaited = !self.is_serving() && !is_deferred;
@@ -373,9 +376,11 @@ impl BrokerShard {
         }
     }
 
-    /// Updates the gauge of unopened partitions.
+    /// Updates the shard's gauge and the server's count of unopened partitions.
     pub(crate) fn count_pending(&self) {
         let count = u64_of(self.openings.pending.borrow().len());
-        self.engine.core().stats.partitions_unopened.set(count);
+        let gauge = &self.engine.core().stats.partitions_unopened;
+        self.shared.unopened.fetch_add(count.wrapping_sub(gauge.get()), Ordering::Release);
+        gauge.set(count);
     }
 }

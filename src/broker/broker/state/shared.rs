@@ -1,12 +1,13 @@
 //! The part of the broker's state that all shards share.
 
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use crate::broker::clients::copies::Copies;
 use crate::broker::clients::quota::Meters;
 use crate::broker::coordinators::CoordinatorMemory;
+use crate::broker::files::cuts::CutFile;
 use crate::broker::files::log_dir::LogDir;
 use crate::broker::listeners::Listeners;
 use crate::broker::metadata::log_levels::LogLevels;
@@ -71,6 +72,10 @@ pub struct Shared {
     pub cluster: Option<Arc<Membership>>,
     /// The progress of opening partitions at the start.
     pub progress: Progress,
+    /// The number of partitions that all shards together have yet to open.
+    pub unopened: AtomicU64,
+    /// The lost ends of logs, to which consumer groups have yet to go back.
+    pub cuts: CutFile,
     /// Whether the broker is being stopped.
     pub is_stopping: AtomicBool,
     /// The time at which the stop was ordered. Its stages share one `disk_timeout`, which counts

@@ -256,7 +256,7 @@ impl GroupCoordinator {
         if !checked.records.is_empty() {
             output.writes.push(Write::Transactional {
                 producer_id: commit.producer_id,
-                producer_epoch: commit.producer_epoch,
+                producer_epoch: Some(commit.producer_epoch),
                 records: checked.records,
             });
         }
@@ -443,12 +443,12 @@ fn error_for_producer(error: GroupError) -> GroupError {
 }
 
 /// Whether two topic ids are equal, or one of them is unknown.
-fn may_be_same_topic(stored: TopicId, requested: TopicId) -> bool {
+pub(super) fn may_be_same_topic(stored: TopicId, requested: TopicId) -> bool {
     stored == TopicId::ZERO || requested == TopicId::ZERO || stored == requested
 }
 
 /// Encodes an offset as a record. Without an offset, the record is a tombstone.
-fn offset_record(
+pub(super) fn offset_record(
     group: &str,
     partition: &Partition,
     committed: Option<&CommittedOffset>,

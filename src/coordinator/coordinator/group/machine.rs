@@ -547,7 +547,8 @@ impl Coordinator for GroupCoordinator {
             | Request::EndTransaction(_)
             | Request::DeleteOffsets(_)
             | Request::Delete(_)
-            | Request::TopicsDeleted(_) => true,
+            | Request::TopicsDeleted(_)
+            | Request::LogsCut(_) => true,
             Request::Share(_, request) => request.may_write(),
         }
     }
@@ -591,6 +592,10 @@ impl Coordinator for GroupCoordinator {
             Request::Delete(name) => return self.delete(ticket, &name),
             Request::TopicsDeleted(topics) => {
                 output = self.topics_deleted(&topics, now);
+                GroupResponse::Done
+            }
+            Request::LogsCut(cuts) => {
+                output = self.lower_to_cuts(&cuts);
                 GroupResponse::Done
             }
         };

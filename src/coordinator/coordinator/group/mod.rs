@@ -11,11 +11,13 @@
 //! - `commit` handles the requests about offsets, and `admin` those about whole groups.
 //! - [`progress`] tells monitoring how far groups have read.
 //! - [`beyond_end`] reports a committed offset that lies beyond the end of its log.
+//! - [`cuts`] lowers the offsets beyond the point at which a log has lost its end.
 //! - [`share`] has the share groups, whose progress the share coordinator keeps.
 //! - `memory` estimates the memory of groups and members, and checks that a request fits.
 //! - `unserved` keeps the ids of streams groups, which this broker does not serve.
 
 pub mod beyond_end;
+pub mod cuts;
 pub mod error;
 pub mod overtaken;
 pub mod progress;

@@ -6,7 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use crate::coordinator::Origin;
 use crate::format::group_records::CommittedOffset;
+use crate::sorting::DynSort;
 use crate::units::{ProducerId, TopicId};
 
 /// A topic's name and the number of one of its partitions.
@@ -217,6 +219,32 @@ impl Offsets {
         self.groups.iter().flat_map(|(group, offsets)| {
             offsets.iter().map(move |(partition, entry)| (group, partition, &entry.committed))
         })
+    }
+
+    /// The group and the partition of each committed or pending offset, some of them repeated.
+    pub fn keys(&self) -> impl Iterator<Item = (&Arc<str>, &Partition)> {
+        let with_pending = self.groups.iter().chain(self.pending.values().flatten());
+        with_pending.flat_map(|(group, offsets)| offsets.keys().map(move |key| (group, key)))
+    }
+
+    /// A group's committed offset in a partition, followed by the pending offsets that may still
+    /// replace it, in the order of their commits.
+    pub fn succession(
+        &self,
+        group: &str,
+        partition: &Partition,
+    ) -> Vec<(Origin, &CommittedOffset)> {
+        let committed = self.groups.get(group).and_then(|offsets| offsets.get(partition));
+        let mut entries = Vec::from_iter(committed.map(|entry| (Origin::Own, entry)));
+        let producers = self.pending_producers.get(group).and_then(|all| all.get(partition));
+        for &producer_id in producers.into_iter().flatten() {
+            let entry = &self.pending[&producer_id][group][partition];
+            if committed.is_none_or(|committed| committed.commit_number < entry.commit_number) {
+                entries.push((Origin::Transaction(producer_id), entry));
+            }
+        }
+        entries.dyn_sort_by_key(|(_, entry)| entry.commit_number);
+        entries.into_iter().map(|(origin, entry)| (origin, &entry.committed)).collect()
     }
 
     /// The number of a group's committed and pending offsets.

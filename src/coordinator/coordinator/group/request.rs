@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::coordinator::group::cuts::Cuts;
 use crate::coordinator::group::share::ShareRequest;
 use crate::log::producers::Marker;
 use crate::units::{ProducerEpoch, ProducerId, TopicId};
@@ -43,6 +44,8 @@ pub enum Request {
     Share(String, ShareRequest),
     /// A notice that the topics with these names and ids were deleted.
     TopicsDeleted(Arc<[(String, TopicId)]>),
+    /// A notice that logs have lost their ends.
+    LogsCut(Arc<Cuts>),
 }
 
 /// The client that sends a request.

@@ -23,7 +23,7 @@ pub enum GroupResponse {
     Leave(Vec<Result<(), GroupError>>),
     /// The outcome for each offset of a `Commit` or `CommitTransactional`, or one error for all.
     Commit(Result<Vec<Result<(), GroupError>>, GroupError>),
-    /// The response to `EndTransaction` and `TopicsDeleted`, which cannot be refused.
+    /// The response to `EndTransaction`, `TopicsDeleted` and `LogsCut`, which cannot be refused.
     Done,
     /// The offsets of a `Fetch` in the order of the request. If all offsets were requested, they
     /// are ordered by topic and partition.

@@ -280,6 +280,16 @@ impl LossReport {
         self.epoch().map_or(epoch, |required| required.max(epoch))
     }
 
+    /// Whether the log has lost its end in this leader epoch or a later one. New records then reuse
+    /// the lost offsets, which they do not after damage within the log.
+    pub fn has_cut_since(&self, epoch: LeaderEpoch) -> bool {
+        self.entries.iter().any(|entry| {
+            let kind = entry.loss.kind;
+            let is_cut = matches!(kind, LossKind::Truncated | LossKind::Torn | LossKind::Unsynced);
+            is_cut && Some(epoch) < entry.epoch
+        })
+    }
+
     /// The time of the newest loss of acknowledged records.
     pub fn newest(&self) -> Option<Timestamp> {
         let entries = self.entries.iter().filter(|entry| was_acknowledged(&entry.loss));

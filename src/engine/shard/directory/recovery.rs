@@ -101,14 +101,18 @@ impl Recovered {
         LossReport::after_recovery(&mut self.log, &self.report, evidence, Some(self.epoch))
     }
 
+    /// Whether batches at the log's end may be gone without a trace.
+    pub fn may_lack_writes(&self, last_stop: LastStop) -> bool {
+        let has_lost_pages =
+            self.has_failed_write && self.log.config().durability() == Durability::PageCache;
+        has_lost_pages || last_stop == LastStop::LostWrites
+    }
+
     /// Makes the log a leader. After a possible loss it gets a new epoch, by which consumers notice
     /// that records they have read are gone.
     pub fn lead(&mut self, last_stop: LastStop, losses: &LossReport) {
-        // Pages that the kernel failed to write may be gone without a trace.
-        let has_lost_pages =
-            self.has_failed_write && self.log.config().durability() == Durability::PageCache;
         let mut epoch = self.epoch;
-        if has_lost_pages || last_stop == LastStop::LostWrites {
+        if self.may_lack_writes(last_stop) {
             epoch = LeaderEpoch(epoch.0.saturating_add(1));
         }
         let epoch = losses.raise_epoch(epoch).max(self.log.leader_epoch());

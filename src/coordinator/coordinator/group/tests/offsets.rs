@@ -1,6 +1,7 @@
 //! Committed offsets.
 
 use super::world::{GROUP, Logged, World, identity, marker, new_offset};
+use crate::coordinator::group::cuts::Cuts;
 use crate::coordinator::group::request::{
     Commit, DeleteOffsets, Fetch, NewOffset, Request, TransactionalCommit, WantedOffset,
 };
@@ -9,7 +10,7 @@ use crate::coordinator::group::{GroupError, GroupSettings};
 use crate::coordinator::{Coordinator, Record};
 use crate::format::batch::Codec;
 use crate::format::record::{BatchBuilder, NewRecord};
-use crate::units::{ProducerEpoch, ProducerId, Timestamp, TopicId, byte_count};
+use crate::units::{Offset, ProducerEpoch, ProducerId, Timestamp, TopicId, byte_count};
 
 const PRODUCER: ProducerId = ProducerId(7);
 
@@ -300,4 +301,45 @@ fn offsets_of_deleted_topics_go() {
     world.restart();
     world.ask(Request::EndTransaction(marker(PRODUCER, true)));
     assert_eq!(world.fetch(true), Ok(None));
+}
+
+/// Commits these offsets in turn, the pending one within a transaction, and cuts the log at 10.
+/// Returns the group's offset after the transaction has committed.
+fn after_cut(commits: &[(i64, bool)], exempt_group: &'static str, restarts: bool) -> Option<i64> {
+    let mut world = World::new();
+    for &(offset, is_pending) in commits {
+        let outcome = if is_pending {
+            commit_transactional(&mut world, offset)
+        } else {
+            world.commit(identity("", -1), offset)
+        };
+        assert_eq!(outcome, Ok(()));
+    }
+    let offsets = [(("flights".into(), 0), (TopicId([1; 16]), Offset(10)))].into();
+    world.ask(Request::LogsCut(Cuts { offsets, exempt_group }.into()));
+    world.machine.offsets.check();
+    if restarts {
+        world.restart();
+    }
+    world.ask(Request::EndTransaction(marker(PRODUCER, true)));
+    world.fetch(true).expect("no transaction is open")
+}
+
+#[test]
+fn a_cut_lowers_offsets_and_the_latest_commit_still_wins() {
+    let own = |offset| (offset, false);
+    let pending = |offset| (offset, true);
+    for restarts in [false, true] {
+        let check = |commits: &[_], expected| {
+            assert_eq!(after_cut(commits, "other", restarts), Some(expected), "{commits:?}");
+        };
+        check(&[own(11)], 10);
+        check(&[own(9)], 9);
+        check(&[pending(20)], 10);
+        check(&[own(4), pending(20)], 10);
+        check(&[own(20), pending(4)], 4);
+        check(&[pending(20), own(4)], 4);
+        check(&[pending(4), own(20)], 10);
+        assert_eq!(after_cut(&[own(20)], GROUP, restarts), Some(20));
+    }
 }

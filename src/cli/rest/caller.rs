@@ -105,8 +105,13 @@ impl Caller {
         let link = client.any_connection().await?;
         let limits = FetchLimits { wait_max_ms: 0, ..FetchLimits::default() };
         link.exchange(encode_fetch(&link, &[from], limits)?).await?;
+        Err(self.read_denied(topic))
+    }
+
+    /// Returns the 403 for a caller who may not read the topic.
+    pub(super) fn read_denied(&self, topic: &str) -> RestError {
         let principal = &self.login.principal;
-        Err(RestError::forbidden(format!("{principal} lacks the right Read on topic {topic}")))
+        RestError::forbidden(format!("{principal} lacks the right Read on topic {topic}"))
     }
 
     /// Waits until the caller's producer quota no longer throttles. The Kafka port mutes the

@@ -11,10 +11,10 @@ use serde_json::{Map, Value, json};
 use super::caller::Caller;
 use super::error::RestError;
 use super::gateway::Gateway;
-use super::place::{TopicPath, find_topic};
+use super::place::{TopicPath, find_topic, with_topic_id};
 use super::query::Query;
 use crate::broker::state::write_rules::WriteRules;
-use crate::client::{Client, Partition, timestamp};
+use crate::client::{Client, Partition, Topic, timestamp};
 use crate::format::names::TopicName;
 use crate::wire::error::ErrorCode;
 
@@ -58,7 +58,7 @@ async fn topic(
     let client =
         if is_health_check { caller.client().await? } else { client(&caller, &uri).await? };
     let partitions = match find_partitions(&client, &path).await {
-        Ok(partitions) => partitions,
+        Ok(topic) => topic.partitions,
         // The check passes for a missing topic if a write would create the topic.
         Err(error) if is_health_check && error.status == StatusCode::NOT_FOUND => {
             return match caller.write_rules(&path.topic).await {
@@ -87,12 +87,12 @@ async fn partitions(
     uri: Uri,
     headers: HeaderMap,
 ) -> HandlerResult {
-    let partitions = find_partitions(&client(&caller, &uri).await?, &path).await?;
-    let body = match partitions.as_slice() {
+    let topic = find_partitions(&client(&caller, &uri).await?, &path).await?;
+    let body = match topic.partitions.as_slice() {
         [partition] if path.partition.is_some() => describe(partition),
-        _ => partitions.iter().map(describe).collect(),
+        partitions => partitions.iter().map(describe).collect(),
     };
-    Ok(response(&headers, &body))
+    Ok(with_topic_id(topic.id, response(&headers, &body)))
 }
 
 async fn offsets(caller: Caller, path: TopicPath, uri: Uri, headers: HeaderMap) -> HandlerResult {
@@ -113,20 +113,20 @@ async fn client(caller: &Caller, uri: &Uri) -> Result<Client, RestError> {
     caller.client().await
 }
 
-/// Looks up the partitions that the request's path names.
-async fn find_partitions(client: &Client, path: &TopicPath) -> Result<Vec<Partition>, RestError> {
+/// Looks up the topic, and keeps only those of its partitions that the request's path names.
+async fn find_partitions(client: &Client, path: &TopicPath) -> Result<Topic, RestError> {
     let name = path.topic.as_str();
-    let mut partitions = find_topic(client, name).await?.partitions;
-    let Some(index) = path.partition else { return Ok(partitions) };
+    let mut topic = find_topic(client, name).await?;
+    let Some(index) = path.partition else { return Ok(topic) };
 
-    let last = partitions.len().saturating_sub(1);
-    partitions.retain(|partition| partition.index == index);
-    if partitions.is_empty() {
+    let last = topic.partitions.len().saturating_sub(1);
+    topic.partitions.retain(|partition| partition.index == index);
+    if topic.partitions.is_empty() {
         let message =
             format!("topic {name} has no partition {index}; its partitions are 0 to {last}");
         return Err(RestError::new(StatusCode::NOT_FOUND, 40402, message));
     }
-    Ok(partitions)
+    Ok(topic)
 }
 
 fn describe(partition: &Partition) -> Value {

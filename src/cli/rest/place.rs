@@ -3,15 +3,21 @@
 use std::collections::HashMap;
 
 use axum::extract::{FromRequestParts, Path};
-use axum::http::StatusCode;
 use axum::http::request::Parts;
+use axum::http::{HeaderName, StatusCode};
+use axum::response::{IntoResponse, Response};
 
 use super::error::RestError;
 use super::gateway::Gateway;
 use crate::client::{Client, ClientError, Topic};
 use crate::format::names::TopicName;
 use crate::security::quoted;
+use crate::units::TopicId;
 use crate::wire::error::ErrorCode;
+
+/// The response header that tells a topic from a deleted one of the same name. The record browser
+/// compares it between its requests.
+const TOPIC_ID: HeaderName = HeaderName::from_static("uringlog-topic-id");
 
 /// An axum extractor for `{topic}` and, if the route has it, `{partition}`.
 pub struct TopicPath {
@@ -49,6 +55,14 @@ pub async fn find_topic(client: &Client, name: &str) -> Result<Topic, RestError>
         let message = format!("topic {name:?} does not exist; GET /topics lists the topics");
         return Err(RestError::new(StatusCode::NOT_FOUND, 40401, message));
     };
+    if topic.error_code == ErrorCode::TopicAuthorizationFailed.to_wire() {
+        return Err(RestError::forbidden(format!("the right Describe on topic {name} is missing")));
+    }
     ClientError::check(topic.error_code, || format!("looking for topic {name:?}"))?;
     Ok(topic)
+}
+
+/// Adds the id of the topic that a response is about.
+pub fn with_topic_id(id: TopicId, response: Response) -> Response {
+    ([(TOPIC_ID, id.to_string())], response).into_response()
 }

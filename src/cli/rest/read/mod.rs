@@ -44,8 +44,9 @@ use self::backlog::Context;
 use self::reader::{FetchSettings, Reader};
 use self::request::ReadParameters;
 use self::shape::Shape;
-use super::place::TopicPath;
+use super::place::{TopicPath, with_topic_id};
 use super::{Caller, Gateway, Query, RestError};
+use crate::units::TopicId;
 
 pub(super) fn routes() -> Router<Gateway> {
     Router::new()
@@ -104,11 +105,10 @@ async fn streamed(context: Context, parameters: &ReadParameters) -> Result<Respo
         return Ok((StatusCode::NO_CONTENT, [(header::CACHE_CONTROL, "no-store")]).into_response());
     }
     match open(context, parameters).await {
-        Ok(body) => Ok(response(shape, body)),
         Err(error) if shape == Shape::Events && refusal::is_transient(&error) => {
             Ok(response(shape, Body::from(shape::error_event(&error))))
         }
-        Err(error) => Err(error),
+        outcome => outcome,
     }
 }
 
@@ -123,13 +123,14 @@ pub(super) fn error_as_event(headers: &HeaderMap, error: &RestError) -> Option<R
     Some(response(Shape::Events, Body::from(shape::error_event(error))))
 }
 
-/// Finds the start of a stream, makes its first fetch, and returns its body.
-async fn open(context: Context, parameters: &ReadParameters) -> Result<Body, RestError> {
+/// Finds the start of a stream, makes its first fetch, and returns its response.
+async fn open(context: Context, parameters: &ReadParameters) -> Result<Response, RestError> {
     let gateway = context.gateway.clone();
     let shape = context.shape;
     let follower_permit = if parameters.follows { Some(gateway.admit_follower()?) } else { None };
     let client = context.client().await?;
     let progress = start::locate(&context, &client, parameters).await?;
+    let topic_id = TopicId(progress.topic_id);
 
     let mut settings = FetchSettings::of(parameters.isolation);
     if parameters.follows && parameters.partition.is_none() {
@@ -146,7 +147,7 @@ async fn open(context: Context, parameters: &ReadParameters) -> Result<Body, Res
         gateway.stopping().await;
         refusal::stopping()
     };
-    Ok(stream::body(reader, shape, ended))
+    Ok(with_topic_id(topic_id, response(shape, stream::body(reader, shape, ended))))
 }
 
 fn response(shape: Shape, body: Body) -> Response {

@@ -274,6 +274,9 @@ impl Reader {
             Some(ErrorCode::UnknownTopicOrPartition) => {
                 Err(RestError::unavailable(format!("partition {partition} is not ready")))
             }
+            Some(ErrorCode::TopicAuthorizationFailed) => {
+                Err(self.context.caller.read_denied(&self.context.topic))
+            }
             _ => Ok(fetched.check()?),
         }
     }

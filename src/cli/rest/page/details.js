@@ -3,7 +3,7 @@
 
 const FIELD_BYTES_MAX = 64 << 10;
 const HEADER_CHARACTERS_MAX = 4 << 10;
-const HEADERS_MAX = 100;
+const FIRST_HEADERS = 100;
 
 let detailsRequest = new AbortController();
 
@@ -19,7 +19,7 @@ async function showDetails(topic, id) {
   if (!offset) return;
   byId("details-title").textContent = `Partition ${partition}, offset ${offset}`;
   try {
-    const record = await firstRecord(topic, { partition, from: offset }, signal);
+    const record = await topic.firstRecord({ partition, from: offset }, signal);
     signal.throwIfAborted();
     if (record?.offset !== Number(offset)) {
       throw new Error("This offset has no record. Compaction may have removed the record.");
@@ -31,15 +31,25 @@ async function showDetails(topic, id) {
   }
 }
 
-function drawRecord(record) {
-  const download = element("button", "", "Download the value");
-  Object.assign(download, { id: "download", hidden: !record.value, onclick: () => save(record) });
+// The value comes last, because it may fill many screens.
+function drawRecord({ topic, partition, offset, timestamp, key, value, headers }) {
+  const name = `${topic}-${partition}-${offset}`;
+  const downloads = element("p", "");
+  if (value) {
+    const download = downloadButton("Download the value", value, name);
+    downloads.append(Object.assign(download, { id: "download" }));
+  }
+  if (key) downloads.append(downloadButton("Download the key", key, `${name}-key`));
   byId("fields").replaceChildren(
-    element("p", "note", `${formatTime(record.timestamp)} UTC (${record.timestamp})`),
-    fieldNode("Key", record.key, "null"),
-    fieldNode("Value", record.value, "null (tombstone)"),
-    headersNode(record.headers),
-    download);
+    element("p", "note", `${formatTime(timestamp)} UTC (${timestamp})`),
+    downloads,
+    fieldNode("Key", key, "null"),
+    headersNode(headers, name),
+    fieldNode("Value", value, "null (tombstone)"));
+}
+
+function button(label, onclick) {
+  return Object.assign(element("button", "", label), { onclick });
 }
 
 function titled(title, note, ...content) {
@@ -55,9 +65,7 @@ function fieldNode(title, field, nullRemark) {
   const size = counted(bytes.length, "byte")
     + (isCut ? `, of which the first ${shown.length.toLocaleString("en")} are shown` : "");
   const format = byId("format").value;
-  // Binary formats such as Avro can be valid UTF-8 by chance.
-  const isBinary = field.base64 || shown.some((byte) => byte < 7);
-  if (format === "hex" || (format === "auto" && isBinary)) {
+  if (format === "hex" || (format === "auto" && isBinary(field))) {
     return titled(title, size, element("pre", "hex", hexDump(shown)));
   }
   const text = new TextDecoder("utf-8", { ignoreBOM: true }).decode(shown, { stream: isCut });
@@ -66,19 +74,49 @@ function fieldNode(title, field, nullRemark) {
   return titled(title, json ? `JSON, ${size}` : size, content);
 }
 
-function headersNode(headers) {
-  const line = ({ name, value }) => {
-    const isShownWhole = typeof value === "string" && value && value.length <= HEADER_CHARACTERS_MAX;
-    const label = element("b", "", ...previewNodes(preview(name)));
-    return element("div", "", label, ": ", ...previewNodes(isShownWhole ? { text: value } : preview(value)));
-  };
+function headersNode(headers, recordName) {
   if (headers.length === 0) return titled("Headers", "none");
-  const note = headers.length > HEADERS_MAX ? `the first ${HEADERS_MAX} of ${headers.length}` : "";
-  return titled("Headers", note, element("pre", "", ...headers.slice(0, HEADERS_MAX).map(line)));
+  const list = element("div", "headers");
+  let shown = 0;
+  const showMore = () => {
+    for (const header of headers.slice(shown, Math.max(FIRST_HEADERS, 2 * shown))) {
+      list.append(headerNode(header, `${recordName}-header-${++shown}`));
+    }
+    more.textContent = `Show more than the first ${shown.toLocaleString("en")}`;
+    more.hidden = shown === headers.length;
+  };
+  const more = button("", showMore);
+  showMore();
+  return titled("Headers", headers.length.toLocaleString("en"), list, more);
 }
 
-function save({ topic, partition, offset, value }) {
-  const href = URL.createObjectURL(new Blob([bytesOf(value)], { type: "application/octet-stream" }));
-  Object.assign(element("a", ""), { href, download: `${topic}-${partition}-${offset}.bin` }).click();
-  setTimeout(() => URL.revokeObjectURL(href));
+function headerNode({ name, value }, fileName) {
+  const namePreview = preview(name);
+  const isShownWhole = typeof value === "string" && value && value.length <= HEADER_CHARACTERS_MAX;
+  const valuePreview = isShownWhole ? { text: value } : preview(value);
+  const label = element("b", "", ...previewNodes(namePreview));
+  const line = element("pre", "", label, ": ", ...previewNodes(valuePreview));
+  const node = element("div", "", line);
+  if (namePreview.isCut) node.append(cutPartNode("Name", name, `${fileName}-name`));
+  if (valuePreview.isCut) node.append(cutPartNode("Content", value, fileName));
+  return node;
+}
+
+// Offers the rest of a header's name or value. The rest is drawn only when the user asks for it.
+function cutPartNode(title, field, fileName) {
+  const summary = element("summary", "", `Show the ${title.toLowerCase()}`);
+  const node = element("details", "", summary);
+  node.ontoggle = () => {
+    if (node.open && node.lastChild === summary) node.append(fieldNode(title, field));
+  };
+  return element("div", "cut", node, downloadButton("Download", field, fileName));
+}
+
+function downloadButton(label, field, fileName) {
+  return button(label, () => {
+    const file = new Blob([bytesOf(field)], { type: "application/octet-stream" });
+    const href = URL.createObjectURL(file);
+    Object.assign(element("a", ""), { href, download: `${fileName}.bin` }).click();
+    setTimeout(() => URL.revokeObjectURL(href));
+  });
 }

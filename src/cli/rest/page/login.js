@@ -30,4 +30,8 @@ function hideLogin() {
   byId("log-out").hidden = !session.authorization;
 }
 
-byId("log-out").onclick = () => location.reload();
+// The address has the topic and the search, which the next user must not see.
+byId("log-out").onclick = () => {
+  history.replaceState(null, "", location.href.split("#")[0]);
+  location.reload();
+};

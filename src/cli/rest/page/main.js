@@ -27,54 +27,73 @@ function amendAddress(changes) {
   history.replaceState(null, "", fragment({ ...addressQuery(), ...changes }));
 }
 
-function go(query) {
+function go(query, options) {
   if (fragment(query) !== location.hash) history.pushState(null, "", fragment(query));
-  return load();
+  return load(options);
 }
 
-async function load() {
+// The offsets in the address belong to `topic` if it is given, and else to whichever topic has the
+// name now.
+async function load({ topic, notice } = {}) {
   listingRequests.abort();
   const requests = listingRequests = new AbortController();
-  const own = listing = new Listing(addressQuery(), requests.signal);
+  const query = addressQuery();
+  const own = listing = new (query.follow ? Follower : Listing)(query, requests.signal, notice);
   const timer = setInterval(draw, DRAW_INTERVAL_MS);
   byId("error").hidden = true;
-  showDetails("", "");
+  showDetails(null, "");
   draw();
   try {
-    const partitions = await fillForm(own.query, own.signal);
-    showDetails(own.query.topic, own.query.record);
-    await own.read(partitions);
-    if (own.query.follow && own.query.topic) await own.follow();
+    await fillForm(own.query, own.signal);
+    if (own.query.topic) await showTopic(own, topic ?? new Topic(own.query.topic));
     own.phase = "done";
   } catch (error) {
-    own.phase = own.signal.aborted ? "stopped" : "failed";
-    if (!own.signal.aborted) showError(error);
+    if (own.signal.aborted) {
+      own.phase = "stopped";
+    } else if (error instanceof LogReplaced) {
+      amendAddress({ before: "", after: "", record: "" });
+      load({ notice: `${error.message} The list has started over.` });
+    } else {
+      own.phase = "failed";
+      showError(error);
+    }
   }
   requests.abort();
   clearInterval(timer);
   draw();
 }
 
+async function showTopic(own, topic) {
+  const partitions = await topic.partitions(own.signal);
+  fillPartitions(partitions, own.query.partition);
+  showDetails(topic, own.query.record);
+  await own.run(topic);
+}
+
 function draw() {
   drawListing(listing);
   markRow(addressQuery().record);
+  // A follower finds the partitions that a topic gains. The first option is "All".
+  const { options, value } = byId("partition");
+  const partitions = listing.ranges.map((it) => it.partition);
+  if (options.length <= partitions.length) fillPartitions(partitions, value);
 }
 
-// Shows the query in the form, and returns the partitions that the query selects.
+// Shows the query in the form, and chooses a topic if the query has none.
 async function fillForm(query, signal) {
   for (const name of FORM_FIELDS) byId(name).value = query[name];
   showStartField();
-  const topics = (await getJson("topics", signal)).sort();
+  const topics = await topicNames(signal);
   hideLogin();
-  query.topic ||= topics[0] ?? "";
+  query.topic ||= await firstReadable(topics, signal);
   fillSelect(byId("topic"), topics, query.topic, "No topics");
-  if (!query.topic) return [];
+  if (!query.topic) return;
   amendAddress({ topic: query.topic });
   document.title = `${query.topic} · uringlog records`;
-  const described = await getJson(`${topicPath(query.topic)}/partitions`, signal);
-  const partitions = [...described.keys()];
-  fillSelect(byId("partition"), ["", ...partitions.map(String)], query.partition, "All");
-  return query.partition ? [wholeNumber(query.partition, "partition")] : partitions;
+}
+
+function fillPartitions(partitions, chosen) {
+  fillSelect(byId("partition"), ["", ...partitions.map(String)], chosen, "All");
 }
 
 function fillSelect(select, values, chosen, emptyLabel) {
@@ -110,7 +129,8 @@ function toggleFollow() {
 }
 
 async function turnPage(button, edge) {
-  await go({ ...listing.query, before: "", after: "", follow: "", record: "", ...edge });
+  const query = { ...listing.query, before: "", after: "", follow: "", record: "", ...edge };
+  await go(query, { topic: listing.topic });
   // The button lost the focus while it was disabled.
   if (document.activeElement === document.body) button.focus();
 }
@@ -118,7 +138,7 @@ async function turnPage(button, edge) {
 function openRecord(record) {
   amendAddress({ record });
   markRow(record);
-  showDetails(listing.query.topic, record);
+  showDetails(listing.topic, record);
 }
 
 function closeRecord() {
@@ -170,5 +190,5 @@ byId("rows").onclick = ({ target }) => {
   if (row) openRecord(row.dataset.record);
 };
 addEventListener("keydown", handleKey);
-addEventListener("hashchange", load);
+addEventListener("hashchange", () => load());
 load();

@@ -10,10 +10,11 @@ const PARALLEL_CALLS_MAX = 4;
 const session = { authorization: null };
 
 class PortError extends Error {
-  // The status is 0 if the connection failed. The challenges are the login schemes of a 401.
-  constructor(status, message, challenges = null) {
+  // The status is 0 if the connection failed. The code is the port's `error_code`. The challenges
+  // are the login schemes of a 401.
+  constructor(status, message, code = null, challenges = null) {
     super(message);
-    Object.assign(this, { status, challenges, isTransient: status === 0 || status >= 500 });
+    Object.assign(this, { status, code, challenges, isTransient: status === 0 || status >= 500 });
   }
 }
 
@@ -30,54 +31,49 @@ async function call(path, signal) {
   if (response.ok) return response;
   const body = await response.json().catch(() => null);
   const message = body?.message ?? `The server responded with status ${response.status}.`;
-  throw new PortError(response.status, message, response.headers.get("Uringlog-Authenticate"));
+  const challenges = response.headers.get("Uringlog-Authenticate");
+  throw new PortError(response.status, message, body?.error_code, challenges);
 }
 
-async function getJson(path, signal) {
-  return (await call(path, signal)).json();
-}
-
-function topicPath(topic) {
-  if (/^\.\.?$/.test(topic)) throw new Error(`"${topic}" is not a valid topic name.`);
-  return `topics/${encodeURIComponent(topic)}`;
-}
-
-function requestRecords(topic, parameters, signal) {
-  return call(`${topicPath(topic)}/records?${new URLSearchParams(parameters)}`, signal);
+// Yields the lines of a response as they arrive, as {lines, length}. The length is in characters.
+async function* arrivals(response) {
+  const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+  let unfinished = "";
+  try {
+    for (;;) {
+      const { done, value } = await reader.read().catch(throwDisconnected);
+      if (done && unfinished) throwDisconnected();
+      if (done) return;
+      const lines = value.split("\n");
+      lines[0] = unfinished + lines[0];
+      unfinished = lines.pop();
+      if (unfinished.length > RECORD_CHARACTERS_MAX) {
+        throw new Error("A record exceeds this page's limit of 64 MiB. Use a Kafka client.");
+      }
+      yield { lines, length: value.length };
+    }
+  } finally {
+    // A stream that has failed rejects the cancellation with the error that was already thrown.
+    reader.cancel().catch(() => {});
+  }
 }
 
 // Passes each record of a response to `accept` as it arrives. Returns the response's length.
 async function eachRecord(response, accept) {
-  const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
-  let unfinished = "";
-  let length = 0;
-  for (;;) {
-    const { done, value } = await reader.read().catch(throwDisconnected);
-    if (done) return unfinished ? throwDisconnected() : length;
-    length += value.length;
-    const lines = value.split("\n");
-    lines[0] = unfinished + lines[0];
-    unfinished = lines.pop();
-    if (unfinished.length > RECORD_CHARACTERS_MAX) {
-      await reader.cancel();
-      throw new Error("A record exceeds this page's limit of 64 MiB. Use uringlog consume.");
-    }
+  let total = 0;
+  for await (const { lines, length } of arrivals(response)) {
+    total += length;
     for (const line of lines) accept(parseRecord(line));
   }
+  return total;
 }
 
 // A stream that fails ends with an error, whose code begins with the HTTP status.
 function parseRecord(line) {
   const parsed = JSON.parse(line);
   if (!parsed.error_code) return parsed;
-  throw new PortError(Number(String(parsed.error_code).slice(0, 3)), parsed.message);
-}
-
-async function firstRecord(topic, parameters, signal) {
-  let first = null;
-  const response = await requestRecords(topic, { ...parameters, limit: 1 }, signal);
-  await eachRecord(response, (record) => { first = record; });
-  return first;
+  const status = Number(String(parsed.error_code).slice(0, 3));
+  throw new PortError(status, parsed.message, parsed.error_code);
 }
 
 async function inParallel(items, action) {

@@ -9,34 +9,17 @@ const BUFFERED_RECORDS_MAX = 50_000;
 const FIRST_RECORDS = 64;
 const FIRST_CHUNK_RECORDS_MIN = 8;
 
-// Returns a function that reduces a record to a row. Only a matching row has a key and a value.
-function rowMaker({ key, text }) {
-  const wanted = text.toLowerCase();
-  const contains = (field) => {
-    const stored = textOf(field);
-    return stored.toLowerCase().includes(wanted)
-      || (stored.includes("\\") && unescapeJson(stored).toLowerCase().includes(wanted));
-  };
-  const hasText = (record) => contains(record.value) || contains(record.key)
-    || record.headers.some((it) => contains(it.name) || contains(it.value));
-  return (record) => {
-    const { partition, offset, timestamp } = record;
-    const matches = (!key || record.key === key) && (!text || hasText(record));
-    const row = { partition, offset, timestamp, matches };
-    if (!matches) return row;
-    return { ...row, key: preview(record.key), value: preview(record.value, "null (tombstone)") };
-  };
-}
-
-// Many JSON libraries write "ü" as \u00fc, and a search for "ü" should find those records too.
-function unescapeJson(text) {
-  return text.replace(/\\(u[\da-fA-F]{4}|["\\/])/g, (escape) => JSON.parse(`"${escape}"`));
+// Orders records of different partitions from oldest to newest. The depth counts the records that
+// follow in the same partition. A burst gives many records one timestamp, and the depth interleaves
+// those records, so that no partition hides the others.
+function compareAge(a, b) {
+  return a.timestamp - b.timestamp || b.depth - a.depth || a.partition - b.partition;
 }
 
 // Extends the ranges of a listing (see listing.js) in one direction, one record at a time.
 class Scan {
-  constructor(query, ranges, isBackward, signal) {
-    Object.assign(this, { topic: query.topic, toRow: rowMaker(query), isBackward, signal });
+  constructor({ topic, query, ranges, isBackward, signal }) {
+    Object.assign(this, { topic, toRow: rowMaker(query), isBackward, signal });
     const count = Math.max(FIRST_CHUNK_RECORDS_MIN, Math.ceil(FIRST_RECORDS / ranges.length));
     // The next row of a partition is the last element of its buffer.
     this.cursors = ranges.map((range) => ({ range, buffer: [], count }));
@@ -59,12 +42,12 @@ class Scan {
     }
   }
 
-  // Ties are broken by partition, so that both directions give the same order.
+  // Both directions give the same order.
   nextCursor() {
     let best = null;
     for (const cursor of this.cursors) {
       if (cursor.buffer.length === 0) continue;
-      const isOlder = best && cursor.buffer.at(-1).timestamp < best.buffer.at(-1).timestamp;
+      const isOlder = best && compareAge(cursor.buffer.at(-1), best.buffer.at(-1)) < 0;
       if (!best || isOlder !== this.isBackward) best = cursor;
     }
     return best;
@@ -76,7 +59,7 @@ class Scan {
       ? { from: -count, until: range.low }
       : { from: range.high, until: range.end, limit: count };
     const parameters = { partition: range.partition, ...bounds };
-    const response = await requestRecords(this.topic, parameters, this.signal);
+    const response = await this.topic.records(parameters, this.signal);
     const rows = [];
     const length = await eachRecord(response, (record) => rows.push(this.toRow(record)));
     if (rows.length === 0) {
@@ -85,6 +68,7 @@ class Scan {
       else range.high = range.end;
       return;
     }
+    for (const row of rows) row.depth = range.end - row.offset;
     cursor.buffer = this.isBackward ? rows : rows.reverse();
     const fitting = CHUNK_CHARACTERS * rows.length / length;
     const share = BUFFERED_RECORDS_MAX / this.cursors.length;

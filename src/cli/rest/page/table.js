@@ -6,10 +6,10 @@ const rowNodes = new WeakMap();
 
 function drawListing(listing) {
   const { phase, query } = listing;
-  const isFollowing = phase === "following" || phase === "reconnecting";
+  const isFollowing = ["following", "reconnecting", "deleted"].includes(phase);
   const isRunning = isFollowing || phase === "reading";
   drawRows(query.from ? listing.rows : listing.rows.toReversed());
-  const status = statusLine(listing);
+  const status = statusText(listing);
   if (byId("status").textContent !== status) byId("status").textContent = status;
   byId("status").ariaBusy = isRunning;
   byId("records").dataset.phase = phase;
@@ -18,13 +18,19 @@ function drawListing(listing) {
   byId("progress").value = listing.shareSearched;
   byId("stop").hidden = !isRunning;
   byId("follow").ariaPressed = isRunning && Boolean(query.follow);
-  byId("older").disabled = isRunning || !listing.hasOlder;
+  byId("older").disabled = phase === "reading" || phase === "deleted" || !listing.hasOlder;
   byId("newer").disabled = isRunning || !listing.hasNewer;
 }
 
+function statusText(listing) {
+  const { phase, query, notice } = listing;
+  if (phase === "deleted") return "The topic was deleted. Waiting for a new topic of this name…";
+  const omissions = query.follow ? omissionNotes(listing) : [];
+  return [notice, statusLine(listing), ...omissions].filter(Boolean).join(" ");
+}
+
 function statusLine(listing) {
-  const { phase, query, rows, searched } = listing;
-  const isFiltered = query.key || query.text;
+  const { phase, query, rows, searched, isFiltered } = listing;
   const found = isFiltered
     ? `${counted(rows.length, "matching record")} among ${searched.toLocaleString("en")} searched`
     : counted(rows.length, "record");
@@ -37,6 +43,21 @@ function statusLine(listing) {
   if (searched === 0) return `There are no records ${listing.isBackward ? "before" : "after"} this point.`;
   if (rows.length === 0) return `No match in ${counted(searched, "record")}.`;
   return `${found}, ${query.from ? "oldest" : "newest"} first.`;
+}
+
+// Returns a sentence for each kind of record that a follower does not show. A number of offsets is
+// only an upper bound, because of transaction markers and compaction.
+function omissionNotes({ dropped, unread, deleted, backlog, isBehind, isFiltered }) {
+  const notes = [];
+  if (isBehind) notes.push(`Not read yet: up to ${counted(backlog, "newer record")}.`);
+  if (isFiltered) {
+    if (dropped) notes.push(`Left out: ${counted(dropped, "older matching record")}.`);
+    if (unread) notes.push(`Not searched: up to ${counted(unread, "older record")}.`);
+  } else if (dropped || unread) {
+    notes.push(`Left out: ${unread ? "up to " : ""}${counted(dropped + unread, "older record")}.`);
+  }
+  if (deleted) notes.push(`Deleted before they were read: up to ${counted(deleted, "record")}.`);
+  return notes;
 }
 
 function drawRows(rows) {

@@ -8,8 +8,19 @@ const PREVIEW_BYTES_MAX = 48;
 const HEX_LINE_BYTES = 8;
 const JSON_DEPTH_MAX = 40;
 // These characters are invisible, or reorder the text around them.
-const CONTROLS = /([\p{Cc}\p{Cf}\p{Zl}\p{Zp}]+)/u;
-const CONTROLS_BUT_LAYOUT = /((?:(?![\n\t])[\p{Cc}\p{Cf}\p{Zl}\p{Zp}])+)/u;
+const CONTROL = String.raw`[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]`;
+const NON_ASCII = String.raw`[^\p{ASCII}\p{Cc}\p{Cf}\p{Z}]`;
+// In these places, such a character is a part of the spelling.
+const SPELLING = [
+  // Joiners shape emoji and the words of scripts such as Persian. Within ASCII they only hide.
+  String.raw`(?<=${NON_ASCII})[\u200c\u200d]|[\u200c\u200d](?=${NON_ASCII})`,
+  // Tags after a black flag select the flag of a region, such as Scotland.
+  String.raw`(?<=\u{1f3f4}[\u{e0020}-\u{e007e}]{0,7})[\u{e0020}-\u{e007f}]`,
+  // Arabic and Syriac have signs that span the next characters, and Mongolian separates vowels.
+  String.raw`[\u0600-\u0605\u06dd\u070f\u0890\u0891\u08e2\u180e]`,
+].join("|");
+const CONTROLS = new RegExp(`((?:(?=${CONTROL})(?!${SPELLING}).)+)`, "gsu");
+const CONTROLS_BUT_LAYOUT = new RegExp(`((?:(?=${CONTROL})(?![\n\t]|${SPELLING}).)+)`, "gsu");
 const CONTROL_NAMES = { "\n": "\\n", "\r": "\\r", "\t": "\\t" };
 
 const byId = (id) => document.getElementById(id);
@@ -22,14 +33,23 @@ function element(tag, className, ...children) {
   return node;
 }
 
+function escapeControls(controls) {
+  const escape = (it) => CONTROL_NAMES[it] ?? `\\u{${hex(it.codePointAt(0))}}`;
+  return Array.from(controls, escape).join("");
+}
+
 // Returns the text as a node in which control characters appear as marked escapes.
 function visible(text, controls = CONTROLS) {
-  const escape = (it) => CONTROL_NAMES[it] ?? `\\u{${hex(it.codePointAt(0))}}`;
   const node = element("span", "");
   text.split(controls).forEach((part, index) => {
-    node.append(index % 2 ? element("span", "control", Array.from(part, escape).join("")) : part);
+    node.append(index % 2 ? element("span", "control", escapeControls(part)) : part);
   });
   return node;
+}
+
+// Binary formats such as Avro or an integer can be valid UTF-8 by chance.
+function isBinary(field) {
+  return Boolean(field.base64) || /[\0-\x06]/.test(field);
 }
 
 function bytesOf(field) {
@@ -42,22 +62,24 @@ function textOf(field) {
   return field?.base64 ? new TextDecoder().decode(bytesOf(field)) : field ?? "";
 }
 
-// Returns the start of a field as {text}, with a remark if the field is not ordinary text.
+// Returns the start of a field as {text, isCut}, with a remark if the field is not ordinary text.
 function preview(field, nullRemark = "null") {
   if (field === null) return { remark: nullRemark, text: "" };
   if (field === "") return { remark: "empty", text: "" };
   if (field.base64) {
     const base64 = field.base64.slice(0, PREVIEW_BYTES_MAX / 3 * 4);
     const text = Array.from(bytesOf({ base64 }), (it) => hex(it)).join(" ");
-    return { remark: "binary ", text: base64 === field.base64 ? text : `${text}…` };
+    return { remark: "binary ", text, isCut: base64 !== field.base64 };
   }
   if (field.length <= PREVIEW_CHARACTERS_MAX) return { text: field };
+  // The cut must not leave half of a surrogate pair.
+  const start = field.slice(0, PREVIEW_CHARACTERS_MAX).replace(/\p{Surrogate}$/u, "");
   // A mere slice would keep the whole string in memory.
-  return { text: [...field.slice(0, PREVIEW_CHARACTERS_MAX), "…"].join("") };
+  return { text: [...start].join(""), isCut: true };
 }
 
-function previewNodes({ remark, text }) {
-  return [remark ? element("span", "remark", remark) : "", visible(text)];
+function previewNodes({ remark, text, isCut }) {
+  return [remark ? element("span", "remark", remark) : "", visible(text), isCut ? "…" : ""];
 }
 
 function formatTime(timestamp) {

@@ -8,7 +8,14 @@ import argparse
 import traceback
 from pathlib import Path
 
-from system.clients.over_http import contract, manual, pages, record_browser, shippers
+from system.clients.over_http import (
+    contract,
+    following,
+    manual,
+    pages,
+    record_browser,
+    shippers,
+)
 from system.clients.over_http.world import World
 from system.support import lib
 
@@ -16,7 +23,7 @@ from system.support import lib
 def body(arguments):
     report = lib.Report("rest")
     with World(report, arguments) as world:
-        for module in (contract, manual, pages, record_browser, shippers):
+        for module in (contract, manual, pages, record_browser, following, shippers):
             # A warning during a check adds a name to the module.
             for name, check in list(vars(module).items()):
                 if name.startswith("check_") and arguments.only in name:

@@ -3,6 +3,7 @@
 import contextlib
 import http.client
 import http.server
+import socket
 import threading
 
 PREFIX = "/tools/log"
@@ -15,6 +16,7 @@ class Forwarder(http.server.BaseHTTPRequestHandler):
             return
         if self.server.holds(self.path):
             self.server.released.wait()
+        self.server.clients.append(self.connection)
         upstream = http.client.HTTPConnection("127.0.0.1", self.server.upstream_port)
         with contextlib.closing(upstream), contextlib.suppress(OSError, http.client.HTTPException):
             upstream.request("GET", self.path.removeprefix(PREFIX), headers=dict(self.headers))
@@ -39,8 +41,20 @@ class PrefixProxy(http.server.ThreadingHTTPServer):
     def __init__(self, upstream_port, holds=lambda _: False):
         super().__init__(("127.0.0.1", 0), Forwarder)
         self.upstream_port, self.holds, self.released = upstream_port, holds, threading.Event()
+        self.clients = []
         self.url = f"http://localhost:{self.server_port}{PREFIX}"
         threading.Thread(target=self.serve_forever, args=[0.05], daemon=True).start()
+
+    @contextlib.contextmanager
+    def outage(self):
+        """Cuts the running responses, and holds all requests until the block ends."""
+        self.released.clear()
+        self.holds = lambda _: True
+        while self.clients:
+            with contextlib.suppress(OSError):
+                self.clients.pop().shutdown(socket.SHUT_RDWR)
+        yield
+        self.released.set()
 
     def __exit__(self, *_):
         self.released.set()

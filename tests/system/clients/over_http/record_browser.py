@@ -1,101 +1,27 @@
 """The record browser in Chromium."""
 
-import json
+import functools
 import time
 import urllib.error
-import urllib.parse
 import urllib.request
 
-from confluent_kafka import Producer
-
 from system.clients.over_http.prefix_proxy import PrefixProxy
+from system.clients.over_http.record_page import (
+    FIRST_S,
+    Page,
+    numbered,
+    produce,
+    values,
+)
 from system.clients.over_http.world import Server
 from system.clients.security.pki import Pki
 from system.clients.security.world import BEARER, PACKAGE
 from system.support import lib
 
 MARKUP = '<img src=x onerror="document.title=1"><script>document.title=1</script>'
-# The records of a numbered topic are one second apart, from this Unix time on.
-FIRST_S = int(time.time()) - 86_400
-PHASE = "document.querySelector('#records').dataset.phase"
-VALUES = "Array.from(document.querySelectorAll('#rows td:last-child'), (it) => it.textContent)"
-
-
-class Page:
-    """Each action waits until the page has finished reading, and returns the table's values."""
-
-    def __init__(self, world, url, **query):
-        self.browser = world.browser
-        self.browser.errors.clear()
-        fragment = urllib.parse.urlencode(query)
-        # Loading the page again would cost Chromium a new process.
-        if self.browser.evaluate("location.href").startswith(f"{url}/#"):
-            self.go(fragment)
-        else:
-            self.browser.resize(390, 600)
-            self.browser.open(f"{url}/#{fragment}")
-
-    def values(self):
-        self.browser.wait_for(f"{PHASE} !== 'reading'")
-        return self.browser.evaluate(VALUES)
-
-    def go(self, query):
-        self.browser.evaluate(f"""new Promise((done) => {{
-            addEventListener("hashchange", () => done());
-            location.hash = {json.dumps(query)};
-        }})""")
-        return self.values()
-
-    def reload(self, script="location.reload()"):
-        def is_loaded():
-            # A script fails if it meets the change of documents.
-            try:
-                return self.browser.evaluate("!window.isOld && document.readyState === 'complete'")
-            except RuntimeError:
-                return False
-
-        self.browser.evaluate(f"window.isOld = true; {script}")
-        lib.wait_until(is_loaded, "the page to load again")
-        return self.values()
-
-    def click(self, selector):
-        self.browser.click(selector)
-        return self.values()
-
-    def submit(self, **inputs):
-        for name, text in inputs.items():
-            self.browser.evaluate(f"document.getElementById('{name}').select()")
-            self.browser.type(text)
-        self.browser.press("Enter")
-        return self.values()
-
-    def choose(self, name, value):
-        self.browser.evaluate(f"""Object.assign(document.getElementById("{name}"),
-            {{value: "{value}"}}).dispatchEvent(new Event("change"))""")
-        return self.values()
-
-    def message(self):
-        return self.browser.text("#error:not([hidden])") or self.browser.text("#status")
-
-    def details(self):
-        return self.browser.wait_for("document.querySelector('#fields:has(h3)')?.innerText")
-
-
-def produce(server, topic, records):
-    producer = Producer({"bootstrap.servers": server.bootstrap})
-    for record in records:
-        producer.produce(topic, **record)
-    assert producer.flush(lib.DEADLINE_S) == 0
-
-
-def numbered(*bounds):
-    for it in range(*bounds):
-        place = {"partition": it % 2, "timestamp": (FIRST_S + it) * 1000}
-        yield {"key": f"k{it % 40}", "value": f"n{it}.", **place}
-
-
-def values(*bounds):
-    return [f"n{it}." for it in range(*bounds)]
+SCOTLAND = "🏴" + "".join(chr(0xE0000 + ord(it)) for it in "gbsct\x7f")
+# The invisible characters in the first three texts are a part of their spelling.
+SPELLED = ("👩\u200d👧 ❤\ufe0f\u200d🔥", "می\u200cخواهم", SCOTLAND, "ΚΟΣΜΟΣ İSTANBUL Straße")
 
 
 def check_the_browser_finds_records(world):
@@ -113,12 +39,19 @@ def check_the_browser_finds_records(world):
     page.choose("from", "time")
     text = time.strftime("%F %T", time.gmtime(FIRST_S + 110))
     equal("from a time", page.submit(time=text), values(110, 120))
+    equal("from a time in UTC", page.submit(time=f"{text} UTC"), values(110, 120))
+    page.click("#rows tr:nth-child(3)")
+    shown = page.details().split("\n")[0]
+    equal("from the time in the details", page.submit(time=shown), values(112, 120))
+    equal("from an age", page.submit(time="2 days ago"), values(50))
     equal("a whole key, from a Unix time", page.submit(time=str(FIRST_S + 50), key="k1"), ["n81."])
     for query, wanted, message in (
         ("partition=1&from=offset&offset=57", values(115, 120, 2), "3 records, oldest first"),
         ("text=N2.", ["n2."], "1 matching record among 120 searched"),
         ("partition=0&text=absent", [], "No match in 60 records"),
         ("partition=0&from=offset&offset=99", [], "no records after this point"),
+        ("partition=0&from=offset&offset=10,000", [], "no records after this point"),
+        ("partition=0&from=offset&offset=1,0", [], "must consist of digits"),
         ("partition=0&from=offset&offset=1e1", [], "must consist of digits"),
         ("partition=0&from=time&time=1:10", [], "is not a time"),
         ("partition=0&from=time&time=2026-13-01", [], "is not a time"),
@@ -137,6 +70,9 @@ def check_the_browser_shows_records_as_text(world):
         (MARKUP, MARKUP, f"{MARKUP}: in a header"),
         (document, document, indented + '  "s": "Z\\u00fcrich, \\"{"\n}'),
         ("a\u202eb\x1b\nc", "a\\u{202e}b\\u{1b}\\nc", "a\\u{202e}b\\u{1b}\nc"),
+        *((it, it, it) for it in SPELLED),
+        ("ad\u200dmin", "ad\\u{200d}min", "ad\\u{200d}min"),
+        ("x" * 199 + "😀", "x" * 199 + "…", "x😀"),
         (b"\xff\x00A", "binary ff 00 41", "0000  ff 00 41"),
         (None, "null (tombstone)", "null (tombstone)"),
         ("", "empty", "empty"),
@@ -156,33 +92,68 @@ def check_the_browser_shows_records_as_text(world):
     report.check("the page fits a narrow screen", browser.evaluate(fits))
     browser.press("Escape")
     report.equal("Escape closes the details", browser.text("#details:not([hidden])"), "")
-    for text, index in (("in a header", 0), ("ZÜRICH", 1), ("xend", 6)):
+    searches = {"in a header": 0, "ZÜRICH": 1, "\\u{202e}b": 2, "ΚΟΣ": 6, "istanbul strasse": 6}
+    for text, index in (searches | {"00 41": 9, "xend": -1}).items():
         report.equal(f"a search for {text}", page.submit(text=text), [cases[index][1]])
     report.equal("errors in the browser", browser.errors, [])
     attempt = "try { document.body.innerHTML = '<b>' } catch (error) { error.name }"
     report.equal("the policy forbids markup", browser.evaluate(attempt), "TypeError")
 
 
-def check_the_browser_follows(world):
-    server, browser = world.server, world.browser
-    server.create("live", 2)
-    produce(server, "live", numbered(3))
-    page = Page(world, server.url, topic="live")
+def check_the_browser_finds_a_key_as_shown(world):
+    report, browser = world.report, world.browser
+    keys = [b"\0\0\0*", b"\0\0\0\xff", b"\xfd" * 60, b"\t" * 300, b"41", b"A"]
+    world.server.create("keys")
+    produce(world.server, "keys", ({"key": it, "value": str(n)} for n, it in enumerate(keys)))
+    page = Page(world, world.server.url, topic="keys")
     page.values()
-    page.click("#follow")
-    produce(server, "live", numbered(3, 6))
-    browser.wait_for(f"{VALUES}.length >= 6")
-    server.restart()
-    server.wait_until_ready()
-    produce(server, "live", numbered(6, 9))
-    browser.wait_for(f"{values(6, 9)}.every((it) => {VALUES}.includes(it))")
-    world.report.equal("each record once after a crash", sorted(page.values()), values(9))
-    produce(server, "live", numbered(9, 230))
-    browser.wait_for(f"{values(227, 230)}.every((it) => {VALUES}.includes(it))")
-    kept = page.click("#follow")
-    world.report.equal("the rows are bounded", len(kept), 200)
-    both = sorted(kept + page.click("#older"))
-    world.report.equal("the older page has the dropped rows", both, sorted(values(230)))
+    # The last key is only there to be confused with the one before it.
+    for number in range(len(keys) - 1):
+        page.go(f"topic=keys&record=0-{number}")
+        forms = {browser.text(f"[data-record='0-{number}'] td:nth-child(4)")}
+        page.details()
+        for name in ("hex", "text", "auto"):
+            page.choose("format", name)
+            forms.add(browser.text(".record-key pre"))
+        for form in forms:
+            found = page.submit(key=form.replace("\n", " "))
+            report.equal(f"a search for the key {lib.shorten(form)}", found, [str(number)])
+    for form, wanted in (("00 00 00 2a", ["0"]), ("0x000000FF", ["1"]), ("00 00", [])):
+        report.equal(f"a search for the key {form}", page.submit(key=form), wanted)
+    report.equal("errors in the browser", browser.errors, [])
+
+
+def check_the_browser_shows_long_headers(world):
+    report, browser = world.report, world.browser
+    text, binary, value = "t" * 9_000 + "end", bytes(range(256)) * 300, "v\n" * 400_000
+    headers = [("text", text), ("binary", binary), *((f"h{it}", "short") for it in range(120))]
+    world.server.create("headers")
+    produce(world.server, "headers", [{"key": b"\xffkey", "value": value, "headers": headers}])
+    page = Page(world, world.server.url, topic="headers", record="0-0")
+    page.details()
+    report.check("the headers and the download need no scrolling", browser.evaluate("""
+        [".record-headers pre", "#download"].every((it) =>
+            document.querySelector(it).getBoundingClientRect().bottom
+                < document.querySelector("#details").getBoundingClientRect().bottom)"""))
+    folder = world.work.resolve() / "downloads"
+    browser.call("Browser.setDownloadBehavior", behavior="allow", downloadPath=str(folder))
+    for selector, suffix, wanted in (
+        ("#download", "", value.encode()),
+        ("#download + button", "-key", b"\xffkey"),
+        (".headers > :nth-child(2) button", "-header-2", binary),
+    ):
+        browser.click(selector)
+        file = folder / f"headers-0-0{suffix}.bin"
+        lib.wait_until(functools.partial(has_bytes, file, wanted), f"the download of {file.name}")
+    for selector, part in ((".headers summary", text), (".record-headers > button", "h119: short")):
+        report.check(f"{selector} hides something", part not in page.details())
+        browser.click(selector)
+        lib.wait_until(lambda part=part: part in page.details(), f"the effect of {selector}")
+    report.equal("errors in the browser", browser.errors, [])
+
+
+def has_bytes(file, wanted):
+    return file.exists() and file.read_bytes() == wanted
 
 
 def check_the_browser_stops_a_search_behind_a_proxy(world):
@@ -219,22 +190,26 @@ def check_the_browser_logs_in(world):
     server.settings.append(f"listeners=PLAINTEXT://{server.bootstrap},SASL_PLAINTEXT://127.0.0.1:0")
     world.callback(server.kill)
     server.launch().wait_until_ready()
-    for topic, right in (("mine", "Read"), ("named", "Describe"), ("secret", None)):
+    for topic, right in {"inbox": "Write", "mine": "Read", "secret": None}.items():
         produce(server, topic, [{"value": f"in {topic}"}])
         if right:
             line = f"acl add --allow-principal User:bob --operation {right} --topic {topic}"
             lib.run([server.binary, *line.split(), "-b", server.bootstrap])
-    page = Page(world, server.url, topic="mine")
+    page = Page(world, server.url)
     report.equal("no records before a login", page.values(), [])
     page.submit(user="bob", password="wrong")
     report.check("a wrong password", "invalid user name or password" in page.message())
-    report.equal("a password", page.submit(password="pä:ss"), ["in mine"])
-    report.equal("the user's topics", browser.text("#topic").split(), ["mine", "named"])
-    for topic in ("named", "secret"):
+    report.equal("a password leads to a readable topic", page.submit(password="pä:ss"), ["in mine"])
+    report.equal("the user's topics", browser.text("#topic").split(), ["inbox", "mine"])
+    for topic, right in (("inbox", "Read"), ("secret", "Describe")):
         report.equal(f"the records of {topic}", page.go(f"topic={topic}"), [])
-        report.check(f"{topic} is denied", "Access denied" in page.message(), page.message())
+        message = page.message()
+        is_plain = message.startswith("Access denied") and f"{right} on topic {topic}" in message
+        report.check(f"{topic} is denied", is_plain, message)
     page.reload("document.querySelector('#log-out').click()")
-    report.equal("a token", page.submit(token=pki.token()), ["in secret"])
+    traces = browser.evaluate("[location.href, document.title]")
+    report.equal("no topic after a logout", traces, [f"{server.url}/", "uringlog records"])
+    report.equal("a token", page.submit(token=pki.token()), ["in inbox"])
     report.equal("errors in the browser", browser.errors, [])
     for path, accept in (("/", "*/*"), ("/topics", "text/html"), ("/page/../topics", "text/html")):
         response = get(server.url + path, accept)

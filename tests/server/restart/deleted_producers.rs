@@ -1,5 +1,7 @@
 //! A restart remembers the producers whose batches retention or a trim has deleted.
 
+use std::fs;
+
 use crate::api::transactions::client::Cluster;
 use crate::host::freeing::set_config;
 use crate::support::batch::{sequenced, transactional};
@@ -103,4 +105,22 @@ fn a_transaction_whose_records_are_deleted_stays_open_and_can_be_aborted() {
     assert_eq!(cluster.produce("copier", 9, "t", 0, transactional(producer, 1, &["b"])), 0);
     assert!(cluster.end("copier", 4, producer, false).is_ok());
     wait::until("the marker", || cluster.producers("t", 0)[0].current_txn_start_offset == -1);
+}
+
+#[test]
+fn the_producers_of_an_imported_log_stay_forgotten() {
+    let launch = Launch::new("auto");
+    let broker = launch.start();
+    broker.connect().create("foreign", 1, &[]);
+    assert_eq!(send(&mut broker.connect(), "foreign", PRODUCER, 0), (0, 0));
+    broker.stop();
+    let folder = launch.place().join("t-0");
+    fs::rename(launch.place().join("foreign-0"), &folder).expect("it is ours");
+    fs::remove_file(folder.join("partition.metadata")).expect("it is ours");
+
+    let broker = launch.start();
+    broker.connect().create("t", 1, &[]);
+    broker.connect().trim("t", 0, -1);
+    let broker = broker.kill().start();
+    assert_eq!(send(&mut broker.connect(), "t", PRODUCER, 0), (0, 1));
 }

@@ -462,8 +462,8 @@ impl ProducerRebuild<'_, '_> {
 
     /// Removes stale snapshots and returns the rest. A snapshot is stale if it lies after the log's
     /// end, after `first_recovered`, or at no segment's base offset. However, the newest snapshot
-    /// within the last segment need not lie at a base offset. Up to the log start, only snapshots
-    /// with producers stay, so that other logs have the same files as in Kafka.
+    /// within the last segment need not lie at a base offset. The snapshot at the first segment
+    /// stays only if it has producers, so that other logs have the same files as in Kafka.
     fn remove_stale_snapshots(
         &mut self,
         snapshots: FileLengths,
@@ -480,7 +480,7 @@ impl ProducerRebuild<'_, '_> {
         let mut remaining = BTreeMap::new();
         for (offset, length) in snapshots {
             let has_producers = byte_count(producer_snapshot::file_bytes(0)) < length;
-            let is_needed = has_producers || self.log_start < offset || self.is_tiered;
+            let is_needed = has_producers || self.first_base() < offset || self.is_tiered;
             let is_well_placed = is_segment_base(offset) || Some(offset) == exempt;
             if is_needed && offset <= highest_usable && is_well_placed {
                 remaining.insert(offset, length);

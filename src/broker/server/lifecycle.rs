@@ -70,6 +70,8 @@ pub(super) const LOGGER: &str = "uringlog::broker::start::server";
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The interval at which a recovery logs its progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+/// A group coordinator that takes longer to apply its cuts does so at the next start.
+const LOWERING_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// The requested storage engine (`--engine`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -268,6 +270,14 @@ impl Server {
             }
         }
         Ok(false)
+    }
+
+    /// Waits a limited time until the groups have gone back to the cuts that the start has found.
+    pub(super) fn await_lowering(&self) {
+        let deadline = Instant::now() + LOWERING_WAIT_MAX;
+        while self.shared.cuts.is_active() && Instant::now() < deadline {
+            std::thread::sleep(POLL_INTERVAL);
+        }
     }
 
     /// Registers `call`, which runs when the node can't stay in its cluster. [`Server::stop`] then

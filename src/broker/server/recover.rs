@@ -203,6 +203,8 @@ pub fn recover(mut options: ServerOptions) -> Result<Recovery, RecoverError> {
     let server =
         Server::open(options, chosen, directory, |_: &_| Ok(journals), None, no_ports, None)?;
     let partitions = server.wait_until_ready(|| false).expect("nobody gives up");
+    // The next server may be Kafka, which would not lower the offsets.
+    server.await_lowering();
     match server.stop() {
         // Only tiered folders without a catalog are left unrecovered. Kafka recovers its own.
         Ok(()) | Err(StopError::Unrecovered(_)) => {}

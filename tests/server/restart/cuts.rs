@@ -226,3 +226,14 @@ fn a_hold_keeps_the_new_records_across_restarts() {
     wait::until("a pass", || client.list_offset("t", 0, -2).1 != 0);
     assert_eq!(client.list_offset("t", 0, -2).1, 10);
 }
+
+#[test]
+fn recover_leaves_no_cut_to_the_next_server() {
+    let launch = launch().with(&["--durability", "page-cache"]);
+    consumed(&launch).broker.kill();
+    cut_at(&launch, 12);
+    files::reboot(&launch);
+    launch.run(&["recover", "--set", "uringlog.durability=page-cache"], &[launch.place()]);
+    assert!(!launch.place().join(CUTS).exists());
+    assert_eq!(offset(&Cluster::new(launch.start()), "a"), 12);
+}

@@ -41,8 +41,8 @@ pub use self::csv::CSV_COLUMNS_MAX;
 pub use self::error::{Cause, ParseError};
 pub use self::json::JSON_DEPTH_MAX;
 pub use self::options::{
-    CSV_OPTIONS, HeaderRow, OptionError, Options, Quoting, Spelling, charset, columns, header_row,
-    quoting, separator, time_format,
+    CSV_OPTIONS, Comments, HeaderRow, OptionError, Options, Quoting, Spelling, charset, columns,
+    comments, header_row, quoting, separator, time_format,
 };
 pub use self::parser::{Parser, SAMPLE_BYTES_MAX, SAMPLE_LINES_MAX, parse, parse_each};
 pub use self::reading::Reading;

@@ -3,7 +3,8 @@
 use super::{CSV_COLUMNS_MAX, Cause, Charset, Format, RECORD_BYTES_MAX, csv, time};
 
 /// The names of the options that apply to CSV only. [`Options::set`] accepts them.
-pub const CSV_OPTIONS: &[&str] = &["separator", "header_row", "columns", "quoting", "skip_lines"];
+pub const CSV_OPTIONS: &[&str] =
+    &["separator", "header_row", "columns", "quoting", "comments", "skip_lines"];
 
 /// The reason why a user's text is no value of an option. Most variants hold that text.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -23,6 +24,9 @@ pub enum OptionError {
     /// The value of `quoting` is invalid.
     #[error("the quoting is double, single, backslash or none, not {0:?}")]
     Quoting(String),
+    /// The value of `comments` is invalid.
+    #[error("comments is skip or none, not {0:?}")]
+    Comments(String),
     /// The value of `skip_lines` is invalid.
     #[error("skip_lines is a number of lines, not {0:?}")]
     SkipLines(String),
@@ -53,6 +57,8 @@ pub struct Options {
     pub columns: Option<Box<[String]>>,
     /// The quoting of CSV.
     pub quoting: Option<Quoting>,
+    /// The meaning of the lines of CSV that begin with `#`.
+    pub comments: Option<Comments>,
     /// The number of lines above a table, which are not read. Line numbers still count them.
     pub skip_lines: u64,
     /// The encoding of an input that has no byte order mark.
@@ -79,6 +85,7 @@ impl Options {
             header_row: None,
             columns: None,
             quoting: None,
+            comments: None,
             skip_lines: 0,
             charset: Charset::UTF_8,
             declares_tsv: false,
@@ -98,6 +105,7 @@ impl Options {
             "header_row" => self.header_row = Some(header_row(value)?),
             "columns" => self.columns = Some(columns(value)?),
             "quoting" => self.quoting = Some(quoting(value)?),
+            "comments" => self.comments = Some(comments(value)?),
             "skip_lines" => {
                 let invalid = |_| OptionError::SkipLines(value.to_owned());
                 self.skip_lines = value.trim().parse().map_err(invalid)?;
@@ -144,6 +152,15 @@ impl Quoting {
             Quoting::None => "none",
         }
     }
+}
+
+/// The meaning of the lines of CSV that begin with `#`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Comments {
+    /// They are comments, except for a header that [`HeaderRow::Line`] names.
+    Skip,
+    /// They are rows like any other.
+    None,
 }
 
 /// The way in which messages spell an option.
@@ -228,6 +245,18 @@ pub fn quoting(text: &str) -> Result<Quoting, OptionError> {
         .into_iter()
         .find(|quoting| quoting.name().eq_ignore_ascii_case(text.trim()))
         .ok_or_else(|| OptionError::Quoting(text.to_owned()))
+}
+
+/// Parses the option `comments`.
+///
+/// # Errors
+/// [`OptionError`] if the text is invalid.
+pub fn comments(text: &str) -> Result<Comments, OptionError> {
+    match text.trim().to_ascii_lowercase().as_str() {
+        "skip" => Ok(Comments::Skip),
+        "none" => Ok(Comments::None),
+        _ => Err(OptionError::Comments(text.to_owned())),
+    }
 }
 
 /// Parses the option `columns`, which is one row of CSV.

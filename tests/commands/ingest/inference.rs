@@ -19,7 +19,7 @@ fn csv(query: &str) -> Options {
 
 /// The values without JSON's own quotes, and the errors. A quote in a cell is shown as a backtick,
 /// and a backslash as a slash.
-fn read(query: &str, body: &str) -> String {
+pub(super) fn read(query: &str, body: &str) -> String {
     let found = in_pieces(body.as_bytes(), &csv(query), usize::MAX);
     assert_eq!(found, in_pieces(body.as_bytes(), &csv(query), 1), "{body:?}");
     let bare = |line: &String| {
@@ -32,7 +32,7 @@ fn read(query: &str, body: &str) -> String {
 }
 
 #[track_caller]
-fn check_all(cases: &[(&str, &str)]) {
+pub(super) fn check_all(cases: &[(&str, &str)]) {
     let found = cases.iter().map(|(body, expected)| (body, read("", body), expected));
     let wrong = Vec::from_iter(found.filter(|case| case.1 != *case.2));
     assert!(wrong.is_empty(), "{wrong:#?}");

@@ -1,5 +1,6 @@
 //! The parser of `produce` and the REST port, without a server.
 
+mod comments;
 mod inference;
 mod written;
 

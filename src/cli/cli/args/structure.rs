@@ -2,7 +2,7 @@
 
 use clap::{Args, ValueEnum};
 
-use crate::ingest::{self, Charset, HeaderRow, Quoting};
+use crate::ingest::{self, Charset, Comments, HeaderRow, Quoting};
 
 /// How `produce` reads JSON and CSV.
 #[derive(Clone, PartialEq, Debug, Args)]
@@ -81,6 +81,13 @@ pub struct Structure {
     /// How the fields of CSV are quoted: double, single, backslash or none [default: inferred].
     #[arg(long, value_name = "STYLE", value_parser = ingest::quoting)]
     pub quoting: Option<Quoting>,
+    /// Whether lines of CSV that begin with # are comments (skip) or data (none) [default:
+    /// inferred].
+    ///
+    /// By default such a line is data if its values resemble those of the other rows. A clear
+    /// comment is skipped in a table with comments above its header. A doubtful line is invalid.
+    #[arg(long, value_name = "RULE", value_parser = ingest::comments)]
+    pub comments: Option<Comments>,
     /// The encoding of the input, such as windows-1252 or shift_jis; records are stored as UTF-8
     /// [default: utf-8].
     ///
@@ -137,6 +144,7 @@ impl Structure {
             ("--skip-lines", self.skip_lines.is_some()),
             ("--columns", self.columns.is_some()),
             ("--quoting", self.quoting.is_some()),
+            ("--comments", self.comments.is_some()),
             ("--separator", self.separator.is_some()),
         ];
         flags.into_iter().find_map(|(name, is_given)| is_given.then_some(name))

@@ -204,6 +204,7 @@ fn options(input: &Input, structure: &Structure, start: &[u8]) -> Options {
         header_row: structure.header_row,
         columns: structure.columns.clone(),
         quoting: structure.quoting,
+        comments: structure.comments,
         skip_lines: structure.skip_lines.unwrap_or(0),
         charset: structure.encoding.unwrap_or(Charset::UTF_8),
         declares_tsv: structure.format() == Some(InputFormat::Tsv),

@@ -4,9 +4,9 @@ use super::cell::{self, Kind};
 use super::sample::Row;
 
 /// The number of columns that are compared.
-const COLUMNS_COMPARED_MAX: usize = 64;
+pub(super) const COLUMNS_COMPARED_MAX: usize = 64;
 /// The number of rows that a row is compared with.
-const ROWS_COMPARED_MAX: usize = 32;
+pub(super) const ROWS_COMPARED_MAX: usize = 32;
 
 /// The signs that a row has names, and the signs that it has data.
 #[derive(Default)]
@@ -211,7 +211,7 @@ fn is_mostly(column: &[&str], test: impl Fn(&str) -> bool) -> bool {
 }
 
 /// The kind of most values in a column, or text if they are mixed. An empty column has no kind.
-fn usual_kind(column: &[&str]) -> Option<Kind> {
+pub(super) fn usual_kind(column: &[&str]) -> Option<Kind> {
     let kinds = column.iter().map(|cell| Kind::of(cell));
     let mut kinds: Vec<Kind> = kinds.filter(|kind| *kind != Kind::Missing).collect();
     kinds.sort_unstable();

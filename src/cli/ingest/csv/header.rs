@@ -10,8 +10,8 @@ use std::collections::HashSet;
 
 use super::cell::Kind;
 use super::evidence::Evidence;
-use super::is_headerless;
 use super::sample::{Row, Table, Validity};
+use super::{is_headerless, marked_header};
 use crate::ingest::error::excerpt;
 use crate::ingest::parser::SampleEnd;
 use crate::ingest::{Cause, HeaderRow, Options, ParseError, fields};
@@ -56,7 +56,7 @@ pub(super) fn infer(
     if given.is_some() || rows.is_empty() {
         return Ok(Header { line, ..Header::default() });
     }
-    let start = find(table, options)?;
+    let start = find_below_comments(table, options)?;
     let row = &rows[start];
     let evidence = Evidence::of(row, &rows[start + 1..]);
     let skip_lines = if start > 0 { Some(row.line - 1) } else { None };
@@ -69,17 +69,21 @@ pub(super) fn infer(
         None
     } else if row.cell(0).is_empty() {
         may_be_above_header(&rows[start..], options)
+    } else if row.is_marked() {
+        may_be_above_header(&rows[start..], options)
+            .or_else(|| may_be_data(row, skip_lines, options))
     } else {
         may_be_data(row, skip_lines, options)
     };
     Ok(Header { line: row.line, names: None, is_distinct: evidence.contrasts > 0, doubt, warning })
 }
 
-/// The warning for a header with a single name, above a row that looks like names too.
+/// The warning for a header with a single name or a `#`, above a row that looks like names too.
 fn may_be_above_header(rows: &[Row<'_>], options: &Options) -> Option<String> {
     let [header, next, rest @ ..] = rows else { return None };
     let option = options.spelling.option("header_row", next.line);
-    let is_doubtful = header.filled() == 1 && Evidence::of(next, rest).is_header();
+    let is_doubtful =
+        (header.filled() == 1 || header.is_marked()) && Evidence::of(next, rest).is_header();
     is_doubtful
         .then(|| format!("line {} is read as data; if it has names, add {option}", next.line))
 }
@@ -123,7 +127,21 @@ fn repeats_given_names(row: &Row<'_>, options: &Options) -> bool {
     row.cells.iter().take(row.used).all(|cell| names.contains(&cell.to_lowercase()))
 }
 
-/// The index of the header among the rows.
+/// The index of the header among the rows. A comment that is as wide as the table is no header.
+fn find_below_comments(table: &Table<'_>, options: &Options) -> Result<usize, ParseError> {
+    let found = find(table, options);
+    if options.comments.is_some() {
+        return found;
+    }
+    let start = found.as_ref().copied().unwrap_or(0);
+    match marked_header::check(table, start, options) {
+        Ok(Some(below)) => Ok(below),
+        Ok(None) => found,
+        Err(error) => found.and(Err(error)),
+    }
+}
+
+/// The index of the first row that can be the header.
 fn find(table: &Table<'_>, options: &Options) -> Result<usize, ParseError> {
     // The candidate is the first row that fits the table and doesn't look like a title. If that is
     // not the first row, the rest of this function decides between the two.
@@ -196,7 +214,7 @@ fn find(table: &Table<'_>, options: &Options) -> Result<usize, ParseError> {
 }
 
 /// Whether most of the table could not be read under this row.
-fn is_misfit(table: &Table<'_>, at: usize) -> bool {
+pub(super) fn is_misfit(table: &Table<'_>, at: usize) -> bool {
     let regular = table.rows[at + 1..].iter().filter(|row| row.cells.len() == table.width);
     let misfits = regular.clone().filter(|row| !row.fits(&table.rows[at]));
     2 * misfits.count() > regular.count()
@@ -285,7 +303,7 @@ fn is_words(row: &Row<'_>) -> bool {
 }
 
 /// Whether the row has a field that the user has named.
-fn has_fields(row: &Row<'_>, options: &Options) -> bool {
+pub(super) fn has_fields(row: &Row<'_>, options: &Options) -> bool {
     let mut named = options.key_field.iter().chain(&options.time_field);
     named.any(|field| row.cells.iter().any(|name| fields::is_alike(name, field)))
 }
@@ -316,7 +334,7 @@ fn second_header(rows: &[Row<'_>], options: &Options) -> Result<Option<ParseErro
 }
 
 /// The error for a table in which either of two rows may be the header.
-fn two_headers(first: &Row<'_>, second: &Row<'_>, options: &Options) -> ParseError {
+pub(super) fn two_headers(first: &Row<'_>, second: &Row<'_>, options: &Options) -> ParseError {
     let first_option = options.spelling.option("header_row", first.line);
     let second_option = options.spelling.option("header_row", second.line);
     let columns = options.spelling.option("columns", "a,b,c");

@@ -13,6 +13,10 @@ mod quoting;
 
 mod header;
 
+mod marked_header;
+
+mod comments;
+
 mod evidence;
 
 mod cell;
@@ -21,6 +25,7 @@ mod rows;
 
 mod columns;
 
+use self::comments::{Filter, Profile};
 use self::header::Header;
 use self::quoting::Certainty;
 pub(super) use self::rows::Rows;
@@ -44,6 +49,8 @@ pub(super) struct Layout {
     dialect: Dialect,
     certainty: Certainty,
     header: Header,
+    filter: Filter,
+    profile: Profile,
     /// The most frequent number of cells in the sample.
     width: usize,
     /// Whether the sample may have ended inside a title, so that a separator may still appear.
@@ -76,6 +83,8 @@ pub(super) fn infer(
     Ok(Layout {
         dialect: table.dialect,
         certainty: table.certainty,
+        filter: Filter::of(options),
+        profile: Profile::of(&table, &header),
         header,
         width: table.width,
         may_be_title,
@@ -92,7 +101,10 @@ pub(super) fn has_data(text: &[u8], lines_before: LineCount, options: &Options) 
     let Ok(table) = separator::infer(&sample, options) else { return true };
 
     // Skip the leading comments. If data follows them, the last comment is the header.
-    let comments = table.rows.iter().take_while(|row| row.text.starts_with("# ")).count();
+    let is_open =
+        options.header_row.is_none() && options.comments.is_none() && !is_headerless(options);
+    let is_comment = |row: &&Row<'_>| row.text.starts_with("# ") || (is_open && row.is_marked());
+    let comments = table.rows.iter().take_while(is_comment).count();
     let is_data = |row: &Row<'_>| row.cells.iter().any(|cell| cell::Kind::of(cell).is_value());
     let is_header_a_comment = table.rows.get(comments).is_some_and(is_data);
     let skipped = if is_header_a_comment { comments.saturating_sub(1) } else { comments };

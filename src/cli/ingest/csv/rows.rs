@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use csv::StringRecord;
 
 use super::columns::Columns;
+use super::comments::{self, Verdict};
 use super::quoting::Certainty;
 use super::split::{RowEnd, Splitter};
 use super::{Layout, NO_SEPARATOR, SEPARATORS, cell};
@@ -21,6 +22,12 @@ pub(in crate::ingest) struct Rows {
     titles: HashSet<Vec<u8>>,
     /// The size of all lines above the header.
     title_bytes: usize,
+    /// Whether a line above the header begins with `#`.
+    has_comments: bool,
+    /// Whether the option `comments` leaves out the current line; `None` at the start of a row.
+    is_dropping: Option<bool>,
+    /// Whether the latest line with content was a comment.
+    follows_comment: bool,
     /// The header as the input has it. Files that were joined, and rotated logs, repeat it.
     header: StringRecord,
     /// The header's names in lower case, if other headers are to be noticed.
@@ -39,6 +46,9 @@ impl Rows {
             end: RowEnd::default(),
             titles: HashSet::new(),
             title_bytes: 0,
+            has_comments: false,
+            is_dropping: None,
+            follows_comment: false,
             header: StringRecord::new(),
             known_names: HashSet::new(),
             columns: None,
@@ -49,11 +59,17 @@ impl Rows {
     /// The position of the line end of the row that begins on `line`, if that is among these next
     /// bytes.
     pub fn find_end(&mut self, text: &[u8], line: u64) -> Option<usize> {
-        if self.is_title(line) {
+        let filter = self.layout.filter;
+        let is_dropping = *self.is_dropping.get_or_insert_with(|| filter.drops(text, line));
+        let end = if is_dropping || self.is_title(line) {
             memchr::memchr2(b'\n', b'\r', text)
         } else {
             self.end.find(text, self.layout.dialect)
+        };
+        if end.is_some() {
+            self.is_dropping = None;
         }
+        end
     }
 
     /// The fault in the quotes of the latest row.
@@ -77,13 +93,11 @@ impl Rows {
         times: &mut Times,
     ) -> Result<Option<(&[u8], KeyAndTimestamp<'_>)>, Cause> {
         if self.is_title(line) {
-            self.title_bytes = self.title_bytes.saturating_add(row.len());
-            if self.title_bytes <= SAMPLE_BYTES_MAX {
-                self.titles.insert(row.to_vec());
-            }
-            if !matches!(options.header_row, Some(HeaderRow::Line(_))) {
-                self.skipped.add(line, row);
-            }
+            self.add_title(row, line, options);
+            return Ok(None);
+        }
+        if self.layout.filter.drops(row, line) {
+            self.follows_comment = true;
             return Ok(None);
         }
         if self.columns.is_none() && !row.trim_ascii().is_empty() {
@@ -94,6 +108,7 @@ impl Rows {
         }
         // Above a header that the user has chosen, the skipped lines may be data that recurs.
         if options.header_row.is_none() && self.titles.contains(row) {
+            self.follows_comment |= comments::is_marked(row);
             self.skipped.add(line, row);
             return Ok(None);
         }
@@ -106,11 +121,12 @@ impl Rows {
         if is_empty {
             return Ok(None);
         }
-        if is_footer || self.repeats_header(line) {
+        let follows_comment = std::mem::take(&mut self.follows_comment);
+        if is_footer || self.repeats_header(line) || self.is_comment(row, options)? {
             self.skipped.add(line, row);
             return Ok(None);
         }
-        self.check(text, line, options)?;
+        self.check(text, line, follows_comment, options)?;
         let Some(columns) = &mut self.columns else { return Ok(None) };
         let converted = columns.convert(&self.splitter.cells, options, times)?;
         match self.layout.header.doubt.take_if(|doubt| doubt.line == line) {
@@ -152,6 +168,34 @@ impl Rows {
 
     fn is_title(&self, line: u64) -> bool {
         self.columns.is_none() && line < self.layout.header.line
+    }
+
+    fn add_title(&mut self, row: &[u8], line: u64, options: &Options) {
+        self.title_bytes = self.title_bytes.saturating_add(row.len());
+        self.has_comments |= comments::is_marked(row);
+        if self.title_bytes <= SAMPLE_BYTES_MAX {
+            self.titles.insert(row.to_vec());
+        }
+        if !matches!(options.header_row, Some(HeaderRow::Line(_))) {
+            self.skipped.add(line, row);
+        }
+    }
+
+    /// Whether the latest row is a comment. Fails if it may as well be data.
+    fn is_comment(&mut self, row: &[u8], options: &Options) -> Result<bool, Cause> {
+        if !comments::is_marked(row) || options.comments.is_some() {
+            return Ok(false);
+        }
+        let cells = &self.splitter.cells;
+        let fits = self.columns.as_ref().is_some_and(|columns| columns.fit(cells));
+        let verdict = self.layout.profile.judge(cells, fits, self.has_comments);
+        self.follows_comment = !matches!(verdict, Verdict::Data);
+        match verdict {
+            Verdict::Data => Ok(false),
+            // A quote in a comment may have joined it with rows of data.
+            Verdict::Comment if memchr::memchr2(b'\n', b'\r', row).is_none() => Ok(true),
+            Verdict::Comment | Verdict::Doubtful => Err(comments::comment_or_data(options)),
+        }
     }
 
     /// Takes the first row of the table, which is the header if there is one.
@@ -209,14 +253,23 @@ impl Rows {
     }
 
     /// Fails for a row that contradicts the layout.
-    fn check(&mut self, text: &str, line: u64, options: &Options) -> Result<(), Cause> {
-        if let Some(as_header) = self.as_other_header(text, line, options) {
+    fn check(
+        &mut self,
+        text: &str,
+        line: u64,
+        follows_comment: bool,
+        options: &Options,
+    ) -> Result<(), Cause> {
+        if let Some(as_header) = self.as_other_header(text, line, follows_comment, options) {
             self.columns = None;
-            let option = options.spelling.option("header_row", self.layout.header.line);
+            let mut remedy = options.spelling.option("header_row", self.layout.header.line);
+            if follows_comment {
+                remedy += ", without the comments above this row";
+            }
             return Err(Cause::ambiguous(
                 "the header",
                 as_header,
-                format!("it is data ({option})"),
+                format!("it is data ({remedy})"),
             ));
         }
         self.layout.certainty.check(text, &self.splitter, options.spelling)?;
@@ -229,7 +282,13 @@ impl Rows {
     }
 
     /// If the latest row may be another header, this describes that reading for a message.
-    fn as_other_header(&self, text: &str, line: u64, options: &Options) -> Option<String> {
+    fn as_other_header(
+        &self,
+        text: &str,
+        line: u64,
+        follows_comment: bool,
+        options: &Options,
+    ) -> Option<String> {
         let may_follow_title = self.layout.may_be_title
             && text.bytes().any(|byte| SEPARATORS.contains(&byte))
             && self.splitter.quotes.enclosed == 0;
@@ -237,7 +296,9 @@ impl Rows {
             let option = options.spelling.option("header_row", line);
             return Some(format!("this row is a header below a title ({option})"));
         }
-        if self.has_known_names() {
+        let is_below_comment =
+            follows_comment && self.layout.profile.is_header(&self.splitter.cells, &self.header);
+        if is_below_comment || self.has_known_names() {
             let reading = "this row begins a table with other columns (send each table separately)";
             return Some(reading.to_owned());
         }

@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 
 use csv::StringRecord;
 
+use super::comments::{self, Filter};
 use super::quoting::Certainty;
 use super::split::{Dialect, Malformed, Quotes, RowEnd, Splitter};
 use super::{SEPARATORS, can_separate, cell};
@@ -19,6 +20,7 @@ pub(super) struct Sample<'a> {
     pub declared: Option<u8>,
     lines_before: LineCount,
     end: SampleEnd,
+    filter: Filter,
 }
 
 /// A sample as it reads in one dialect.
@@ -66,6 +68,7 @@ impl<'a> Sample<'a> {
             return Err(ParseError { line: 1, cause });
         }
         let mut declared = None;
+        let filter = Filter::of(options);
         for line in text.split_inclusive(|byte| matches!(byte, b'\n' | b'\r')) {
             let named = declared_separator(line);
             let is_skipped = match options.header_row {
@@ -75,14 +78,14 @@ impl<'a> Sample<'a> {
             };
             let is_filler = |byte: &u8| SEPARATORS.contains(byte) || b" \r\n".contains(byte);
             let is_blank = line.iter().all(is_filler);
-            if !is_skipped && !is_blank {
+            if !is_skipped && !is_blank && !filter.drops(line, lines_before.line()) {
                 break;
             }
             declared = declared.or(named);
             lines_before.add(line);
             text = &text[line.len()..];
         }
-        Ok(Sample { text: String::from_utf8_lossy(text), declared, lines_before, end })
+        Ok(Sample { text: String::from_utf8_lossy(text), declared, lines_before, end, filter })
     }
 
     /// Splits the sample into rows and cells, as it reads in one dialect.
@@ -92,6 +95,12 @@ impl<'a> Sample<'a> {
         let mut splitter = Splitter::new(dialect);
         let mut rows = Vec::new();
         while !rest.is_empty() {
+            if self.filter.drops(rest.as_bytes(), lines.line()) {
+                let used = rest.find(['\r', '\n']).map_or(rest.len(), |at| at + 1);
+                lines.add(&rest.as_bytes()[..used]);
+                rest = &rest[used..];
+                continue;
+            }
             let end = RowEnd::default().find(rest.as_bytes(), dialect);
             let is_cut = end.is_none() && self.end != SampleEnd::Input;
             if is_cut && !rows.is_empty() {
@@ -182,6 +191,11 @@ impl<'a> Row<'a> {
     /// Whether an empty row stands between the row before and this row.
     pub(super) fn follows_gap(&self, before: &Row<'_>) -> bool {
         self.line > before.line + 1 && !before.text.contains(['\r', '\n'])
+    }
+
+    /// Whether the row begins with a `#` outside of quotes.
+    pub(super) fn is_marked(&self) -> bool {
+        comments::is_marked(self.text.as_bytes())
     }
 
     /// A lone `#` before other cells is the name of a column, as is `# of items`.

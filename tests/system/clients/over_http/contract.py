@@ -41,6 +41,7 @@ COMPANIONS = {
     "header_row": {"Content-Type": "text/csv"},
     "columns": {"Content-Type": "text/csv", "header_row": 1},
     "quoting": {"Content-Type": "text/csv"},
+    "comments": {"Content-Type": "text/csv"},
     "follow": {"limit": 1},
     "timeout": {"Accept": V2_JSON, **STATELESS},
     "max_bytes": {"Accept": V2_JSON, **STATELESS},

@@ -179,6 +179,9 @@ pub struct ServerConfig {
     /// See [`Inherited::is_paused`].
     is_deletion_paused: bool,
     mode: Mode,
+    /// Whether the default limit on future timestamps applies. It does not while the clock of a
+    /// forwarding server is not synchronized.
+    pub trusts_clock: bool,
     /// `uringlog.memory.bytes.max`, or the cgroup's limit.
     pub memory: MemoryBudget,
     /// The settings for `--join` or `process.roles=broker`; `None` on a standalone server.
@@ -628,6 +631,7 @@ impl ServerConfig {
             memory: MemoryBudget::default(),
             layers: dynamic::Layers::default(),
             is_deletion_paused: false,
+            trusts_clock: true,
             mode,
             cluster: None,
             given,

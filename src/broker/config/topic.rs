@@ -208,6 +208,9 @@ pub(super) fn server_value(server: &ServerConfig, name: &str) -> Option<String> 
             return Some(in_topic_unit(setting, synonym, &value.text));
         }
     }
+    if !server.trusts_clock && name == "message.timestamp.after.max.ms" {
+        return Some(i64::MAX.to_string());
+    }
     for synonym in setting.synonyms {
         if let Some(default) = table::server(synonym.name).and_then(|setting| setting.default) {
             return Some(in_topic_unit(setting, synonym, default));

@@ -11,7 +11,7 @@ use crate::broker::background::state_size;
 use crate::broker::background::truncations;
 use crate::broker::cluster::{fetcher, healing, lagging};
 use crate::broker::control::controller::{Controller, ControllerError};
-use crate::broker::control::{apply, opener};
+use crate::broker::control::{apply, clock_sync, opener};
 use crate::broker::files::capacity;
 use crate::broker::files::startup_state::keeps_points;
 use crate::broker::holds;
@@ -274,6 +274,7 @@ async fn run(start: ShardStart, channel: Rc<Channel<Message>>) -> Result<Closed,
         runtime::spawn(healing::run(broker.clone()));
     }
     let stop = Rc::new(Notify::new());
+    runtime::spawn(clock_sync::run(broker.clone()));
     runtime::spawn(apply::run(broker.clone(), start.inbox, stop.clone()));
     runtime::spawn(opener::run(broker.clone()));
     runtime::spawn(begin_syncs(broker.clone()));

@@ -51,6 +51,10 @@ pub mod logger {
     pub use crate::logger::*;
 }
 
+pub mod clock {
+    pub use crate::sys::clock::*;
+}
+
 pub mod heap {
     pub use crate::sys::heap::*;
 }

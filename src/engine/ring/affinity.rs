@@ -3,8 +3,9 @@
 use std::sync::OnceLock;
 
 use rustix::io::Errno;
-use rustix::process::{DumpableBehavior, Pid, WaitOptions, set_dumpable_behavior, waitpid};
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
+
+use crate::sys::seccomp::is_allowed;
 
 /// A thread can't be pinned.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -34,38 +35,6 @@ pub fn may_pin() -> bool {
 pub fn may_nice() -> bool {
     static MAY_NICE: OnceLock<bool> = OnceLock::new();
     *MAY_NICE.get_or_init(|| is_allowed(|| rustix::process::nice(0).is_ok()))
-}
-
-/// Returns whether `attempt` succeeds. It must make only system calls that change nothing.
-///
-/// A seccomp filter, such as systemd's `~@resources`, may kill the process that makes a forbidden
-/// call, and its rules can't be queried. So under a filter, a child process makes the attempt.
-fn is_allowed(attempt: impl Fn() -> bool) -> bool {
-    let thread_status = std::fs::read_to_string("/proc/thread-self/status").unwrap_or_default();
-    let is_unfiltered = thread_status.lines().any(|line| line == "Seccomp:\t0");
-    if is_unfiltered {
-        return attempt();
-    }
-
-    // SAFETY: the child makes a few system calls, and touches neither the locks nor the heap that
-    // it inherits from the parent.
-    let fork_result = unsafe { libc::fork() };
-    if fork_result == 0 {
-        // This is the child. If the filter kills it, it must leave no core dump.
-        let _ = set_dumpable_behavior(DumpableBehavior::NotDumpable);
-        let exit_code = if attempt() { 0 } else { 1 };
-        // SAFETY: `_exit` ends the child at once, without the parent's handlers or destructors.
-        unsafe { libc::_exit(exit_code) };
-    }
-    if fork_result < 0 {
-        return false;
-    }
-
-    let Some(child) = Pid::from_raw(fork_result) else { return false };
-    match rustix::io::retry_on_intr(|| waitpid(Some(child), WaitOptions::empty())) {
-        Ok(Some((_, status))) => status.exit_status() == Some(0),
-        Ok(None) | Err(_) => false,
-    }
 }
 
 /// Pins the calling thread to a core. The threads that it creates later inherit the pinning, and so

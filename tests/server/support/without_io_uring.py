@@ -1,7 +1,7 @@
 """Runs a program for which the kernel refuses io_uring's system calls: seccomp answers EPERM, as
 container runtimes do. Usage: without_io_uring.py PROGRAM [ARGUMENT ...]
 With PINNING=kills or PINNING=fails it is sched_setaffinity and setpriority instead, as in hardened
-units."""
+units. With CLOCK=kills it is adjtimex and clock_adjtime."""
 
 import ctypes
 import os
@@ -18,7 +18,10 @@ REFUSED = (425, 426, 427)
 KILL_PROCESS = 0x80000000
 if "PINNING" in os.environ:
     REFUSED = {"x86_64": (203, 141), "aarch64": (122, 140)}[os.uname().machine]
-VERDICT = KILL_PROCESS if os.environ.get("PINNING") == "kills" else FAIL_EPERM
+if "CLOCK" in os.environ:
+    REFUSED = {"x86_64": (159, 305), "aarch64": (171, 266)}[os.uname().machine]
+KILLS = "kills" in (os.environ.get("PINNING"), os.environ.get("CLOCK"))
+VERDICT = KILL_PROCESS if KILLS else FAIL_EPERM
 
 
 def instruction(code, jump_true, jump_false, value):

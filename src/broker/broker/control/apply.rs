@@ -302,22 +302,16 @@ impl BrokerShard {
 
     fn apply_settings(&self, image: &Image) {
         let (cluster_wide, per_broker) = image.settings().of_brokers(self.shared.node);
-        let config = match &self.shared.cluster {
+        let mut config = match &self.shared.cluster {
             Some(cluster) => {
                 let inherited = cluster.inherited.borrow().clone();
                 self.shared.config.inheriting(&inherited).changed(&cluster_wide, &per_broker)
             }
             None => self.shared.config.changed(&cluster_wide, &per_broker),
         };
+        config.trusts_clock = self.config().trusts_clock;
         self.set_config(config);
-
-        for topic in image.topics() {
-            for partition in topic.partitions() {
-                if let Some(open) = self.open_partition(topic.id, partition) {
-                    self.reconfigure(&open, topic);
-                }
-            }
-        }
+        self.reconfigure_all(image);
     }
 
     /// Passes changed settings and quotas to the listeners. All shards share them, so only shard 0

@@ -29,6 +29,8 @@ mod retention_warnings;
 
 pub mod apply;
 
+pub mod clock_sync;
+
 pub mod metadata_log;
 
 pub mod takeover;

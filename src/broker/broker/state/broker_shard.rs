@@ -248,6 +248,17 @@ impl BrokerShard {
         *self.config.borrow_mut() = Arc::new(config);
     }
 
+    /// Applies the broker's settings and the topics' configs to every open partition.
+    pub(crate) fn reconfigure_all(&self, image: &Image) {
+        for topic in image.topics() {
+            for partition in topic.partitions() {
+                if let Some(open) = self.open_partition(topic.id, partition) {
+                    self.reconfigure(&open, topic);
+                }
+            }
+        }
+    }
+
     /// Applies the topic's current configs to a partition.
     pub(crate) fn reconfigure(&self, partition: &Partition, topic: &Topic) {
         let config = self.config_of(topic);

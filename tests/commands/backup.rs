@@ -150,7 +150,7 @@ impl Drop for Running {
     }
 }
 
-fn wait_until(what: &str, mut is_done: impl FnMut() -> bool) {
+pub fn wait_until(what: &str, mut is_done: impl FnMut() -> bool) {
     let began = Instant::now();
     while !is_done() {
         assert!(began.elapsed() < Duration::from_secs(60), "waited in vain for {what}");

@@ -25,6 +25,7 @@ mod ingest;
 mod logins;
 mod manual;
 mod mistakes;
+mod old_loads;
 #[path = "../data/panics.rs"]
 mod panics;
 mod producing;

@@ -82,6 +82,7 @@ fn suggested_commands_repeat_the_typed_connection() {
     let own = |text: &str| text.replace("OWN", &server.address);
     fs::write(home.join("a;b"), "").expect("written");
     fs::write(home.join("old.csv"), "id,time\n1,2001-01-01T00:00:00Z\n").expect("written");
+    server.fine("topic create t");
     run(home, &own("profile create p -b OWN")).fine();
     for (line, part) in [
         ("produce t old.csv --time-field time --profile p", "retention.ms=-1 --profile p\n"),

@@ -109,8 +109,6 @@ fn times_that_are_probably_mistakes_get_a_hint() {
 fn times_that_the_topic_will_not_keep_are_told() {
     let server = Serving::with_topic("t");
     let line = "produce t --time-field t";
-    let old = said(server.command(line), b"t\n2013-01-01\n2013-01-02\n");
-    assert_eq!((old.code, old.err.matches("topic/t retention.ms=-1").count()), (Some(0), 1));
     let error = said(server.command(line), b"t\n\n2999-01-01\n").failed();
     assert!(error.contains("line 3: the time 2999") && error.contains("after.max.ms="), "{error}");
     server.fine("topic create u --config message.timestamp.type=LogAppendTime");

@@ -595,18 +595,21 @@ async fn look_up(client: &Client, name: &str) -> Result<Topic, ClientError> {
 }
 
 /// Works like [`find`], but lets the broker create a missing topic if it allows that. The creation
-/// is reported, because the name may be a typo.
+/// is reported, because the name may be a typo. Also returns whether the topic is new.
 ///
 /// # Errors
 /// The errors of [`find`], if the topic does not appear in time.
-pub(super) async fn find_or_create(client: &Client, name: &str) -> Result<Topic, CommandError> {
+pub(super) async fn find_or_create(
+    client: &Client,
+    name: &str,
+) -> Result<(Topic, bool), CommandError> {
     const TRIES: u32 = 50;
     const PAUSE: Duration = Duration::from_millis(100);
     let is_new = match look_up(client, name).await {
         Err(error) if may_be_in_creation(&error) => {
             error.code() != Some(ErrorCode::LeaderNotAvailable)
         }
-        other => return Ok(other?),
+        other => return Ok((other?, false)),
     };
     let creating = ClientOptions { auto_create: true, ..client.options().clone() };
     let creating = client.sibling(creating).await?;
@@ -627,7 +630,13 @@ pub(super) async fn find_or_create(client: &Client, name: &str) -> Result<Topic,
         let count = output::plural(topic.partitions.len(), "partition");
         output::say(&format!("created topic {name} ({count}){hint}"));
     }
-    Ok(topic)
+    Ok((topic, is_new))
+}
+
+/// Whether the broker says that there is no such topic.
+pub(super) async fn is_missing(client: &Client, name: &str) -> bool {
+    let found = look_up(client, name).await;
+    found.is_err_and(|error| error.code() == Some(ErrorCode::UnknownTopicOrPartition))
 }
 
 fn may_be_in_creation(error: &ClientError) -> bool {

@@ -36,6 +36,8 @@ mod fields;
 
 mod time;
 
+pub mod expiry;
+
 pub use self::charset::{Charset, Transcoder};
 pub use self::csv::CSV_COLUMNS_MAX;
 pub use self::error::{Cause, ParseError};

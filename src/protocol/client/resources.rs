@@ -99,15 +99,14 @@ pub enum Alteration {
 }
 
 impl Connection {
-    /// The value of one setting of the broker at the other end. Some settings are shown only when
-    /// they are named.
+    /// The value of one setting of a topic, or of the broker at the other end. Some settings are
+    /// shown only when they are named.
     #[doc(hidden)]
     pub async fn named_setting(
         &self,
-        broker: i32,
+        resource: &Resource,
         name: &str,
     ) -> Result<Option<String>, ClientError> {
-        let resource = Resource::Broker(Some(broker));
         let described = DescribeConfigsResource::default()
             .with_resource_type(resource.kind())
             .with_resource_name(text(&resource.name()))

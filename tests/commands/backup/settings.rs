@@ -44,7 +44,9 @@ impl Place {
 /// Writes two records to `topic` whose times are years ago.
 fn produce_old(server: &Serving, topic: &str) {
     let records = "{\"t\":\"2020-03-01\"}\n{\"t\":\"2020-03-02\"}\n";
-    server.feed(&format!("produce {topic} --time-field t"), records.as_bytes());
+    // A topic that the load created would keep its records by a config of its own.
+    server.fine(&format!("topic create {topic} --if-not-exists"));
+    server.feed(&format!("produce {topic} --time-field t --allow-expired"), records.as_bytes());
 }
 
 /// The number of records in `t` after retention has had the chance to delete them.
@@ -149,7 +151,11 @@ fn the_cleanup_policy_and_the_retention_of_offsets_are_kept_too() {
     ];
     let options = kept.map(|setting| format!("--set {setting}")).join(" ");
     let server = place.serve(&format!("data {options} --set log.retention.ms=3600000"));
-    server.feed("produce t --time-field t --key-field t", b"{\"t\":\"2020-03-01\"}\n");
+    server.fine("topic create t");
+    server.feed(
+        "produce t --time-field t --key-field t --allow-expired",
+        b"{\"t\":\"2020-03-01\"}\n",
+    );
     place.back_up("");
     let restored = place.serve(&format!("copy {QUICK}"));
     assert_eq!(left_after_retention(&restored), 1);

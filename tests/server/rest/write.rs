@@ -5,6 +5,7 @@ mod failures;
 mod fuzz;
 mod invalid;
 mod limits;
+mod old_loads;
 mod shippers;
 
 use std::io::Write;
@@ -323,19 +324,6 @@ fn keys_times_and_headers_come_from_fields_and_parameters() {
         record("a b", "line", 1_577_836_801_000, headers),
     ];
     assert_eq!(server.records("t", 0), expected);
-}
-
-#[test]
-fn the_answer_warns_of_records_that_retention_is_about_to_delete() {
-    let mut server = Server::start(&[]);
-    server.kafka.create("kept", 1, &[("retention.ms", "-1")]);
-    let warns = |path: &str| {
-        let response = server.post(path, TEXT, "x");
-        assert_ok(&response);
-        response.json()["warning"].as_str().is_some_and(|text| text.contains("retention.ms=-1"))
-    };
-    let paths = ["/topics/t?time=2020-01-01", "/topics/t", "/topics/kept?time=2020-01-01"];
-    assert_eq!(paths.map(warns), [true, false, false]);
 }
 
 #[test]

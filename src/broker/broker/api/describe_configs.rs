@@ -5,6 +5,7 @@
 //! - A request may ask for documentation, and for *synonyms*: the places that a value can come
 //!   from, in the order of precedence.
 //! - Passwords and keys are marked as sensitive, and have no value.
+//! - A producer may ask for a topic's [`LoadRetention`] by name, also before the topic exists.
 //! - A resource that is named again is described once. Kafka describes it each time.
 
 use std::collections::HashSet;
@@ -22,9 +23,13 @@ use crate::broker::api::text;
 use crate::broker::authorization::Resource;
 use crate::broker::metadata::alterations::{self, kind};
 use crate::broker::metadata::errors::Refusal;
+use crate::broker::metadata::image::Overrides;
 use crate::broker::metadata::log_levels::LogLevels;
 use crate::broker::state::BrokerShard;
-use crate::config::{self, ConfigSource, Described, MemoryUse, RetentionPause, RetentionSurvey};
+use crate::config::{
+    self, ConfigSource, Described, LoadRetention, MemoryUse, RetentionPause, RetentionSurvey,
+    TopicConfigs,
+};
 use crate::format::acl::Operation;
 use crate::format::kraft::ConfigResource;
 use crate::format::names::TopicName;
@@ -132,6 +137,10 @@ fn entries(
         let pause = broker.shared.retention_pause(&broker.image(), &broker.config());
         return Ok(vec![RetentionPause::describe(pause.as_ref())]);
     }
+    if resource.resource_type == kind::TOPIC && names_key(resource, LoadRetention::NAME) {
+        authorize(caller, Operation::Write, kind::TOPIC, name)?;
+        return Ok(Vec::from_iter(load_retention(broker, name).map(LoadRetention::describe)));
+    }
 
     authorize(caller, Operation::DescribeConfigs, resource.resource_type, name)?;
     let image = broker.image();
@@ -196,10 +205,27 @@ fn asks_this_broker_for(
     resource: &DescribeConfigsResource,
     key: &str,
 ) -> bool {
-    let mut keys = resource.configuration_keys.iter().flatten();
     resource.resource_type == kind::BROKER
         && resource.resource_name.parse() == Ok(broker.shared.node.0)
-        && keys.any(|requested_key| requested_key.as_str() == key)
+        && names_key(resource, key)
+}
+
+fn names_key(resource: &DescribeConfigsResource, key: &str) -> bool {
+    resource.configuration_keys.iter().flatten().any(|requested_key| requested_key.as_str() == key)
+}
+
+/// The retention of a topic, or of a missing one that a producer would create with the defaults.
+fn load_retention(broker: &BrokerShard, name: &str) -> Option<LoadRetention> {
+    let name = TopicName::new(name).ok()?;
+    let server = broker.config();
+    let config = match broker.image().topic(name.as_str()) {
+        Some(topic) => broker.config_of(topic),
+        None if server.creates_topics && server.declared_topic(&name).is_none() => {
+            TopicConfigs::new(&server).resolve(&Overrides::new())
+        }
+        None => return None,
+    };
+    Some(LoadRetention::of(&server, &name, &config))
 }
 
 /// The configs for a retention survey, in which a broker collects the other brokers' retention

@@ -211,6 +211,12 @@ pub struct Produce {
     /// Warn of a line that is malformed or too large for the topic, and go on without it.
     #[arg(long, aliases = ["skip-bad-lines", "skip-errors", "skip-long-lines"])]
     pub skip_invalid: bool,
+    /// Store records even if their times are so old that the next retention check deletes them.
+    ///
+    /// By default such a load is refused, unless it creates the topic, which then gets
+    /// retention.ms=-1. A few late records among current ones are always stored.
+    #[arg(long)]
+    pub allow_expired: bool,
     /// Leave out the first N records, counted through all files. A run that stops early names the
     /// value that continues it.
     #[arg(long, value_name = "N")]

@@ -101,7 +101,7 @@ pub struct Structure {
     /// Check the input and show its first records as they would be stored; needs no broker.
     ///
     /// A dry run checks a whole file, but only the start of a pipe. It does not check the topic's
-    /// limits.
+    /// limits or its retention.
     #[arg(long)]
     pub dry_run: bool,
 }

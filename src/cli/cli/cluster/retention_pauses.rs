@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use futures_util::future::join_all;
 
 use super::with_timeout;
+use crate::client::Resource;
 use crate::client::{ClientError, Connection};
 use crate::config::RetentionPause;
 
@@ -16,7 +17,7 @@ pub async fn ask(
 ) -> Vec<String> {
     let read_warning = async |broker| {
         let connection = connect(broker).await?;
-        connection.named_setting(broker, RetentionPause::NAME).await
+        connection.named_setting(&Resource::Broker(Some(broker)), RetentionPause::NAME).await
     };
     let requests = brokers.iter().map(|&broker| with_timeout("settings", read_warning(broker)));
 

@@ -9,6 +9,8 @@ mod lines;
 
 mod structured;
 
+mod sources;
+
 mod hints;
 
 mod dry_run;
@@ -17,11 +19,16 @@ mod resume;
 
 mod rules;
 
+mod forecast;
+
+mod retention;
+
 mod waiting;
 
 mod window;
 
 use std::io::{self, IsTerminal, Write};
+use std::iter::once;
 use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
@@ -31,7 +38,9 @@ use tokio::sync::mpsc;
 use self::lines::Fields;
 use self::resume::Cursor;
 pub use self::resume::RecordSet;
+use self::retention::{Extent, Guard};
 use self::rules::{MESSAGE_BYTES_DEFAULT, Rules};
+use self::sources::{Source, Sources};
 pub use self::waiting::Wait;
 use self::waiting::Waiter;
 pub(super) use self::waiting::is_outage;
@@ -42,8 +51,9 @@ use super::args::{Input, Produce};
 use super::command::{self, CommandError, Interrupt};
 use super::{output, topic};
 use crate::client::Client;
+use crate::config::LoadRetention;
 use crate::format::record::{Header, NewRecord};
-use crate::ingest::{self, Parsed, RECORD_BYTES_MAX};
+use crate::ingest::{self, Parsed, RECORD_BYTES_MAX, expiry};
 use crate::shard::now;
 use crate::units::{Timestamp, usize_of};
 
@@ -69,12 +79,13 @@ enum Next<T> {
 /// # Errors
 /// Any [`CommandError`]. Records before the failure may have been stored.
 pub async fn run(options: &Produce) -> Result<(), CommandError> {
-    let interrupt = Interrupt::install()?;
+    let mut interrupt = Interrupt::install()?;
     check(options)?;
     if options.structure.dry_run {
         return dry_run::run(options, interrupt).await;
     }
-    let (window, rules) = open_window(options).await?;
+    let mut sources = Sources::default();
+    let (window, rules) = open_window(options, &mut sources, &mut interrupt).await?;
     let is_typed = options.files == [Input::StandardInput] && io::stdin().is_terminal();
     if is_typed {
         let unit = if options.format.whole { "all that you type" } else { "each line" };
@@ -82,17 +93,15 @@ pub async fn run(options: &Produce) -> Result<(), CommandError> {
     }
     let bar = if is_typed { ProgressBar::hidden() } else { output::progress(None) };
     let start = Instant::now();
-    let headers: Vec<Header<'_>> = options
-        .header
-        .iter()
-        .map(|(name, value)| (name.as_bytes(), Some(value.as_bytes())))
-        .collect();
+    let headers = headers_of(options);
     let cursor = Cursor::new(options.skip_records.as_ref());
     let mut producer = Producer {
         options,
         headers: &headers,
         window,
         rules,
+        guard: None,
+        sources,
         cursor,
         skipped: 0,
         interrupt,
@@ -118,6 +127,25 @@ pub async fn run(options: &Produce) -> Result<(), CommandError> {
         Err(error) => {
             Err(command::advise_producer(error, &options.topic, window.largest_batch_bytes()))
         }
+    }
+}
+
+fn headers_of(options: &Produce) -> Vec<Header<'_>> {
+    options.header.iter().map(|(name, value)| (name.as_bytes(), Some(value.as_bytes()))).collect()
+}
+
+/// Completes a record of JSON or CSV with the parts that all records have in common.
+fn record_of<'a>(
+    parsed: Parsed<'a>,
+    options: &'a Produce,
+    headers: &'a [Header<'a>],
+    now: Timestamp,
+) -> NewRecord<'a> {
+    NewRecord {
+        timestamp: parsed.timestamp.unwrap_or(now),
+        key: parsed.key.or(options.format.key.as_deref().map(str::as_bytes)),
+        value: Some(parsed.value),
+        headers,
     }
 }
 
@@ -176,26 +204,42 @@ fn check(options: &Produce) -> Result<(), CommandError> {
 }
 
 /// Connects to the broker, finds or creates the topic, and reads the topic's rules.
-async fn open_window(options: &Produce) -> Result<(Window, Rules), CommandError> {
+async fn open_window(
+    options: &Produce,
+    sources: &mut Sources,
+    interrupt: &mut Interrupt,
+) -> Result<(Window, Rules), CommandError> {
     let (mut settings, security) = options.server.settings()?;
     if let Some(wait) = options.wait {
         settings.timeout = wait.timeout(settings.timeout);
     }
     let settings = &settings;
     let security = &security;
-    let name = options.topic.as_str();
     let connect = move || async move {
         let address = &options.server.bootstrap;
         let client = Client::connect_secured(address, settings.clone(), security.clone()).await?;
-        let metadata = if options.no_create {
-            topic::find(&client, name).await?
-        } else {
-            topic::find_or_create(&client, name).await?
-        };
-        Ok::<_, CommandError>((client, metadata))
+        let retention = retention::ask(&client, options).await;
+        Ok::<_, CommandError>((client, retention))
     };
     let mut waiter = Waiter::new(options.wait)?;
-    let (client, metadata) = waiter.retry(tokio::time::Instant::now(), connect).await?;
+    let (client, mut retention) = waiter.retry(tokio::time::Instant::now(), connect).await?;
+
+    let name = options.topic.as_str();
+    if let Some(default) = retention
+        && retention::create_keeping(&client, options, default, sources, interrupt).await?
+    {
+        output::say(&format!("created topic {name}; {}", expiry::KEPT));
+        retention = Some(LoadRetention(None));
+    }
+    let client_ref = &client;
+    let find = move || async move {
+        if options.no_create {
+            Ok((topic::find(client_ref, name).await?, false))
+        } else {
+            topic::find_or_create(client_ref, name).await
+        }
+    };
+    let (metadata, is_new) = waiter.retry(tokio::time::Instant::now(), find).await?;
 
     let partitions = topic::partitions_of(&metadata, options.partition.map(super::wire_number))?;
     let destination = Destination {
@@ -204,7 +248,9 @@ async fn open_window(options: &Produce) -> Result<(Window, Rules), CommandError>
         acks: options.acks.into(),
         codec: options.codec.into(),
     };
-    let rules = rules(&client, options).await;
+    let mut rules = rules(&client, options).await;
+    rules.retention = retention.or(rules.retention);
+    rules.may_change_retention &= is_new;
     let batch_bytes = usize_of(u64::from(options.batch_bytes));
     let batch_bytes = batch_bytes.min(rules.bytes_max.unwrap_or(usize::MAX));
     let window = Window::start(client, waiter, destination, batch_bytes).await?;
@@ -248,6 +294,9 @@ struct Producer<'a> {
     headers: &'a [Header<'a>],
     window: Window,
     rules: Rules,
+    /// `None` if retention cannot delete the load.
+    guard: Option<Guard>,
+    sources: Sources,
     cursor: Cursor,
     /// The number of records that `--skip-invalid` has left out.
     skipped: u64,
@@ -261,6 +310,7 @@ struct Producer<'a> {
 impl Producer<'_> {
     /// Sends all inputs, or stops at an interrupt, and waits for the acknowledgements.
     async fn send_all(&mut self) -> Result<Ending, CommandError> {
+        self.begin_guard().await?;
         for input in &self.options.files {
             let sent = if self.options.structure.is_wanted() {
                 self.send_structured(input).await
@@ -271,6 +321,7 @@ impl Producer<'_> {
                 Ok(Ending::EndOfInput) => {}
                 Ok(Ending::Interrupted) => {
                     self.window.finish().await?;
+                    self.judge(Extent::Whole).await?;
                     return Ok(Ending::Interrupted);
                 }
                 Err(error @ CommandError::Client(_)) => return Err(error),
@@ -282,6 +333,7 @@ impl Producer<'_> {
             }
         }
         self.window.finish().await?;
+        self.judge(Extent::Whole).await?;
         Ok(Ending::EndOfInput)
     }
 
@@ -335,18 +387,24 @@ impl Producer<'_> {
     /// The parser holds back the first records as a *sample*, from which it detects the details of
     /// the format. Those records have been read, so an interrupt must not lose them.
     async fn send_structured(&mut self, input: &Input) -> Result<Ending, CommandError> {
-        let mut chunks = structured::read(input.clone(), self.options.structure.clone());
+        let Source { mut ahead, mut chunks, is_interrupted } =
+            self.sources.take(input, self.options);
         let first_number = self.cursor.number();
         let mut is_sampling = true;
         // After an interrupt, this is the time until which the sample may still arrive.
         let mut sample_deadline = None;
         loop {
-            let next = match sample_deadline {
-                None => self.next_chunk(&mut chunks).await?,
-                Some(deadline) => match tokio::time::timeout_at(deadline, chunks.recv()).await {
-                    Ok(Some(chunk)) if is_sampling => Next::Chunk(chunk),
-                    _ => return Ok(Ending::Interrupted),
-                },
+            let is_inspected = !ahead.is_empty();
+            let next = match (ahead.pop_front(), sample_deadline) {
+                (Some(chunk), _) => Next::Chunk(chunk),
+                (None, None) if is_interrupted => Next::End(Ending::Interrupted),
+                (None, None) => self.next_chunk(&mut chunks).await?,
+                (None, Some(deadline)) => {
+                    match tokio::time::timeout_at(deadline, chunks.recv()).await {
+                        Ok(Some(chunk)) if is_sampling => Next::Chunk(chunk),
+                        _ => return Ok(Ending::Interrupted),
+                    }
+                }
             };
             let chunk = match next {
                 Next::Chunk(chunk) => chunk?,
@@ -374,6 +432,9 @@ impl Producer<'_> {
                 return Err(CommandError::Usage(format!("{input}, {error}")));
             }
 
+            if !is_inspected {
+                self.inspect(once(once(&chunk)), Extent::Part).await?;
+            }
             self.push_structured(&chunk, input).await?;
             self.show_progress();
         }
@@ -411,15 +472,12 @@ impl Producer<'_> {
         chunk: &structured::Chunk,
         input: &Input,
     ) -> Result<(), CommandError> {
-        let headers = self.headers;
-        let common_key = self.options.format.key.as_deref().map(str::as_bytes);
         let now = now();
         for record in chunk.records() {
             match record {
-                Ok(Parsed { key, value, timestamp, line }) => {
-                    let key = key.or(common_key);
-                    let timestamp = timestamp.unwrap_or(now);
-                    let record = NewRecord { timestamp, key, value: Some(value), headers };
+                Ok(parsed) => {
+                    let line = parsed.line;
+                    let record = record_of(parsed, self.options, self.headers, now);
                     self.push_record(&record, input, line, now).await?;
                 }
                 Err(error) => self.refuse(input, error.line, &error.cause)?,
@@ -473,16 +531,14 @@ impl Producer<'_> {
         if let Err(why) = self.rules.check(record, now) {
             return self.refuse(input, line, &why);
         }
-        if let Some(warning) = self.rules.expiry(record.timestamp, now) {
-            self.warn(&format!("{input}, line {line}: {warning}"));
-        }
         // A record that fills a batch may be too large for the topic. If it is sent alone, a
         // refusal leaves exactly the earlier records stored.
         let is_sent_alone = self.window.is_largest_yet(record);
         if is_sent_alone {
             self.window.finish().await?;
         }
-        self.window.push(record, self.cursor.number()).await?;
+        let pinned_slot = self.guard.as_mut().and_then(|guard| guard.forecast.pin(record));
+        self.window.push(record, self.cursor.number(), pinned_slot).await?;
         self.cursor.advance();
         if is_sent_alone {
             self.window.finish().await?;

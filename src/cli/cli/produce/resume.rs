@@ -106,7 +106,12 @@ impl Cursor {
 
     /// Whether `--skip-records` leaves out the current record.
     pub(super) fn is_left_out(&self) -> bool {
-        self.left_out.contains(self.number)
+        self.leaves_out(self.number)
+    }
+
+    /// Whether `--skip-records` leaves out the record with this number.
+    pub(super) fn leaves_out(&self, number: u64) -> bool {
+        self.left_out.contains(number)
     }
 
     pub(super) fn advance(&mut self) {

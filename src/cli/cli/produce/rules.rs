@@ -2,6 +2,7 @@
 //! lines, so its checks are made here too, where the line at fault can be named or skipped.
 
 use crate::client::{Client, ConfigEntry};
+use crate::config::LoadRetention;
 use crate::format::batch::HEADER_BYTES;
 use crate::format::record::{self, NewRecord};
 use crate::ingest::{Cause, RECORD_BYTES_MAX};
@@ -13,6 +14,7 @@ pub(super) const MESSAGE_BYTES_DEFAULT: usize = 1_048_588;
 
 const FUTURE: &str = "message.timestamp.after.max.ms";
 const PAST: &str = "message.timestamp.before.max.ms";
+const RETENTION: &str = "retention.ms";
 
 /// The reason why the topic would refuse a record. A `remedy` is the command that lifts the limit.
 #[derive(Debug, thiserror::Error)]
@@ -43,8 +45,10 @@ pub(super) struct Rules {
     pub needs_keys: bool,
     future_ms_max: Option<i64>,
     past_ms_max: Option<i64>,
-    /// The topic's retention time. It becomes `None` after the first warning about it.
-    retention_ms: Option<i64>,
+    /// The topic's retention, if its configs could be read.
+    pub retention: Option<LoadRetention>,
+    /// Whether the command may set `retention.ms`: the topic is new, and has no value of its own.
+    pub may_change_retention: bool,
     is_log_append_time: bool,
 }
 
@@ -62,14 +66,20 @@ impl Rules {
             }
             text(name).parse::<i64>().ok().filter(|ms| *ms >= 0)
         };
-        let deletes = text("cleanup.policy").contains("delete");
+        let deletes_by_record_time =
+            text("cleanup.policy").contains("delete") && !is_log_append_time;
+        let retention = LoadRetention::parse(text(RETENTION))
+            .map(|retention| if deletes_by_record_time { retention } else { LoadRetention(None) });
+        let is_own_retention =
+            |entry: &ConfigEntry| entry.name == RETENTION && entry.is_set_on_topic();
         Rules {
             topic: topic.to_owned(),
             bytes_max: text("max.message.bytes").parse().ok(),
             needs_keys: text("cleanup.policy").contains("compact"),
             future_ms_max: time_limit(FUTURE),
             past_ms_max: time_limit(PAST),
-            retention_ms: if deletes { time_limit("retention.ms") } else { None },
+            retention,
+            may_change_retention: !entries.iter().any(is_own_retention),
             is_log_append_time,
         }
     }
@@ -105,22 +115,6 @@ impl Rules {
             return Err(Violation::TimeOutOfRange { time, limit_ms, side, remedy });
         }
         Ok(())
-    }
-
-    /// Returns a warning for the first record that is older than the topic's retention time.
-    pub(super) fn expiry(&mut self, time: Timestamp, now: Timestamp) -> Option<String> {
-        let retention_ms = self.retention_ms?;
-        let age_ms = now.0.saturating_sub(time.0);
-        if age_ms <= retention_ms {
-            return None;
-        }
-        self.retention_ms = None;
-        Some(format!(
-            "the time {} is older than the topic's retention.ms of {retention_ms}, so such \
-             records may be deleted within minutes; keep them: {}",
-            utc(time.0),
-            self.set_command("retention.ms", -1)
-        ))
     }
 
     /// Returns a warning if the broker replaces the times of records.

@@ -54,6 +54,15 @@ impl Chunk {
         })
     }
 
+    /// The times that the records have of their own.
+    pub(super) fn times(&self) -> impl Iterator<Item = Timestamp> {
+        self.entries.iter().flatten().filter_map(|entry| entry.timestamp)
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        size_of::<Chunk>() + self.bytes.len() + size_of_val(self.entries.as_slice())
+    }
+
     /// The first error, if it shows that the input has another encoding.
     pub(super) fn wrong_encoding(&self) -> Option<&ParseError> {
         let first = self.entries.iter().find_map(|entry| entry.as_ref().err());

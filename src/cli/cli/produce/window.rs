@@ -13,16 +13,17 @@ use std::ops::Range;
 use bytes::Bytes;
 use tokio::time::Instant;
 
+use super::forecast::Forecast;
 use super::resume::RecordSet;
 use super::waiting::Waiter;
 use crate::cli::command::CommandError;
 use crate::client::{
-    Acks, Client, ClientError, Produced, ProducerIdentity, SentBatch, Target, UNACKNOWLEDGED_MAX,
-    partition_of_key, timestamp,
+    Acks, Asker, Client, ClientError, Produced, ProducerIdentity, SentBatch, Target,
+    TopicPartition, UNACKNOWLEDGED_MAX, partition_of_key, timestamp,
 };
 use crate::format::batch::Codec;
 use crate::format::record::{BatchBuilder, NewRecord};
-use crate::units::{Sequence, u64_of};
+use crate::units::{Sequence, Timestamp, u64_of};
 use crate::wire::error::ErrorCode;
 
 /// The topic and the partitions that records go to, with the settings of their batches.
@@ -133,6 +134,34 @@ impl Window {
         })
     }
 
+    pub(super) fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// Returns a forecast for this window's batches. Call this before the first record is added.
+    pub(super) fn forecast(&self, cutoff: Timestamp) -> Forecast {
+        Forecast::new(cutoff, self.slots.len(), self.keyless_slot, self.batch_bytes)
+    }
+
+    /// Returns the slots whose partitions have a record of this time or later.
+    pub(super) async fn slots_with_records_since(
+        &mut self,
+        time: Timestamp,
+    ) -> Result<Vec<usize>, CommandError> {
+        let Destination { topic, partitions, .. } = &self.destination;
+        let wanted: Vec<_> =
+            partitions.iter().map(|index| TopicPartition::new(topic, *index)).collect();
+        let client = &self.client;
+        let wanted = &wanted;
+        let attempt = move || async move {
+            Ok(client.lookup_offsets(wanted, time.0, Asker::Consumer).await?)
+        };
+        let lookups = self.waiter.retry(Instant::now(), attempt).await?;
+        let has_record =
+            |slot: &usize| lookups[*slot].1.as_ref().is_ok_and(|found| 0 <= found.offset);
+        Ok((0..lookups.len()).filter(has_record).collect())
+    }
+
     /// The number of acknowledged records. With `acks=0`, a record counts once it is sent.
     pub(super) fn records(&self) -> u64 {
         self.records
@@ -186,18 +215,19 @@ impl Window {
     }
 
     /// Adds a record to its partition's batch. A batch without room for the record is sent first.
-    /// `number` is the record's number in the input.
+    /// `number` is the record's number in the input. `pinned_slot` overrides the choice of a slot.
     pub(super) async fn push(
         &mut self,
         record: &NewRecord<'_>,
         number: u64,
+        pinned_slot: Option<usize>,
     ) -> Result<(), CommandError> {
-        let mut slot = self.slot_of(record.key);
+        let mut slot = pinned_slot.unwrap_or_else(|| self.slot_of(record.key));
         let open = &self.slots[slot].open;
         if open.count() > 0 && open.size() + record.bytes_max() > self.batch_bytes {
             self.send(slot).await?;
             // Sending may have moved the slot for records without a key.
-            slot = self.slot_of(record.key);
+            slot = pinned_slot.unwrap_or_else(|| self.slot_of(record.key));
         }
         self.slots[slot].open.push(record);
         self.slots[slot].numbers.add(number..number + 1);

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use super::destination::Destination;
 use super::memory::Memory;
+use super::retention::{self, Expiring};
 use crate::client::partition_of_key;
 use crate::format::batch::{self, BatchHeader, Codec, HEADER_BYTES};
 use crate::format::codec::{self, Levels};
@@ -52,6 +53,8 @@ pub struct Batch {
 /// Packs the records of one request into batches, by partition.
 pub struct Batcher<'a> {
     pub destination: &'a Destination,
+    /// The records that are invalid because retention would delete them.
+    pub expiring: Option<&'a Expiring>,
     now: Timestamp,
     /// The size before compression at which a batch is full.
     fill_bytes_max: usize,
@@ -86,6 +89,7 @@ impl<'a> Batcher<'a> {
     pub fn new(destination: &'a Destination, body_bytes: usize) -> Batcher<'a> {
         Batcher {
             destination,
+            expiring: None,
             now: crate::shard::now(),
             fill_bytes_max: destination
                 .before_compression(destination.batch_bytes_max.min(FILL_BYTES_MAX)),
@@ -109,6 +113,9 @@ impl<'a> Batcher<'a> {
         let new_record = NewRecord { timestamp, key, value, headers };
         self.check(&new_record).map_err(|error| error.at_line(line))?;
         let Placement { partition, expected_partitions } = self.choose_partition(record)?;
+        if self.expiring.is_some_and(|expiring| expiring.includes(partition, timestamp)) {
+            return Err(RestError::bad_request(retention::CAUSE).at_line(line));
+        }
 
         // The loop runs a second time if the partition's open batch has to be closed first.
         loop {

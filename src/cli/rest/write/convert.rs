@@ -10,6 +10,7 @@ use super::media::{Layout, Media, without_bom};
 use super::memory::Memory;
 use super::parameters::Parameters;
 use super::response::{Form, V2_AS_JSON};
+use super::retention::Expiring;
 use super::{envelope, plain, v2, v3};
 use crate::format::batch::Codec;
 use crate::ingest::Format;
@@ -33,6 +34,8 @@ pub struct Conversion {
     pub body: Vec<u8>,
     pub destination: Destination,
     pub dead_letter_destination: Option<Destination>,
+    /// The records that are to be invalid because retention would delete them.
+    pub rejected: Option<Expiring>,
     pub memory: Memory,
 }
 
@@ -42,6 +45,8 @@ pub struct Converted {
     pub form: Form,
     /// The invalid records, if the request tolerates them.
     pub invalid: Option<Tally>,
+    /// The records that expire unless their partitions have current records.
+    pub expiring: Option<Expiring>,
     pub warning: Option<&'static str>,
 }
 
@@ -95,7 +100,8 @@ impl Conversion {
     }
 
     fn convert(&mut self) -> Result<Converted, RestError> {
-        let Conversion { head, body, destination, dead_letter_destination, memory } = self;
+        let Conversion { head, body, destination, dead_letter_destination, rejected, memory } =
+            self;
         let tolerates_invalid = head.parameters.on_invalid != OnInvalid::Refuse;
         let mut intake = Intake {
             memory,
@@ -105,6 +111,8 @@ impl Conversion {
                 .map(|topic| DeadLetters::new(topic, &destination.name)),
             invalid: tolerates_invalid.then(Tally::default),
         };
+        intake.batcher.expiring = rejected.as_ref();
+        let now = intake.batcher.now();
         let form = parse(head, body, &mut intake)?;
         let invalid = intake.invalid.take();
 
@@ -112,7 +120,9 @@ impl Conversion {
             && matches!(head.media.layout(body)?, Layout::Plain(Format::Json))
             && envelope::is_v2(without_bom(body));
         let warning = is_v2_sent_as_json.then_some(V2_AS_JSON);
-        Ok(Converted { batches: intake.finish()?, form, invalid, warning })
+        let batches = intake.finish()?;
+        let expiring = Expiring::find(&batches.valid, destination, now);
+        Ok(Converted { batches, form, invalid, expiring, warning })
     }
 }
 

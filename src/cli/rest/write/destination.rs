@@ -8,12 +8,13 @@ use bytes::Bytes;
 
 use crate::broker::state::write_rules::{TopicRules, WriteRules};
 use crate::client::{Acks, Client, ClientError, Target, partition_of_key};
+use crate::config::LoadRetention;
 use crate::format::batch::Codec;
 use crate::format::names::{CLUSTER_METADATA, TopicName};
-use crate::log::{LogConfig, TimestampType};
+use crate::log::LogConfig;
 use crate::rest::caller::Caller;
 use crate::rest::error::RestError;
-use crate::units::{Timestamp, usize_of};
+use crate::units::usize_of;
 use crate::wire::error::ErrorCode;
 
 /// The size of a Produce request without its batch, with the longest topic name.
@@ -38,6 +39,7 @@ pub struct Destination {
     /// The partition for the request's records without a key, which stay together and in order.
     pub keyless_partition: i32,
     pub config: LogConfig,
+    pub retention: LoadRetention,
     pub batch_bytes_max: usize,
     /// The setting that `batch_bytes_max` comes from.
     limited_by: &'static str,
@@ -107,6 +109,7 @@ impl Destination {
             partitions,
             keyless_partition: i32::try_from(request_number % partitions)
                 .expect("partitions have 31 bits"),
+            retention: LoadRetention::of(caller.shared.broker.config(), name, &config),
             config,
             batch_bytes_max,
             limited_by,
@@ -125,9 +128,7 @@ impl Destination {
             let code = cluster.topics.first().map_or(0, |topic| topic.error_code);
             match ErrorCode::from_wire(code) {
                 Some(ErrorCode::TopicAuthorizationFailed) if self.is_new => {
-                    return Err(RestError::forbidden(format!(
-                        "there is no topic {name}, and this user may not create it"
-                    )));
+                    return Err(self.creation_denied());
                 }
                 Some(ErrorCode::UnknownTopicOrPartition) if self.is_new && !may_still_appear() => {
                     return Err(RestError::unavailable(format!(
@@ -158,13 +159,10 @@ impl Destination {
         self.config.compression.unwrap_or(Codec::None)
     }
 
-    /// Whether retention may delete a record with this time as soon as it is stored.
-    pub fn has_expired(&self, time: Timestamp, now: Timestamp) -> bool {
-        let LogConfig { retention_ms, cleanup_policy, timestamp_type, .. } = &self.config;
-        let is_older = |limit_ms: u64| time < now && limit_ms < now.0.abs_diff(time.0);
-        cleanup_policy.delete
-            && *timestamp_type == TimestampType::CreateTime
-            && retention_ms.is_some_and(is_older)
+    /// Returns the 403 for a missing topic that the caller may not create.
+    pub fn creation_denied(&self) -> RestError {
+        let name = &self.name;
+        RestError::forbidden(format!("there is no topic {name}, and this user may not create it"))
     }
 
     /// Fails with 404 and Confluent's code for an unknown partition if the topic lacks `partition`.

@@ -15,6 +15,8 @@ mod destination;
 
 mod batches;
 
+mod retention;
+
 mod invalid;
 
 mod dead_letters;
@@ -128,19 +130,16 @@ async fn write(
     let preparing = prepare(gateway, caller, topic, head, request.into_body());
     let Prepared { conversion, converted, client, cluster_id, deadline } =
         gateway.before_storing(preparing).await?;
-    let Conversion { body, mut memory, destination, dead_letter_destination, .. } = conversion;
-    let Converted { batches, form, invalid, warning } = converted;
+    let Conversion { body, mut memory, dead_letter_destination, .. } = conversion;
+    let Converted { batches, form, invalid, warning, .. } = converted;
     memory.free(body);
-    let now = crate::shard::now();
     let invalid_count = invalid.as_ref().map_or(0, |tally| u64_of(tally.count));
-    let has_expired =
-        batches.valid.iter().any(|batch| destination.has_expired(batch.max_timestamp, now));
     let response = WriteSummary {
         form,
         topic: topic.to_string(),
         cluster_id,
         is_short: is_fluent_bit,
-        warning: if has_expired { Some(response::EXPIRED) } else { warning },
+        warning,
         invalid,
         dead_letter_topic: dead_letter_destination.map(|destination| destination.name),
     };

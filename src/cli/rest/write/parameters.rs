@@ -2,6 +2,7 @@
 
 use super::batches::Header;
 use super::invalid::{self, OnInvalid};
+use super::retention::ALLOW_EXPIRED;
 use crate::ingest::{self, CSV_OPTIONS, Format, HeaderRow, Options};
 use crate::rest::error::RestError;
 use crate::rest::query::Query;
@@ -19,6 +20,7 @@ const KNOWN: &[&str] = &[
     "timestamp_field",
     "time_format",
     "partition",
+    ALLOW_EXPIRED,
 ];
 
 /// The size limit of a field name and of `time_format`, which the parser reads for every record.
@@ -30,6 +32,8 @@ pub struct Parameters {
     pub partition: Option<i32>,
     pub timestamp: Option<Timestamp>,
     pub on_invalid: OnInvalid,
+    /// Whether records are stored even if the next retention check would delete them.
+    pub allows_expired: bool,
     key: Option<String>,
     /// The options for the parser, apart from the format.
     options: Options,
@@ -77,6 +81,7 @@ impl Parameters {
             timestamp: time.map(|time| timestamp(time, time_format)).transpose()?,
             key: text("key"),
             on_invalid: OnInvalid::of(&query)?,
+            allows_expired: query.flag(ALLOW_EXPIRED)?,
             options,
             csv_option: CSV_OPTIONS.iter().copied().find(|name| query.get(name).is_some()),
             headers: query.all("header").map(header).collect::<Result<_, _>>()?,
@@ -86,7 +91,7 @@ impl Parameters {
     /// Parses the query string of a v3 write, whose records carry everything else themselves.
     pub fn parse_v3(raw: Option<&str>) -> Result<Parameters, RestError> {
         // This first pass only refuses the parameters that v3 lacks.
-        Query::parse(raw, invalid::PARAMETERS)?;
+        Query::parse(raw, &[invalid::PARAMETERS, &[ALLOW_EXPIRED]].concat())?;
         Parameters::parse(raw, None)
     }
 

@@ -7,6 +7,7 @@ use super::invalid::{LISTED_BYTES_MAX, Listed, Tally};
 use super::send::Stored;
 use super::v3::{self, FieldSummary, Summary};
 use crate::format::names::TopicName;
+use crate::ingest::expiry::KEPT;
 use crate::query::time::utc;
 
 /// The most entries in a response to Fluent Bit, which keeps the body below 3,000 bytes. Fluent Bit
@@ -24,10 +25,10 @@ const ENTRY_BYTES_MAX: usize = 88;
 /// An upper bound for an entry of a v3 response, without the cluster id and the topic name.
 const V3_ENTRY_BYTES_MAX: usize = 320;
 /// An upper bound for the JSON around the entries, with the longest topic name.
-const FRAME_BYTES_MAX: usize = 320 + EXPIRED.len() + V2_AS_JSON.len();
+const FRAME_BYTES_MAX: usize = 320 + EXPIRED.len() + KEPT.len() + V2_AS_JSON.len();
 
-/// The warning for records beyond retention. Without it, a user who loads old events would find
-/// them gone and not know why.
+/// The warning for records that are stored although retention may delete them, because they are
+/// few or the request insists.
 pub const EXPIRED: &str = "some records are older than the topic's retention.ms and may be deleted \
                            within minutes; to keep them, set retention.ms=-1 on the topic";
 
@@ -54,7 +55,7 @@ pub struct WriteSummary {
     pub cluster_id: String,
     /// Whether the number of entries is limited, because the client is Fluent Bit.
     pub is_short: bool,
-    /// A warning for a plain response. It needs no JSON escapes.
+    /// A warning, which in v3 goes with the first stored record. It needs no JSON escapes.
     pub warning: Option<&'static str>,
     /// The invalid records, if the request tolerates them.
     pub invalid: Option<Tally>,
@@ -140,9 +141,7 @@ impl WriteSummary {
         write!(out, "]{}", self.read_as_field())?;
 
         self.write_tally(out)?;
-        if let Some(warning) = self.warning {
-            write!(out, r#","warning":"{warning}""#)?;
-        }
+        write_warning(out, self.warning)?;
         writeln!(out, "}}")
     }
 
@@ -169,6 +168,7 @@ impl WriteSummary {
             write!(out, r#","records":{records}"#)?;
         }
         self.write_tally(out)?;
+        write_warning(out, self.warning)?;
         out.write_char('}')
     }
 
@@ -202,6 +202,7 @@ impl WriteSummary {
         let cluster = serde_json::Value::from(self.cluster_id.as_str()).to_string();
         let mut causes =
             self.causes().iter().map(|entry| format!("line {}: {}", entry.line, entry.cause));
+        let mut warning = self.warning;
         for record in records {
             let Some(record) = record else {
                 let message = causes.next().unwrap_or_else(|| "invalid record".to_owned());
@@ -217,10 +218,16 @@ impl WriteSummary {
             write!(out, r#""offset":{base_offset},"timestamp":"{time}""#)?;
             write_v3_field(out, "key", record.key)?;
             write_v3_field(out, "value", record.value)?;
+            write_warning(out, warning.take())?;
             out.push_str("}\r\n");
         }
         Ok(())
     }
+}
+
+fn write_warning(out: &mut String, warning: Option<&str>) -> std::fmt::Result {
+    let Some(warning) = warning else { return Ok(()) };
+    write!(out, r#","warning":"{warning}""#)
 }
 
 fn write_v3_field(out: &mut String, name: &str, field: Option<FieldSummary>) -> std::fmt::Result {

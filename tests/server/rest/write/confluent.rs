@@ -139,7 +139,7 @@ fn a_bad_record_of_v2_or_v3_keeps_the_whole_body_out() {
 #[test]
 fn v3_answers_each_record_with_an_object() {
     let mut server = Server::start(&[]);
-    server.kafka.create("t", 2, &[]);
+    server.kafka.create("t", 2, &[("retention.ms", "-1")]);
     let time = "2021-02-05T19:14:42.000Z";
     let first = json!({
         "partition_id": 1,

@@ -87,6 +87,10 @@ def every_route_reaches_partitions_at_other_brokers(cluster):
         assert caller.ask(f"/topics/{new}?key_field=k&dead_letter_topic={dead}", body)[0] == 200
     assert set(caller.read(dead)) == {8, 9}
     assert '{"k":1}' in caller.ask(f"/topics/{new}/records?format=raw")[1]
+    old = lib.topic_name("old")
+    cluster.topics.append(old)
+    assert "has retention.ms=-1" in caller.ask(f"/topics/{old}?time=2020-01-01", "6")[1]
+    assert caller.read(old) == [6]
     # More than one fetch takes, at each leader.
     lines = [f"{it:01000}" for it in range(3000)]
     for partition in range(4):

@@ -38,6 +38,7 @@ mod holds;
 mod host_name;
 mod images;
 mod listeners;
+mod load_retention;
 mod markdown;
 mod memory_budget;
 mod memory_settings;
@@ -106,6 +107,7 @@ pub use holds::Holds;
 pub use host_name::canonical_host_name;
 pub use images::ScramUser;
 pub use listeners::ListenerConfig;
+pub use load_retention::LoadRetention;
 pub use markdown::{common_markdown_table, markdown_table, tuning_markdown_table};
 pub use memory_budget::{Mebibytes, MemoryBudget, MemoryUse};
 pub use memory_settings::WRITE_CACHE_BYTES_DEFAULT;
@@ -179,6 +181,9 @@ pub struct ServerConfig {
     /// See [`Inherited::is_paused`].
     is_deletion_paused: bool,
     mode: Mode,
+    /// Whether the default limit on future timestamps applies. It does not while the clock of a
+    /// forwarding server is not synchronized.
+    pub trusts_clock: bool,
     /// `uringlog.memory.bytes.max`, or the cgroup's limit.
     pub memory: MemoryBudget,
     /// The settings for `--join` or `process.roles=broker`; `None` on a standalone server.
@@ -628,6 +633,7 @@ impl ServerConfig {
             memory: MemoryBudget::default(),
             layers: dynamic::Layers::default(),
             is_deletion_paused: false,
+            trusts_clock: true,
             mode,
             cluster: None,
             given,

@@ -64,6 +64,7 @@ impl Service for BrokerService {
 
     fn call(self: &Rc<Self>, frame: BytesMut, connection: &ConnectionInfo, now: Clocks) -> Reply {
         let broker = &self.broker;
+        connection.note_long_poll(is_long_poll(&frame));
         if !login::passes(&frame, connection) {
             return login::respond(broker, frame, connection);
         }
@@ -138,9 +139,21 @@ impl Service for BrokerService {
         super::shares::acknowledge::end_connection(&self.broker, token);
     }
 
+    fn await_revocation(&self) -> impl Future<Output = ()> {
+        self.broker.credential_deleted.notified()
+    }
+
     fn rejected(&self, peer: SocketAddr, reason: &str) {
         self.broker.log_client_fault(|| format!("{peer}: connection closed: {reason}"));
     }
+}
+
+/// Whether the request may wait long for records, or for the other members of a group.
+fn is_long_poll(frame: &[u8]) -> bool {
+    matches!(
+        frame::peek(frame),
+        Some((key::FETCH | key::SHARE_FETCH | key::JOIN_GROUP | key::SYNC_GROUP, _))
+    )
 }
 
 /// Limits the number of array elements in a request under a memory budget, because a decoded

@@ -11,6 +11,7 @@ use std::time::Instant;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use crate::net::listener_policy::{Admission, ListenerPolicy, PeerState};
+use crate::net::revocation::Revocation;
 use crate::net::shard_affinity::ShardAffinity;
 
 /// A handle to one connection, for the service.
@@ -31,6 +32,8 @@ pub(super) struct State {
     session: Cell<i32>,
     /// See [`ConnectionInfo::note_memory`].
     pub request_memory: Cell<usize>,
+    /// See [`ConnectionInfo::note_long_poll`].
+    pub is_long_poll: Cell<bool>,
     pub peer_state: RefCell<PeerState>,
 }
 
@@ -47,6 +50,7 @@ impl ConnectionInfo {
             affinity: Cell::default(),
             session: Cell::new(0),
             request_memory: Cell::new(0),
+            is_long_poll: Cell::new(false),
             peer_state: peer_state.into(),
         };
         ConnectionInfo { peer, id, state: Rc::new(state) }
@@ -62,6 +66,17 @@ impl ConnectionInfo {
     /// effect, and holds for the life of the connection.
     pub fn set_principal(&self, principal: Arc<str>) {
         self.state.peer_state.borrow_mut().principal = principal;
+    }
+
+    /// Sets the flag of the login's credential. The connection is closed when that is revoked.
+    pub fn set_revocation(&self, revocation: Option<Revocation>) {
+        self.state.peer_state.borrow_mut().revocation = revocation;
+    }
+
+    /// Notes whether the current request may wait long for other clients. A revocation drops the
+    /// response to such a request.
+    pub fn note_long_poll(&self, is_long_poll: bool) {
+        self.state.is_long_poll.set(is_long_poll);
     }
 
     /// The rules of the connection's listener.
@@ -139,6 +154,10 @@ impl ConnectionInfo {
     /// The id of the fetch session that the connection has used last.
     pub fn session(&self) -> &Cell<i32> {
         &self.state.session
+    }
+
+    pub(super) fn is_revoked(&self) -> bool {
+        self.state.peer_state.borrow().revocation.as_ref().is_some_and(Revocation::is_revoked)
     }
 
     pub(super) fn is_muted(&self) -> bool {

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Semaphore;
 
+use crate::net::revocation::Revocation;
 use crate::security::principal::ANONYMOUS;
 use crate::security::tls::ServerTls;
 use crate::units::ByteCount;
@@ -80,6 +81,8 @@ pub(super) struct PeerState {
     pub policy: Arc<ListenerPolicy>,
     pub principal: Arc<str>,
     pub admission: Admission,
+    /// The flag of the login's credential, if that can be deleted while the server runs.
+    pub revocation: Option<Revocation>,
     /// The service's state of the login.
     pub login: Option<Box<dyn Any + Send>>,
     /// The service's notes on earlier requests.
@@ -101,6 +104,7 @@ impl PeerState {
             policy,
             principal: ANONYMOUS.into(),
             admission,
+            revocation: None,
             login: None,
             notes: None,
             fetch_notes: None,
@@ -119,6 +123,7 @@ impl PeerState {
             policy,
             principal,
             admission: self.admission,
+            revocation: self.revocation.take(),
             login,
             notes,
             fetch_notes,

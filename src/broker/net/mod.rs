@@ -36,6 +36,7 @@ mod sender;
 mod info;
 
 mod closing;
+mod revocation;
 
 mod connection;
 
@@ -61,6 +62,7 @@ pub use listener_policy::{Admission, Counter, HEALTH_CLIENT_ID, ListenerPolicy};
 pub use memory::{NetworkMemory, SocketBuffers};
 pub use reply::{Reply, Table, Ticket};
 pub use response::{Response, ResponsePart, ResponseParts, Rest};
+pub use revocation::Revocation;
 pub use server::{NetworkOptions, STOP_GRACE, Service, Serving, serve};
 pub use spill_file::{DiskRoom, Extent, SpillFile};
 

@@ -27,6 +27,7 @@ use crate::net::passes;
 use crate::net::read_ahead::{KeptBytes, ReadAhead};
 use crate::net::ready::ReadyList;
 use crate::net::reply::Reply;
+use crate::net::revocation;
 use crate::net::slow_senders::{self, Spill};
 use crate::net::spill_file::DiskRoom;
 use crate::net::tls_memory::TlsMemory;
@@ -56,6 +57,11 @@ pub trait Service: 'static {
     /// Is called when a connection with a [`ConnectionInfo::token`] has ended and its requests are
     /// over.
     fn ended(self: &Rc<Self>, _token: u64) {}
+
+    /// Completes when a [`Revocation`](super::Revocation) has been set since the last call.
+    fn await_revocation(&self) -> impl Future<Output = ()> {
+        std::future::pending()
+    }
 
     /// Reports to the operator that a connection is closed because of what its client has sent.
     fn rejected(&self, peer: SocketAddr, reason: &str) {
@@ -154,6 +160,7 @@ pub fn serve<S: Service>(
     let server = Server::new(engine.clone(), directory, shard, dispatcher, service, options);
     runtime::spawn(passes::run(server.clone(), receiver));
     runtime::spawn(sweep(server.clone()));
+    runtime::spawn(revocation::watch(Rc::downgrade(&server), server.service.clone()));
     if let Some(spill) = server.spill.clone() {
         runtime::spawn(slow_senders::watch(server.clone(), spill));
     }
@@ -285,8 +292,8 @@ impl<S: Service> Server<S> {
         self.open_count.update(|count| count + 1);
         self.size_socket_buffers(&connection);
         // A connection that has moved here may still have responses on their way to its client, so
-        // a stop closes it in order.
-        if self.stopping.get() {
+        // a stop closes it in order. So does a revocation that came while it was moving.
+        if self.stopping.get() || connection.info.is_revoked() {
             connection.stop_reading();
         }
         connection.wake();

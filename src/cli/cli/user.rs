@@ -104,10 +104,15 @@ async fn add(
 }
 
 async fn delete(account: &Account) -> Result<Vec<Scram>, CommandError> {
-    let connection = account.server.server.connect().await?.controller().await?;
+    let client = account.server.server.connect().await?;
+    let connection = client.controller().await?;
+    // If users delete themselves, the server closes this connection when the credential of its
+    // login is gone. That one therefore comes last.
+    let mut ordered = mechanisms(account);
+    ordered.dyn_sort_by_key(|scram| Some(*scram) == client.security().scram());
     let mut deleted = Vec::new();
     let mut missing = None;
-    for scram in mechanisms(account) {
+    for scram in ordered {
         let change = ScramCredentialDeletion::default()
             .with_name(account.name.clone().into())
             .with_mechanism(scram.code());
@@ -125,6 +130,7 @@ async fn delete(account: &Account) -> Result<Vec<Scram>, CommandError> {
         let advice = "list users with: uringlog user list".to_owned();
         return Err(CommandError::Advised { error, advice });
     }
+    deleted.dyn_sort_by_key(|scram| scram.code());
     Ok(deleted)
 }
 

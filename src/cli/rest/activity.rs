@@ -12,6 +12,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
 use super::gateway::Limits;
+use super::login::Login;
 
 /// The timeout for a request's line and headers, and for the TLS handshake.
 const HEAD_TIME_MAX: Duration = Duration::from_secs(10);
@@ -19,6 +20,10 @@ const HEAD_TIME_MAX: Duration = Duration::from_secs(10);
 /// The longest pause of a client whose response holds memory that other requests lack. By then its
 /// stream has freed what it can, and the streams that wait for memory have not given up yet.
 const PAUSE_WHILE_SHORT_MAX: Duration = Duration::from_secs(3);
+
+/// The time for which a deleted user's connection stays open. It serves that user no more, but a
+/// request that is under way gets a 401, which says more than a closed socket.
+const DELETED_USER_GRACE: Duration = Duration::from_secs(2);
 
 /// A handle to a connection's state, shared by its socket, its requests and the port.
 #[derive(Clone)]
@@ -34,6 +39,10 @@ pub(super) struct State {
     pub has_unread_body: bool,
     /// Whether the next flush checks if the client has disconnected. An idle stream sets this.
     pub wants_probe: bool,
+    /// The login of the last request that had valid credentials.
+    login: Option<Arc<Login>>,
+    /// Whether that request writes records, and has not ended.
+    is_writing: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -54,6 +63,8 @@ impl Activity {
             write_blocked_since: None,
             has_unread_body: false,
             wants_probe: false,
+            login: None,
+            is_writing: false,
         };
         Activity(Arc::new(Mutex::new(state)))
     }
@@ -67,6 +78,22 @@ impl State {
     pub fn enter(&mut self, phase: Phase) {
         self.phase = phase;
         self.since = Instant::now();
+        self.is_writing = false;
+    }
+
+    /// Notes whose request is being handled.
+    pub fn note_login(&mut self, login: Arc<Login>, is_writing: bool) {
+        self.login = Some(login);
+        self.is_writing = is_writing;
+    }
+
+    /// Names the deleted user because of whom the connection has to be closed now. A write that has
+    /// arrived whole may be stored already, so it gets its response first.
+    pub fn deleted_user(&self) -> Option<Arc<str>> {
+        let login = self.login.as_ref()?;
+        let is_storing = self.is_writing && !self.has_unread_body;
+        let is_due = DELETED_USER_GRACE < login.deleted_for()? && !is_storing;
+        is_due.then(|| login.principal.clone())
     }
 
     /// Names the event that the connection waits for, if the wait has timed out.

@@ -103,7 +103,7 @@ impl Peer {
 
     /// Checks a request, and passes it to its route's handler.
     async fn route(&self, mut parts: Parts, body: Body) -> Result<Routed, RestError> {
-        let Shared { broker, browsers, logins, .. } = &*self.gateway.shared;
+        let Shared { browsers, logins, .. } = &*self.gateway.shared;
         protocol::check(&parts)?;
         if let Err(why) = browsers.check(&parts) {
             logins
@@ -136,7 +136,7 @@ impl Peer {
         let Ok(response) = routes.call(Request::from_parts(parts, body)).await;
         // A long poll may return records that were written after the login had become invalid.
         if caller.reads_records {
-            caller.login.check(broker)?;
+            caller.login.check()?;
         }
         Ok(Routed { response, caller: Some(caller) })
     }
@@ -153,6 +153,7 @@ impl Peer {
         }
         if shared.logins.are_required() {
             login = shared.logins.authenticate(&request.headers, self.address).await?;
+            self.activity.state().note_login(login.clone(), !request.method.is_safe());
         }
         let identity = match &shared.to_brokers {
             Some(tls) => shared.logins.identity(&login, &request.headers, tls),

@@ -107,7 +107,7 @@ impl HttpBody for ResponseBody {
         if let Some(StreamCheck { caller, timer }) = stream {
             // An error cuts the response short. After a regular end, the client would believe that
             // it has all records.
-            if let Err(error) = caller.login.check(&caller.shared.broker) {
+            if let Err(error) = caller.login.check() {
                 return Poll::Ready(Some(Err(axum::Error::new(error))));
             }
             if polled.is_ready() {

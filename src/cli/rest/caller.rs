@@ -130,7 +130,7 @@ impl Caller {
     }
 
     async fn connect(&self, missing_topics: MissingTopics) -> Result<Client, RestError> {
-        self.login.check(&self.shared.broker)?;
+        self.login.check()?;
         let link = self.local_link().await?;
 
         // In a cluster the client calls this function when it needs a connection to a leader.

@@ -3,6 +3,7 @@
 //!
 //! Every request carries its credentials, and hashing a SCRAM password takes milliseconds. So
 //! logins are cached. A cached login is valid until its password changes or its token expires.
+//! A request that was admitted goes on after a change of the password, but not after a deletion.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -22,6 +23,7 @@ use crate::broker::metadata::errors::Complaints;
 use crate::client::Security;
 use crate::format::kraft_users::ScramRecord;
 use crate::logger;
+use crate::net::Revocation;
 use crate::security::principal::ANONYMOUS;
 use crate::security::scram::{self, Scram};
 use crate::security::{quoted, unix_seconds};
@@ -46,8 +48,9 @@ pub(super) struct Login {
 enum Proof {
     /// A proof that can't change while the server runs: a certificate, a PLAIN password, or none.
     Lasting,
-    /// The user's SCRAM record at the time of the login. A new password replaces the record.
-    Scram(ScramRecord),
+    /// The user's SCRAM record at the time of the login. A new password replaces the record, and a
+    /// deletion sets the flag.
+    Scram(ScramRecord, Revocation),
     Token {
         /// The token's expiry in seconds since 1970.
         expires: i64,
@@ -113,25 +116,30 @@ impl Login {
         Arc::new(Login { principal: principal.into(), proof: Proof::Lasting })
     }
 
-    /// Whether the login is still valid: its password is unchanged, or its token has not expired.
-    pub fn is_valid(&self, broker: &InProcess) -> bool {
+    /// Fails with 401 if the user has been deleted, or the token has expired.
+    pub fn check(&self) -> Result<(), RestError> {
         match &self.proof {
-            Proof::Lasting => true,
-            Proof::Scram(record) => {
-                let key = (record.user.clone(), record.mechanism);
-                broker.settings().credentials().get(&key) == Some(record)
+            Proof::Scram(_, revocation) if revocation.is_revoked() => {
+                Err(RestError::unauthorized("the user has been deleted"))
             }
-            Proof::Token { expires, .. } => unix_seconds() < *expires,
+            Proof::Token { expires, .. } if *expires <= unix_seconds() => {
+                Err(RestError::unauthorized("the token has expired"))
+            }
+            Proof::Lasting | Proof::Scram(..) | Proof::Token { .. } => Ok(()),
         }
     }
 
-    /// Fails with 401 if the login is no longer valid.
-    pub fn check(&self, broker: &InProcess) -> Result<(), RestError> {
-        if self.is_valid(broker) {
-            Ok(())
-        } else {
-            Err(RestError::unauthorized("the password has changed, or the token expired"))
-        }
+    /// The time since the user was deleted, or `None` if that has not happened.
+    pub fn deleted_for(&self) -> Option<Duration> {
+        let Proof::Scram(_, revocation) = &self.proof else { return None };
+        revocation.age()
+    }
+
+    /// Whether the user's password has changed since this login.
+    fn has_old_password(&self, broker: &InProcess) -> bool {
+        let Proof::Scram(record, _) = &self.proof else { return false };
+        let key = (record.user.clone(), record.mechanism);
+        broker.settings().credentials().get(&key) != Some(record)
     }
 }
 
@@ -224,7 +232,7 @@ impl Logins {
         }
         let offered = headers.get(header::AUTHORIZATION)?;
         let scram = match &login.proof {
-            Proof::Scram(record) => Scram::of_code(record.mechanism),
+            Proof::Scram(record, _) => Scram::of_code(record.mechanism),
             Proof::Lasting | Proof::Token { .. } => None,
         };
         let security = match parse_credentials(offered)? {
@@ -275,7 +283,7 @@ impl Logins {
         {
             return None;
         }
-        login.is_valid(&self.broker).then_some(login)
+        (login.check().is_ok() && !login.has_old_password(&self.broker)).then_some(login)
     }
 
     fn add_to_cache(&self, digest: Vec<u8>, login: Login) -> Arc<Login> {
@@ -326,8 +334,7 @@ fn verify(
                 is_right.then(|| (user.clone(), Proof::Lasting))
             }
             (Credentials::Password { user, password }, Verifier::Credentials(scram)) => {
-                let record = matching_record(broker, *scram, user, password);
-                record.map(|record| (user.clone(), Proof::Scram(record)))
+                prove_password(broker, *scram, user, password).map(|proof| (user.clone(), proof))
             }
             (Credentials::Token(token), Verifier::Tokens(jwks)) => {
                 let claims = jwks
@@ -356,14 +363,9 @@ fn verify(
     })
 }
 
-/// Returns the user's SCRAM record if the password matches. The password of an unknown user is
-/// hashed too, so that the response time doesn't reveal which users exist.
-fn matching_record(
-    broker: &InProcess,
-    scram: Scram,
-    user: &str,
-    password: &str,
-) -> Option<ScramRecord> {
+/// Returns a proof if the password matches the user's SCRAM record. The password of an unknown user
+/// is hashed too, so that the response time doesn't reveal which users exist.
+fn prove_password(broker: &InProcess, scram: Scram, user: &str, password: &str) -> Option<Proof> {
     let settings = broker.settings();
     let records = settings.credentials();
     let similar_record = records.values().find(|record| record.mechanism == scram.code());
@@ -373,5 +375,7 @@ fn matching_record(
     let salted_password = scram.salted(password, &record.salt, record.iterations);
     let (stored_key, _) = scram.keys(&salted_password);
     let is_match = bool::from(stored_key.as_slice().ct_eq(record.stored_key.as_slice()));
-    is_match.then_some(record)
+    // The user may have been deleted while the password was hashed.
+    let revocation = settings.revocation(&record).filter(|flag| !flag.is_revoked())?;
+    is_match.then_some(Proof::Scram(record, revocation))
 }

@@ -26,6 +26,7 @@ use crate::logger;
 use crate::net::Excess;
 use crate::net::{STOP_GRACE, SocketBuffers};
 use crate::security::principal::ANONYMOUS;
+use crate::security::quoted;
 use crate::server::in_process::InProcess;
 use crate::units::ByteCount;
 
@@ -244,7 +245,7 @@ impl Connections {
         true
     }
 
-    /// Closes idle links, and the connections that have timed out.
+    /// Closes idle links, and the connections that have timed out or belong to a deleted user.
     fn sweep(&mut self) {
         self.gateway.shared.links.sweep();
 
@@ -253,6 +254,13 @@ impl Connections {
         self.memory_refusals = refusals;
         let is_memory_short = has_refused && self.gateway.do_readers_hold_most();
         for OpenConnection { task, activity, peer, .. } in &self.open {
+            let deleted_user = activity.state().deleted_user();
+            if let Some(user) = deleted_user {
+                let line =
+                    || format!("{peer}: closed a REST connection of deleted {}", quoted(&user));
+                self.gateway.shared.logins.warn_rate_limited(line);
+                task.abort();
+            }
             let overdue = activity.state().overdue(&self.gateway.limits, is_memory_short);
             if let Some(what) = overdue {
                 logger::info!(%peer, "REST connection closed: it waited too long for {what}");

@@ -271,6 +271,12 @@ impl Client {
         &self.inner.options
     }
 
+    /// The TLS settings and the login that the client was created with.
+    #[doc(hidden)]
+    pub fn security(&self) -> &Security {
+        &self.inner.security
+    }
+
     /// Returns the brokers and the named topics, or all topics if `topics` is `None`.
     ///
     /// # Errors

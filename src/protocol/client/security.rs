@@ -54,6 +54,15 @@ impl Security {
         self.tls.clone()
     }
 
+    /// The mechanism of the login, if that is SCRAM.
+    #[doc(hidden)]
+    pub fn scram(&self) -> Option<Scram> {
+        match self.sasl.as_deref()? {
+            Credentials::Password { scram, .. } => *scram,
+            Credentials::Token(_) | Credentials::GivenToken(_) => None,
+        }
+    }
+
     /// Returns these TLS settings with a login by SCRAM, or by PLAIN if `scram` is `None`.
     #[doc(hidden)]
     pub fn with_password(&self, scram: Option<Scram>, user: String, password: String) -> Security {

@@ -2,6 +2,7 @@
 
 pub mod acls;
 mod amplified;
+mod deleted_users;
 mod hub_secrets;
 mod invalid_ids;
 pub mod quotas;

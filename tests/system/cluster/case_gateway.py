@@ -199,7 +199,7 @@ def two_locked_brokers(cluster, keys):
         grant(admin, (CLUSTER, "kafka-cluster"), "ANONYMOUS", CLUSTER_ACTION)
         leader.start()
         admin.create_topic("t", [[leader.id]])
-        yield locked, gateway, admin
+        yield locked, gateway, leader, admin
 
 
 @case(needs=NOTHING)
@@ -207,7 +207,7 @@ def no_caller_gets_more_rights_at_another_broker_than_its_own(cluster):
     keys = cluster.work / "gateway-keys"
     token = make_keys(keys)
     tls = ssl.create_default_context(cafile=keys / "cert.pem")
-    with two_locked_brokers(cluster, keys) as (locked, gateway, admin):
+    with two_locked_brokers(cluster, keys) as (locked, gateway, leader, admin):
         command = [locked.binary, "user", "add", "sam", "-b", gateway.address]
         subprocess.run(command, input=PASSWORD.encode(), stdout=subprocess.DEVNULL, check=True)
         for operation in (READ, WRITE):
@@ -225,13 +225,35 @@ def no_caller_gets_more_rights_at_another_broker_than_its_own(cluster):
             assert (denied.write("t", 0, 9), denied.read("t")) == (403, 403)
         assert Caller(gateway, basic("ada"), tls).read("t") == [0, 1, 2]
         assert PASSWORD not in gateway.said()
+        check_deleted_user(locked, gateway, leader, keys)
+        assert Caller(gateway, basic("sam"), tls).read("t") == 401
         check_certificates(gateway, keys, tls)
+
+
+def check_deleted_user(cluster, gateway, leader, keys):
+    """A user is deleted through one broker, and every broker closes that user's connections."""
+    login = cluster.work / "sam.properties"
+    login.write_text(
+        f"security.protocol=SASL_SSL\nssl.ca.location={keys}/cert.pem\n"
+        f"sasl.mechanism=SCRAM-SHA-256\nsasl.username=sam\nsasl.password={PASSWORD}\n"
+    )
+    follow = [cluster.binary, "consume", "t", "--from", "earliest", "--follow"]
+    follow += ["-b", f"127.0.0.1:{gateway.port + 1}", "--command-config", login]
+    with subprocess.Popen(follow, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as consumer:
+        try:
+            assert consumer.stdout.readline() == b"0\n"
+            delete = [cluster.binary, "user", "delete", "sam", "-b", gateway.address]
+            subprocess.run(delete, stdout=subprocess.DEVNULL, check=True)
+            for node in (gateway, leader):
+                node.wait_to_say('closed the connections of deleted "User:sam"')
+        finally:
+            consumer.kill()
 
 
 def check_certificates(gateway, keys, tls):
     """The leader would let the gateway's certificate do anything."""
     assert gateway.stop() == 0
-    gateway.settings.append("uringlog.rest.listener=CERT")
+    gateway.settings += ["uringlog.rest.listener=CERT", "uringlog.allow.less.security=true"]
     anonymous = Caller(gateway.start(), tls=tls)
     assert (anonymous.write("t", 0, 9), anonymous.read("t")) == (403, 403)
     tls.load_cert_chain(keys / "cert.pem", keys / "key.pem")

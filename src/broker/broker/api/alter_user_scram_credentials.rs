@@ -1,5 +1,5 @@
 //! AlterUserScramCredentials (51), version 0: credentials are set and deleted. They are kept in the
-//! metadata log. Connections that have already logged in stay open.
+//! metadata log. A deletion closes the connections that have logged in with that credential.
 //!
 //! A client sends the salted password. Only the keys derived from it are stored (RFC 5802).
 

@@ -167,6 +167,12 @@ impl BrokerShard {
             self.warn_of_unreachable_batch_limits(&image);
             retention_warnings::log(&self.image(), &image, self.shared.node);
         }
+        let before = self.image();
+        if !Arc::ptr_eq(before.settings(), image.settings())
+            && before.settings().revoke_deleted(image.settings())
+        {
+            self.credential_deleted.notify_one();
+        }
         self.show(image);
     }
 

@@ -9,7 +9,8 @@ use tokio::sync::Semaphore;
 use super::steps::LoginContext;
 use crate::broker::listeners::jwks::Jwks;
 use crate::broker::listeners::mechanisms::{Enabled, Passwords, Verifier};
-use crate::broker::state::BrokerShard;
+use crate::broker::metadata::settings::Settings;
+use crate::net::Revocation;
 use crate::security::jwt::{Claims, TokenError};
 use crate::security::principal::ANONYMOUS;
 use crate::security::scram::{self, Challenge, Scram};
@@ -22,8 +23,8 @@ const INVALID_TOKEN: &str = r#"{"status":"invalid_token"}"#;
 pub enum Exchange {
     /// The first token of any mechanism.
     First,
-    /// The response to a SCRAM challenge.
-    Proof(Box<Challenge>),
+    /// The response to a SCRAM challenge. An unknown user has no revocation.
+    Proof(Box<Challenge>, Option<Revocation>),
     /// A client that has been told why its OAuth token is invalid acknowledges that, and is refused
     /// only then (RFC 7628).
     Acknowledgement,
@@ -41,6 +42,8 @@ pub struct User {
     pub name: String,
     /// The remaining lifetime of the user's credential, if that expires.
     pub valid_for: Option<Duration>,
+    /// The flag of the user's credential, if that can be deleted.
+    pub revocation: Option<Revocation>,
 }
 
 /// The refusal of a login.
@@ -60,7 +63,7 @@ struct BearerMessage<'a> {
 
 impl User {
     fn without_expiry(name: &str) -> User {
-        User { name: name.to_owned(), valid_for: None }
+        User { name: name.to_owned(), valid_for: None, revocation: None }
     }
 }
 
@@ -89,16 +92,23 @@ impl Exchange {
                 Ok(TokenResponse { reply: String::new(), user: Some(User::without_expiry(name)) })
             }
             (Exchange::First, Verifier::Credentials(scram)) => {
-                let challenge = challenge(broker, *scram, token).await.map_err(invalid)?;
+                broker.served().await;
+                let settings = broker.image().settings().clone();
+                let challenge = challenge(&settings, *scram, token).map_err(invalid)?;
+                let revocation = settings.revocation(&challenge.credential);
                 let reply = challenge.message.clone();
-                *self = Exchange::Proof(Box::new(challenge));
+                *self = Exchange::Proof(Box::new(challenge), revocation);
                 Ok(TokenResponse { reply, user: None })
             }
-            (Exchange::Proof(challenge), _) => {
+            (Exchange::Proof(challenge, revocation), _) => {
                 let name = &challenge.credential.user;
                 let refused = |why| invalid(&format!("user {}: {why}", quoted(name)));
                 let reply = challenge.verify(token).map_err(refused)?;
-                Ok(TokenResponse { reply, user: Some(User::without_expiry(name)) })
+                if revocation.as_ref().is_some_and(Revocation::is_revoked) {
+                    return Err(refused("it was deleted during the login"));
+                }
+                let user = User { revocation: revocation.clone(), ..User::without_expiry(name) };
+                Ok(TokenResponse { reply, user: Some(user) })
             }
             (Exchange::First, Verifier::Tokens(jwks)) => {
                 let message = parse_bearer(token).ok_or_else(|| invalid("no bearer token"))?;
@@ -151,14 +161,12 @@ fn verify_plain<'a>(passwords: &Passwords, token: &'a str) -> Result<&'a str, De
 
 /// Creates the SCRAM challenge for a client's first message. An unknown user is challenged too,
 /// with a decoy credential. Kafka refuses such a user here, which reveals which users exist.
-async fn challenge(
-    broker: &BrokerShard,
+fn challenge(
+    settings: &Settings,
     scram: Scram,
     first_message: &str,
 ) -> Result<Challenge, &'static str> {
-    broker.served().await;
-    let image = broker.image();
-    let credentials = image.settings().credentials();
+    let credentials = settings.credentials();
     Challenge::new(scram, first_message, &scram::random_word(), |user| {
         let model = credentials.values().find(|credential| credential.mechanism == scram.code());
         let decoy = scram.decoy(user, model);
@@ -207,5 +215,5 @@ fn user_of(claims: Claims, authorization_id: Option<String>) -> Result<User, Den
         return Err(Denial { reason: quoted(&message), message });
     }
     let seconds = (expires - unix_seconds()).try_into().unwrap_or(0);
-    Ok(User { name: subject, valid_for: Some(Duration::from_secs(seconds)) })
+    Ok(User { name: subject, valid_for: Some(Duration::from_secs(seconds)), revocation: None })
 }

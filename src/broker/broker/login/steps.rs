@@ -227,6 +227,7 @@ impl Login {
 
         logger::info!("{} is {} by {}", connection.peer, quoted(&principal), mechanism.name());
         connection.set_principal(principal.into());
+        connection.set_revocation(user.revocation.clone());
         let Some(lifetime) = lifetime else {
             connection.admit(Admission::Granted);
             return Ok(0);

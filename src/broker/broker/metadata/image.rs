@@ -342,8 +342,10 @@ impl Image {
         Arc::make_mut(&mut self.acls).set_version(end.0);
     }
 
-    /// Replaces each topic that is equal in `older` by the `Arc` that `older` has.
-    pub fn share_topics_with(&mut self, older: &Image) {
+    /// Takes over what has an identity in `older`: the `Arc` of each topic that is equal there, and
+    /// the flags of the credentials.
+    pub fn inherit_from(&mut self, older: &Image) {
+        Arc::make_mut(&mut self.settings).inherit_revocations(&older.settings);
         for old in older.topics.unsorted() {
             if let Some(topic) = self.topics.get_mut(old.id)
                 && *topic == *old

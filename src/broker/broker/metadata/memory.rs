@@ -200,5 +200,5 @@ pub fn quota_bytes(entity: &QuotaEntity) -> usize {
 
 /// The memory of a credential. The user's name is in the key and in the record.
 pub fn credential_bytes(user: &str, salt: &[u8]) -> usize {
-    ENTRY_BYTES + COPIES * (2 * user.len() + salt.len())
+    ENTRY_BYTES + COPIES * (3 * user.len() + salt.len())
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use crate::broker::metadata::image::Overrides;
 use crate::format::kraft::{ConfigResource, MetadataRecord};
 use crate::format::kraft_users::{QuotaEntity, QuotaRecord, ScramRecord};
+use crate::net::Revocation;
 use crate::units::BrokerId;
 
 /// The most brokers, groups and subscriptions that have configs of their own.
@@ -25,6 +26,9 @@ pub struct Settings {
     configs: BTreeMap<ConfigResource, Overrides>,
     quotas: BTreeMap<QuotaEntity, Quotas>,
     credentials: BTreeMap<(String, i8), ScramRecord>,
+    /// The flag of each credential. It outlasts a change of the password, but a credential that is
+    /// deleted and added again gets a new one.
+    revocations: BTreeMap<(String, i8), Revocation>,
 }
 
 impl Settings {
@@ -59,6 +63,34 @@ impl Settings {
         &self.credentials
     }
 
+    /// The flag that is set when this credential is deleted, or `None` if it does not exist.
+    pub fn revocation(&self, credential: &ScramRecord) -> Option<Revocation> {
+        self.revocations.get(&(credential.user.clone(), credential.mechanism)).cloned()
+    }
+
+    /// Revokes the credentials that were deleted on the way to `newer`, and returns whether there
+    /// are any. [`Settings::apply`] can't do that, because a change may yet fail to be stored.
+    pub fn revoke_deleted(&self, newer: &Settings) -> bool {
+        let mut has_revoked = false;
+        for (key, revocation) in &self.revocations {
+            if !newer.revocations.get(key).is_some_and(|kept| kept.is_same(revocation)) {
+                revocation.revoke();
+                has_revoked = true;
+            }
+        }
+        has_revoked
+    }
+
+    /// Takes over the flags of the credentials that `older` has too. Without this, settings that
+    /// were read from a snapshot would look as if every user had been deleted and added again.
+    pub(super) fn inherit_revocations(&mut self, older: &Settings) {
+        for (key, revocation) in &mut self.revocations {
+            if let Some(old) = older.revocations.get(key) {
+                revocation.clone_from(old);
+            }
+        }
+    }
+
     /// Applies a record about a config, a quota or a credential, and ignores any other record.
     pub fn apply(&mut self, record: &MetadataRecord) {
         match record {
@@ -67,10 +99,14 @@ impl Settings {
             }
             MetadataRecord::ClientQuota(quota) => self.set_quota(quota),
             MetadataRecord::UserScramCredential(scram) => {
-                self.credentials.insert((scram.user.clone(), scram.mechanism), scram.clone());
+                let key = (scram.user.clone(), scram.mechanism);
+                self.revocations.entry(key.clone()).or_default();
+                self.credentials.insert(key, scram.clone());
             }
             MetadataRecord::RemoveUserScramCredential { user, mechanism } => {
-                self.credentials.remove(&(user.clone(), *mechanism));
+                let key = (user.clone(), *mechanism);
+                self.revocations.remove(&key);
+                self.credentials.remove(&key);
             }
             MetadataRecord::Topic { .. }
             | MetadataRecord::Partition(_)
@@ -125,6 +161,7 @@ impl Settings {
 mod tests {
     use super::*;
     use crate::format::kraft_users::QuotaValue;
+    use crate::security::scram::Scram;
 
     fn config(value: Option<&str>) -> MetadataRecord {
         MetadataRecord::Config {
@@ -138,6 +175,46 @@ mod tests {
         let entity = QuotaEntity::from([("client-id".to_owned(), None)]);
         let value = value.map(QuotaValue);
         MetadataRecord::ClientQuota(QuotaRecord { entity, key: "x".to_owned(), value })
+    }
+
+    #[test]
+    fn only_a_deletion_revokes_even_if_the_same_image_adds_the_user_again() {
+        let credential = Scram::Sha256.decoy("ada", None);
+        let add = MetadataRecord::UserScramCredential(credential.clone());
+        let change = MetadataRecord::UserScramCredential(ScramRecord {
+            salt: vec![1],
+            ..credential.clone()
+        });
+        let delete = |scram: Scram| MetadataRecord::RemoveUserScramCredential {
+            user: "ada".to_owned(),
+            mechanism: scram.code(),
+        };
+        for (records, revokes) in [
+            (vec![change], false),
+            (vec![delete(Scram::Sha512)], false),
+            (vec![delete(Scram::Sha256)], true),
+            (vec![delete(Scram::Sha256), add.clone()], true),
+        ] {
+            let mut before = Settings::default();
+            before.apply(&add);
+            let revocation = before.revocation(&credential).expect("it was added");
+            let mut after = before.clone();
+            records.iter().for_each(|record| after.apply(record));
+            assert!(!revocation.is_revoked(), "nothing is shown yet");
+            assert_eq!(before.revoke_deleted(&after), revokes);
+            assert_eq!(revocation.is_revoked(), revokes);
+        }
+    }
+
+    #[test]
+    fn a_snapshot_revokes_no_user_that_it_has() {
+        let add = MetadataRecord::UserScramCredential(Scram::Sha256.decoy("ada", None));
+        let mut before = Settings::default();
+        before.apply(&add);
+        let mut snapshot = Settings::default();
+        snapshot.apply(&add);
+        snapshot.inherit_revocations(&before);
+        assert!(!before.revoke_deleted(&snapshot));
     }
 
     #[test]

@@ -110,6 +110,8 @@ pub struct BrokerShard {
     pub broker_calls: BrokerCalls,
     is_serving: Cell<bool>,
     began_serving: Notify,
+    /// Tells the network layer that the shown image has lost a credential.
+    pub(crate) credential_deleted: Notify,
     /// Held while this shard asks for more producer ids.
     asking_for_ids: Mutex<()>,
     /// Limits the rate of the log lines that clients cause.
@@ -180,6 +182,7 @@ impl BrokerShard {
             broker_calls: BrokerCalls::default(),
             is_serving: Cell::new(false),
             began_serving: Notify::new(),
+            credential_deleted: Notify::new(),
             asking_for_ids: Mutex::default(),
             complaints: Complaints::default(),
             limits: RefCell::default(),

@@ -30,7 +30,7 @@ pub enum User {
     },
     /// List users and their mechanisms.
     List(Server),
-    /// Delete a user's credentials. Its ACLs and open connections stay.
+    /// Delete a user's credentials, which closes its connections. Its ACLs stay.
     #[command(alias = "remove")]
     Delete(Account),
 }

@@ -112,6 +112,7 @@ def check_rest_logins_that_end(world):
         world.expect("the old password", status(kept, basic("eve", "first")), 401)
         stream = send(connect(world, port), basic("eve", "second:ü"), FOLLOW)
         world.uringlog("user", "delete", "eve", *broker)
+        kept = connect(world, port)
         world.expect("a deleted user", status(kept, basic("eve", "second:ü")), 401)
         world.expect("another", status(kept, basic("ada"), "/topics/t", "afterwards"), 200)
         world.expect("the deleted user's stream", b"afterwards" in rest_of(stream), False)

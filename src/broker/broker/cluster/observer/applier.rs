@@ -43,7 +43,7 @@ impl Applier {
     /// When a record can't be read or applied.
     pub fn replaced_by(self, id: SnapshotId, snapshot: Snapshot) -> Result<Applier, ObserverError> {
         let mut replay = Replay::of_cluster_snapshot(id, snapshot)?;
-        replay.state.image.share_topics_with(self.replay.image());
+        replay.state.image.inherit_from(self.replay.image());
         Ok(Applier { replay, end: LogEnd { offset: id.end, epoch: id.epoch }, published: None })
     }
 

@@ -89,6 +89,13 @@ impl Place {
         records
     }
 
+    /// A server on a backup. Earlier releases started there, and their first file made it a data
+    /// directory.
+    fn serve_as_earlier_release(&self, name: &str) -> Serving {
+        self.shell(&format!("cat /proc/sys/kernel/random/boot_id > {name}/boot-id"));
+        self.serve(name)
+    }
+
     /// Kills a server, and leaves its directory as a stop in order does.
     fn stop(&self, server: Serving, name: &str) {
         drop(server);
@@ -188,7 +195,7 @@ fn a_running_server_is_restored_with_its_groups_configs_and_users() {
     place.say("restore copy new").fine();
     assert!(place.say("recover new").fine().starts_with("clean"));
 
-    let restored = place.serve("copy");
+    let restored = place.serve("new");
     assert_eq!(restored.fine("consume t"), format!("{}last\n", &lines("a", 30)[5000..]));
     for question in ["topic list", "config describe topic/t", "user list", "group describe g"] {
         let words = |server: &Serving| server.fine(question).replace(&server.address, "");
@@ -243,7 +250,8 @@ fn a_topic_that_is_deleted_during_the_copy_is_whole() {
     produce(&server, "t", "later\n");
     server.fine("topic delete t");
     assert!(running.0.wait().expect("it ends").success());
-    let restored = place.serve("copy");
+    place.say("restore copy new").fine();
+    let restored = place.serve("new");
     for partition in 0..8 {
         assert_eq!(
             restored.fine(&format!("consume t -p {partition}")),
@@ -359,7 +367,7 @@ fn only_a_backup_of_the_same_cluster_is_replaced() {
     fs::write(place.path("copy/server.properties"), "node.id=1").expect("ours");
     place.back_up("");
     assert!(place.path("copy").is_symlink() && place.path("copy/server.properties").exists());
-    let _restored = place.serve("copy");
+    let _served = place.serve_as_earlier_release("copy");
     assert!(refusal("backup data copy").contains("runs on"));
 }
 
@@ -383,7 +391,7 @@ fn a_restored_directory_is_not_replaced_by_its_own_backup() {
     let place = Place::new();
     drop(place.filled(1));
     place.say("backup data served").fine();
-    let server = place.serve("served");
+    let server = place.serve_as_earlier_release("served");
     place.say("backup served copy").fine();
     produce(&server, "t", "newer\n");
     drop(server);

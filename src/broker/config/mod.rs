@@ -370,6 +370,9 @@ pub enum ConfigFault {
         /// The values allowed.
         allowed: String,
     },
+    /// A server with these settings would refuse its data directory.
+    #[error("{0}")]
+    Directory(String),
     /// Settings that contradict each other.
     #[error("{origin}: {text}")]
     Contradiction {
@@ -381,10 +384,10 @@ pub enum ConfigFault {
 }
 
 impl ConfigFault {
-    /// The place of the fault; `None` if the fault concerns a whole file.
+    /// The place of the fault; `None` if the fault concerns a whole file, or the directory.
     pub fn origin(&self) -> Option<&Origin> {
         match self {
-            ConfigFault::Unreadable { .. } => None,
+            ConfigFault::Unreadable { .. } | ConfigFault::Directory(_) => None,
             ConfigFault::Syntax { origin, .. }
             | ConfigFault::Unknown { origin, .. }
             | ConfigFault::Refused { origin, .. }

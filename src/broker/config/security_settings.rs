@@ -130,8 +130,8 @@ pub(super) const SECURITY: &[Setting] = &[
         super::access::ALLOW_LESS,
         Kind::Boolean,
         Some("false"),
-        "Accepts weaker security settings than the data directory has recorded. This ends the \
-         warning, and lets a restored server start.",
+        "Accepts weaker security settings than the data directory has recorded. Without it, such \
+         a start is refused.",
     ),
     setting(
         "max.connections.per.ip",

@@ -2,13 +2,9 @@
 
 use crate::broker::state::Shared;
 
-/// Names the missing security settings and holds, and the retention values that replace defaults.
+/// Names the missing holds, and the retention values that replace defaults.
 pub fn warnings(shared: &Shared) -> Vec<String> {
-    let mut warnings = Vec::new();
-    if let Some(warning) = shared.security_warning.get() {
-        warnings.push(warning.clone());
-    }
-    warnings.extend(shared.config.holds.warning());
+    let mut warnings = Vec::from_iter(shared.config.holds.warning());
     let kept = kept_retention(shared);
     if !kept.is_empty() {
         warnings.push(format!(

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 
 use crate::broker::cluster::fault::ClusterFault;
 use crate::broker::control::controller::ControllerError;
@@ -44,10 +45,14 @@ pub enum StartError {
         /// The budget in which the server can work with them.
         needed_bytes: u64,
     },
-    /// The first start on restored data would let in more clients than the backed-up server did.
+    /// The directory is a backup, which no server may change.
+    #[error("{} is a backup: copy it with `uringlog restore`, and serve the copy", .0.display())]
+    Backup(PathBuf),
+    /// The start would let in more clients than the settings that the directory has recorded.
     #[error(
-        "the data was restored from a backup of a server with more security: {}. Start with that \
-         server's configuration, or add --allow-less-security to serve the data as configured here",
+        "this start has less security than the data directory has recorded: {}. Start with the \
+         earlier configuration. To accept this one, start once with --allow-less-security, or \
+         with the variable URINGLOG_ALLOW_LESS_SECURITY=true",
         .0.join("; ")
     )]
     LessSecurity(Vec<String>),

@@ -40,6 +40,7 @@ use crate::broker::state::{BrokerShard, Shared};
 use crate::config::{ConfigError, MemoryUse, ServerConfig};
 use crate::disk::faults::FaultHook;
 use crate::format::clean_shutdown;
+use crate::internals::backup::is_backup;
 use crate::internals::{CloseError, Stop};
 use crate::log::JournalError;
 use crate::logger;
@@ -51,7 +52,7 @@ pub use crate::server::error::{StartError, StopError};
 use crate::server::in_process::InProcess;
 use crate::server::ports::{Listen, Ports};
 use crate::server::ready_lines::{durability_line, plain_files_line, ready_lines, remote_line};
-use crate::server::restored::RecordedSettings;
+use crate::server::recorded_settings::RecordedSettings;
 use crate::server::shards::{Shards, ShardsSetup};
 use crate::server::{directory_size, memory, write_cache};
 use crate::shard::journals::{Journals, ReplayLimits};
@@ -162,6 +163,9 @@ impl Server {
         gives_up: GivesUp<'_>,
     ) -> Result<Server, StartError> {
         check_shard_count(&options)?;
+        if is_backup(&options.directory) {
+            return Err(StartError::Backup(options.directory));
+        }
         let chosen = engine_choice::choose(&mut options)?;
         options.config.fit_memory(memory::cgroup_limit(), options.shards);
         fit_disk(&mut options);
@@ -595,7 +599,6 @@ fn shared_state(
         stop_began: OnceLock::new(),
         producer_ids: Mutex::default(),
         log_levels: options.log_levels,
-        security_warning: OnceLock::new(),
         unread: Unread::default(),
         config: options.config,
     }

@@ -23,7 +23,7 @@ mod shards;
 
 mod ready_lines;
 
-mod restored;
+mod recorded_settings;
 
 pub mod in_process;
 
@@ -34,5 +34,5 @@ pub mod recover;
 pub use cores::default_shards;
 pub use lifecycle::{EngineChoice, Monitor, Server, ServerOptions, StartError, StopError};
 pub use ports::Listen;
+pub use recorded_settings::{less_security_in, overrides_in};
 pub use recover::{RecoverError, Recovery, recover};
-pub use restored::overrides_in;

@@ -17,7 +17,7 @@ use crate::server::engine_choice;
 use crate::server::lifecycle::{self, Server, ServerOptions, StartError, StopError};
 use crate::server::memory;
 use crate::server::ports::Ports;
-use crate::server::restored::RecordedSettings;
+use crate::server::recorded_settings::RecordedSettings;
 use crate::shard::journals::{Journals, are_journals_retired, replay_journals, retire_journals};
 use crate::shard::now;
 use crate::units::BrokerId;

@@ -76,7 +76,6 @@ pub use error::BackupError;
 use error::failed;
 pub(crate) use inventory::image_in;
 use job::Job;
-pub(crate) use served::has_been_served;
 pub use source::SourceState;
 pub use tiered::Dependency;
 

@@ -1,4 +1,4 @@
-//! Tells whether a server has run on a backup: this release, an earlier one, or Apache Kafka.
+//! Tells whether a server has run on a backup: an earlier release, or Apache Kafka.
 //!
 //! uringlog leaves files of its own at the root. Kafka leaves none, but every start of Kafka
 //! appends to the metadata log, so the segments differ from those that the manifest lists.
@@ -7,35 +7,18 @@ use std::path::Path;
 
 use super::manifest::{Entry, Manifest};
 use super::{files, source};
-use crate::broker::files::unclean_shutdown;
 use crate::format::names::{DirectoryState, PartitionDirectory};
-use crate::format::{durable_points, journal, journal_count};
-
-/// Files that a server makes, and that no backup has.
-const SERVER_FILE_NAMES: [&str; 4] = [
-    unclean_shutdown::FILE_NAME,
-    durable_points::FILE_NAME,
-    journal_count::FILE_NAME,
-    journal_count::KAFKA_GUARD_NAME,
-];
-
-/// Whether a server has run on a directory that has a backup's manifest.
-pub fn has_been_served(root: &Path) -> bool {
-    let manifest = Manifest::read(root).ok().flatten();
-    evidence(root, manifest.as_ref()).is_some()
-}
+use crate::internals::backup::trace_of_run;
 
 /// Looks for something in a backup that only a server leaves, and describes the first such thing in
 /// a phrase. A file that is missing or too short is damage, and no evidence of a server.
 pub fn evidence(root: &Path, manifest: Option<&Manifest>) -> Option<String> {
-    let names = files::names(root).unwrap_or_default();
-    for name in &names {
-        if SERVER_FILE_NAMES.contains(&name.as_str()) || journal::shard_of(name).is_some() {
-            return Some(format!("it has {name}"));
-        }
+    if let Some(name) = trace_of_run(root) {
+        return Some(format!("it has {name}"));
     }
 
     let entries = &manifest?.partitions;
+    let names = files::names(root).unwrap_or_default();
     for name in &names {
         let is_live = PartitionDirectory::parse(name)
             .is_ok_and(|directory| directory.state == DirectoryState::Live);

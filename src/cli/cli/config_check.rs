@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::args::admin::Check;
 use super::command::CommandError;
+use super::directory::check_for_server;
 use super::output::{self, Cell, ColourChoice, Output, Table, left, plural};
 use super::serve;
 use crate::broker::declared_topics;
@@ -31,6 +32,9 @@ pub fn run(options: &Check, out: &mut impl Write) -> Result<(), CommandError> {
     try_listeners(&mut review);
     let bucket = try_bucket(&mut review);
     if review.faults.is_empty() {
+        review.faults.extend(refusal(&directory, &review.config).map(ConfigFault::Directory));
+    }
+    if review.faults.is_empty() {
         review.notes.warnings.extend(serve::listeners::warnings(&review.config));
         review.notes.warnings.extend(review.config.memory_warnings());
         review.notes.warnings.extend(overrides(&directory, &review.config));
@@ -48,6 +52,14 @@ pub fn run(options: &Check, out: &mut impl Write) -> Result<(), CommandError> {
             "a server would not start: {}",
             plural(count, "error")
         ))),
+    }
+}
+
+/// The reason for which a server with these settings would refuse the directory.
+fn refusal(directory: &Path, config: &ServerConfig) -> Option<String> {
+    match check_for_server(directory, config.cluster.is_some()) {
+        Err(wrong) => Some(wrong.to_string()),
+        Ok(()) => crate::server::less_security_in(directory, config).map(|error| error.to_string()),
     }
 }
 

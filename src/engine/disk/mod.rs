@@ -54,6 +54,8 @@ pub(crate) mod dirfd;
 
 pub(crate) mod fs;
 
+pub(crate) mod backup;
+
 pub mod device;
 
 pub(crate) mod file_lock;

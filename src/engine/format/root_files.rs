@@ -45,7 +45,7 @@ pub const RESERVE: &str = "uringlog-reserve";
 pub const BACKUP_MANIFEST: &str = "uringlog-backup.json";
 /// The marker of a data directory that was made from a backup, and has its manifest.
 pub const BACKUP_RESTORED: &str = "uringlog-backup.restored";
-/// The marker of a backup on which a server has run.
+/// A file that earlier releases left in a backup on which they had run.
 pub const BACKUP_SERVED: &str = "uringlog-backup.served";
 /// The bucket and prefix of the tiered topics.
 pub const REMOTE_LOCATION: &str = "uringlog-remote.json";

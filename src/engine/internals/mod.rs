@@ -67,6 +67,10 @@ pub mod fs {
     pub use crate::disk::fs::*;
 }
 
+pub mod backup {
+    pub use crate::disk::backup::*;
+}
+
 pub mod parallel {
     pub use crate::disk::parallel::*;
 }

@@ -11,7 +11,7 @@ use super::{Error, LogOptions};
 use crate::disk::plain::list_directory;
 use crate::disk::reserve::{self, Need};
 use crate::disk::thread_group::ThreadGroup;
-use crate::disk::{Listed, Place, fs};
+use crate::disk::{Listed, Place, backup, fs};
 use crate::format::names::{DirectoryState, PartitionDirectory, SegmentFile, TopicName, Unique};
 use crate::format::store::{self, CONFIG_NAME, MARKER, MARKER_NAME, StoredConfig};
 use crate::format::{checkpoint, partition_metadata, properties};
@@ -92,6 +92,11 @@ impl Directory {
     pub fn open(path: &Path, shards: u32, threads: ThreadGroup) -> Result<Directory, Error> {
         // The program may change its working directory while the store is open.
         let path = std::path::absolute(path).map_err(|error| Error::from_file(path, &error))?;
+        if backup::is_backup(&path) {
+            let reason = "it is a backup, and a store would change it; copy it to a new directory \
+                          with `uringlog restore`, and open that";
+            return Err(Error::NotAStore { directory: path, reason: reason.to_owned() });
+        }
         let lock = DataDirectory::lock(&path).map_err(Error::from_engine)?;
         let disk_bytes = reserve::disk_bytes(&path).map_or(u64::MAX, |size| size.0);
         let reserve_bytes = ByteCount((disk_bytes / RESERVE_DIVISOR).clamp(1 << 20, RESERVE_BYTES));

@@ -39,7 +39,8 @@ pub enum Error {
         /// The process id, or 0 if the process runs in another container or on another machine.
         pid: u32,
     },
-    /// The directory belongs to a server or to a newer release. Nothing in it was changed.
+    /// The directory is a backup, or belongs to a server or to a newer release. Nothing in it was
+    /// changed.
     #[error("{} cannot be opened as a store: {reason}", .directory.display())]
     NotAStore {
         /// The directory.

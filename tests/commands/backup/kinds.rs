@@ -3,6 +3,8 @@
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
+use uringlog::Store;
+
 use super::{Place, Running, lines};
 
 const SERVE: &str = "serve --listen 127.0.0.1:0 --shards 1 --set journal.bytes=4194304 --dir";
@@ -80,6 +82,7 @@ fn a_backup_of_an_earlier_release_is_known_as_one() {
     let place = Place::new();
     place.unpack_released_backup();
     place.check_refused("cluster found copy", "uringlog restore");
+    place.check_refused(&format!("{SERVE} copy"), "uringlog restore");
 }
 
 #[test]
@@ -112,14 +115,50 @@ fn the_restored_backup_of_a_broker_leaves_its_cluster_first() {
 }
 
 #[test]
-fn each_start_on_a_backup_warns() {
+fn no_server_starts_on_a_backup_however_it_is_reached() {
     let place = Place::backed_up();
-    for _ in 0..2 {
-        let log = place.start_log("copy");
-        assert!(log.contains("is a backup") && log.contains("uringlog restore"), "{log}");
+    place.shell(
+        "rm copy/.lock; ln -s copy link; mkdir all; cp -a copy all/night-1; cp -a data linked; \
+         rm -r linked/t-0; ln -s ../copy/t-0 linked/t-0; cp -a copy grown; \
+         echo damage >> grown/t-0/00000000000000000000.log",
+    );
+    let root = place.path("").canonicalize().expect("it exists");
+    let advice = |name: &str| format!("`uringlog restore {} NEW_DIR`", root.join(name).display());
+    for (name, backup) in [
+        ("copy", "copy"),
+        ("copy --allow-less-security", "copy"),
+        ("link", "link"),
+        ("all", "all/night-1"),
+        ("linked", "copy"),
+        ("grown", "grown"),
+    ] {
+        place.check_refused(&format!("{SERVE} {name}"), &advice(backup));
     }
-    place.shell("rm copy/uringlog-backup.served");
-    assert!(!place.start_log("copy").contains("is a backup"));
+    place.check_refused(&SERVE.replace("--dir", "--set log.dirs=copy"), &advice("copy"));
+    let checked = place.say("config check --dir copy");
+    assert!(checked.code != Some(0) && checked.out.contains(&advice("copy")), "{checked:?}");
+}
+
+#[test]
+fn a_backup_that_an_earlier_release_has_served_stays_usable() {
+    let place = Place::backed_up();
+    super::produce(&place.serve_as_earlier_release("copy"), "t", "newer\n");
+    place.shell("touch copy/uringlog-backup.served");
+    assert_eq!(place.serve("copy").fine("consume t"), lines("a", 3) + "newer\n");
+}
+
+#[test]
+fn neither_a_program_nor_a_server_opens_the_backup_of_a_store() {
+    let place = Place::new();
+    Store::open(place.path("data")).wait().expect("it is new").close().wait().expect("it closes");
+    place.say("backup data copy").fine();
+    place.check_refused(&format!("{SERVE} copy"), "uringlog restore");
+    let before = place.tree("copy");
+    let refusal = Store::open(place.path("copy")).wait().err().expect("it is a backup").to_string();
+    assert!(refusal.contains("uringlog restore"), "{refusal}");
+    assert!(place.tree("copy") == before);
+    place.say("restore copy new").fine();
+    Store::open(place.path("new")).wait().expect("it is a store again");
 }
 
 #[test]

@@ -55,7 +55,8 @@ fn a_new_directory_of_the_same_cluster_is_refused_and_the_advice_loses_nothing()
     place.refuses("data", "another data directory");
     place.say("backup data other").fine();
     assert_eq!(place.restored(), lines("a", 10));
-    assert_eq!(place.serve("other").fine("consume t"), lines("b", 20));
+    place.say("restore other new").fine();
+    assert_eq!(place.serve("new").fine("consume t"), lines("b", 20));
     place.overrides_once("data");
     assert_eq!(place.restored(), lines("b", 20));
 }
@@ -78,7 +79,7 @@ fn a_destination_that_was_served_is_refused() {
     let place = Place::new();
     drop(place.filled(1));
     place.back_up("");
-    let served = place.serve("copy");
+    let served = place.serve_as_earlier_release("copy");
     produce(&served, "t", "newer\n");
     drop(served);
     place.refuses("data", "a server has run on the backup");
@@ -130,7 +131,7 @@ fn a_restored_directory_continues_its_backup_and_an_older_restore_does_not() {
     server.fine("topic create t --partitions 1 --config internal.segment.bytes=3000");
     produce(&server, "t", &lines("a", 2));
     place.back_up("");
-    place.shell("cp -a copy old");
+    place.say("restore copy old").fine();
     produce(&server, "t", &lines("b", 2));
     place.back_up("");
     drop(server);

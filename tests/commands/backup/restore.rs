@@ -76,7 +76,7 @@ fn only_an_empty_directory_is_filled_and_only_from_a_backup() {
     place.shell("mv data former");
     place.say("restore copy data").fine();
     assert_eq!(place.serve("former").fine("consume t"), lines("a", 1) + "newer\n");
-    let _served = place.serve("copy");
+    let _served = place.serve_as_earlier_release("copy");
     assert!(place.say("restore copy new").failed().contains("is in use"));
 }
 

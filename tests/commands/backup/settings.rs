@@ -9,7 +9,7 @@ use crate::serving::Serving;
 
 const QUICK: &str = "--set log.initial.task.delay.ms=0 --set log.retention.check.interval.ms=20";
 const WARNING: &str = "the default retention could delete records";
-const DOWNGRADE: &str = "SECURITY WARNING";
+const RESTORED: &str = "uringlog-backup.restored";
 const SETTINGS: &str = "uringlog-settings.json";
 
 const SASL: &str = "--set listeners=SASL_PLAINTEXT://127.0.0.1:0 --set \
@@ -69,7 +69,8 @@ fn no_default_deletes_what_was_kept_until_retention_is_set() {
     let server = place.serve("data --set log.retention.hours=-1");
     produce_old(&server, "t");
     place.stop(server, "data");
-    place.say("backup data served").fine();
+    place.say("backup data first").fine();
+    place.say("restore first served").fine();
     assert_eq!(left_after_retention(&place.serve(&format!("served {QUICK}"))), 2);
     let log = place.start("served").expect("it starts");
     assert!(log.contains(WARNING) && log.contains("log.retention.ms=-1"), "{log}");
@@ -104,27 +105,27 @@ fn a_start_without_its_settings_empties_neither_the_directory_nor_the_next_backu
 }
 
 #[test]
-fn less_security_is_named_at_every_start_until_it_is_accepted() {
+fn each_start_is_compared_with_the_last_one_and_the_check_agrees() {
     let place = Place::new();
     fs::write(place.path("secrets.properties"), SECRETS).expect("ours");
-    let start = |options: &str| place.start(&format!("data {options}")).expect("it starts");
-    assert!(!start(SASL).contains(DOWNGRADE));
-    assert!(start(AUTHORIZER).contains(DOWNGRADE));
-    for _ in 0..2 {
-        let log = start("");
-        let warning = log.lines().find(|line| line.contains(DOWNGRADE)).expect(&log);
-        for part in ["had SASL without TLS", "ACLs were enforced", "--allow-less-security"] {
-            assert!(warning.contains(part), "{warning}");
-        }
+    let start = |options: &str| place.start(&format!("data {options}"));
+    let renamed = "--set listeners=USERS://127.0.0.1:0 --set sasl.enabled.mechanisms=SCRAM-SHA-512 \
+                   --set listener.security.protocol.map=USERS:SASL_PLAINTEXT";
+    for options in ["", &format!("{SASL} --rest 127.0.0.1:0"), &format!("{renamed} {AUTHORIZER}")] {
+        assert!(!mentions_security(&start(options).expect("it has no less")), "{options}");
     }
-    place.say("backup data copy").fine();
-    assert!(place.say("restore copy new").fine().contains("had TLS, logins or ACLs"));
-    assert!(place.start("new").expect_err("nobody has accepted it").contains("had SASL"));
+    let refusal = start("").expect_err("its configuration is forgotten");
+    let checked = place.say("config check --dir data");
+    assert_ne!(checked.code, Some(0));
+    for part in ["had SASL without TLS", "ACLs were enforced", "--allow-less-security"] {
+        assert!(refusal.contains(part) && checked.out.contains(part), "{refusal} {checked:?}");
+    }
+    place.say("config check --dir data --set uringlog.allow.less.security=true").fine();
 
-    assert!(!start(&format!("{SASL} {AUTHORIZER}")).contains(DOWNGRADE));
-    assert!(start(SASL).contains(DOWNGRADE));
-    assert!(!start("--allow-less-security").contains(DOWNGRADE));
-    assert!(!mentions_security(&start("")));
+    let log = start(&format!("{SASL} --allow-less-security")).expect("it is allowed");
+    assert!(log.contains("less security than before: ACLs were enforced"), "{log}");
+    assert!(!mentions_security(&start(SASL).expect("it was accepted")));
+    assert!(!start("").expect_err("the logins still count").contains("ACLs"));
 }
 
 #[test]
@@ -133,8 +134,15 @@ fn the_sample_with_unaccepted_security_is_read() {
     drop(place.serve("data"));
     let samples = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/samples/settings-1");
     fs::copy(samples.join("unaccepted.json"), place.path("data").join(SETTINGS)).expect("ours");
-    let log = place.start("data").expect("it starts");
-    assert!(log.contains("ACLs were enforced") && log.contains("log.retention.ms=-1"), "{log}");
+    assert!(
+        place.start("data").expect_err("nobody has accepted it").contains("ACLs were enforced")
+    );
+    place.say("backup data copy").fine();
+    assert!(place.say("restore copy new").fine().contains("had TLS, logins or ACLs"));
+    assert!(place.start("new").expect_err("nobody has accepted it").contains("had SASL"));
+    let log = place.start("data --allow-less-security").expect("it is allowed");
+    assert!(log.contains("log.retention.ms=-1"), "{log}");
+    assert!(!mentions_security(&place.start("data").expect("it was accepted")));
 }
 
 #[test]
@@ -151,10 +159,11 @@ fn the_cleanup_policy_and_the_retention_of_offsets_are_kept_too() {
     let server = place.serve(&format!("data {options} --set log.retention.ms=3600000"));
     server.feed("produce t --time-field t --key-field t", b"{\"t\":\"2020-03-01\"}\n");
     place.back_up("");
-    let restored = place.serve(&format!("copy {QUICK}"));
+    place.say("restore copy new").fine();
+    let restored = place.serve(&format!("new {QUICK}"));
     assert_eq!(left_after_retention(&restored), 1);
     drop(restored);
-    let log = place.start("copy").expect("it starts");
+    let log = place.start("new").expect("it starts");
     assert!(
         kept[1..].iter().all(|setting| log.contains(setting))
             && log.contains("log.cleanup.policy=,")
@@ -167,17 +176,18 @@ fn the_cleanup_policy_and_the_retention_of_offsets_are_kept_too() {
 fn a_backup_without_settings_keeps_everything_until_retention_is_set() {
     let place = Place::new();
     place.unpack_released_backup();
+    place.say("restore copy new").fine();
     for _ in 0..2 {
-        assert_eq!(left_after_retention(&place.serve(&format!("copy {QUICK}"))), 2);
+        assert_eq!(left_after_retention(&place.serve(&format!("new {QUICK}"))), 2);
     }
-    let log = place.start("copy").expect("it starts");
+    let log = place.start("new").expect("it starts");
     assert!(log.contains(WARNING) && log.contains("offsets.retention.minutes"), "{log}");
-    let explicit = format!("copy {QUICK} --set log.retention.hours=168");
+    let explicit = format!("new {QUICK} --set log.retention.hours=168");
     assert_eq!(left_after_retention(&place.serve(&explicit)), 0);
 }
 
 #[test]
-fn a_first_start_with_less_security_is_refused_until_it_is_allowed() {
+fn a_start_with_less_security_is_refused_until_it_is_allowed() {
     let place = Place::new();
     fs::write(place.path("secrets.properties"), SECRETS).expect("ours");
     fs::write(place.path("token"), "token-s3cret").expect("ours");
@@ -187,7 +197,8 @@ fn a_first_start_with_less_security_is_refused_until_it_is_allowed() {
     place.back_up("");
     place.shell("! grep -r s3cret copy");
 
-    let before = place.tree("copy");
+    assert!(place.say("restore copy new").fine().contains("had TLS, logins or ACLs"));
+    let before = [place.tree("data"), place.tree("new")];
     // The start is refused before it binds this address.
     let open = "PLAINTEXT://192.0.2.1:0";
     for (options, reason) in [
@@ -198,17 +209,17 @@ fn a_first_start_with_less_security_is_refused_until_it_is_allowed() {
         (format!("{locked} --set allow.everyone.if.no.acl.found=true"), "allow.everyone"),
         (locked.replace("--http-token-file token", ""), "the HTTP port had a token"),
     ] {
-        let refusal = place.start(&format!("copy {options}")).expect_err(reason);
-        assert!(refusal.contains(reason) && refusal.contains("--allow-less-security"), "{refusal}");
+        for name in ["data", "new"] {
+            let refusal = place.start(&format!("{name} {options}")).expect_err(reason);
+            let has_remedy = refusal.contains("--allow-less-security");
+            assert!(refusal.contains(reason) && has_remedy, "{refusal}");
+        }
     }
-    assert!(place.tree("copy") == before);
+    assert!([place.tree("data"), place.tree("new")] == before);
 
-    assert!(place.say("restore copy new").fine().contains("had TLS, logins or ACLs"));
-    place.start("new").expect_err("the copy has the record too");
-    assert!(!mentions_security(&place.start(&format!("new {locked}")).expect("it starts")));
-    let log = place.start("copy --allow-less-security").expect("it is allowed");
+    let log = place.start("new --allow-less-security").expect("it is allowed");
     assert!(log.contains("less security than the backup's"), "{log}");
-    place.start("copy").expect("only the first start is compared");
+    place.start("new").expect("it was accepted");
 }
 
 #[test]
@@ -219,6 +230,7 @@ fn settings_of_version_1_are_read_however_they_were_saved_unless_they_are_damage
     let sample = fs::read_to_string(sample.join(SETTINGS)).expect("it is there");
     let crc = serde_json::from_str::<serde_json::Value>(&sample).expect("JSON")["crc"].clone();
     place.shell(&format!("sed -i 's/^{{/{{\"settings_crc\":{crc},/' copy/{MANIFEST}"));
+    place.shell(&format!("touch copy/{RESTORED}"));
     let save = |text: &str| fs::write(place.path("copy").join(SETTINGS), text).expect("ours");
     for saved in [sample.clone(), format!("\u{feff}{}", sample.replace('\n', "\r\n"))] {
         save(&saved);
@@ -264,7 +276,8 @@ fn settings_that_an_earlier_releases_backup_has_left_in_place_count_as_not_recor
     place.unpack_released_backup();
     place.shell("cp newer/uringlog-settings.* copy");
     place.say("restore copy new").fine();
-    for name in ["new", "copy"] {
+    place.say("repair copy --to repaired").fine();
+    for name in ["new", "repaired"] {
         assert_eq!(left_after_retention(&place.serve(&format!("{name} {QUICK}"))), 2);
     }
 }
@@ -281,14 +294,13 @@ fn a_backup_that_has_lost_its_settings_is_damaged_and_does_not_start_open() {
         let refusal = place.say("restore bad new").failed();
         assert!(refusal.contains("is damaged") && refusal.contains(SETTINGS), "{refusal}");
         place.say("restore bad new --allow-damage").fine();
-        for name in ["bad", "new"] {
-            assert!(place.start(name).expect_err(name).contains("its security is not known"));
-        }
+        assert!(place.start("new").expect_err("it is open").contains("its security is not known"));
         place.start("new --allow-less-security").expect("it is allowed");
-        place.start("new").expect("only the first start is compared");
+        place.start("new").expect("it was accepted");
     }
-    place.shell("rm copy/*.tmp");
-    assert!(place.start("copy").expect_err("it is open").contains("ACLs were enforced"));
+    place.shell("rm -r copy/*.tmp new");
+    place.say("restore copy new").fine();
+    assert!(place.start("new").expect_err("it is open").contains("ACLs were enforced"));
 }
 
 #[test]
@@ -313,17 +325,18 @@ fn advised_additions_are_logged_once_and_a_restore_starts_with_them() {
 
     let log = place.start(&format!("data {after}")).expect("it starts");
     for addition in ["User:ops is now", "is now public", "PLAINTEXT is new on loopback"] {
-        assert!(log.contains(addition) && !log.contains(DOWNGRADE), "{log}");
+        assert!(log.contains(addition), "{log}");
     }
     place.back_up("");
+    place.say("restore copy new").fine();
     let without_logins = after
         .replace(",SASL_PLAINTEXT://127.0.0.1:0", "")
         .replace("--config secrets.properties", "");
-    let refusal = place.start(&format!("copy {without_logins}")).expect_err("logins are lost");
+    let refusal = place.start(&format!("new {without_logins}")).expect_err("logins are lost");
     assert!(refusal.contains("--allow-less-security"), "{refusal}");
-    for directory in ["data", "copy"] {
+    for directory in ["data", "new"] {
         let log = place.start(&format!("{directory} {after}")).expect("it starts");
-        assert!(!log.contains("access has changed") && !log.contains(DOWNGRADE), "{log}");
+        assert!(!log.contains("access has changed"), "{log}");
     }
 }
 
@@ -354,6 +367,8 @@ fn a_token_is_remembered_while_its_port_is_off() {
     let place = Place::new();
     fs::write(place.path("token"), "token-s3cret").expect("ours");
     place.start("data --http 127.0.0.1:0 --http-token-file token").expect("it starts");
-    assert!(!place.start("data").expect("it starts").contains(DOWNGRADE));
-    assert!(place.start("data --http 127.0.0.1:0").expect("it starts").contains(DOWNGRADE));
+    place.start("data").expect("a closed port shows nothing");
+    assert!(
+        place.start("data --http 127.0.0.1:0").expect_err("it is open").contains("had a token")
+    );
 }

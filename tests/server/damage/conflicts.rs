@@ -151,7 +151,7 @@ fn after_kafkas_refused_start_every_command_finds_everything() {
         (&["--version"], "data", true, true),
         (&["recover", "data"], "data", true, false),
         (&["repair", "data", "--to", "copy"], "copy", true, false),
-        (&["backup", "data", "copy"], "copy", true, false),
+        (&["backup", "data", "backup"], "copy", true, false),
     ] {
         let cut = Cut::new();
         cut.set_guard(has_guard);
@@ -159,6 +159,9 @@ fn after_kafkas_refused_start_every_command_finds_everything() {
         cut.append(METADATA, &[vec![None], idle].concat(), rolls);
         let (status, said) = cut.run(command);
         assert_eq!(status, Some(0), "{said}");
+        if command[0] == "backup" {
+            assert_eq!(cut.run(&["restore", "backup", served]).0, Some(0));
+        }
         let launch = cut.launch.clone().in_directory(&cut.within.path().join(served));
         let broker = launch.start();
         assert_whole(&broker, &["one", "two", "late"]);

@@ -110,7 +110,10 @@ fn a_server_stays_in_its_directory_whatever_takes_the_name() {
         );
         assert!(contents(&data) == before, "{engine}: the other directory was written to");
         assert!(own.join(".kafka_cleanshutdown").exists());
-        for path in &paths {
+        let restored = mount.path().join("restored");
+        let restore = launch.command(&["restore"]).args([&paths[1], &restored]).output();
+        assert!(restore.expect("it runs").status.success());
+        for path in [&paths[0], &restored] {
             let broker = launch.clone().in_directory(path).start();
             load.check(&broker);
             assert_eq!(consume(&mut broker.connect(), "large", 0, 0).len(), 8);

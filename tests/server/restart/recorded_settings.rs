@@ -85,29 +85,44 @@ fn a_record_that_is_unconfirmed_or_damaged_still_keeps_records() {
         assert_eq!(kept(&plain), "log.cleanup.policy=, log.retention.ms=2592000000");
     }
     fs::write(plain.place().join(FILE), "{").expect("it is ours");
-    assert_eq!(kept(&plain), "log.retention.ms=-1, offsets.retention.minutes=2147483647");
+    let allowed = plain.with(&["--allow-less-security"]);
+    assert_eq!(kept(&allowed), "log.retention.ms=-1, offsets.retention.minutes=2147483647");
 }
 
 #[test]
-fn the_status_page_names_missing_security() {
+fn a_variable_allows_less_security() {
     let plain = Launch::new("auto");
     drop(plain.clone().wrapped(["env", "URINGLOG_HTTP_TOKEN=secret"]).start());
-    let shown = warnings(&plain.start());
-    assert!(shown.contains("the HTTP port had a token"), "{shown}");
-    assert_eq!(warnings(&plain.with(&["--allow-less-security"]).start()), "");
+    let refusal = plain.refusal();
+    assert!(refusal.contains("the HTTP port had a token"), "{refusal}");
+    let advised = refusal.split_whitespace().find(|word| word.starts_with("URINGLOG_"));
+    let allowed = plain.clone().wrapped(["env", advised.expect("it names the variable")]);
+    assert_eq!(warnings(&allowed.start()), "");
+    drop(plain.start());
 }
 
 #[test]
-fn every_start_after_a_damaged_record_warns_until_that_is_accepted() {
+fn every_start_after_a_damaged_record_is_refused_until_that_is_accepted() {
     let plain = Launch::new("auto");
-    let warns = |launch: &Launch| warnings(&launch.start()).contains("its security is not known");
-    assert!(!warns(&plain));
+    drop(plain.start());
     fs::write(plain.place().join(FILE), "{").expect("it is ours");
-    for start in 0..3 {
-        assert!(warns(&plain), "start {start}");
+    for start in 0..2 {
+        assert!(plain.refusal().contains("its security is not known"), "start {start}");
     }
-    assert!(!warns(&plain.clone().with(&["--allow-less-security"])));
-    assert!(!warns(&plain));
+    drop(plain.clone().with(&["--allow-less-security"]).start());
+    drop(plain.start());
+}
+
+#[test]
+fn a_flipped_bit_neither_stops_a_start_nor_hides_less_security() {
+    let plain = Launch::new("auto");
+    let locked = plain.clone().wrapped(["env", "URINGLOG_HTTP_TOKEN=secret"]);
+    drop(locked.start());
+    let path = plain.place().join(FILE);
+    let text = fs::read_to_string(&path).expect("it is there");
+    fs::write(&path, text.replacen("crc", "cRc", 1)).expect("it is ours");
+    assert!(plain.refusal().contains("the HTTP port had a token"));
+    drop(locked.start());
 }
 
 #[test]

@@ -28,7 +28,7 @@ use crate::broker::files::unclean_shutdown;
 use crate::config::{Access, Retention};
 use crate::format::journal_count::SETTINGS_MARKER_NAME;
 use crate::format::names::CLUSTER_METADATA;
-use crate::format::root_files;
+use crate::format::{flipped_bit, root_files};
 use crate::internals::fs;
 use crate::internals::text;
 
@@ -39,6 +39,9 @@ pub const FILE_NAME: &str = root_files::SETTINGS;
 pub const NAMES: [&str; 2] = [FILE_NAME, SETTINGS_MARKER_NAME];
 
 const VERSION: u64 = 1;
+
+/// The largest file in which a flipped bit is sought. The search parses the file once for each bit.
+const CORRECTED_BYTES_MAX: usize = 8 << 10;
 
 /// The origin of the data in the directory.
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
@@ -61,11 +64,12 @@ pub struct SettingsRecord {
     pub retention: Option<Retention>,
     /// The access settings, or `None` if the server that wrote the data has recorded nothing.
     pub access: Option<Access>,
-    /// The settings of earlier starts that had more security than `access`, until the operator
-    /// accepts the difference.
+    /// The settings of earlier starts that had more security than `access`. Earlier releases served
+    /// in that state with a warning, and the operator has yet to accept the difference.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unaccepted: Vec<Access>,
-    /// Whether an earlier start could not read the file, until the operator accepts that.
+    /// Whether an earlier release has served although it could not read the file. The operator has
+    /// yet to accept that.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lost_access: bool,
 }
@@ -118,6 +122,20 @@ impl SettingsRecord {
     pub fn read_unconfirmed(root: &Path) -> Option<SettingsRecord> {
         let bytes = fs::read(root.join(FILE_NAME)).ok()?;
         SettingsRecord::parse(&bytes).ok().map(|(record, _)| record)
+    }
+
+    /// Reads a file whose only damage is one flipped bit.
+    pub fn read_corrected(root: &Path) -> Option<SettingsRecord> {
+        let mut bytes = fs::read(root.join(FILE_NAME)).ok()?;
+        if CORRECTED_BYTES_MAX < bytes.len() || SettingsRecord::parse(&bytes).is_ok() {
+            return None;
+        }
+        (0..8 * bytes.len()).find_map(|bit| {
+            flipped_bit::flip(&mut bytes, bit);
+            let parsed = SettingsRecord::parse(&bytes);
+            flipped_bit::flip(&mut bytes, bit);
+            parsed.ok().map(|(record, _)| record)
+        })
     }
 
     /// The `crc` that the file gets.

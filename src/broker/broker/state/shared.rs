@@ -81,8 +81,6 @@ pub struct Shared {
     pub producer_ids: std::sync::Mutex<ProducerIdBlock>,
     /// The levels of this process's loggers, if they can be changed.
     pub log_levels: Option<Arc<LogLevels>>,
-    /// The start's warning that the server has less security than before, if it has given one.
-    pub security_warning: std::sync::OnceLock<String>,
 }
 
 impl Shared {

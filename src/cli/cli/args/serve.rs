@@ -77,8 +77,8 @@ pub struct Serve {
     /// each record until it has arrived. The settings uringlog.forward.* choose topics and login.
     #[arg(long, value_name = "HOST:PORT")]
     pub forward: Option<String>,
-    /// Accept less security than the directory's earlier server had. Without this option, every
-    /// start warns, and the first start on restored data fails.
+    /// Accept less security than the directory's earlier server had. Without this option, such a
+    /// start is refused. Give it once: later starts are compared with this one.
     #[arg(long)]
     pub allow_less_security: bool,
     /// Level of the log on standard error [default: the filter in RUST_LOG, or else warnings, the

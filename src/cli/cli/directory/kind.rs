@@ -10,6 +10,7 @@ use crate::format::names::{CLUSTER_METADATA, PartitionDirectory, SegmentFile};
 use crate::format::store::MARKER_NAME;
 use crate::format::{checkpoint, checksums, clean_shutdown, properties, root_files};
 use crate::inspect::places::{is_root, named};
+use crate::internals::backup::is_backup;
 
 /// The kinds of directory that commands tell apart.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -32,10 +33,8 @@ pub enum Kind {
     UnfinishedTakeover,
     /// A cluster's broker has run on it.
     Member,
-    /// A backup on which no server has run.
+    /// A backup that no earlier release has made its data directory.
     Backup,
-    /// A backup on which a server has run.
-    ServedBackup,
     /// The work folder of a backup, or a folder in it.
     UnfinishedBackup,
     /// The data directory of a standalone server, restored from a backup.
@@ -74,18 +73,11 @@ impl Kind {
     fn of_node(directory: &Path, names: &[String]) -> Kind {
         let has = |name: &str| names.iter().any(|entry| entry == name);
         let is_member = has(root_files::CLUSTER_MEMBER);
-        if has(root_files::BACKUP_MANIFEST) {
-            if has(root_files::BACKUP_RESTORED) {
-                return if is_member { Kind::RestoredMember } else { Kind::Restored };
-            }
-            if !backup::has_been_served(directory) {
-                return Kind::Backup;
-            }
-            if has(root_files::BACKUP_SERVED) {
-                return Kind::ServedBackup;
-            }
-            // Release 0.4.0 and earlier do not mark a restored directory, so this one is treated as
-            // a data directory in use.
+        if is_backup(directory) {
+            return Kind::Backup;
+        }
+        if has(root_files::BACKUP_MANIFEST) && has(root_files::BACKUP_RESTORED) {
+            return if is_member { Kind::RestoredMember } else { Kind::Restored };
         }
         if has(MARKER_NAME) {
             return if has(properties::FILE_NAME) { Kind::UnfinishedTakeover } else { Kind::Store };
@@ -117,7 +109,6 @@ impl Kind {
             Kind::UnfinishedTakeover => "a store that a server has begun to take over",
             Kind::Member => "the data directory of a cluster's broker",
             Kind::Backup => "a backup",
-            Kind::ServedBackup => "a backup on which a server has run",
             Kind::UnfinishedBackup => "part of an unfinished backup",
             Kind::Restored => "a data directory that was restored from a backup",
             Kind::RestoredMember => "the restored backup of a cluster's broker",
@@ -140,6 +131,22 @@ pub fn enclosing(new: &Path) -> Option<PathBuf> {
 pub fn enclosed(directory: &Path) -> Option<PathBuf> {
     let paths = names_in(directory).ok()?.into_iter().map(|name| directory.join(name));
     paths.filter(|path| is_root(path)).min()
+}
+
+/// Returns a backup that lies directly in `directory`.
+pub fn enclosed_backup(directory: &Path) -> Option<PathBuf> {
+    let paths = names_in(directory).ok()?.into_iter().map(|name| directory.join(name));
+    paths.filter(|path| is_backup(path)).min()
+}
+
+/// Returns a partition's folder in `directory` that is a link into a backup, and that backup.
+pub fn link_into_backup(directory: &Path) -> Option<(PathBuf, PathBuf)> {
+    let names = names_in(directory).ok()?;
+    let folders = names.iter().filter(|name| PartitionDirectory::parse(name).is_ok());
+    folders.map(|name| directory.join(name)).filter(|path| path.is_symlink()).find_map(|link| {
+        let outer = link.canonicalize().ok()?.parent()?.to_owned();
+        is_backup(&outer).then_some((link, outer))
+    })
 }
 
 fn is_work_folder(directory: &Path) -> bool {

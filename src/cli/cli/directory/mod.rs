@@ -11,14 +11,11 @@ use std::path::{Path, PathBuf};
 use super::args::convert::Convert;
 use super::args::remote::Remote;
 use super::args::{Command, Repair};
-use crate::broker::files::directory::replace;
-use crate::broker::files::member::is_member;
 use crate::bucket::Location;
 use crate::coordinator::group::beyond_end::shell_word;
-use crate::format::root_files::BACKUP_SERVED;
 use crate::inspect::access::Access;
 use crate::inspect::places::{partition_of, root_of};
-use crate::logger;
+use crate::internals::backup::is_backup;
 use kind::Kind;
 use purpose::Purpose;
 
@@ -120,52 +117,28 @@ pub(super) fn enter_for_conversion(action: &Convert) -> Result<(), WrongDirector
     Ok(())
 }
 
-/// The directory of a server that is about to start.
-pub(super) struct Served {
-    path: PathBuf,
-    is_backup: bool,
-}
-
-impl Served {
-    /// Refuses a directory that no server may run on, and warns of a backup.
-    pub fn check(path: &Path, joins: bool) -> Result<Served, WrongDirectory> {
-        let purpose = if joins { Purpose::Join } else { Purpose::Serve };
-        let kind = match check(purpose, path) {
-            // The server's start runs into the same error, and reports it with a remedy.
-            Err(WrongDirectory::Unreadable { .. }) => Kind::Foreign,
-            checked => checked?,
-        };
-        let is_backup = |kind| matches!(kind, Kind::Backup | Kind::ServedBackup);
-        if kind == Kind::Empty
-            && let Some(outer) = kind::enclosing(path)
-            && Kind::of(&outer).is_ok_and(is_backup)
-        {
-            return Err(inside(path, outer));
-        }
-        let is_backup = is_backup(kind) && !joins;
-        if is_backup {
-            logger::warn!(
-                "{} is a backup, and this server changes it: retention deletes its records, and \
-                 `uringlog backup` refuses to update it. To keep it, stop the server, run \
-                 `uringlog restore {} NEW_DIR` and serve NEW_DIR. To use it as the data directory \
-                 without this warning, remove its file {BACKUP_SERVED}",
-                path.display(),
-                shell_word(&path.to_string_lossy())
-            );
-        }
-        Ok(Served { path: path.to_owned(), is_backup })
+/// Refuses a directory that no server may run on. It changes nothing.
+pub(super) fn check_for_server(path: &Path, joins: bool) -> Result<(), WrongDirectory> {
+    let purpose = if joins { Purpose::Join } else { Purpose::Serve };
+    let kind = match check(purpose, path) {
+        // The server's start runs into the same error, and reports it with a remedy.
+        Err(WrongDirectory::Unreadable { .. }) => return Ok(()),
+        checked => checked?,
+    };
+    if kind == Kind::Empty
+        && let Some(outer) = kind::enclosing(path)
+        && is_backup(&outer)
+    {
+        return Err(inside(path, outer));
     }
-
-    /// Marks a served backup, so that the next start recognizes it. Without the mark, the backup
-    /// would look like any data directory.
-    pub fn note_start(self) {
-        const TEXT: &str = "A server has run on this backup, and warns while this file exists.\n";
-        if self.is_backup
-            && let Err(error) = replace(&self.path.join(BACKUP_SERVED), TEXT.as_bytes())
-        {
-            logger::warn!("the next start will not warn that it serves a backup: {error}");
-        }
-    }
+    let Some((link, backup)) = kind::link_into_backup(path) else { return Ok(()) };
+    let remedy = format!(
+        "a server would delete its expired records through the link {}. Run `uringlog restore {} \
+         NEW_DIR`, and replace the link with that folder of NEW_DIR",
+        link.display(),
+        shell_word(&backup.to_string_lossy())
+    );
+    Err(WrongDirectory::Kind { path: backup, description: Kind::Backup.description(), remedy })
 }
 
 fn check(purpose: Purpose, path: &Path) -> Result<Kind, WrongDirectory> {

@@ -5,6 +5,7 @@
 use std::path::Path;
 
 use super::kind::{self, Kind};
+use crate::broker::files::member::is_member;
 use crate::coordinator::group::beyond_end::shell_word;
 
 /// The use that a command is about to make of a directory.
@@ -68,24 +69,29 @@ pub fn remedy(purpose: Purpose, kind: Kind, directory: &Path) -> Option<String> 
             "only kafka-server-start.sh runs on it, and `uringlog cluster image {path}` reads it; \
              name a broker's own directory"
         ),
-        (Kind::Backup, Recover | RepairInPlace | Remote | Found | Leave | Accept) => format!(
-            "this command would change it. Run `uringlog restore {path} NEW_DIR`, and use NEW_DIR"
-        ),
-        (Kind::Backup, Serve) if super::is_member(directory) => format!(
-            "it has the replicas of a cluster's broker. Run `uringlog restore {path} NEW_DIR` and \
-             `uringlog cluster leave NEW_DIR`, and serve NEW_DIR"
-        ),
+        (
+            Kind::Backup,
+            Serve | Join | Recover | RepairInPlace | Remote | Found | Leave | Accept,
+        ) => restore_advice(purpose, directory),
+        (Kind::Foreign, Serve | Join) => {
+            let backup = kind::enclosed_backup(directory)?;
+            format!(
+                "it holds {}, which is a backup; {}",
+                backup.display(),
+                restore_advice(purpose, &backup)
+            )
+        }
         // The copy has to keep its clean-shutdown marker. Without that marker it could neither
         // leave its cluster nor join it.
         (Kind::RestoredMember, Serve | Recover | RepairInPlace | Accept) => format!(
             "run `uringlog cluster leave {path}` first, which makes it a standalone server's"
         ),
-        (Kind::Standalone | Kind::Restored | Kind::ServedBackup, Accept) => {
+        (Kind::Standalone | Kind::Restored, Accept) => {
             "only a cluster's broker has marks to accept; `uringlog repair` handles damaged records"
                 .to_owned()
         }
         (Kind::Standalone | Kind::Member | Kind::Restored | Kind::RestoredMember, Seed)
-        | (Kind::Backup | Kind::ServedBackup | Kind::Partition, Seed)
+        | (Kind::Backup | Kind::Partition, Seed)
         | (Kind::Store | Kind::UnfinishedTakeover, Seed) => {
             "name a controller's directory, fresh from `kafka-storage.sh format`".to_owned()
         }
@@ -97,4 +103,23 @@ pub fn remedy(purpose: Purpose, kind: Kind, directory: &Path) -> Option<String> 
         (_, Serve | Join | Recover | RepairInPlace | Remote | Found | Seed | Leave | Accept)
         | (_, CopyFrom | BackUpTo) => return None,
     })
+}
+
+/// Says how to get a directory for `purpose` from a backup.
+fn restore_advice(purpose: Purpose, backup: &Path) -> String {
+    let restore = format!("`uringlog restore {} NEW_DIR`", shell_word(&backup.to_string_lossy()));
+    match purpose {
+        Purpose::Join => format!(
+            "no copy of it can join a cluster, so join with an empty directory. To get at its \
+             records, run {restore}"
+        ),
+        Purpose::Serve if is_member(backup) => format!(
+            "it has the replicas of a cluster's broker. Run {restore} and `uringlog cluster leave \
+             NEW_DIR`, and serve NEW_DIR"
+        ),
+        Purpose::Serve => {
+            format!("a server would delete its expired records. Run {restore}, and serve NEW_DIR")
+        }
+        _ => format!("this command would change it. Run {restore}, and use NEW_DIR"),
+    }
 }

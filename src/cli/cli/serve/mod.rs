@@ -16,7 +16,7 @@ use std::sync::atomic::Ordering;
 use self::http_port::HttpPort;
 use self::signals::{StopReason, StopRequests};
 use self::stop::{Attached, stop};
-use super::directory::{Served, WrongDirectory};
+use super::directory::{WrongDirectory, check_for_server};
 use super::logging::{self, say};
 use super::{Version, args};
 use crate::broker::cluster::fault::ClusterFault;
@@ -101,7 +101,7 @@ pub fn run(
     let is_new = lacks_identity && !store::has_marker(&directory);
     let place = format!("{}{}", directory.display(), if is_new { " (new)" } else { "" });
     say(&format!("uringlog {version}, data in {place}"));
-    let served = Served::check(&directory, config.cluster.is_some())?;
+    check_for_server(&directory, config.cluster.is_some())?;
     if let Some(summary) = notes.summary() {
         say(&summary);
     }
@@ -138,7 +138,6 @@ pub fn run(
         }
         begun => begun?,
     };
-    served.note_start();
     server.on_fault(stop_requests.fault());
     let rest = rest.map(|bound| rest_port::start(bound, &server)).transpose()?;
     stop_requests.enable_graceful_stop();

@@ -105,7 +105,7 @@ fn only_a_super_user_or_no_authorizer_gets_past_a_deny() {
     guest(&broker).create("t", 1, &[]);
     guest(&broker).accepted("t", 0, batch::of(&["a"]));
     broker.stop();
-    let broker = plain.start();
+    let broker = plain.clone().with(&["--allow-less-security"]).start();
     wait::until("it says so", || broker.output().contains("ACLs (1) are not enforced"));
     guest(&broker).accepted("t", 0, batch::of(&["a"]));
     broker.stop();

@@ -99,7 +99,7 @@ def check_an_authority_that_is_marked_as_rejected(world: World) -> None:
 def check_the_choice_among_several_keys(world: World) -> None:
     pki = world.pki
     pki.write("keys.pem", pki.read("expired.pem", "server.pem", "rsa.pem"))
-    with world.serving("store", *settings("keys.pem")):
+    with world.serving("store", *settings("keys.pem"), "uringlog.allow.less.security=true"):
         world.expect("not the expired one", shows(world, "server"), True)
         world.expect("what the client can verify", shows(world, "rsa", "aRSA+AESGCM"), True)
     pki.write("wrong", pki.read("server.key") * 101 + pki.read("server.crt"))

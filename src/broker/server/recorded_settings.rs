@@ -1,9 +1,10 @@
 //! Compares a start's settings with those that the data directory has recorded.
 //!
 //! A default retention never deletes records that the recorded settings kept. Less security than
-//! before causes a warning, or a refusal at the first start on restored data. Every start then
-//! records its own settings.
+//! recorded stops the start, unless the operator allows it. Every successful start then records its
+//! own settings.
 
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use crate::broker::files::directory::DirectoryError;
@@ -14,6 +15,7 @@ use crate::broker::metadata::settings::Settings;
 use crate::broker::state::Shared;
 use crate::config::{Access, Retention, ServerConfig};
 use crate::format::journal_count::SETTINGS_MARKER_NAME;
+use crate::format::properties;
 use crate::internals::fs;
 use crate::logger;
 use crate::monitor::lock::TOKEN_VARIABLE;
@@ -26,22 +28,18 @@ const LOGGER: &str = "uringlog::broker::start::restored";
 pub(super) struct RecordedSettings {
     /// The record, or `Ok(None)` if the directory has none.
     file: Result<Option<SettingsRecord>, Unreadable>,
-    /// The file's content, if another program may have served the directory since it was written.
+    /// The file's content, if another program may have served the directory since it was written,
+    /// or if a flipped bit had to be corrected.
     unconfirmed: Option<SettingsRecord>,
     /// Whether the data is original, a backup, or restored from one.
     provenance: Provenance,
     root: PathBuf,
 }
 
-/// The security that a start lacks, compared with earlier ones.
-#[derive(Default)]
-struct Downgrade {
-    /// A phrase for each difference.
-    missing: Vec<String>,
-    /// The earlier settings that show these differences. Each adds a phrase, so they are few.
-    earlier: Vec<Access>,
-    /// Whether earlier settings were lost with an unreadable file, so that no start can match them.
-    lost_access: bool,
+/// The error with which a start on this directory would fail for having less security.
+pub fn less_security_in(root: &Path, config: &ServerConfig) -> Option<StartError> {
+    let refusal = RecordedSettings::read(root).check_access(config).err();
+    refusal.filter(|error| matches!(error, StartError::LessSecurity(_)))
 }
 
 /// The warnings that a start on this directory would give about values that override `config`.
@@ -70,24 +68,23 @@ impl RecordedSettings {
             Ok(Some(SettingsRecord { retention: None, .. })) => {
                 SettingsRecord::read_unconfirmed(root)
             }
-            _ => None,
+            Ok(_) => None,
+            // One bad bit must not keep an unattended server down, although its security is known.
+            Err(_) => SettingsRecord::read_corrected(root),
         };
         RecordedSettings { file, unconfirmed, provenance, root: root.to_owned() }
     }
 
-    /// Refuses the first start on restored data if it has less security than was recorded.
+    /// Refuses a start that has less security than was recorded, unless the operator allows it.
     pub fn check_access(&self, config: &ServerConfig) -> Result<(), StartError> {
-        if self.provenance != Provenance::Backup {
-            return Ok(());
+        // The whole directory may be unusable, and then no option helps.
+        if self.file.is_err()
+            && let Err(error) = fs::read(self.root.join(properties::FILE_NAME))
+            && error.kind() != ErrorKind::NotFound
+        {
+            return Err(DirectoryError::File { path: self.root.clone(), error }.into());
         }
-        if matches!(self.file, Ok(None | Some(SettingsRecord { access: None, .. }))) {
-            logger::warn!(
-                target: LOGGER,
-                "the backup does not record how its server was secured: check listeners and \
-                 authorizer.class.name before clients come"
-            );
-        }
-        let missing = self.downgrade(config).missing;
+        let missing = self.missing_security(config);
         if missing.is_empty() || config.allows_less_security() {
             return Ok(());
         }
@@ -110,9 +107,9 @@ impl RecordedSettings {
         }
     }
 
-    /// Writes a record into a backup of an earlier release, which has none. This has to precede all
-    /// other changes to the directory, because those make it look like a directory that the earlier
-    /// release has served.
+    /// Writes a record into a repaired copy of an earlier release's backup, which has none. This
+    /// has to precede all other changes to the directory, because those make it look like a
+    /// directory that the earlier release has served.
     pub fn mark_backup(&self, root: &Path) -> Result<(), DirectoryError> {
         match (self.provenance, &self.file) {
             (Provenance::Backup, Ok(None)) => SettingsRecord::of_backup(None).write(root),
@@ -120,27 +117,24 @@ impl RecordedSettings {
         }
     }
 
-    /// Warns of the values that replace defaults and of missing security, and records the settings
-    /// if they have changed. It is called after a start has succeeded.
+    /// Warns of the values that replace defaults and of changed access, and records the settings if
+    /// they have changed. It is called after a start has succeeded.
     pub fn replace(self, shared: &Shared) {
         for warning in self.overrides(&shared.config, &shared.listeners.settings()) {
             logger::warn!(target: LOGGER, "{warning}");
         }
         let root = shared.log_dir().path();
         let config = &shared.config;
-        let downgrade = self.downgrade(config);
-        self.warn_of_downgrade(shared, &downgrade);
-        self.log_additions(config);
+        self.log_access_changes(config);
 
-        let accepts_downgrade = config.allows_less_security();
         let is_original = self.provenance == Provenance::Original;
-        let earlier = self.confirmed().and_then(|record| record.access.as_ref());
+        let earlier = self.compared().and_then(|record| record.access.as_ref());
         let record = SettingsRecord {
             data: if is_original { Provenance::Original } else { Provenance::Restored },
             retention: Some(config.retention()),
             access: Some(access(config).after(earlier)),
-            unaccepted: if accepts_downgrade { Vec::new() } else { downgrade.earlier },
-            lost_access: downgrade.lost_access && !accepts_downgrade,
+            unaccepted: Vec::new(),
+            lost_access: false,
         };
         if self.confirmed() == Some(&record) {
             return;
@@ -187,72 +181,61 @@ impl RecordedSettings {
         lines
     }
 
-    /// The next start compares with this one, so each addition is logged once.
-    fn log_additions(&self, config: &ServerConfig) {
-        let record = self.unconfirmed.as_ref().or(self.confirmed());
-        let Some(earlier) = record.and_then(|record| record.access.as_ref()) else { return };
-        let additions = access(config).additions_to(earlier);
-        if !additions.is_empty() {
-            logger::warn!(target: LOGGER, "access has changed: {}", additions.join("; "));
-        }
-    }
-
-    fn warn_of_downgrade(&self, shared: &Shared, downgrade: &Downgrade) {
-        if downgrade.missing.is_empty() {
-            return;
-        }
-        let missing = downgrade.missing.join("; ");
-        if shared.config.allows_less_security() {
-            let earlier =
-                if self.provenance == Provenance::Backup { "the backup's" } else { "before" };
+    /// The next start compares with this one, so each change is logged once.
+    fn log_access_changes(&self, config: &ServerConfig) {
+        let is_from_backup = self.provenance == Provenance::Backup;
+        let missing = self.missing_security(config);
+        if !missing.is_empty() {
+            let earlier = if is_from_backup { "the backup's" } else { "before" };
             logger::warn!(
                 target: LOGGER,
-                "it is accepted that this server has less security than {earlier}: {missing}"
+                "it is accepted that this server has less security than {earlier}: {}",
+                missing.join("; ")
             );
-            return;
         }
-        let remedy = if downgrade.lost_access {
-            "Check its configuration, and restart it once with --allow-less-security to accept it."
-        } else {
-            "Restart it with the earlier configuration, or once with --allow-less-security to \
-             accept this one."
-        };
-        let warning = format!(
-            "SECURITY WARNING: this server has less security than before: {missing}. {remedy}"
-        );
-        logger::warn!(target: LOGGER, "{warning}");
-        shared.security_warning.set(warning).expect("a server starts once");
+        if let Some(earlier) = self.compared().and_then(|record| record.access.as_ref()) {
+            let additions = access(config).additions_to(earlier);
+            if !additions.is_empty() {
+                logger::warn!(target: LOGGER, "access has changed: {}", additions.join("; "));
+            }
+        } else if is_from_backup && self.file.is_ok() {
+            logger::warn!(
+                target: LOGGER,
+                "the backup does not record how its server was secured: check listeners and \
+                 authorizer.class.name before clients come"
+            );
+        }
     }
 
-    /// Lists the ways in which `config` is less secure than the recorded settings.
-    fn downgrade(&self, config: &ServerConfig) -> Downgrade {
-        let mut downgrade = Downgrade::default();
-        if let Err(unreadable) = &self.file {
-            downgrade.missing.push(format!("{unreadable}, so its security is not known"));
-            downgrade.lost_access = true;
-        }
-        // An unconfirmed file in a backup may be another server's, and must cause no refusal.
-        let record = match &self.unconfirmed {
-            Some(unconfirmed) if self.provenance != Provenance::Backup => Some(unconfirmed),
-            _ => self.confirmed(),
+    /// A phrase for each way in which `config` is less secure than the recorded settings.
+    fn missing_security(&self, config: &ServerConfig) -> Vec<String> {
+        let Some(record) = self.compared() else {
+            let unreadable = self.file.as_ref().err();
+            let unknown = unreadable.map(|why| format!("{why}, so its security is not known"));
+            return Vec::from_iter(unknown);
         };
-        let Some(record) = record else { return downgrade };
+        let mut missing = Vec::new();
         if record.lost_access {
-            downgrade.missing.push(format!(
+            missing.push(format!(
                 "an earlier start could not read {FILE_NAME}, so its security is not known"
             ));
-            downgrade.lost_access = true;
         }
         let current = access(config);
         for earlier in record.unaccepted.iter().chain(&record.access) {
-            let mut missing = current.weaker_than(earlier);
-            missing.retain(|phrase| !downgrade.missing.contains(phrase));
-            if !missing.is_empty() {
-                downgrade.missing.append(&mut missing);
-                downgrade.earlier.push(earlier.clone());
-            }
+            let mut phrases = current.weaker_than(earlier);
+            phrases.retain(|phrase| !missing.contains(phrase));
+            missing.append(&mut phrases);
         }
-        downgrade
+        missing
+    }
+
+    /// The record with which a start's security is compared. An unconfirmed file in a backup may be
+    /// another server's, and must cause no refusal.
+    fn compared(&self) -> Option<&SettingsRecord> {
+        match &self.unconfirmed {
+            Some(unconfirmed) if self.provenance != Provenance::Backup => Some(unconfirmed),
+            _ => self.confirmed(),
+        }
     }
 
     /// The record, if the directory has one that is readable.

@@ -234,7 +234,7 @@ fn an_interrupted_founding_keeps_the_node_out_until_a_second_run() {
     let port = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let own = port.local_addr().expect("bound");
     let join = format!("serve --dir data --listen 127.0.0.1:0 --node-id 1 --join {own}");
-    place.refuses(&join, "`uringlog cluster found`");
+    place.refuses(&join, &format!("`uringlog cluster found {}`", place.path("data").display()));
     assert!(place.say("cluster found data").fine().contains("is broker 7"));
     assert_eq!(fs::read(place.path(FILE)).expect("there"), file);
     assert!(!place.path(METADATA).exists());

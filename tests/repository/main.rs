@@ -10,5 +10,6 @@ mod runner;
 mod scripts;
 #[path = "../data/skip.rs"]
 mod skip;
+mod suggestions;
 mod tidy;
 mod words;

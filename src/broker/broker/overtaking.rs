@@ -11,10 +11,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::broker::coordinators::Kind;
+use crate::broker::metadata::image::Topic;
 use crate::broker::metadata::registration::Role;
 use crate::broker::state::BrokerShard;
 use crate::coordinator::group::GroupCoordinator;
-use crate::coordinator::group::overtaken::{DeletedOffsets, Overtaken};
+use crate::coordinator::group::overtaken::{DeletedOffsets, Overtaken, Uncounted};
 use crate::coordinator::partition_for;
 use crate::format::names::TopicName;
 use crate::shard::runtime;
@@ -56,7 +57,7 @@ async fn announce_noted(broker: Rc<BrokerShard>) {
 /// Has the group coordinators of all shards compare their offsets with these deletions.
 pub fn announce(broker: &Rc<BrokerShard>, deleted: DeletedOffsets) {
     if broker.image().topic(Kind::Groups.topic_name()).is_none() {
-        count(broker, without_offsets(broker, &deleted, |_, _| true));
+        count(broker, without_offsets(broker, &deleted, |_, _| true), Vec::new());
         return;
     }
     let deleted = Arc::new(deleted);
@@ -121,11 +122,20 @@ fn compare(broker: &Rc<BrokerShard>, id: PartitionId, deleted: &DeletedOffsets) 
             partition_for(group, topic.partition_count()) == id
                 && !coordinator.has_offset(group, partition)
         }));
-        overtaken
+        (overtaken, coordinator.uncounted(deleted))
     };
-    let Some(overtaken) = broker.coordinators.groups.look(id, find) else { return false };
-    count(broker, overtaken);
+    let Some((overtaken, mut uncounted)) = broker.coordinators.groups.look(id, find) else {
+        return false;
+    };
+    uncounted.retain(|Uncounted { group, topic, .. }| !is_holder(broker, group, topic));
+    count(broker, overtaken, uncounted);
     true
+}
+
+/// Whether retention waits for the group in this topic. Its loss is then known without a commit.
+fn is_holder(broker: &BrokerShard, group: &Arc<str>, topic: &str) -> bool {
+    let holds = &broker.shared.config.holds;
+    TopicName::new(topic).is_ok_and(|name| holds.groups_of(&name).contains(group))
 }
 
 /// The losses of the groups that retention waits for, where they have no offset. Such a group has
@@ -153,11 +163,31 @@ fn without_offsets(
     overtaken
 }
 
-fn count(broker: &BrokerShard, overtaken: Vec<Overtaken>) {
-    if overtaken.is_empty() {
+/// Forgets the losses in deleted topics, so that a new topic of the same name starts without them.
+pub fn forget_topics(broker: &BrokerShard, deleted: &[Arc<Topic>]) {
+    if !deleted.is_empty() {
+        broker.shared.unread.forget_topics(&deleted.iter().map(|topic| topic.id).collect());
+    }
+}
+
+/// Forgets the losses of the groups that have moved from this shard to another broker. This broker
+/// would not learn that one of them is deleted and made anew before it returns.
+pub fn forget_moved_groups(broker: &BrokerShard) {
+    let image = broker.image();
+    let Some(topic) = image.topic(Kind::Groups.topic_name()) else { return };
+    broker.shared.unread.forget_groups(|group| {
+        let id = partition_for(group, topic.partition_count());
+        broker.role(topic, id) != Role::Leader
+            && broker.location_of(topic.id, id).shard == broker.shard
+    });
+}
+
+fn count(broker: &BrokerShard, overtaken: Vec<Overtaken>, uncounted: Vec<Uncounted>) {
+    if overtaken.is_empty() && uncounted.is_empty() {
         return;
     }
-    broker.shared.unread.add(overtaken);
+    let image = broker.image();
+    broker.shared.unread.add(overtaken, uncounted, |name| Some(image.topic(name)?.id));
     let shared = broker.shared.clone();
     runtime::spawn(async move {
         tokio::time::sleep(LINE_DELAY).await;

@@ -335,8 +335,8 @@ fn contradictions(config: &ServerConfig) -> Vec<ConfigFault> {
         faults.push(config.fault(SELECTOR, &why));
     }
     if config.non_empty(FIRST_USER).is_some() {
-        let why =
-            "a cluster's users are kept by its controllers; remove it, and use uringlog user add";
+        let why = "a cluster's users are kept by its controllers; remove it, and use \
+             `uringlog user add NAME`";
         faults.push(config.fault(FIRST_USER, why));
     }
     faults

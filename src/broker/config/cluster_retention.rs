@@ -85,8 +85,10 @@ impl fmt::Display for RetentionPause {
             ids.join(", "),
             self.settings.join(", ")
         )?;
-        if self.settings.iter().any(|name| *name != retention::OFFSETS) {
-            write!(f, " Set the log.* ones with `uringlog config set brokers NAME=VALUE`.")?;
+        let log_settings = self.settings.iter().filter(|name| **name != retention::OFFSETS);
+        let arguments: String = log_settings.map(|name| format!(" {name}=VALUE")).collect();
+        if !arguments.is_empty() {
+            write!(f, " Set the log.* ones with `uringlog config set brokers{arguments}`.")?;
         }
         if self.settings.contains(&retention::OFFSETS) {
             write!(f, " Put {} into each broker's configuration file.", retention::OFFSETS)?;

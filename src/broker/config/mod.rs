@@ -19,6 +19,7 @@ mod cluster_changes;
 mod cluster_retention;
 mod cluster_security;
 mod cluster_settings;
+pub mod commands;
 mod coordinator_settings;
 mod coordinators;
 mod declared;

@@ -1,7 +1,9 @@
 //! The remarks about a configuration that don't stop the start.
 
+use super::commands::absolute;
 use super::source::Origin;
 use super::unread::Unread;
+use crate::internals::shell::shell_word;
 
 /// Settings that were given and have no effect.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -22,14 +24,32 @@ impl Notes {
         if self.ignored.is_empty() {
             return None;
         }
-        let names: Vec<&str> =
-            self.ignored.iter().take(NAMES_MAX).map(|(_, name, _)| name.as_str()).collect();
+        // A check would not see a `--set`, whose value may be a secret that no command may repeat.
+        let describe = |(origin, name, why): &(Origin, String, &str)| match origin {
+            Origin::Set => format!("{name} ({why})"),
+            _ => name.clone(),
+        };
+        let names: Vec<String> = self.ignored.iter().take(NAMES_MAX).map(describe).collect();
         let more = match self.ignored.len() - names.len() {
             0 => String::new(),
             count => format!(" and {count} more"),
         };
         let names = names.join(", ");
-        Some(format!("without effect here: {names}{more}; uringlog config check says why"))
+        let advice = self.check_command().map(|command| format!("; `{command}` says why"));
+        Some(format!("without effect here: {names}{more}{}", advice.unwrap_or_default()))
+    }
+
+    /// The command that explains the ignored settings of the file and the environment, if any.
+    fn check_command(&self) -> Option<String> {
+        let origins = || self.ignored.iter().map(|(origin, ..)| origin);
+        origins().find(|origin| **origin != Origin::Set)?;
+        let file = origins().find_map(|origin| match origin {
+            Origin::File { path, .. } => Some(shell_word(&absolute(path).to_string_lossy()) + " "),
+            _ => None,
+        });
+        let file = file.unwrap_or_default();
+        let variables = if origins().any(Origin::is_kafka_variable) { " --kafka-env" } else { "" };
+        Some(format!("uringlog config check {file}--dir DIR{variables}"))
     }
 
     pub(super) fn ignore(&mut self, origin: &Origin, name: &str, why: &'static str) {

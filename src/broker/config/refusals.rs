@@ -65,7 +65,11 @@ const RULES: &[Rule] = &[
     unless("confluent.tier.feature", &["false"], TIERED),
     unless("confluent.*.schema.validation", &["false"], "validate in the producers instead"),
     always("confluent.log.placement.constraints", "it belongs to Confluent Server; remove it"),
-    unless("quota.*.default", LONG_MAX, "use `uringlog quota set --default-client-id`"),
+    unless(
+        "quota.*.default",
+        LONG_MAX,
+        "use a quota, as in `uringlog quota set --default-client-id producer_byte_rate=10MB`",
+    ),
     unless(
         "log.message.timestamp.difference.max.ms",
         LONG_MAX,

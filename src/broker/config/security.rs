@@ -11,7 +11,7 @@ use crate::security::tls::SettingError;
 const CLIENT_AUTH: &str = "ssl.client.auth";
 const MAPPING_RULES: &str = "ssl.principal.mapping.rules";
 
-const USERS: &str = "add users with uringlog.first.user and uringlog user add";
+const USERS: &str = "add users with uringlog.first.user and `uringlog user add NAME`";
 const ACLS: &str =
     "only StandardAuthorizer's ACLs are enforced; remove it, and grant rights by ACLs";
 

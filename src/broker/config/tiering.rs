@@ -80,7 +80,7 @@ pub enum TieringError {
     /// Tiering is switched off without consent to the loss of the records in the bucket.
     #[error(
         "Switching remote.storage.enable off deletes the records that are only in the bucket. To \
-         keep them, run `uringlog remote download` on the stopped server; or set \
+         keep them, run `uringlog remote download DIR` on the stopped server; or set \
          remote.log.copy.disable=true and both local.retention configs to -2, which only stops \
          the uploads. To delete them, also set remote.log.delete.on.disable=true"
     )]

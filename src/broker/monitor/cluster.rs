@@ -217,8 +217,8 @@ impl<'a> Member<'a> {
         if bytes != 0 {
             problems.push(format!(
                 "Committed records were cut because a leader lacked them. The *.truncated files in \
-                 the data directory keep {bytes} bytes of them; read these files with uringlog \
-                 dump, and then move them away."
+                 the data directory keep {bytes} bytes of them; read these files with `uringlog \
+                 dump DIR/*.truncated --print-data-log`, and then move them away."
             ));
         }
         let in_sync = self.replicas_in_state(ReplicaState::InSync);

@@ -29,8 +29,8 @@ fn not_served(topics: &Topics<'_>) -> Option<String> {
     let others = and_more(damaged.count());
     Some(format!(
         "Damaged: {}-{number}{others}. Clients skip the offsets in its lost.jsonl, and it is not \
-         compacted. Stop the server and run `uringlog repair`, or restore the segment if a backup \
-         has all of it: a shorter file loses records.",
+         compacted. Stop the server and run `uringlog repair DIR --in-place`, or restore the \
+         segment if a backup has all of it: a shorter file loses records.",
         topic.name
     ))
 }

@@ -65,8 +65,7 @@ impl Groups<'_> {
         let complete_lag = if lag.unknown_partitions == 0 { lag.records } else { None };
         group["lag"] = json!(complete_lag);
         group["known_lag"] = json!(lag.records);
-        group["unread_offsets_deleted"] =
-            unread::of_group(&self.survey.unread, &lag.progress.group).into();
+        unread::add_to_group(&mut group, &self.survey.unread, &lag.progress.group);
         group
     }
 

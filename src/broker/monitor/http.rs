@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use axum::extract::{RawQuery, Request, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::{self, Next};
-use axum::response::{IntoResponse, Response};
+use axum::response::{Html, IntoResponse, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
 use tokio::sync::oneshot;
@@ -19,7 +19,7 @@ use crate::monitor::exposition::{Exposition, Format};
 use crate::monitor::forward_report;
 use crate::monitor::lock::{Access, Lock};
 use crate::monitor::window::Windows;
-use crate::monitor::{Monitor, connections, logins, metrics, replicas, status};
+use crate::monitor::{Monitor, commands, connections, logins, metrics, replicas, status};
 use crate::security::tls::ServerTls;
 use crate::tasks;
 
@@ -115,7 +115,7 @@ fn router(sources: Sources) -> Router {
         get(([(header::CONTENT_TYPE, format!("text/{kind}; charset=utf-8"))], text))
     };
     Router::new()
-        .route("/", file("html", include_str!("page/index.html")))
+        .route("/", get(serve_page))
         .route("/page.css", file("css", PAGE_CSS))
         .route("/page.js", file("javascript", include_str!("page/page.js")))
         .route("/status", get(serve_status).layer(Extension(Arc::<Windows>::default())))
@@ -142,6 +142,17 @@ async fn check_access(
     }
     request.extensions_mut().insert(access);
     (SECURITY_HEADERS, next.run(request).await).into_response()
+}
+
+async fn serve_page(
+    State(sources): State<Sources>,
+    Extension(access): Extension<Access>,
+) -> Html<String> {
+    let server = match sources.monitor.get() {
+        Some(monitor) if access == Access::Everything => Some(monitor.shared.command_target()),
+        _ => None,
+    };
+    Html(commands::page(server.as_ref()))
 }
 
 async fn serve_metrics(

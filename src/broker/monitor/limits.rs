@@ -69,7 +69,7 @@ const GROUP_MEMBERS: Limit = Limit {
 const GROUP_OFFSETS: Limit = Limit {
     name: "group_offsets",
     things: "committed offsets",
-    remedy: "Raise uringlog.group.offsets.max, or use `uringlog group delete-offsets`",
+    remedy: "Raise uringlog.group.offsets.max, or delete offsets that the group no longer uses",
 };
 const SHARE_MEMBERS: Limit =
     Limit { name: "share_group_members", things: "members", remedy: "Raise group.share.max.size" };

@@ -36,7 +36,7 @@ pub fn problems(survey: &Survey) -> Vec<String> {
         let others = if *count == 1 { String::new() } else { format!(" (and {} more)", count - 1) };
         sentences.push(format!(
             "A file failed its check for {folder}: {} {}{others}. Check the disk and any \
-             restore, and run `uringlog verify`.",
+             restore, and run `uringlog verify DIR`.",
             newest.file, newest.finding
         ));
     }

@@ -97,6 +97,8 @@ pub mod groups;
 
 pub mod forward_report;
 
+mod commands;
+
 pub mod status;
 
 pub mod lock;

@@ -2,8 +2,8 @@
 //!
 //! Consumers get empty responses instead of an error, so only the leader can report this.
 
+use crate::broker::shares::reset_command;
 use crate::broker::state::share_partitions::Stall;
-use crate::coordinator::group::beyond_end::shell_word;
 use crate::coordinator::share::ShareKey;
 use crate::monitor::listing::bounded;
 use crate::monitor::survey::Survey;
@@ -43,12 +43,9 @@ fn sentence(key: &ShareKey, topic: &str, stall: Stall) -> String {
             code.name()
         );
     }
-    // A shortened name would refer to another group, so the command gets a placeholder instead.
-    let is_shown_in_full = *group == *key.group;
-    let word = shell_word(if is_shown_in_full { &key.group } else { "GROUP" });
     format!(
         "{effect}, because it has no state there. To deliver the partition from its start, stop \
-         the members and run: uringlog group reset --topic={topic}:{partition} --to-earliest \
-         --execute --share -- {word}"
+         the members and run: {}",
+        reset_command(key, topic, "--to-earliest")
     )
 }

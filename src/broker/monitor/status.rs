@@ -27,7 +27,7 @@ use crate::monitor::survey::{Row, Survey, Topics, bytes_of};
 use crate::monitor::tiering::TieredStorage;
 use crate::monitor::window::{Rates, Window};
 use crate::monitor::{
-    beyond_end, earlier_settings, mismatches, slow_records, stalled_shares, unread,
+    beyond_end, commands, earlier_settings, mismatches, slow_records, stalled_shares, unread,
 };
 use crate::shard::now;
 use crate::units::Timestamp;
@@ -232,6 +232,7 @@ pub(super) fn of(
         add_forward(&mut status, forward, query);
     }
     add_groups(&mut status, &Groups { lags: &lags, survey, histories, now }, query);
+    commands::add(&mut status, &survey.shared);
     status
 }
 

@@ -4,11 +4,15 @@
 //! while the group's offset is still before the log start, and no counter has it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde_json::{Value, json};
+
 use crate::broker::metadata::registration::Role;
-use crate::coordinator::group::overtaken::{self, DeletedOffsets};
+use crate::coordinator::group::overtaken::{self, DeletedOffsets, UNCOUNTED_MAX};
+use crate::coordinator::group::progress::Progress;
 use crate::logger;
 use crate::monitor::census::{PartitionCensus, State};
 use crate::monitor::exposition::{Exposition, Labels};
@@ -26,10 +30,18 @@ const PROBLEM_TIME: Duration = Duration::from_secs(86_400);
 pub struct Loss {
     group: Arc<str>,
     topic: Arc<str>,
-    offsets: u64,
+    by_partition: BTreeMap<i32, u64>,
+    /// The partitions with deletions that the count leaves out, because they had no commit.
+    uncounted: BTreeSet<i32>,
     is_problem: bool,
     /// Whether all of the offsets were deleted before the server's start.
     is_earlier: bool,
+}
+
+impl Loss {
+    fn offsets(&self) -> u64 {
+        self.by_partition.values().sum()
+    }
 }
 
 /// The state that is kept between surveys.
@@ -43,7 +55,8 @@ pub struct Tracker {
 /// Returns the losses, in the order of the groups' names.
 pub fn losses(survey: &Survey, topics: &Topics<'_>) -> Vec<Loss> {
     let mut gaps = gaps(survey, topics);
-    let (_, counted) = survey.shared.unread.all();
+    let (_, mut counted) = survey.shared.unread.all();
+    counted.retain(|loss| !loss.by_partition.is_empty() || !loss.uncounted.is_empty());
     let mut present = BTreeSet::new();
     if !counted.is_empty() {
         present.extend(survey.groups().map(|group| &*group.progress.group));
@@ -57,27 +70,65 @@ pub fn losses(survey: &Survey, topics: &Topics<'_>) -> Vec<Loss> {
             continue;
         }
         let gaps = gaps.remove(&(loss.group.clone(), loss.topic.clone())).unwrap_or_default();
-        let is_problem = !gaps.is_empty() || loss.last_at.elapsed() < PROBLEM_TIME;
+        let is_counted = !loss.by_partition.is_empty();
+        let is_problem = !gaps.is_empty() || (is_counted && loss.last_at.elapsed() < PROBLEM_TIME);
         let mut by_partition = loss.by_partition;
         for (partition, gap) in gaps {
             let offsets = by_partition.entry(partition).or_default();
             *offsets = gap.max(*offsets);
         }
-        let offsets = by_partition.values().sum();
+        let is_earlier = !is_counted && !by_partition.is_empty();
         losses.push(Loss {
             group: loss.group,
             topic: loss.topic,
-            offsets,
+            by_partition,
+            uncounted: loss.uncounted,
             is_problem,
-            is_earlier: false,
+            is_earlier,
         });
     }
-    for ((group, topic), gaps) in gaps {
-        let offsets = gaps.values().sum();
-        losses.push(Loss { group, topic, offsets, is_problem: true, is_earlier: true });
+    for ((group, topic), by_partition) in gaps {
+        let uncounted = BTreeSet::new();
+        losses.push(Loss {
+            group,
+            topic,
+            by_partition,
+            uncounted,
+            is_problem: true,
+            is_earlier: true,
+        });
     }
     losses.dyn_sort_by(|left, right| left.group.cmp(&right.group));
+    add_uncommitted(&mut losses, survey, topics);
     losses
+}
+
+/// Adds the partitions that have lost their start and still have no commit. Those deletions may
+/// have come before the server's start. A group that retention waits for is counted there anyway.
+fn add_uncommitted(losses: &mut [Loss], survey: &Survey, topics: &Topics<'_>) {
+    for group in survey.groups() {
+        let Progress { group: name, topics: progresses, .. } = group.progress;
+        let range = range_of_group(losses, name);
+        for loss in losses[range].iter_mut().filter(|loss| !loss.by_partition.is_empty()) {
+            let Some(rows) = topics.get(&*loss.topic) else { continue };
+            let progress = progresses.iter().find(|progress| progress.topic == loss.topic);
+            let committed = progress.map_or(&[][..], |progress| &progress.committed);
+            let uncommitted = rows.iter().filter(|row| {
+                let number = row.number.0.cast_signed();
+                Some(Offset(0)) < row.figures.log_start
+                    && committed.binary_search_by_key(&row.number, |&(id, _)| id).is_err()
+                    && !loss.by_partition.contains_key(&number)
+            });
+            let room = UNCOUNTED_MAX.saturating_sub(loss.uncounted.len());
+            loss.uncounted.extend(uncommitted.take(room).map(|row| row.number.0.cast_signed()));
+        }
+    }
+}
+
+/// The place of a group's losses in a list that is sorted by group.
+fn range_of_group(losses: &[Loss], group: &str) -> Range<usize> {
+    let start = losses.partition_point(|loss| &*loss.group < group);
+    start..losses.partition_point(|loss| &*loss.group <= group)
 }
 
 /// A number of offsets for each partition, by group and topic.
@@ -155,19 +206,23 @@ pub fn problems(losses: &[Loss]) -> Vec<String> {
     sentences(losses.iter().filter(|loss| loss.is_problem), overtaken::REMEDY)
 }
 
-/// The number of offsets that a group has lost.
-pub fn of_group(losses: &[Loss], group: &str) -> u64 {
-    let first = losses.partition_point(|loss| &*loss.group < group);
-    losses[first..].iter().take_while(|loss| &*loss.group == group).map(|loss| loss.offsets).sum()
+/// Adds the offsets that a group has lost to its JSON.
+pub fn add_to_group(json: &mut Value, losses: &[Loss], group: &str) {
+    let losses = &losses[range_of_group(losses, group)];
+    json["unread_offsets_deleted"] = losses.iter().map(Loss::offsets).sum::<u64>().into();
+    let uncounted = losses.iter().flat_map(|loss| {
+        loss.uncounted.iter().map(|number| json!({"topic": &*loss.topic, "partition": number}))
+    });
+    json["unread_uncounted_partitions"] = uncounted.take(UNCOUNTED_MAX).collect();
 }
 
 /// Describes the largest losses, and counts the others.
 fn sentences<'a>(losses: impl Iterator<Item = &'a Loss>, remedy: &str) -> Vec<String> {
-    let (named, omitted) = highest(losses, NAMED_MAX, |loss| (!loss.is_earlier, loss.offsets));
+    let (named, omitted) = highest(losses, NAMED_MAX, |loss| (!loss.is_earlier, loss.offsets()));
     let mut sentences = Vec::new();
-    for Loss { group, topic, offsets, .. } in named {
-        let sentence = format!("{} {remedy}", overtaken::sentence(group, topic, *offsets));
-        sentences.push(sentence.trim_end().to_owned());
+    for loss in named {
+        let text = overtaken::sentence(&loss.group, &loss.topic, loss.offsets(), &loss.uncounted);
+        sentences.push(format!("{text} {remedy}").trim_end().to_owned());
     }
     if omitted != 0 {
         sentences.push(format!(
@@ -181,12 +236,13 @@ fn sentences<'a>(losses: impl Iterator<Item = &'a Loss>, remedy: &str) -> Vec<St
 /// The series without labels has the rest, which makes the sum complete.
 pub fn write(out: &mut Exposition, survey: &Survey, series_max: usize) {
     let (mut rest, mut losses) = survey.shared.unread.all();
+    losses.retain(|loss| loss.counter != 0);
     losses.dyn_sort_by_key(|loss| loss.first_at);
     let mut series = Vec::new();
     for loss in losses.iter().take(series_max) {
         let labels = Labels::of("group", bounded(&loss.group)).and("topic", &loss.topic);
-        series.push((labels, loss.offsets()));
-        rest -= loss.offsets();
+        series.push((labels, loss.counter));
+        rest -= loss.counter;
     }
     series.push((Labels::default(), rest));
     let help = "Offsets that retention or a trim has deleted before a consumer group read them.";

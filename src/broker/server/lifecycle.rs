@@ -37,6 +37,7 @@ use crate::broker::state::membership::Membership;
 use crate::broker::state::progress::Progress;
 use crate::broker::state::unread::Unread;
 use crate::broker::state::{BrokerShard, Shared};
+use crate::config::commands::CommandTarget;
 use crate::config::{ConfigError, MemoryUse, ServerConfig};
 use crate::disk::faults::FaultHook;
 use crate::format::clean_shutdown;
@@ -178,6 +179,7 @@ impl Server {
         let tier = open_tier(&options.config)?;
         capacity::fit(&mut options.config, chosen.kind, options.shards);
         let ports = Ports::listen(&options)?;
+        CommandTarget::new(&options.config, &options.directory, &ports.endpoints).use_in_log();
         let (member, directory) = take_directory(&options, &ports, gives_up)?;
         recorded.mark_backup(directory.path())?;
 
@@ -409,6 +411,11 @@ impl Server {
     /// The listener number and address of each socket.
     pub fn listening(&self) -> &[(usize, SocketAddr)] {
         &self.addresses
+    }
+
+    /// See [`CommandTarget::login_advice`].
+    pub fn login_advice(&self) -> Option<String> {
+        self.shared.command_target().login_advice()
     }
 
     /// Returns the source of the metrics and the status page.

@@ -41,13 +41,14 @@ pub(super) fn durability_line(
 
 fn promise(durability: Durability, risks: &[Risk]) -> String {
     const CACHED: &str = "in the page cache; a power cut can lose the newest";
+    const SEE_DOCTOR: &str = "(see `uringlog doctor --dir DIR`)";
     let problems: Vec<_> = risks.iter().map(|risk| risk.problem).collect();
     let problems = problems.join("; ");
     match (durability, risks) {
         (Durability::Device, []) => "on disk, and survive a power cut".to_owned(),
-        (Durability::Device, _) => format!("on disk, but {problems} (see uringlog doctor)"),
+        (Durability::Device, _) => format!("on disk, but {problems} {SEE_DOCTOR}"),
         (Durability::PageCache, []) => CACHED.to_owned(),
-        (Durability::PageCache, _) => format!("{CACHED}; {problems} (see uringlog doctor)"),
+        (Durability::PageCache, _) => format!("{CACHED}; {problems} {SEE_DOCTOR}"),
     }
 }
 
@@ -110,7 +111,7 @@ mod tests {
     fn survival_is_promised_only_without_risks() {
         let risks = [Risk { problem: "syncs are ignored", remedy: "" }];
         assert_eq!(promise(Durability::Device, &[]), "on disk, and survive a power cut");
-        let qualified = "on disk, but syncs are ignored (see uringlog doctor)";
+        let qualified = "on disk, but syncs are ignored (see `uringlog doctor --dir DIR`)";
         assert_eq!(promise(Durability::Device, &risks), qualified);
         assert!(promise(Durability::PageCache, &risks).contains("newest; syncs are ignored"));
     }

@@ -19,6 +19,7 @@ use crate::format::remote::{
     Block, BlockTable, Catalog, ObjectKind, RemotePartition, RemoteSegment, Span,
 };
 use crate::internals::heap::trim_heap;
+use crate::internals::shell::shell_command;
 use crate::units::{Offset, u64_of, usize_of};
 
 /// The most downloads that a server runs at a time.
@@ -32,14 +33,6 @@ const AHEAD_BLOCKS_MAX: usize = 20;
 /// Nothing signals that a cache entry has become replaceable, so a reader that waits for memory
 /// asks again at this interval.
 const POLL_EVERY: Duration = Duration::from_millis(50);
-
-const LOG_REMEDY: &str = "check --remote and the endpoint, or put the object back. To give up its \
-    records instead, stop the server and run `uringlog remote repair --accept-loss` on its \
-    directory; if that finds no fault, add --recheck and --topic. If they are the partition's \
-    oldest records, `uringlog topic trim` gives them up without a stop";
-const TABLE_REMEDY: &str = "check --remote and the endpoint, or put the object back. Otherwise \
-    stop the server and run `uringlog remote repair` on its directory, which rebuilds the object; \
-    if that finds no fault, add --recheck and --topic";
 
 /// The state of all reads from the bucket.
 pub(super) struct Downloads {
@@ -211,12 +204,37 @@ impl SegmentInBucket {
             ObjectError::Store(error) => status.fail(Work::Read, partition, &error.to_string()),
             ObjectError::Damaged(..) => {
                 lock(&self.tier.downloads.damaged).insert(self.partition.clone(), (key, end));
-                let remedy = if key.1.is_some() { LOG_REMEDY } else { TABLE_REMEDY };
+                let remedy = if key.1.is_some() {
+                    log_remedy(&self.partition, end)
+                } else {
+                    table_remedy(&self.partition)
+                };
                 let message = format!("{error}, so readers cannot get to offset {end}; {remedy}");
                 status.fail(Work::Integrity, partition, &message);
             }
         }
     }
+}
+
+/// The advice for a damaged object with the records before `end`.
+fn log_remedy(RemotePartition { topic, partition, .. }: &RemotePartition, end: Offset) -> String {
+    let options = format!(" --partition {partition} --before {end}");
+    format!(
+        "check --remote and the endpoint, or put the object back. To give up its records instead, \
+         stop the server and run `uringlog remote repair DIR --topic={topic} --accept-loss`; if \
+         that finds no fault, add --recheck. If they are the partition's oldest records, `{}` \
+         gives them up without a stop",
+        shell_command("topic trim", topic.as_str(), &options)
+    )
+}
+
+/// The advice for a damaged object that can be rebuilt from the records.
+fn table_remedy(RemotePartition { topic, .. }: &RemotePartition) -> String {
+    format!(
+        "check --remote and the endpoint, or put the object back. Otherwise stop the server and \
+         run `uringlog remote repair DIR --topic={topic}`, which rebuilds the object; if that \
+         finds no fault, add --recheck"
+    )
 }
 
 impl Tier {

@@ -69,7 +69,7 @@ pub enum Unfit {
     #[error("cannot be read: {0}; check the disk")]
     Unreadable(#[from] io::Error),
     /// No valid batch begins at this position.
-    #[error("is damaged at position {0}; stop the server and run `uringlog repair`")]
+    #[error("is damaged at position {0}; stop the server and run `uringlog repair DIR --in-place`")]
     Damaged(Position),
     /// These indexes disagree with the batches.
     #[error("has a wrong index, which is being rebuilt")]

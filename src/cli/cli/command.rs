@@ -172,11 +172,17 @@ pub fn advise(error: CommandError, code: ErrorCode, advice: String) -> CommandEr
 
 /// Attaches advice to a broker's refusal of produced batches, which have up to `batch_bytes`.
 pub fn advise_producer(error: CommandError, topic: &TopicName, batch_bytes: usize) -> CommandError {
+    /// The broker's advice begins so if the batch that is too large cannot be split.
+    const SINGLE_RECORD: &str = "; it has only one record";
     let CommandError::Client(mut error) = error else { return error };
+    let remedy = if error.to_string().contains(SINGLE_RECORD) {
+        "one record is that large, so raise the limit"
+    } else {
+        "lower --batch-bytes or, where one record is that large, raise the limit"
+    };
     let raise = |limit: &str| {
         format!(
-            "lower --batch-bytes or, where one record is that large, raise the limit: uringlog \
-             config set topic/{topic} {limit}={}",
+            "{remedy}: uringlog config set topic/{topic} {limit}={}",
             batch_bytes.next_power_of_two()
         )
     };
@@ -198,7 +204,8 @@ pub fn advise_producer(error: CommandError, topic: &TopicName, batch_bytes: usiz
     };
     if let ClientError::Refused { message, .. } = &mut error {
         // The broker's own advice names options of the Java client.
-        message.truncate(message.find("; send smaller").unwrap_or(message.len()));
+        let advice_at = message.find("; send smaller").or_else(|| message.find(SINGLE_RECORD));
+        message.truncate(advice_at.unwrap_or(message.len()));
     }
     CommandError::Advised { error, advice }
 }

@@ -1,34 +1,20 @@
 //! Makes the commands that a message suggests connect as the running command did.
 //!
 //! The options are added when a line is printed, because many sentences also appear in JSON or come
-//! from a broker. A message puts its command in backticks, or at the end of a clause after a colon.
+//! from a broker. [`commands`] finds the commands in a line.
 
 use std::path::{Path, PathBuf};
-use std::sync::{LazyLock, OnceLock};
+use std::sync::OnceLock;
 
 use clap::parser::ValueSource;
-use regex::{Captures, Regex};
 
 use super::args::Bootstrap;
 use super::args::connection::Origins;
-use crate::coordinator::group::beyond_end::shell_word;
+use crate::config::commands;
+use crate::internals::shell::shell_word;
 
 /// A process runs one command, so it has one connection.
 static CONNECTION: OnceLock<Connection> = OnceLock::new();
-
-/// Matches a suggested command. Its three groups are the delimiter before the command, the command
-/// up to the place where options can be added, and the text that ends it.
-static COMMAND: LazyLock<Regex> = LazyLock::new(|| {
-    let names =
-        "acl|cluster|config|consume|forward|group|offsets|produce|quota|topic|transaction|user";
-    let word = r"(?:[^ '`;()\\]|\\'|'[^']*')+";
-    let command = format!("uringlog (?:{names})(?: {word})*?");
-    Regex::new(&format!(r"(^ *|[:|] |`)({command})((?: -- {word})?(?:[`;)]| \(|$))"))
-        .expect("the pattern is constant")
-});
-
-/// The subcommands of `cluster` and `config` that have no connection options.
-const OFFLINE: [&str; 6] = ["accept", "check", "found", "image", "leave", "seed"];
 
 struct Connection {
     /// The connection options from the command line, each with a space before it. Those from
@@ -36,6 +22,9 @@ struct Connection {
     options: String,
     /// The broker's address alone, for a command that needs another user's login.
     address: String,
+    /// Whether the options or a profile give an address. A server's own address may not be the one
+    /// by which this client reaches it, and the profile would not apply to it.
+    has_address: bool,
     profile_file: Option<PathBuf>,
 }
 
@@ -61,7 +50,8 @@ pub(super) fn remember(server: &Bootstrap, origins: Origins) {
     let is_typed = [origins.bootstrap, origins.profile].contains(&Some(ValueSource::CommandLine));
     let address =
         if is_typed { format!(" -b {}", shell_word(&server.bootstrap)) } else { String::new() };
-    CONNECTION.get_or_init(|| Connection { options, address, profile_file });
+    let has_address = is_typed || server.loaded.is_some();
+    CONNECTION.get_or_init(|| Connection { options, address, has_address, profile_file });
 }
 
 /// The file of the profile that supplies the running command's TLS and SASL settings.
@@ -69,41 +59,41 @@ pub(super) fn profile_file() -> Option<&'static Path> {
     CONNECTION.get()?.profile_file.as_deref()
 }
 
-/// Adds the typed connection options to each client command that the line suggests.
+/// Adds the typed connection options to each client command that the line suggests. In a server,
+/// the commands get the server's address or directory instead.
 pub(super) fn with_connection(line: &str) -> String {
     match CONNECTION.get() {
-        Some(connection) if line.contains("uringlog ") => {
-            with_options(line, &connection.options, &connection.address)
-        }
-        _ => line.to_owned(),
+        Some(connection) => connection.add_to(line),
+        None => commands::complete_for_log(line).into_owned(),
     }
 }
 
-fn with_options(line: &str, options: &str, address: &str) -> String {
-    let add = |captures: &Captures<'_>| {
-        let before = &captures[1];
-        let command = &captures[2];
-        let after = &captures[3];
-        let words: Vec<_> = command.split(' ').collect();
-        let addition = match words[..] {
-            [_, "cluster" | "config", name, ..] if OFFLINE.contains(&name) => "",
+impl Connection {
+    fn add_to(&self, line: &str) -> String {
+        let edited = commands::edit_commands(line, |command| {
+            if !command.connects() {
+                return;
+            }
+            if self.has_address {
+                command.remove_address();
+            }
             // Only a denial suggests this command, and a denied user can't grant the right.
-            [_, "acl", "add", ..] => address,
-            _ => options,
-        };
-        // A server's own address may not be the one by which this client reaches it.
-        let command = match command.rsplit_once(" -b ") {
-            Some((rest, _)) if words[1] == "forward" && addition.starts_with(" -b") => rest,
-            _ => command,
-        };
-        format!("{before}{command}{addition}{after}")
-    };
-    COMMAND.replace_all(line, add).into_owned()
+            let addition = if command.is(&["acl", "add"]) { &self.address } else { &self.options };
+            command.words.extend(addition.strip_prefix(' ').map(str::to_owned));
+        });
+        edited.into_owned()
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn with_options(line: &str, options: &str) -> String {
+        let has_address = options.starts_with(" -b");
+        let options = options.to_owned();
+        Connection { options, address: String::new(), has_address, profile_file: None }.add_to(line)
+    }
 
     #[test]
     fn options_go_where_the_command_accepts_them() {
@@ -115,14 +105,14 @@ mod tests {
             r"run: uringlog group reset 'a -- `;'\''b' --execute@",
             "run `uringlog cluster accept` or: uringlog profile list",
         ] {
-            assert_eq!(with_options(&line.replace('@', ""), "@", ""), line);
+            assert_eq!(with_options(&line.replace('@', ""), " @"), line.replace('@', " @"));
         }
     }
 
     #[test]
     fn a_typed_address_replaces_that_of_the_server() {
-        let line = |options| format!("run: uringlog forward skip t --offset 1{options}");
-        assert_eq!(with_options(&line(" -b own:1"), " -b typed:2", ""), line(" -b typed:2"));
-        assert_eq!(with_options(&line(" -b own:1"), "", ""), line(" -b own:1"));
+        let line = |options| format!("run: uringlog group reset --execute{options} -- -g");
+        assert_eq!(with_options(&line(" -b own:1"), " -b typed:2"), line(" -b typed:2"));
+        assert_eq!(with_options(&line(" -b own:1"), ""), line(" -b own:1"));
     }
 }

@@ -108,7 +108,6 @@ fn pump(broker: InProcess, config: ForwardConfig) -> Pump<OwnBroker, Socket> {
     let setup = Setup {
         config: config.clone(),
         holds: broker.config().holds.clone(),
-        address: broker.address(),
         unpacked_bytes_max: defaults.decompressed_bytes_max,
         status: broker.forwarding(),
         circles: broker.circles(),

@@ -8,7 +8,6 @@ use super::trouble::Trouble;
 use crate::broker::state::forwarding::{ForwardProblem, Forwarding};
 use crate::client::TopicPartition;
 use crate::config::{Exclusion, FORWARD_GROUP};
-use crate::coordinator::group::beyond_end::shell_word;
 use crate::forward::{Contents, Loss, Verdict};
 use crate::inspect::words::plural;
 use crate::logger;
@@ -89,17 +88,15 @@ impl Report {
         }
     }
 
-    /// Names a topic that stays behind. `has_position` says that it was forwarded earlier, and
-    /// `address` is the server's.
-    pub fn excluded(&self, topic: &str, exclusion: Exclusion, has_position: bool, address: &str) {
+    /// Names a topic that stays behind. `has_position` says that it was forwarded earlier.
+    pub fn excluded(&self, topic: &str, exclusion: Exclusion, has_position: bool) {
         let remedy = exclusion.remedy();
         if has_position {
             logger::warn!(
                 "the topic {topic} was forwarded earlier but is excluded now, so the hub gets no \
                  more of its records, and retention does not wait for them. To forward it, \
                  {remedy}. Otherwise give them up, which ends this warning: uringlog group \
-                 delete-offsets {FORWARD_GROUP} --topic={topic} -b {}",
-                shell_word(address)
+                 delete-offsets {FORWARD_GROUP} --topic={topic}"
             );
         } else if exclusion == Exclusion::ToolState {
             logger::warn!(

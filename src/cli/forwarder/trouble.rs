@@ -1,8 +1,8 @@
 //! The failures of forwarding, each with its remedy.
 
 use crate::client::{ClientError, TopicPartition};
-use crate::coordinator::group::beyond_end::shell_word;
 use crate::forward::Retry;
+use crate::internals::shell::shell_command;
 use crate::wire::error::ErrorCode;
 
 /// The advice for a topic that is not meant for the hub. Leaving it out of the forwarded topics
@@ -83,18 +83,11 @@ impl Trouble {
         Trouble::new(error, remedy)
     }
 
-    /// Adds the command that gives up the record at `offset`, on the server at `address`.
-    pub(super) fn or_skip(self, at: &TopicPartition, offset: i64, address: &str) -> Trouble {
-        let TopicPartition { topic, partition } = at;
-        let options =
-            format!("--partition {partition} --offset {offset} -b {}", shell_word(address));
-        let arguments = if topic.starts_with('-') {
-            format!("{options} -- {topic}")
-        } else {
-            format!("{topic} {options}")
-        };
-        let remedy =
-            format!("{}, or give up the data with: uringlog forward skip {arguments}", self.remedy);
+    /// Adds the command that gives up the record at `offset`.
+    pub(super) fn or_skip(self, at: &TopicPartition, offset: i64) -> Trouble {
+        let options = format!(" --partition {} --offset {offset}", at.partition);
+        let command = shell_command("forward skip", &at.topic, &options);
+        let remedy = format!("{}, or give up the data with: {command}", self.remedy);
         Trouble { remedy, ..self }
     }
 

@@ -92,7 +92,7 @@ pub enum NotAdmitted {
     #[error(
         "the data directory was served standalone, so the cluster does not know its records; join \
          with an empty directory and copy the topics with a client or MirrorMaker, or make it the \
-         first broker of a new cluster with `uringlog cluster found`"
+         first broker of a new cluster with `uringlog cluster found DIR`"
     )]
     Standalone,
     /// The directory has a backup's manifest.
@@ -165,7 +165,7 @@ pub enum NotAdmitted {
         "the controllers lack metadata that this node has seen committed: they were formatted anew \
          or have lost data. The data directory may have the last record of the topics, so keep it, \
          and restore the controllers as docs/cluster-recovery.md says. To give up the topics that \
-         they lack instead, run `uringlog cluster accept` on the directory"
+         they lack instead, run `uringlog cluster accept DIR`"
     )]
     OtherLog,
     /// A feature's level is below what the node supports.

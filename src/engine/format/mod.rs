@@ -40,5 +40,6 @@ pub mod producer_snapshot;
 pub mod properties;
 pub mod remote;
 pub mod root_files;
+pub(crate) mod shell;
 pub mod store;
 pub(crate) mod text;

@@ -55,6 +55,10 @@ pub mod heap {
     pub use crate::sys::heap::*;
 }
 
+pub mod shell {
+    pub use crate::format::shell::*;
+}
+
 pub mod text {
     pub use crate::format::text::*;
 }

@@ -98,7 +98,8 @@ fn a_fetch_reports_damage_and_goes_on_also_after_growth_a_roll_and_restarts() {
         assert_eq!((broker.count("losses"), broker.count("lost_offsets")), (7, 7));
         wait::until("the epoch is raised", || epoch(&broker) == 7);
         let status = broker.get("/status");
-        for problem in ["Damaged: topic-0.", "`uringlog repair`", "Records were found lost"] {
+        let repair = format!("`uringlog repair {} --in-place`", launch.place().display());
+        for problem in ["Damaged: topic-0.", &repair, "Records were found lost"] {
             assert!(status.contains(problem), "{status}");
         }
         // The second round rolls the segment.

@@ -26,15 +26,24 @@ fn filled(launch: &Launch) -> Broker {
     broker
 }
 
-/// Runs a line as an operator's shell would.
-fn shell(broker: &Broker, line: &str) -> Output {
+/// Runs a line as an operator's shell would, with these variables.
+fn run_in_shell(line: &str, variables: &[(&str, String)]) -> Output {
     let program = Path::new(env!("CARGO_BIN_EXE_uringlog"));
     let mut command = Command::new("/bin/bash");
     command.args(["-c", line]).env("PATH", program.parent().expect("a folder"));
-    command.env("URINGLOG_BOOTSTRAP", format!("127.0.0.1:{}", broker.ports()[0]));
+    command.env_remove("URINGLOG_BOOTSTRAP").envs(variables.iter().cloned());
     let output = command.output().expect("there is a bash");
     assert!(output.status.success(), "{line}: {output:?}");
     output
+}
+
+fn shell(broker: &Broker, line: &str) -> Output {
+    run_in_shell(line, &[("URINGLOG_BOOTSTRAP", format!("127.0.0.1:{}", broker.ports()[0]))])
+}
+
+/// Runs a line in a shell that knows no server, and returns what it prints.
+pub fn pasted(line: &str) -> String {
+    String::from_utf8(run_in_shell(line, &[]).stdout).expect("text")
 }
 
 pub fn said(broker: &Broker, line: &str) -> String {
@@ -82,16 +91,18 @@ fn an_offset_beyond_the_end_shows_everywhere_with_a_command_that_resets_it() {
         let texts = [
             String::from_utf8(list.stderr).expect("text"),
             said(&broker, "uringlog group describe"),
-            problems(&broker, BEYOND).concat(),
         ];
         for text in texts.into_iter().chain(verify) {
             assert!(text.trim_end().ends_with(command) && !text.contains('\x1b'), "{text}");
         }
         assert_eq!(broker.gauge(METRIC), 1);
-        wait::until("it is logged", || broker.output().contains(command));
+        let problem = problems(&broker, BEYOND).concat();
+        let (_, command) = problem.split_once(" run: ").expect("it ends with the command");
+        assert!(!problem.contains('\x1b'), "{problem}");
+        wait::until("it is logged", || broker.output().contains(&format!("{command}\n")));
         assert_eq!(broker.output().matches(BEYOND).count(), count);
 
-        shell(&broker, command);
+        pasted(command);
         assert_eq!(broker.gauge(METRIC), 0);
     }
     assert_eq!(json(&broker, "uringlog group describe plain")[0]["lag"], 0);
@@ -113,13 +124,13 @@ fn a_start_tells_of_an_offset_that_the_log_and_the_group_have_passed_since() {
     let mut client = broker.connect();
     client.accepted("t", 0, batch::of(&["b"; 7]));
     commit(&mut client, "quick", &[10, 3]);
-    let command =
-        |group| format!("uringlog group reset {group} --topic t:0 --to-offset 3 --execute");
+    let options = format!("--topic t:0 --to-offset 3 --execute -b 127.0.0.1:{}", broker.ports()[0]);
+    let command = |group| format!("uringlog group reset {group} {options}");
     let is_logged = |group| broker.output().contains(&command(group));
     wait::until("it is logged unasked", || is_logged("idle") && is_logged("quick"));
     let found = problems(&broker, BEYOND);
     assert!(found.len() == 1 && found[0].ends_with(&command("idle")), "{found:?}");
-    shell(&broker, &command("idle"));
+    pasted(&command("idle"));
     assert_eq!(json(&broker, "uringlog group describe idle")[0]["lag"], 7);
     assert_eq!(broker.gauge(METRIC), 0);
 }

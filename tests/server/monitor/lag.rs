@@ -25,7 +25,7 @@ fn lagging() -> Broker {
     broker
 }
 
-fn status(broker: &Broker, query: &str) -> Value {
+pub fn status(broker: &Broker, query: &str) -> Value {
     let response = broker.get(&format!("/status?{query}"));
     serde_json::from_str(response.split_once("\r\n\r\n").expect("a body").1).expect(&response)
 }

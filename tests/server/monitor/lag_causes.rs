@@ -148,6 +148,71 @@ fn the_trend_rises_with_a_partition_that_was_never_committed() {
 }
 
 #[test]
+fn a_lag_of_zero_is_not_rising() {
+    let check = |at: &dyn Fn(i64) -> Vec<Partition<'static>>| {
+        let (_, history) = watch(2_000, &at);
+        let summary = Diagnosis::of(&group(at(END_MS)), Some(&history)).summary();
+        assert!(summary["lag"] == 0 && summary["trend"] == "steady", "{summary}");
+    };
+    // A consumer that was stuck has caught up just now.
+    let read: Offsets = |ms| if ms < END_MS { steady(ms.min(END_MS - 30_000)) } else { steady(ms) };
+    check(&|ms| vec![partition(ms, steady, read)]);
+    // Retention has emptied a partition that was never committed.
+    check(&|ms| {
+        let end = steady(ms);
+        let log = Some(LogOffsets { start: end, stable: end, end, skipped: 0 });
+        vec![partition(ms, steady, steady), Partition { log, ..uncommitted(ms, steady) }]
+    });
+}
+
+#[test]
+fn a_stall_is_placed_where_the_consumer_stopped_and_not_at_the_largest_backlog() {
+    let check = |other: fn(i64) -> Partition<'static>, read: Offsets| {
+        for stuck in 0..2 {
+            let at = |ms| {
+                let mut partitions = vec![other(ms)];
+                partitions.insert(stuck, partition(ms, |_| 500, read));
+                partitions
+            };
+            let (_, history) = watch(2_000, &at);
+            let findings = Diagnosis::of(&group(at(END_MS)), Some(&history)).findings();
+            let expected =
+                format!("in t-{stuck}; the offset stays at 100. Also stalled: t-{}.", 1 - stuck);
+            assert!(findings[0]["explanation"].to_string().contains(&expected), "{findings}");
+        }
+    };
+    let from_20_s: Offsets = |ms| if ms < 20_000 { 0 } else { 100 };
+    // The consumer has not come to the other partition, has left it earlier, or had finished it.
+    check(|ms| uncommitted(ms, |_| 9_000), |_| 100);
+    check(|ms| uncommitted(ms, |_| 9_000), from_20_s);
+    check(|ms| partition(ms, |_| 9_000, |ms| steady(ms).min(500)), from_20_s);
+    check(|ms| partition(ms, steady, |ms| steady(ms).min(500)), from_20_s);
+    check(|ms| partition(ms, |ms| steady(ms - 9_000).max(0), |_| 0), |_| 100);
+}
+
+#[test]
+fn a_stall_stays_in_its_partition_when_retention_empties_that() {
+    let explanation = |third: Offsets| {
+        let at = |ms| {
+            let start = if ms < 60_000 { 0 } else { 500 };
+            let log = Some(LogOffsets { start, stable: 500, end: 500, skipped: 0 });
+            let emptied = Partition { log, ..partition(ms, |_| 500, |_| 100) };
+            vec![emptied, uncommitted(ms, steady), partition(ms, third, third)]
+        };
+        let (_, history) = watch(2_000, &at);
+        Diagnosis::of(&group(at(END_MS)), Some(&history)).findings()[0]["explanation"].clone()
+    };
+    let stuck = "The offset has stayed at 100 for 4 min in t-0, which is empty by now. Also \
+                 stalled: t-1.";
+    assert_eq!(explanation(|_| 0), stuck);
+    // A consumer that goes on elsewhere is not stuck there.
+    assert_eq!(
+        explanation(steady),
+        "Records have waited for 3 min in t-1, which has no offset yet."
+    );
+}
+
+#[test]
 fn a_partition_stalls_whether_its_offset_is_committed_again_or_not_or_never() {
     let stalled = Some(Cause::StalledPartition);
     let healthy = |ms| partition(ms, steady, steady);

@@ -10,16 +10,15 @@ use serde_json::Value;
 use uringlog::format::producer_snapshot::{self, LastBatch, ProducerEntry};
 use uringlog::units::{Offset, ProducerEpoch, ProducerId, Sequence};
 
-use crate::monitor::monitoring::commit;
+use crate::monitor::lag::status;
+use crate::monitor::monitoring::{commit, launch};
 use crate::support::client::{Client, text};
 use crate::support::process::{Broker, Launch};
 use crate::support::{batch, wait};
 
 /// Those of `/status` that contain this.
 pub fn problems(broker: &Broker, part: &str) -> Vec<String> {
-    let response = broker.get("/status");
-    let status: Value = serde_json::from_str(response.split_once("\r\n\r\n").expect("a body").1)
-        .expect("it is JSON");
+    let status = status(broker, "");
     let all = status["problems"].as_array().expect("a list").iter().filter_map(Value::as_str);
     all.filter(|line| line.contains(part)).map(str::to_owned).collect()
 }
@@ -80,7 +79,7 @@ fn offsets_members_connections_and_transactional_ids_are_counted() {
     let mut client = broker.connect();
     client.create("t", 4, &[]);
     commit(&mut client, "wide", &[0; 4]);
-    check_warned(&broker, "group \"wide\" has 4 of 5 committed offsets", "delete-offsets");
+    check_warned(&broker, "group \"wide\" has 4 of 5 committed offsets", "delete offsets");
 
     let join = ConsumerGroupHeartbeatRequest::default()
         .with_group_id(GroupId(text("full")))
@@ -179,5 +178,22 @@ fn tiny_retention_limits_are_logged_when_they_are_set_and_at_a_start() {
             assert_eq!(output.matches(warning).count(), 1, "{output}");
         }
         assert!(!output.contains("retention.ms=60000"), "{output}");
+    }
+}
+
+#[test]
+fn smaller_batches_are_advised_only_for_a_batch_of_several_records() {
+    let broker = launch().start();
+    let mut client = broker.connect();
+    let value = "x".repeat(20_000);
+    for (topic, limit) in [("a", "max.message.bytes"), ("b", "internal.segment.bytes")] {
+        client.create(topic, 1, &[(limit, "16384")]);
+        for (values, advice) in [(&[&*value][..], "only one record"), (&[&*value; 2], "batches")] {
+            let message = client.produce(topic, 0, batch::of(values)).error_message;
+            let message = message.expect("it is refused").to_string();
+            assert!(message.contains(advice), "{message}");
+            assert_eq!(message.contains("smaller batches"), values.len() == 2, "{message}");
+            wait::until("it is logged", || broker.output().contains(&message));
+        }
     }
 }

@@ -9,5 +9,6 @@ mod lag;
 mod lag_causes;
 pub mod limits;
 pub mod monitoring;
+mod printed_commands;
 mod unread;
 mod watching;

@@ -1,12 +1,18 @@
 //! Offsets that are deleted before a consumer group has read them, wherever they show.
 
+use kafka_protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use kafka_protocol::messages::{GroupId, OffsetCommitRequest, TopicName};
+use serde_json::json;
 use uringlog::units::Timestamp;
 
 use crate::monitor::deletions::trim;
 use crate::monitor::group_offsets::{json, said};
+use crate::monitor::lag::status;
 use crate::monitor::limits::problems;
 use crate::monitor::monitoring::{commit, commit_at_once, launch};
-use crate::support::client::Client;
+use crate::support::client::{Client, text};
 use crate::support::process::{Broker, Launch};
 use crate::support::{batch, wait};
 
@@ -61,6 +67,81 @@ fn a_loss_is_named_although_the_group_moves_on_at_once() {
     said(&broker, "uringlog group delete late");
     assert_eq!(problems(&broker, LOST), [""; 0]);
     assert_eq!(broker.count(METRIC), 3);
+}
+
+#[test]
+fn a_loss_is_a_lower_bound_if_a_partition_with_deletions_had_no_commit() {
+    let broker = eager().start();
+    let mut client = broker.connect();
+    client.create("t", 4, &[]);
+    commit(&mut client, "late", &[0]);
+    commit(&mut client, "prompt", &[2]);
+    // Partition 3 loses nothing.
+    for partition in [1, 2, 0] {
+        expire_two(&mut client, partition);
+    }
+    let expected = "Group late has lost at least 2 unread offsets of topic t to retention or a \
+                    trim. The count leaves out t-1, t-2, where it had no commit.";
+    let uncounted = json!([{"topic": "t", "partition": 1}, {"topic": "t", "partition": 2}]);
+    let check = |broker: &Broker| {
+        wait::until("it is shown", || problems(broker, expected).len() == 1);
+        assert!(said(broker, "uringlog group describe late").contains(expected));
+        let described = &json(broker, "uringlog group describe late")[0];
+        for group in [described, &status(broker, "group=late")["group"]] {
+            assert_eq!(group["unread_offsets_deleted"], 2);
+            assert_eq!(group["unread_uncounted_partitions"], uncounted);
+        }
+    };
+    wait::until("it is logged", || broker.output().contains(expected));
+    assert!(said(&broker, "uringlog group describe prompt").contains("may have lost"));
+    assert!(problems(&broker, "prompt").is_empty() && !broker.output().contains("prompt"));
+    commit_at_once(&mut client, "late", &[0, 2, 2]);
+    check(&broker);
+
+    // After a restart, only the missing commits show it.
+    said(&broker, "uringlog group delete-offsets late --topic t:1,2");
+    check(&broker.stop().1.start());
+}
+
+#[test]
+fn a_loss_ends_with_its_group_its_offsets_or_its_topic() {
+    let broker = eager().set("offsets.retention.check.interval.ms=20").start();
+    let mut client = broker.connect();
+    let delete_group = |_: &mut Client| drop(said(&broker, "uringlog group delete g"));
+    let delete_offsets =
+        |_: &mut Client| drop(said(&broker, "uringlog group delete-offsets g --topic t"));
+    let replace_topic = |client: &mut Client| {
+        client.delete("t");
+        client.create("t", 1, &[]);
+    };
+    let expire = |client: &mut Client| {
+        let partition = OffsetCommitRequestPartition::default().with_committed_offset(2);
+        let topic = OffsetCommitRequestTopic::default().with_name(TopicName(text("t")));
+        let request = OffsetCommitRequest::default()
+            .with_group_id(GroupId(text("g")))
+            .with_retention_time_ms(1)
+            .with_topics(vec![topic.with_partitions(vec![partition])]);
+        assert_eq!(client.call(&request, 4).topics[0].partitions[0].error_code, 0);
+        wait::until("the group expires", || status(&broker, "")["group_count"] == 0);
+    };
+    let removals: [&dyn Fn(&mut Client); _] =
+        [&delete_group, &delete_offsets, &replace_topic, &expire];
+
+    client.create("t", 1, &[]);
+    commit(&mut client, "g", &[0]);
+    for (round, remove) in (1..).zip(removals) {
+        expire_two(&mut client, 0);
+        wait::until("it is counted", || broker.count(METRIC) == 2 * round);
+        check_shown(&broker, "g", 2);
+        remove(&mut client);
+        let end = client.end("t", 0);
+        commit_at_once(&mut client, "g", &[end]);
+        assert_eq!(problems(&broker, LOST), [""; 0], "round {round}");
+        assert_eq!(json(&broker, "uringlog group describe g")[0]["unread_offsets_deleted"], 0);
+    }
+    assert!(broker.get("/metrics").contains("_deleted_total{group=\"g\",topic=\"t\"} 8\n"));
+    let output = broker.stop().0.output;
+    assert!(output.matches(&sentence("g", 2)).count() == 4 && !output.contains("That makes"));
 }
 
 #[test]

@@ -8,7 +8,7 @@ from system.bucket.tiered import CATALOG, KEPT, NO_DELAY, TieredServer, evicted,
 from system.support import fetching, raw
 from system.support.cases import case, equal, full_case
 
-UNEXPLAINED = "remote repair DIR --topic events"
+UNEXPLAINED = " --topic=events`"
 
 
 def restored_without_catalog(trial, source):

@@ -58,10 +58,11 @@ def the_command_for_partitions_with_one_replica_works(cluster):
     topic = cluster.topic([[1], [2]])
     (warning,) = own_warnings(health(cluster, 0, WAIT))
     assert warning.startswith("2 partitions have one replica")
+    warning += f" -b {first.address}"
     assert own_warnings(status(first)) == [warning]
     assert metrics(first)["uringlog_cluster_single_replica_partitions"] == 2
     assert f"{topic}-0" in health(cluster, DEGRADED, "--safe-to-restart=1")["objections"][0]
-    cluster.command(*warning.partition("run: uringlog ")[2].split(), "-b", cluster.bootstrap)
+    cluster.command(*warning.partition("run: uringlog ")[2].split())
     assert own_warnings(health(cluster, 0, "--safe-to-restart=1", WAIT)) == []
     pages = [it["page"] for it in status(first)["cluster"]["brokers"]]
     assert pages == [None, f"http://{second.flags['http']}/", None]

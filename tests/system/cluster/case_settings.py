@@ -203,7 +203,8 @@ def a_pause_of_retention_is_named_with_the_settings_that_end_it(outer):
         (pause,) = said["warnings"]
         assert f"paused, because broker {silent.id} had replicas" in pause
         assert pause in json.loads(cluster.command("cluster", "health", *asked))["warnings"]
-        lib.wait_until(lambda: pause in status(node)["warnings"], "the page's warning")
+        shown = pause.replace("=VALUE`", f"=VALUE -b {node.address}`")
+        lib.wait_until(lambda: shown in status(node)["warnings"], "the page's warning")
         assert metrics(node)["uringlog_retention_paused"] == 1
         assert not deletes_old_records(cluster, node)
 

@@ -81,8 +81,8 @@ def lost_state_is_a_problem_until_the_advice_is_followed(trial):
     [problem] = lib.wait_until(reported, "the report of the lost state")
     assert f"group {queue.group} gets no records from {queue.topic}-0" in problem, problem
     session.close()
-    advice = shlex.split(problem.rpartition("run: uringlog group reset ")[2])
-    done = lib.run([server.binary, "group", "reset", "-b", server.address, *advice])
+    advice = shlex.split(problem.rpartition("run: uringlog ")[2])
+    done = lib.run([server.binary, *advice])
     assert done.returncode == 0, done.stderr
     equal(offsets(queue.session().take(3)), [0, 1, 2])
     wait_for(server, STALLED, 0)
@@ -174,7 +174,7 @@ def the_command_for_a_start_offset_beyond_the_end_repairs_it(trial):
     equal(sharing.alter_offsets(server.ask, queue.group, {queue.partition: 2**63 - 1}).ErrorCode, 0)
     wait_for(server, "uringlog_committed_offsets_beyond_end", 1)
     [problem] = [it for it in status(server)["problems"] if queue.group in it]
-    equal(server.cli(*problem.partition("run: uringlog ")[2].split()).returncode, 0)
+    equal(lib.run([server.binary, *problem.partition("run: uringlog ")[2].split()]).returncode, 0)
     wait_for(server, "uringlog_committed_offsets_beyond_end", 0)
 
 

@@ -162,8 +162,14 @@ fn unread_counts(broker: &BrokerShard, caller: Caller<'_>, group: &str) -> Vec<U
         if !caller.may(Operation::Describe, Resource::Topic(&loss.topic)) {
             continue;
         }
-        for (partition, offsets) in loss.by_partition {
-            counts.push(UnreadCount { topic: loss.topic.to_string(), partition, offsets });
+        let mut by_partition = loss.by_partition;
+        for &partition in &loss.uncounted {
+            by_partition.entry(partition).or_default();
+        }
+        for (partition, offsets) in by_partition {
+            let topic = loss.topic.to_string();
+            let has_uncounted = loss.uncounted.contains(&partition);
+            counts.push(UnreadCount { topic, partition, offsets, has_uncounted });
         }
     }
     counts

@@ -113,5 +113,5 @@ impl Sessions {
 }
 
 fn warn(error: &impl std::fmt::Display) {
-    logger::warn!("`uringlog backup` cannot reach this server for now: {error}");
+    logger::warn!("a backup cannot reach this server for now: {error}");
 }

@@ -24,10 +24,10 @@ pub enum ClusterFault {
     /// The node has founded a cluster, and these controllers did not begin with its metadata.
     #[error(
         "the data directory has founded this cluster, but the controllers lack {0}; check their \
-         addresses. If they are new, stop them, format them anew, and run `uringlog cluster seed` \
-         on each before any is started; that loses any topic that they have. Only if that topic \
-         was deleted on purpose, remove the directory's {FOUNDING_NAME}: its records are then set \
-         aside"
+         addresses. If they are new, stop them, format them anew, and run `uringlog cluster seed \
+         DIR/{FOUNDING_NAME} CONTROLLER_DIR` on each before any is started; that loses any topic \
+         that they have. Only if that topic was deleted on purpose, remove the directory's \
+         {FOUNDING_NAME}: its records are then set aside"
     )]
     NotSeeded(String),
     /// A restriction in the cluster's settings can't be obeyed.

@@ -17,6 +17,7 @@ use crate::broker::files::directory::{PartitionKey, PartitionReport};
 use crate::broker::files::{deletion, tiered};
 use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::metadata::placement::shard_of;
+use crate::broker::overtaking;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::commands::{Applied, Closed, Phase, ShardCommand};
 use crate::broker::state::openings::Id;
@@ -281,6 +282,7 @@ impl BrokerShard {
         self.show_with_listeners(image);
         self.update_coordinators();
         self.coordinators.topics_deleted(&deleted_topics);
+        overtaking::forget_topics(self, &deleted_topics);
         for topic in deleted_topics {
             self.retire(&topic, &mut applied).await;
         }

@@ -121,7 +121,8 @@ pub enum MetadataError {
     Directory(#[from] DirectoryError),
     /// A record that contradicts those before it.
     #[error(
-        "{CLUSTER_METADATA}-0: record {offset}: {error}; if some are lost, run `uringlog repair`"
+        "{CLUSTER_METADATA}-0: record {offset}: {error}; if some are lost, run `uringlog repair \
+         DIR --in-place`"
     )]
     Image {
         /// The record's offset.

@@ -13,6 +13,7 @@ use crate::broker::control::load_failure::LoadFailure;
 use crate::broker::control::log_loader::{self, LogLoader};
 use crate::broker::control::strays::{self, Occupant};
 use crate::broker::files::checkpoints::Lines;
+use crate::broker::files::directory::PartitionKey;
 use crate::broker::files::directory::{DirectoryError, folder_in, sync_directory};
 use crate::broker::metadata::image::Overrides;
 use crate::broker::metadata::registration::Registration;
@@ -32,15 +33,9 @@ use crate::logger;
 use crate::shard::EngineError;
 use crate::units::Offset;
 
-const OLD_COPY_MUST_NOT_LEAD: &str = "the data directory is an old copy, so this replica waits to \
-    catch up with another broker. Start the other replicas' brokers; if none is elected, run \
-    `uringlog cluster elect --unclean --topic NAME`, which loses what the new leader lacks. To \
-    serve the old records and lose the later ones, stop this broker and run `uringlog cluster \
-    accept` on its directory";
-
 const OLD_COPY_ALONE: &str = "the data directory counts as an old copy, and no other broker has \
     this partition. Put the right directory back; or, to serve the records that this one has, \
-    stop this broker and run `uringlog cluster accept` on its directory";
+    stop this broker and run `uringlog cluster accept DIR`";
 
 const OLD_COPY_IN_THE_WAY: &str = "the data directory is an old copy, and the folder of this name \
     is unusable or another topic's; move the folder out of the directory, and the replica is \
@@ -88,8 +83,8 @@ impl ReplicaLoader {
         }
         if shared.is_old_copy(key) && !self.has_other_leader() {
             let is_alone = self.registration.replicas().len() == 1;
-            let reason = if is_alone { OLD_COPY_ALONE } else { OLD_COPY_MUST_NOT_LEAD };
-            return Err(LoadFailure::Failed(reason.to_owned()));
+            let reason = if is_alone { OLD_COPY_ALONE.to_owned() } else { old_copy_waits(key) };
+            return Err(LoadFailure::Failed(reason));
         }
 
         match occupant {
@@ -123,7 +118,7 @@ impl ReplicaLoader {
             return Err(format!(
                 "{conflict}. If folders are mixed up, put the right one back and restart; or wait \
                  until another broker leads. Without another replica, `uringlog repair DIR --to \
-                 COPY` keeps both sides in a copy"
+                 DIR.repaired` keeps both sides in a copy"
             )
             .into());
         }
@@ -389,4 +384,15 @@ fn first_loss(directory: &Path, new_loss: Option<Loss>) -> Option<Offset> {
         report.keep_until_healed(loss);
     }
     report.first_offset()
+}
+
+/// The reason why a replica of an old copy waits, although other brokers have the partition.
+fn old_copy_waits((topic, partition): &PartitionKey) -> String {
+    format!(
+        "the data directory is an old copy, so this replica waits to catch up with another broker. \
+         Start the other replicas' brokers; if none is elected, run `uringlog cluster elect \
+         --unclean --topic={topic} --partition {partition}`, which loses what the new leader \
+         lacks. To serve the old records and lose the later ones, stop this broker and run \
+         `uringlog cluster accept DIR`"
+    )
 }

@@ -17,6 +17,7 @@ use crate::broker::control::roles::{self, is_own};
 use crate::broker::control::{folders, log_loader, strays};
 use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::metadata::registration::Role;
+use crate::broker::overtaking;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::openings::{Id, Pending};
 use crate::broker::state::replicas::Past;
@@ -72,6 +73,8 @@ pub(super) async fn follow(broker: &BrokerShard, before: &Image, image: &Image) 
     broker.update_coordinators();
     let deleted_topics: Vec<_> = changes.deleted.into_iter().cloned().collect();
     broker.coordinators.topics_deleted(&deleted_topics);
+    overtaking::forget_topics(broker, &deleted_topics);
+    overtaking::forget_moved_groups(broker);
     if !before.is_of_cluster() {
         broker.openings.finish(|_| true).await;
     }

@@ -20,7 +20,7 @@ use crate::units::Offset;
 /// The reason for which a partition with a [lost log](is_log_lost) stays offline.
 pub(super) const LOST_LOG: &str = "its folder is missing or has no segments, and a new log would \
     reuse the offsets of its records in the bucket. Put the folder back, or stop the server and \
-    run `uringlog remote repair` on its directory, which brings back the uploaded records";
+    run `uringlog remote repair DIR`, which brings back the uploaded records";
 
 /// Whether the partition has neither a segment nor a catalog, although it may have had uploads.
 pub(super) fn is_log_lost(log_dir: &LogDir, key: &PartitionKey, topic: &Topic) -> bool {

@@ -49,8 +49,8 @@ use crate::broker::metadata::features::TRANSACTION_VERSION;
 use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::metadata::registration::Role;
 use crate::config::{FORWARD_GROUP, MemoryUse, ServerConfig};
-use crate::coordinator::group::share::{MEMBER_BYTES, SHARE_MEMBERS_MAX, ShareLimits, StateTask};
-use crate::coordinator::group::{GroupContext, GroupCoordinator, Request};
+use crate::coordinator::group::share::{MEMBER_BYTES, SHARE_MEMBERS_MAX, ShareLimits};
+use crate::coordinator::group::{GroupContext, GroupCoordinator, GroupEffect, Request};
 use crate::coordinator::share::{SHARE_STATES_MAX, ShareCoordinator, StateContext, StateRequest};
 use crate::coordinator::transactions::{Effect, Settings, TransactionVersion, Transactions};
 use crate::replica::coordinators::{LeadershipId, PartitionRole};
@@ -74,12 +74,12 @@ pub struct Coordinators {
 
 impl Coordinators {
     /// Creates the stores, which have no partitions yet. `on_effect` carries out the effects of
-    /// transactions, and `on_task` those of share groups.
+    /// transactions, and `on_group_effect` those of groups.
     pub fn new(
         config: &ServerConfig,
         memory: &CoordinatorMemory,
         on_effect: impl Fn(PartitionId, Effect) + 'static,
-        on_task: impl Fn(PartitionId, Arc<StateTask>) + 'static,
+        on_group_effect: impl Fn(PartitionId, GroupEffect) + 'static,
         has_min_isr: impl Fn(TopicId, PartitionId) -> bool + 'static,
     ) -> Coordinators {
         // As in Kafka, the records of groups are appended whatever the size of the ISR, and those
@@ -97,7 +97,7 @@ impl Coordinators {
         let loads_per_shard = loads_max.div_ceil(config.memory.shards.max(1));
         let loads = Rc::new(Semaphore::new(loads_per_shard));
         let group_service = Service {
-            on_effect: Box::new(on_task),
+            on_effect: Box::new(on_group_effect),
             cluster: group_rules,
             memory: memory.groups.clone(),
             loads: loads.clone(),

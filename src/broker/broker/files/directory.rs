@@ -89,7 +89,7 @@ pub enum DirectoryError {
     /// partitions for its own.
     #[error(
         "{}: the directory belongs to a broker of a cluster; start it with --join. To serve it \
-         standalone, run `uringlog cluster leave` on it",
+         standalone, run `uringlog cluster leave DIR`",
         .0.display()
     )]
     Member(PathBuf),

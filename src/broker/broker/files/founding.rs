@@ -51,7 +51,7 @@ enum InvalidFile {
 
 impl From<InvalidFile> for io::Error {
     fn from(cause: InvalidFile) -> io::Error {
-        let text = format!("it is not what `uringlog cluster found` has written ({cause})");
+        let text = format!("it is not what the founding of a cluster has written ({cause})");
         io::Error::new(ErrorKind::InvalidData, text)
     }
 }

@@ -25,7 +25,7 @@ const SWITCHES: [&str; 2] = ["remote.storage.enable", "confluent.tier.enable"];
 #[error(
     "its topic has {switch}=true, and the offsets {start} to before {local_start} are in tiered \
      storage, but its folder has no {CATALOG_NAME}. If uringlog has uploaded them, or they were \
-     deleted, stop the server and run `uringlog remote repair` on its directory. If Apache Kafka \
+     deleted, stop the server and run `uringlog remote repair DIR`. If Apache Kafka \
      has, uringlog cannot read them: serve it with Kafka, and copy the records from there if they \
      are to move. Its folder is left as it is; switching that config off gives those records up"
 )]

@@ -79,7 +79,7 @@ impl ForwardStatus {
         let mut problems = forwarding.problems();
         for problem in &mut problems {
             problem.cause = plain(&problem.cause);
-            problem.remedy = plain(&problem.remedy);
+            problem.remedy = shared.command_target().complete(&plain(&problem.remedy)).into_owned();
         }
         let (mut problems, of_topics): (Vec<_>, Vec<_>) =
             problems.into_iter().partition(|problem| problem.topic.is_none());

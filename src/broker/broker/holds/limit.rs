@@ -65,8 +65,8 @@ pub fn describe(broker: &BrokerShard, id: Id, partition: &Partition) -> Option<S
     }
 
     let remedy = if log.last_stable() <= start && log.producers().oldest_open().is_some() {
-        "An open transaction stops the group; end it or let it time out (`uringlog transaction` \
-         shows it)"
+        "An open transaction stops the group; end it or let it time out (`uringlog transaction \
+         list` shows it)"
     } else if **group == *FORWARD_GROUP && broker.shared.config.forward.is_none() {
         "Start the server with --forward again"
     } else if **group == *FORWARD_GROUP {

@@ -37,8 +37,8 @@ pub enum StoredSettingError {
     /// This server can't apply the setting, and its configuration has another value.
     #[error(
         "{name:?} was set at run time, which this server can't follow, and the configuration may \
-         let in more clients; give it the same value there, or delete it with `uringlog config \
-         unset` while Kafka serves this directory"
+         let in more clients; give it the same value there, or delete it with \
+         kafka-configs.sh while Kafka serves this directory"
     )]
     Unsupported {
         /// The setting's name.

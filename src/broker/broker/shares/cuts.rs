@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::{find, name};
+use super::{find, name, reset_advice};
 use crate::broker::cluster::config_validation::is_apache;
 use crate::broker::coordinator_routing::{locate, open_own_partitions};
 use crate::broker::coordinators::Kind;
@@ -177,9 +177,9 @@ fn report_doubt(broker: &BrokerShard, key: &ShareKey, stored: &StoredState, evid
     if below_cut(stored, cut).is_some() {
         logger::warn!(
             "{} is beyond offset {cut}, where the epoch of its last known leader ends. If an \
-             unclean election has cut the log there, the group skips new records; in that case \
-             stop its members and run `uringlog group reset` with --to-offset {cut}",
-            name(broker, key)
+             unclean election has cut the log there, the group skips new records; in that case {}",
+            name(broker, key),
+            reset_advice(broker, key, &format!("--to-offset {cut}"))
         );
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
-use super::{cuts, find, name, read, uptime};
+use super::{cuts, find, name, read, reset_advice, uptime};
 use crate::backoff::Backoff;
 use crate::broker::share_state::{self, CallError, lost};
 use crate::broker::state::BrokerShard;
@@ -132,8 +132,9 @@ async fn load(
         broker.log_client_fault(|| {
             format!(
                 "{} has reached offset {reached}, but the log ends at {log_end}, so the group \
-                 skips new records; stop its members and run `uringlog group reset`",
-                name(broker, &loaded.key)
+                 skips new records; {}",
+                name(broker, &loaded.key),
+                reset_advice(broker, &loaded.key, &format!("--to-offset {log_end}"))
             )
         });
     }
@@ -220,7 +221,7 @@ async fn diagnose(broker: &Rc<BrokerShard>, key: &ShareKey, error: CallError) ->
 fn report_stall(broker: &BrokerShard, key: &ShareKey, stall: Stall) {
     let reason = match stall {
         Stall::StateLost => {
-            "; that state is gone, so stop the members and run `uringlog group reset`".to_owned()
+            format!("; that state is gone, so {}", reset_advice(broker, key, "--to-earliest"))
         }
         Stall::Failed(code) if is_fault(broker, code) => {
             format!(" ({}); {CHECK_STATE_TOPIC}", code.name())

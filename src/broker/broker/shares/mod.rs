@@ -25,6 +25,7 @@ use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::Location;
 use crate::broker::state::share_partitions::Loaded;
 use crate::coordinator::share::ShareKey;
+use crate::internals::shell::{fits_argument, shell_command};
 use crate::shard::Partition;
 use crate::units::Timestamp;
 use crate::wire::error::ErrorCode;
@@ -57,4 +58,20 @@ fn uptime(broker: &BrokerShard) -> Timestamp {
 /// The name of a share-partition in log messages.
 fn name(broker: &BrokerShard, key: &ShareKey) -> String {
     format!("share group {:?} in {}", key.group, broker.partition_name((key.topic, key.partition)))
+}
+
+/// The command that resets a share-partition of this topic to a `goal` such as `--to-earliest`.
+pub fn reset_command(key: &ShareKey, topic: &str, goal: &str) -> String {
+    /// A longer name gets a placeholder, because the log would cut it.
+    const NAME_BYTES_MAX: usize = 300;
+    let group = if fits_argument(&key.group, NAME_BYTES_MAX) { &key.group } else { "GROUP" };
+    let options = format!(" --topic={topic}:{} {goal} --execute --share", key.partition);
+    shell_command("group reset", group, &options)
+}
+
+/// The advice to reset a share-partition, which ends a line of the log.
+fn reset_advice(broker: &BrokerShard, key: &ShareKey, goal: &str) -> String {
+    let image = broker.image();
+    let topic = image.topic_by_id(key.topic).map_or("TOPIC", |topic| topic.name.as_str());
+    format!("stop its members and run: {}", reset_command(key, topic, goal))
 }

@@ -43,6 +43,7 @@ use crate::broker::state::share_partitions::SharePartitions;
 use crate::broker::state::stopping::Stopping;
 use crate::config::Tiering;
 use crate::config::{MemoryUse, ServerConfig, TopicConfigs};
+use crate::coordinator::group::GroupEffect;
 use crate::coordinator::group::share::StateTask;
 use crate::coordinator::transactions::Effect;
 use crate::format::kraft::MetadataRecord;
@@ -157,7 +158,7 @@ impl BrokerShard {
                 &shared.config,
                 &shared.coordinator_memory,
                 bind_to_shard(broker.clone(), on_effect),
-                bind_to_shard(broker.clone(), on_task),
+                on_group_effect(shared.clone(), bind_to_shard(broker.clone(), on_task)),
                 min_isr_check(broker.clone()),
             ),
             peers: Peers::new(shard, broker.clone(), channel, &shared.watchdogs),
@@ -572,6 +573,17 @@ fn bind_to_shard<F>(broker: Weak<BrokerShard>, on_effect: OnEffect<F>) -> impl F
         if let Some(broker) = broker.upgrade() {
             on_effect(&broker, partition, effect);
         }
+    }
+}
+
+/// Returns the callback that carries out the effects of group coordinators.
+fn on_group_effect(
+    shared: Arc<Shared>,
+    on_task: impl Fn(PartitionId, Arc<StateTask>),
+) -> impl Fn(PartitionId, GroupEffect) {
+    move |partition, effect| match effect {
+        GroupEffect::Task(task) => on_task(partition, task),
+        GroupEffect::Removed(removal) => shared.unread.forget_removed(&removal),
     }
 }
 

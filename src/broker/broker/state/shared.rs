@@ -17,6 +17,7 @@ use crate::broker::state::membership::Membership;
 use crate::broker::state::progress::Progress;
 use crate::broker::state::unread::Unread;
 use crate::config::ServerConfig;
+use crate::config::commands::CommandTarget;
 use crate::coordinator::share::ShareSessions;
 use crate::format::kraft::{MetadataRecord, PartitionRecord};
 use crate::format::names::TopicName;
@@ -94,6 +95,11 @@ impl Shared {
     /// The address to tell a client, which is that of the listener that it has connected to.
     pub fn endpoint(&self, connection: &ConnectionInfo) -> &NodeEndpoint {
         &self.endpoints[connection.policy().number]
+    }
+
+    /// This server, as the commands that its messages suggest have to name it.
+    pub fn command_target(&self) -> CommandTarget {
+        CommandTarget::new(&self.config, self.log_dir().path(), &self.endpoints)
     }
 
     /// The directory that has the metadata log and the journals.

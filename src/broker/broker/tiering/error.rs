@@ -41,7 +41,7 @@ pub(super) enum TieringError {
     ObjectDamaged(ObjectError),
     #[error(
         "{0}, and a local segment is damaged too; put the object back, or stop the server and run \
-         `uringlog remote download` on its directory"
+         `uringlog remote download DIR`"
     )]
     BothCopiesDamaged(ObjectError),
     #[error(
@@ -53,7 +53,7 @@ pub(super) enum TieringError {
         "broker {other} has a replica, and is no uringlog with --remote {location}. The offsets \
          {start} to before {local_start} have left this disk, so that replica cannot join the ISR \
          if it lacks them; start it with that option, move it away, or stop this broker and run \
-         `uringlog remote download DIR --topic {topic}`"
+         `uringlog remote download DIR --topic={topic}`"
     )]
     EvictedWithoutBucket {
         other: BrokerId,

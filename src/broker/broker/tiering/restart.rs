@@ -56,7 +56,7 @@ pub enum RestartError {
     /// The listing lacks the segment with this offset.
     #[error(
         "{0} lacks the leader's last upload, with offset {1}; check that all brokers use the same \
-         store, and run `uringlog verify DIR --remote` on the leader"
+         store, and run `uringlog verify LEADER_DIR --remote` on the leader"
     )]
     LastUploadMissing(Location, Offset),
     /// The follower's log, which ends here, is ahead of the bucket.
@@ -132,7 +132,7 @@ impl Restart {
         if let Some(Range { start, end }) = first_gap(spans, from) {
             let message = format!(
                 "{} has no segment with the offsets {start} to before {end}; put its objects back, \
-                 stop this broker and run `uringlog remote repair` on its directory",
+                 stop this broker and run `uringlog remote repair DIR`",
                 self.tier.bucket.location()
             );
             self.tier.status.fail(Work::Integrity, Some(&self.catalog.partition), &message);

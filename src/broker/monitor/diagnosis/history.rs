@@ -72,6 +72,11 @@ pub(super) struct PartitionHistory {
     has_compared_commit: bool,
     /// The time since which records have waited while the group's offset has not moved.
     pub waiting_since: Option<i64>,
+    /// Like `waiting_since`, but it lasts if the records are deleted before the offset moves.
+    pub unfinished_since: Option<i64>,
+    /// The time of the commit that last moved the offset, if it has left records waiting that an
+    /// earlier observation saw. The member was then in the middle of this partition's records.
+    pub interrupted_ms: Option<i64>,
     /// The time since which the group has stood at the same open transaction.
     pub blocked_since: Option<i64>,
 }
@@ -222,13 +227,23 @@ impl History {
             self.trend = Trend::default();
             return;
         }
-        let known_lags = group.partitions.iter().filter_map(Partition::lag);
-        // Without a commit the lag is unknown, but it rises with each record that arrives.
-        let uncommitted_arrivals = self
-            .uncommitted_partitions()
-            .map(|history| (history.last_log.end - history.first_log.end).max(0));
-        let lag = saturating_sum(known_lags.chain(uncommitted_arrivals));
-        self.trend.add(self.now_ms, lag);
+        self.trend.add(self.now_ms, self.total_lag(group));
+    }
+
+    /// The change of the group's lag in records per second, if that is known yet.
+    pub(super) fn slope(&self, group: &Group<'_>) -> Option<f64> {
+        self.trend.slope(self.total_lag(group))
+    }
+
+    /// The lag that the trend follows. Without a commit the lag of a partition is unknown, but it
+    /// rises with each record that arrives and is still in the log.
+    fn total_lag(&self, group: &Group<'_>) -> i64 {
+        let arrivals = |partition: &Partition<'_>| {
+            let first_end = self.of_partition(partition)?.first_log.end;
+            Some((partition.log?.end - first_end).clamp(0, partition.backlog()))
+        };
+        let lags = group.partitions.iter();
+        saturating_sum(lags.filter_map(|partition| partition.lag().or_else(|| arrivals(partition))))
     }
 
     /// Notes that the last member has left since the observation at `left_ms`.
@@ -305,6 +320,8 @@ impl PartitionHistory {
             older_sample: sample,
             has_compared_commit: false,
             waiting_since: None,
+            unfinished_since: None,
+            interrupted_ms: None,
             blocked_since: None,
         }
     }
@@ -336,6 +353,10 @@ impl PartitionHistory {
             self.waiting_since = None;
         } else if self.waiting_since.is_none() {
             self.waiting_since = Some(now_ms);
+        }
+        let is_overtaken = partition.committed.is_some_and(|offset| offset < log.start);
+        if !is_overtaken || self.unfinished_since.is_none() {
+            self.unfinished_since = self.waiting_since;
         }
 
         // Such a consumer is also blocked if all new records come after an open transaction.
@@ -386,9 +407,13 @@ impl PartitionHistory {
         let read = (new_offset.min(log.end) - old_offset).max(0);
         change.read = change.read.saturating_add(read);
 
+        let leaves_records = new_offset < partition.reachable_offset(self.last_log);
+        self.interrupted_ms = leaves_records.then_some(committed_ms);
+
         // The commit ends the wait.
         let wait_ms = self.waiting_since.map_or(0, |since| committed_ms - since);
         self.waiting_since = None;
+        self.unfinished_since = None;
         if change.shortest_wait_ms.is_none_or(|shortest_ms| wait_ms < shortest_ms) {
             change.shortest_wait_ms = Some(wait_ms);
         }
@@ -415,6 +440,11 @@ impl MemberHistory {
     /// Whether the member has lately been working through old records.
     pub fn is_busy(&self, now_ms: i64) -> bool {
         self.last_busy_ms.is_some_and(|busy_ms| now_ms - busy_ms < self.stall_timeout_ms())
+    }
+
+    /// Whether the member has moved any offset after this time.
+    pub fn has_committed_after(&self, time_ms: i64) -> bool {
+        time_ms < self.last_commit_observed_ms
     }
 
     /// Whether commits keep coming without a member: consumers may assign partitions to themselves.

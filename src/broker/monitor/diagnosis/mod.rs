@@ -13,6 +13,8 @@ mod cause;
 
 mod report;
 
+mod stall;
+
 mod sharing;
 
 use crate::config::FORWARD_GROUP;

@@ -7,15 +7,15 @@ use serde_json::{Value, json};
 
 use super::cause::catch_up_seconds;
 use super::history::{Abandoned, MemberHistory};
-use super::{Cause, Diagnosis, Member, Partition, Transaction, saturating_sum};
-use crate::coordinator::group::beyond_end::shell_word;
+use super::{Cause, Diagnosis, Member, Partition, Transaction, saturating_sum, stall};
+use crate::internals::shell::{fits_argument, shell_command};
 use crate::monitor::listing::{and_more, bounded, highest};
 
-/// No command is suggested for a longer name, because half of a quoted word is not safe to paste.
+/// No command is suggested for a longer name.
 const COMMAND_NAME_BYTES_MAX: usize = 1_024;
 
 /// The report on one cause. It is based on the partition with the largest backlog among those that
-/// have the cause.
+/// have the cause, or for a stall on the one in which the consumer is most likely stuck.
 pub(super) struct Finding {
     pub explanation: String,
     pub remedy: &'static str,
@@ -62,7 +62,7 @@ impl<'a> Diagnosis<'a> {
             partition.lag().is_some() || is_empty
         });
         let lag = if is_lag_complete { known_lag } else { None };
-        let slope = self.history.and_then(|history| history.trend.slope());
+        let slope = self.history.and_then(|history| history.slope(group));
         let last_commit_age_ms =
             partitions.iter().filter_map(|partition| partition.commit_age_ms).min();
         json!({
@@ -241,7 +241,7 @@ impl<'a> Diagnosis<'a> {
         let others = affected.len() - 1;
         let place = format!("{}-{}{}", worst.topic, worst.number, and_more(others));
         Some(match cause {
-            Cause::NoMembers => self.no_members_finding(&place),
+            Cause::NoMembers => self.no_members_finding(worst.topic, &place),
             Cause::SlowRecord => self.slow_record_finding(worst, others)?,
             Cause::OpenTransaction => open_transaction_finding(worst, &place),
             Cause::UnreadableBucket => Finding {
@@ -250,7 +250,14 @@ impl<'a> Diagnosis<'a> {
                          consumer goes on by itself once that is solved.",
                 commands: Vec::new(),
             },
-            Cause::StalledPartition => self.stall_finding(worst, &place)?,
+            Cause::StalledPartition => match &self.group.share {
+                Some(share) => {
+                    let history = self.history?;
+                    let waited_ms = history.now_ms - history.of_partition(worst)?.waiting_since?;
+                    share.stall_finding(&place, &format_duration(waited_ms))
+                }
+                None => stall::finding(self.group, self.history?, affected)?,
+            },
             Cause::SlowConsumer => self.slow_consumer_finding(worst)?,
         })
     }
@@ -260,42 +267,26 @@ impl<'a> Diagnosis<'a> {
     fn abandoned_finding(&self) -> Option<Finding> {
         let Abandoned { topic, number, .. } = self.history?.abandoned.as_ref()?;
         let place = format!("{topic}-{number}, where the last member left without a commit");
-        Some(self.no_members_finding(&place))
+        Some(self.no_members_finding(topic, &place))
     }
 
-    fn no_members_finding(&self, place: &str) -> Finding {
-        let remedy = if self.group.members.is_empty() {
-            "Start a consumer of the group. If it is no longer used, `uringlog group delete` \
-             removes it."
+    fn no_members_finding(&self, topic: &str, place: &str) -> Finding {
+        let name = self.group.name;
+        let (remedy, command) = if self.group.members.is_empty() {
+            (
+                "Start a consumer of the group. If the group is no longer used, delete it.",
+                shell_command("group delete", name, ""),
+            )
         } else {
-            "Start a consumer that subscribes to the topic. If the group no longer reads it, \
-             `uringlog group delete-offsets` removes its offsets."
+            (
+                "Start a consumer that subscribes to the topic. If the group no longer reads it, \
+                 delete its offsets there.",
+                shell_command("group delete-offsets", name, &format!(" --topic={topic}")),
+            )
         };
-        Finding { explanation: format!("Nobody reads {place}."), remedy, commands: Vec::new() }
-    }
-
-    fn stall_finding(&self, worst: &Partition<'_>, place: &str) -> Option<Finding> {
-        let history = self.history?;
-        let waiting_since = history.of_partition(worst)?.waiting_since?;
-        let waited = format_duration(history.now_ms - waiting_since);
-        if let Some(share) = &self.group.share {
-            return Some(share.stall_finding(place, &waited));
-        }
-        let (explanation, remedy) = match worst.committed {
-            Some(offset) => (
-                format!(
-                    "Records have waited for {waited} in {place}; the offset stays at {offset}."
-                ),
-                "Its consumer has paused the partition, is stuck on a record, or does not commit. \
-                 Look at that consumer's log, then resume or restart it.",
-            ),
-            None => (
-                format!("Records have waited for {waited} in {place}, which has no offset yet."),
-                "Its consumer has paused the partition, is stuck on its first record, does not \
-                 commit, or began at the end. Look at that consumer's log and settings.",
-            ),
-        };
-        Some(Finding { explanation, remedy, commands: Vec::new() })
+        let commands =
+            Vec::from_iter(fits_argument(name, COMMAND_NAME_BYTES_MAX).then_some(command));
+        Finding { explanation: format!("Nobody reads {place}."), remedy, commands }
     }
 
     fn slow_consumer_finding(&self, worst: &Partition<'_>) -> Option<Finding> {
@@ -356,15 +347,10 @@ fn open_transaction_finding(worst: &Partition<'_>, place: &str) -> Finding {
         format!("{subject} stops read_committed consumers at offset {stable} in {place}.");
 
     let commands = match worst.transaction.and_then(|transaction| transaction.id) {
-        Some(id) if id.len() <= COMMAND_NAME_BYTES_MAX && !id.contains('\0') => {
-            // An argument that begins with a hyphen would be taken for an option.
-            let separator = if id.starts_with('-') { "-- " } else { "" };
-            let argument = shell_word(id);
-            vec![
-                format!("uringlog transaction describe {separator}{argument}"),
-                format!("uringlog transaction abort {separator}{argument}"),
-            ]
-        }
+        Some(id) if fits_argument(id, COMMAND_NAME_BYTES_MAX) => vec![
+            shell_command("transaction describe", id, ""),
+            shell_command("transaction abort", id, ""),
+        ],
         _ => vec!["uringlog transaction list".to_owned()],
     };
     let remedy = "Let its producer commit, wait for the transaction's timeout, or abort it, which \

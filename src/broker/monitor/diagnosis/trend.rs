@@ -47,8 +47,9 @@ impl Trend {
 
     /// The change of the lag in records per second, between the means of the earlier and the later
     /// half of the recent points. The lag of a healthy group rises until each commit, so a change
-    /// that is small beside that swing counts as none.
-    pub fn slope(&self) -> Option<f64> {
+    /// that is small beside that swing counts as none. So does a change that `current_lag` has
+    /// undone, as after a group has caught up at once.
+    pub fn slope(&self, current_lag: i64) -> Option<f64> {
         let now_ms = self.points.back()?.time_ms;
         let recent_count =
             self.points().filter(|point| now_ms - point.time_ms <= RECENT_MS).count();
@@ -68,7 +69,13 @@ impl Trend {
         let mean_change = lag_difference.abs() as f64 / half as f64;
         let usual_swing = swing(early).min(swing(late));
         let is_significant = usual_swing as f64 / 2.0 < mean_change;
-        Some(if is_significant { per_second(lag_difference, time_difference_ms) } else { 0.0 })
+        let mut changes_since_early = early.iter().map(|point| current_lag.cmp(&point.lag));
+        let has_lasted = changes_since_early.any(|change| change == lag_difference.cmp(&0));
+        Some(if is_significant && has_lasted {
+            per_second(lag_difference, time_difference_ms)
+        } else {
+            0.0
+        })
     }
 }
 

@@ -40,6 +40,7 @@ const row = (...cells) => element("tr", "", ...cells);
 const cell = (...children) => element("td", "", ...children);
 const figure = (...children) => element("td", "number", ...children);
 const note = (text) => element("div", "note", text);
+const command = (text) => element("code", "", text);
 const fact = (title, value) => element("div", "", note(title), element("strong", "", value));
 const visible = (name) => name.replaceAll("\n", "\\n").replaceAll("\t", "\\t") || '""';
 const named = (name, ...below) => element("td", "name", visible(name), ...below);
@@ -147,24 +148,32 @@ function trouble({ beyond_end: isBeyondEnd, cause_label: label }) {
   return element("div", isBeyondEnd ? "note bad" : "note warning", isBeyondEnd ? "offset beyond the log's end" : (label ?? ""));
 }
 
+// A lower bound of 0 says nothing, and would contradict a trend that rises.
+const isLagUnknown = (group) => group.lag === null && !group.known_lag;
+
+// The offsets that were deleted before the group had read them, as far as they can be counted.
+function unreadOffsets({ unread_offsets_deleted: n, unread_uncounted_partitions: uncounted }) {
+  return n ? `${uncounted.length ? "at least " : ""}${plural(n, "offset")}` : "unknown";
+}
+
 function groupRow(group) {
   const topics = group.topics.join(", ") + (group.topics_omitted ? ` and ${group.topics_omitted} more` : "");
-  const lag = group.known_lag === null ? ["unknown"] : [count(group.known_lag)];
-  if (group.lag !== group.known_lag) lag.push(note("or more"));
+  const lag = [isLagUnknown(group) ? "unknown" : count(group.known_lag)];
+  if (group.lag === null && group.known_lag) lag.push(note("or more"));
   if (group.trend && group.trend !== "steady") lag.push(note(group.trend));
   const name = element("td", "name", groupLink(group.group), note((group.share ? "share group " : "") + (topics && `on ${topics}`)));
-  const lost = group.unread_offsets_deleted ? [element("div", "note bad", `lost ${plural(group.unread_offsets_deleted, "offset")}`)] : [];
+  const lost = group.unread_offsets_deleted ? [element("div", "note bad", `lost ${unreadOffsets(group)}`)] : [];
   return row(name, cell(stateOf(group), trouble(group), ...lost), figure(count(group.members)), figure(...lag));
 }
 
 function finding({ cause_label: label, explanation, remedy, commands }) {
   const title = element("strong", "warning", `Likely cause: ${label}`);
-  const [what, how] = [explanation, remedy.replaceAll("`", "")].map((text) => element("p", "", text));
-  return element("div", "finding", title, what, how, ...commands.map((it) => element("code", "", it)));
+  const [what, how] = [explanation, remedy].map((text) => element("p", "", text));
+  return element("div", "finding", title, what, how, ...commands.map(command));
 }
 
 function groupSummary(group) {
-  const lag = group.known_lag === null ? "unknown" : count(group.known_lag) + (group.lag === null ? " or more" : "");
+  const lag = isLagUnknown(group) ? "unknown" : count(group.known_lag) + (group.lag === null ? " or more" : "");
   const speed = group.lag_per_second ? ` by ${count(Math.abs(group.lag_per_second))}/s` : "";
   const lastCommit = group.last_commit_age_ms === null ? "never" : ago(group.last_commit_age_ms);
   const facts = [
@@ -173,8 +182,10 @@ function groupSummary(group) {
     group.share ? fact("Type", "share group") : fact("Last commit", lastCommit),
     fact("State", `${stateOf(group)}, ${plural(group.members, "member")}`),
   ];
-  if (group.unread_offsets_deleted) facts.push(fact("Deleted unread", plural(group.unread_offsets_deleted, "offset")));
+  const uncounted = group.unread_uncounted_partitions.map((it) => `${it.topic}-${it.partition}`);
+  if (group.unread_offsets_deleted || uncounted.length) facts.push(fact("Deleted unread", unreadOffsets(group)));
   const said = group.remark ? [element("p", "", group.remark)] : group.findings.map(finding);
+  if (uncounted.length) said.unshift(element("p", "", `Not counted: deletions in ${uncounted.join(", ")}, where the group had no commit.`));
   const parts = [element("div", "facts", ...facts), element("div", "", ...said)];
   if (group.history.length < 2) return parts;
   const points = group.history.map((it) => [-it.age_ms, it.lag]);
@@ -274,7 +285,7 @@ function placementRow({ topic, partition, leader, condition, replicas }) {
   return row(named(`${topic}-${partition}`, state), cell(`${leader ?? "none"}`), cell(...others));
 }
 
-function drawCluster({ cluster, broker }, unmatched) {
+function drawCluster({ cluster, broker, commands }, unmatched) {
   byId("cluster").hidden = !cluster;
   if (!cluster) return;
   const counts = Object.entries(CONDITIONS).map(([key, words]) => `${count(cluster[key])} ${words}`);
@@ -286,7 +297,7 @@ function drawCluster({ cluster, broker }, unmatched) {
   fill("placements", cluster.partitions.map(placementRow), cluster.partitions_omitted, unmatched || "No topics yet.");
   const pages = cluster.brokers.filter((it) => it.page);
   const links = pages.flatMap((it, at) => [at ? ", " : " Others are on the pages of ", pageLink(`broker ${it.id}`, it.page)]);
-  update("groups-scope", "These are the groups that this broker coordinates; uringlog group list shows all.", ...links, links.length ? "." : "");
+  update("groups-scope", "These are the groups that this broker coordinates; ", command(commands.list_groups), " shows all.", ...links, links.length ? "." : "");
 }
 
 function drawRemote({ remote }) {
@@ -420,6 +431,7 @@ function draw(status) {
   update("identity", [...identity, `up ${span(status.uptime_ms)}`, served + internal].join(" · "));
   update("listeners", `Kafka clients connect to ${status.listeners.map(listener).join(" or ")}.`);
   update("verdict", ...verdict(status));
+  update("login-advice", status.login_advice ?? "");
   drawGroup(status.group);
   if (isOpening && status.group !== undefined) byId("group-name").focus();
   isOpening = false;
@@ -434,7 +446,7 @@ function draw(status) {
   const partitions = status.partitions.map((it) => partitionRow(it, now));
   const hint = status.cluster
     ? "This broker has no replicas yet."
-    : "No topics yet. Try: echo hello | uringlog produce greetings";
+    : element("span", "", "No topics yet. Try: ", command(status.commands.first_record));
   fill("partitions", partitions, status.partitions_omitted, unmatched || hint);
   update("retention", `Retention deletes whole segments, oldest first. It checks every ${span(status.retention_check_ms)}.`);
   fill("deletions", status.next_deletions.map((it) => deletionRow(it, now)), 0, unmatched || "No open partition has anything to delete.");

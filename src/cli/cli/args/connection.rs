@@ -24,7 +24,9 @@ const HEADING: &str = "Connection";
 pub struct Bootstrap {
     /// Address of a broker; a host or a port alone is enough. A comma-separated list is tried in
     /// order.
-    #[arg(long, short = 'b', value_name = "HOST:PORT", env = "URINGLOG_BOOTSTRAP",
+    // The last one counts, so that an address can be appended to a command that a server suggests.
+    #[arg(long, short = 'b', overrides_with = "bootstrap",
+          value_name = "HOST:PORT", env = "URINGLOG_BOOTSTRAP",
           visible_alias = "bootstrap-server", help_heading = HEADING,
           aliases = ["bootstrap-servers", "broker-list", "brokers"],
           default_value = ADDRESS_DEFAULT, value_parser = parse_bootstrap)]

@@ -255,7 +255,16 @@ pub(super) async fn with_leader(
     if names.is_empty() {
         return Ok(Vec::new());
     }
-    let cluster = client.metadata(Some(&names)).await?;
+    let led = led_partitions(client, &names).await?;
+    Ok(partitions.into_iter().filter(|at| led.contains(at)).collect())
+}
+
+/// The partitions of these topics that have a leader.
+pub(super) async fn led_partitions(
+    client: &Client,
+    topics: &[&str],
+) -> Result<BTreeSet<TopicPartition>, ClientError> {
+    let cluster = client.metadata(Some(topics)).await?;
     let mut led = BTreeSet::new();
     for topic in &cluster.topics {
         for partition in &topic.partitions {
@@ -264,7 +273,7 @@ pub(super) async fn with_leader(
             }
         }
     }
-    Ok(partitions.into_iter().filter(|at| led.contains(at)).collect())
+    Ok(led)
 }
 
 /// The table of one group or of several.

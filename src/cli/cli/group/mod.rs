@@ -281,12 +281,14 @@ async fn describe<W: Write>(
     cause::add_transactions(client, &mut groups).await;
     share::add_configs(client, &mut groups).await;
     slow_record::mark(client, &mut groups).await;
-    unread::add_counts(client, &mut groups).await;
+    let uncounted = unread::add_counts(client, &mut groups).await;
     if !output.json && !names.is_empty() {
         let headings: String = groups.iter().map(|(group, _)| heading(group)).collect();
         output::print(out, &headings)?;
     }
-    output.show(out, &lag::table(&groups), &lag::json(&groups, &brokers(client).await?))?;
+    let mut json = lag::json(&groups, &brokers(client).await?);
+    unread::add_to_json(&mut json, &uncounted);
+    output.show(out, &lag::table(&groups), &json)?;
     if output.json {
         return Ok(());
     }
@@ -299,7 +301,7 @@ async fn describe<W: Write>(
             .filter_map(|(group, lags)| Diagnosis::of(&cause::group(group, lags), None).sentence())
             .collect(),
     };
-    lines.extend(unread::warnings(&groups));
+    lines.extend(unread::warnings(&groups, &uncounted));
     if names.is_empty() {
         // Scripts read this form as one table, and many groups have no members.
         for line in lines.drain(..) {

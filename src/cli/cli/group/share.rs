@@ -7,8 +7,8 @@ use super::selection::Selection;
 use crate::cli::args::clients::Deletion;
 use crate::cli::command::CommandError;
 use crate::client::{Client, ClientError, GroupDescription, Resource};
-use crate::coordinator::group::beyond_end::shell_word;
 use crate::coordinator::share::{ShareGroupConfig, ShareSettings};
+use crate::internals::shell::{shell_command, shell_word};
 use crate::wire::error::ErrorCode;
 
 /// Forgets the group's progress in the selected topics.
@@ -110,11 +110,7 @@ pub(super) fn other_kind(group: &str) -> String {
 
 /// A `group` command for a shell. Each of the `options` has a space before it.
 pub(in crate::cli) fn command(action: &str, group: &str, options: &str) -> String {
-    if group.starts_with('-') {
-        format!("uringlog group {action}{options} -- {}", shell_word(group))
-    } else {
-        format!("uringlog group {action} {}{options}", shell_word(group))
-    }
+    shell_command(&format!("group {action}"), group, options)
 }
 
 /// The command that changes a group's setting.

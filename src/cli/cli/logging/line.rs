@@ -11,6 +11,7 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 
 use crate::cli::output::printable;
+use crate::config::commands::complete_for_log;
 use crate::internals::text::is_unprintable;
 
 /// The size limit of a message or a field, escapes included. journald splits lines at 48 KiB, and
@@ -40,7 +41,7 @@ impl Event {
     pub fn new(level: Level, target: &'static str, message: &str) -> Event {
         let mut time = String::new();
         SystemTime.format_time(&mut Writer::new(&mut time)).expect("a string takes everything");
-        Event { time, level, target, message: bounded(message), fields: Vec::new() }
+        Event { time, level, target, message: shown(message), fields: Vec::new() }
     }
 
     /// Formats the event as one line, including the newline.
@@ -109,8 +110,8 @@ impl Visit for Event {
 
     fn record_str(&mut self, field: &Field, value: &str) {
         match field.name() {
-            "message" => self.message = bounded(value),
-            name => self.fields.push((name, bounded(value).into())),
+            "message" => self.message = shown(value),
+            name => self.fields.push((name, shown(value).into())),
         }
     }
 
@@ -129,6 +130,11 @@ impl Visit for Event {
     fn record_bool(&mut self, field: &Field, value: bool) {
         self.fields.push((field.name(), value.into()));
     }
+}
+
+/// Completes the commands in a text, and limits its size.
+fn shown(text: &str) -> String {
+    bounded(&complete_for_log(text))
 }
 
 /// Cuts the middle out of a text that is too long. Both ends stay, so that a long name cannot push

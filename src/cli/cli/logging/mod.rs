@@ -19,6 +19,7 @@ use self::writer::{Losses, Writer};
 use super::output;
 use crate::broker::authorization::audit;
 use crate::broker::metadata::log_levels::{FilterError, LogLevels};
+use crate::config::commands::complete_for_log;
 use crate::monitor::dropped_lines;
 use crate::shard::RETENTION_TARGET;
 
@@ -84,7 +85,7 @@ pub(super) fn flush() {
 /// Prints the lines that scripts wait for. In JSON they are events, which the log gets too.
 pub(super) fn announce(lines: &[String]) {
     if !style().is_json {
-        return print(lines.join("\n") + "\n");
+        return print(format!("{}\n", complete_for_log(&lines.join("\n"))));
     }
     let events = lines.iter().map(|line| Event::new(Level::INFO, "uringlog", line).line(style()));
     let text: String = events.collect();

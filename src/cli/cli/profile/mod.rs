@@ -9,7 +9,7 @@ use std::io::Write;
 
 use serde_json::{Value, json};
 
-pub(super) use self::selection::{apply, is_selected};
+pub(super) use self::selection::apply;
 pub(super) use self::settings::Profile;
 use self::store::Store;
 use super::args::profile::ProfileCommand;

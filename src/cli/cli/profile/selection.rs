@@ -53,11 +53,6 @@ pub(in crate::cli) fn apply(
     Ok(Some(note))
 }
 
-/// Whether a client command without options would look for a profile.
-pub(in crate::cli) fn is_selected() -> bool {
-    selected(std::env::var("URINGLOG_PROFILE").ok()) != Ok(None)
-}
-
 /// The given name, or else the default profile's name. An empty name selects no profile.
 pub(super) fn selected(given: Option<String>) -> Result<Option<String>, String> {
     match given {

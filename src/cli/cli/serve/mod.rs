@@ -22,7 +22,8 @@ use super::{Version, args};
 use crate::broker::cluster::fault::ClusterFault;
 use crate::broker::files::store;
 use crate::broker::metadata::log_levels::LogLevels;
-use crate::config::{ADDRESS_DEFAULT, ConfigError, HostPort, ServerConfig};
+use crate::config::commands::{CommandTarget, first_record};
+use crate::config::{ConfigError, HostPort, ServerConfig};
 use crate::format::properties;
 use crate::forwarder::Forwarder;
 use crate::logger;
@@ -97,6 +98,7 @@ pub fn run(
     let shards = memory::fit(&mut config);
     memory::tune_allocator(&config);
     let directory = directory(options.dir.as_deref(), &config);
+    CommandTarget::new(&config, &directory, &[]).use_in_log();
     let lacks_identity = matches!(directory.join(properties::FILE_NAME).try_exists(), Ok(false));
     let is_new = lacks_identity && !store::has_marker(&directory);
     let place = format!("{}{}", directory.display(), if is_new { " (new)" } else { "" });
@@ -178,28 +180,15 @@ pub(super) fn directory(option: Option<&Path>, config: &ServerConfig) -> PathBuf
 fn announce(server: &Server, config: &ServerConfig, is_new: bool) {
     let address = server.addresses().next().expect("a server that was started listens");
     listeners::announce(config, server.listening());
+    if let Some(advice) = server.login_advice() {
+        say(&advice);
+    }
     logging::announce(server.ready_lines());
     systemd::notify(&format!("READY=1\nSTATUS=serving on {address}"));
     if is_new && config.cluster.is_none() && listeners::is_simple(config) {
-        logging::advise(&first_steps(address));
+        let steps = [first_record(config), &["uringlog consume greetings"]].concat();
+        logging::advise(&format!("next, in another terminal:\n  {}", steps.join("\n  ")));
     }
-}
-
-fn first_steps(address: SocketAddr) -> String {
-    let local = if address.ip().is_unspecified() {
-        format!("127.0.0.1:{}", address.port())
-    } else {
-        address.to_string()
-    };
-    let bootstrap = match local.as_str() {
-        ADDRESS_DEFAULT if !super::profile::is_selected() => String::new(),
-        _ if local.starts_with('[') => format!(" -b '{local}'"),
-        _ => format!(" -b {local}"),
-    };
-    format!(
-        "next, in another terminal:\n  echo hello | uringlog produce greetings{bootstrap}\n  \
-         uringlog consume greetings{bootstrap}"
-    )
 }
 
 fn resolve(address: &HostPort) -> Result<Listen, ServeError> {

@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 use crate::cli::command::CommandError;
 use crate::cli::misspelt;
 use crate::client::{Client, ClientError, OpenTransaction, Topic, TransactionDescription};
-use crate::coordinator::group::beyond_end::shell_word;
 use crate::inspect::explain::time::span;
+use crate::internals::shell::shell_command;
 use crate::query::time::now_ms;
 use crate::wire::error::ErrorCode;
 
@@ -86,10 +86,7 @@ pub fn lacks_coordinator(topics: &[Topic]) -> bool {
 
 /// Returns the shell command that aborts a transaction, or `None` if no argument can carry its id.
 pub fn abort_command(id: &str) -> Option<String> {
-    // A word that begins with a hyphen would be taken for an option.
-    let end_of_options = if id.starts_with('-') { "-- " } else { "" };
-    let command = format!("uringlog transaction abort {end_of_options}{}", shell_word(id));
-    (!id.contains('\0')).then_some(command)
+    (!id.contains('\0')).then(|| shell_command("transaction abort", id, ""))
 }
 
 /// Returns the JSON fields that `list` and `describe` have in common.

@@ -45,8 +45,6 @@ const COMMITTED_AT_ONCE_MAX: usize = 1000;
 pub(super) struct Setup {
     pub config: Arc<ForwardConfig>,
     pub holds: Holds,
-    /// The server's address, for the commands that remedies name.
-    pub address: String,
     /// The limit of a batch after decompression.
     pub unpacked_bytes_max: ByteCount,
     pub status: Arc<Forwarding>,

@@ -166,7 +166,7 @@ impl<L: Local, C: Channel> Pump<L, C> {
             return Ok(());
         }
         let committed = local.committed(&Vec::from_iter(partitions(topic))).await?;
-        self.report.excluded(&topic.name, exclusion, !committed.is_empty(), &self.setup.address);
+        self.report.excluded(&topic.name, exclusion, !committed.is_empty());
         self.excluded.insert(topic.id);
         Ok(())
     }

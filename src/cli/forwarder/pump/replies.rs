@@ -77,7 +77,7 @@ impl<L: Local, C: Channel> Pump<L, C> {
             Outcome::Refused(offset) => {
                 let cause = format!("the record at offset {offset} is refused: {cause}");
                 let trouble = Trouble::new(cause, error.map_or("", mend_of_record));
-                self.source(at).trouble = Some(trouble.or_skip(at, offset, &self.setup.address));
+                self.source(at).trouble = Some(trouble.or_skip(at, offset));
             }
             Outcome::Skipped(offset) => self.report.skipped(at, offset, &cause),
             Outcome::Replanned | Outcome::Retried => {}
@@ -197,11 +197,7 @@ impl<L: Local, C: Channel> Pump<L, C> {
         }
         let trouble = Trouble::of_hangup(error, batch.sent_bytes);
         let is_large_record = batch.records == 1 && LARGE_BATCH_BYTES <= batch.sent_bytes;
-        if is_large_record {
-            trouble.or_skip(&path.at, offset, &self.setup.address)
-        } else {
-            trouble
-        }
+        if is_large_record { trouble.or_skip(&path.at, offset) } else { trouble }
     }
 }
 

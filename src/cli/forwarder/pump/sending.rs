@@ -181,7 +181,7 @@ impl<L: Local, C: Channel> Pump<L, C> {
             Err(ReadError::Unreadable(first, unreadable)) => {
                 source.state.obstruct(first, unreadable.last_offset + 1);
                 let trouble = trouble_of(first.offset, &unreadable);
-                source.fail(trouble.or_skip(at, first.offset, &self.setup.address), now_ms);
+                source.fail(trouble.or_skip(at, first.offset), now_ms);
             }
             Err(ReadError::Failed(error)) => source.fail(Trouble::local(&error), now_ms),
         }
@@ -245,7 +245,7 @@ fn trouble_of(first: i64, unreadable: &Unreadable) -> Trouble {
     let mend = if *is_too_large {
         "raise uringlog.decompressed.bytes.max"
     } else {
-        "find the damage with uringlog verify"
+        "find the damage with `uringlog verify DIR`"
     };
     Trouble::new(cause, mend)
 }

@@ -174,7 +174,6 @@ impl World {
         let setup = Setup {
             config: self.config.clone(),
             holds: Holds::default(),
-            address: String::new(),
             unpacked_bytes_max: ByteCount(1 << 20),
             status: status.clone(),
             circles: Arc::default(),

@@ -2,10 +2,13 @@
 
 use std::sync::Arc;
 
+use crate::coordinator::group::GroupEffect;
 use crate::coordinator::group::classic::{CONSUMER, State};
 use crate::coordinator::group::consumer::ConsumerGroup;
 use crate::coordinator::group::error::GroupError;
 use crate::coordinator::group::machine::{GroupCoordinator, GroupOutput};
+use crate::coordinator::group::offsets::Partition;
+use crate::coordinator::group::overtaken::Removal;
 use crate::coordinator::group::response::{GroupResponse, GroupType, ListedGroup};
 use crate::coordinator::{BatchSize, Record, Ticket};
 use crate::format::group_records::{CommittedOffset, Key};
@@ -41,6 +44,7 @@ impl GroupCoordinator {
             Ok(tombstones) => {
                 let mut output = GroupOutput::respond(ticket, GroupResponse::Delete(Ok(())));
                 self.write_all(&mut output, tombstones);
+                output.effects.push(GroupEffect::Removed(Removal::Group(name.into())));
                 output
             }
             Err(error) => GroupOutput::respond(ticket, GroupResponse::Delete(Err(error))),
@@ -115,29 +119,47 @@ impl GroupCoordinator {
 
         let classic_ids: Vec<Arc<str>> = self.groups.keys().cloned().collect();
         for id in classic_ids {
-            let mut tombstones = self.expire_classic_offsets(&id, now);
+            let expired = self.expired_classic_offsets(&id, now);
+            let mut tombstones = self.remove_offsets(&id, expired, &mut output);
             let is_empty =
                 self.classic_group(&id).is_some_and(|group| group.state() == State::Empty);
             if is_empty && !self.offsets.has_any(&id) {
                 tombstones.push(self.delete_classic_group(&id));
+                output.effects.push(GroupEffect::Removed(Removal::Group(id)));
             }
             self.write_all(&mut output, tombstones);
         }
 
         let consumer_ids: Vec<Arc<str>> = self.consumers.keys().cloned().collect();
         for id in consumer_ids {
-            let mut tombstones = self.expire_consumer_offsets(&id, now);
+            let expired = self.expired_consumer_offsets(&id, now);
+            let mut tombstones = self.remove_offsets(&id, expired, &mut output);
             let is_empty = self.consumers.get(&id).is_some_and(ConsumerGroup::is_empty);
             if is_empty && !self.offsets.has_any(&id) {
                 tombstones.extend(self.delete_consumer_group(&id));
+                output.effects.push(GroupEffect::Removed(Removal::Group(id)));
             }
             self.write_all(&mut output, tombstones);
         }
         output
     }
 
-    /// Deletes the expired offsets of a classic group, and returns their tombstones.
-    fn expire_classic_offsets(&mut self, id: &Arc<str>, now: Timestamp) -> Vec<Record> {
+    /// Deletes some offsets of a group, tells the broker, and returns their tombstones.
+    pub(super) fn remove_offsets(
+        &mut self,
+        group: &Arc<str>,
+        partitions: Vec<Partition>,
+        output: &mut GroupOutput,
+    ) -> Vec<Record> {
+        let tombstones = self.delete_offsets_of(group, &partitions);
+        if !partitions.is_empty() {
+            output.effects.push(GroupEffect::Removed(Removal::Offsets(group.clone(), partitions)));
+        }
+        tombstones
+    }
+
+    /// The partitions in which the offsets of a classic group have expired.
+    fn expired_classic_offsets(&self, id: &Arc<str>, now: Timestamp) -> Vec<Partition> {
         let Some(group) = self.classic_group(id) else { return Vec::new() };
         if self.topics.is_holding(id) {
             return Vec::new();
@@ -153,12 +175,11 @@ impl GroupCoordinator {
                 expired.push(partition.clone());
             }
         }
-        self.delete_offsets_of(id, &expired)
+        expired
     }
 
-    /// Deletes the expired offsets of a group with the consumer protocol, and returns their
-    /// tombstones.
-    fn expire_consumer_offsets(&mut self, id: &Arc<str>, now: Timestamp) -> Vec<Record> {
+    /// The partitions in which the offsets of a group with the consumer protocol have expired.
+    fn expired_consumer_offsets(&self, id: &Arc<str>, now: Timestamp) -> Vec<Partition> {
         let Some(group) = self.consumers.get(id) else { return Vec::new() };
         if self.topics.is_holding(id) {
             return Vec::new();
@@ -171,7 +192,7 @@ impl GroupCoordinator {
                 expired.push(partition.clone());
             }
         }
-        self.delete_offsets_of(id, &expired)
+        expired
     }
 
     fn has_retention_ended(

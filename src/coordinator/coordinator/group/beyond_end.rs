@@ -6,7 +6,8 @@
 
 use std::sync::Arc;
 
-use crate::internals::text::is_unprintable;
+use crate::internals::shell::shell_command;
+pub use crate::internals::shell::shell_word;
 
 /// A committed offset that lies beyond the end of its partition's log.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -33,17 +34,11 @@ impl BeyondEnd {
             return None;
         }
 
-        // A word that begins with a hyphen would be taken for an option. Such a topic therefore
-        // follows `=`, and such a group follows `--`.
+        // A topic that begins with a hyphen would be taken for an option, unless it follows `=`.
         let separator = if topic.starts_with('-') { '=' } else { ' ' };
         let selection = shell_word(&format!("{topic}:{partition}"));
-        let options = format!("--topic{separator}{selection} --to-offset {end} --execute");
-        let quoted_group = shell_word(group);
-        if group.starts_with('-') {
-            Some(format!("uringlog group reset {options} -- {quoted_group}"))
-        } else {
-            Some(format!("uringlog group reset {quoted_group} {options}"))
-        }
+        let options = format!(" --topic{separator}{selection} --to-offset {end} --execute");
+        Some(shell_command("group reset", group, &options))
     }
 
     /// Describes the problem, and ends with the command that mends it. A group name longer than
@@ -69,26 +64,4 @@ impl BeyondEnd {
              log's end at {end}, and skips new records up to there. {remedy}"
         )
     }
-}
-
-/// Quotes a text as one word of a POSIX shell, and escapes characters that control a terminal.
-pub fn shell_word(text: &str) -> String {
-    if !text.is_empty() && text.chars().all(needs_no_quotes) {
-        return text.to_owned();
-    }
-    if !text.contains(is_unprintable) {
-        return format!("'{}'", text.replace('\'', r"'\''"));
-    }
-
-    // Quotes are escaped in octal too, so a shell that doesn't know `$'...'` still reads one word.
-    let escape = |byte: u8| {
-        let character = char::from(byte);
-        if needs_no_quotes(character) { character.to_string() } else { format!("\\{byte:03o}") }
-    };
-    let escaped: String = text.bytes().map(escape).collect();
-    format!("$'{escaped}'")
-}
-
-fn needs_no_quotes(character: char) -> bool {
-    character.is_ascii_alphanumeric() || "._-:/@+,".contains(character)
 }

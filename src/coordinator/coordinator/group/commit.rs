@@ -385,8 +385,8 @@ impl GroupCoordinator {
 
         let stored_partitions = self.offsets.partitions(&id);
         to_delete.retain(|partition| stored_partitions.contains(partition));
-        let tombstones = self.delete_offsets_of(&id, &to_delete);
         let mut output = GroupOutput::respond(ticket, GroupResponse::DeleteOffsets(Ok(outcomes)));
+        let tombstones = self.remove_offsets(&id, to_delete, &mut output);
         output.write(tombstones);
         output
     }

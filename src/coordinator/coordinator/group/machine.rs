@@ -13,6 +13,7 @@ use crate::coordinator::group::consumer::{Change, ConsumerGroup, target_from_rec
 use crate::coordinator::group::error::GroupError;
 use crate::coordinator::group::memory::GroupSizes;
 use crate::coordinator::group::offsets::{Offsets, Partition};
+use crate::coordinator::group::overtaken::Removal;
 use crate::coordinator::group::progress::LoadedOffset;
 use crate::coordinator::group::request::{Identity, Join, Leave, Request, Sync};
 use crate::coordinator::group::response::{GroupResponse, Joined};
@@ -35,8 +36,17 @@ const SHARE_RECORD_TYPES: RangeInclusive<i16> = 10..=15;
 /// The record types of streams groups.
 const STREAMS_RECORD_TYPES: RangeInclusive<i16> = 17..=23;
 
-/// The writes, responses and calls to the share coordinator that an event causes.
-pub(super) type GroupOutput = Output<GroupResponse, Arc<StateTask>>;
+/// The writes, responses and effects that an event causes.
+pub(super) type GroupOutput = Output<GroupResponse, GroupEffect>;
+
+/// The work that a group coordinator leaves to the broker.
+#[derive(Clone, PartialEq, Debug)]
+pub enum GroupEffect {
+    /// Calls to the share coordinator.
+    Task(Arc<StateTask>),
+    /// The broker forgets the unread offsets that it has counted for a group.
+    Removed(Removal),
+}
 
 /// The groups of one partition of `__consumer_offsets`.
 #[derive(Debug)]
@@ -460,7 +470,7 @@ impl Coordinator for GroupCoordinator {
     type Settings = GroupContext;
     type Request = Request;
     type Response = GroupResponse;
-    type Effect = Arc<StateTask>;
+    type Effect = GroupEffect;
 
     fn new(context: &GroupContext) -> GroupCoordinator {
         GroupCoordinator {

@@ -11,6 +11,7 @@
 //! - `commit` handles the requests about offsets, and `admin` those about whole groups.
 //! - [`progress`] tells monitoring how far groups have read.
 //! - [`beyond_end`] reports a committed offset that lies beyond the end of its log.
+//! - [`overtaken`] reports offsets that were deleted before a group had read them.
 //! - [`share`] has the share groups, whose progress the share coordinator keeps.
 //! - `memory` estimates the memory of groups and members, and checks that a request fits.
 //! - `unserved` keeps the ids of streams groups, which this broker does not serve.
@@ -41,7 +42,7 @@ mod unserved;
 mod tests;
 
 pub use error::GroupError;
-pub use machine::GroupCoordinator;
+pub use machine::{GroupCoordinator, GroupEffect};
 pub use offsets::Offsets;
 pub use request::Request;
 pub use response::GroupResponse;

@@ -72,7 +72,7 @@ pub enum CatalogError {
     Gap(Offset, Offset),
 }
 
-const REPAIR: &str = "stop the server and run `uringlog remote repair` on its directory";
+const REPAIR: &str = "stop the server and run `uringlog remote repair DIR`";
 
 impl Catalog {
     /// A catalog that is about to get its first segment.

@@ -293,7 +293,7 @@ impl PartitionLog {
             }
             CheckOutcome::Damaged { .. } if segment.trust.is_unread => {
                 let finding = "is unusable, so neither its damaged segment nor later ones expire \
-                               by time; stop the server and run `uringlog repair`";
+                               by time; stop the server and run `uringlog repair DIR --in-place`";
                 self.note_mismatch(Mismatch::of_segment(base, FileKind::TimeIndex, finding));
             }
             // The index's timestamp stays, because it may be the only trace of a damaged batch.
@@ -302,7 +302,7 @@ impl PartitionLog {
                 segment.largest = Largest { timestamp: newest, offset: base };
                 segment.set_index_lengths(segment.index_bytes, 0);
                 let finding = "disagrees with a segment that is damaged too, and is not used; stop \
-                               the server and run `uringlog repair`";
+                               the server and run `uringlog repair DIR --in-place`";
                 self.note_mismatch(Mismatch::of_segment(base, FileKind::TimeIndex, finding));
             }
         }

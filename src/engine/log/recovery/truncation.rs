@@ -286,7 +286,8 @@ pub(crate) fn truncate_files(
     let name = SegmentFile::new(segment, FileKind::Log).to_string();
     let place = Search { limit, segment, size }.run(files, Position(0))?;
     if place.end.offset != limit && place.end.at.0 < size.0 {
-        let why = "is damaged before the place of an unfinished cut; run `uringlog repair`";
+        let why = "is damaged before the place of an unfinished cut; stop the server and run \
+                   `uringlog repair DIR --in-place`";
         return Err(OpenError::Unusable { name, why });
     }
     let has_readers = false;

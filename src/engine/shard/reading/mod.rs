@@ -172,7 +172,9 @@ impl ReadError {
     /// Advice for the operator of a server, to be appended to the error's message. It may be empty.
     pub fn remedy(self) -> &'static str {
         match self {
-            ReadError::Corrupt { .. } => "; stop the server and run `uringlog repair`",
+            ReadError::Corrupt { .. } => {
+                "; stop the server and run `uringlog repair DIR --in-place`"
+            }
             ReadError::Log(_) | ReadError::Disk(_) => "",
         }
     }

@@ -221,7 +221,10 @@ impl Reader {
         let directory = self.cell.directory.clone();
         let path = directory.display();
         let count = markers.len();
-        logger::warn!("{path}: transaction markers lost: {count}; no compaction until `repair`");
+        logger::warn!(
+            "{path}: transaction markers lost: {count}; no compaction until you stop the server \
+             and run `uringlog repair DIR --in-place`"
+        );
 
         let doubts: Vec<Loss> = markers.iter().filter_map(LostMarker::loss).collect();
         let add_to_report = move || {

@@ -18,6 +18,25 @@ pub fn message(broker: &BrokerShard, error: &AppendError) -> String {
     }
 }
 
+/// Describes the refusal of a batch with a single record for its size, or returns `None` for other
+/// errors. The log's own advice, smaller batches, cannot help then.
+pub fn for_single_record(error: &AppendError) -> Option<String> {
+    let cause = match error {
+        AppendError::MessageTooLarge { size, limit } => {
+            format!("the batch has {size} bytes, max.message.bytes of the topic allows {limit}")
+        }
+        AppendError::DecompressedTooLarge { size, limit } => format!(
+            "the batch of {size} bytes has more than {limit} bytes when decompressed, the limit \
+             (uringlog.decompressed.bytes.max)"
+        ),
+        AppendError::RecordListTooLarge { size, limit } => format!(
+            "the batch has {size} bytes, a segment of the topic holds {limit} (segment.bytes)"
+        ),
+        _ => return None,
+    };
+    Some(format!("{cause}; it has only one record, so raise the limit or make the record smaller"))
+}
+
 /// On a server with a bucket, the log's own advice for a full disk would do harm: retention deletes
 /// all of a topic's records in the bucket before it frees a byte of the disk.
 fn message_on_records(broker: &BrokerShard, error: &AppendError) -> String {

@@ -97,6 +97,7 @@ impl PartitionAppend {
             }
         }
 
+        let is_single_record = batch.as_ref().is_ok_and(|batch| batch.header().record_count == 1);
         let outcome = batch.and_then(|batch| {
             let producer_id = batch.header().producer_id;
             if guard == Some(VerificationGuard::WholeEpoch)
@@ -124,19 +125,29 @@ impl PartitionAppend {
                 Pending { response: accepted(index, &appended), due }
             }
             Err(error) if error.is_not_leader() => failed(broker, index, &error).into(),
-            Err(error) => {
-                log_failure(broker, &partition, &error);
-                with_log_start(&partition, failed(broker, index, &error)).into()
-            }
+            Err(error) => refuse(broker, &partition, index, &error, is_single_record).into(),
         }
     }
 }
 
-fn log_failure(broker: &BrokerShard, partition: &Partition, error: &AppendError) {
-    let line = || {
-        let message = advice::message(broker, error);
-        format!("{}: {message}", partition.directory().display())
-    };
+/// Logs why a batch is refused, and returns the response.
+fn refuse(
+    broker: &BrokerShard,
+    partition: &Partition,
+    index: i32,
+    error: &AppendError,
+    is_single_record: bool,
+) -> PartitionResponse {
+    let mut response = failed(broker, index, error);
+    if is_single_record && let Some(message) = advice::for_single_record(error) {
+        response.message = Some(message);
+    }
+    log_failure(broker, partition, error, response.message.as_deref().unwrap_or_default());
+    with_log_start(partition, response)
+}
+
+fn log_failure(broker: &BrokerShard, partition: &Partition, error: &AppendError, message: &str) {
+    let line = || format!("{}: {message}", partition.directory().display());
     match error {
         // This is normal in a cluster: a new leader gets the batches that were in flight after a
         // refused one.

@@ -7,6 +7,7 @@ use super::{Driver, keeping, remote};
 use crate::broker::control::roles;
 use crate::broker::files::truncated::NotKept;
 use crate::internals::PartitionInternals;
+use crate::internals::shell::shell_word;
 use crate::log::{AppendError, ReplicateError};
 use crate::logger;
 use crate::replica::follower::{Action, Append, Key, Task, Ticket};
@@ -209,9 +210,9 @@ async fn truncate_committed(
     driver.broker.replication.count_truncation(true);
     logger::error!(
         "truncated {name} from offset {from} to {to}, below the high watermark {high_watermark}: \
-         its leader lacks committed records, as after an unclean election. They are kept in {}, \
-         which `uringlog dump` reads{evicted_note}",
-        copy_path.display()
+         its leader lacks committed records, as after an unclean election. They are kept in a \
+         file, which `uringlog dump {} --print-data-log` reads{evicted_note}",
+        shell_word(&copy_path.to_string_lossy())
     );
     Ok(())
 }

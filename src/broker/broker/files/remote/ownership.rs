@@ -58,7 +58,7 @@ pub(crate) enum OwnershipError {
     OtherCluster { url: String, found: String, own: String },
     #[error(
         "{url} has none of this directory's tiered segments; {remedy}. If they are lost, stop the \
-         server and run `uringlog remote repair --accept-loss` on its directory"
+         server and run `uringlog remote repair DIR --accept-loss`"
     )]
     EmptyPrefix { url: String, remedy: String },
     #[error("this server only reads from {url}, because {why}. {remedy}")]

@@ -35,7 +35,7 @@ impl Unlisted {
                     "{name}: the bucket has records before the log start {start}, and nothing \
                      shows that they were deleted. Their objects stay until the log start moves. \
                      To serve them again, stop the server and run \
-                     `uringlog remote repair DIR --topic {}`",
+                     `uringlog remote repair DIR --topic={}`",
                     name.topic
                 );
             }

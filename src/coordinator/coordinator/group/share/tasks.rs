@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::backoff::Backoff;
+use crate::coordinator::group::GroupEffect;
 use crate::coordinator::group::classic::Timer;
 use crate::coordinator::group::error::GroupError;
 use crate::coordinator::group::share::admin::WaitingRequest;
@@ -75,7 +76,7 @@ impl Transition<'_> {
         self.raise_epoch();
         let task =
             Arc::new(StateTask { group: self.group.id.clone(), epoch: self.group.epoch, change });
-        self.out.effects.push(task.clone());
+        self.out.effects.push(GroupEffect::Task(task.clone()));
         self.group.running = Some(RunningTask { task, waiting });
     }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::coordinator::group::GroupEffect;
 use crate::coordinator::group::machine::GroupOutput;
 use crate::coordinator::group::request::{
     Client, Commit, Fetch, Identity, Join, Leave, NewOffset, Request, Sync, WantedOffset,
@@ -207,7 +208,8 @@ impl World {
             self.log.extend(logged);
         }
         self.machine.check_sizes();
-        for task in output.effects {
+        for effect in output.effects {
+            let GroupEffect::Task(task) = effect else { continue };
             assert_eq!(self.task.replace(task), None, "one task is in flight");
         }
         for (ticket, response) in output.responses {

@@ -22,6 +22,7 @@ use crate::format::journal::{
     Data, ENTRY_HEADER_BYTES, PartitionName, RECORDS_START, RecordBuilder, RecordHeader,
     Superblock, Version, conflict_name,
 };
+use crate::format::shell::shell_word;
 use crate::log::journal::JournalError;
 use crate::log::journal::file::{temporary_name, write_superblock_and_close};
 use crate::log::recovery::files::Files;
@@ -79,7 +80,7 @@ pub(in crate::log::journal) fn advice(folder: &Path) -> String {
          folder. If another program has written there, stop the server and run `uringlog repair {} \
          --in-place`: the partition keeps the folder's records and no longer serves the kept ones, \
          which move to a .quarantine file that a new topic can take over (docs/troubleshooting.md)",
-        folder.display()
+        shell_word(&folder.to_string_lossy())
     )
 }
 

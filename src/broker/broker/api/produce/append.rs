@@ -125,8 +125,8 @@ impl PartitionAppend {
                 };
                 Pending { response: accepted(index, &appended), due }
             }
-            // Clients take this code for success without an offset. After OUT_OF_ORDER_SEQUENCE_NUMBER
-            // they would send the records again in a new epoch.
+            // Clients take this code for success without an offset. After the other one, they would
+            // send the records again in a new epoch.
             Err(AppendError::OutOfOrderSequence { .. })
                 if header.is_some_and(|header| gaps::is_unrecalled(&partition, &header)) =>
             {
@@ -136,18 +136,31 @@ impl PartitionAppend {
             }
             Err(error) if error.is_not_leader() => failed(broker, index, &error).into(),
             Err(error) => {
-                log_failure(broker, &partition, &error);
-                with_log_start(&partition, failed(broker, index, &error)).into()
+                let is_single_record = header.is_some_and(|header| header.record_count == 1);
+                refuse(broker, &partition, index, &error, is_single_record).into()
             }
         }
     }
 }
 
-fn log_failure(broker: &BrokerShard, partition: &Partition, error: &AppendError) {
-    let line = || {
-        let message = advice::message(broker, error);
-        format!("{}: {message}", partition.directory().display())
-    };
+/// Logs why a batch is refused, and returns the response.
+fn refuse(
+    broker: &BrokerShard,
+    partition: &Partition,
+    index: i32,
+    error: &AppendError,
+    is_single_record: bool,
+) -> PartitionResponse {
+    let mut response = failed(broker, index, error);
+    if is_single_record && let Some(message) = advice::for_single_record(error) {
+        response.message = Some(message);
+    }
+    log_failure(broker, partition, error, response.message.as_deref().unwrap_or_default());
+    with_log_start(partition, response)
+}
+
+fn log_failure(broker: &BrokerShard, partition: &Partition, error: &AppendError, message: &str) {
+    let line = || format!("{}: {message}", partition.directory().display());
     match error {
         // This is normal in a cluster: a new leader gets the batches that were in flight after a
         // refused one.

@@ -16,7 +16,6 @@ use futures_util::future::join_all;
 use crate::broker::coordinator_routing::{GROUPS, UNRESPONSIVE, internal_topic, locate};
 use crate::broker::coordinators::Kind;
 use crate::broker::files::cuts::Unapplied;
-use crate::broker::metadata::image::Topic;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::routing::Location;
 use crate::config::FORWARD_GROUP;
@@ -25,7 +24,7 @@ use crate::coordinator::group::request::{Fetch, NewOffset};
 use crate::coordinator::group::{GroupResponse, Request};
 use crate::internals::EngineInternals;
 use crate::logger;
-use crate::units::PartitionId;
+use crate::units::{PartitionId, TopicId};
 use crate::wire::error::ErrorCode;
 
 /// The pause between two rounds of a shard. It lets the cuts of a recovery share a round.
@@ -40,7 +39,7 @@ pub async fn run(broker: Rc<BrokerShard>) {
     let file = &broker.shared.cuts;
     let mut additions = file.additions();
     loop {
-        while file.is_active() {
+        while file.has_work() {
             if broker.shared.is_stopping.load(Ordering::Relaxed) {
                 return;
             }
@@ -53,10 +52,10 @@ pub async fn run(broker: Rc<BrokerShard>) {
 }
 
 /// Whether a cut is pending, or may yet be found. Otherwise no request has to be prepared.
-pub fn is_possible(broker: &BrokerShard) -> bool {
+pub fn may_have_cuts(broker: &BrokerShard) -> bool {
     // A partition's cut is added before the partition counts as open.
     let has_unopened = broker.shared.unopened.load(Ordering::Acquire) != 0;
-    !broker.is_member() && (has_unopened || broker.shared.cuts.is_active())
+    !broker.is_member() && (has_unopened || broker.shared.cuts.has_work())
 }
 
 /// Prepares the coordinator for a request that shows or changes a group's offsets.
@@ -85,7 +84,7 @@ pub async fn prepare_commit(
     if group == FORWARD_GROUP {
         return Ok(());
     }
-    // A commit that outruns a long recovery counts as older than that recovery's cut.
+    // A long recovery does not hold the commit up, which then counts as older than its cut.
     let partitions = offsets.iter().map(|offset| (offset.topic.as_str(), offset.partition));
     let _ = open(broker, partitions).await;
     apply_known(broker, group).await
@@ -106,10 +105,13 @@ async fn prepare_fetch(broker: &BrokerShard, fetch: &Fetch) -> Result<(), ErrorC
 /// # Errors
 /// As [`prepare`].
 pub async fn apply_known(broker: &BrokerShard, group: &str) -> Result<(), ErrorCode> {
-    if broker.is_member() || !broker.shared.cuts.is_active() {
+    if broker.is_member() || !broker.shared.cuts.has_work() {
         return Ok(());
     }
     let location = locate(broker, Kind::Groups, group)?;
+    if broker.shared.cuts.is_settled(location.partition) {
+        return Ok(());
+    }
     let call = move |broker: Rc<BrokerShard>| async move {
         broker.open_all([location]).await;
         broker.coordinators.groups.await_load(location.partition).await;
@@ -117,6 +119,20 @@ pub async fn apply_known(broker: &BrokerShard, group: &str) -> Result<(), ErrorC
         failures.get(&location.partition).map_or(Ok(()), |code| Err(*code))
     };
     broker.peers.ask(location.shard, call).await.unwrap_or(Err(UNRESPONSIVE))
+}
+
+/// Applies the cuts in this shard's coordinators, as far as they are loaded soon. A backup then has
+/// the lowered offsets.
+pub async fn catch_up(broker: &BrokerShard) {
+    if broker.is_member() || !broker.shared.cuts.has_work() {
+        return;
+    }
+    let store = &broker.coordinators.groups;
+    for id in store.partitions() {
+        store.await_load(id).await;
+    }
+    // The file of cuts tells a restored server what is left to do.
+    let _ = round(broker).await;
 }
 
 /// Opens those of these partitions that the last run has left, and waits a limited time for them.
@@ -148,30 +164,44 @@ async fn open<'a>(
 /// Applies the pending cuts in this shard's coordinators, and records that. Returns the errors of
 /// the coordinators that could not apply them.
 async fn round(broker: &BrokerShard) -> Result<BTreeMap<PartitionId, ErrorCode>, ErrorCode> {
-    let topic = internal_topic(broker, Kind::Groups).ok_or(ErrorCode::NotCoordinator)?;
     let _lowering = broker.lowering.lock().await;
-    let is_here = |id: &PartitionId| broker.location_of(topic.id, *id).shard == broker.shard;
-    let attempt = async |id| (id, apply(broker, &topic, id).await);
     let mut failures = BTreeMap::new();
-    for (id, outcome) in join_all(topic.partitions().filter(is_here).map(attempt)).await {
-        if let Err(code) = outcome {
-            failures.insert(id, code);
+    let topic = internal_topic(broker, Kind::Groups);
+    if let Some(topic) = &topic {
+        let is_here = |id: &PartitionId| broker.location_of(topic.id, *id).shard == broker.shard;
+        let attempt = async |id| (id, apply(broker, topic.id, id).await);
+        for (id, outcome) in join_all(topic.partitions().filter(is_here).map(attempt)).await {
+            if let Err(code) = outcome {
+                failures.insert(id, code);
+            }
         }
     }
-
-    let shared = broker.shared.clone();
-    if let Err(error) = broker.engine.spawn_blocking(move || shared.cuts.save()).await {
-        broker.warn_rarely(|| format!("groups wait for their offsets: {error}"));
-        return Err(ErrorCode::CoordinatorNotAvailable);
-    }
+    broker.shared.cuts.forget_applied(topic.map_or(0, |topic| topic.partition_count()));
+    save(broker).await?;
     Ok(failures)
 }
 
+async fn save(broker: &BrokerShard) -> Result<(), ErrorCode> {
+    if !broker.shared.cuts.needs_save() {
+        return Ok(());
+    }
+    let shared = broker.shared.clone();
+    let saving = broker.engine.spawn_blocking(move || {
+        let outcome = shared.cuts.save(&shared.log_dir().reserve);
+        // Without a file, no restart would apply a cut again.
+        outcome.or_else(|error| if shared.cuts.exists() { Err(error) } else { Ok(()) })
+    });
+    saving.await.map_err(|error| {
+        broker.warn_rarely(|| format!("groups wait for their offsets: {error}"));
+        ErrorCode::CoordinatorNotAvailable
+    })
+}
+
 /// Applies the pending cuts in the coordinator of one partition of `__consumer_offsets`.
-async fn apply(broker: &BrokerShard, topic: &Topic, id: PartitionId) -> Result<(), ErrorCode> {
+async fn apply(broker: &BrokerShard, topic: TopicId, id: PartitionId) -> Result<(), ErrorCode> {
     let store = &broker.coordinators.groups;
     let file = &broker.shared.cuts;
-    let log = broker.open_partition(topic.id, id).ok_or(ErrorCode::NotCoordinator)?;
+    let log = broker.open_partition(topic, id).ok_or(ErrorCode::NotCoordinator)?;
     store.look(id, |_| ()).ok_or(ErrorCode::CoordinatorLoadInProgress)?;
     let Some(unapplied) = file.unapplied(id) else { return Ok(()) };
 
@@ -187,7 +217,7 @@ async fn apply(broker: &BrokerShard, topic: &Topic, id: PartitionId) -> Result<(
     if !log.sync_stored().await {
         return Err(ErrorCode::CoordinatorNotAvailable);
     }
-    file.note_applied(id, unapplied.last_number, topic.partition_count());
+    file.note_applied(id, unapplied.last_number);
     Ok(())
 }
 

@@ -136,7 +136,7 @@ impl Tracker {
             if !has_current_end || !is_beyond_end {
                 return;
             }
-            if survey.shared.cuts.is_active() && was_cut(survey, row) {
+            if survey.shared.cuts.has_work() && was_cut(survey, row) {
                 return;
             }
             let key = commit.key();
@@ -317,7 +317,7 @@ fn is_open(row: &Row<'_>) -> bool {
 }
 
 fn was_cut(survey: &Survey, row: &Row<'_>) -> bool {
-    survey.shared.cuts.has_had(row.topic.id, row.number)
+    survey.shared.cuts.was_cut(row.topic.id, row.number)
 }
 
 fn new_finding(key: &Key, committed: Offset, end: Offset) -> BeyondEnd {

@@ -281,7 +281,15 @@ impl Server {
     /// Waits a limited time until the groups have gone back to the cuts that the start has found.
     pub(super) fn await_lowering(&self) {
         let deadline = Instant::now() + LOWERING_WAIT_MAX;
-        while self.shared.cuts.is_active() && Instant::now() < deadline {
+        while self.shared.cuts.has_work() {
+            if deadline <= Instant::now() {
+                logger::warn!(
+                    target: LOGGER,
+                    "some groups have yet to go back to where their logs were cut. The next start \
+                     of uringlog lowers their offsets, but Kafka would not"
+                );
+                return;
+            }
             std::thread::sleep(POLL_INTERVAL);
         }
     }
@@ -362,7 +370,8 @@ impl Server {
             let journals = replay(log_dir)?;
             start_loan = Some(log_dir.reserve.adopt(log_dir.root.found_reserve));
             let points = log_dir.storage.durable_points().clone();
-            log_dir.note_startup_state(StartupState::of(&log_dir.root, &journals, points)?);
+            let mode = shared.config.durability();
+            log_dir.note_startup_state(StartupState::of(&log_dir.root, &journals, points, mode)?);
             let cache_check = write_cache::unwritten_bytes_max(&shared.config, &journals.files);
             lines.push(durability_line(&shared, &journals, cache_check.as_ref().err()));
             unwritten_max = cache_check.unwrap_or_default();

@@ -103,7 +103,7 @@ pub fn assemble(
     if !is_complete && let Some(epochs) = &partition.epochs {
         epochs.write_to(&path)?;
     }
-    for file in &partition.remote.files {
+    for file in partition.earlier_state() {
         if !path.join(&file.name).exists() {
             file.write_to(&path)?;
         }

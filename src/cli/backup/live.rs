@@ -268,6 +268,7 @@ fn read_partition(
         truncate_at_point(job, &mut partition, point, unwritten)?;
     }
     partition.take_others(&folder, &names, end)?;
+    partition.take_first_snapshot(&folder)?;
 
     let log_start = Offset(point.log_start);
     tiered::take_catalog(job, &mut partition, &folder, log_start)?;

@@ -22,7 +22,7 @@ use crate::broker::files::founding;
 use crate::format::checkpoint::EPOCHS_NAME;
 use crate::format::kraft_snapshot::SnapshotId;
 use crate::format::names::{FileKind, SegmentFile, Suffix};
-use crate::format::{id, loss_report, properties, root_files, store};
+use crate::format::{id, loss_report, producer_snapshot, properties, root_files, store};
 use crate::internals::scheduler::{Class, SequentialReader};
 use crate::log::recovery::QUARANTINE_SUFFIX;
 use crate::ring::limits;
@@ -103,6 +103,8 @@ pub struct Partition {
     /// Loss reports, quarantined bytes, metadata snapshots and a store's config, copied as is.
     pub extras: Vec<PinnedFile>,
     pub epochs: Option<SmallFile>,
+    /// The producers' state at the first segment, which no replay of the segments can rebuild.
+    pub first_snapshot: Option<SmallFile>,
     pub remote: TieredPart,
 }
 
@@ -160,6 +162,7 @@ impl Partition {
             segments: vec![Segment::empty(end)],
             extras: Vec::new(),
             epochs: None,
+            first_snapshot: None,
             remote: TieredPart::default(),
         })
     }
@@ -186,6 +189,20 @@ impl Partition {
             self.segments.push(Segment { limit, bytes, file: Some(file), ..Segment::empty(*base) });
         }
         Ok(())
+    }
+
+    /// Adds the snapshot at the first segment, which is in `folder`, unless it is damaged.
+    pub fn take_first_snapshot(&mut self, folder: &Path) -> Result<(), BackupError> {
+        let name = SegmentFile::new(self.segments[0].base, FileKind::Snapshot).to_string();
+        let snapshot = SmallFile::read(folder, &name)?;
+        self.first_snapshot =
+            snapshot.filter(|file| producer_snapshot::decode(&file.bytes).is_ok());
+        Ok(())
+    }
+
+    /// The files that stand for the records before the first segment.
+    pub fn earlier_state(&self) -> impl Iterator<Item = &SmallFile> {
+        self.remote.catalog.iter().chain(&self.first_snapshot)
     }
 
     /// Adds the extras among the `names` in `folder`, and the leader epochs. A metadata snapshot

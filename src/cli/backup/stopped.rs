@@ -37,7 +37,7 @@ use crate::shard::now;
 use crate::units::{ByteCount, Offset, TopicId, u64_of, usize_of};
 
 /// The files that a starting server reads at the root, beside [`ROOT_NAMES`] and the journals.
-const STATE_NAMES: [&str; 9] = [
+const STATE_NAMES: [&str; 10] = [
     clean_shutdown::FILE_NAME,
     RECOVERY_POINTS,
     LOG_STARTS,
@@ -46,6 +46,7 @@ const STATE_NAMES: [&str; 9] = [
     CHECKSUMS_NAME,
     durable_points::FILE_NAME,
     unclean_shutdown::FILE_NAME,
+    root_files::PAGE_CACHE_MODE,
     HIGH_WATERMARKS,
 ];
 
@@ -311,6 +312,7 @@ pub fn read_partition(
 
     partition.take_segments(&segments)?;
     partition.take_others(&folder, &names, Offset::MAX)?;
+    partition.take_first_snapshot(&start_folder)?;
     take_catalog(job, &mut partition, &start_folder, confirmed_start)?;
     Ok(Some(partition))
 }

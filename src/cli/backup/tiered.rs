@@ -18,7 +18,6 @@ use crate::broker::metadata::image::Image;
 use crate::bucket::Location;
 use crate::format::checkpoint::{self, EPOCHS_NAME};
 use crate::format::names::{FileKind, SegmentFile};
-use crate::format::producer_snapshot;
 use crate::format::remote::{
     CATALOG_NAME, Catalog, CatalogError, RemotePartition, RemoteSegment, SegmentId,
 };
@@ -38,8 +37,8 @@ pub struct TieredPart {
     pub bases: Option<Range<u64>>,
     /// The segments that only the bucket has; `None` if there are none.
     pub evicted: Option<Catalog>,
-    /// The catalog, and the producers' state at the first local segment.
-    pub files: Vec<SmallFile>,
+    /// The catalog.
+    pub catalog: Option<SmallFile>,
 }
 
 impl Dependency {
@@ -76,18 +75,14 @@ pub fn take_catalog(
             partition.remote = TieredPart {
                 bases: Some(oldest.base.0..catalog.end.0),
                 evicted: evicted(&catalog, first_local),
-                files: vec![SmallFile { bytes: catalog.encode(), ..file }],
+                catalog: Some(SmallFile { bytes: catalog.encode(), ..file }),
             };
         }
         Err(error) => report_unusable_catalog(job, partition, start, &error.to_string())?,
     }
 
-    let snapshot_name = SegmentFile::new(first_local, FileKind::Snapshot).to_string();
-    if let Some(snapshot) = SmallFile::read(folder, &snapshot_name)?
-        && producer_snapshot::decode(&snapshot.bytes).is_ok()
-    {
-        partition.remote.files.push(snapshot);
-    } else if partition.log_start < first_local {
+    if partition.first_snapshot.is_none() && partition.log_start < first_local {
+        let snapshot_name = SegmentFile::new(first_local, FileKind::Snapshot).to_string();
         job.warn(format!(
             "{} is missing or damaged, so a restored server forgets the producers whose batches \
              are all in the bucket",

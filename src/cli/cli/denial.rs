@@ -6,7 +6,7 @@ use regex::Regex;
 
 use super::command::CommandError;
 use crate::client::ClientError;
-use crate::coordinator::group::beyond_end::shell_word;
+use crate::internals::shell::shell_word;
 use crate::wire::error::ErrorCode;
 
 /// Matches a resource in a client's error message, which gives its type and its quoted name.

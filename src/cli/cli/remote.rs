@@ -13,7 +13,6 @@ use super::{backup, output};
 use crate::broker::files::remote::{claim, copied_backups, location};
 use crate::bucket::{Bucket, Location};
 use crate::config::ServerConfig;
-use crate::coordinator::group::beyond_end::shell_word;
 use crate::format::names::TopicName;
 use crate::format::properties;
 use crate::inspect::places::root_of;
@@ -22,6 +21,7 @@ use crate::inspect::remote::{
     DownloadOptions, Downloaded, RemoteError, RepairOptions, Repaired, download, repair,
 };
 use crate::inspect::words::plural;
+use crate::internals::shell::shell_word;
 
 /// Runs the command.
 ///

@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 use crate::broker::files::remote::location;
 use crate::bucket::{Bucket, Location};
 use crate::config::ServerConfig;
-use crate::coordinator::group::beyond_end::shell_word;
 use crate::inspect::remote::takeover::{Aborted, AbsentTopic, Survey, TakenOver, Takeover, survey};
 use crate::inspect::words::plural;
+use crate::internals::shell::shell_word;
 
 const OLD_STATE_WARNING: &str = "Consumer offsets are still the backup's, so groups read these \
     records again. So are the topics' configs, whose retention applies to these records too.";

@@ -8,6 +8,7 @@
 use std::fs::{self, OpenOptions, ReadDir};
 pub use std::fs::{File, Metadata};
 use std::io::{Read, Result, Write};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{Mode, OFlags, StatVfs};
@@ -128,6 +129,19 @@ pub fn replace(path: &Path, suffix: &str, bytes: &[u8]) -> Result<()> {
     file.sync_all()?;
     rename(&temporary, path)?;
     directory.sync_all()
+}
+
+/// Appends whole lines to a file, which may be new, and syncs the file and its directory.
+pub fn append_lines(path: &Path, lines: &str) -> Result<()> {
+    let mut file = open_with(path, File::options().read(true).append(true).create(true))?;
+    // A crash or an editor may have left the last line without its newline.
+    let mut last_byte = [0];
+    let bytes_read = file.read_at(&mut last_byte, file.metadata()?.len().saturating_sub(1))?;
+    let separator = if bytes_read == 1 && last_byte != *b"\n" { "\n" } else { "" };
+
+    file.write_all(format!("{separator}{lines}").as_bytes())?;
+    file.sync_all()?;
+    sync_directory(path.parent().expect("a file has its directory"))
 }
 
 /// Makes the names in a directory durable.

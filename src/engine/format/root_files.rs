@@ -22,8 +22,10 @@ pub const REMOTE_GUARD: &str = "RUN_uringlog_remote_download_BEFORE_STARTING_KAF
 pub const LOG_STARTS_MARKER: &str = "log-start-offset-checkpoint.tmp";
 /// The id of the machine's boot in which the last server became ready.
 pub const BOOT_ID: &str = "boot-id";
+/// The marker of a server whose default was the page-cache mode.
+pub const PAGE_CACHE_MODE: &str = "uringlog-page-cache";
 /// The ends that logs have lost, until all consumer groups have gone back to them.
-pub const CUTS: &str = "uringlog-cuts.json";
+pub const CUTS: &str = "uringlog-cuts.jsonl";
 /// The marker of a directory that a member of a cluster has used.
 pub const CLUSTER_MEMBER: &str = "cluster-member";
 /// The findings that a cluster member must remember across a restart, such as that its data
@@ -66,6 +68,7 @@ const OWN: &[&str] = &[
     REMOTE_INDEXES,
     REMOTE_GUARD,
     BOOT_ID,
+    PAGE_CACHE_MODE,
     CUTS,
     CLUSTER_MEMBER,
     CLUSTER_MARKS,

@@ -227,7 +227,7 @@ pub struct Producers {
     /// determines the order of a snapshot's entries.
     listed_max: usize,
     /// The producers whose oldest known batch lies before this offset were recovered from a log
-    /// that has deleted segments, so their earlier batches may be unknown.
+    /// that has deleted batches, so their earlier batches may be unknown.
     recovered_end: Offset,
 }
 

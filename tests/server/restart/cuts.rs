@@ -13,6 +13,7 @@ use crate::support::process::{Launch, directory};
 use crate::support::{batch, files, wait};
 
 const LOWERED: &str = "offset is lowered from";
+const PAGE_CACHE: [&str; 2] = ["--durability", "page-cache"];
 const WARNING: &str = "beyond the log's end";
 
 fn launch() -> Launch {
@@ -62,6 +63,13 @@ fn consumed(launch: &Launch) -> Cluster {
         commit(&mut client, group, &[offset]);
     }
     cluster
+}
+
+/// Leaves 12 of the 20 records of a server in the page-cache mode.
+fn cut_power(launch: &Launch) {
+    consumed(&launch.clone().with(&PAGE_CACHE).set("uringlog.sync.interval.ms=0")).broker.kill();
+    cut_at(launch, 12);
+    files::reboot(launch);
 }
 
 /// Starts the server, lets new records pass the old offsets, and expects the groups at `cut`.
@@ -119,11 +127,9 @@ fn after_a_repair_of_the_last_batch() {
 
 #[test]
 fn after_a_power_cut_that_leaves_no_trace() {
-    let launch = launch().with(&["--durability", "page-cache"]).set("uringlog.sync.interval.ms=0");
-    consumed(&launch).broker.kill();
-    cut_at(&launch, 12);
-    files::reboot(&launch);
-    check_lowered(&launch, 12);
+    let launch = launch();
+    cut_power(&launch);
+    check_lowered(&launch.with(&PAGE_CACHE), 12);
 }
 
 #[test]
@@ -228,12 +234,16 @@ fn a_hold_keeps_the_new_records_across_restarts() {
 }
 
 #[test]
-fn recover_leaves_no_cut_to_the_next_server() {
-    let launch = launch().with(&["--durability", "page-cache"]);
-    consumed(&launch).broker.kill();
-    cut_at(&launch, 12);
-    files::reboot(&launch);
-    launch.run(&["recover", "--set", "uringlog.durability=page-cache"], &[launch.place()]);
-    assert!(!launch.place().join(CUTS).exists());
-    assert_eq!(offset(&Cluster::new(launch.start()), "a"), 12);
+fn recover_and_backup_lower_the_offsets_without_being_told_the_mode() {
+    let launch = launch();
+    cut_power(&launch);
+    let work = directory();
+    let [backup, restored] = ["backup", "restored"].map(|name| work.path().join(name));
+    launch.run(&["backup"], &[launch.place(), &backup]);
+    launch.run(&["restore"], &[&backup, &restored]);
+    launch.run(&["recover"], &[launch.place()]);
+    for launch in [launch.clone(), launch.in_directory(&restored)] {
+        assert!(!launch.place().join(CUTS).exists());
+        assert_eq!(offset(&Cluster::new(launch.start()), "a"), 12);
+    }
 }

@@ -6,7 +6,7 @@ use crate::api::transactions::client::Cluster;
 use crate::host::freeing::set_config;
 use crate::support::batch::{sequenced, transactional};
 use crate::support::client::Client;
-use crate::support::process::{Broker, Launch};
+use crate::support::process::{Broker, Launch, directory};
 use crate::support::{files, wait};
 
 const OUT_OF_ORDER_SEQUENCE_NUMBER: i16 = 45;
@@ -49,8 +49,9 @@ fn check_remembered(client: &mut Client, topic: &str) {
     assert_eq!(client.end(topic, 0), i64::from(BATCHES), "{topic}");
 }
 
-fn check(stop: fn(Broker) -> Launch) {
-    let launch = launch();
+/// `stop` returns the launch for the next start.
+fn check(mut stop: impl FnMut(Broker, &Launch) -> Launch) {
+    let mut launch = launch();
     let mut broker = launch.start();
     let mut client = broker.connect();
     for topic in ["expired", "trimmed", "later"] {
@@ -64,7 +65,8 @@ fn check(stop: fn(Broker) -> Launch) {
     client.trim("later", 0, -1);
 
     for _ in 0..2 {
-        broker = stop(broker).start();
+        launch = stop(broker, &launch);
+        broker = launch.start();
         for topic in ["expired", "trimmed", "later"] {
             check_remembered(&mut broker.connect(), topic);
         }
@@ -72,7 +74,7 @@ fn check(stop: fn(Broker) -> Launch) {
 
     // This roll is the first since a start at which the log had no readable record.
     expire(&launch, &mut broker.connect(), "later");
-    let broker = stop(broker).start();
+    let broker = stop(broker, &launch).start();
     let mut client = broker.connect();
     assert_eq!(send(&mut client, "later", PRODUCER, BATCHES - 1), (0, i64::from(BATCHES - 1)));
     assert_eq!(send(&mut client, "later", PRODUCER, BATCHES), (0, BATCHES.into()));
@@ -80,12 +82,26 @@ fn check(stop: fn(Broker) -> Launch) {
 
 #[test]
 fn after_orderly_stops() {
-    check(|broker| broker.stop().1);
+    check(|broker, _| broker.stop().1);
 }
 
 #[test]
 fn after_kills() {
-    check(Broker::kill);
+    check(|broker, _| broker.kill());
+}
+
+#[test]
+fn after_restores() {
+    let work = directory();
+    let backup = work.path().join("backup");
+    let mut restores = 0;
+    check(|broker, launch| {
+        restores += 1;
+        let restored = work.path().join(restores.to_string());
+        launch.run(&["backup"], &[launch.place(), &backup]);
+        launch.run(&["restore"], &[&backup, &restored]);
+        broker.kill().in_directory(&restored)
+    });
 }
 
 #[test]

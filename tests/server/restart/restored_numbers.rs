@@ -2,6 +2,7 @@
 //! transactional ids, and leader epochs.
 
 use std::collections::BTreeSet;
+use std::fs;
 use std::path::Path;
 use std::process::Command;
 
@@ -109,7 +110,14 @@ fn a_restore_begins_a_leader_epoch_above_the_lost_ones_and_consumers_learn_its_o
     let lost_epoch = leader_epoch(&mut launch.start().connect());
     assert_eq!(lost_epoch, 1);
 
-    let broker = restored(&launch, &backup, "restored").start();
+    // The partition is offline during the first run.
+    let launch = restored(&launch, &backup, "restored");
+    let obstacle = launch.place().join("t-0/00000000000000000099.log.gz");
+    fs::write(&obstacle, "x").expect("there is room");
+    launch.start().stop();
+    fs::remove_file(obstacle).expect("it is ours");
+
+    let broker = launch.start();
     let mut client = broker.connect();
     let epoch = leader_epoch(&mut client);
     assert!(lost_epoch < epoch, "{epoch}");

@@ -51,7 +51,7 @@ pub(super) async fn ask(
 ) -> Result<GroupResponse, ErrorCode> {
     broker.served().await;
     // The rare futures are boxed, because the future of every group request would contain them.
-    if lowering::is_possible(broker) {
+    if lowering::may_have_cuts(broker) {
         Box::pin(lowering::prepare(broker, &request)).await?;
     }
     let may_change_offsets =

@@ -145,7 +145,7 @@ async fn commit(
 ) -> Vec<ErrorCode> {
     let count = offsets.len();
     let group = request.group_id.0.as_str();
-    if lowering::is_possible(broker)
+    if lowering::may_have_cuts(broker)
         && let Err(code) = Box::pin(lowering::prepare_commit(broker, group, &offsets)).await
     {
         return vec![code; count];

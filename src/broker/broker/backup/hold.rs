@@ -13,6 +13,7 @@ use tokio::sync::oneshot;
 
 use super::protocol::PartitionPoint;
 use super::rendezvous::Rendezvous;
+use crate::broker::lowering;
 use crate::broker::metadata::image::Image;
 use crate::broker::metadata::placement::shard_of;
 use crate::broker::metadata::registration::Role;
@@ -77,11 +78,22 @@ pub struct Hold<'a> {
     is_released: bool,
 }
 
-/// Opens all partitions, because only an open partition knows its end. It calls `tell_waiting`
-/// periodically, and gives up when that returns `false`.
+/// Opens all partitions, because only an open partition knows its end, and lowers the offsets of
+/// groups to the cuts that this finds. It calls `tell_waiting` periodically, and gives up when that
+/// returns `false`.
 pub fn open_all(
     shards: &[Mailbox<ShardCommand>],
     mut tell_waiting: impl FnMut() -> bool,
+) -> Result<(), HoldError> {
+    on_all(shards, &mut tell_waiting, async |broker| broker.openings.finish(|_| true).await)?;
+    on_all(shards, &mut tell_waiting, lowering::catch_up)
+}
+
+/// Runs `work` on all shards, and waits for its end.
+fn on_all(
+    shards: &[Mailbox<ShardCommand>],
+    mut tell_waiting: impl FnMut() -> bool,
+    work: impl AsyncFn(&BrokerShard) + Copy + Send + 'static,
 ) -> Result<(), HoldError> {
     let (sender, receiver) = mpsc::channel();
     for shard in shards {
@@ -89,7 +101,7 @@ pub fn open_all(
         send(shard, move |broker| {
             let broker = broker.clone();
             runtime::spawn(async move {
-                broker.openings.finish(|_| true).await;
+                work(&broker).await;
                 let _ = sender.send(());
             });
         })?;

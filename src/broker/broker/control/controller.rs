@@ -84,7 +84,8 @@ pub struct Controller {
     deferred: VecDeque<ControllerCommand>,
     /// The names of deleted topics that the checkpoint files may still contain.
     stale_names: HashSet<String>,
-    /// Whether the next block of producer ids must come after a skip.
+    /// Whether this start has yet to skip producer ids. It does so with its first block, so that a
+    /// start without producers writes nothing.
     must_skip_ids: bool,
 }
 
@@ -108,7 +109,7 @@ impl Controller {
         let checkpointed_names = checkpoints.topics().into_iter().map(|name| name.to_string());
         let stale_names =
             checkpointed_names.filter(|name| log.image().topic(name).is_none()).collect();
-        let must_skip_ids = log.image().feature(METADATA_VERSION).is_some() || log.has_losses();
+        let must_skip_ids = log.image().feature(METADATA_VERSION).is_some();
         let deferred = VecDeque::new();
         let mut controller =
             Controller { broker, log, shards, inbox, deferred, stale_names, must_skip_ids };
@@ -125,6 +126,9 @@ impl Controller {
             controller.spawn_blocking(|shared, _| store::has_marker(shared.log_dir().path())).await;
         if is_store {
             controller.take_over_store().await?;
+        }
+        if controller.log.has_losses() {
+            controller.skip_producer_ids().await?;
         }
         if shared.log_dir().startup_state().unclean_shutdown.is_restored {
             let next = controller.log.image().next_producer_id();
@@ -320,9 +324,11 @@ impl Controller {
             }
         }
 
-        // To *adopt* is to take over the records in an existing folder.
-        if adopts_records {
-            self.skip_producer_ids();
+        // To *adopt* is to take over the records in an existing folder. Producer ids are skipped
+        // before the topic exists, because a crash may keep its adopted logs from forgetting their
+        // producers.
+        if adopts_records && let Err(error) = self.skip_producer_ids().await {
+            return vec![Err(storage_refusal(&error)); topics.len()];
         }
         let committed = self.commit_topics(&groups, &new_ids).await;
 
@@ -483,7 +489,7 @@ impl Controller {
         let applied = self.publish().await.ok_or_else(stopping)?;
         self.raise_epochs(&applied).await.map_err(|error| storage_refusal(&error))?;
         if !applied.adopting.is_empty() {
-            self.skip_producer_ids();
+            self.skip_producer_ids().await.map_err(|error| storage_refusal(&error))?;
         }
         self.checkpoint_adopted(&applied).await;
         let mut failed_partitions = HashSet::new();
@@ -506,13 +512,16 @@ impl Controller {
         Ok(block)
     }
 
-    /// Makes the next producer id come after a skip, because adopted logs have the ids of another
-    /// cluster.
-    fn skip_producer_ids(&mut self) {
-        self.must_skip_ids = true;
+    /// Skips producer ids at once, because partition logs may contain ids that the metadata log
+    /// does not know. The next server may be Kafka, which would not skip them.
+    async fn skip_producer_ids(&mut self) -> Result<(), MetadataError> {
+        let next = self.log.image().next_producer_id();
+        self.reserve_producer_ids(producer_ids::after_skip(next, nonce())).await?;
+        self.must_skip_ids = false;
         let mut current_block =
             self.broker.shared.producer_ids.lock().expect("nobody panics with it");
         *current_block = ProducerIdBlock::default();
+        Ok(())
     }
 
     async fn reserve_producer_ids(&mut self, end: i64) -> Result<(), MetadataError> {

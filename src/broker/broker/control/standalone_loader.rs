@@ -2,7 +2,7 @@
 //!
 //! Such a server has no leader from which it could fetch lost records. So the loader reports lost
 //! records, ends the transactions whose markers are lost, and raises the leader epoch, by which
-//! consumers notice a loss. If the log has lost its end, the loader records that cut for the groups.
+//! consumers notice a loss. If the log has lost its end, the loader records that cut.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -201,7 +201,8 @@ impl StandaloneLoader {
     fn record_cut(&self, log: &PartitionLog) {
         let has_groups = self.image.topic(Kind::Groups.topic_name()).is_some();
         if has_groups {
-            self.loader.shared.cuts.add(self.loader.name, log.cursors().log_end);
+            let loader = &self.loader;
+            loader.shared.cuts.add(loader.name, log.cursors().log_end, &loader.log_dir().reserve);
         }
     }
 

@@ -987,6 +987,7 @@ mod tests {
             &directory,
             &Default::default(),
             points,
+            crate::log::Durability::Device,
         )
         .expect("listed");
         let found = startup_state.found(directory.path()).clone();

@@ -39,7 +39,7 @@ pub struct StartupState {
 }
 
 impl StartupState {
-    /// Lists the partitions' folders and reads the checkpoint files.
+    /// Lists the partitions' folders and reads the checkpoint files. `mode` is the default mode.
     ///
     /// # Errors
     /// The directory can't be listed.
@@ -47,9 +47,11 @@ impl StartupState {
         root: &DataDirectory,
         journals: &Journals,
         points: Arc<DurablePoints>,
+        mode: Durability,
     ) -> Result<StartupState, DirectoryError> {
         let was_clean = root.was_clean && journals.were_empty;
-        let unclean_shutdown = UncleanShutdown::of(root.path(), was_clean, &journals.replayed);
+        let mut unclean_shutdown = UncleanShutdown::of(root.path(), was_clean, &journals.replayed);
+        unclean_shutdown.note_mode(root.path(), mode);
         unclean_shutdown.warn_of_lost_cache(member::is_member(root.path()));
         let names = root.partition_names()?;
         let checkpoints = StartupCheckpoints::new(root.checkpoints());

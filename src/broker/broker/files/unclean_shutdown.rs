@@ -6,6 +6,9 @@
 //! each partition. The file `boot-id` tells a kill from a crash of the machine. It names the boot
 //! of the machine during which the last server became ready.
 //!
+//! The start after a power cut may lack the option that chose the page-cache mode, so a server in
+//! that mode leaves a marker.
+//!
 //! A restore loses all that happened after its backup. A restored directory has no `boot-id` until
 //! a server has opened all its partitions.
 
@@ -31,6 +34,8 @@ const JOURNAL_LOST: &str = "journal-lost";
 pub struct UncleanShutdown {
     has_lost_journal: bool,
     has_lost_cache: bool,
+    /// Whether an earlier server was in the page-cache mode, and this one is not.
+    has_left_page_cache: bool,
     /// Whether the last server is known to have run since the machine's last boot.
     pub is_same_boot: bool,
     /// Whether the directory was restored from a backup, and no server has become ready on it.
@@ -47,7 +52,8 @@ impl UncleanShutdown {
         let last_boot = read_word(&root.join(FILE_NAME));
         let has_lost_journal = replay.is_lossy() || last_boot.as_deref() == Some(JOURNAL_LOST);
         let is_same_boot = last_boot.is_some() && last_boot == current_boot_id();
-        let has_lost_cache = !was_clean && last_boot.is_some() && !is_same_boot;
+        let is_restored = last_boot.is_none() && fs::exists(root.join(root_files::BACKUP_MANIFEST));
+        let has_lost_cache = !was_clean && (last_boot.is_some() || is_restored) && !is_same_boot;
         if has_lost_journal {
             write_word(root, JOURNAL_LOST);
         }
@@ -59,9 +65,23 @@ impl UncleanShutdown {
             has_lost_journal,
             has_lost_cache,
             is_same_boot,
-            is_restored: last_boot.is_none() && fs::exists(root.join(root_files::BACKUP_MANIFEST)),
+            is_restored,
+            has_left_page_cache: false,
             has_unopened: AtomicBool::new(false),
             tally: report.tally(),
+        }
+    }
+
+    /// Compares this server's default mode with the marker, and leaves the marker if it is needed.
+    pub fn note_mode(&mut self, root: &Path, mode: Durability) {
+        let marker = root.join(root_files::PAGE_CACHE_MODE);
+        let has_marker = fs::exists(&marker);
+        self.has_left_page_cache = has_marker && mode == Durability::Device;
+        if !has_marker
+            && mode == Durability::PageCache
+            && let Err(error) = replace(&marker, b"")
+        {
+            logger::warn!("{error}");
         }
     }
 
@@ -83,13 +103,14 @@ impl UncleanShutdown {
 
     /// Whether partitions with this mode of durability may have lost records.
     pub fn concerns(&self, mode: Durability) -> bool {
-        self.has_lost_journal || (self.has_lost_cache && mode == Durability::PageCache)
+        let was_cached = mode == Durability::PageCache || self.has_left_page_cache;
+        self.has_lost_journal || (self.has_lost_cache && was_cached)
     }
 
     /// Notes that a partition of the last run could not be opened. That matters only if the
     /// partition may have lost records.
     pub fn note_unopened(&self, mode: Durability) {
-        if self.concerns(mode) {
+        if self.is_restored || self.concerns(mode) {
             self.has_unopened.store(true, Ordering::Relaxed);
         }
     }
@@ -97,8 +118,13 @@ impl UncleanShutdown {
     /// Writes the current boot's id, once all partitions have been tried. If a partition in doubt
     /// is not open, the file stays as it is, so that the start that opens it knows of the loss too.
     pub fn record_boot_id(&self, root: &Path) {
-        if !self.has_unopened.load(Ordering::Relaxed) {
-            write_word(root, &current_boot_id().unwrap_or_default());
+        if self.has_unopened.load(Ordering::Relaxed) {
+            return;
+        }
+        write_word(root, &current_boot_id().unwrap_or_default());
+        if self.has_left_page_cache {
+            // A marker that stays only makes the next power cut raise epochs needlessly.
+            let _ = fs::remove_file(root.join(root_files::PAGE_CACHE_MODE));
         }
     }
 }

@@ -11,8 +11,8 @@ use crate::backup::BackupOptions;
 use crate::backup::error::BackupError;
 use crate::broker::files::remote::{self, is_owner};
 use crate::bucket::{BucketError, Location};
-use crate::coordinator::group::beyond_end::shell_word;
 use crate::format::properties::MetaProperties;
+use crate::internals::shell::shell_word;
 use crate::tiered::owner::Owner;
 
 /// The source's relation to the tiered prefix.

@@ -146,7 +146,8 @@ impl Upload<'_, '_> {
 
         let folder = partition.name();
         let mut files = Vec::new();
-        for small_file in txn_indexes.iter().chain(&partition.epochs).chain(&partition.remote.files)
+        for small_file in
+            txn_indexes.iter().chain(&partition.epochs).chain(partition.earlier_state())
         {
             let file = self.upload_small_file(&folder, small_file)?;
             files.push((small_file.name.clone(), file));

@@ -12,10 +12,10 @@ use super::args::convert::Convert;
 use super::args::remote::Remote;
 use super::args::{Command, Repair};
 use crate::bucket::Location;
-use crate::coordinator::group::beyond_end::shell_word;
 use crate::inspect::access::Access;
 use crate::inspect::places::{partition_of, root_of};
 use crate::internals::backup::is_backup;
+use crate::internals::shell::shell_word;
 use kind::Kind;
 use purpose::Purpose;
 

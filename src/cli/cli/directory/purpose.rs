@@ -6,7 +6,7 @@ use std::path::Path;
 
 use super::kind::{self, Kind};
 use crate::broker::files::member::is_member;
-use crate::coordinator::group::beyond_end::shell_word;
+use crate::internals::shell::shell_word;
 
 /// The use that a command is about to make of a directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

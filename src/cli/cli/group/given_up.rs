@@ -3,7 +3,7 @@
 use super::lag::Lag;
 use crate::cli::output::plural;
 use crate::client::GroupDescription;
-use crate::coordinator::group::beyond_end::shell_word;
+use crate::internals::shell::shell_word;
 use crate::wire::share_client::PartitionOffset;
 use crate::wire::share_offsets::GIVEN_UP_PREFIX;
 

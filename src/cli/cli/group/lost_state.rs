@@ -3,7 +3,7 @@
 use super::lag::Lag;
 use super::share::command;
 use crate::client::GroupDescription;
-use crate::coordinator::group::beyond_end::shell_word;
+use crate::internals::shell::shell_word;
 
 pub(super) fn is_lost(row: &Lag) -> bool {
     row.share.as_ref().is_some_and(|share| share.is_lost)

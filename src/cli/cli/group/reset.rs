@@ -15,7 +15,7 @@ use crate::cli::{misspelt, time, topic};
 use crate::client::{
     Asker, Client, ClientError, Committed, FoundOffset, GroupDescription, TopicPartition, timestamp,
 };
-use crate::coordinator::group::beyond_end::shell_word;
+use crate::internals::shell::shell_word;
 use crate::sorting::DynSort;
 
 /// The place to which a partition is reset.

@@ -8,7 +8,7 @@ use crate::client::{
     Asker, Client, ClientError, OpenTransaction, Topic, TopicPartition, TransactionDescription,
     timestamp,
 };
-use crate::coordinator::group::beyond_end::shell_word;
+use crate::internals::shell::shell_word;
 
 /// The ends of a partition for `read_committed` and for `read_uncommitted` consumers.
 #[derive(Clone, Copy)]

@@ -11,6 +11,7 @@ use crate::client::{Acks, Client, ClientError, Target, partition_of_key};
 use crate::config::LoadRetention;
 use crate::format::batch::Codec;
 use crate::format::names::{CLUSTER_METADATA, TopicName};
+use crate::internals::shell::{shell_command, shell_word};
 use crate::log::LogConfig;
 use crate::rest::caller::Caller;
 use crate::rest::error::RestError;
@@ -87,7 +88,7 @@ impl Destination {
                 return Err(RestError::unavailable("the server is starting or stopping"));
             }
             WriteRules::Denied => return Err(denied(caller, name).await),
-            WriteRules::Missing => return Err(missing(name)),
+            WriteRules::Missing => return Err(missing(caller, name)),
             WriteRules::Collides(other) => {
                 return Err(RestError::bad_request(format!(
                     "topic {name} cannot be created, because its name collides with {other}"
@@ -186,10 +187,11 @@ impl Destination {
     }
 }
 
-fn missing(name: &TopicName) -> RestError {
+fn missing(caller: &Caller, name: &TopicName) -> RestError {
+    let options = format!("-b {}", shell_word(&caller.shared.broker.address()));
     let message = format!(
-        "there is no topic {name}, and auto.create.topics.enable is off; create it: uringlog topic \
-         create {name}"
+        "there is no topic {name}, and auto.create.topics.enable is off; create it: {}",
+        shell_command("topic create", name.as_str(), &options)
     );
     RestError::new(StatusCode::NOT_FOUND, 40401, message)
 }

@@ -6,8 +6,7 @@
 
 use std::sync::Arc;
 
-use crate::internals::shell::shell_command;
-pub use crate::internals::shell::shell_word;
+use crate::internals::shell::{shell_command, shell_word};
 
 /// A committed offset that lies beyond the end of its partition's log.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use crate::coordinator::group::beyond_end::shell_word;
 use crate::coordinator::group::commit::{may_be_same_topic, offset_record};
 use crate::coordinator::group::machine::{GroupCoordinator, GroupOutput};
 use crate::coordinator::group::offsets::Partition;
 use crate::coordinator::{Origin, Write};
 use crate::format::group_records::CommittedOffset;
+use crate::internals::shell::shell_word;
 use crate::units::{LeaderEpoch, Offset, TopicId};
 
 /// The offsets at which logs have lost their ends.
@@ -36,7 +36,7 @@ pub struct BeyondCut {
 
 impl Cuts {
     /// The cut that an offset lies beyond, if there is one.
-    fn before(&self, partition: &Partition, committed: &CommittedOffset) -> Option<Offset> {
+    fn exceeded_by(&self, partition: &Partition, committed: &CommittedOffset) -> Option<Offset> {
         let &(topic_id, cut) = self.offsets.get(partition)?;
         let is_same_topic = may_be_same_topic(committed.topic_id, topic_id);
         (is_same_topic && cut.to_wire() < committed.offset).then_some(cut)
@@ -49,7 +49,7 @@ impl GroupCoordinator {
         let mut found = Vec::new();
         for (group, partition) in self.in_cut_partitions(cuts) {
             for (origin, committed) in self.offsets.succession(&group, &partition) {
-                if let Some(cut) = cuts.before(&partition, committed) {
+                if let Some(cut) = cuts.exceeded_by(&partition, committed) {
                     let group = group.clone();
                     let partition = partition.clone();
                     let committed = committed.offset;
@@ -98,7 +98,7 @@ impl GroupCoordinator {
     ) -> Vec<(Origin, CommittedOffset)> {
         let mut replacements = Vec::new();
         for (origin, old) in self.offsets.succession(group, partition) {
-            if let Some(cut) = cuts.before(partition, old) {
+            if let Some(cut) = cuts.exceeded_by(partition, old) {
                 // The old epoch was that of a lost record.
                 let leader_epoch = LeaderEpoch::NONE.0;
                 let new = CommittedOffset { offset: cut.to_wire(), leader_epoch, ..old.clone() };

@@ -57,8 +57,8 @@ impl Transactions {
         let retired_before = self.settings.retired_before;
         let entry = self.entry(&request.id)?;
         if request.version.raises_epoch() {
-            let next_id =
-                if entry.is_used_up(retired_before) { fresh_id } else { Some(ProducerId::NONE) };
+            let is_used_up = entry.is_used_up(retired_before);
+            let next_id = if is_used_up { NextId::Fresh(fresh_id) } else { NextId::Same };
             entry.end_raising_epoch(request, next_id, now)
         } else {
             entry.end_keeping_epoch(request, now)
@@ -98,12 +98,11 @@ impl Entry {
         }
     }
 
-    /// Ends a transaction under transaction version 2, which raises the producer's epoch. `next_id`
-    /// is [`ProducerId::NONE`] if the producer keeps its id, and `None` if it lacks a fresh one.
+    /// Ends a transaction under transaction version 2, which raises the producer's epoch.
     fn end_raising_epoch(
         &mut self,
         request: &End,
-        next_id: Option<ProducerId>,
+        next_id: NextId,
         now: Timestamp,
     ) -> Result<Outcome<Ended>, Refused> {
         if self.pending.is_some() {
@@ -163,10 +162,14 @@ impl Entry {
     fn decide(
         &mut self,
         request: &End,
-        next_id: Option<ProducerId>,
+        next_id: NextId,
         now: Timestamp,
     ) -> Result<Outcome<Ended>, Refused> {
-        let Some(next_id) = next_id else { return Ok(Outcome::NeedsProducerId) };
+        let next_id = match next_id {
+            NextId::Same => ProducerId::NONE,
+            NextId::Fresh(Some(fresh_id)) => fresh_id,
+            NextId::Fresh(None) => return Ok(Outcome::NeedsProducerId),
+        };
         let mut target = decided(&self.current, Decision::of(request), now);
         if self.current.state != State::Ongoing {
             // The transaction has never begun, but its record needs a start time.
@@ -203,6 +206,14 @@ impl Entry {
         let change = self.begin_change(id, target);
         Some(Change { is_fence: true, ..change })
     }
+}
+
+/// The producer's id after its transaction.
+#[derive(Clone, Copy)]
+enum NextId {
+    Same,
+    /// The id is used up. The value is the unused id that came with the request, if one did.
+    Fresh(Option<ProducerId>),
 }
 
 #[derive(Clone, Copy)]

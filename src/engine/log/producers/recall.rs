@@ -2,8 +2,8 @@
 //! batch of each producer.
 //!
 //! A client has up to five batches in flight. If it never got their responses it sends all of them
-//! again, and each has to be recognised as a duplicate. If retention has deleted the earlier
-//! batches, their offsets are lost, but their sequence numbers still show that they were stored.
+//! again, and each has to be recognised as a duplicate. If retention or compaction has deleted the
+//! earlier batches, their offsets are lost, but their sequence numbers show that they were stored.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ const UNLISTED_RECALLED_MAX: usize = 1_000;
 const SEQUENCES_BACK_MAX: i64 = 1 << 30;
 
 impl Producers {
-    /// Notes that a recovery up to `log_end` could not read the batches of deleted segments.
+    /// Notes that a recovery up to `log_end` could not read the batches that were deleted.
     pub(in crate::log) fn note_deleted_batches(&mut self, log_end: Offset) {
         self.recovered_end = log_end;
     }

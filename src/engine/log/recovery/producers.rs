@@ -147,7 +147,7 @@ impl ProducerRebuild<'_, '_> {
     ) -> Result<RebuiltProducers, OpenError> {
         let mut rebuilt = self.replay_log(snapshots, txn_indexes)?;
         self.recall_recent_batches(&mut rebuilt.producers, rebuilt.loaded_at)?;
-        if Offset(0) < self.first_base() {
+        if Offset(0) < self.first_base() || self.is_compacted() {
             rebuilt.producers.note_deleted_batches(self.log_end());
         }
 
@@ -293,6 +293,10 @@ impl ProducerRebuild<'_, '_> {
         self.report.replayed += replay.batches;
         self.files.close(file)?;
         Ok(replay.aborted)
+    }
+
+    pub(super) fn is_compacted(&self) -> bool {
+        self.config.cleanup_policy.compact || self.first_dirty.is_some()
     }
 
     fn first_base(&self) -> Offset {

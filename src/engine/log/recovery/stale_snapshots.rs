@@ -23,8 +23,7 @@ impl ProducerRebuild<'_, '_> {
     ) -> Result<(), OpenError> {
         // The active segment has all its markers, and a durable point has a newer state.
         let is_sealed = self.spans.last().is_some_and(|active| snapshot_offset < active.base);
-        let is_compacted = self.config.cleanup_policy.compact || self.first_dirty.is_some();
-        if !is_compacted || !is_sealed || self.validated.is_some() {
+        if !self.is_compacted() || !is_sealed || self.validated.is_some() {
             return Ok(());
         }
         let Some(oldest_start) = entries.iter().filter_map(|entry| entry.transaction).min() else {

@@ -3,7 +3,7 @@
 //!
 //! The functions that read and write the report block.
 
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -211,7 +211,7 @@ impl LossReport {
         if text.is_empty() {
             return true;
         }
-        if let Err(error) = append_durably(&self.path, text) {
+        if let Err(error) = append_durably(&self.path, &text) {
             logger::error!("{path} can't be written, so only this log has the loss: {error}");
             return false;
         }
@@ -233,7 +233,7 @@ impl LossReport {
         let path = self.path.display();
         logger::warn!("{path}: to be fetched again: {loss}");
         let entry = Entry { loss, time: now(), epoch: None };
-        if let Err(error) = append_durably(&self.path, entry.print()) {
+        if let Err(error) = append_durably(&self.path, &entry.print()) {
             logger::warn!("{path} can't be written, so a restart would forget that: {error}");
         }
         self.entries.push(entry);
@@ -455,24 +455,13 @@ fn read_report(path: &Path, bytes: &mut Vec<u8>) -> io::Result<usize> {
     file.take(REPORT_BYTES_MAX).read_to_end(bytes)
 }
 
-/// Appends lines to the report's file, and syncs the file and its directory.
-fn append_durably(path: &Path, mut text: String) -> io::Result<()> {
-    let mut file = fs::open_with(path, File::options().read(true).append(true).create(true))?;
-    let length = file.metadata()?.len();
+/// Appends lines to the report's file, unless it is too large.
+fn append_durably(path: &Path, text: &str) -> io::Result<()> {
+    let length = fs::metadata(path).map_or(0, |metadata| metadata.len());
     if length + u64_of(text.len()) >= REPORT_BYTES_MAX {
         return Err(io::Error::other(format!(
             "it may have {REPORT_BYTES_MAX} bytes; move it away"
         )));
     }
-
-    // A crash or an editor may have left the last line without its newline.
-    let mut last_byte = [0];
-    let bytes_read = file.read_at(&mut last_byte, length.saturating_sub(1))?;
-    if bytes_read == 1 && last_byte != *b"\n" {
-        text.insert(0, '\n');
-    }
-
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    fs::open(path.parent().expect("it lies in a directory"))?.sync_all()
+    fs::append_lines(path, text)
 }

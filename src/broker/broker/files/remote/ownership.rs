@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use super::binding::{Binding, Standing};
 use super::{FileError, Root};
 use crate::bucket::{Bucket, BucketError};
-use crate::coordinator::group::beyond_end::shell_word;
+use crate::internals::shell::shell_word;
 use crate::tiered::owner::{self, Owner, WriteError};
 use crate::units::TopicId;
 

@@ -118,6 +118,37 @@ fn a_stream_that_turns_old_is_refused_where_it_can_be_continued_or_changes_its_n
 }
 
 #[test]
+fn a_fast_pipe_is_judged_as_a_whole() {
+    let server = Serving::start();
+    server.fine("topic create t");
+    let key = "k".repeat(1_000);
+    for topic in ["t", "new"] {
+        let loaded = load(&server, topic, "", &[(290, &key, 30), (3_000, &key, 0)]);
+        assert!(loaded.code == Some(0) && loaded.err.contains("290 of 3290"), "{loaded:?}");
+        assert!(!keeps_all(&server, topic));
+    }
+}
+
+#[test]
+fn a_load_that_fails_before_its_first_record_creates_no_topic() {
+    let server = Serving::start();
+    let load = |options: &str, input: &[u8]| {
+        said(server.command(&format!("produce new --time-field t {options}")), input)
+    };
+    for (input, cause) in [
+        (&b"1,2020-01-01\n2,2020-01-02\n"[..], "the header is ambiguous"),
+        (b"k,time\na,2020-01-01\n", "no field \"t\""),
+        (b"k,t\na,soon\nb,2020-01-01\n", "line 2: \"soon\" is not a valid time"),
+        (b"k,t\na,2020-01-01\n\xe4,2020-01-01\n", "not UTF-8"),
+    ] {
+        let error = load("", input).failed();
+        assert!(error.contains(cause) && !server.fine("topic list").contains("new"), "{error}");
+    }
+    load("--skip-records 1", b"k,t\na,soon\nb,2020-01-01\n").fine();
+    assert!(keeps_all(&server, "new"));
+}
+
+#[test]
 fn a_producer_needs_no_right_on_configs() {
     let class = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
     let mut options = vec!["--set", class, "--set", "allow.everyone.if.no.acl.found=true"];

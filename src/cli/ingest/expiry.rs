@@ -14,10 +14,12 @@ pub const KEEP_ALL: (&str, &str) = ("retention.ms", "-1");
 pub const KEPT: &str = "the new topic has retention.ms=-1, because the default retention would \
                         have deleted these old records; it keeps all records until you change that";
 
-/// The number of expiring records that are few beside as many others.
+/// The number of expiring records that are few even in a small load.
 pub const FEW_MIN: u64 = 10;
 /// The number of expiring records above which they are not few in a load of any size.
 const FEW_MAX: u64 = 1_000;
+/// The most expiring records that are few for each other record.
+const FEW_PER_KEPT_MAX: u64 = 3;
 
 /// Kafka's default interval between two retention checks.
 const CHECK_INTERVAL_MS: u64 = 300_000;
@@ -47,7 +49,7 @@ impl Outlook {
     /// Whether more is at stake than a few late records among current ones.
     pub fn loses_load(self) -> bool {
         let kept = self.records - self.expiring;
-        let few = (kept / 10).clamp(FEW_MIN, FEW_MAX).min(kept);
+        let few = (kept / 10).clamp(FEW_MIN, FEW_MAX).min(FEW_PER_KEPT_MAX * kept);
         few < self.expiring
     }
 
@@ -84,7 +86,9 @@ mod tests {
 
     #[test]
     fn few_late_records_need_current_ones_beside_them() {
-        for (records, few) in [(0, 0), (1, 0), (3, 1), (50, 10), (1_100, 100), (900_000, 1_000)] {
+        for (records, few) in
+            [(0, 0), (1, 0), (4, 3), (14, 10), (50, 10), (1_100, 100), (900_000, 1_000)]
+        {
             assert!(!Outlook { records, expiring: few }.loses_load(), "{records}");
             assert!(records == 0 || Outlook { records, expiring: few + 1 }.loses_load());
         }

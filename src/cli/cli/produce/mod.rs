@@ -225,9 +225,7 @@ async fn open_window(
     let (client, mut retention) = waiter.retry(tokio::time::Instant::now(), connect).await?;
 
     let name = options.topic.as_str();
-    if let Some(default) = retention
-        && retention::create_keeping(&client, options, default, sources, interrupt).await?
-    {
+    if retention::create_keeping(&client, options, retention, sources, interrupt).await? {
         output::say(&format!("created topic {name}; {}", expiry::KEPT));
         retention = Some(LoadRetention(None));
     }

@@ -48,19 +48,26 @@ pub(super) async fn ask(client: &Client, options: &Produce) -> Option<LoadRetent
 
 /// Creates a missing topic so that it keeps the load, if `retention` would not. A user who may
 /// create a topic often may not change it afterwards. Returns whether the topic was created.
+///
+/// A load that ends before its first record fails here. Its empty topic would have the default
+/// retention, and would refuse the corrected load.
 pub(super) async fn create_keeping(
     client: &Client,
     options: &Produce,
-    retention: LoadRetention,
+    retention: Option<LoadRetention>,
     sources: &mut Sources,
     interrupt: &mut Interrupt,
 ) -> Result<bool, CommandError> {
     let name = options.topic.as_str();
-    let Some(cutoff) = expiry::cutoff(retention, now()) else { return Ok(false) };
-    if options.no_create || !topic::is_missing(client, name).await {
+    let has_times = options.structure.time_field.is_some();
+    if !has_times || options.no_create || !topic::is_missing(client, name).await {
         return Ok(false);
     }
     sources.read_ahead(options, interrupt).await;
+    sources.check_start(options)?;
+    let Some(cutoff) = retention.and_then(|retention| expiry::cutoff(retention, now())) else {
+        return Ok(false);
+    };
     // The partitions are not known yet. With more than one, no fewer records expire.
     let mut forecast = Forecast::new(cutoff, 1, 0, usize_of(u64::from(options.batch_bytes)));
     let cursor = Cursor::new(options.skip_records.as_ref());

@@ -7,8 +7,9 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use super::resume::Cursor;
 use super::structured::{self, Chunk};
-use super::{LULL, input};
+use super::{input, refuse};
 use crate::cli::args::{Input, Produce};
 use crate::cli::command::{CommandError, Interrupt};
 use crate::shard::now;
@@ -16,9 +17,11 @@ use crate::units::Timestamp;
 
 /// The most memory for the records that are read ahead.
 const AHEAD_BYTES_MAX: usize = 16 << 20;
-/// The longest time that old records from a pipe wait for the rest of their load.
+/// The longest time that records from a pipe wait for the rest of their load.
 const AHEAD_WAIT: Duration = Duration::from_secs(2);
-/// The age up to which a record shows that a pipe carries live events, which must not wait.
+/// The pause after which a pipe that has carried only live events is not waited for.
+const LIVE_PAUSE: Duration = Duration::from_millis(250);
+/// The age up to which a record is a live event.
 const LIVE_AGE_MS: i64 = 10_000;
 
 /// An input that is being parsed.
@@ -69,6 +72,30 @@ impl Sources {
         self.started.iter().map(|source| source.ahead.iter().flatten())
     }
 
+    /// Fails if the chunks that were read ahead end the load before its first record.
+    pub(super) fn check_start(&mut self, options: &Produce) -> Result<(), CommandError> {
+        let cursor = Cursor::new(options.skip_records.as_ref());
+        let mut numbers = cursor.number()..;
+        for (source, input) in self.started.iter_mut().zip(&options.files) {
+            for chunk in source.ahead.iter().flatten() {
+                let records = chunk.records().zip(&mut numbers);
+                for (record, _) in records.filter(|(_, number)| !cursor.leaves_out(*number)) {
+                    let fault = record.as_ref().err().copied().or_else(|| chunk.wrong_encoding());
+                    if !options.skip_invalid
+                        && let Some(error) = fault
+                    {
+                        return refuse(options, input, error.line, &error.cause);
+                    }
+                    if record.is_ok() {
+                        return Ok(());
+                    }
+                }
+            }
+            source.ahead.pop_back_if(|chunk| chunk.is_err()).transpose()?;
+        }
+        Ok(())
+    }
+
     /// Returns the source of the next input, which is `input`.
     pub(super) fn take(&mut self, input: &Input, options: &Produce) -> Source {
         self.started.pop_front().unwrap_or_else(|| Source::start(input, options))
@@ -78,6 +105,7 @@ impl Sources {
     async fn fill(&mut self, options: &Produce) -> bool {
         let mut bytes = 0;
         let mut first_record_at = None;
+        let mut are_all_live = true;
         let mut deadline = None;
         for input in &options.files {
             let may_pause = !input::is_regular(input);
@@ -99,9 +127,11 @@ impl Sources {
                 if has_error || AHEAD_BYTES_MAX <= bytes {
                     return false;
                 }
-                if let Some(newest) = chunk.times().max() {
-                    let since = *first_record_at.get_or_insert_with(Instant::now);
-                    deadline = Some(since + if is_live(newest) { LULL } else { AHEAD_WAIT });
+                if let Some(oldest) = chunk.times().min() {
+                    are_all_live &= is_live(oldest);
+                    let end = *first_record_at.get_or_insert_with(Instant::now) + AHEAD_WAIT;
+                    let pause = if are_all_live { LIVE_PAUSE } else { AHEAD_WAIT };
+                    deadline = Some(end.min(Instant::now() + pause));
                 }
             }
         }

@@ -54,7 +54,7 @@ fn late_records_cost_a_shipper_no_current_ones() {
     // The old records would fill batches of their own.
     assert_refused(&post("t", "", &[(50, "a", 30), (9, "a", 0)]), 400, &["of 59 records"]);
     for topic in ["t", "new"] {
-        let few = post(topic, "", &[(2, "d", 30), (9, "a", 0)]);
+        let few = post(topic, "", &[(2, "d", 30), (1, "a", 0)]);
         assert!(few.json()["warning"].to_string().contains("may be deleted"), "{}", few.text());
     }
     let after_current = post("t", "", &[(50, "a", 30)]);
@@ -66,5 +66,5 @@ fn late_records_cost_a_shipper_no_current_ones() {
     let divided = post("t", "&dead_letter_topic=dead", &many).json();
     assert_eq!([&divided["records"], &divided["invalid"]], [5, 30]);
     let mut total = |topic| server.kafka.end(topic, 0) + server.kafka.end(topic, 1);
-    assert_eq!([total("t"), total("dead")], [66, 30]);
+    assert_eq!([total("t"), total("dead")], [58, 30]);
 }

@@ -192,6 +192,14 @@ impl Spelling {
             }
         }
     }
+
+    /// Joins spelt options that are to be given together.
+    pub(super) fn join(self, options: &[&str]) -> String {
+        options.join(match self {
+            Spelling::Flag => " ",
+            Spelling::Query => "&",
+        })
+    }
 }
 
 /// Parses the option `separator`: a character, `\t`, or a word such as `tab`.

@@ -169,7 +169,7 @@ fn lines_that_are_left_out_are_shown() {
 fn an_option_skips_the_lines_above_a_table() {
     for end in ["\n", "\r\n", "\r", "\r\r\n"] {
         let log = "#Version: \"1\n#Fields: a b\n1\t2\n3\t4\n".replace('\n', end);
-        assert!(read("", &log).contains("skip_lines=2 with header_row=none"), "{log:?}");
+        assert!(read("", &log).contains("comments=skip&header_row=none"), "{log:?}");
         assert_eq!(read("skip_lines=2&columns=a,b", &log), "{a:1,b:2}{a:3,b:4}", "{log:?}");
     }
     assert_eq!(read("header_row=1&columns=a,b,c", "x\ty\nk\t1\t2"), "{a:k,b:1,c:2}");

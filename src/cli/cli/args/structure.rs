@@ -84,8 +84,9 @@ pub struct Structure {
     /// Whether lines of CSV that begin with # are comments (skip) or data (none) [default:
     /// inferred].
     ///
-    /// By default such a line is data if its values resemble those of the other rows. A clear
-    /// comment is skipped in a table with comments above its header. A doubtful line is invalid.
+    /// By default such a line is data if many rows begin so, and is skipped if it is like the
+    /// comments above the header. A doubtful line is invalid. If the header itself begins with #,
+    /// add --header-row.
     #[arg(long, value_name = "RULE", value_parser = ingest::comments)]
     pub comments: Option<Comments>,
     /// The encoding of the input, such as windows-1252 or shift_jis; records are stored as UTF-8

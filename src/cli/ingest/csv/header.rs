@@ -10,6 +10,7 @@ use std::collections::HashSet;
 
 use super::cell::Kind;
 use super::evidence::Evidence;
+use super::remedies::Remedies;
 use super::sample::{Row, Table, Validity};
 use super::{is_headerless, marked_header};
 use crate::ingest::error::excerpt;
@@ -59,21 +60,20 @@ pub(super) fn infer(
     let start = find_below_comments(table, options)?;
     let row = &rows[start];
     let evidence = Evidence::of(row, &rows[start + 1..]);
-    let skip_lines = if start > 0 { Some(row.line - 1) } else { None };
+    let remedies = Remedies { table, options };
     let is_inferred = !options.declares_header && !has_fields(row, options);
     if is_inferred && let Some(cell) = evidence.data() {
-        return Err(names_or_data(row, cell, skip_lines, options));
+        return Err(remedies.names_or_data(row, cell));
     }
-    let doubt = second_header(&rows[start..], options)?;
+    let doubt = second_header(&rows[start..], remedies)?;
     let warning = if !is_inferred {
         None
     } else if row.cell(0).is_empty() {
         may_be_above_header(&rows[start..], options)
     } else if row.is_marked() {
-        may_be_above_header(&rows[start..], options)
-            .or_else(|| may_be_data(row, skip_lines, options))
+        may_be_above_header(&rows[start..], options).or_else(|| may_be_data(row, remedies))
     } else {
-        may_be_data(row, skip_lines, options)
+        may_be_data(row, remedies)
     };
     Ok(Header { line: row.line, names: None, is_distinct: evidence.contrasts > 0, doubt, warning })
 }
@@ -89,14 +89,14 @@ fn may_be_above_header(rows: &[Row<'_>], options: &Options) -> Option<String> {
 }
 
 /// The warning for a header that has a number or a date among its names.
-fn may_be_data(row: &Row<'_>, skip_lines: Option<u64>, options: &Options) -> Option<String> {
+fn may_be_data(row: &Row<'_>, remedies: Remedies<'_>) -> Option<String> {
     let cell = row.cells.iter().find(|cell| matches!(Kind::of(cell), Kind::Number | Kind::Date))?;
     Some(format!(
         "line {} with {:?} may be data; if so, give {}; {} confirms the header",
         row.line,
         excerpt(cell),
-        options_for_data(skip_lines, options),
-        options.spelling.option("header_row", row.line)
+        remedies.for_data(row),
+        remedies.for_header(row)
     ))
 }
 
@@ -109,7 +109,7 @@ fn without_header(table: &Table<'_>, options: &Options) -> Header {
         && Evidence::of(first, below).is_header()
     {
         if repeats_given_names(first, options) {
-            header.doubt = Some(names_or_data(first, first.cell(0), None, options));
+            header.doubt = Some(Remedies { table, options }.names_or_data(first, first.cell(0)));
         } else {
             let option = options.spelling.option("header_row", first.line);
             let line = first.line;
@@ -134,11 +134,7 @@ fn find_below_comments(table: &Table<'_>, options: &Options) -> Result<usize, Pa
         return found;
     }
     let start = found.as_ref().copied().unwrap_or(0);
-    match marked_header::check(table, start, options) {
-        Ok(Some(below)) => Ok(below),
-        Ok(None) => found,
-        Err(error) => found.and(Err(error)),
-    }
+    marked_header::check(table, start, options)?.map_or(found, Ok)
 }
 
 /// The index of the first row that can be the header.
@@ -207,10 +203,15 @@ fn find(table: &Table<'_>, options: &Options) -> Result<usize, ParseError> {
         return Ok(0);
     }
 
+    let remedies = Remedies { table, options };
     if candidate_is_data && table.width > 1 && first.cells.len() == 1 {
-        return Err(title_or_column(first, candidate, options));
+        // A comment names no single column, so only the candidate is in doubt.
+        if rows[..start].iter().all(Row::is_marked) && !options.declares_header {
+            return Ok(start);
+        }
+        return Err(remedies.title_or_column(first, candidate));
     }
-    Err(two_headers(first, candidate, options))
+    Err(remedies.two_headers(first, candidate))
 }
 
 /// Whether most of the table could not be read under this row.
@@ -310,7 +311,11 @@ pub(super) fn has_fields(row: &Row<'_>, options: &Options) -> bool {
 
 /// Checks the row below the header. A line of dashes may also be one bad record, so it is only a
 /// doubt. The whole input fails if the header itself is in doubt.
-fn second_header(rows: &[Row<'_>], options: &Options) -> Result<Option<ParseError>, ParseError> {
+fn second_header(
+    rows: &[Row<'_>],
+    remedies: Remedies<'_>,
+) -> Result<Option<ParseError>, ParseError> {
+    let options = remedies.options;
     let [header, row, below @ ..] = rows else { return Ok(None) };
     if row.cells == header.cells || !row.fits(header) || !is_words(row) {
         return Ok(None);
@@ -322,68 +327,13 @@ fn second_header(rows: &[Row<'_>], options: &Options) -> Result<Option<ParseErro
     let is_below_title =
         stands_apart && has_form_of_names(row) && (!is_words(header) || evidence.is_header());
     if !has_fields(header, options) && (is_below_title || has_fields(row, options)) {
-        return Err(two_headers(header, row, options));
+        return Err(remedies.two_headers(header, row));
     }
     // Database shells underline the names with dashes, but one or two stand for a missing value.
     let is_dash = |byte: u8| b"-=:".contains(&byte);
     let is_rule = row.cells.len() > 1 && row.cells.as_slice().bytes().all(is_dash);
     if is_rule && row.cells.iter().any(|cell| cell.len() > 2) {
-        return Ok(Some(ParseError { line: row.line, ..two_headers(header, row, options) }));
+        return Ok(Some(ParseError { line: row.line, ..remedies.two_headers(header, row) }));
     }
     Ok(None)
-}
-
-/// The error for a table in which either of two rows may be the header.
-pub(super) fn two_headers(first: &Row<'_>, second: &Row<'_>, options: &Options) -> ParseError {
-    let first_option = options.spelling.option("header_row", first.line);
-    let second_option = options.spelling.option("header_row", second.line);
-    let columns = options.spelling.option("columns", "a,b,c");
-    let one = format!(
-        "line {} has the column names and all later rows are data ({first_option})",
-        first.line
-    );
-    let other = format!(
-        "the header ends on line {}, below a title or other names ({second_option}; add {columns} \
-         to rename the columns)",
-        second.line
-    );
-    ParseError { line: first.line, cause: Cause::ambiguous("the header", one, other) }
-}
-
-/// The error for a single cell above wider rows of data.
-fn title_or_column(first: &Row<'_>, data: &Row<'_>, options: &Options) -> ParseError {
-    let header_row = options.spelling.option("header_row", first.line);
-    let skip_lines = options.spelling.option("skip_lines", data.line - 1);
-    let columns = options.spelling.option("columns", "a,b,c");
-    let one = format!("this line names a single column ({header_row})");
-    let other = format!("it is a title above rows without a header ({skip_lines} with {columns})");
-    ParseError { line: first.line, cause: Cause::ambiguous("the header", one, other) }
-}
-
-/// The error for a row that may be the header or data, with `cell` as an example of its content.
-/// `skip_lines` is the number of lines above the row, if they have content.
-fn names_or_data(
-    row: &Row<'_>,
-    cell: &str,
-    skip_lines: Option<u64>,
-    options: &Options,
-) -> ParseError {
-    let spelling = options.spelling;
-    let remedy = options_for_data(skip_lines, options);
-    let data = format!("this row with {:?} is data ({remedy})", excerpt(cell));
-    let names = format!("it has the column names ({})", spelling.option("header_row", row.line));
-    ParseError { line: row.line, cause: Cause::ambiguous("the header", data, names) }
-}
-
-/// The options with which a row that was taken for the header is data.
-fn options_for_data(skip_lines: Option<u64>, options: &Options) -> String {
-    let spelling = options.spelling;
-    let mut remedy = spelling.option("header_row", "none");
-    if options.columns.is_none() {
-        remedy += &format!(", or name the columns with {}", spelling.option("columns", "a,b,c"));
-    }
-    if let Some(count) = skip_lines {
-        remedy = format!("{} with {remedy}", spelling.option("skip_lines", count));
-    }
-    remedy
 }

@@ -2,10 +2,12 @@
 //! is as wide as the table.
 
 use super::cell::Kind;
+use super::comments;
 use super::evidence::Evidence;
-use super::header::{has_fields, is_misfit, two_headers};
+use super::header::{has_fields, is_misfit};
+use super::remedies::Remedies;
 use super::sample::{Row, Table};
-use crate::ingest::{Cause, Options, ParseError};
+use crate::ingest::{Options, ParseError};
 
 /// Decides between the marked row at `start` and the first row below it that is not marked. Returns
 /// the index of that row if it is the header, and `None` if nothing speaks against the marked row.
@@ -15,7 +17,7 @@ pub(super) fn check(
     options: &Options,
 ) -> Result<Option<usize>, ParseError> {
     let rows = table.rows.as_slice();
-    let Some(next) = (start..rows.len()).find(|at| !rows[*at].is_marked()) else { return Ok(None) };
+    let Some(next) = (start..rows.len()).find(|at| !has_mark(&rows[*at])) else { return Ok(None) };
     let marked = &rows[start..next];
     let (Some(first), Some(last)) = (marked.first(), marked.last()) else { return Ok(None) };
     let candidate = &rows[next];
@@ -30,24 +32,25 @@ pub(super) fn check(
     let has_measures =
         candidate.cells.iter().any(|cell| matches!(Kind::of(cell), Kind::Number | Kind::Date));
     let may_be_names = is_clear
-        || (first.is_comment() && !below.is_empty() && evidence.data().is_none() && !has_measures);
+        || (is_comment(first) && !below.is_empty() && evidence.data().is_none() && !has_measures);
     let is_remark = |row: &Row<'_>| is_remark(row, candidate, table);
-    if may_be_names && !is_misfit(table, next) && (is_named || !is_in_series(candidate, below)) {
-        if is_named || marked.iter().all(is_remark) || (is_clear && marked.len() > 1) {
-            return Ok(Some(next));
-        }
-        let names = marked.iter().rfind(|row| !is_remark(row)).unwrap_or(last);
-        return Err(two_headers(names, candidate, options));
+    let may_be_names =
+        may_be_names && !is_misfit(table, next) && (is_named || !is_in_series(candidate, below));
+    if may_be_names && (is_named || marked.iter().all(is_remark) || (is_clear && marked.len() > 1))
+    {
+        return Ok(Some(next));
     }
 
-    // The table's data begins here, so the header is a marked row, or there is none.
-    if marked.len() > 1 && Evidence::of(last, &rows[next..]).is_header() {
-        return Err(two_headers(first, last, options));
+    // If the table's data begins here, the header is a marked row, or there is none.
+    let has_two_headers = marked.len() > 1 && Evidence::of(last, &rows[next..]).is_header();
+    let is_unclear = !options.declares_header && may_be_comment(first, candidate, table);
+    let is_wide_comment = first.cells.len() == table.width && (is_remark(first) || is_unclear);
+    if !may_be_names && !has_two_headers && !is_wide_comment {
+        return Ok(None);
     }
-    if is_remark(first) && first.cells.len() == table.width {
-        return Err(names_or_comment(first, candidate, options));
-    }
-    Ok(None)
+    let mut names = marked.iter().filter(|row| candidate.fits(row) && !is_remark(row));
+    let names = [names.clone().next().unwrap_or(last), names.next_back().unwrap_or(last)];
+    Err(Remedies { table, options }.names_or_comments(names, candidate, may_be_names))
 }
 
 /// The first rows that are not marked, up to the next comment. A further table may follow that.
@@ -70,18 +73,28 @@ fn is_remark(row: &Row<'_>, plain: &Row<'_>, table: &Table<'_>) -> bool {
     let is_sentence = has_phrase && table.is_spaced(row) && !table.is_spaced(plain);
     let is_padded = row.filled() == 1 && row.cells.len() > 2;
     let has_booleans = row.cells.iter().any(|cell| Kind::of(cell) == Kind::Boolean);
-    row.is_comment() && (is_prose || is_sentence || is_padded || has_booleans)
+    is_comment(row) && (is_prose || is_sentence || is_padded || has_booleans)
 }
 
-/// The error for a remark directly above data.
-fn names_or_comment(remark: &Row<'_>, data: &Row<'_>, options: &Options) -> ParseError {
-    let spelling = options.spelling;
-    let names =
-        format!("this line has the column names ({})", spelling.option("header_row", remark.line));
-    let comment = format!(
-        "it is a comment above rows without a header ({} with {})",
-        spelling.option("skip_lines", data.line - 1),
-        spelling.option("columns", "a,b,c")
-    );
-    ParseError { line: remark.line, cause: Cause::ambiguous("the header", names, comment) }
+/// Whether a row directly above data may be a comment, as `# Bonn, Germany` may. Single words, as
+/// in numpy's `# x,y`, and words with units are names.
+fn may_be_comment(row: &Row<'_>, data: &Row<'_>, table: &Table<'_>) -> bool {
+    let mut names = row.cells.iter().map(|cell| cell.trim_start_matches(['#', ' ']));
+    let has_unit = names.clone().any(|name| name.ends_with([')', ']']));
+    let is_spaced = table.is_spaced(row) && !table.is_spaced(data);
+    let is_capitalized =
+        |name: &str| name.starts_with(char::is_uppercase) && name.ends_with(char::is_lowercase);
+    is_comment(row)
+        && (is_spaced || row.cell(0).starts_with("# "))
+        && !has_unit
+        && names.any(|name| name.contains(' ') || (is_spaced && is_capitalized(name)))
+}
+
+/// Whether the row is marked, perhaps after spaces or inside the quotes that a spreadsheet adds.
+fn has_mark(row: &Row<'_>) -> bool {
+    row.is_marked() || row.cell(0).starts_with('#')
+}
+
+fn is_comment(row: &Row<'_>) -> bool {
+    row.is_comment() || comments::is_prose(row.cell(0))
 }

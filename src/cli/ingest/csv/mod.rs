@@ -17,6 +17,8 @@ mod marked_header;
 
 mod comments;
 
+mod remedies;
+
 mod evidence;
 
 mod cell;

@@ -5,10 +5,10 @@ use std::collections::HashSet;
 use csv::StringRecord;
 
 use super::columns::Columns;
-use super::comments::{self, Verdict};
+use super::comments::{self, Preamble, Verdict};
 use super::quoting::Certainty;
 use super::split::{RowEnd, Splitter};
-use super::{Layout, NO_SEPARATOR, SEPARATORS, cell};
+use super::{Layout, NO_SEPARATOR, SEPARATORS, cell, remedies};
 use crate::ingest::fields::KeyAndTimestamp;
 use crate::ingest::options::separator_name;
 use crate::ingest::time::Times;
@@ -22,8 +22,7 @@ pub(in crate::ingest) struct Rows {
     titles: HashSet<Vec<u8>>,
     /// The size of all lines above the header.
     title_bytes: usize,
-    /// Whether a line above the header begins with `#`.
-    has_comments: bool,
+    preamble: Preamble,
     /// Whether the option `comments` leaves out the current line; `None` at the start of a row.
     is_dropping: Option<bool>,
     /// Whether the latest line with content was a comment.
@@ -46,7 +45,7 @@ impl Rows {
             end: RowEnd::default(),
             titles: HashSet::new(),
             title_bytes: 0,
-            has_comments: false,
+            preamble: Preamble::default(),
             is_dropping: None,
             follows_comment: false,
             header: StringRecord::new(),
@@ -172,9 +171,15 @@ impl Rows {
 
     fn add_title(&mut self, row: &[u8], line: u64, options: &Options) {
         self.title_bytes = self.title_bytes.saturating_add(row.len());
-        self.has_comments |= comments::is_marked(row);
+        self.preamble.has_comments |= comments::is_marked(row);
         if self.title_bytes <= SAMPLE_BYTES_MAX {
             self.titles.insert(row.to_vec());
+            let is_wide = comments::is_marked(row)
+                && self.splitter.split(&String::from_utf8_lossy(row)).is_ok()
+                && self.splitter.cells.len() > 1;
+            if is_wide {
+                self.preamble.labels.insert(self.splitter.cells[0].trim_end().to_owned());
+            }
         }
         if !matches!(options.header_row, Some(HeaderRow::Line(_))) {
             self.skipped.add(line, row);
@@ -188,13 +193,19 @@ impl Rows {
         }
         let cells = &self.splitter.cells;
         let fits = self.columns.as_ref().is_some_and(|columns| columns.fit(cells));
-        let verdict = self.layout.profile.judge(cells, fits, self.has_comments);
+        let verdict = self.layout.profile.judge(cells, fits, &self.preamble);
         self.follows_comment = !matches!(verdict, Verdict::Data);
         match verdict {
             Verdict::Data => Ok(false),
             // A quote in a comment may have joined it with rows of data.
             Verdict::Comment if memchr::memchr2(b'\n', b'\r', row).is_none() => Ok(true),
-            Verdict::Comment | Verdict::Doubtful => Err(comments::comment_or_data(options)),
+            Verdict::Comment | Verdict::Doubtful => {
+                let header = &self.layout.header;
+                let is_inferred = options.header_row.is_none() && header.names.is_none();
+                let is_marked = self.header.get(0).is_some_and(|name| name.starts_with('#'));
+                let may_move = is_inferred && (is_marked || self.preamble.has_comments);
+                Err(remedies::comment_or_data(may_move.then_some(header.line), options))
+            }
         }
     }
 

@@ -31,13 +31,16 @@ const OFFLINE_COMMANDS: &str = "doctor|dump|remote|repair|verify";
 /// Matches one word of a shell, which may have quoted parts.
 const WORD: &str = r"(?:[^ \n'`;()\\]|\\'|'[^']*')+";
 
+/// Matches a name that a sentence quotes. Such text comes from users, and holds no command.
+const QUOTED: &str = r#"(?:^|[ =])(?:(?:'[^'\n]*'|\\')+|"(?:[^"\\\n]|\\.)*")"#;
+
 static WORDS: LazyLock<Regex> = LazyLock::new(|| Regex::new(WORD).expect("it is constant"));
 
-/// Matches a suggested command. Its three groups are the delimiter before the command, the command
-/// up to the place where options can be added, and the text that ends it.
+/// Matches a suggested command, or else a quoted name. A command's three groups are the delimiter
+/// before it, the command up to the place where options can be added, and the text that ends it.
 static COMMAND: LazyLock<Regex> = LazyLock::new(|| {
     let command = format!("uringlog (?:{CLIENT_COMMANDS}|{OFFLINE_COMMANDS})(?: {WORD})*?");
-    Regex::new(&format!(r"(^ *|[:|] |`)({command})((?: -- {WORD})?(?:[`;)\n]| \(|$))"))
+    Regex::new(&format!(r"(^ *|[:|] |`)({command})((?: -- {WORD})?(?:[`;)\n]| \(|$))|{QUOTED}"))
         .expect("it is constant")
 });
 
@@ -69,7 +72,8 @@ pub fn edit_commands(text: &str, edit: impl Fn(&mut SuggestedCommand)) -> Cow<'_
         return text.into();
     }
     COMMAND.replace_all(text, |captures: &Captures<'_>| {
-        let words = WORDS.find_iter(&captures[2]).map(|word| word.as_str().to_owned());
+        let Some(found) = captures.get(2) else { return captures[0].to_owned() };
+        let words = WORDS.find_iter(found.as_str()).map(|word| word.as_str().to_owned());
         let mut command = SuggestedCommand { words: words.collect() };
         edit(&mut command);
         format!("{}{}{}", &captures[1], command.words.join(" "), &captures[3])
@@ -240,6 +244,9 @@ mod tests {
                 "uringlog remote claim DIR",
                 "uringlog remote claim '/my data' --config /c.toml".into(),
             ),
+            ("Group 'a: uringlog top; b' lags", "Group 'a: uringlog top; b' lags".into()),
+            ("user \"`uringlog top`\": no", "user \"`uringlog top`\": no".into()),
+            ("the log's 'a'\\''b': uringlog top", address("the log's 'a'\\''b': uringlog top@")),
             ("a newer uringlog wrote DIR", "a newer uringlog wrote DIR".into()),
         ] {
             assert_eq!(server.complete(text), expected);

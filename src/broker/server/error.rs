@@ -50,9 +50,9 @@ pub enum StartError {
     Backup(PathBuf),
     /// The start would let in more clients than the settings that the directory has recorded.
     #[error(
-        "this start has less security than the data directory has recorded: {}. Start with the \
-         earlier configuration. To accept this one, start once with --allow-less-security, or \
-         with the variable URINGLOG_ALLOW_LESS_SECURITY=true",
+        "this start has less security than the data directory has recorded: {}. Check the \
+         configuration, and put back what it lacks. To accept it as it is, start once with \
+         --allow-less-security, or with the variable URINGLOG_ALLOW_LESS_SECURITY=true",
         .0.join("; ")
     )]
     LessSecurity(Vec<String>),

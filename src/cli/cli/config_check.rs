@@ -32,11 +32,13 @@ pub fn run(options: &Check, out: &mut impl Write) -> Result<(), CommandError> {
     try_listeners(&mut review);
     let bucket = try_bucket(&mut review);
     if review.faults.is_empty() {
-        review.faults.extend(refusal(&directory, &review.config).map(ConfigFault::Directory));
+        let wrong = check_for_server(&directory, review.config.cluster.is_some()).err();
+        review.faults.extend(wrong.map(|wrong| ConfigFault::Directory(wrong.to_string())));
     }
     if review.faults.is_empty() {
         review.notes.warnings.extend(serve::listeners::warnings(&review.config));
         review.notes.warnings.extend(review.config.memory_warnings());
+        review.notes.warnings.extend(less_security(&directory, &review.config));
         review.notes.warnings.extend(overrides(&directory, &review.config));
     }
     let output = Output::of_process(options.json, ColourChoice::Auto);
@@ -55,12 +57,11 @@ pub fn run(options: &Check, out: &mut impl Write) -> Result<(), CommandError> {
     }
 }
 
-/// The reason for which a server with these settings would refuse the directory.
-fn refusal(directory: &Path, config: &ServerConfig) -> Option<String> {
-    match check_for_server(directory, config.cluster.is_some()) {
-        Err(wrong) => Some(wrong.to_string()),
-        Ok(()) => crate::server::less_security_in(directory, config).map(|error| error.to_string()),
-    }
+/// Missing security is only a warning, because the options and the environment of `serve` may
+/// supply it, as they do the monitoring token.
+fn less_security(directory: &Path, config: &ServerConfig) -> Option<String> {
+    let refusal = crate::server::less_security_in(directory, config)?;
+    Some(format!("a start with only these settings would be refused: {refusal}"))
 }
 
 /// Names the recorded values and the values from run time that a start would obey instead.

@@ -118,11 +118,12 @@ fn each_start_is_compared_with_the_last_one_and_the_check_agrees() {
     }
     let refusal = start("").expect_err("its configuration is forgotten");
     let checked = place.say("config check --dir data");
-    assert_ne!(checked.code, Some(0));
+    assert_eq!(checked.code, Some(0), "the options of `serve` may add security");
     for part in ["had SASL without TLS", "ACLs were enforced", "--allow-less-security"] {
         assert!(refusal.contains(part) && checked.out.contains(part), "{refusal} {checked:?}");
     }
-    place.say("config check --dir data --set uringlog.allow.less.security=true").fine();
+    let allowed = place.say("config check --dir data --set uringlog.allow.less.security=true");
+    assert!(!allowed.fine().contains("would be refused"));
 
     let log = start(&format!("{SASL} --allow-less-security")).expect("it is allowed");
     assert!(log.contains("less security than before: ACLs were enforced"), "{log}");

@@ -414,7 +414,7 @@ fn a_record_that_the_topic_would_refuse_keeps_the_whole_body_out() {
     assert_ok(&server.post("/topics/t?key=k", BINARY, [0; 129]));
     assert_refused(&server.post("/topics/t?key=k", BINARY, [0; 130]), 413, &["200 bytes"]);
     let missing = server.post("/topics/other", TEXT, "x");
-    assert_refused(&missing, 404, &["auto.create.topics.enable", "uringlog topic create other"]);
+    assert_refused(&missing, 404, &["auto.create.topics.enable", "topic create other -b 127."]);
     assert_eq!(missing.json()["error_code"], 40401);
 }
 

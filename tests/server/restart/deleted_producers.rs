@@ -50,7 +50,7 @@ fn check_remembered(client: &mut Client, topic: &str) {
 }
 
 /// `stop` returns the launch for the next start.
-fn check(mut stop: impl FnMut(Broker, &Launch) -> Launch) {
+fn check(trim_at: i64, mut stop: impl FnMut(Broker, &Launch) -> Launch) {
     let mut launch = launch();
     let mut broker = launch.start();
     let mut client = broker.connect();
@@ -61,8 +61,8 @@ fn check(mut stop: impl FnMut(Broker, &Launch) -> Launch) {
         }
     }
     expire(&launch, &mut client, "expired");
-    client.trim("trimmed", 0, -1);
-    client.trim("later", 0, -1);
+    client.trim("trimmed", 0, trim_at);
+    client.trim("later", 0, trim_at);
 
     for _ in 0..2 {
         launch = stop(broker, &launch);
@@ -82,12 +82,12 @@ fn check(mut stop: impl FnMut(Broker, &Launch) -> Launch) {
 
 #[test]
 fn after_orderly_stops() {
-    check(|broker, _| broker.stop().1);
+    check(-1, |broker, _| broker.stop().1);
 }
 
 #[test]
 fn after_kills() {
-    check(|broker, _| broker.kill());
+    check(-1, |broker, _| broker.kill());
 }
 
 #[test]
@@ -95,7 +95,8 @@ fn after_restores() {
     let work = directory();
     let backup = work.path().join("backup");
     let mut restores = 0;
-    check(|broker, launch| {
+    // A backup takes no segment of a log that is trimmed to its end, so one record stays.
+    check(4, |broker, launch| {
         restores += 1;
         let restored = work.path().join(restores.to_string());
         launch.run(&["backup"], &[launch.place(), &backup]);

@@ -136,8 +136,8 @@ fn read_standalone_image(root: &Root) -> Result<Image, ConvertError> {
         return Err(refused(&root.path, reason));
     }
     if root.path.join(root_files::CUTS).exists() {
-        let reason = "some groups have yet to go back to where their logs were cut, which a cluster \
-                      would not do; serve the directory once more, with all partitions online";
+        let reason = "some groups have yet to go back to where their logs were cut, which a \
+                      cluster would not do; serve the directory again, with all partitions online";
         return Err(refused(&root.path, reason));
     }
     Ok(image::read_standalone(&root.metadata_log())?)

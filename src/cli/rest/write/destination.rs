@@ -188,7 +188,7 @@ impl Destination {
 }
 
 fn missing(caller: &Caller, name: &TopicName) -> RestError {
-    let options = format!("-b {}", shell_word(&caller.shared.broker.address()));
+    let options = format!(" -b {}", shell_word(&caller.shared.broker.address()));
     let message = format!(
         "there is no topic {name}, and auto.create.topics.enable is off; create it: {}",
         shell_command("topic create", name.as_str(), &options)

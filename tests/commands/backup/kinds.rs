@@ -154,7 +154,7 @@ fn neither_a_program_nor_a_server_opens_the_backup_of_a_store() {
     place.say("backup data copy").fine();
     place.check_refused(&format!("{SERVE} copy"), "uringlog restore");
     let before = place.tree("copy");
-    let refusal = Store::open(place.path("copy")).wait().err().expect("it is a backup").to_string();
+    let refusal = Store::open(place.path("copy")).wait().expect_err("it is a backup").to_string();
     assert!(refusal.contains("uringlog restore"), "{refusal}");
     assert!(place.tree("copy") == before);
     place.say("restore copy new").fine();

@@ -112,7 +112,10 @@ def producers_and_transactions_go_on_after_a_takeover(trial):
         server.insist(raw.init_producer, "writer")
         equal(server.read_all(), kept + records(9, 10))
         stored = record_batch.split(server.segments()[-1].read_bytes())
-        equal({batch.epoch for batch in stored}, {1})
+        # The takeover has aborted the transaction, and the restored server has begun its own epoch.
+        abort, *later = (batch.epoch for batch in stored)
+        equal((abort, len(set(later))), (1, 1))
+        assert abort < later[0]
         server.kill()
 
 

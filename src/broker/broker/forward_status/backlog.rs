@@ -37,7 +37,7 @@ pub struct Backlog {
     pub topic: String,
     /// The local partition.
     pub partition: i32,
-    /// What the settings say about the topic.
+    /// The way in which the settings treat the topic.
     pub state: TopicState,
     /// The offset that the forwarder's group has committed, or `None` if there is none.
     pub committed_offset: Option<i64>,
@@ -61,7 +61,7 @@ pub struct Backlog {
     pub problem: Option<ForwardProblem>,
 }
 
-/// What the settings say about a topic.
+/// The way in which the settings treat a topic.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TopicState {

@@ -23,7 +23,7 @@ struct Routes {
     destinations: Option<BTreeSet<TopicId>>,
 }
 
-/// What a server knows of records that are offered to it.
+/// The origin of records that are offered to a server, as far as the server knows it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Provenance {
     /// They have not been here.

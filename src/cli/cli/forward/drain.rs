@@ -22,7 +22,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A sentence names at most this many topics or partitions.
 const NAMES_MAX: usize = 10;
 
-/// What the statuses have shown so far.
+/// The findings of the statuses that were read so far.
 #[derive(Default)]
 struct Watch {
     /// The newest status. Until there is one, the server may not have got the request to verify.

@@ -44,7 +44,7 @@ pub(super) trait Logs {
 
 /// A connection to this server. It is cheap to clone.
 pub(super) trait Local: Clone + 'static {
-    /// What a connection is opened with.
+    /// The handle of the server to which a connection is opened.
     type Server;
 
     async fn open(server: &Self::Server) -> Result<Self, ClientError>;
@@ -83,7 +83,7 @@ pub(super) trait Local: Clone + 'static {
 
 /// A connection to one broker of the hub. Its requests have no time limits.
 pub(super) trait Channel: Sized + 'static {
-    /// What a connection is opened with. It is cheap to clone.
+    /// The means to connect to the hub and to log in there. It is cheap to clone.
     type Network: Clone + 'static;
 
     /// Connects and logs in.

@@ -1,4 +1,4 @@
-//! What the hub has said of the topic that gets the records of one local topic.
+//! The route of one local topic: its topic at the hub, as the hub has described it.
 
 use super::attempt::Attempt;
 use crate::broker::state::circles::Circles;

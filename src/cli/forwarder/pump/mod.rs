@@ -41,7 +41,7 @@ const PLAIN_BYTES_MAX: usize = 4 << 20;
 /// The most positions in one commit.
 const COMMITTED_AT_ONCE_MAX: usize = 1000;
 
-/// What the forwarder takes from its server, apart from connections.
+/// The settings and the state that the forwarder shares with its server.
 pub(super) struct Setup {
     pub config: Arc<ForwardConfig>,
     pub holds: Holds,

@@ -150,11 +150,14 @@ def check_loss(report, browser, page, work, command):
     browser.type("stuck")
     browser.wait_for("document.querySelectorAll('#groups tr').length === 1")
     command("topic", "trim", "orders", "--before", "latest")
+    # If a survey finds all three partitions empty, the stall shows only once new records have
+    # waited long enough.
+    finding = "document.querySelector('#group .finding')?.innerText"
+    browser.wait_for(f"{finding}.includes('in orders-0, which is empty by now')")
     browser.wait_for("document.querySelector('#group').innerText.includes('orders-1, orders-2,')")
     browser.wait_for("document.querySelector('#groups td:last-child').innerText !== '0'")
     for selector, part in (
         ("#verdict", f"stuck has lost at least {4 * ORDERS} unread offsets"),
-        ("#group .finding", "in orders-0, which is empty by now"),
         ("#group .facts", f"at least {4 * ORDERS} offsets"),
         ("#groups", f"lost at least {4 * ORDERS} offsets"),
     ):

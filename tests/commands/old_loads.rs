@@ -121,10 +121,12 @@ fn a_stream_that_turns_old_is_refused_where_it_can_be_continued_or_changes_its_n
 fn a_fast_pipe_is_judged_as_a_whole() {
     let server = Serving::start();
     server.fine("topic create t");
+    // The load fills three chunks, and the first alone would be refused. It is no larger, since a
+    // pipe's read-ahead also ends with time.
     let key = "k".repeat(1_000);
     for topic in ["t", "new"] {
-        let loaded = load(&server, topic, "", &[(290, &key, 30), (3_000, &key, 0)]);
-        assert!(loaded.code == Some(0) && loaded.err.contains("290 of 3290"), "{loaded:?}");
+        let loaded = load(&server, topic, "--batch-bytes 20000", &[(20, &key, 30), (280, &key, 0)]);
+        assert!(loaded.code == Some(0) && loaded.err.contains("20 of 300"), "{loaded:?}");
         assert!(!keeps_all(&server, topic));
     }
 }

@@ -9,6 +9,11 @@ const PROGRAM: &str = "uringlog";
 
 /// The modules whose events were released under another path, which operators' filters may name.
 const RELEASED_PATHS: &[(&str, &str)] = &[
+    ("::log::manager::journal::replay", "::log::journal::replay"),
+    ("::log::manager::journal::replay::found", "::log::journal::replay::found"),
+    ("::log::manager::journal::replay::placing", "::log::journal::replay::placing"),
+    ("::log::segments::index_check::jobs", "::log::index_check::jobs"),
+    ("::log::segments::mismatches", "::log::mismatches"),
     ("::shard::core", "::shard::turn"),
     ("::shard::directory::data_directory", "::shard::data_directory"),
     ("::shard::directory::durable_points", "::shard::durable_points"),
@@ -151,8 +156,9 @@ mod tests {
     #[test]
     fn each_released_path_belongs_to_a_file_that_logs() {
         for (module, _) in RELEASED_PATHS {
-            let path = format!("{}{}.rs", env!("CARGO_MANIFEST_DIR"), module.replace("::", "/"));
-            let source = std::fs::read_to_string(&path).unwrap_or_default();
+            let path = format!("{}{}", env!("CARGO_MANIFEST_DIR"), module.replace("::", "/"));
+            let read = |ending| std::fs::read_to_string(format!("{path}{ending}"));
+            let source = read(".rs").or_else(|_| read("/mod.rs")).unwrap_or_default();
             assert!(source.contains("logger::"), "{path} is missing, or logs nothing");
         }
     }

@@ -2,7 +2,7 @@
 
 use uringlog::disk::Lane;
 use uringlog::disk::{Disk, Place, Plan, PlanTag, Step};
-use uringlog::log::journal::retire;
+use uringlog::log::manager::journal::retire;
 use uringlog::log::{LogState, OpenError, PartitionLog};
 use uringlog::units::{ByteCount, Offset};
 

@@ -8,7 +8,7 @@ use uringlog::disk::{
     Disk, DiskError, FileId, Finished, Lane, Place, Plan, PlanTag, Step, StepFailure,
 };
 use uringlog::format::journal::RECORDS_START;
-use uringlog::log::journal::{Journal, Replay, replay};
+use uringlog::log::manager::journal::{Journal, Replay, replay};
 use uringlog::log::{JournalError, JournalReplay};
 use uringlog::units::{ByteCount, Position};
 

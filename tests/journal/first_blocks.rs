@@ -10,7 +10,7 @@ use uringlog::format::journal::{
     BLOCK_BYTES, RECORDS_START, RecordBuilder, RecordHeader, Superblock,
 };
 use uringlog::format::properties::DirectoryId;
-use uringlog::log::journal::{JournalLayout, make, replay, retire};
+use uringlog::log::manager::journal::{JournalLayout, make, replay, retire};
 use uringlog::units::ByteCount;
 
 const ID: DirectoryId = DirectoryId([7; 16]);

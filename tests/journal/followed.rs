@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use uringlog::format::batch::BatchHeader;
-use uringlog::log::epochs::LeaderEpochs;
+use uringlog::log::replication::epochs::LeaderEpochs;
 use uringlog::log::{Cursors, LogState};
 use uringlog::units::{LeaderEpoch, Offset, usize_of};
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use uringlog::disk::sim::SimDisk;
 use uringlog::disk::{Disk, DiskError, Finished, Plan, Step, StepFailure};
 use uringlog::format::journal::{BLOCK_BYTES, RECORDS_START, Superblock, Version};
-use uringlog::log::journal::{DEPTH_MAX, Replay};
+use uringlog::log::manager::journal::{DEPTH_MAX, Replay};
 use uringlog::log::{CacheLimits, Durability, JournalReplay, LogConfig};
 use uringlog::units::{ByteCount, Offset, u64_of};
 

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use uringlog::disk::{Disk, FileId, Lane, Place, Plan, PlanTag, Step};
 use uringlog::format::durable_points::{FILE_NAME, Frame, Prefix, RecoveryCheckpoint};
 use uringlog::format::names::{FileKind, SegmentFile};
-use uringlog::log::checkpoints::{CheckpointFile, KeptCheckpoints};
+use uringlog::log::recovery::{CheckpointFile, KeptCheckpoints};
 use uringlog::log::{OpenError, SyncPolicy};
 use uringlog::units::{ByteCount, Offset, Position, usize_of};
 

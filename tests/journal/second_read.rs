@@ -5,7 +5,7 @@ use std::path::Path;
 use uringlog::disk::sim::SimDisk;
 use uringlog::disk::{Disk, DiskError, Finished, Listed, Plan, Step};
 use uringlog::format::journal::RECORDS_START;
-use uringlog::log::journal::replay;
+use uringlog::log::manager::journal::replay;
 
 use crate::check::Asked;
 use crate::directed::world;

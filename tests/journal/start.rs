@@ -2,7 +2,7 @@
 
 use uringlog::disk::Disk;
 use uringlog::disk::sim::SimDisk;
-use uringlog::log::journal::{Conflict, Journal, JournalLayout, make, replay};
+use uringlog::log::manager::journal::{Conflict, Journal, JournalLayout, make, replay};
 use uringlog::log::{JournalError, JournalReplay, Logs, OpenOptions, Opening, PartitionLog};
 
 use crate::world::{DIRECTORY_ID, JOURNAL_OWNER, MAKER, Phase, World};

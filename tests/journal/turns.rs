@@ -4,7 +4,7 @@
 use uringlog::disk::{Disk, Finished, Lane, Step};
 use uringlog::format::journal::Record;
 use uringlog::log::LogState;
-use uringlog::log::journal::JournalState;
+use uringlog::log::manager::journal::JournalState;
 use uringlog::units::u64_of;
 
 use crate::world::{HANDS, JOURNAL_OWNER, Phase, World};

@@ -13,8 +13,8 @@ use uringlog::disk::plain::PlainDisk;
 use uringlog::format::batch::Codec;
 use uringlog::format::durable_points::RecoveryCheckpoint;
 use uringlog::format::record::{BatchBuilder, NewRecord};
-use uringlog::log::clean::RoundEnd;
-use uringlog::log::corrupt_ranges::{Boundary, CorruptRange};
+use uringlog::log::cleanup::compaction::RoundEnd;
+use uringlog::log::segments::corrupt_ranges::{Boundary, CorruptRange};
 use uringlog::log::{CleanupPolicy, Durability, LogConfig, LogState};
 use uringlog::units::{ByteCount, Offset, Position, Timestamp, u64_of};
 

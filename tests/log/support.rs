@@ -8,7 +8,7 @@ use uringlog::disk::{Disk, FileId, Finished, Lane, Place, Plan, PlanTag, Step};
 use uringlog::format::batch::{BatchHeader, Codec, RecordBatch};
 use uringlog::format::names::SegmentFile;
 use uringlog::format::record::{BatchBuilder, NewRecord};
-use uringlog::log::index_page::{IndexKey, IndexPage, PageSearch};
+use uringlog::log::reads::index_page::{IndexKey, IndexPage, PageSearch};
 use uringlog::log::{
     AppendOrigin, Appended, Durability, Located, LogConfig, LogSpec, OpenError, OpenOptions,
     Opening, PartitionLog, RecoveryReport, Slice,

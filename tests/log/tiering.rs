@@ -6,7 +6,7 @@ use uringlog::disk::faults::FaultHook;
 use uringlog::disk::sim::{SimDisk, SimOptions};
 use uringlog::disk::{Disk, Lane, Place, Plan, PlanTag, Step};
 use uringlog::format::remote::{CatalogError, RemotePartition, RemoteSegment, SegmentId};
-use uringlog::log::retention::Hold;
+use uringlog::log::cleanup::retention::Hold;
 use uringlog::log::{
     Durability, LocalRetention, LogConfig, LogSpec, OpenError, RemoteUse, SegmentInfo,
 };

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::BytesMut;
 use uringlog::format::batch::{BatchError, Codec};
 use uringlog::format::record::{BatchBuilder, NewRecord};
-use uringlog::log::epochs::LeaderEpochs;
+use uringlog::log::replication::epochs::LeaderEpochs;
 use uringlog::replica::follower::{
     Action, BadBatch, Bound, Ends, EpochEnd, Facts, Fetch, Follower, Key, LeaderResponse, Logs,
     Moment, Next, RESPONSE_MEMORY_BYTES_MAX, RESPONSES_HELD_MAX, Reason, Row, STORE_WAIT_MS_MAX,

@@ -8,7 +8,7 @@ mod watermark;
 
 use std::collections::BTreeMap;
 
-use uringlog::log::epochs::LeaderEpochs;
+use uringlog::log::replication::epochs::LeaderEpochs;
 use uringlog::replica::follower::{Ends, Key};
 use uringlog::replica::leader::{
     Change, Committed, Facts, FetchDecision, FollowerFetch, IsrMoves, Leadership, LogView, Outcome,

@@ -5,7 +5,7 @@ use std::ops::Range;
 use uringlog::format::checkpoint::EpochStart;
 use uringlog::format::names::TopicName;
 use uringlog::format::remote::{Manifest, RemotePartition, RemoteSegment, SegmentId, Span};
-use uringlog::log::epochs::LeaderEpochs;
+use uringlog::log::replication::epochs::LeaderEpochs;
 use uringlog::replica::remote::{before_gap, cover, up_to_restart, with_placeholders};
 use uringlog::units::{BrokerId, ByteCount, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId};
 

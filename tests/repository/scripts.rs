@@ -124,7 +124,7 @@ fn a_change_selects_the_tests_that_it_can_affect() {
 #[test]
 fn every_test_program_is_run_and_affected_by_the_log() {
     let script = read(top().join("scripts/test"));
-    let of_log = affected("src/engine/log/append.rs\n");
+    let of_log = affected("src/engine/log/appends/as_leader.rs\n");
     let listed = script.lines().find_map(|line| line.strip_prefix("programs=(")).expect("a list");
     let added = script.lines().find_map(|line| line.strip_prefix("added_programs=("));
     let added = added.expect("a list of those that `cargo test` leaves out");

@@ -14,7 +14,7 @@ use crate::coordinator::group::progress::Progress;
 use crate::internals::EngineInternals;
 use crate::internals::PartitionInternals;
 use crate::internals::Traffic;
-use crate::log::retention::{RetentionView, SegmentInfo};
+use crate::log::cleanup::retention::{RetentionView, SegmentInfo};
 use crate::log::{LogConfig, LogState};
 use crate::monitor::holds::HoldFigures;
 use crate::monitor::limits::{self, Usage};

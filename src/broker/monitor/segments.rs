@@ -1,7 +1,7 @@
 //! Summarizes a partition's segments in a bounded form that the status page can draw, and predicts
 //! which of them retention deletes next.
 
-use crate::log::retention::{self, Reason, RetentionView};
+use crate::log::cleanup::retention::{self, Reason, RetentionView};
 use crate::log::{LogConfig, SegmentInfo};
 use crate::units::{Offset, Timestamp};
 

@@ -4,7 +4,7 @@ use super::cores::default_shards;
 use crate::config::ServerConfig;
 use crate::internals::Cgroups;
 use crate::internals::heap;
-use crate::log::journal::REPLAY_PART_BYTES_MIN;
+use crate::log::manager::journal::REPLAY_PART_BYTES_MIN;
 use crate::units::{ByteCount, usize_of};
 
 /// An allocation of at least the budget divided by this number is mapped on its own, so it goes

@@ -15,9 +15,9 @@ use crate::format::remote::{BlockTable, Manifest, RemotePartition, RemoteSegment
 use crate::format::{control, legacy, stored};
 use crate::internals::fs::{self, File};
 use crate::internals::scheduler::{Class, Scheduler, SequentialReader};
-use crate::log::epochs::LeaderEpochs;
 use crate::log::producers::Producers;
 use crate::log::recovery::{BatchKind, OpenTransactions, Tracker};
+use crate::log::replication::epochs::LeaderEpochs;
 use crate::log::{IndexComparison, LogConfig, SegmentInfo};
 use crate::units::{BrokerId, Position, Timestamp, u64_of, usize_of};
 

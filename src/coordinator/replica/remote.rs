@@ -13,7 +13,7 @@ use std::ops::Range;
 use crate::format::batch::BatchHeader;
 use crate::format::checkpoint::EpochStart;
 use crate::format::remote::{Manifest, RemoteSegment, SegmentId, Span};
-use crate::log::epochs::LeaderEpochs;
+use crate::log::replication::epochs::LeaderEpochs;
 use crate::sorting::DynSort;
 use crate::units::{ByteCount, LeaderEpoch, Offset, Timestamp};
 

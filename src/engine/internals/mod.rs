@@ -8,7 +8,7 @@ mod partition;
 
 pub use self::engine::EngineInternals;
 pub use self::partition::PartitionInternals;
-pub use crate::log::index_check::PendingEntries;
+pub use crate::log::segments::index_check::PendingEntries;
 pub use crate::ring::Outgoing;
 pub use crate::ring::descriptor::{peer_of, set_unsent_max};
 pub use crate::ring::socket_set::{SocketGuard, SocketSet};

@@ -5,9 +5,9 @@
 //! offsets. The caller runs the plans and passes the time as an argument, so the crash simulation
 //! drives the same code as the server.
 //!
-//! [`PartitionLog`] is defined in [`partition`], and most other modules add methods to it. To
-//! follow one batch, read [`append`], `planning` and [`complete`] in that order. [`Logs`] drives
-//! all logs of one thread.
+//! [`PartitionLog`] is defined in `partition`, and the folders add its methods. To follow one
+//! batch, read `appends/as_leader`, `plans/append_plan` and `plans/completion` in that order.
+//! [`Logs`] drives all logs of one thread.
 //!
 //! This module is not a stable interface, except for what the crate root re-exports.
 
@@ -15,112 +15,44 @@ pub mod config;
 
 pub mod error;
 
-pub mod cursors;
-
-mod boundaries;
-
-pub mod validate;
-
 pub mod producers;
 
-pub mod epochs;
-
-pub mod retention;
-
-pub mod clean;
-
-mod cache;
-
-mod segment;
-
-mod roll;
-
-mod route;
-
-mod journaled;
-
-pub mod journal;
-
-pub mod partition;
-
-pub mod append;
-
-pub mod follow;
-
-mod planning;
-
-mod finishing;
-
-mod write_out;
-
-mod block_sync;
-
-pub mod complete;
+pub mod segments;
 
 pub mod replication;
 
-mod leading;
+pub mod appends;
 
-pub mod locate;
+pub mod cleanup;
 
-pub mod index_page;
+pub mod reads;
 
-pub mod corrupt_ranges;
-
-pub(crate) mod checker;
-
-mod stored;
-
-mod hold;
-
-mod mismatches;
-
-pub(crate) mod index_check;
-
-mod txn_indexes;
-
-pub mod search;
-
-pub mod housekeeping;
-
-pub(crate) mod retention_hold;
-
-mod remote;
-
-mod remote_age;
-
-pub mod cleaning;
-
-pub mod checkpoints;
-
-mod lifecycle;
-
-mod room;
-
-pub mod truncation;
+mod plans;
 
 pub mod recovery;
 
-pub mod log_manager;
+pub mod manager;
 
-pub use append::Appended;
-pub use cache::{CacheLimits, CachedSuffix, WeakSuffix};
-pub use complete::Completed;
+mod partition;
+
+pub use appends::as_follower::ReplicateError;
+pub use appends::as_leader::Appended;
+pub use cleanup::retention::SegmentInfo;
+pub use cleanup::tiering::{LocalRetention, RemoteStart, RemoteUse};
 pub use config::{CleanupPolicy, Durability, LogConfig, TimestampType};
-pub use cursors::Cursors;
 pub use error::AppendError;
-pub use follow::ReplicateError;
-pub use housekeeping::{AdvanceError, Retained};
-pub use index_check::IndexComparison;
-pub(crate) use index_check::PendingEntries;
-pub use journal::{Journal, JournalError, JournalReplay};
-pub use locate::{Located, ReadError, ReadLimit, Slice};
-pub use log_manager::{CacheStats, DroppedSummary, Logs, Summary, SyncPolicy};
-pub use mismatches::Mismatch;
+pub use manager::journal::{Journal, JournalError, JournalReplay};
+pub use manager::{CacheStats, DroppedSummary, Logs, Summary, SyncPolicy};
 pub use partition::{Cause, FileName, LogSpec, LogState, PartitionLog};
+pub use plans::completion::Completed;
+pub use plans::housekeeping::{AdvanceError, Retained};
 pub use producers::AppendOrigin;
+pub use reads::locate::{Located, ReadError, ReadLimit, Slice};
+pub use reads::time_search::{Scan as TimestampScan, TimestampSearch};
+pub use recovery::truncation::Truncation;
 pub use recovery::{OpenError, OpenOptions, Opening, RecoveryReport, ReplicaOpening};
-pub use remote::{LocalRetention, RemoteStart, RemoteUse};
-pub use retention::SegmentInfo;
-pub use search::{Scan as TimestampScan, TimestampSearch};
-pub use truncation::Truncation;
+pub use segments::cache::{CacheLimits, CachedSuffix, WeakSuffix};
+pub use segments::cursors::Cursors;
+pub use segments::index_check::IndexComparison;
+pub(crate) use segments::index_check::PendingEntries;
+pub use segments::mismatches::Mismatch;

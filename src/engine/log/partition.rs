@@ -9,32 +9,34 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 
-use super::block_sync::BlockSyncs;
-use super::boundaries::Boundaries;
-use super::cache::LogCache;
-use super::checkpoints::DurablePoints;
-use super::cleaning::Cleaning;
+use super::cleanup::compaction::jobs::Cleaning;
+use super::cleanup::retention::SegmentInfo;
+use super::cleanup::retention::hold::Held;
+use super::cleanup::tiering::Remote;
 use super::config::{Durability, LogConfig};
-use super::corrupt_ranges::CorruptRange;
-use super::cursors::Cursors;
-use super::epochs::LeaderEpochs;
 use super::error::AppendError;
-use super::finishing::Unfinished;
-use super::housekeeping::Housekeeping;
-use super::index_check::IndexChecks;
-use super::journaled::Journaled;
-use super::locate::Notes;
-use super::mismatches::Mismatch;
+use super::plans::after_roll::Unfinished;
+use super::plans::block_sync::BlockSyncs;
+use super::plans::durable_points::DurablePoints;
+use super::plans::housekeeping::Housekeeping;
+use super::plans::journaled::Journaled;
+use super::plans::route::Route;
 use super::producers::{Ended, Producers};
-use super::remote::Remote;
-use super::replication::Replication;
-use super::retention::SegmentInfo;
-use super::retention_hold::Held;
-use super::roll;
-use super::route::Route;
-use super::segment::{ActiveSegment, Beginning, EndSnapshot, Largest, SealedSegment, SegmentFiles};
-use super::truncation::TruncationStage;
-use super::txn_indexes::TxnIndexes;
+use super::reads::locate::Notes;
+use super::recovery::transactions::confirmed_segments::TxnIndexes;
+use super::recovery::truncation::TruncationStage;
+use super::replication::epochs::LeaderEpochs;
+use super::replication::high_watermark::Replication;
+use super::segments::boundaries::Boundaries;
+use super::segments::cache::LogCache;
+use super::segments::corrupt_ranges::CorruptRange;
+use super::segments::cursors::Cursors;
+use super::segments::index_check::IndexChecks;
+use super::segments::mismatches::Mismatch;
+use super::segments::roll;
+use super::segments::segment::{
+    ActiveSegment, Beginning, EndSnapshot, Largest, SealedSegment, SegmentFiles,
+};
 use crate::disk::plan::Parts;
 use crate::disk::{DiskError, FileId, Plan, Step};
 use crate::units::{ByteCount, LeaderEpoch, Offset, Position, Timestamp, TopicId, byte_count};
@@ -222,7 +224,7 @@ pub struct PartitionLog {
     pub(super) corrupt_ranges: Vec<CorruptRange>,
     pub(super) mismatches: Vec<Mismatch>,
     pub(super) durable_points: DurablePoints,
-    /// A buffer for index entries that plans write. See [`Planner`](super::segment::Planner).
+    /// A buffer for index entries that plans write. See `Planner`.
     pub(super) scratch: BytesMut,
     /// An empty list of write buffers, kept from a finished plan to save an allocation.
     pub(super) spare: Parts,

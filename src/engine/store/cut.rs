@@ -1,6 +1,6 @@
-//! Cuts of a log. The engine's [truncation](crate::log::truncation) takes many steps, and a crash
-//! may leave any of them. So a cut is first noted in the log's config, and whoever opens a log with
-//! such a note completes the cut. No append is stored before the note is gone.
+//! Cuts of a log. The engine's [truncation](crate::log::recovery::truncation) takes many steps, and
+//! a crash may leave any of them. So a cut is first noted in the log's config, and whoever opens a
+//! log with such a note completes the cut. No append is stored before the note is gone.
 //!
 //! A lack of space or descriptors refuses a cut only before the note. After it, a step that finds
 //! no space borrows from the reserve. If that has no more, or the step lacks descriptors, the cut

@@ -9,7 +9,7 @@ use lz4_flex::frame::{BlockSize, FrameEncoder, FrameInfo};
 use uringlog::format::batch::{self, BatchHeader};
 use uringlog::format::codec::{CodecError, decompress};
 use uringlog::format::stored;
-use uringlog::log::validate::validate;
+use uringlog::log::appends::validate::validate;
 use uringlog::log::{CleanupPolicy, LogSpec, PartitionLog, TimestampType};
 use uringlog::replica::follower::{Ends, select};
 use uringlog::units::{LeaderEpoch, Offset, TopicId};

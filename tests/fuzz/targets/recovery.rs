@@ -14,9 +14,9 @@ use uringlog::format::journal::{
 use uringlog::format::names::SegmentFile;
 use uringlog::format::properties::DirectoryId;
 use uringlog::format::{durable_points, journal_count};
-use uringlog::log::clean::{OffsetMap, RoundOptions};
-use uringlog::log::index_page::{IndexKey, PageSearch};
+use uringlog::log::cleanup::compaction::{OffsetMap, RoundOptions};
 use uringlog::log::producers::Marker;
+use uringlog::log::reads::index_page::{IndexKey, PageSearch};
 use uringlog::log::{
     CleanupPolicy, Located, LogSpec, LogState, OpenOptions, Opening, PartitionLog, TimestampSearch,
 };
@@ -169,7 +169,7 @@ fn disk_with(tree: &Tree) -> SimDisk {
 fn recover(dice: &mut Dice, spec: &LogSpec, tree: &Tree) -> Option<Running> {
     let mut disk = disk_with(tree);
     let root = Arc::from(Path::new("/"));
-    uringlog::log::journal::replay(&mut disk, 8, &root, DIRECTORY, 1, 6).ok()?;
+    uringlog::log::manager::journal::replay(&mut disk, 8, &root, DIRECTORY, 1, 6).ok()?;
     let frames = tree
         .get(Path::new(durable_points::FILE_NAME))
         .and_then(|bytes| durable_points::frames(bytes));

@@ -17,10 +17,10 @@ use std::path::{Path, PathBuf};
 
 use bytes::BytesMut;
 use uringlog::format::batch::{BatchHeader, Codec, RecordBatch};
+use uringlog::log::appends::validate::validate;
 use uringlog::log::config::LogConfig;
 use uringlog::log::error::AppendError;
 use uringlog::log::producers::{AppendOrigin, Producers, SequenceCheck};
-use uringlog::log::validate::validate;
 use uringlog::units::{
     LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp, usize_of,
 };

@@ -6,9 +6,9 @@ use proptest::prelude::*;
 use uringlog::format::batch::{self, BatchHeader, Codec, HEADER_BYTES, RecordBatch};
 use uringlog::format::codec::{self, Levels};
 use uringlog::format::record::RecordsIter;
+use uringlog::log::appends::validate::validate;
 use uringlog::log::config::LogConfig;
 use uringlog::log::error::{AppendError, RECORD_ERRORS_MAX};
-use uringlog::log::validate::validate;
 use uringlog::units::{
     ByteCount, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp, u64_of,
 };

@@ -4,9 +4,9 @@ use bytes::BytesMut;
 use uringlog::format::batch::{self, BatchHeader, Codec, RecordBatch};
 use uringlog::format::codec::{self, Levels};
 use uringlog::format::record::{BatchBuilder, NewRecord, RecordsIter};
+use uringlog::log::appends::validate::validate;
 use uringlog::log::config::{CleanupPolicy, Durability, LogConfig, TimestampType};
 use uringlog::log::error::AppendError;
-use uringlog::log::validate::validate;
 use uringlog::units::{ProducerEpoch, ProducerId, Sequence, Timestamp};
 
 pub const NOW: Timestamp = Timestamp(1_700_000_000_000);

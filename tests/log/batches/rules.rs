@@ -3,9 +3,9 @@
 use bytes::BytesMut;
 use uringlog::format::batch::{BatchHeader, Codec, RecordBatch};
 use uringlog::format::record::{BatchBuilder, NewRecord, RecordsIter};
+use uringlog::log::appends::validate::validate;
 use uringlog::log::config::LogConfig;
 use uringlog::log::error::AppendError;
-use uringlog::log::validate::validate;
 use uringlog::units::{ByteCount, LeaderEpoch, Offset, ProducerId, Sequence, Timestamp, u64_of};
 
 use crate::batches::make::*;

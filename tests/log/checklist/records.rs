@@ -3,7 +3,7 @@
 use uringlog::format::batch::{BatchHeader, Codec};
 use uringlog::format::codec::Levels;
 use uringlog::format::record::{BatchBuilder, NewRecord, RecordsIter};
-use uringlog::log::validate::validate;
+use uringlog::log::appends::validate::validate;
 use uringlog::log::{Durability, LogConfig};
 use uringlog::units::Timestamp;
 

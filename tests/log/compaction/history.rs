@@ -8,7 +8,7 @@ use uringlog::disk::Disk;
 use uringlog::format::batch::{Codec, RecordBatch};
 use uringlog::format::codec;
 use uringlog::format::record::{BatchBuilder, NewRecord, RecordsIter};
-use uringlog::log::clean::RoundReport;
+use uringlog::log::cleanup::compaction::RoundReport;
 use uringlog::log::producers::Marker;
 use uringlog::log::{AppendOrigin, CleanupPolicy, Durability, LogConfig, LogSpec};
 use uringlog::units::{ByteCount, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};

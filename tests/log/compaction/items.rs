@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use uringlog::log::clean::{CleanError, OffsetMap, RoundEnd, RoundOptions};
+use uringlog::log::cleanup::compaction::{CleanError, OffsetMap, RoundEnd, RoundOptions};
 use uringlog::log::{CleanupPolicy, LogState};
 use uringlog::units::{ByteCount, Offset, ProducerId, Timestamp};
 

@@ -2,7 +2,7 @@
 
 use uringlog::disk::Disk;
 use uringlog::log::PartitionLog;
-use uringlog::log::clean::{OffsetMap, RoundEnd, RoundOptions, RoundReport};
+use uringlog::log::cleanup::compaction::{OffsetMap, RoundEnd, RoundOptions, RoundReport};
 use uringlog::units::{ByteCount, Timestamp};
 
 /// Memory for more keys than any test has.

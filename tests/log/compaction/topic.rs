@@ -6,7 +6,7 @@ use uringlog::disk::faults::FaultHook;
 use uringlog::disk::sim::{SimDisk, SimOptions};
 use uringlog::format::batch::{Codec, RecordBatch};
 use uringlog::format::record::{BatchBuilder, NewRecord, RecordsIter};
-use uringlog::log::clean::{RoundOptions, RoundReport};
+use uringlog::log::cleanup::compaction::{RoundOptions, RoundReport};
 use uringlog::log::producers::Marker;
 use uringlog::log::{AppendOrigin, CleanupPolicy, Durability, LogConfig, LogSpec, Opening};
 use uringlog::units::{ByteCount, Offset, ProducerEpoch, ProducerId, Sequence};

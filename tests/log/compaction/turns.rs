@@ -2,7 +2,7 @@
 //! a limit of the rate is kept, and a disk that fails ends the round and no more.
 
 use uringlog::disk::{Disk, Finished, Plan, Step};
-use uringlog::log::clean::{CleanError, RoundEnd, RoundOptions, RoundReport};
+use uringlog::log::cleanup::compaction::{CleanError, RoundEnd, RoundOptions, RoundReport};
 use uringlog::log::{LogState, PartitionLog};
 use uringlog::units::{ByteCount, Offset, Timestamp, u64_of};
 

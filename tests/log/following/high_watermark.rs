@@ -1,7 +1,7 @@
 //! What a replica shows, and keeps, of records that are not known to be committed.
 
 use uringlog::disk::Disk;
-use uringlog::log::replication::UNCOMMITTED_ENDS_MAX;
+use uringlog::log::replication::high_watermark::UNCOMMITTED_ENDS_MAX;
 use uringlog::log::{Durability, LogConfig, LogState, Opening, TimestampSearch};
 use uringlog::units::{ByteCount, LeaderEpoch, Offset, Timestamp};
 

@@ -5,9 +5,9 @@ use std::path::Path;
 use uringlog::disk::Disk;
 use uringlog::format::batch::{Codec, RecordBatch};
 use uringlog::format::record::{BatchBuilder, NewRecord};
-use uringlog::log::clean::{OffsetMap, RoundOptions};
-use uringlog::log::corrupt_ranges::{Boundary, CorruptRange};
+use uringlog::log::cleanup::compaction::{OffsetMap, RoundOptions};
 use uringlog::log::recovery::CutError;
+use uringlog::log::segments::corrupt_ranges::{Boundary, CorruptRange};
 use uringlog::log::{CleanupPolicy, Durability, LogConfig, Logs, Truncation};
 use uringlog::units::{ByteCount, LeaderEpoch, Offset, Position};
 

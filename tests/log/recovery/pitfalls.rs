@@ -5,7 +5,7 @@ use std::path::Path;
 
 use uringlog::disk::sim::{SimDisk, SimOptions};
 use uringlog::disk::{Disk, FileId, Lane, Place, Plan, PlanTag, Step};
-use uringlog::log::clean::{OffsetMap, RoundEnd, RoundOptions};
+use uringlog::log::cleanup::compaction::{OffsetMap, RoundEnd, RoundOptions};
 use uringlog::log::{CleanupPolicy, Located, Opening};
 use uringlog::units::Position;
 use uringlog::{

@@ -2,7 +2,7 @@
 
 use uringlog::format::batch::{Codec, RecordBatch};
 use uringlog::format::record::{BatchBuilder, NewRecord, RecordsIter};
-use uringlog::log::epochs::LeaderEpochs;
+use uringlog::log::replication::epochs::LeaderEpochs;
 use uringlog::units::{LeaderEpoch, Offset, Timestamp};
 
 /// The time of all records and of all file operations.

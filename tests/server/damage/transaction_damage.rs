@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use uringlog::disk::plain::PlainDisk;
 use uringlog::format::batch::{BatchHeader, Codec};
 use uringlog::format::record::{BatchBuilder, NewRecord};
-use uringlog::log::corrupt_ranges::Boundary;
 use uringlog::log::recovery::TxnIndexCheck;
+use uringlog::log::segments::corrupt_ranges::Boundary;
 use uringlog::units::{Offset, Position, ProducerEpoch, ProducerId, Sequence, usize_of};
 
 use crate::api::admin::alter;

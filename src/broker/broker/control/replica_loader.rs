@@ -26,7 +26,7 @@ use crate::format::remote::CATALOG_NAME;
 use crate::internals::Recovered;
 use crate::internals::fs;
 use crate::internals::losses::LossReport;
-use crate::log::journal::Conflict;
+use crate::log::manager::journal::Conflict;
 use crate::log::recovery::ReplicaOpening;
 use crate::log::{LogSpec, OpenError, OpenOptions, PartitionLog, RecoveryReport};
 use crate::logger;

@@ -20,7 +20,7 @@ use crate::internals::DurablePoints;
 use crate::internals::LastStop;
 use crate::internals::fs;
 use crate::log::Durability;
-use crate::log::journal::Conflict;
+use crate::log::manager::journal::Conflict;
 use crate::shard::journals::Journals;
 
 /// The state of the directory at the start, after the journals have been replayed.

@@ -17,7 +17,7 @@ use crate::broker::state::openings::Id;
 use crate::config::Holds;
 use crate::format::names::TopicName;
 use crate::internals::PartitionInternals;
-use crate::log::retention::Hold;
+use crate::log::cleanup::retention::Hold;
 use crate::shard::{Partition, now};
 use crate::units::{Offset, PartitionId, Timestamp};
 

@@ -13,7 +13,7 @@ use crate::bucket::{BucketError, Object};
 use crate::format::remote::{Manifest, ObjectName, SegmentId, Span};
 use crate::format::stored;
 use crate::log::PartitionLog;
-use crate::log::epochs::LeaderEpochs;
+use crate::log::replication::epochs::LeaderEpochs;
 use crate::replica::remote::{before_gap, contradict, cover};
 use crate::tiered::candidates::Candidates;
 use crate::tiered::objects::{ObjectError, Objects};

@@ -11,7 +11,7 @@ use crate::format::checkpoint::CheckpointError;
 use crate::format::remote::{
     Catalog, IndexPart, Manifest, ObjectName, RemotePartition, RemoteSegment, Span,
 };
-use crate::log::epochs::LeaderEpochs;
+use crate::log::replication::epochs::LeaderEpochs;
 use crate::log::{PartitionLog, RemoteStart};
 use crate::replica::remote::{
     cover_with, first_gap, fit, has_record, up_to_restart, with_placeholders,

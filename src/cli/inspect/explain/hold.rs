@@ -10,7 +10,7 @@ use crate::broker::files::settings_record::SettingsRecord;
 use crate::config::ServerConfig;
 use crate::format::names::PartitionDirectory;
 use crate::inspect::verify::read_group_offsets;
-use crate::log::retention::Hold;
+use crate::log::cleanup::retention::Hold;
 use crate::units::Offset;
 
 /// The holding group that is furthest behind.

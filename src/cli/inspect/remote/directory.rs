@@ -24,7 +24,7 @@ use crate::inspect::convert::ConvertError;
 use crate::inspect::convert::root::{self, PUBLIC};
 use crate::inspect::image;
 use crate::internals::DurablePoints;
-use crate::log::epochs::LeaderEpochs;
+use crate::log::replication::epochs::LeaderEpochs;
 use crate::shard::now;
 use crate::tiered::owner::{self, Owner};
 use crate::units::{BrokerId, ByteCount, Offset, TopicId};

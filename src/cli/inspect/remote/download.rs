@@ -24,7 +24,7 @@ use crate::format::names::{FileKind, SegmentFile, TopicName};
 use crate::format::remote::{ObjectKind, Span};
 use crate::inspect::progress;
 use crate::internals::parallel;
-use crate::log::epochs::LeaderEpochs;
+use crate::log::replication::epochs::LeaderEpochs;
 use crate::shard::journals::are_journals_retired;
 use crate::tiered::objects::Objects;
 

@@ -13,7 +13,7 @@ use crate::format::producer_snapshot::{self, ProducerEntry};
 use crate::format::remote::{
     CATALOG_NAME, IndexPart, Manifest, ObjectKind, ObjectName, RemoteSegment, SegmentId,
 };
-use crate::log::epochs::LeaderEpochs;
+use crate::log::replication::epochs::LeaderEpochs;
 use crate::tiered::objects::Objects;
 use crate::units::Offset;
 

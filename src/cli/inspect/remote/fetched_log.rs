@@ -10,7 +10,7 @@ use super::{RemoteError, failed, side_files, staging};
 use crate::bucket::FileBody;
 use crate::disk::log_file::{LogFile, LogFileError};
 use crate::format::remote::{BlockTable, ObjectKind, RemoteSegment};
-use crate::log::epochs::LeaderEpochs;
+use crate::log::replication::epochs::LeaderEpochs;
 use crate::tiered::objects::Objects;
 
 /// The file is removed when this is dropped, so a repair needs the space of only one segment.

@@ -17,7 +17,7 @@ use crate::format::kraft_snapshot::SnapshotId;
 use crate::format::names::{FileKind, SegmentFile, TopicName};
 use crate::format::record::{BatchBuilder, NewRecord};
 use crate::inspect::convert::root::{self, PUBLIC};
-use crate::log::epochs::LeaderEpochs;
+use crate::log::replication::epochs::LeaderEpochs;
 use crate::shard::now;
 use crate::units::ByteCount;
 

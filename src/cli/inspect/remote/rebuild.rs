@@ -13,7 +13,7 @@ use crate::broker::files::catalog::StoredCatalog;
 use crate::bucket::Object;
 use crate::format::remote::{Catalog, Manifest, ObjectKind, ObjectName, RemoteSegment};
 use crate::internals::parallel;
-use crate::log::epochs::LeaderEpochs;
+use crate::log::replication::epochs::LeaderEpochs;
 use crate::query::time::utc;
 use crate::sorting::DynSort;
 use crate::tiered::objects::{ObjectError, Objects};

@@ -17,7 +17,7 @@ use crate::format::checkpoint::EpochStart;
 use crate::format::producer_snapshot;
 use crate::format::remote::{BlockTable, Manifest, ObjectKind, ObjectName, RemoteSegment, Span};
 use crate::log::LogConfig;
-use crate::log::epochs::LeaderEpochs;
+use crate::log::replication::epochs::LeaderEpochs;
 use crate::shard::now;
 use crate::tiered::objects::{ObjectError, Objects};
 use crate::units::{BrokerId, Offset, Timestamp, usize_of};

@@ -6,7 +6,7 @@ use std::ops::Range;
 use crate::broker::files::catalog::StoredCatalog;
 use crate::bucket::{BucketError, Object};
 use crate::format::remote::{ObjectKind, RemoteSegment, Span};
-use crate::log::epochs::LeaderEpochs;
+use crate::log::replication::epochs::LeaderEpochs;
 use crate::replica::remote::{cover, first_gap};
 use crate::tiered::candidates::Candidates;
 use crate::tiered::objects::Objects;

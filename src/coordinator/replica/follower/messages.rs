@@ -28,8 +28,7 @@ pub trait Logs {
     /// Returns the ends of a log, or `None` while the log takes no appends.
     fn ends(&self, key: Key) -> Option<Ends>;
 
-    /// Calls [`LeaderEpochs::end_offset_for`](crate::log::epochs::LeaderEpochs::end_offset_for) for
-    /// a log.
+    /// Calls `LeaderEpochs::end_offset_for` for a log.
     fn end_of_epoch(&self, key: Key, epoch: LeaderEpoch) -> (LeaderEpoch, Option<Offset>);
 }
 

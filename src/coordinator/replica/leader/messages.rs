@@ -106,8 +106,7 @@ pub struct LogView {
     pub ends: Ends,
     /// The first offset on the disk.
     pub local_start: Offset,
-    /// The result of [`end_offset_for`](crate::log::epochs::LeaderEpochs::end_offset_for) for
-    /// [`FollowerFetch::last_epoch`].
+    /// The result of `LeaderEpochs::end_offset_for` for [`FollowerFetch::last_epoch`].
     pub end_of_last_epoch: (LeaderEpoch, Option<Offset>),
 }
 

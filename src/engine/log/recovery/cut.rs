@@ -9,7 +9,7 @@ use super::directory::TRUNCATION_MTIME_MS;
 use super::files::Files;
 use super::report::{OpenError, Truncated};
 use crate::format::names::{FileKind, SegmentFile, Suffix};
-use crate::log::corrupt_ranges::Boundary;
+use crate::log::segments::corrupt_ranges::Boundary;
 use crate::sorting::DynSort;
 use crate::units::{ByteCount, Offset, Position};
 

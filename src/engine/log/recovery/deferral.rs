@@ -11,7 +11,7 @@ use super::walk::Window;
 use crate::format::durable_points::RecoveryCheckpoint;
 use crate::format::names::{FileKind, SegmentFile};
 use crate::log::partition::Target;
-use crate::log::segment::Largest;
+use crate::log::segments::segment::Largest;
 use crate::units::Offset;
 
 /// The largest log whose sync is deferred although it has no durable point (a record of the log's

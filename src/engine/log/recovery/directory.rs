@@ -12,7 +12,7 @@ use super::strangers::{copy_aliases, is_aliased_index, is_listed, is_temporary};
 use super::walk::{Rebuilt, Walk, Window};
 use crate::disk::Listed;
 use crate::format::names::{FileKind, SegmentFile, Suffix};
-use crate::log::segment::IndexBytes;
+use crate::log::segments::segment::IndexBytes;
 use crate::units::{ByteCount, Offset, Position};
 
 /// The *truncation sign*: the modification time that an `.index` gets before its `.log` is

@@ -14,10 +14,10 @@ use crate::format::checkpoint::EPOCHS_NAME;
 use crate::format::index::{self, OFFSET_ENTRY_BYTES, OffsetEntry};
 use crate::format::names::{FileKind, SegmentFile};
 use crate::format::scan::{self, Scan};
-use crate::log::epochs::LeaderEpochs;
-use crate::log::mismatches::Mismatch;
+use crate::log::cleanup::retention::SegmentInfo;
 use crate::log::partition::PartitionLog;
-use crate::log::retention::SegmentInfo;
+use crate::log::replication::epochs::LeaderEpochs;
+use crate::log::segments::mismatches::Mismatch;
 use crate::logger;
 use crate::units::{LeaderEpoch, Offset, Position, u64_of};
 

@@ -8,7 +8,7 @@ use crate::disk::aligned::whole_blocks;
 use crate::format::batch::{BatchHeader, HEADER_BYTES, MAGIC_V2};
 use crate::format::scan::are_zeros;
 use crate::format::stored;
-use crate::log::segment::relative;
+use crate::log::segments::segment::relative;
 use crate::units::{Offset, Position, u64_of};
 
 /// The position of the magic byte, which gives the format's version, in a batch header.

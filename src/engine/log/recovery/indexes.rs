@@ -15,8 +15,8 @@ use crate::format::batch::HEADER_BYTES;
 use crate::format::durable_points::Prefix;
 use crate::format::index::{self, OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES};
 use crate::format::names::{FileKind, SegmentFile, Suffix};
-use crate::log::mismatches::Mismatch;
-use crate::log::segment::{Extras, IndexBytes, RecoveredSegment};
+use crate::log::segments::mismatches::Mismatch;
+use crate::log::segments::segment::{Extras, IndexBytes, RecoveredSegment};
 use crate::units::{ByteCount, Offset, Position, Timestamp, byte_count, u64_of};
 
 /// The number of entries at the end of an index that are checked without a walk.

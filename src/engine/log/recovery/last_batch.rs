@@ -13,7 +13,7 @@ use super::segments::Examination;
 use super::walk::Window;
 use crate::format::batch::{ATTRIBUTES_AT, BatchHeader, CRC_AT, HEADER_BYTES};
 use crate::format::names::{FileKind, SegmentFile};
-use crate::log::segment::is_nearly_full;
+use crate::log::segments::segment::is_nearly_full;
 use crate::units::{ByteCount, Offset, Position, byte_count, u64_of};
 
 /// The furthest offset that a log is known to have reached.

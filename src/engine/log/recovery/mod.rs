@@ -65,7 +65,7 @@ mod overlap;
 
 mod scrub;
 
-mod transactions;
+pub(super) mod transactions;
 
 mod uncommitted;
 
@@ -75,12 +75,20 @@ mod replica;
 
 mod remote;
 
-mod truncation;
+pub(super) mod truncation;
+
+mod full_disk;
+
+mod points_file;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+pub(super) use self::truncation::job::KeptPart;
+pub(crate) use self::truncation::job::truncate_files;
+pub use self::truncation::job::{CutError, TruncatedLog, TruncationJob};
 pub use losses::Evidence;
+pub use points_file::{CheckpointFile, KeptCheckpoints};
 pub use repair::QUARANTINE_SUFFIX;
 pub(in crate::log) use repair::free_quarantine_name;
 pub use replica::ReplicaOpening;
@@ -92,26 +100,23 @@ pub use transactions::{
     Basis, BatchKind, Confirmation, CoordinatorLog, Decision, EndLoss, Inquiry, LostMarker,
     OpenTransactions, Question, ReportDoubts, Tracker, TxnIndexCheck,
 };
-pub(super) use truncation::KeptPart;
-pub(crate) use truncation::truncate_files;
-pub use truncation::{CutError, TruncatedLog, TruncationJob};
 
-use super::boundaries::Boundaries;
 use super::config::Durability;
-use super::epochs::LeaderEpochs;
-use super::lifecycle::LogParts;
-use super::mismatches::Mismatch;
 use super::partition::{Cause, FileName, LogSpec, LogState, PartitionLog, Target};
-use super::roll;
-use super::segment::{
-    ActiveSegment, Beginning, Extras, IndexBytes, Largest, RecoveredSegment, SegmentFiles,
-};
 use crate::disk::plan::Steps;
 use crate::disk::{Disk, DiskError, FileId, Lane, Listed, Plan, Step, errors};
 use crate::format::checkpoint::EPOCHS_NAME;
 use crate::format::durable_points::{Prefix, RecoveryCheckpoint};
 use crate::format::names::{FileKind, SegmentFile};
 use crate::format::partition_metadata;
+use crate::log::plans::lifecycle::LogParts;
+use crate::log::replication::epochs::LeaderEpochs;
+use crate::log::segments::boundaries::Boundaries;
+use crate::log::segments::mismatches::Mismatch;
+use crate::log::segments::roll;
+use crate::log::segments::segment::{
+    ActiveSegment, Beginning, Extras, IndexBytes, Largest, RecoveredSegment, SegmentFiles,
+};
 use crate::units::{ByteCount, LeaderEpoch, Offset, Position, Timestamp, TopicId, byte_count};
 use directory::Directory;
 use files::Files;

@@ -21,10 +21,10 @@ use crate::format::batch::HEADER_BYTES;
 use crate::format::durable_points::{Prefix, RecoveryCheckpoint};
 use crate::format::names::{FileKind, SegmentFile};
 use crate::format::{aborted, index, stored};
-use crate::log::checkpoints::sealed_crc;
-use crate::log::epochs::LeaderEpochs;
+use crate::log::plans::durable_points::sealed_crc;
 use crate::log::producers::{Ended, Producers};
-use crate::log::segment::{IndexBytes, relative};
+use crate::log::replication::epochs::LeaderEpochs;
+use crate::log::segments::segment::{IndexBytes, relative};
 use crate::units::{ByteCount, Offset, u64_of};
 
 /// A durable point that matches the files, with the indexes and the producer state at that point.

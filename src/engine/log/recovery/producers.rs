@@ -23,7 +23,7 @@ use crate::format::names::{FileKind, SegmentFile};
 use crate::format::producer_snapshot::{self, ProducerEntry};
 use crate::log::LogConfig;
 use crate::log::producers::{Ended, Producers};
-use crate::log::segment::{Extras, SealedSegment, snapshot_steps};
+use crate::log::segments::segment::{Extras, SealedSegment, snapshot_steps};
 use crate::units::{ByteCount, Offset, Position, Timestamp, byte_count};
 
 /// The most bytes that are read of a snapshot: enough for 16 times the producers that a log keeps.

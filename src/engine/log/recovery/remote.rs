@@ -9,9 +9,9 @@ use super::{OpenError, Recovery};
 use crate::disk::{Disk, Listed};
 use crate::format::names::{FileKind, PartitionDirectory, SegmentFile};
 use crate::format::remote::{CATALOG_BYTES_MAX, CATALOG_NAME, Catalog, CatalogError};
-use crate::log::epochs::LeaderEpochs;
 use crate::log::partition::PartitionLog;
-use crate::log::segment::SealedSegment;
+use crate::log::replication::epochs::LeaderEpochs;
+use crate::log::segments::segment::SealedSegment;
 use crate::units::{ByteCount, Offset};
 
 impl Recovery<'_> {

@@ -16,7 +16,7 @@ use super::walk::{WINDOW_BYTES, Walked, WholeBatch, Window};
 use crate::format::index;
 use crate::format::names::{FileKind, SegmentFile, Suffix};
 use crate::log::config::Durability;
-use crate::log::segment::relative;
+use crate::log::segments::segment::relative;
 use crate::units::{ByteCount, Offset, Position, byte_count};
 
 /// The suffix of a file that keeps damaged bytes. Kafka ignores such a file.

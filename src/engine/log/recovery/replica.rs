@@ -18,9 +18,9 @@ use super::walk::{HEADER_WINDOW_BYTES, Window};
 use super::{Opening, Recovery};
 use crate::format::names::{FileKind, SegmentFile};
 use crate::log::config::Durability;
-use crate::log::corrupt_ranges::Boundary;
 use crate::log::partition::PartitionLog;
-use crate::log::segment::relative;
+use crate::log::segments::corrupt_ranges::Boundary;
+use crate::log::segments::segment::relative;
 use crate::units::{Offset, Position};
 
 /// The state of a replica that its recovery needs in addition to an [`Opening`].

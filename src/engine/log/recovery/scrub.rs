@@ -11,7 +11,7 @@ use super::walk::{WINDOW_BYTES, Window};
 use crate::disk::Disk;
 use crate::format::batch::{BatchHeader, HEADER_BYTES};
 use crate::format::scan::{self, Scan};
-use crate::log::corrupt_ranges::Boundary;
+use crate::log::segments::corrupt_ranges::Boundary;
 use crate::units::{ByteCount, Offset, Position, u64_of};
 
 /// The most bytes that are decompressed to find the first offset of a message of format 0 or 1.

@@ -7,7 +7,7 @@ use super::walk::{WINDOW_BYTES, Window};
 use crate::format::batch::{self, BatchHeader};
 use crate::format::scan::are_zeros;
 use crate::format::{legacy, stored};
-use crate::log::segment::relative;
+use crate::log::segments::segment::relative;
 use crate::units::{ByteCount, Offset, Position, byte_count, u64_of, usize_of};
 
 /// The unit in which a disk writes, and so the unit in which a write tears.

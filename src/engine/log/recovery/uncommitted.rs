@@ -14,8 +14,8 @@ use crate::format::batch::BatchHeader;
 use crate::format::index;
 use crate::format::names::{FileKind, SegmentFile};
 use crate::log::partition::{PartitionLog, Target};
-use crate::log::replication::Replication;
-use crate::log::segment::{IndexBytes, Largest, relative};
+use crate::log::replication::high_watermark::Replication;
+use crate::log::segments::segment::{IndexBytes, Largest, relative};
 use crate::units::{ByteCount, Offset, Position, ProducerId, Timestamp};
 
 /// The state of a scan over the batches from the high watermark's index entry on.

@@ -24,10 +24,10 @@ use crate::format::record::RecordsIter;
 use crate::format::scan::{self, Scan, are_zeros};
 use crate::format::stored::Checksum;
 use crate::format::{control, legacy};
-use crate::log::epochs::LeaderEpochs;
-use crate::log::mismatches::Mismatch;
 use crate::log::producers::{Ended, Producers};
-use crate::log::segment::{IndexBytes, Largest, relative};
+use crate::log::replication::epochs::LeaderEpochs;
+use crate::log::segments::mismatches::Mismatch;
+use crate::log::segments::segment::{IndexBytes, Largest, relative};
 use crate::log::{IndexComparison, PendingEntries};
 use crate::units::{
     ByteCount, LeaderEpoch, Offset, Position, Timestamp, byte_count, u64_of, usize_of,

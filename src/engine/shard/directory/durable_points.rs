@@ -11,7 +11,7 @@ use crate::disk::plain::PlainDisk;
 use crate::format::durable_points::{FILE_NAME, Frame};
 use crate::format::journal::PartitionName;
 use crate::log::OpenError;
-use crate::log::checkpoints::{CheckpointFile, KeptCheckpoints};
+use crate::log::recovery::{CheckpointFile, KeptCheckpoints};
 use crate::logger;
 use crate::units::{Offset, TopicId};
 

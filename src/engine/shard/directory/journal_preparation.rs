@@ -25,7 +25,7 @@ use crate::disk::{
 use crate::format::journal::{Superblock, file_name};
 use crate::format::journal_count;
 use crate::format::properties::{self, DirectoryId};
-use crate::log::journal::{
+use crate::log::manager::journal::{
     Conflict, JournalLayout, REPLAY_PART_BYTES_MIN, Replay, Replayed, are_retired, make,
     quarantine, retire,
 };

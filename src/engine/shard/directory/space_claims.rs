@@ -4,7 +4,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::data_directory::DataDirectory;
-use crate::log::log_manager::SpaceClaim;
+use crate::log::manager::SpaceClaim;
 use crate::logger;
 use crate::units::ByteCount;
 

@@ -21,7 +21,7 @@ use self::housekeeping_queue::HousekeepingQueue;
 use self::retention_log::RetentionLog;
 use self::shared_logs::{Changing, SharedLogs};
 use crate::format::journal::PartitionName;
-use crate::log::log_manager::Usage;
+use crate::log::manager::Usage;
 use crate::log::{AppendError, Logs, Summary};
 use crate::shard::directory::Host;
 use crate::shard::runtime::Stats;

@@ -5,7 +5,7 @@ use super::write_behind::check_direct_writes;
 use super::{EngineKind, PlanRunner};
 use crate::disk::DiskError;
 use crate::disk::plain::path_of;
-use crate::log::journal::JournalState;
+use crate::log::manager::journal::JournalState;
 use crate::log::{Journal, JournalError, Logs};
 use crate::logger;
 use crate::shard::directory::{CloseError, JournalFile, JournalOptions, nonce};

@@ -3,7 +3,7 @@
 //! Appends during a turn only stage their batches in [`Logs`]. At its end, the logs turn those
 //! batches into plans. Whoever removes or closes a log waits here until its plans have ended.
 //!
-//! The decisions are made in [`crate::log::log_manager`]. This file adds the clock, the disk, the
+//! The decisions are made in [`crate::log::manager`]. This file adds the clock, the disk, the
 //! counters and the wake-ups.
 
 use std::rc::Rc;

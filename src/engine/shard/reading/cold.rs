@@ -10,9 +10,9 @@ use super::slice::ReadSlice;
 use super::{ReadError, Reader};
 use crate::disk::scheduler::read_ahead::{ReadAhead, Share};
 use crate::log::Slice;
-use crate::log::checker::Doubt;
-use crate::log::corrupt_ranges::Boundary;
-use crate::log::index_page::IndexKey;
+use crate::log::reads::batch_checker::Doubt;
+use crate::log::reads::index_page::IndexKey;
+use crate::log::segments::corrupt_ranges::Boundary;
 use crate::units::{ByteCount, Position};
 
 impl Reader {

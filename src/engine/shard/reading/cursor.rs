@@ -19,8 +19,8 @@ use crate::disk::read_buffers::Buffers;
 use crate::disk::scheduler::read_ahead::ReadAhead;
 use crate::disk::{DiskError, FileId};
 use crate::format::batch::HEADER_BYTES;
-use crate::log::checker::{Checker, Doubt, Verified};
-use crate::log::corrupt_ranges::Boundary;
+use crate::log::reads::batch_checker::{Checker, Doubt, Verified};
+use crate::log::segments::corrupt_ranges::Boundary;
 use crate::units::{ByteCount, Offset, Position, byte_count};
 
 /// A search from an index entry expects its offset within the default interval of the index, and

@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 use super::{ReadError, Reader};
 use crate::disk::{DiskError, errors};
 use crate::format::loss_report::{Extent, Loss, LossKind};
-use crate::log::corrupt_ranges::CorruptRange;
+use crate::log::segments::corrupt_ranges::CorruptRange;
 use crate::shard::directory::{LossReport, Tally};
 use crate::shard::runtime::{now, on, supervision};
 use crate::units::{ByteCount, LeaderEpoch, Offset};

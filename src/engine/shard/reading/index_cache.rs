@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use rustc_hash::FxHashMap;
 
-use crate::log::index_page::{IndexFile, IndexId, IndexKey, IndexPage, PageSearch};
+use crate::log::reads::index_page::{IndexFile, IndexId, IndexKey, IndexPage, PageSearch};
 use crate::units::{ByteCount, u64_of};
 
 /// The memory that the tables take for one page, roughly.

@@ -12,7 +12,7 @@ use super::Reader;
 use crate::disk::uncached::classify;
 use crate::disk::{DiskError, FileId, fs, page_cache, plain};
 use crate::format::names::SegmentFile;
-use crate::log::index_page::{IndexFile, IndexKey, IndexPage, PageError, PageSearch};
+use crate::log::reads::index_page::{IndexFile, IndexKey, IndexPage, PageError, PageSearch};
 use crate::logger;
 use crate::shard::runtime::on;
 use crate::units::Offset;

@@ -24,7 +24,7 @@ use crate::disk::plan::Load;
 use crate::disk::read_buffers::Buffers;
 use crate::disk::{DiskError, page_cache};
 use crate::log::CachedSuffix;
-use crate::log::checker::{Checker, Verified};
+use crate::log::reads::batch_checker::{Checker, Verified};
 use crate::shard::partitions::CutFlag;
 use crate::sys::residency::absent_bytes;
 use crate::units::{ByteCount, Position, byte_count, u64_of, usize_of};

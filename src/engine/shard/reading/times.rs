@@ -10,7 +10,7 @@ use super::{FoundRecord, ReadError, ReadSlice, Reader};
 use crate::format::batch::BatchHeader;
 use crate::format::record::RecordsIter;
 use crate::format::stored;
-use crate::log::index_page::{IndexKey, IndexedTime};
+use crate::log::reads::index_page::{IndexKey, IndexedTime};
 use crate::log::{PartitionLog, ReadLimit, SegmentInfo, TimestampScan, TimestampSearch};
 use crate::sorting::DynSort;
 use crate::units::{ByteCount, Offset, Timestamp};

@@ -10,7 +10,7 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 
 use super::channel::Channel;
-use crate::log::journal::JournalCounters;
+use crate::log::manager::journal::JournalCounters;
 use crate::ring::RingCounters;
 use crate::units::ByteCount;
 

@@ -3,7 +3,8 @@
 //!
 //! A *round* is one compaction of one log. The shard runs one round at a time, and takes the
 //! dirtiest log first. A round consists of *slices*, each of which is a housekeeping plan of the
-//! log, so the other tasks get a turn between two slices. See [`crate::log::cleaning`].
+//! log, so the other tasks get a turn between two slices. See
+//! [`crate::log::cleanup::compaction::jobs`].
 //!
 //! Before a log's first round, its transaction indexes are *confirmed*: checked against its
 //! segments. One log is confirmed at a time. Rounds over confirmed logs continue meanwhile.
@@ -14,7 +15,9 @@ use std::time::{Duration, Instant};
 
 use super::Upkeep;
 use crate::log::LogState;
-use crate::log::clean::{CleanError, Cleanable, OffsetMap, RoundEnd, RoundOptions, RoundReport};
+use crate::log::cleanup::compaction::{
+    CleanError, Cleanable, OffsetMap, RoundEnd, RoundOptions, RoundReport,
+};
 use crate::logger;
 use crate::shard::directory::nonce;
 use crate::shard::partitions::PartitionCell;

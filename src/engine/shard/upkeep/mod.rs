@@ -31,7 +31,7 @@ use self::state_limits::StateUsage;
 use self::truncation::CUTS_MAX;
 use crate::disk::faults::FaultHook;
 use crate::disk::workers::Workers;
-use crate::log::log_manager::SpaceClaim;
+use crate::log::manager::SpaceClaim;
 use crate::shard::directory::Host;
 use crate::shard::partitions::Partitions;
 use crate::shard::plans::PlanRunner;

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use super::Upkeep;
 use super::retention::Deletable;
 use crate::format::batch::BatchHeader;
-use crate::log::retention_hold::BacklogStart;
+use crate::log::cleanup::retention::hold::BacklogStart;
 use crate::shard::partitions::PartitionCell;
 use crate::shard::reading::ReadError;
 use crate::shard::runtime::{self, now};

@@ -1,4 +1,4 @@
-//! Runs the [truncation](crate::log::truncation) of a replica, or of a store's log.
+//! Runs the [truncation](crate::log::recovery::truncation) of a replica, or of a store's log.
 //!
 //! The step of a truncation that changes the files is the *cut*. A worker thread shortens and
 //! recovers the files, and the partition's reads wait meanwhile.

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use uringlog::disk::Disk;
 use uringlog::disk::plain::PlainDisk;
 use uringlog::format::properties::DirectoryId;
-use uringlog::log::journal::JournalCounters;
+use uringlog::log::manager::journal::JournalCounters;
 use uringlog::ring::{RingCounters, RingDisk, RingOptions, sync_range};
 use uringlog::shard::journals::prepare_journals;
 use uringlog::shard::{JournalFile, JournalMode, JournalOptions};

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use uringlog::disk::plan::Steps;
 use uringlog::disk::{Disk, Finished, Lane, Plan, Step};
-use uringlog::log::journal::JournalCounters;
+use uringlog::log::manager::journal::JournalCounters;
 use uringlog::log::{AppendOrigin, Journal, LogConfig, LogSpec, Logs, PartitionLog};
 use uringlog::shard::JournalFile;
 use uringlog::shard::journals::nonce;

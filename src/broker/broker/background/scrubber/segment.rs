@@ -9,8 +9,8 @@ use crate::format::names::{FileKind, SegmentFile};
 use crate::internals::damage::Finding;
 use crate::internals::losses::{is_whole, read_index};
 use crate::internals::scheduler::Scheduler;
-use crate::log::corrupt_ranges::{Boundary, CORRUPT_RANGES_MAX, CorruptRange};
 use crate::log::recovery::{Observer, Scrub};
+use crate::log::segments::corrupt_ranges::{Boundary, CORRUPT_RANGES_MAX, CorruptRange};
 use crate::log::{OpenError, SegmentInfo};
 use crate::units::{ByteCount, Position};
 

@@ -17,7 +17,7 @@ use crate::bucket::BucketError;
 use crate::format::remote::{IndexPart, Manifest, RemoteSegment};
 use crate::inspect::remote::{READS_MAX, RemoteError};
 use crate::internals::parallel;
-use crate::log::epochs::LeaderEpochs;
+use crate::log::replication::epochs::LeaderEpochs;
 use crate::sorting::DynSort;
 use crate::tiered::objects::{ObjectError, Objects};
 use crate::units::{LeaderEpoch, Offset, Timestamp};

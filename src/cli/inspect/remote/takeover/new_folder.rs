@@ -31,7 +31,7 @@ use crate::inspect::remote::losses::{self, Report};
 use crate::inspect::remote::side_files::SideFiles;
 use crate::inspect::remote::{RemoteError, failed};
 use crate::log::LogConfig;
-use crate::log::epochs::LeaderEpochs;
+use crate::log::replication::epochs::LeaderEpochs;
 use crate::shard::now;
 use crate::tiered::objects::{ObjectError, Objects};
 use crate::units::{ByteCount, LeaderEpoch, Offset, ProducerId, u64_of};

@@ -6,12 +6,12 @@ use crate::format::batch::{BatchHeader, HEADER_BYTES};
 use crate::format::control;
 use crate::format::names::{FileKind, SegmentFile};
 use crate::format::scan::{self, Scan};
-use crate::log::corrupt_ranges::{Boundary, CorruptRange};
 use crate::log::recovery::files::Files;
 use crate::log::recovery::producers::Span;
 use crate::log::recovery::report::OpenError;
 use crate::log::recovery::search::Search;
 use crate::log::recovery::walk::{HEADER_WINDOW_BYTES, WINDOW_BYTES, Window, marker_of};
+use crate::log::segments::corrupt_ranges::{Boundary, CorruptRange};
 use crate::units::{ByteCount, Position, ProducerId, Sequence, u64_of};
 
 /// The role of a batch in its producer's transaction.

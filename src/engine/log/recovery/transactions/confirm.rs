@@ -11,11 +11,11 @@ use super::tracker::{OpenTransactions, Tracker};
 use crate::disk::Disk;
 use crate::format::durable_points::Prefix;
 use crate::format::names::{FileKind, SegmentFile};
-use crate::log::corrupt_ranges::{Boundary, CorruptRange};
 use crate::log::producers::Ended;
 use crate::log::recovery::files::Files;
 use crate::log::recovery::producers::{RebuiltProducers, Span, entries_of};
 use crate::log::recovery::report::{OpenError, RecoveryReport};
+use crate::log::segments::corrupt_ranges::{Boundary, CorruptRange};
 use crate::sorting::DynSort;
 use crate::units::{ByteCount, Offset, Position, byte_count};
 

@@ -11,12 +11,12 @@ use crate::disk::Disk;
 use crate::format::control::MARKER_BATCH_BYTES;
 use crate::format::loss_report::{Loss, LossKind};
 use crate::log::partition::PartitionLog;
+use crate::log::plans::route::Route;
 use crate::log::recovery::files::Files;
 use crate::log::recovery::losses::Evidence;
 use crate::log::recovery::report::{OpenError, RecoveryReport};
 use crate::log::recovery::segments::SEGMENT_BYTES_MAX;
-use crate::log::route::Route;
-use crate::log::segment::relative;
+use crate::log::segments::segment::relative;
 use crate::units::{LeaderEpoch, Offset, Timestamp, u64_of, usize_of};
 
 /// The likelihood that acknowledged markers were lost with the end of a log.

@@ -19,12 +19,12 @@ use crate::format::control::{self, MARKER_BATCH_BYTES};
 use crate::format::loss_report::{Loss, LossKind};
 use crate::format::names::{FileKind, SegmentFile};
 use crate::format::record::RecordsIter;
-use crate::log::append::marker_batch;
-use crate::log::corrupt_ranges::CorruptRange;
+use crate::log::appends::as_leader::marker_batch;
 use crate::log::producers::{Ended, Marker};
 use crate::log::recovery::files::Files;
 use crate::log::recovery::report::OpenError;
 use crate::log::recovery::walk::Window;
+use crate::log::segments::corrupt_ranges::CorruptRange;
 use crate::sorting::DynSort;
 use crate::units::{
     ByteCount, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp, usize_of,

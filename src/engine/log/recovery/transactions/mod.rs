@@ -23,6 +23,8 @@ mod inquiry;
 
 mod confirm;
 
+pub(in crate::log) mod confirmed_segments;
+
 mod restore;
 
 mod log_end;

@@ -7,9 +7,9 @@ use super::batches::{self, BatchKind, Checksums, Item, start_of, stop_if};
 use super::folder::Folder;
 use super::tracker::OpenTransactions;
 use crate::format::batch::BatchHeader;
-use crate::log::corrupt_ranges::CorruptRange;
 use crate::log::recovery::files::Files;
 use crate::log::recovery::report::OpenError;
+use crate::log::segments::corrupt_ranges::CorruptRange;
 use crate::units::{ByteCount, Offset, Position, ProducerEpoch, ProducerId, Timestamp};
 
 /// A producer's first intact marker after a corrupt range.

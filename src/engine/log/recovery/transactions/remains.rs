@@ -2,10 +2,10 @@
 
 use crate::format::batch::{self, BatchHeader, HEADER_BYTES, LENGTH_OVERHEAD_BYTES};
 use crate::format::control::MARKER_BATCH_BYTES;
-use crate::log::corrupt_ranges::CorruptRange;
 use crate::log::recovery::files::Files;
 use crate::log::recovery::report::OpenError;
 use crate::log::recovery::walk::Window;
+use crate::log::segments::corrupt_ranges::CorruptRange;
 use crate::units::{Position, ProducerId, byte_count, u64_of, usize_of};
 
 /// The former contents of a corrupt range, as far as its bytes show them.

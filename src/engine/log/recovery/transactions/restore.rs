@@ -17,7 +17,6 @@ use crate::format::batch::{ATTRIBUTES_AT, CRC_AT};
 use crate::format::control::{self, MARKER_BATCH_BYTES};
 use crate::format::names::{FileKind, SegmentFile};
 use crate::log::config::Durability;
-use crate::log::corrupt_ranges::{Boundary, CorruptRange};
 use crate::log::recovery::directory::ListedSegment;
 use crate::log::recovery::producers::Span;
 use crate::log::recovery::repair::{Broken, quarantine_name};
@@ -25,7 +24,8 @@ use crate::log::recovery::report::OpenError;
 use crate::log::recovery::search::is_lost_write;
 use crate::log::recovery::segments::Examination;
 use crate::log::recovery::walk::{Walked, Window};
-use crate::log::segment::relative;
+use crate::log::segments::corrupt_ranges::{Boundary, CorruptRange};
+use crate::log::segments::segment::relative;
 use crate::units::{ByteCount, LeaderEpoch, Offset, Position, byte_count};
 
 /// The files of each segment in the partition's folder, by base offset.

@@ -1,0 +1,731 @@
+//! Plans the I/O that compacts a log's sealed segments. The other files of this module decide what
+//! is kept.
+//!
+//! A *round* of compaction runs as a series of plans in the housekeeping lane (the log's background
+//! I/O), one at a time, and only when that lane has nothing else to do. Appends and reads continue
+//! meanwhile.
+//!
+//! The files of a new segment have the suffix `.cleaned` until they are complete and durable. Then
+//! one plan, the *swap*, replaces the old segments with the new one (`LocalLog#replaceSegments`). A
+//! crash at any step leaves either the old segments or a swap that recovery can finish:
+//!
+//! 1. Every new file is renamed to `.swap`, and the directory is synced. Recovery undoes a swap
+//!    that has not reached this point, and finishes one that has.
+//! 2. Every old file is renamed to `.deleted`, and the directory is synced.
+//! 3. The new files lose the suffix `.swap`, and the directory is synced.
+//!
+//! During the swap nobody may open one of these segments by name. Readers that have the old files
+//! open can continue, because those files are unlinked after the same delay as in any deletion.
+//!
+//! A swap that runs out of space or descriptors is *interrupted*: its remaining steps run later.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use bytes::BytesMut;
+
+use super::{
+    CleanError, Cleanable, CleanedTransactions, InputSegment, LogContext, Output, Phase, ReadRange,
+    Round, RoundEnd, RoundOptions, RoundReport, SegmentSizes, cleanable, groups,
+};
+use crate::disk::plan::{Parts, Steps};
+use crate::disk::{FileId, Place, Plan, Step, StepFailure};
+use crate::format::names::{FileKind, SegmentFile, Suffix};
+use crate::log::config::LogConfig;
+use crate::log::partition::{Cause, FileName, LogState, PartitionLog};
+use crate::log::plans::completion::Completed;
+use crate::log::segments::index_check::IndexTrust;
+use crate::log::segments::segment::{Extras, SealedSegment, u32_of};
+use crate::units::{ByteCount, Offset, Position, Timestamp, usize_of};
+
+/// The kinds of files that a round writes for a new segment.
+const OUTPUT_KINDS: [FileKind; 4] =
+    [FileKind::Log, FileKind::Index, FileKind::TimeIndex, FileKind::TxnIndex];
+
+/// The purpose of one plan of a round.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::log) enum Slice {
+    /// Writes the records that were kept from the previous read, and reads the next bytes.
+    Read,
+    /// Writes the new segment's indexes, and syncs its files.
+    Finish,
+    /// Renames the files, so that the new segment replaces the old ones.
+    Swap,
+    /// Closes the files of a round that ends early, and removes its unfinished output.
+    Undo,
+}
+
+/// The compaction state of a log.
+#[derive(Debug, Default)]
+pub(in crate::log) struct Cleaning {
+    round: Option<Box<Round>>,
+    /// The first offset that no round has cleaned. It is `None` before the first round.
+    first_dirty: Option<Offset>,
+    /// The report of the last round, until the shard takes it.
+    report: Option<RoundReport>,
+    /// The remaining steps of an interrupted swap.
+    swap_rest: Option<Vec<Step>>,
+}
+
+impl Cleaning {
+    /// Whether a swap has begun and is not complete.
+    pub fn is_swapping(&self) -> bool {
+        self.round.as_ref().is_some_and(|round| round.is_swapping)
+    }
+
+    pub fn is_in_flight(&self) -> bool {
+        self.round.is_some()
+    }
+
+    /// The time at which the round may continue, if there is a round.
+    pub fn due(&self) -> Option<Timestamp> {
+        self.round.as_ref().map(|round| round.due())
+    }
+
+    /// The files that the round has open.
+    pub fn open_files(&self) -> impl Iterator<Item = FileId> + '_ {
+        self.round.iter().flat_map(|round| round.open_files.iter().copied())
+    }
+
+    /// Takes the steps that finish an interrupted swap, even if its round was aborted since.
+    pub fn take_swap_rest(&mut self) -> Option<Steps> {
+        self.swap_rest.take().map(Steps::from_vec)
+    }
+
+    /// Lets the round continue at once, despite its rate limit.
+    pub fn end_pause(&mut self) {
+        if let Some(round) = &mut self.round {
+            round.not_before = None;
+        }
+    }
+
+    /// Ends the round at the next opportunity.
+    pub fn abort(&mut self) {
+        if let Some(round) = &mut self.round {
+            round.end_with(RoundEnd::Aborted);
+        }
+    }
+
+    /// Ends the round with an error at the next opportunity.
+    pub fn fail(&mut self, error: CleanError) {
+        if let Some(round) = &mut self.round {
+            round.end_with(RoundEnd::Failed(error));
+        }
+    }
+}
+
+impl PartitionLog {
+    /// The part of the log that a round could clean now. Returns `None` if the log is not
+    /// compacted, is out of service, is busy, has corrupt ranges or has segments in the bucket of
+    /// tiered storage.
+    pub fn cleanable(&self, now: Timestamp) -> Option<Cleanable> {
+        if self.state != LogState::Serving || !self.config.cleanup_policy.compact {
+            return None;
+        }
+        let is_busy = self.cleaning.is_in_flight() || self.is_paused();
+        // Compaction would remove tombstones and markers whose records are still in the bucket.
+        let has_remote_segments = self.catalog().is_some();
+        if is_busy || self.has_corrupt_ranges() || has_remote_segments {
+            return None;
+        }
+
+        let segments: Vec<_> = self.segments().collect();
+        let first_timestamps: Vec<_> = self
+            .sealed
+            .iter()
+            .map(|segment| segment.first_timestamp.unwrap_or(Timestamp::NONE))
+            .collect();
+        // A segment that is not flushed yet is open, and may still be written to.
+        let first_unflushed = self.unflushed().next().map_or(Offset::MAX, |segment| segment.base);
+        let first_held = self.hold().map_or(Offset::MAX, |hold| hold.offset);
+        let limit = self.last_stable().min(first_unflushed).min(first_held);
+        let checkpoint = self.cleaning.first_dirty;
+        let log_start = self.cursors().log_start;
+        let config = &self.config;
+        Some(cleanable(&segments, &first_timestamps, checkpoint, log_start, limit, config, now))
+    }
+
+    /// Whether the last round ended inside a segment, as it does when its offset map is full.
+    pub fn is_partly_cleaned(&self) -> bool {
+        let Some(first_dirty) = self.cleaning.first_dirty else { return false };
+        let is_segment_base =
+            self.sealed.binary_search_by_key(&first_dirty, |segment| segment.base).is_ok();
+        !is_segment_base && self.cursors().log_start < first_dirty && first_dirty < self.active.base
+    }
+
+    /// The first offset that no round has cleaned. `cleaner-offset-checkpoint` stores this value.
+    pub fn first_dirty(&self) -> Option<Offset> {
+        self.cleaning.first_dirty
+    }
+
+    /// Whether the log is compacted, or was under an earlier policy.
+    pub fn is_or_was_compacted(&self) -> bool {
+        self.config.cleanup_policy.compact || self.first_dirty().is_some()
+    }
+
+    /// Sets the first dirty offset from `cleaner-offset-checkpoint`, or forgets it with `None`.
+    /// [`PartitionLog::cleanable`] detects a value that lies outside the log.
+    pub fn set_first_dirty(&mut self, first_dirty: Option<Offset>) {
+        self.cleaning.first_dirty = first_dirty;
+    }
+
+    /// Begins a round. Its plans have the lowest priority in the housekeeping lane.
+    ///
+    /// # Panics
+    /// If a round is already in flight.
+    pub fn begin_cleaning(&mut self, cleanable: &Cleanable, options: RoundOptions, now: Timestamp) {
+        assert!(!self.cleaning.is_in_flight(), "one round at a time");
+        let from = cleanable.first_dirty;
+        let upper = cleanable.first_uncleanable;
+        self.confirm_dirty(from);
+
+        let dirty_segments = self
+            .sealed
+            .iter()
+            .filter(|segment| segment.next_base > from && segment.base < upper)
+            .map(SealedSegment::to_input)
+            .collect();
+        let mut round = Round::new(options, from, upper, dirty_segments, now);
+        round.transactions.add(self.aborted(from, upper).copied());
+        self.cleaning.report = None;
+        self.cleaning.round = Some(Box::new(round));
+    }
+
+    /// Whether a round is in flight.
+    pub fn is_cleaning(&self) -> bool {
+        self.cleaning.is_in_flight()
+    }
+
+    /// Ends the round in flight, if there is one, at the next opportunity.
+    pub fn abort_cleaning(&mut self) {
+        self.cleaning.abort();
+    }
+
+    /// Takes the report of the round that has ended. Each report is returned once.
+    pub fn take_cleaned(&mut self) -> Option<RoundReport> {
+        self.cleaning.report.take()
+    }
+
+    /// The record of the commit journal that holds up the round's swap, if any. The swap can begin
+    /// once a replay of the journal would start after this record.
+    pub fn awaited_record(&self) -> Option<u64> {
+        let round = self.cleaning.round.as_ref()?;
+        let waits_for_swap = round.phase == Phase::Swap && !round.is_swapping;
+        if !waits_for_swap {
+            return None;
+        }
+        self.segments_of_group(round)
+            .filter_map(|segment| segment.last_record)
+            .filter(|&record| self.journaled.is_needed(record))
+            .max()
+    }
+
+    /// Whether a swap has renamed some of its files, and now waits for space or descriptors.
+    pub fn is_swap_interrupted(&self) -> bool {
+        self.cleaning.swap_rest.is_some()
+    }
+
+    /// Whether a swap or a truncation may be replacing this segment's files, so that they must not
+    /// be opened by name.
+    pub(in crate::log) fn is_swapping(&self, segment: Offset) -> bool {
+        self.is_paused()
+            || self.cleaning.round.as_ref().is_some_and(|round| round.is_swapping(segment))
+    }
+
+    /// Returns the round's next plan, unless the round has to wait or has ended.
+    pub(in crate::log) fn cleaning_job(&mut self, now: Timestamp) -> Option<(Slice, Steps)> {
+        if let Some(steps) = self.cleaning.take_swap_rest() {
+            return Some((Slice::Swap, steps));
+        }
+        let mut round = self.cleaning.round.take()?;
+        if round.is_paused(now) {
+            self.cleaning.round = Some(round);
+            return None;
+        }
+
+        let job = if round.end.is_some() {
+            self.undo_steps(&round).map(|steps| (Slice::Undo, steps))
+        } else {
+            self.next_slice(&mut round)
+        };
+        if job.is_none() && round.end.is_some() {
+            self.end_round(&round);
+        } else {
+            self.cleaning.round = Some(round);
+        }
+        job
+    }
+
+    /// Advances the round to its next plan. Returns `None` if the swap has to wait, or if there is
+    /// nothing to clean. In the second case it sets `round.end`.
+    fn next_slice(&mut self, round: &mut Round) -> Option<(Slice, Steps)> {
+        loop {
+            if let Some(range) = round.next_read() {
+                return Some((Slice::Read, self.read_steps(round, range)));
+            }
+            if round.begin_next_segment() {
+                continue;
+            }
+
+            // The current phase has read all of its segments.
+            match round.phase {
+                Phase::Map => {
+                    self.prepare_second_pass(round);
+                    self.begin_next_group_or_end(round);
+                    if round.end.is_some() {
+                        return None;
+                    }
+                }
+                Phase::Copy => return Some((Slice::Finish, self.finish_steps(round))),
+                Phase::Swap => return self.swap_steps(round).map(|steps| (Slice::Swap, steps)),
+            }
+        }
+    }
+
+    /// Plans to write the output so far, to close finished input files, and to read `range`.
+    fn read_steps(&mut self, round: &mut Round, range: ReadRange) -> Steps {
+        let mut steps = Steps::new();
+        if let Some(output) = &mut round.output {
+            if output.size.0 == 0 && !round.open_files.contains(&output.file) {
+                steps.extend(self.create_output_steps(output));
+            }
+            if let Some(write) = output.take_write_step() {
+                steps.push(write);
+            }
+        }
+
+        let cursor = round.cursor.as_mut().expect("it has more");
+        let output_file = round.output.as_ref().map(|output| output.file);
+        for &file in &round.open_files {
+            let is_in_use = Some(file) == output_file || Some(file) == cursor.file;
+            if !is_in_use {
+                steps.push(Step::Close { file });
+            }
+        }
+
+        let file = match cursor.file {
+            Some(file) => file,
+            None => {
+                let file = self.new_file();
+                let place = self.place_of(SegmentFile::new(cursor.segment.base, FileKind::Log));
+                steps.push(Step::Open { file, place });
+                cursor.file = Some(file);
+                file
+            }
+        };
+        let bytes = BytesMut::zeroed(usize_of(range.length));
+        steps.push(Step::Read { file, at: range.at, bytes });
+        steps
+    }
+
+    /// Plans to create the new segment's `.log`, after removing any files of an earlier round.
+    fn create_output_steps(&self, output: &Output) -> Steps {
+        let mut steps = self.remove_output_steps(output);
+        let place = self.suffixed_place(output.base, FileKind::Log, Suffix::Cleaned);
+        steps.push(Step::Create { file: output.file, place });
+        steps
+    }
+
+    /// Plans to remove the `.cleaned` files of the new segment.
+    fn remove_output_steps(&self, output: &Output) -> Steps {
+        let mut steps = Steps::new();
+        for kind in OUTPUT_KINDS {
+            let place = self.suffixed_place(output.base, kind, Suffix::Cleaned);
+            steps.push(Step::Remove { place });
+        }
+        steps
+    }
+
+    fn suffixed_place(&self, base: Offset, kind: FileKind, suffix: Suffix) -> Place {
+        self.place_of(SegmentFile::new(base, kind).with(suffix))
+    }
+
+    /// Groups all segments that begin before the offset up to which the first pass has filled the
+    /// offset map. Restarts the tracking of transactions at the first of these segments.
+    fn prepare_second_pass(&self, round: &mut Round) {
+        let mapped_end = round.mapped_end();
+        if mapped_end <= round.from {
+            return;
+        }
+        let segments: Vec<&SealedSegment> =
+            self.sealed.iter().take_while(|segment| segment.base < mapped_end).collect();
+        let mut sizes: Vec<SegmentSizes> = segments.iter().map(|segment| segment.sizes()).collect();
+        if let Some(last) = sizes.last_mut() {
+            last.next_base = round.upper;
+        }
+
+        let mut inputs = segments.into_iter().map(SealedSegment::to_input);
+        round.remaining_groups.clear();
+        // Merged segments must stay small enough for retention to free a small disk.
+        let config = LogConfig { segment_bytes: self.segment_bytes(), ..self.config.clone() };
+        for group in groups(&sizes, &config) {
+            let group_inputs = inputs.by_ref().take(group.len()).collect();
+            round.remaining_groups.push_back(group_inputs);
+        }
+
+        let first_base = sizes.first().map_or(mapped_end, |first| first.base);
+        round.transactions = CleanedTransactions::default();
+        round.transactions.add(self.aborted(first_base, round.upper).copied());
+    }
+
+    /// Begins to copy the next group. If there is none, the round is done.
+    fn begin_next_group_or_end(&mut self, round: &mut Round) {
+        let Some(group) = round.remaining_groups.pop_front() else {
+            round.end_with(RoundEnd::Done);
+            return;
+        };
+        let base = group.first().expect("a group has a segment").base;
+        round.unread_segments = VecDeque::from(group.clone());
+        round.group = group;
+        round.output = Some(Output::new(base, self.new_file()));
+        round.phase = Phase::Copy;
+    }
+
+    /// Plans to complete the new segment and to make it durable
+    /// (`LogSegment#onBecomeInactiveSegment`, `#flush`, `#setLastModified`).
+    fn finish_steps(&mut self, round: &mut Round) -> Steps {
+        let output = round.output.as_mut().expect("a group is written");
+        let mut steps = Steps::new();
+        if !round.open_files.contains(&output.file) {
+            // All segments of the group were empty, so no read has created the file.
+            steps.extend(self.create_output_steps(output));
+        }
+        if let Some(write) = output.take_write_step() {
+            steps.push(write);
+        }
+        output.close();
+
+        let mut indexes = vec![
+            (FileKind::Index, output.index.offsets.clone()),
+            (FileKind::TimeIndex, output.index.times.clone()),
+        ];
+        if !output.aborted.is_empty() {
+            let entries =
+                output.aborted.iter().flat_map(|transaction| transaction.entry().encode());
+            indexes.push((FileKind::TxnIndex, entries.collect()));
+        }
+        let mut output_files = vec![output.file];
+        for (kind, bytes) in indexes {
+            let file = self.new_file();
+            let place = self.suffixed_place(output.base, kind, Suffix::Cleaned);
+            steps.push(Step::Create { file, place });
+            if !bytes.is_empty() {
+                let parts = Parts::from_iter([bytes.into()]);
+                steps.push(Step::Write { file, at: Position(0), parts });
+            }
+            output_files.push(file);
+        }
+        steps.extend(output_files.iter().map(|&file| Step::Sync { file }));
+
+        let modified_ms = round.group.last().expect("a group has a segment").modified_ms;
+        for kind in [FileKind::Log, FileKind::Index, FileKind::TimeIndex] {
+            let place = self.suffixed_place(output.base, kind, Suffix::Cleaned);
+            steps.push(Step::SetModified { place, modified_ms });
+        }
+
+        let input_files = round.open_files.iter().filter(|&&file| file != output.file);
+        for &file in output_files.iter().chain(input_files) {
+            steps.push(Step::Close { file });
+        }
+        steps.push(Step::SyncDirectory { directory: self.directory.clone() });
+        steps
+    }
+
+    /// The log's segments that belong to the round's current group.
+    fn segments_of_group<'a>(
+        &'a self,
+        round: &'a Round,
+    ) -> impl Iterator<Item = &'a SealedSegment> {
+        let start = round.group.first().map_or(Offset(0), |first| first.base);
+        let end = round.group.last().map_or(Offset(0), |last| last.next_base);
+        self.sealed.range(self.sealed_with_bases_in(start..end)).filter(|segment| {
+            round.group.binary_search_by_key(&segment.base, |input| input.base).is_ok()
+        })
+    }
+
+    /// The indexes in `self.sealed` of the segments whose base offsets lie in `offsets`.
+    fn sealed_with_bases_in(&self, offsets: Range<Offset>) -> Range<usize> {
+        let start = self.sealed.partition_point(|segment| segment.base < offsets.start);
+        let end = self.sealed.partition_point(|segment| segment.base < offsets.end);
+        start..end
+    }
+
+    /// Whether the swap must wait: a backup is opening the log's files, an old segment is being
+    /// loaded, or a replay of the commit journal would still write into an old segment.
+    fn is_swap_blocked(&self, round: &Round) -> bool {
+        if self.housekeeping.holds_names {
+            return true;
+        }
+        self.segments_of_group(round).any(|segment| {
+            segment.is_loading
+                || segment.last_record.is_some_and(|record| self.journaled.is_needed(record))
+        })
+    }
+
+    /// Plans the swap that the module comment describes. Returns `None` if the swap must wait.
+    fn swap_steps(&self, round: &mut Round) -> Option<Steps> {
+        if self.is_swap_blocked(round) {
+            return None;
+        }
+        round.is_swapping = true;
+        let output = round.output.as_ref().expect("a group is written");
+        let sync_directory = || Step::SyncDirectory { directory: self.directory.clone() };
+
+        let mut steps = self.rename_output_steps(output, Suffix::Cleaned, Suffix::Swap);
+        steps.push(sync_directory());
+
+        for segment in self.segments_of_group(round) {
+            let without_snapshot = Extras { snapshot: false, ..segment.extras };
+            steps.extend(self.deleted_steps(segment.base, without_snapshot));
+        }
+        steps.push(sync_directory());
+
+        steps.extend(self.rename_output_steps(output, Suffix::Swap, Suffix::None));
+        steps.push(sync_directory());
+
+        // The new segment inherits the producer snapshot at its base. The others are deleted.
+        for segment in self.segments_of_group(round) {
+            if segment.extras.snapshot && segment.base != output.base {
+                let snapshot = SegmentFile::new(segment.base, FileKind::Snapshot);
+                let from = self.place_of(snapshot);
+                let to = self.place_of(snapshot.with(Suffix::Deleted));
+                steps.push(Step::Rename { from, to });
+            }
+        }
+        Some(steps)
+    }
+
+    /// Plans to change the suffix of each file of the new segment.
+    fn rename_output_steps(&self, output: &Output, from: Suffix, to: Suffix) -> Steps {
+        let mut steps = Steps::new();
+        for kind in OUTPUT_KINDS {
+            if kind == FileKind::TxnIndex && output.aborted.is_empty() {
+                continue;
+            }
+            steps.push(Step::Rename {
+                from: self.suffixed_place(output.base, kind, from),
+                to: self.suffixed_place(output.base, kind, to),
+            });
+        }
+        steps
+    }
+
+    /// Plans to close the round's files and to remove its unfinished output. Returns `None` if
+    /// there is nothing to do.
+    fn undo_steps(&self, round: &Round) -> Option<Steps> {
+        let mut steps: Steps = round.open_files.iter().map(|&file| Step::Close { file }).collect();
+        if let Some(output) = &round.output {
+            steps.extend(self.remove_output_steps(output));
+        }
+        if steps.is_empty() { None } else { Some(steps) }
+    }
+
+    /// Aborts the round for a clean shutdown. Returns the steps that finish an interrupted swap and
+    /// remove the round's other files.
+    pub(in crate::log) fn drop_round(&mut self) -> Steps {
+        let Some(mut round) = self.cleaning.round.take() else { return Steps::new() };
+        round.end_with(RoundEnd::Aborted);
+        let mut steps = self.cleaning.take_swap_rest().unwrap_or_default();
+        steps.extend(self.undo_steps(&round).unwrap_or_default());
+        self.end_round(&round);
+        steps
+    }
+
+    fn end_round(&mut self, round: &Round) {
+        let report = round.report();
+        if report.end == RoundEnd::Done {
+            self.cleaning.first_dirty = Some(report.to);
+        }
+        self.cleaning.report = Some(report);
+    }
+
+    /// Applies the outcome of one of the round's plans.
+    pub(in crate::log) fn complete_slice(
+        &mut self,
+        slice: Slice,
+        plan: Plan,
+        result: Result<(), StepFailure>,
+        now: Timestamp,
+    ) -> Completed {
+        let mut round = self.cleaning.round.take().expect("it stays while a plan is under way");
+        let successful_steps = match result {
+            Ok(()) => &plan.steps[..],
+            Err(failure) => &plan.steps[..failure.step],
+        };
+        round.track_open_files(successful_steps);
+
+        let mut completed = Completed::default();
+        match (slice, result) {
+            (Slice::Read, Ok(())) => self.complete_cleaning_read(&mut round, plan, now),
+            (Slice::Finish, Ok(())) => round.phase = Phase::Swap,
+            (Slice::Read | Slice::Finish, Err(failure)) => {
+                round.end_with(RoundEnd::Failed(CleanError::Disk(failure.error)));
+            }
+            (Slice::Swap, Ok(())) => {
+                let offsets = self.complete_swap(&mut round, now);
+                completed.swapped = Some((offsets.start, offsets.end));
+            }
+            (Slice::Swap, Err(failure)) if failure.error.is_shortage() => {
+                let remaining_steps = plan.steps.into_iter().skip(failure.step);
+                self.cleaning.swap_rest = Some(remaining_steps.map(delete_by_unlinking).collect());
+            }
+            (Slice::Swap, Err(failure)) => {
+                round.end_with(RoundEnd::Failed(CleanError::Disk(failure.error)));
+                // The new segment's files must not be removed, because recovery finishes or undoes
+                // the swap according to the file names that it finds.
+                round.output = None;
+                self.cleaning.round = Some(round);
+                let state = state_after_failed_swap(&plan.steps[failure.step], failure);
+                completed.stopped = Some(self.stop(state));
+                return completed;
+            }
+            (Slice::Undo, _) => {
+                self.end_round(&round);
+                return completed;
+            }
+        }
+        self.cleaning.round = Some(round);
+        completed
+    }
+
+    /// Hands the bytes that a plan has read to the round, unless the round is ending.
+    fn complete_cleaning_read(&mut self, round: &mut Round, mut plan: Plan, now: Timestamp) {
+        if round.end.is_some() {
+            return;
+        }
+        let Some(Step::Read { bytes, .. }) = plan.steps.pop() else {
+            unreachable!("the last step is the read")
+        };
+        let context = LogContext { config: &self.config, producers: &self.producers, now };
+        if let Err(error) = round.process_slice(&bytes, &context) {
+            round.end_with(RoundEnd::Failed(error));
+        }
+    }
+
+    /// Replaces the group's segments in memory, now that their files are swapped, and moves on to
+    /// the next group. Returns the offsets that the new segment covers.
+    fn complete_swap(&mut self, round: &mut Round, now: Timestamp) -> Range<Offset> {
+        round.is_swapping = false;
+        let group = std::mem::take(&mut round.group);
+        let output = round.output.take().expect("a group is written");
+        let last_input = group.last().expect("a group has a segment");
+        let offsets = output.base..last_input.next_base;
+
+        self.aborted.retain(|transaction| !offsets.contains(&transaction.last_offset));
+        let insert_at =
+            self.aborted.partition_point(|transaction| transaction.last_offset < offsets.start);
+        self.aborted.splice(insert_at..insert_at, output.aborted.iter().copied());
+
+        let old_indexes = self.sealed_with_bases_in(offsets.clone());
+        let first_index = old_indexes.start;
+        let has_snapshot = self.sealed[first_index].extras.snapshot;
+        let old_segments: Vec<SealedSegment> = self.sealed.drain(old_indexes).collect();
+        let new_segment = SealedSegment::from_output(output, last_input, has_snapshot);
+        self.sealed.insert(first_index, new_segment);
+        self.boundaries.move_past_replaced(offsets.clone());
+
+        for mut segment in old_segments {
+            if segment.base == offsets.start {
+                // The new segment has inherited this snapshot.
+                segment.extras.snapshot = false;
+            }
+            self.unlink_later(segment, now);
+        }
+
+        if round.end.is_none() {
+            self.begin_next_group_or_end(round);
+        }
+        offsets
+    }
+
+    /// Aborts the round in flight if `config` differs from the settings with which it began.
+    pub(in crate::log) fn abort_if_changed(&mut self, config: &LogConfig) {
+        if self.config != *config {
+            self.cleaning.abort();
+        }
+    }
+
+    /// Finds a dirty segment whose first timestamp must still be read from its file, because
+    /// `max.compaction.lag.ms` counts from that timestamp.
+    pub(in crate::log) fn unknown_first(&self) -> Option<&SealedSegment> {
+        let has_max_lag =
+            self.config.cleanup_policy.compact && self.config.compaction_lag_max_ms != u64::MAX;
+        if !has_max_lag || self.cleaning.is_in_flight() {
+            return None;
+        }
+        let first_dirty = self.cleaning.first_dirty.unwrap_or(self.cursors().log_start);
+        self.sealed.iter().find(|segment| {
+            let is_dirty = segment.next_base > first_dirty;
+            is_dirty && segment.size.0 > 0 && segment.first_timestamp.is_none()
+        })
+    }
+}
+
+/// Turns a rename to `.deleted` into an unlink, and leaves other steps alone. The longer name may
+/// need a new block of the directory, whereas an unlink needs no space.
+fn delete_by_unlinking(step: Step) -> Step {
+    match step {
+        Step::Rename { from, to } if to.name.ends_with(Suffix::Deleted.as_str()) => {
+            Step::Remove { place: from }
+        }
+        other => other,
+    }
+}
+
+/// A failed swap takes the log offline, because only recovery can tell which files were renamed.
+/// Recovery then finishes or undoes the swap.
+fn state_after_failed_swap(failed_step: &Step, failure: StepFailure) -> LogState {
+    let file = FileName::Other;
+    let error = failure.error;
+    let cause = match failed_step {
+        Step::SyncDirectory { .. } => Cause::Sync { file, error },
+        _ => Cause::Write { file, error },
+    };
+    LogState::Offline(cause)
+}
+
+impl SealedSegment {
+    fn to_input(&self) -> InputSegment {
+        InputSegment {
+            base: self.base,
+            next_base: self.next_base,
+            size: self.size,
+            modified_ms: self.modified_ms,
+        }
+    }
+
+    fn sizes(&self) -> SegmentSizes {
+        SegmentSizes {
+            base: self.base,
+            next_base: self.next_base,
+            size: self.size,
+            index_bytes: ByteCount(u64::from(self.index_bytes)),
+            time_index_bytes: ByteCount(u64::from(self.time_index_bytes)),
+        }
+    }
+
+    /// Describes the segment that a round has written, synced and swapped in. It has the end and
+    /// the modification time of the last segment that it replaces.
+    fn from_output(output: Output, last_input: &InputSegment, has_snapshot: bool) -> SealedSegment {
+        SealedSegment {
+            base: output.base,
+            next_base: last_input.next_base,
+            size: output.size,
+            largest: output.largest,
+            trust: IndexTrust::confirmed(),
+            first_timestamp: Some(output.first_timestamp.unwrap_or(Timestamp::NONE)),
+            modified_ms: last_input.modified_ms,
+            index_bytes: u32_of(output.index.offsets.len()),
+            time_index_bytes: u32_of(output.index.times.len()),
+            extras: Extras { snapshot: has_snapshot, txn_index: !output.aborted.is_empty() },
+            log: None,
+            unflushed: None,
+            is_seal_complete: true,
+            is_log_durable: true,
+            last_record: None,
+            earlier_log: None,
+            is_loading: false,
+            indexes: None,
+        }
+    }
+}

@@ -1,0 +1,50 @@
+//! Support for the backup of a running log. A backup needs three things:
+//!
+//! - Segments that keep their names while the backup opens them.
+//! - The position of the high watermark.
+//! - The bytes before that position that are not in the file yet.
+
+use crate::log::partition::{LogState, PartitionLog};
+use crate::units::{Offset, Position, usize_of};
+
+impl PartitionLog {
+    /// Stops the renaming of segments until [`PartitionLog::release_names`]. Retention and
+    /// compaction otherwise continue.
+    ///
+    /// Returns whether the names are stable already. They are not yet stable while compaction is in
+    /// the middle of replacing segments with their cleaned copy.
+    pub fn hold_names(&mut self) -> bool {
+        self.housekeeping.holds_names = true;
+        !self.cleaning.is_swapping() || matches!(self.state, LogState::Offline(_))
+    }
+
+    /// Allows renames again. Returns whether the names were still held, which they are not if the
+    /// log has resumed after a failure in the meantime.
+    pub fn release_names(&mut self) -> bool {
+        std::mem::take(&mut self.housekeeping.holds_names)
+    }
+
+    /// The base offset of the high watermark's segment, and its position in that segment.
+    pub fn watermark_position(&self) -> (Offset, Position) {
+        (self.boundaries.readable().segment, self.boundaries.readable().at)
+    }
+
+    /// Returns the bytes that only the write cache has, up to an earlier result of
+    /// [`PartitionLog::watermark_position`]. Returns `None` if the log has gone offline before it
+    /// wrote them.
+    pub fn unwritten_before(&self, (segment, at): (Offset, Position)) -> Option<Vec<u8>> {
+        let is_all_written = at == Position(0) || (segment, at) <= self.written_end();
+        if is_all_written {
+            return Some(Vec::new());
+        }
+        if matches!(self.state, LogState::Offline(_)) || segment != self.boundaries.end().segment {
+            return None;
+        }
+
+        let from = self.boundaries.written().position_in(segment);
+        let mut bytes = vec![0; usize_of((at - from).0)];
+        let cached = self.cached(self.file_of_unwritten(), from..at);
+        let missing_bytes = cached.copy_to_end_of(&mut bytes);
+        (missing_bytes == 0).then_some(bytes)
+    }
+}

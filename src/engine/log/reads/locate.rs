@@ -1,0 +1,503 @@
+//! Translates an offset into the byte range that a fetch may send.
+//!
+//! This module does no I/O. A sealed segment must be *loaded* before it is read, which means that
+//! its `.log` is open. If it is not, the caller gets a plan to run.
+//!
+//! The results rest on the index entries that the log has in memory. Most sealed segments have
+//! none, and their reader narrows a range with a page of the index file (`index_page`).
+
+use std::cmp::Ordering;
+
+use super::index_page::{IndexPage, index_offset, index_position};
+use crate::disk::plan::Steps;
+use crate::disk::{FileId, Finished, Lane, Plan, Step};
+use crate::format::index;
+use crate::format::names::FileKind;
+use crate::log::partition::{LogState, PartitionLog, Target};
+use crate::log::plans::completion::Completed;
+use crate::log::segments::segment::{SealedSegment, place};
+use crate::units::{ByteCount, Offset, Position};
+
+/// The number of batch starts that [`Notes`] remembers in addition to the newest.
+const NOTES_MAX: usize = 32;
+
+/// The point at which a read stops.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ReadLimit {
+    /// Consumers read up to the high watermark.
+    HighWatermark,
+    /// Followers read up to [`PartitionLog::stored_end`].
+    Stored,
+}
+
+/// The result of locating an offset.
+#[expect(clippy::large_enum_variant, reason = "a load is rare, and its plan is handed on at once")]
+#[derive(Debug, PartialEq)]
+pub enum Located {
+    /// There is nothing to read at the offset yet.
+    Empty,
+    /// The read begins in this range of a file.
+    Slice(Slice),
+    /// The segment must be loaded first. Run this plan, complete it, and locate again.
+    Load(Plan),
+    /// An earlier plan is loading the segment, or is replacing it with its compacted form. Complete
+    /// that plan, and locate again.
+    Loading,
+}
+
+/// A readable range of one segment.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Slice {
+    /// The base offset of the segment.
+    pub segment: Offset,
+    /// The segment's open `.log`.
+    pub file: FileId,
+    /// The start of the batch that has the requested offset, or of an earlier batch.
+    pub at: Position,
+    /// The readable end of the segment, which is the end of a batch.
+    pub end: Position,
+    /// Whether the batch at `at` is known to have the offset. If not, the caller scans from there.
+    pub exact: bool,
+    /// The offset to locate next if the scan finds no batch at or after the requested offset. The
+    /// offsets up to the next segment are then missing: compaction has removed them, or recovery
+    /// has reported them as lost.
+    pub next_segment: Option<Offset>,
+}
+
+impl Slice {
+    /// Moves the start forward to the entry that a page of the segment's index has for `offset`.
+    /// The entry may be wrong, so the caller must compare it with the batch there.
+    pub fn narrow(&mut self, page: &IndexPage, offset: Offset) {
+        if let Some(entry) = page.floor_by_offset(offset)
+            && self.at < entry.at
+            && entry.at < self.end
+        {
+            self.at = entry.at;
+            self.exact = entry.last_offset == offset;
+        }
+    }
+}
+
+/// Why an offset can't be read.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum ReadError {
+    /// OFFSET_OUT_OF_RANGE (1).
+    #[error("offset {offset} is out of range: the log has {log_start} to {log_end}")]
+    OffsetOutOfRange {
+        /// The requested offset.
+        offset: Offset,
+        /// The first offset that is still readable.
+        log_start: Offset,
+        /// The first offset that is not assigned yet.
+        log_end: Offset,
+    },
+    /// KAFKA_STORAGE_ERROR (56).
+    #[error("the partition is offline: {0}")]
+    Offline(crate::log::partition::Cause),
+}
+
+/// The position at which the read of an offset begins, as in [`Slice`].
+struct ReadStart {
+    at: Position,
+    exact: bool,
+}
+
+/// The exact position of a batch.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct BatchStart {
+    offset: Offset,
+    /// The `.log` that holds the batch. The segment's base offset would not identify it, because
+    /// compaction gives a segment a new file in which the batches have other positions.
+    file: FileId,
+    at: Position,
+}
+
+/// A small cache of exact batch positions, which spares a sequential reader the scan from an index
+/// entry. It holds the positions at which the last append plans and the last fetches ended.
+#[derive(Debug, Default)]
+pub(in crate::log) struct Notes {
+    /// The position that was noted last. A reader that keeps up with the log asks for this batch
+    /// next.
+    newest: Option<BatchStart>,
+    /// A ring buffer of the earlier positions. It stays empty until the log is first read.
+    earlier: Vec<BatchStart>,
+    /// The index in `earlier` that is written next.
+    next_index: usize,
+    has_readers: bool,
+}
+
+impl Notes {
+    fn note(&mut self, start: BatchStart) {
+        let Some(previous) = self.newest.replace(start) else { return };
+        if !self.has_readers || previous == start {
+            return;
+        }
+        if self.earlier.len() < NOTES_MAX {
+            self.earlier.push(previous);
+        } else {
+            self.earlier[self.next_index] = previous;
+        }
+        self.next_index = (self.next_index + 1) % NOTES_MAX;
+    }
+
+    fn starts(&self) -> impl Iterator<Item = &BatchStart> {
+        self.newest.iter().chain(&self.earlier)
+    }
+
+    fn start_of(&self, offset: Offset, file: FileId) -> Option<Position> {
+        let start = self.starts().find(|start| start.offset == offset && start.file == file)?;
+        Some(start.at)
+    }
+
+    /// The last known batch start in `file` at or before `limit`.
+    fn floor(&self, file: FileId, limit: Position) -> Option<Position> {
+        self.starts()
+            .filter(|start| start.file == file && start.at <= limit)
+            .map(|start| start.at)
+            .max()
+    }
+}
+
+impl PartitionLog {
+    /// Finds the bytes to read from `offset` on, up to the high watermark.
+    ///
+    /// # Errors
+    /// [`ReadError::OffsetOutOfRange`] before the log start and beyond the log end,
+    /// [`ReadError::Offline`].
+    pub fn locate(&mut self, offset: Offset) -> Result<Located, ReadError> {
+        self.locate_to(offset, ReadLimit::HighWatermark)
+    }
+
+    /// Finds the bytes to read from `offset` on, up to `limit`.
+    ///
+    /// # Errors
+    /// As [`PartitionLog::locate`].
+    pub fn locate_to(&mut self, offset: Offset, limit: ReadLimit) -> Result<Located, ReadError> {
+        let end = match limit {
+            ReadLimit::HighWatermark => self.boundaries.readable(),
+            ReadLimit::Stored => self.stored_target(),
+        };
+        self.check_readable()?;
+        self.cache.was_read = true;
+        self.notes.has_readers = true;
+
+        let log_start = self.local_start();
+        let log_end = self.cursors().next;
+        if offset < log_start || offset > log_end {
+            return Err(ReadError::OffsetOutOfRange { offset, log_start, log_end });
+        }
+        let offset = self.offset_past_corruption(offset);
+        if offset >= end.next {
+            return Ok(Located::Empty);
+        }
+        if offset >= self.active.base {
+            return Ok(Located::Slice(self.locate_active(offset, end)));
+        }
+
+        // Compaction can leave segments empty. The read then begins in the next one with batches.
+        let floor = self.sealed_floor(offset).expect("the log start lies in a segment");
+        let empty_count =
+            self.sealed.range(floor..).take_while(|segment| segment.size == ByteCount(0)).count();
+        let number = floor + empty_count;
+        let offset = match self.sealed.get(number) {
+            Some(segment) => offset.max(segment.base),
+            None => self.active.base,
+        };
+        if offset >= end.next {
+            Ok(Located::Empty)
+        } else if number < self.sealed.len() {
+            Ok(self.locate_sealed(number, offset, end))
+        } else {
+            Ok(Located::Slice(self.locate_active(offset, end)))
+        }
+    }
+
+    /// Returns the range from `offset` to `limit`, but only if that range has batches, lies in the
+    /// active segment, and has an exactly known start. This method never asks for a load.
+    pub(crate) fn locate_exact_tail(&mut self, offset: Offset, limit: ReadLimit) -> Option<Slice> {
+        if offset < self.active.base {
+            return None;
+        }
+        let Ok(Located::Slice(slice)) = self.locate_to(offset, limit) else { return None };
+        let reaches_limit = slice.next_segment.is_none();
+        let has_batches = slice.at < slice.end;
+        (slice.exact && reaches_limit && has_batches).then_some(slice)
+    }
+
+    /// Fails if the log's state allows no reads.
+    pub fn check_readable(&self) -> Result<(), ReadError> {
+        match self.state {
+            LogState::Serving | LogState::ReadOnly(_) => Ok(()),
+            LogState::Offline(cause) => Err(ReadError::Offline(cause)),
+        }
+    }
+
+    /// The index in `self.sealed` of the last segment whose base is at or below the offset.
+    pub(in crate::log) fn sealed_floor(&self, offset: Offset) -> Option<usize> {
+        self.sealed.partition_point(|segment| segment.base <= offset).checked_sub(1)
+    }
+
+    /// The last sealed segment whose base is at or below the offset.
+    fn sealed_floor_segment(&self, offset: Offset) -> Option<&SealedSegment> {
+        self.sealed_floor(offset).map(|number| &self.sealed[number])
+    }
+
+    /// The index in `self.sealed` of the segment with exactly this base offset.
+    pub(in crate::log) fn sealed_number_of_base(&self, base: Offset) -> Option<usize> {
+        self.sealed.binary_search_by_key(&base, |segment| segment.base).ok()
+    }
+
+    fn locate_active(&self, offset: Offset, limit: Target) -> Slice {
+        let active = &self.active;
+        let start = self.read_start(active.base, active.files.log, &active.index.offsets, offset);
+        let slice = Slice {
+            segment: active.base,
+            file: active.files.log,
+            at: start.at,
+            end: limit.end_in(active.base, Position(active.size.0)),
+            exact: start.exact,
+            next_segment: None,
+        };
+        self.between_corrupt_ranges(slice, offset)
+    }
+
+    fn locate_sealed(&mut self, number: usize, offset: Offset, limit: Target) -> Located {
+        if let Some(load) = self.ensure_loaded(number) {
+            return load;
+        }
+        let segment = &self.sealed[number];
+        let file = segment.log.expect("it is loaded");
+        let start = self.read_start(segment.base, file, segment.offset_index(), offset);
+        let slice = Slice {
+            segment: segment.base,
+            file,
+            at: start.at,
+            end: limit.end_in(segment.base, Position(segment.size.0)),
+            exact: start.exact,
+            next_segment: Some(segment.next_base),
+        };
+        Located::Slice(self.between_corrupt_ranges(slice, offset))
+    }
+
+    /// Finds the start of the batch that has `offset` if it is known, or else of an earlier batch.
+    fn read_start(
+        &self,
+        segment: Offset,
+        file: FileId,
+        offset_index: &[u8],
+        offset: Offset,
+    ) -> ReadStart {
+        if let Some(at) = self.notes.start_of(offset, file) {
+            return ReadStart { at, exact: true };
+        }
+        let relative_offset = index_offset(segment, offset);
+        match index::floor_by_offset(offset_index, relative_offset) {
+            Some(entry) => ReadStart {
+                at: Position(u64::from(entry.position)),
+                exact: entry.relative_offset == relative_offset,
+            },
+            None => ReadStart { at: Position(0), exact: offset == segment },
+        }
+    }
+
+    /// The position up to which consumers may read a segment of this size.
+    pub(in crate::log) fn readable_end(&self, segment: Offset, size: Position) -> Position {
+        self.boundaries.readable().end_in(segment, size)
+    }
+
+    /// Whether all bytes of a segment before `end` lie below the high watermark.
+    pub(crate) fn is_committed(&self, segment: Offset, end: Position) -> bool {
+        end <= self.readable_end(segment, end)
+    }
+
+    /// Rounds `limit` down to a known batch boundary in the slice's segment, but not below `from`.
+    /// The readable end of the segment counts as a boundary.
+    pub fn align_end(&self, slice: &Slice, from: Position, limit: Position) -> Position {
+        let (offset_index, size, current_file) = if slice.segment == self.active.base {
+            (self.active.index.offsets.as_slice(), self.active.size, Some(self.active.files.log))
+        } else {
+            let Some(sealed) = self.sealed_floor_segment(slice.segment) else { return from };
+            (sealed.offset_index(), sealed.size, sealed.log)
+        };
+        if current_file != Some(slice.file) {
+            // Compaction has replaced the slice's file, so the index describes another file.
+            return if limit >= slice.end { slice.end } else { from };
+        }
+
+        let end = self.readable_end(slice.segment, Position(size.0)).max(slice.end);
+        if limit >= end {
+            return end;
+        }
+        let entry = index::floor_by_position(offset_index, index_position(limit));
+        let indexed_start = entry.map_or(Position(0), |entry| Position(u64::from(entry.position)));
+        let noted_start = self.notes.floor(slice.file, limit).unwrap_or(Position(0));
+        indexed_start.max(noted_start).max(from)
+    }
+
+    /// The offset index of a segment that still has this `.log`. It is empty if it is only in its
+    /// file.
+    pub(in crate::log) fn offset_index_in_memory(&self, segment: Offset, file: FileId) -> &[u8] {
+        if self.open_log(segment) != Some(file) {
+            return &[];
+        }
+        if segment == self.active.base {
+            return &self.active.index.offsets;
+        }
+        self.sealed_floor_segment(segment).map_or(&[], SealedSegment::offset_index)
+    }
+
+    /// Returns an offset that is greater than that of every record before `to` in a segment
+    /// (`LocalLog#addAbortedTransactions`). Too high a bound does no harm, but too low a bound
+    /// would let consumers see aborted records.
+    ///
+    /// The bound comes from an index entry at or after `to`. Without one it is the segment's end.
+    pub fn offset_bound(&self, segment: Offset, file: FileId, to: Position) -> Offset {
+        if self.open_log(segment) != Some(file) {
+            // Compaction has replaced the file.
+            return self.cursors().next;
+        }
+        let offset_index = self.offset_index_in_memory(segment, file);
+        if let Some(entry) = index::upper_position(offset_index, index_position(to)) {
+            return entry.offset(segment);
+        }
+        match self.sealed_number_of_base(segment) {
+            Some(number) => self.sealed[number].next_base,
+            None => self.cursors().next,
+        }
+    }
+
+    /// Remembers that the batch with `offset` starts exactly at `at`, for the fetch that follows.
+    pub fn note(&mut self, offset: Offset, file: FileId, at: Position) {
+        self.notes.note(BatchStart { offset, file, at });
+    }
+
+    /// The position of the boundary before `offset`, if an append or a fetch has ended there.
+    pub(crate) fn noted_start(&self, offset: Offset, file: FileId) -> Option<Position> {
+        self.notes.start_of(offset, file)
+    }
+
+    /// The `.log` of the segment with this base offset, if that file is open.
+    pub(crate) fn open_log(&self, segment: Offset) -> Option<FileId> {
+        if segment == self.active.base {
+            return Some(self.active.files.log);
+        }
+        let number = self.sealed_number_of_base(segment)?;
+        self.sealed[number].log
+    }
+
+    /// The handle that a sealed segment's `.log` had before [`PartitionLog::unload`].
+    pub(crate) fn earlier_log(&self, segment: Offset) -> Option<FileId> {
+        self.sealed[self.sealed_number_of_base(segment)?].earlier_log
+    }
+
+    /// Returns `None` if the sealed segment with this index can be read now. Otherwise it returns
+    /// [`Located::Load`] with a plan that loads the segment, or [`Located::Loading`].
+    pub(in crate::log) fn ensure_loaded(&mut self, number: usize) -> Option<Located> {
+        let segment = &self.sealed[number];
+        if segment.log.is_some() {
+            return None;
+        }
+        if segment.is_loading || self.is_swapping(segment.base) {
+            return Some(Located::Loading);
+        }
+
+        let base = segment.base;
+        let file = self.new_file();
+        let open = Step::Open { file, place: place(&self.directory, base, FileKind::Log) };
+        self.sealed[number].is_loading = true;
+        let tag = self.tag(Lane::Read, base.0);
+        Some(Located::Load(Plan { tag, steps: Steps::from_iter([open]) }))
+    }
+
+    /// Applies the outcome of a plan from [`PartitionLog::ensure_loaded`].
+    pub(in crate::log) fn complete_load(&mut self, finished: Finished) -> Completed {
+        let Finished { plan, result } = finished;
+        let file = if result.is_ok() { opened(&plan.steps).next() } else { None };
+        let Some(number) = self.sealed_number_of_base(Offset(plan.tag.number)) else {
+            // Retention has deleted the segment meanwhile.
+            self.housekeeping.close_later(file.into_iter());
+            return Completed::default();
+        };
+        let segment = &mut self.sealed[number];
+        segment.is_loading = false;
+        segment.log = segment.log.or(file);
+        Completed { load_failed: result.err().map(|failure| failure.error), ..Completed::default() }
+    }
+
+    /// Drops the indexes of a flushed segment from memory. Its `.log` stays open.
+    pub fn drop_indexes(&mut self, segment: Offset) {
+        let Some(number) = self.sealed_number_of_base(segment) else { return };
+        let sealed = &mut self.sealed[number];
+        if sealed.unflushed.is_none() {
+            sealed.indexes = None;
+        }
+    }
+
+    /// Drops a sealed segment's indexes from memory, and returns the plan that closes its `.log`.
+    /// Returns `None` if that file is not open, or if the segment is unflushed or being loaded.
+    pub fn unload(&mut self, segment: Offset) -> Option<Plan> {
+        let number = self.sealed_number_of_base(segment)?;
+        let sealed = &mut self.sealed[number];
+        if sealed.unflushed.is_some() || sealed.is_loading {
+            return None;
+        }
+        sealed.indexes = None;
+        let file = sealed.log.take()?;
+        sealed.earlier_log = Some(file);
+        let steps = Steps::from_iter([Step::Close { file }]);
+        Some(Plan { tag: self.tag(Lane::Read, u64::MAX), steps })
+    }
+}
+
+impl Target {
+    /// The end of the part of a segment that lies before this boundary. `size` is the length of the
+    /// whole segment.
+    fn end_in(self, segment: Offset, size: Position) -> Position {
+        match segment.cmp(&self.segment) {
+            Ordering::Less => size,
+            Ordering::Equal => self.at,
+            Ordering::Greater => Position(0),
+        }
+    }
+}
+
+impl SealedSegment {
+    /// The offset index, or an empty one if it is only in its file.
+    pub(in crate::log) fn offset_index(&self) -> &[u8] {
+        self.indexes.as_ref().map_or(&[], |indexes| &indexes.offsets)
+    }
+
+    /// The time index, or an empty one if it is only in its file.
+    pub(in crate::log) fn time_index(&self) -> &[u8] {
+        self.indexes.as_ref().map_or(&[], |indexes| &indexes.times)
+    }
+}
+
+/// The files that these steps open and do not close.
+pub(in crate::log) fn opened(steps: &[Step]) -> impl Iterator<Item = FileId> + '_ {
+    steps
+        .iter()
+        .filter_map(|step| match step {
+            Step::Open { file, .. } | Step::Create { file, .. } => Some(*file),
+            _ => None,
+        })
+        .filter(|&file| !steps.contains(&Step::Close { file }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_log_with_readers_keeps_more_than_its_newest_note() {
+        let file = FileId { owner: 0, number: 0 };
+        for (has_readers, kept) in [(false, 1), (true, NOTES_MAX + 1)] {
+            let mut notes = Notes { has_readers, ..Notes::default() };
+            for at in (0..100).flat_map(|at| [at, at]) {
+                notes.note(BatchStart { offset: Offset(at), file, at: Position(at) });
+            }
+            let is_known = |at: &u64| notes.start_of(Offset(*at), file) == Some(Position(*at));
+            assert_eq!((0..100).rev().take_while(is_known).count(), kept);
+        }
+    }
+}

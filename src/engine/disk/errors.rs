@@ -75,6 +75,11 @@ impl DiskError {
     pub fn is_shortage(self) -> bool {
         matches!(self, DiskError::NoSpace | DiskError::TooManyFiles(_))
     }
+
+    /// Whether the same operation may succeed later.
+    pub(crate) fn is_temporary(self) -> bool {
+        self.is_shortage() || matches!(self, DiskError::Transient(_))
+    }
 }
 
 /// Describes the errno of a [`DiskError::Io`], which is not always a failure of the device.

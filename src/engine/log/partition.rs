@@ -18,8 +18,8 @@ use super::error::AppendError;
 use super::plans::after_roll::Unfinished;
 use super::plans::block_sync::BlockSyncs;
 use super::plans::durable_points::DurablePoints;
-use super::plans::housekeeping::Housekeeping;
-use super::plans::journaled::Journaled;
+use super::plans::housekeeping::{Deletions, Housekeeping};
+use super::plans::journaled::{JournalRecords, Journaled};
 use super::plans::route::Route;
 use super::producers::{Ended, Producers};
 use super::reads::locate::Notes;
@@ -172,6 +172,8 @@ pub struct PartitionLog {
     pub(super) truncation: Option<TruncationStage>,
     /// Whether a `.log` was created whose directory entry is not known to be durable.
     pub(super) has_unsynced_name: bool,
+    /// Whether the leader epochs have changed since their file was written.
+    pub(super) has_new_epochs: bool,
     /// The state of a replica. It is `None` in a standalone log, where every stored record is
     /// committed.
     pub(super) replication: Option<Box<Replication>>,
@@ -183,6 +185,7 @@ pub struct PartitionLog {
     /// Segments that have rolled, and whose last writes are in no plan yet.
     pub(super) sealing: VecDeque<ActiveSegment>,
     pub(super) boundaries: Boundaries,
+    pub(super) journal_records: JournalRecords,
     pub(super) journaled: Journaled,
     pub(super) cache: LogCache,
     pub(super) block_syncs: BlockSyncs,
@@ -194,6 +197,9 @@ pub struct PartitionLog {
     pub(super) epochs: LeaderEpochs,
     pub(super) producers: Producers,
     pub(super) notes: Notes,
+    /// Segments that are no longer part of the log, and whose files are not yet renamed. The oldest
+    /// comes first.
+    pub(super) deleted: VecDeque<SealedSegment>,
     pub(super) housekeeping: Housekeeping,
     /// Sealed segments whose indexes or snapshot are incomplete, oldest first. Retention may
     /// already have removed these segments from `sealed`.
@@ -207,6 +213,8 @@ pub struct PartitionLog {
     pub(super) last_sync: Timestamp,
     /// Files that have a handle but were never opened, because the log went out of service first.
     pub(super) not_open: Vec<FileId>,
+    /// Open files that nothing needs any more.
+    pub(super) to_close: Vec<FileId>,
     /// Whether the log was closed while it was out of service. Its state then still names the
     /// failure, and does not show that the files are closed.
     pub(super) is_closed_after_failure: bool,
@@ -217,6 +225,7 @@ pub struct PartitionLog {
     /// offset of the first segment at the time when the log was opened.
     pub(super) last_snapshot: Offset,
     pub(super) has_last_snapshot: bool,
+    pub(super) deletions: Deletions,
     pub(super) remote: Remote,
     pub(super) cleaning: Cleaning,
     pub(super) index_checks: IndexChecks,
@@ -378,9 +387,7 @@ impl PartitionLog {
     /// - Deleted segments have not been renamed yet.
     pub fn needs_log_start_checkpoint(&self) -> bool {
         let has_catalog = self.catalog().is_some() || !self.is_catalog_stored();
-        has_catalog
-            || self.first_base() < self.cursors().log_start
-            || self.housekeeping.is_renaming()
+        has_catalog || self.first_base() < self.cursors().log_start || self.is_renaming()
     }
 
     /// Returns the largest known epoch at or below `epoch`, and the offset after that epoch's last
@@ -402,7 +409,7 @@ impl PartitionLog {
         self.leader_epoch = epoch;
         let is_new_epoch = self.epochs.assign(epoch, self.cursors().next);
         if is_new_epoch {
-            self.housekeeping.has_new_epochs = true;
+            self.has_new_epochs = true;
         }
     }
 
@@ -545,7 +552,7 @@ impl PartitionLog {
         let mut old_segment = std::mem::replace(&mut self.active, new_segment);
         old_segment.end_snapshot = end_snapshot;
         let mut sealed = old_segment.seal(base);
-        sealed.last_record = self.journaled.last();
+        sealed.last_record = self.journal_records.last;
         self.sealed.push_back(sealed);
         self.sealing.push_back(old_segment);
     }

@@ -135,14 +135,14 @@ impl PartitionLog {
         // log. That entry is dropped when the leader's batches continue an earlier epoch.
         if self.last_epoch().is_some_and(|last_epoch| epoch < last_epoch) {
             let has_changed = self.epochs.truncate_from_end(self.cursors().next);
-            self.housekeeping.has_new_epochs |= has_changed;
+            self.has_new_epochs |= has_changed;
         }
 
         let stamp = EpochStart { epoch, start: offsets.base_offset };
         let followed_batch = FollowedBatch { stamp, next: offsets.last_offset + 1 };
         let previous_stamp = self.replace_followed(followed_batch);
         let has_changed = self.epochs.follow(previous_stamp, stamp);
-        self.housekeeping.has_new_epochs |= has_changed;
+        self.has_new_epochs |= has_changed;
     }
 
     /// Records the newest batch that came from a leader. Returns the epoch and base offset of the

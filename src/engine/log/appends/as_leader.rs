@@ -111,7 +111,7 @@ impl PartitionLog {
         batch.assign(next, self.leader_epoch);
         let is_new_epoch = self.epochs.assign(self.leader_epoch, next);
         if is_new_epoch {
-            self.housekeeping.has_new_epochs = true;
+            self.has_new_epochs = true;
         }
         Ok(())
     }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use super::retention::{self, RetentionView, SegmentInfo};
 use crate::disk::plan::Steps;
-use crate::disk::{Place, Step};
+use crate::disk::{DiskError, Place, Step};
 use crate::format::remote::{CATALOG_NAME, Catalog, RemotePartition, RemoteSegment, Span};
 use crate::log::partition::{LogState, PartitionLog};
 use crate::log::replication::epochs::LeaderEpochs;
@@ -57,20 +57,61 @@ const FAILED_WRITES_MAX: u32 = 3;
 #[derive(Debug, Default)]
 pub(in crate::log) struct Remote {
     /// The catalog. It is `None` rather than empty.
-    pub catalog: Option<Arc<Catalog>>,
+    catalog: Option<Arc<Catalog>>,
     /// The offset up to which the catalog's file is known to list the uploaded segments.
-    pub listed_end: Offset,
+    listed_end: Offset,
     /// The value of `listed_end` once the write in flight has succeeded.
-    pub writing_end: Option<Offset>,
+    writing_end: Option<Offset>,
     /// The end of the last local segment that was opened with fewer batches than its copy has.
-    pub incomplete_end: Offset,
+    incomplete_end: Offset,
     /// Whether the file has to be written.
-    pub is_dirty: bool,
+    is_dirty: bool,
     /// Whether the last write found no space. Deletions then go first, because they free space.
-    pub lacks_room: bool,
-    pub usage: RemoteUse,
+    lacks_room: bool,
+    usage: RemoteUse,
     /// The writes of the epochs or the catalog that have found no space since the last success.
-    pub failed_writes: u32,
+    failed_writes: u32,
+}
+
+impl Remote {
+    /// Takes the catalog that recovery has read from its file.
+    pub fn attach(&mut self, catalog: Catalog, incomplete_end: Offset) {
+        self.incomplete_end = incomplete_end;
+        self.listed_end = catalog.end;
+        self.catalog = Some(Arc::new(catalog));
+    }
+
+    pub fn is_dirty(&self) -> bool {
+        self.is_dirty
+    }
+
+    pub fn lacks_room(&self) -> bool {
+        self.lacks_room
+    }
+
+    /// Notes that the plan of [`PartitionLog::catalog_steps`] has succeeded.
+    pub fn catalog_written(&mut self) {
+        self.listed_end = self.writing_end.take().unwrap_or_default();
+    }
+
+    /// Notes that this plan has failed, so that it has to be repeated.
+    pub fn catalog_failed(&mut self, error: DiskError) {
+        self.is_dirty = true;
+        if error == DiskError::NoSpace {
+            self.count_failed_write();
+            self.lacks_room = true;
+        }
+    }
+
+    /// Notes that a write of the epochs or the catalog has found no space.
+    pub fn count_failed_write(&mut self) {
+        self.failed_writes = self.failed_writes.saturating_add(1);
+    }
+
+    /// Notes that such a write has succeeded, and that no new epochs wait.
+    pub fn log_start_written(&mut self) {
+        self.failed_writes = 0;
+    }
 }
 
 impl PartitionLog {
@@ -95,7 +136,7 @@ impl PartitionLog {
     /// restart would conclude that the deleted records are in the bucket and that the catalog is
     /// lost, and would keep the partition offline.
     pub(in crate::log) fn awaits_log_start(&self) -> bool {
-        let is_unwritten = self.housekeeping.has_new_epochs || self.remote.is_dirty;
+        let is_unwritten = self.has_new_epochs || self.remote.is_dirty;
         let is_tiered = self.remote.usage != RemoteUse::Off;
         is_tiered && is_unwritten && self.remote.failed_writes < FAILED_WRITES_MAX
     }
@@ -103,7 +144,7 @@ impl PartitionLog {
     /// Whether the file of an emptied catalog must stay until the leader epochs are written. After
     /// its removal, only the epochs record the log start.
     pub(in crate::log) fn awaits_epochs_for_removal(&self) -> bool {
-        self.catalog().is_none() && self.housekeeping.has_new_epochs && self.awaits_log_start()
+        self.catalog().is_none() && self.has_new_epochs && self.awaits_log_start()
     }
 
     /// Whether the catalog's file is durable and up to date.
@@ -303,7 +344,7 @@ impl PartitionLog {
         assert!(end <= self.uploaded_end(), "only uploaded records leave the disk");
         let evicted_count = self.sealed.partition_point(|sealed| sealed.base < end);
         let evicted = self.sealed.drain(..evicted_count);
-        self.housekeeping.deleted.extend(evicted);
+        self.deleted.extend(evicted);
 
         let aborted_count = self.aborted.partition_point(|entry| entry.last_offset < end);
         self.aborted.drain(..aborted_count);

@@ -26,7 +26,7 @@ impl PartitionLog {
     /// Returns the time at which the active segment must roll for `segment.ms`, even if no batch
     /// arrives. That roll is needed because only sealed segments are uploaded.
     pub(in crate::log) fn idle_roll_due(&self) -> Option<Timestamp> {
-        let is_uploading = self.remote.usage == RemoteUse::Uploading && self.leadership().is_some();
+        let is_uploading = self.remote_use() == RemoteUse::Uploading && self.leadership().is_some();
         let is_active_empty = self.cursors().next <= self.active.base;
         if !is_uploading || is_active_empty {
             return None;

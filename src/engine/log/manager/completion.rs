@@ -101,11 +101,7 @@ impl Logs {
         }
         self.continue_scheduled_sync(number, now);
 
-        let log = self.log(number);
-        let wants_housekeeping = log.housekeeping.wants_segment_sync
-            || log.housekeeping.wants_write_out
-            || log.has_roll_to_complete();
-        if wants_housekeeping {
+        if self.log(number).has_urgent_housekeeping() {
             let is_started = self.start_housekeeping(number, now);
             if !is_started {
                 // Another plan may have synced everything meanwhile.

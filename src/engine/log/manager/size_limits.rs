@@ -129,7 +129,7 @@ impl Entry {
     }
 
     fn follows_size(&self) -> bool {
-        self.size.follows_size || self.log.held.is_some()
+        self.size.follows_size || self.log.hold().is_some()
     }
 
     fn short_segment_bytes(&self, free: Option<ByteCount>) -> Option<ByteCount> {

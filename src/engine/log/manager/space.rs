@@ -38,7 +38,7 @@ impl Logs {
             entry.log.has_staged() && !entry.log.is_planned() && entry.listed != Listed::Queued;
         let is_cache_short = self.write_behind.as_ref().is_some_and(WriteBehind::is_short);
         is_blocked
-            || entry.log.housekeeping.wants_segment_sync
+            || entry.log.housekeeping.is_segment_sync_requested()
             || self.is_waiting_for_space
             || (is_cache_short && entry.log.has_unwritten())
     }

@@ -181,7 +181,7 @@ impl Logs {
 
     fn start_write_outs(&mut self, selection: Selection, now: Timestamp) {
         while let Some(number) = self.pop_waiting_log(selection, now) {
-            self.log_mut(number).housekeeping.wants_write_out = true;
+            self.log_mut(number).housekeeping.request_write_out();
             // If another plan of the log blocks the write-out, its completion starts the write-out.
             let is_started = self.start_housekeeping(number, now);
             let is_writing_out = is_started && self.log(number).housekeeping.is_writing_out();

@@ -48,7 +48,9 @@ impl PartitionLog {
         let mut completed = match finished.plan.tag.lane {
             Lane::Append => self.complete_append(finished),
             Lane::WriteOut | Lane::Housekeeping => self.complete_housekeeping(finished, now),
-            Lane::Read => self.complete_load(finished),
+            Lane::Read => {
+                Completed { load_failed: self.complete_load(finished), ..Completed::default() }
+            }
         };
         completed.high_watermark = self.high_watermark_if_moved(old_high_watermark);
         completed
@@ -166,7 +168,7 @@ impl PartitionLog {
     fn complete_seals(&mut self, plan: &InFlight) {
         let sealed = self.sealed.iter_mut().rev().take_while(|segment| !segment.is_seal_complete);
         // A retention pass may have deleted a segment while it was being sealed.
-        let deleted = self.housekeeping.deleted.iter_mut().rev();
+        let deleted = self.deleted.iter_mut().rev();
         let deleted = deleted.take_while(|segment| !segment.is_seal_complete);
         for segment in sealed.chain(deleted) {
             if segment.next_base <= plan.target.segment {

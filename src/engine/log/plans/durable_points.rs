@@ -27,15 +27,27 @@ const TAIL_BYTES_PER_PRODUCER: u64 = 2048;
 #[derive(Debug, Default)]
 pub(in crate::log) struct DurablePoints {
     /// The newest point that was reached, or that recovery has validated.
-    pub last: Option<Arc<RecoveryCheckpoint>>,
+    last: Option<Arc<RecoveryCheckpoint>>,
     /// In a replica, an older point below the high watermark. A truncation seldom cuts before it.
-    pub committed: Option<Arc<RecoveryCheckpoint>>,
+    committed: Option<Arc<RecoveryCheckpoint>>,
     /// The state of the log when a point was last noted. [`Lag`] is measured from here.
     baseline: Option<Baseline>,
     /// The point that is noted and not yet reached.
     noted: Option<Box<NotedPoint>>,
     /// The base offset of the segment for whose index files the directory was last synced.
     directory_synced_for: Option<Offset>,
+}
+
+impl DurablePoints {
+    /// The points that recovery may begin at, newest first.
+    pub fn reached(&self) -> impl Iterator<Item = &Arc<RecoveryCheckpoint>> {
+        self.last.iter().chain(&self.committed)
+    }
+
+    /// The newest point, if there is one.
+    pub fn newest(&self) -> &[Arc<RecoveryCheckpoint>] {
+        self.last.as_slice()
+    }
 }
 
 /// The state of a log at the moment when a point was noted.
@@ -403,7 +415,7 @@ impl PartitionLog {
             self.durable_points.committed = Some(previous_point);
         }
 
-        let name = self.journaled.name?;
+        let name = self.name()?;
         Some((name, self.durable_points.last.clone()))
     }
 

@@ -24,15 +24,11 @@ use crate::log::manager::journal::{OpenRecord, Written};
 use crate::log::partition::{Cause, InFlight, LogState, PartitionLog, Target};
 use crate::units::{Offset, Position, TopicId, usize_of};
 
-/// A log's view of the journal. Records are identified by their sequence numbers.
+/// A log's appends and aborts in the journal. Records are identified by their sequence numbers.
 #[derive(Debug)]
 pub(in crate::log) struct Journaled {
     /// The log's name in records. It is `None` if the directory is not named like a partition's.
-    pub name: Option<PartitionName>,
-    /// The newest record that has data of this log.
-    last_record: Option<u64>,
-    /// The journal's tail: the first record that a replay would read.
-    tail: u64,
+    name: Option<PartitionName>,
     /// The journal's data from this offset on must be aborted before the offset is assigned again.
     abort_from: Option<Offset>,
     /// The record in flight that has an abort entry of this log, and the offset in that entry.
@@ -45,29 +41,29 @@ pub(in crate::log) struct Journaled {
 impl Journaled {
     /// Creates the state of a log whose batches are all in its files.
     pub fn new(name: Option<PartitionName>) -> Journaled {
-        Journaled {
-            name,
-            last_record: None,
-            tail: 0,
-            abort_from: None,
-            abort_in_flight: None,
-            later_targets: VecDeque::new(),
-        }
+        Journaled { name, abort_from: None, abort_in_flight: None, later_targets: VecDeque::new() }
     }
+}
 
+/// The records of the commit journal from which a replay would write into a log's segments. Records
+/// are identified by their sequence numbers.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::log) struct JournalRecords {
     /// The newest record that has data of this log.
-    pub fn last(&self) -> Option<u64> {
-        self.last_record
-    }
+    pub last: Option<u64>,
+    /// The journal's tail: the first record that a replay would read.
+    pub tail: u64,
+}
 
+impl JournalRecords {
     /// Whether a replay would still read `record`.
     pub fn is_needed(&self, record: u64) -> bool {
         self.tail <= record
     }
 
     /// Whether a replay would find data of this log.
-    fn has_live_data(&self) -> bool {
-        self.last_record.is_some_and(|record| self.is_needed(record))
+    pub fn has_live_data(&self) -> bool {
+        self.last.is_some_and(|record| self.is_needed(record))
     }
 }
 
@@ -149,7 +145,7 @@ impl PartitionLog {
         let cached = self.cache.newest_bytes(self.active.files.log, cached_range);
         let uncached = uncached_parts.iter().map(|part| &part[..]);
         record.data(header, cached.chain(uncached));
-        self.journaled.last_record = Some(record.sequence());
+        self.journal_records.last = Some(record.sequence());
     }
 
     /// Whether a journal record makes the append plan in flight durable.
@@ -205,7 +201,7 @@ impl PartitionLog {
     /// entries, and one of them may span the truncation point, so all of them are cancelled.
     pub(in crate::log) fn abort_all_entries(&mut self) {
         assert!(self.cursors().next <= self.files_synced_end(), "nothing depends on the journal");
-        self.journaled.abort_from = self.journaled.has_live_data().then_some(Offset(0));
+        self.journaled.abort_from = self.journal_records.has_live_data().then_some(Offset(0));
     }
 
     /// The log's name in the journal and in the file of durable points.
@@ -215,15 +211,15 @@ impl PartitionLog {
 
     /// Tells the log the journal's tail: the first record that a replay would read.
     pub fn note_journal_tail(&mut self, tail: u64) {
-        self.journaled.tail = tail;
-        if !self.journaled.has_live_data() {
+        self.journal_records.tail = tail;
+        if !self.journal_records.has_live_data() {
             self.journaled.abort_from = None;
         }
     }
 
     /// The abort entry that the log needs in the next record, if any.
     pub fn abort_wanted(&self) -> Option<AbortEntry> {
-        if !self.journaled.has_live_data() {
+        if !self.journal_records.has_live_data() {
             return None;
         }
         let from = self.journaled.abort_from?;
@@ -255,7 +251,7 @@ impl PartitionLog {
     /// Whether the journal still has data at offsets that would be assigned again after
     /// [`PartitionLog::resume`].
     pub fn awaits_abort(&self) -> bool {
-        self.journaled.abort_from.is_some() && self.journaled.has_live_data()
+        self.journaled.abort_from.is_some() && self.journal_records.has_live_data()
     }
 
     /// Requests a background sync of all batches that only the journal holds durably.
@@ -328,12 +324,10 @@ impl PartitionLog {
     /// Takes over the journal state of `old_log`, which this log replaces, for example after a
     /// resume. The journal may still have data of the old log.
     pub(in crate::log) fn inherit_record(&mut self, old_log: &PartitionLog) {
-        let old = &old_log.journaled;
-        self.journaled = Journaled::new(old.name);
-        self.journaled.last_record = old.last_record;
-        self.journaled.tail = old.tail;
+        self.journaled = Journaled::new(old_log.journaled.name);
+        self.journal_records = old_log.journal_records;
         for segment in &mut self.sealed {
-            segment.last_record = old.last_record;
+            segment.last_record = old_log.journal_records.last;
         }
     }
 }

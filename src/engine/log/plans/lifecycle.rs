@@ -6,8 +6,8 @@ use bytes::BytesMut;
 
 use super::block_sync::BlockSyncs;
 use super::durable_points::DurablePoints;
-use super::housekeeping::{Housekeeping, place_of_directory};
-use super::journaled::{self, Journaled};
+use super::housekeeping::{Deletions, Housekeeping, place_of_directory};
+use super::journaled::{self, JournalRecords, Journaled};
 use super::route::Route;
 use crate::disk::plan::{Parts, Steps};
 use crate::disk::{FileId, Lane, Place, Plan, Step};
@@ -220,8 +220,8 @@ impl PartitionLog {
         for file in unsynced_extras {
             steps.extend(self.sync_steps(file));
         }
-        if self.housekeeping.has_new_epochs {
-            self.housekeeping.has_new_epochs = false;
+        if self.has_new_epochs {
+            self.has_new_epochs = false;
             steps.extend(self.epochs_steps());
         }
         steps.push(Step::SyncDirectory { directory: self.directory.clone() });
@@ -259,7 +259,8 @@ impl PartitionLog {
                 files.extend([unflushed.index, unflushed.time_index]);
             }
         }
-        files.extend(self.housekeeping.open_files());
+        files.extend(self.open_deleted_files());
+        files.extend(&self.to_close);
         files.extend(self.cleaning.open_files());
         files.retain(|file| !self.not_open.contains(file));
         files.into_iter()
@@ -321,6 +322,10 @@ impl PartitionLog {
             last_snapshot: parts.snapshot.unwrap_or(first_base),
             has_last_snapshot: parts.snapshot.is_some(),
             epochs: parts.epochs,
+            has_new_epochs: false,
+            deleted: VecDeque::new(),
+            deletions: Deletions::default(),
+            to_close: Vec::new(),
             housekeeping: Housekeeping::default(),
             unfinished: VecDeque::new(),
             remote: Remote::default(),
@@ -329,6 +334,7 @@ impl PartitionLog {
             notes: Notes::default(),
             corrupt_ranges: Vec::new(),
             mismatches: Vec::new(),
+            journal_records: JournalRecords::default(),
             journaled: Journaled::new(name),
             durable_points: DurablePoints::default(),
             cache: LogCache::new(end),

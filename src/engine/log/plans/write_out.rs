@@ -198,7 +198,7 @@ impl PartitionLog {
         if let Some(file) = self.open_log(base) {
             return file;
         }
-        let deleted = self.housekeeping.deleted.iter().find(|segment| segment.base == base);
+        let deleted = self.deleted.iter().find(|segment| segment.base == base);
         let file = deleted.and_then(|segment| segment.log);
         file.expect("a segment with unwritten bytes is open")
     }

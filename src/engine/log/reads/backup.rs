@@ -14,14 +14,14 @@ impl PartitionLog {
     /// Returns whether the names are stable already. They are not yet stable while compaction is in
     /// the middle of replacing segments with their cleaned copy.
     pub fn hold_names(&mut self) -> bool {
-        self.housekeeping.holds_names = true;
+        self.deletions.are_names_frozen = true;
         !self.cleaning.is_swapping() || matches!(self.state, LogState::Offline(_))
     }
 
     /// Allows renames again. Returns whether the names were still held, which they are not if the
     /// log has resumed after a failure in the meantime.
     pub fn release_names(&mut self) -> bool {
-        std::mem::take(&mut self.housekeeping.holds_names)
+        std::mem::take(&mut self.deletions.are_names_frozen)
     }
 
     /// The base offset of the high watermark's segment, and its position in that segment.

@@ -10,11 +10,10 @@ use std::cmp::Ordering;
 
 use super::index_page::{IndexPage, index_offset, index_position};
 use crate::disk::plan::Steps;
-use crate::disk::{FileId, Finished, Lane, Plan, Step};
+use crate::disk::{DiskError, FileId, Finished, Lane, Plan, Step};
 use crate::format::index;
 use crate::format::names::FileKind;
 use crate::log::partition::{LogState, PartitionLog, Target};
-use crate::log::plans::completion::Completed;
 use crate::log::segments::segment::{SealedSegment, place};
 use crate::units::{ByteCount, Offset, Position};
 
@@ -140,6 +139,11 @@ impl Notes {
         self.next_index = (self.next_index + 1) % NOTES_MAX;
     }
 
+    /// Begins to keep the earlier positions too, because the log has a reader.
+    fn note_reader(&mut self) {
+        self.has_readers = true;
+    }
+
     fn starts(&self) -> impl Iterator<Item = &BatchStart> {
         self.newest.iter().chain(&self.earlier)
     }
@@ -179,7 +183,7 @@ impl PartitionLog {
         };
         self.check_readable()?;
         self.cache.was_read = true;
-        self.notes.has_readers = true;
+        self.notes.note_reader();
 
         let log_start = self.local_start();
         let log_end = self.cursors().next;
@@ -409,19 +413,20 @@ impl PartitionLog {
         Some(Located::Load(Plan { tag, steps: Steps::from_iter([open]) }))
     }
 
-    /// Applies the outcome of a plan from [`PartitionLog::ensure_loaded`].
-    pub(in crate::log) fn complete_load(&mut self, finished: Finished) -> Completed {
+    /// Applies the outcome of a plan from [`PartitionLog::ensure_loaded`]. Returns the error for
+    /// the read that has waited, if there is one.
+    pub(in crate::log) fn complete_load(&mut self, finished: Finished) -> Option<DiskError> {
         let Finished { plan, result } = finished;
         let file = if result.is_ok() { opened(&plan.steps).next() } else { None };
         let Some(number) = self.sealed_number_of_base(Offset(plan.tag.number)) else {
             // Retention has deleted the segment meanwhile.
-            self.housekeeping.close_later(file.into_iter());
-            return Completed::default();
+            self.close_later(file.into_iter());
+            return None;
         };
         let segment = &mut self.sealed[number];
         segment.is_loading = false;
         segment.log = segment.log.or(file);
-        Completed { load_failed: result.err().map(|failure| failure.error), ..Completed::default() }
+        result.err().map(|failure| failure.error)
     }
 
     /// Drops the indexes of a flushed segment from memory. Its `.log` stays open.

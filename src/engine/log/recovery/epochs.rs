@@ -123,7 +123,7 @@ impl PartitionLog {
         }
 
         self.epochs = rebuilt;
-        self.housekeeping.has_new_epochs = true;
+        self.has_new_epochs = true;
     }
 
     /// Whether the batches have these epochs on both sides of each recent change of the epoch, and
@@ -136,7 +136,7 @@ impl PartitionLog {
         let local_offsets = self.local_start()..self.cursors().log_end;
         // If a replica's `leader-epoch-checkpoint` lacked the epochs of the log's tail, it may lack
         // earlier ones too.
-        let is_file_stale = self.is_replica() && self.housekeeping.has_new_epochs;
+        let is_file_stale = self.is_replica() && self.has_new_epochs;
         let epoch_count = if is_file_stale { usize::MAX } else { EPOCHS_CHECKED_MAX };
         let newest_epochs = epochs.entries().iter().rev().take(epoch_count);
 

@@ -161,7 +161,7 @@ impl PartitionLog {
         self.inherit_record(&old_log);
         self.inherit_mismatches(&old_log);
         self.inherit_hold(&old_log);
-        self.housekeeping
+        self.deletions
             .close_deleted(old_log.boundaries.end().segment, old_log.open_files().collect());
     }
 }

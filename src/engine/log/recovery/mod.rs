@@ -330,7 +330,7 @@ impl PartitionLog {
             replica,
             ..Parameters::DEFAULT
         };
-        let points = self.durable_points.last.as_slice();
+        let points = self.durable_points.newest();
         let recovery = Recovery { spec: self.spec(), opening, now, parameters, points };
 
         let mut files = Files::new(disk, self.directory.clone(), self.number);
@@ -373,7 +373,7 @@ impl PartitionLog {
         if self.leadership().is_some() {
             self.become_leader(old_log.leader_epoch, now);
         }
-        self.housekeeping.has_new_epochs = true;
+        self.has_new_epochs = true;
     }
 
     /// Returns the identity and the settings with which this log is opened again.
@@ -566,7 +566,7 @@ impl Recovery<'_> {
             now: self.now,
         };
         let mut log = self.assemble(parts, validated, deferred_tail, report);
-        log.housekeeping.has_new_epochs = recorded_epochs.as_ref() != Some(&log.epochs);
+        log.has_new_epochs = recorded_epochs.as_ref() != Some(&log.epochs);
         for mismatch in rebuilt.mismatches {
             log.note_mismatch(mismatch);
         }

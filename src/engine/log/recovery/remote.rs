@@ -1,8 +1,6 @@
 //! Joins a recovered log with its *catalog*, the file that lists the log's segments in a bucket.
 //! The rest of recovery sees only the local segments.
 
-use std::sync::Arc;
-
 use super::files::Files;
 use super::transactions::replace_lost_snapshot;
 use super::{OpenError, Recovery};
@@ -124,7 +122,7 @@ impl PartitionLog {
         catalog.truncate(self.cursors().log_end);
         if catalog.segments.is_empty() {
             let have_epochs_changed = self.epochs.truncate_from_start(local_start);
-            self.housekeeping.has_new_epochs |= have_epochs_changed;
+            self.has_new_epochs |= have_epochs_changed;
             files.remove(CATALOG_NAME)?;
             return files.sync_directory();
         }
@@ -139,12 +137,11 @@ impl PartitionLog {
         self.boundaries.lower_log_start(catalog.log_start);
         let last_incomplete =
             self.sealed.iter().rfind(|local| is_shorter_than_copy(local, &catalog));
-        self.remote.incomplete_end = last_incomplete.map_or(Offset(0), |local| local.next_base);
-        self.remote.listed_end = catalog.end;
-        self.remote.catalog = Some(Arc::new(catalog));
+        let incomplete_end = last_incomplete.map_or(Offset(0), |local| local.next_base);
+        self.remote.attach(catalog, incomplete_end);
 
         let epochs = self.with_remote_epochs(self.epochs.clone());
-        self.housekeeping.has_new_epochs |= epochs != self.epochs;
+        self.has_new_epochs |= epochs != self.epochs;
         self.epochs = epochs;
         Ok(())
     }

@@ -17,7 +17,7 @@ use super::point_validation::ValidatedPoint;
 use super::report::OpenError;
 use super::transactions::{is_marker_like, read_whole};
 use crate::disk::FileId;
-use crate::format::batch::{BatchHeader, Codec, HEADER_BYTES};
+use crate::format::batch::{ATTRIBUTES_AT, BatchHeader, Codec, HEADER_BYTES};
 use crate::format::durable_points::BatchMark;
 use crate::format::names::FileKind;
 use crate::format::record::RecordsIter;
@@ -37,9 +37,6 @@ use crate::units::{
 pub(super) const WINDOW_BYTES: u64 = 256 << 10;
 /// The size of one read when batches are large and only their headers are needed.
 pub(super) const HEADER_WINDOW_BYTES: u64 = 4 << 10;
-
-/// The position in a batch of the first byte that its checksum covers: the attributes.
-pub(in crate::log) const CHECKSUMMED_FROM: u64 = 21;
 
 /// A buffered reader of a file.
 pub(in crate::log) struct Window {
@@ -291,7 +288,7 @@ impl Window {
         at: Position,
         header: &BatchHeader,
     ) -> Result<bool, OpenError> {
-        let from = at + ByteCount(CHECKSUMMED_FROM);
+        let from = at + byte_count(ATTRIBUTES_AT);
         let end = at + header.size;
         let mut crc = 0;
         self.read_in_pieces(files, from, end, |bytes| crc = crc32c::crc32c_append(crc, bytes))?;

@@ -218,7 +218,7 @@ impl PartitionLog {
 
     /// The number of the newest record of the commit journal that may have batches of the log.
     pub fn last_record(&self) -> Option<u64> {
-        self.journaled.last()
+        self.journal_records.last
     }
 
     /// Takes the log out of service for good, without touching its folder. Returns the open files,

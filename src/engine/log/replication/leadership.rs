@@ -59,11 +59,11 @@ impl PartitionLog {
         if !leads_already {
             self.leader_epoch = epoch;
             let is_new_epoch = self.epochs.assign(epoch, next);
-            self.housekeeping.has_new_epochs |= is_new_epoch;
+            self.has_new_epochs |= is_new_epoch;
 
             // An earlier epoch that the checkpoint still lacks keeps holding its batches back.
             let mut unrecorded_from = replication.leading.and_then(|old| old.unrecorded_from);
-            if unrecorded_from.is_none() && self.housekeeping.has_new_epochs {
+            if unrecorded_from.is_none() && self.has_new_epochs {
                 unrecorded_from = Some(next);
             }
             replication.leading = Some(Leading { limit: Offset(0), unrecorded_from });

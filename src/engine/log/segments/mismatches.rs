@@ -69,8 +69,7 @@ impl PartitionLog {
     pub fn offset_copy(&self) -> OffsetCopy {
         let log_start = self.needs_log_start_checkpoint().then_some(self.cursors().log_start);
         // Until deleted segments are renamed, the directory still has files before the first base.
-        let first_base =
-            if self.housekeeping.is_renaming() { Offset(0) } else { self.first_base() };
+        let first_base = if self.is_renaming() { Offset(0) } else { self.first_base() };
         let segments = self.segments().map(|segment| (segment.base, segment.size));
         OffsetCopy::new(self.topic_id, log_start, self.first_dirty(), first_base, segments)
     }

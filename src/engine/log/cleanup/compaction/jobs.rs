@@ -33,7 +33,6 @@ use crate::disk::{FileId, Place, Plan, Step, StepFailure};
 use crate::format::names::{FileKind, SegmentFile, Suffix};
 use crate::log::config::LogConfig;
 use crate::log::partition::{Cause, FileName, LogState, PartitionLog};
-use crate::log::plans::completion::Completed;
 use crate::log::segments::index_check::IndexTrust;
 use crate::log::segments::segment::{Extras, SealedSegment, u32_of};
 use crate::units::{ByteCount, Offset, Position, Timestamp, usize_of};
@@ -53,6 +52,16 @@ pub(in crate::log) enum Slice {
     Swap,
     /// Closes the files of a round that ends early, and removes its unfinished output.
     Undo,
+}
+
+/// The effect of one plan of a round on the log.
+pub(in crate::log) enum SliceOutcome {
+    /// The log's segments are the same.
+    Unchanged,
+    /// One segment has replaced those with these offsets.
+    Swapped(Range<Offset>),
+    /// The swap has failed, and the log has to go out of service with this state.
+    SwapFailed(LogState),
 }
 
 /// The compaction state of a log.
@@ -216,7 +225,7 @@ impl PartitionLog {
         }
         self.segments_of_group(round)
             .filter_map(|segment| segment.last_record)
-            .filter(|&record| self.journaled.is_needed(record))
+            .filter(|&record| self.journal_records.is_needed(record))
             .max()
     }
 
@@ -453,12 +462,12 @@ impl PartitionLog {
     /// Whether the swap must wait: a backup is opening the log's files, an old segment is being
     /// loaded, or a replay of the commit journal would still write into an old segment.
     fn is_swap_blocked(&self, round: &Round) -> bool {
-        if self.housekeeping.holds_names {
+        if self.deletions.are_names_frozen {
             return true;
         }
         self.segments_of_group(round).any(|segment| {
             segment.is_loading
-                || segment.last_record.is_some_and(|record| self.journaled.is_needed(record))
+                || segment.last_record.is_some_and(|record| self.journal_records.is_needed(record))
         })
     }
 
@@ -546,7 +555,7 @@ impl PartitionLog {
         plan: Plan,
         result: Result<(), StepFailure>,
         now: Timestamp,
-    ) -> Completed {
+    ) -> SliceOutcome {
         let mut round = self.cleaning.round.take().expect("it stays while a plan is under way");
         let successful_steps = match result {
             Ok(()) => &plan.steps[..],
@@ -554,7 +563,7 @@ impl PartitionLog {
         };
         round.track_open_files(successful_steps);
 
-        let mut completed = Completed::default();
+        let mut outcome = SliceOutcome::Unchanged;
         match (slice, result) {
             (Slice::Read, Ok(())) => self.complete_cleaning_read(&mut round, plan, now),
             (Slice::Finish, Ok(())) => round.phase = Phase::Swap,
@@ -562,8 +571,7 @@ impl PartitionLog {
                 round.end_with(RoundEnd::Failed(CleanError::Disk(failure.error)));
             }
             (Slice::Swap, Ok(())) => {
-                let offsets = self.complete_swap(&mut round, now);
-                completed.swapped = Some((offsets.start, offsets.end));
+                outcome = SliceOutcome::Swapped(self.complete_swap(&mut round, now))
             }
             (Slice::Swap, Err(failure)) if failure.error.is_shortage() => {
                 let remaining_steps = plan.steps.into_iter().skip(failure.step);
@@ -574,18 +582,16 @@ impl PartitionLog {
                 // The new segment's files must not be removed, because recovery finishes or undoes
                 // the swap according to the file names that it finds.
                 round.output = None;
-                self.cleaning.round = Some(round);
                 let state = state_after_failed_swap(&plan.steps[failure.step], failure);
-                completed.stopped = Some(self.stop(state));
-                return completed;
+                outcome = SliceOutcome::SwapFailed(state);
             }
             (Slice::Undo, _) => {
                 self.end_round(&round);
-                return completed;
+                return outcome;
             }
         }
         self.cleaning.round = Some(round);
-        completed
+        outcome
     }
 
     /// Hands the bytes that a plan has read to the round, unless the round is ending.

@@ -73,10 +73,7 @@ impl CleanError {
     /// Whether the error is temporary, so that the next round may succeed.
     pub fn is_transient(&self) -> bool {
         match self {
-            CleanError::Disk(error) => matches!(
-                error,
-                DiskError::NoSpace | DiskError::TooManyFiles(_) | DiskError::Transient(_)
-            ),
+            CleanError::Disk(error) => error.is_temporary(),
             CleanError::TooFar { .. } | CleanError::TooLong { .. } | CleanError::Damaged { .. } => {
                 false
             }

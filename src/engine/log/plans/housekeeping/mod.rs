@@ -22,12 +22,14 @@ use crate::format::batch::HEADER_BYTES;
 use crate::format::checkpoint::EPOCHS_NAME;
 use crate::format::names::{FileKind, SegmentFile, Suffix};
 use crate::format::stored;
-use crate::log::cleanup::compaction::jobs::Slice;
+use crate::log::cleanup::compaction::CleanError;
+use crate::log::cleanup::compaction::jobs::{Slice, SliceOutcome};
 use crate::log::cleanup::retention::{self, Expired, FutureTimestamp, RetentionView, SegmentInfo};
 use crate::log::cleanup::tiering::RemoteUse;
 use crate::log::config::LogConfig;
 use crate::log::partition::{Cause, FileName, LogState, PartitionLog, Target};
 use crate::log::reads::locate::opened;
+use crate::log::segments::index_check::CheckProgress;
 use crate::log::segments::segment::{Extras, SealedSegment};
 use crate::units::{ByteCount, Offset, Position, Timestamp};
 
@@ -106,9 +108,20 @@ enum Job {
     Clean(Slice),
 }
 
+/// The progress of the deletion of a log's files.
+#[derive(Debug, Default)]
+pub(in crate::log) struct Deletions {
+    /// Deleted segments whose files wait to be unlinked.
+    to_unlink: VecDeque<PendingDelete>,
+    /// Whether files are unlinked without their delay, because the disk is full.
+    skips_delay: bool,
+    /// Whether segments keep their names for now, because a backup is opening them.
+    pub are_names_frozen: bool,
+}
+
 /// A deleted segment whose files still exist.
 #[derive(Debug)]
-struct PendingDelete {
+pub(in crate::log) struct PendingDelete {
     base: Offset,
     extras: Extras,
     open_files: Vec<FileId>,
@@ -122,36 +135,33 @@ struct PendingDelete {
 pub(in crate::log) struct Housekeeping {
     /// The job of the plan in flight.
     job: Option<Job>,
-    /// Whether the leader epochs have changed since their file was written.
-    pub has_new_epochs: bool,
     /// Whether the last write of the epochs found the disk full. The next attempt then comes after
     /// the deletions, which free space.
     epochs_lack_room: bool,
-    /// Segments that are no longer part of the log, and whose files are not yet renamed. The oldest
-    /// comes first.
-    pub deleted: VecDeque<SealedSegment>,
-    /// Deleted segments whose files wait to be unlinked.
-    to_unlink: VecDeque<PendingDelete>,
-    /// Whether files are unlinked without their delay, because the disk is full.
-    skips_delay: bool,
-    to_close: Vec<FileId>,
     /// After a failure, no job starts before this time.
     not_before: Option<Timestamp>,
-    /// Whether segments keep their names for now, because a backup is opening them.
-    pub holds_names: bool,
     /// Whether the `.log` files have to be synced, for a durable point or so that the journal can
     /// reuse its space.
-    pub wants_segment_sync: bool,
+    pub(in crate::log::plans) wants_segment_sync: bool,
     /// Whether the bytes in the write cache have to be written, with or without a sync.
-    pub wants_write_out: bool,
+    pub(in crate::log::plans) wants_write_out: bool,
     /// After a failed write-out, no write-out starts before this time. Other jobs go on, because
     /// deletions free space.
-    pub write_out_not_before: Option<Timestamp>,
+    pub(in crate::log::plans) write_out_not_before: Option<Timestamp>,
 }
 
 impl Housekeeping {
     pub fn is_in_flight(&self) -> bool {
         self.job.is_some()
+    }
+
+    /// Requests that the bytes in the write cache are written.
+    pub fn request_write_out(&mut self) {
+        self.wants_write_out = true;
+    }
+
+    pub fn is_segment_sync_requested(&self) -> bool {
+        self.wants_segment_sync
     }
 
     /// Whether a sync of the `.log` files is requested or in flight.
@@ -179,30 +189,36 @@ impl Housekeeping {
             _ => None,
         }
     }
+}
 
-    /// Whether deleted segments still have their old names, so that recovery would find them.
-    pub fn is_renaming(&self) -> bool {
-        let is_removing_names = match &self.job {
-            Some(Job::Rename(_)) => true,
-            Some(Job::Unlink(pending_delete)) => pending_delete.has_old_names,
-            _ => false,
-        };
-        !self.deleted.is_empty() || is_removing_names || self.has_failed_rename()
-    }
-
+impl Deletions {
     /// Whether the files of a deleted segment could not be renamed. They must be unlinked before a
     /// later segment is renamed, or a crash would leave a gap in the log.
-    fn has_failed_rename(&self) -> bool {
-        self.to_unlink.front().is_some_and(|pending_delete| pending_delete.has_old_names)
+    pub fn has_failed_rename(&self) -> bool {
+        self.to_unlink.front().is_some_and(PendingDelete::has_old_names)
     }
 
-    /// Whether there is a deleted segment to rename, and no append plan still writes to it.
-    fn has_segment_to_rename(&self) -> bool {
-        self.deleted.front().is_some_and(|segment| segment.is_seal_complete)
+    /// Queues a segment whose files have been renamed, so that they get unlinked.
+    pub fn renamed(&mut self, pending_delete: PendingDelete) {
+        self.to_unlink.push_back(pending_delete);
+    }
+
+    /// Replaces a rename that found the disk full. A new name may need a block of the disk, but an
+    /// unlink needs none.
+    pub fn unlink_instead(&mut self, mut pending_delete: PendingDelete) {
+        pending_delete.unlink_at = AT_ONCE;
+        pending_delete.has_old_names = true;
+        self.to_unlink.push_front(pending_delete);
+    }
+
+    /// Puts back an unlink that found the disk full. The failed plan began by closing the files.
+    pub fn unlink_again(&mut self, mut pending_delete: PendingDelete) {
+        pending_delete.open_files = Vec::new();
+        self.to_unlink.push_front(pending_delete);
     }
 
     /// Queues the files of segments that are unlinked already, so that they get closed. Unlike the
-    /// files given to [`Housekeeping::close_later`], these stay open for responses that are being
+    /// files given to [`PartitionLog::close_later`], these stay open for responses that are being
     /// sent.
     pub fn close_deleted(&mut self, base: Offset, open_files: Vec<FileId>) {
         self.to_unlink.push_back(PendingDelete {
@@ -213,9 +229,26 @@ impl Housekeeping {
             has_old_names: false,
         });
     }
+}
 
-    /// The open files that the lane has yet to close, such as those of deleted segments.
-    pub fn open_files(&self) -> impl Iterator<Item = FileId> + '_ {
+impl PartitionLog {
+    /// Whether deleted segments still have their old names, so that recovery would find them.
+    pub(in crate::log) fn is_renaming(&self) -> bool {
+        let is_removing_names = match &self.housekeeping.job {
+            Some(Job::Rename(_)) => true,
+            Some(Job::Unlink(pending_delete)) => pending_delete.has_old_names(),
+            _ => false,
+        };
+        !self.deleted.is_empty() || is_removing_names || self.deletions.has_failed_rename()
+    }
+
+    /// Whether there is a deleted segment to rename, and no append plan still writes to it.
+    fn has_segment_to_rename(&self) -> bool {
+        self.deleted.front().is_some_and(|segment| segment.is_seal_complete)
+    }
+
+    /// The files of deleted segments that are still open.
+    pub(in crate::log) fn open_deleted_files(&self) -> impl Iterator<Item = FileId> + '_ {
         let of_deleted = self.deleted.iter().flat_map(|segment| {
             let files = match segment.unflushed {
                 Some(files) => [Some(files.log), Some(files.index), Some(files.time_index)],
@@ -223,12 +256,12 @@ impl Housekeeping {
             };
             files.into_iter().flatten()
         });
-        let of_renamed = self.to_unlink.iter().flat_map(|pending| &pending.open_files);
-        of_deleted.chain(of_renamed.copied()).chain(self.to_close.iter().copied())
+        let of_renamed = self.deletions.to_unlink.iter().flat_map(|pending| &pending.open_files);
+        of_deleted.chain(of_renamed.copied())
     }
 
     /// Queues files that a failed or needless plan has left open, so that they get closed.
-    pub fn close_later(&mut self, files: impl Iterator<Item = FileId>) {
+    pub(in crate::log) fn close_later(&mut self, files: impl Iterator<Item = FileId>) {
         self.to_close.extend(files);
     }
 
@@ -237,22 +270,13 @@ impl Housekeeping {
         match job {
             Job::Epochs => {
                 self.has_new_epochs = true;
-                self.epochs_lack_room = true;
+                self.housekeeping.epochs_lack_room = true;
             }
             // The state that called for these jobs is unchanged, so they are chosen again.
             Job::Flush(_) | Job::SyncIndexes(_) | Job::Catalog => {}
-            Job::SyncSegments(_) => self.wants_segment_sync = true,
-            // A new name may need a block of the disk, but an unlink needs none.
-            Job::Rename(mut pending_delete) => {
-                pending_delete.unlink_at = AT_ONCE;
-                pending_delete.has_old_names = true;
-                self.to_unlink.push_front(pending_delete);
-            }
-            // The failed plan began by closing the files.
-            Job::Unlink(mut pending_delete) => {
-                pending_delete.open_files = Vec::new();
-                self.to_unlink.push_front(pending_delete);
-            }
+            Job::SyncSegments(_) => self.housekeeping.wants_segment_sync = true,
+            Job::Rename(pending_delete) => self.deletions.unlink_instead(pending_delete),
+            Job::Unlink(pending_delete) => self.deletions.unlink_again(pending_delete),
             Job::Finish
             | Job::WriteOut { .. }
             | Job::SyncBlocks(_)
@@ -276,6 +300,8 @@ impl PartitionLog {
     /// result.
     pub fn retain(&mut self, now: Timestamp) -> Retained {
         self.renew_index_checks(now);
+        // A wrong timestamp may keep a compaction from beginning at all.
+        self.confirm_dirty(self.first_dirty().unwrap_or_default());
         let old_log_start = self.cursors().log_start;
         let retained = self.retain_by(now, retention::expired);
         Retained { offsets: self.cursors().log_start.0 - old_log_start.0, ..retained }
@@ -325,6 +351,16 @@ impl PartitionLog {
         self.remove_expired_segments(&local_segments, expired, now)
     }
 
+    /// Limits a pass's decision to the part that rests on confirmed timestamps, and queues the
+    /// missing confirmations. The segment at which the pass stops is confirmed too, because a
+    /// timestamp that is too large would keep that segment for ever.
+    fn only_confirmed(&mut self, expired: Expired) -> Expired {
+        match self.confirm_for_retention(expired.judged_by_time()) {
+            Some(first_unconfirmed) => expired.before(first_unconfirmed),
+            None => expired,
+        }
+    }
+
     /// Removes the expired segments from the log. `segments` are all of its local segments.
     fn remove_expired_segments(
         &mut self,
@@ -354,7 +390,7 @@ impl PartitionLog {
         };
         let removed_count = expired.count().min(removable_count);
         let removed_segments = self.sealed.drain(..removed_count);
-        self.housekeeping.deleted.extend(removed_segments);
+        self.deleted.extend(removed_segments);
         if removed_count > 0 {
             self.raise_log_start(self.first_base());
         }
@@ -404,15 +440,20 @@ impl PartitionLog {
     /// Sets whether the files of deleted segments are unlinked without waiting for
     /// `file.delete.delay.ms`. Either way, a reader that has such a file open can go on reading.
     pub fn skip_delete_delay(&mut self, skips: bool) {
-        self.housekeeping.skips_delay = skips;
+        self.deletions.skips_delay = skips;
+    }
+
+    /// Lets no file wait longer for its unlink than if it were deleted now.
+    fn shorten_delete_delays(&mut self, now: Timestamp) {
+        let latest_unlink = self.unlink_at(now);
+        for pending_delete in &mut self.deletions.to_unlink {
+            pending_delete.unlink_at = pending_delete.unlink_at.min(latest_unlink);
+        }
     }
 
     /// Handles a clock that was set back, so that no delay lasts longer than if it began now.
     pub fn clock_set_back(&mut self, now: Timestamp) {
-        let latest_unlink = self.unlink_at(now);
-        for pending_delete in &mut self.housekeeping.to_unlink {
-            pending_delete.unlink_at = pending_delete.unlink_at.min(latest_unlink);
-        }
+        self.shorten_delete_delays(now);
         self.housekeeping.not_before = None;
         self.housekeeping.write_out_not_before = None;
         self.last_sync = self.last_sync.min(now);
@@ -443,7 +484,7 @@ impl PartitionLog {
         let outdated_count = self.aborted.partition_point(|aborted| aborted.last_offset < to);
         self.aborted.drain(..outdated_count);
         if self.epochs.truncate_from_start(to) {
-            self.housekeeping.has_new_epochs = true;
+            self.has_new_epochs = true;
         }
         self.trim_catalog();
     }
@@ -463,6 +504,13 @@ impl PartitionLog {
             LogState::Serving | LogState::ReadOnly(_) => self.next_job(now)?,
         };
         Some(self.start_job(job, steps))
+    }
+
+    /// Whether a job should start at once, and not at the next timer tick.
+    pub(in crate::log) fn has_urgent_housekeeping(&self) -> bool {
+        self.housekeeping.wants_segment_sync
+            || self.housekeeping.wants_write_out
+            || self.has_roll_to_complete()
     }
 
     /// Whether a housekeeping plan has just failed, so that the next one has to wait.
@@ -490,7 +538,7 @@ impl PartitionLog {
     /// Whether the write of the catalog has found the disk full, and
     /// [`PartitionLog::retry_catalog`] may be called.
     pub fn catalog_lacks_room(&self) -> bool {
-        self.remote.lacks_room && self.is_catalog_due() && self.can_retry_housekeeping()
+        self.remote.lacks_room() && self.is_catalog_due() && self.can_retry_housekeeping()
     }
 
     /// Returns a plan that writes the catalog again, ahead of all other housekeeping.
@@ -503,7 +551,7 @@ impl PartitionLog {
     /// called. The epochs of such a log also record how far its log start has advanced.
     pub fn has_unwritten_log_start(&self) -> bool {
         let is_tiered = self.remote_use() != RemoteUse::Off;
-        is_tiered && self.housekeeping.has_new_epochs && self.can_retry_housekeeping()
+        is_tiered && self.has_new_epochs && self.can_retry_housekeeping()
     }
 
     /// Returns a plan that writes the leader epochs again, ahead of all other housekeeping.
@@ -521,7 +569,9 @@ impl PartitionLog {
     /// Whether the catalog has changed and may be written now. It is not written while a backup
     /// holds the names of the segments, because the backup needs the catalog that matches them.
     fn is_catalog_due(&self) -> bool {
-        self.remote.is_dirty && !self.housekeeping.holds_names && !self.awaits_epochs_for_removal()
+        self.remote.is_dirty()
+            && !self.deletions.are_names_frozen
+            && !self.awaits_epochs_for_removal()
     }
 
     fn start_job(&mut self, job: Job, steps: Steps) -> Plan {
@@ -540,15 +590,15 @@ impl PartitionLog {
             return is_sync_due.then_some(AT_ONCE);
         }
 
-        let has_waiting_job = housekeeping.has_new_epochs
-            || self.remote.is_dirty
+        let has_waiting_job = self.has_new_epochs
+            || self.remote.is_dirty()
             || housekeeping.wants_segment_sync
             || housekeeping.wants_write_out
-            || !housekeeping.to_close.is_empty()
+            || !self.to_close.is_empty()
             || self.index_checks.is_due()
             || self.has_roll_to_complete()
             || self.next_to_flush().is_some()
-            || housekeeping.has_segment_to_rename();
+            || self.has_segment_to_rename();
         let earliest_start = housekeeping.not_before.unwrap_or(AT_ONCE);
         let has_header_to_read = self.unknown_first().is_some();
         let due_times = [
@@ -563,8 +613,8 @@ impl PartitionLog {
     }
 
     fn next_unlink_time(&self) -> Option<Timestamp> {
-        let oldest = self.housekeeping.to_unlink.front()?;
-        let lacks_space = self.housekeeping.skips_delay || self.short_segment_bytes.is_some();
+        let oldest = self.deletions.to_unlink.front()?;
+        let lacks_space = self.deletions.skips_delay || self.short_segment_bytes.is_some();
         Some(if lacks_space { AT_ONCE } else { oldest.unlink_at })
     }
 
@@ -601,31 +651,36 @@ impl PartitionLog {
             return Some((Job::Clean(Slice::Swap), steps));
         }
 
-        if self.housekeeping.has_new_epochs && !self.housekeeping.epochs_lack_room {
+        if self.has_new_epochs && !self.housekeeping.epochs_lack_room {
             return Some(self.epochs_job());
         }
-        if self.is_catalog_due() && !self.remote.lacks_room {
+        if self.is_catalog_due() && !self.remote.lacks_room() {
             return Some((Job::Catalog, self.catalog_steps()));
         }
         if let Some((point_offset, steps)) = self.index_sync() {
             return Some((Job::SyncIndexes(point_offset), steps));
         }
 
-        if let Some(job) = self.deletion_job(now) {
-            return Some(job);
+        if let Some((pending_delete, steps)) = self.rename_job(now) {
+            return Some((Job::Rename(pending_delete), steps));
         }
-        if !self.housekeeping.to_close.is_empty() {
-            let files = std::mem::take(&mut self.housekeeping.to_close);
+        if let Some((pending_delete, steps)) = self.unlink_job(now) {
+            return Some((Job::Unlink(pending_delete), steps));
+        }
+        if !self.to_close.is_empty() {
+            let files = std::mem::take(&mut self.to_close);
             let steps = files.into_iter().map(|file| Step::Close { file }).collect();
             return Some((Job::Close, steps));
         }
-        if let Some(steps) = self.index_check_steps() {
+        // A compaction's swap that found no room has left the files under other names.
+        if self.choose_check().is_some_and(|base| !self.is_swapping(base)) {
+            let steps = self.index_check_steps();
             return Some((Job::IndexCheck, steps));
         }
 
         // Writes that found the disk full are repeated here, after the deletions. The epochs also
         // wait for an interrupted swap, which they would hold up by failing again and again.
-        if self.housekeeping.has_new_epochs && !self.is_swap_interrupted() {
+        if self.has_new_epochs && !self.is_swap_interrupted() {
             return Some(self.epochs_job());
         }
         if self.is_catalog_due() {
@@ -735,24 +790,28 @@ impl PartitionLog {
         Some((Job::SyncSegments(target), steps))
     }
 
-    /// The rename of the oldest deleted segment, or else an unlink that is due.
-    fn deletion_job(&mut self, now: Timestamp) -> Option<(Job, Steps)> {
-        let may_rename = self.housekeeping.has_segment_to_rename()
-            && !self.housekeeping.has_failed_rename()
-            && !self.housekeeping.holds_names
+    /// The rename of the oldest deleted segment, if that may begin.
+    fn rename_job(&mut self, now: Timestamp) -> Option<(PendingDelete, Steps)> {
+        let may_rename = self.has_segment_to_rename()
+            && !self.deletions.has_failed_rename()
+            && !self.deletions.are_names_frozen
             && !self.awaits_log_start();
         if may_rename {
-            let segment = self.housekeeping.deleted.pop_front().expect("it was just seen");
+            let segment = self.deleted.pop_front().expect("it was just seen");
             let mut steps = self.end_snapshot_sync(&segment);
             let pending_delete = PendingDelete::new(segment, self.unlink_at(now));
             steps.extend(self.rename_steps(&pending_delete));
-            return Some((Job::Rename(pending_delete), steps));
+            return Some((pending_delete, steps));
         }
+        None
+    }
 
+    /// The unlink that is due, if there is one.
+    fn unlink_job(&mut self, now: Timestamp) -> Option<(PendingDelete, Steps)> {
         if self.next_unlink_time().is_some_and(|unlink_at| unlink_at <= now) {
-            let pending_delete = self.housekeeping.to_unlink.pop_front().expect("it was just seen");
+            let pending_delete = self.deletions.to_unlink.pop_front().expect("it was just seen");
             let steps = self.unlink_steps(&pending_delete);
-            return Some((Job::Unlink(pending_delete), steps));
+            return Some((pending_delete, steps));
         }
         None
     }
@@ -760,7 +819,7 @@ impl PartitionLog {
     /// The steps that sync the snapshot at the end of a deleted segment that was never flushed.
     /// After the rename, nothing else remembers the segment's producers.
     fn end_snapshot_sync(&mut self, segment: &SealedSegment) -> Steps {
-        let has_snapshot = match self.housekeeping.deleted.front() {
+        let has_snapshot = match self.deleted.front() {
             Some(successor) => successor.extras.snapshot,
             None => self.has_snapshot(segment.next_base),
         };
@@ -775,7 +834,7 @@ impl PartitionLog {
     }
 
     fn epochs_job(&mut self) -> (Job, Steps) {
-        self.housekeeping.has_new_epochs = false;
+        self.has_new_epochs = false;
         self.housekeeping.epochs_lack_room = false;
         (Job::Epochs, self.epochs_steps())
     }
@@ -783,7 +842,7 @@ impl PartitionLog {
     /// Queues a segment whose files are renamed already, so that they are unlinked after the delay.
     pub(in crate::log) fn unlink_later(&mut self, segment: SealedSegment, now: Timestamp) {
         let pending_delete = PendingDelete::new(segment, self.unlink_at(now));
-        self.housekeeping.to_unlink.push_back(pending_delete);
+        self.deletions.to_unlink.push_back(pending_delete);
     }
 
     /// The time at which to unlink the files of a segment that is deleted now.
@@ -896,20 +955,29 @@ impl PartitionLog {
         let job = self.housekeeping.job.take().expect("one housekeeping plan is under way");
         let Finished { plan, result } = finished;
         let retry_at = Timestamp(now.0.saturating_add(RETRY_MS));
-        if result.is_err() && matches!(job, Job::Catalog) {
-            self.remote.is_dirty = true;
+        if let (Job::Catalog, Err(failure)) = (&job, result) {
+            self.remote.catalog_failed(failure.error);
         }
 
         let mut completed = Completed::default();
         match (job, result) {
             // These jobs handle both success and failure themselves.
             (Job::Clean(slice), result) => {
-                completed = self.complete_slice(slice, plan, result, now);
+                match self.complete_slice(slice, plan, result, now) {
+                    SliceOutcome::Unchanged => {}
+                    SliceOutcome::Swapped(offsets) => {
+                        completed.swapped = Some((offsets.start, offsets.end))
+                    }
+                    SliceOutcome::SwapFailed(state) => completed.stopped = Some(self.stop(state)),
+                }
                 if self.is_swap_interrupted() {
                     self.housekeeping.not_before = Some(retry_at);
                 }
             }
-            (Job::IndexCheck, result) => completed = self.complete_index_check(plan, result, now),
+            (Job::IndexCheck, result) => {
+                let progress = self.complete_index_check(plan, result, now);
+                completed = self.follow_index_check(progress, now);
+            }
             (Job::ReadFirstHeader(base), result) => self.complete_first_header(base, plan, result),
 
             // The failures of the other jobs.
@@ -920,7 +988,7 @@ impl PartitionLog {
             }
             (Job::Finish, Err(failure)) => {
                 // The segment stays unfinished, so it is never flushed, and recovery completes it.
-                self.housekeeping.close_later(opened(&plan.steps[..failure.step]));
+                self.close_later(opened(&plan.steps[..failure.step]));
                 let state = self.state_after(&plan.steps[failure.step], failure);
                 completed.stopped = Some(self.stop(state));
             }
@@ -961,25 +1029,36 @@ impl PartitionLog {
                 self.unfinished.pop_front();
             }
             (Job::SyncIndexes(point_offset), Ok(())) => self.indexes_synced(point_offset),
-            (Job::Rename(pending_delete), Ok(())) => {
-                self.housekeeping.to_unlink.push_back(pending_delete);
-            }
+            (Job::Rename(pending_delete), Ok(())) => self.deletions.renamed(pending_delete),
             (Job::Unlink(_), Ok(())) => completed.has_freed = true,
             (Job::Epochs, Ok(())) => {
-                if !self.housekeeping.has_new_epochs {
-                    self.remote.failed_writes = 0;
+                if !self.has_new_epochs {
+                    self.remote.log_start_written();
                     self.stop_awaiting_epochs();
                 }
             }
             (Job::Catalog, Ok(())) => {
-                if !self.housekeeping.has_new_epochs {
-                    self.remote.failed_writes = 0;
+                if !self.has_new_epochs {
+                    self.remote.log_start_written();
                 }
-                self.remote.listed_end = self.remote.writing_end.take().unwrap_or_default();
+                self.remote.catalog_written();
             }
             (Job::Close, Ok(())) => {}
         }
         completed
+    }
+
+    /// Tells compaction and retention what an index check has found.
+    fn follow_index_check(&mut self, progress: CheckProgress, now: Timestamp) -> Completed {
+        if let Some(error) = progress.unconfirmed_for {
+            self.cleaning.fail(CleanError::Disk(error));
+        }
+        // A compaction in progress may have chosen its segments by the old timestamp.
+        if progress.has_corrected_timestamp {
+            self.cleaning.abort();
+        }
+        let retained = progress.repeats_retention.then(|| self.retain(now));
+        Completed { has_checked: progress.has_ended, retained, ..Completed::default() }
     }
 
     /// Records the timestamp of a segment's first batch. If the header cannot be read, the segment
@@ -989,7 +1068,7 @@ impl PartitionLog {
             Ok(()) => plan.steps.len(),
             Err(failure) => failure.step,
         };
-        self.housekeeping.close_later(opened(&plan.steps[..completed_steps]));
+        self.close_later(opened(&plan.steps[..completed_steps]));
 
         let header = plan.steps.into_iter().find_map(|step| match step {
             Step::Read { bytes, .. } => stored::header(&bytes).ok(),
@@ -1017,19 +1096,15 @@ impl PartitionLog {
         if !matches!(job, Job::Rename(_)) {
             self.housekeeping.not_before = Some(retry_at);
         }
-        self.housekeeping.close_later(opened(&plan.steps[..failure.step]));
+        self.close_later(opened(&plan.steps[..failure.step]));
 
         let file = FileName::Other;
         let error = failure.error;
         match job {
-            Job::Catalog => {
-                self.remote.failed_writes = self.remote.failed_writes.saturating_add(1);
-                self.remote.lacks_room = true;
-                return None;
-            }
+            Job::Catalog => return None,
             // The file of the epochs is rewritten as a whole, so even a failed sync is repeatable.
             Job::Epochs => {
-                self.remote.failed_writes = self.remote.failed_writes.saturating_add(1);
+                self.remote.count_failed_write();
                 self.stop_awaiting_epochs();
             }
             _ if is_failed_sync(&plan.steps[failure.step], error) => {
@@ -1038,7 +1113,7 @@ impl PartitionLog {
             _ => {}
         }
 
-        let is_requeued = self.housekeeping.requeue(job);
+        let is_requeued = self.requeue(job);
         if is_requeued {
             return None;
         }
@@ -1053,7 +1128,7 @@ impl PartitionLog {
             segment.is_log_durable = true;
         } else {
             // Retention has deleted the segment during the flush. Its rename comes later.
-            let mut deleted_segments = self.housekeeping.deleted.iter_mut();
+            let mut deleted_segments = self.deleted.iter_mut();
             if let Some(segment) = deleted_segments.find(|segment| segment.base == base) {
                 segment.unflushed = None;
             }
@@ -1084,6 +1159,11 @@ impl PendingDelete {
             unlink_at,
             has_old_names: false,
         }
+    }
+
+    /// Whether the rename has failed, so that the unlink also removes the old names.
+    pub fn has_old_names(&self) -> bool {
+        self.has_old_names
     }
 
     fn files(&self) -> impl Iterator<Item = SegmentFile> + use<> {

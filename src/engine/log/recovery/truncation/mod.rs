@@ -17,10 +17,7 @@
 
 pub(super) mod job;
 
-use std::sync::Arc;
-
 use super::{KeptPart, TruncationJob};
-use crate::format::durable_points::RecoveryCheckpoint;
 use crate::format::index;
 use crate::log::error::AppendError;
 use crate::log::partition::{Cause, LogState, PartitionLog};
@@ -193,7 +190,7 @@ impl PartitionLog {
             cursors: self.cursors(),
             first_dirty: self.first_dirty(),
             epochs: self.epochs.clone(),
-            points: self.durable_points_for_cut(),
+            points: self.durable_points.reached().cloned().collect(),
         }
     }
 
@@ -207,11 +204,6 @@ impl PartitionLog {
         let relative_offset = relative(segment, last_offset)?;
         let entry = index::floor_by_offset(&self.active.index.offsets, relative_offset)?;
         Some(Position(entry.position.into()))
-    }
-
-    /// The log's durable points, newest first.
-    fn durable_points_for_cut(&self) -> Vec<Arc<RecoveryCheckpoint>> {
-        self.durable_points.last.iter().chain(&self.durable_points.committed).cloned().collect()
     }
 
     /// Gives this log, which a [`TruncationJob`] has made, the state of `old_log` that the files do

@@ -4,11 +4,10 @@
 
 use std::ops::Range;
 
-use crate::format::batch::BatchHeader;
+use crate::format::batch::{ATTRIBUTES_AT, BatchHeader};
 use crate::format::legacy;
 use crate::format::scan::{self, Scan, Window};
 use crate::log::cleanup::retention::SegmentInfo;
-use crate::log::recovery::walk::CHECKSUMMED_FROM;
 use crate::units::{ByteCount, Offset, Position, byte_count, usize_of};
 
 /// The search after damage gives up after this many *false headers*: bytes that look like a header
@@ -131,7 +130,7 @@ impl PartialBatch {
             let summed_to = at + byte_count(legacy::CRC_FROM);
             PartialBatch { header, summed_to, checksum: Checksum::Legacy(flate2::Crc::new()) }
         } else {
-            let summed_to = at + ByteCount(CHECKSUMMED_FROM);
+            let summed_to = at + byte_count(ATTRIBUTES_AT);
             PartialBatch { header, summed_to, checksum: Checksum::Batch(0) }
         }
     }

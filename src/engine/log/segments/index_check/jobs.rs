@@ -9,13 +9,11 @@
 use bytes::{Bytes, BytesMut};
 
 use super::check::{Check, CheckOutcome, ReadRequest};
-use super::{RebuildRetry, Request};
+use super::{CheckProgress, RebuildRetry, Request};
 use crate::disk::plan::{Parts, Steps};
 use crate::disk::{DiskError, Plan, Step, StepFailure};
 use crate::format::names::{FileKind, SegmentFile};
-use crate::log::cleanup::compaction::CleanError;
 use crate::log::partition::PartitionLog;
-use crate::log::plans::completion::Completed;
 use crate::log::plans::housekeeping::TEMPORARY_SUFFIX;
 use crate::log::reads::locate::opened;
 use crate::log::segments::mismatches::Mismatch;
@@ -52,19 +50,13 @@ enum Phase {
 }
 
 impl PartitionLog {
-    /// Returns the steps of the checks' next plan, if a check can go on.
-    pub(in crate::log) fn index_check_steps(&mut self) -> Option<Steps> {
-        self.choose_check();
-        let base = self.index_checks.running.as_ref()?.base;
-        // A compaction's swap that found no room has left the files under other names.
-        if self.is_swapping(base) {
-            return None;
-        }
-
-        let running = self.index_checks.running.take()?;
+    /// Returns the steps of the next plan of the check that [`PartitionLog::choose_check`] chose.
+    pub(in crate::log) fn index_check_steps(&mut self) -> Steps {
+        let running = self.index_checks.running.take().expect("it was just chosen");
+        let base = running.base;
         let steps = match &running.phase {
             Phase::Read(check) => {
-                let number = self.sealed_number(base).expect("it was just chosen");
+                let number = self.sealed_number_of_base(base).expect("it was just chosen");
                 let read = check.next_read(&self.sealed[number]);
                 self.read_file_steps(base, read)
             }
@@ -73,29 +65,30 @@ impl PartitionLog {
             Phase::Rewrite => self.rewrite_steps(),
         };
         self.index_checks.running = Some(running);
-        Some(steps)
+        steps
     }
 
-    /// Handles the result of a check's plan. Repeats a retention pass that waited for the check.
+    /// Handles the result of a check's plan.
     pub(in crate::log) fn complete_index_check(
         &mut self,
         plan: Plan,
         result: Result<(), StepFailure>,
         now: Timestamp,
-    ) -> Completed {
+    ) -> CheckProgress {
         let steps_done = match &result {
             Ok(()) => plan.steps.len(),
             Err(failure) => failure.step,
         };
-        self.housekeeping.close_later(opened(&plan.steps[..steps_done]));
+        self.close_later(opened(&plan.steps[..steps_done]));
 
         let running = self.index_checks.running.take().expect("it stays while it has a plan");
         let RunningCheck { base, mut wrong, phase } = *running;
         let result = result.map_err(|failure| failure.error);
+        let mut progress = CheckProgress::default();
         let next_phase = match phase {
             Phase::Read(check) => {
                 let read_result = result.map(|()| bytes_read(&plan));
-                self.complete_check_read(base, &mut wrong, check, read_result)
+                self.complete_check_read(base, &mut wrong, check, read_result, &mut progress)
             }
             Phase::Replace(index) => self.complete_replacement(base, &wrong, &index, result, now),
             Phase::Undo => None,
@@ -109,28 +102,29 @@ impl PartitionLog {
         }
         self.choose_check();
 
-        let has_checked = !self.is_checking(base);
-        let mut retained = None;
+        progress.has_ended = !self.is_checking(base);
         if let Some(awaited_segment) = self.index_checks.retention_awaits
             && !self.is_checking(awaited_segment)
         {
             self.index_checks.retention_awaits = None;
-            retained = Some(self.retain(now));
+            progress.repeats_retention = true;
         }
-        Completed { has_checked, retained, ..Completed::default() }
+        progress
     }
 
     /// Keeps the running check if its segment still exists. Otherwise starts the first queued check
-    /// that has work to do.
-    fn choose_check(&mut self) {
+    /// that has work to do. Returns the base offset of the segment whose check is running.
+    pub(in crate::log) fn choose_check(&mut self) -> Option<Offset> {
         if let Some(running) = &self.index_checks.running {
             let can_continue = match running.phase {
-                Phase::Read(_) | Phase::Replace(_) => self.sealed_number(running.base).is_some(),
+                Phase::Read(_) | Phase::Replace(_) => {
+                    self.sealed_number_of_base(running.base).is_some()
+                }
                 Phase::Undo => true,
                 Phase::Rewrite => running.base == self.active.base,
             };
             if can_continue {
-                return;
+                return Some(running.base);
             }
         }
 
@@ -139,9 +133,10 @@ impl PartitionLog {
             if let Some(phase) = self.first_phase(base, &request) {
                 let running = RunningCheck { base, wrong: request.wrong, phase };
                 self.index_checks.running = Some(Box::new(running));
-                return;
+                return Some(base);
             }
         }
+        None
     }
 
     /// Returns the phase with which a check begins, or `None` if it is needless or impossible.
@@ -152,7 +147,7 @@ impl PartitionLog {
             return can_rewrite.then_some(Phase::Rewrite);
         }
 
-        let segment = &self.sealed[self.sealed_number(base)?];
+        let segment = &self.sealed[self.sealed_number_of_base(base)?];
         // The files of a segment that is not yet synced are open, and may still be written to.
         if segment.unflushed.is_some() {
             return None;
@@ -227,8 +222,9 @@ impl PartitionLog {
         wrong: &mut Vec<FileKind>,
         mut check: Check,
         read_result: Result<&[u8], DiskError>,
+        progress: &mut CheckProgress,
     ) -> Option<Phase> {
-        let number = self.sealed_number(base)?;
+        let number = self.sealed_number_of_base(base)?;
         let is_log = check.next_read(&self.sealed[number]).kind == FileKind::Log;
         let bytes = match read_result {
             Ok(bytes) => Some(bytes),
@@ -236,27 +232,27 @@ impl PartitionLog {
             Err(DiskError::NotFound | DiskError::UnexpectedEnd | DiskError::Io(_)) => None,
             Err(DiskError::Denied(_)) if !is_log => None,
             Err(error) => {
-                self.give_up_check(number, error);
+                self.give_up_check(number, error, progress);
                 return None;
             }
         };
 
         self.sealed[number].trust.failure = None;
         match check.take(bytes, &mut self.sealed[number], &self.config) {
-            Some(outcome) => self.apply_check_outcome(number, outcome, wrong),
+            Some(outcome) => self.apply_check_outcome(number, outcome, wrong, progress),
             None => Some(Phase::Read(check)),
         }
     }
 
     /// Ends a check without a result. The next operation that needs the segment's check queues
     /// another one.
-    fn give_up_check(&mut self, number: usize, error: DiskError) {
+    fn give_up_check(&mut self, number: usize, error: DiskError, progress: &mut CheckProgress) {
         let partition = self.directory.display();
         let segment = &mut self.sealed[number];
         segment.trust.failure = Some(error);
         if !segment.trust.is_confirmed {
             self.index_checks.retention_awaits = None;
-            self.cleaning.fail(CleanError::Disk(error));
+            progress.unconfirmed_for = Some(error);
         }
         logger::warn!(
             %partition, segment = %segment.base, %error,
@@ -271,6 +267,7 @@ impl PartitionLog {
         number: usize,
         outcome: CheckOutcome,
         known_wrong: &mut Vec<FileKind>,
+        progress: &mut CheckProgress,
     ) -> Option<Phase> {
         let segment = &mut self.sealed[number];
         let base = segment.base;
@@ -307,10 +304,7 @@ impl PartitionLog {
             }
         }
 
-        // A compaction in progress may have chosen its segments by the old timestamp.
-        if self.sealed[number].largest.timestamp != old_timestamp {
-            self.cleaning.abort();
-        }
+        progress.has_corrected_timestamp = self.sealed[number].largest.timestamp != old_timestamp;
         next_phase
     }
 
@@ -330,7 +324,7 @@ impl PartitionLog {
         if later_bases.filter(|later| base < *later).all(|later| log_start < later) {
             self.note_rewritten(base, wrong, result);
         }
-        if let Some(number) = self.sealed_number(base) {
+        if let Some(number) = self.sealed_number_of_base(base) {
             // Any check that readers have queued meanwhile was about the old files.
             self.index_checks.queued.remove(&base);
             let segment = &mut self.sealed[number];
@@ -345,7 +339,7 @@ impl PartitionLog {
             segment.trust.is_compared = result.is_err();
 
             segment.trust.rebuild_retry = None;
-            let is_transient = result.is_err_and(|error| CleanError::Disk(error).is_transient());
+            let is_transient = result.is_err_and(DiskError::is_temporary);
             if is_transient && let Some(&kind) = wrong.last() {
                 let pause_ms =
                     i64::try_from(segment.size.0 / RETRY_BYTES_PER_MS).unwrap_or(i64::MAX);

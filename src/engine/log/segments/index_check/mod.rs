@@ -25,7 +25,6 @@ pub use comparison::PendingEntries;
 
 use crate::disk::DiskError;
 use crate::format::names::FileKind;
-use crate::log::cleanup::retention::Expired;
 use crate::log::partition::PartitionLog;
 use crate::units::{Offset, Timestamp};
 
@@ -82,6 +81,19 @@ pub(in crate::log) struct IndexChecks {
     read_ahead: usize,
 }
 
+/// What one plan of a check has found out, for retention and compaction.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::log) struct CheckProgress {
+    /// Whether the segment's check has ended.
+    pub has_ended: bool,
+    /// Whether the segment's largest timestamp was wrong.
+    pub has_corrected_timestamp: bool,
+    /// The error for which that timestamp stays unconfirmed.
+    pub unconfirmed_for: Option<DiskError>,
+    /// Whether a retention pass has waited for this plan, and has to be repeated.
+    pub repeats_retention: bool,
+}
+
 /// A queued check. The default request only confirms the largest timestamp.
 #[derive(Debug, Default)]
 struct Request {
@@ -109,7 +121,7 @@ impl PartitionLog {
     /// Queues a comparison of a sealed segment's indexes with its batches, which rebuilds wrong
     /// indexes. Readers call this, because they can't tell a wrong entry from a damaged batch.
     pub fn compare_indexes(&mut self, base: Offset) {
-        let Some(number) = self.sealed_number(base) else { return };
+        let Some(number) = self.sealed_number_of_base(base) else { return };
         if !self.sealed[number].trust.is_compared {
             self.index_checks.queued.entry(base).or_default().compares_all = true;
         }
@@ -148,7 +160,8 @@ impl PartitionLog {
         if self.is_checking(base) {
             return None;
         }
-        let failure = self.sealed_number(base).and_then(|number| self.sealed[number].trust.failure);
+        let failure =
+            self.sealed_number_of_base(base).and_then(|number| self.sealed[number].trust.failure);
         match failure {
             Some(error) => Some(Err(error)),
             None => Some(Ok(())),
@@ -169,16 +182,15 @@ impl PartitionLog {
         Some((self.active.base, contents))
     }
 
-    /// Limits a retention pass's decision to the part that rests on confirmed timestamps, and
-    /// queues the missing confirmations. The segment at which the pass stops is confirmed too,
-    /// because a timestamp that is too large would keep that segment for ever.
-    pub(in crate::log) fn only_confirmed(&mut self, expired: Expired) -> Expired {
-        let Some(unconfirmed) = self.queue_confirmations(expired.judged_by_time()) else {
+    /// Queues the confirmations that a retention pass lacks for the sealed segments with these
+    /// numbers. Returns the number of the first unconfirmed segment, if the pass has to wait.
+    pub(in crate::log) fn confirm_for_retention(&mut self, numbers: Range<usize>) -> Option<usize> {
+        let Some(unconfirmed) = self.queue_confirmations(numbers) else {
             self.index_checks.retention_awaits = None;
-            return expired;
+            return None;
         };
         self.index_checks.retention_awaits = Some(self.sealed[*unconfirmed.end()].base);
-        expired.before(*unconfirmed.start())
+        Some(*unconfirmed.start())
     }
 
     /// Queues the confirmation of the segments whose age matters for `min.compaction.lag.ms`.
@@ -191,8 +203,7 @@ impl PartitionLog {
         }
     }
 
-    /// Queues the failed rebuilds that are due again, and the confirmation of timestamps that may
-    /// keep a compaction from beginning at all. Each retention pass calls this.
+    /// Queues the failed rebuilds that are due again. Each retention pass calls this.
     pub(in crate::log) fn renew_index_checks(&mut self, now: Timestamp) {
         for number in 0..self.sealed.len() {
             let segment = &mut self.sealed[number];
@@ -202,14 +213,13 @@ impl PartitionLog {
                 self.rebuild_indexes(base, &[retry.kind]);
             }
         }
-        self.confirm_dirty(self.first_dirty().unwrap_or_default());
     }
 
     /// Takes over the results of the checks of `old_log`, which this log replaces after a resume.
     /// Recovery has read the time indexes again, so a confirmation holds only for an equal value.
     pub(in crate::log) fn inherit_index_trust(&mut self, old_log: &PartitionLog) {
         for segment in &mut self.sealed {
-            let Some(old_number) = old_log.sealed_number(segment.base) else { continue };
+            let Some(old_number) = old_log.sealed_number_of_base(segment.base) else { continue };
             let old_segment = &old_log.sealed[old_number];
             if old_segment.size != segment.size {
                 continue;
@@ -260,10 +270,5 @@ impl PartitionLog {
     fn is_checking(&self, base: Offset) -> bool {
         let IndexChecks { queued, running, .. } = &self.index_checks;
         queued.contains_key(&base) || running.as_ref().is_some_and(|check| check.base == base)
-    }
-
-    /// Returns a segment's *number*, which is its index in `self.sealed`.
-    fn sealed_number(&self, base: Offset) -> Option<usize> {
-        self.sealed.binary_search_by_key(&base, |segment| segment.base).ok()
     }
 }

@@ -15,6 +15,10 @@ pub mod config;
 
 pub mod error;
 
+mod spec;
+
+mod state;
+
 pub mod producers;
 
 pub mod segments;
@@ -35,17 +39,20 @@ pub mod manager;
 
 mod partition;
 
+pub use self::cleanup::log_start::AdvanceError;
+pub use self::cleanup::retention::pass::Retained;
+pub use self::segments::list::SegmentInfo;
+pub use self::spec::LogSpec;
+pub use self::state::{Cause, FileName, LogState};
 pub use appends::as_follower::ReplicateError;
 pub use appends::as_leader::Appended;
-pub use cleanup::retention::SegmentInfo;
 pub use cleanup::tiering::{LocalRetention, RemoteStart, RemoteUse};
 pub use config::{CleanupPolicy, Durability, LogConfig, TimestampType};
 pub use error::AppendError;
 pub use manager::journal::{Journal, JournalError, JournalReplay};
 pub use manager::{CacheStats, DroppedSummary, Logs, Summary, SyncPolicy};
-pub use partition::{Cause, FileName, LogSpec, LogState, PartitionLog};
+pub use partition::PartitionLog;
 pub use plans::completion::Completed;
-pub use plans::housekeeping::{AdvanceError, Retained};
 pub use producers::AppendOrigin;
 pub use reads::locate::{Located, ReadError, ReadLimit, Slice};
 pub use reads::time_search::{Scan as TimestampScan, TimestampSearch};
@@ -54,5 +61,4 @@ pub use recovery::{OpenError, OpenOptions, Opening, RecoveryReport, ReplicaOpeni
 pub use segments::cache::{CacheLimits, CachedSuffix, WeakSuffix};
 pub use segments::cursors::Cursors;
 pub use segments::index_check::IndexComparison;
-pub(crate) use segments::index_check::PendingEntries;
 pub use segments::mismatches::Mismatch;

@@ -4,7 +4,8 @@ use uringlog::disk::plain::PlainDisk;
 use uringlog::disk::{Disk, DiskError, Finished, Plan, Step, StepFailure};
 use uringlog::format::batch::BatchHeader;
 use uringlog::format::names::FileKind;
-use uringlog::log::cleanup::retention::{RetentionView, SegmentInfo, expired};
+use uringlog::log::cleanup::retention::{RetentionView, expired};
+use uringlog::log::segments::list::SegmentInfo;
 use uringlog::log::{Cause, Durability, LogConfig, LogState, Opening, TimestampSearch};
 use uringlog::units::{ByteCount, Offset, Timestamp};
 

@@ -14,8 +14,9 @@ use crate::format::index::{OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES};
 use crate::format::names::{CLUSTER_METADATA, PartitionDirectory};
 use crate::internals::fs;
 use crate::log::LogConfig;
-use crate::log::cleanup::retention::{self, Hold, RetentionView, SegmentInfo};
+use crate::log::cleanup::retention::{self, Hold, RetentionView};
 use crate::log::manager::expected_segment_bytes;
+use crate::log::segments::list::SegmentInfo;
 use crate::units::{ByteCount, Offset, Timestamp, u64_of};
 
 /// The most expired segments that are listed individually.

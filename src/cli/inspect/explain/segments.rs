@@ -11,7 +11,7 @@ use crate::format::batch::MAGIC_V2;
 use crate::format::index::{self, OffsetEntry, TimeEntry};
 use crate::format::names::{FileKind, SegmentFile, Suffix};
 use crate::inspect::dump;
-use crate::log::cleanup::retention::SegmentInfo;
+use crate::log::segments::list::SegmentInfo;
 use crate::sorting::DynSort;
 use crate::units::{ByteCount, Offset, Timestamp, u64_of};
 

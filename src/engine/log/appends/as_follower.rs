@@ -5,16 +5,14 @@
 //! applies. A batch is refused only if the log could not hold it in the order of offsets.
 
 use crate::format::batch::{BatchHeader, Codec, RecordBatch};
-use crate::format::checkpoint::EpochStart;
 use crate::format::control;
 use crate::format::record::RecordsIter;
 use crate::log::error::AppendError;
-use crate::log::manager::Logs;
 use crate::log::partition::PartitionLog;
 use crate::log::producers::Marker;
-use crate::log::replication::high_watermark::FollowedBatch;
+use crate::log::replication::epochs::BatchOffsets;
 use crate::log::segments::segment::relative;
-use crate::units::{ByteCount, LeaderEpoch, Offset, Timestamp};
+use crate::units::{ByteCount, Offset, Timestamp};
 
 /// The largest batch that the 31-bit positions of an index can address.
 const BATCH_BYTES_MAX: ByteCount = ByteCount((1 << 31) - 1);
@@ -51,26 +49,6 @@ pub enum ReplicateError {
     NotServing(#[from] AppendError),
 }
 
-impl Logs {
-    /// Like [`PartitionLog::append_replicated`], but also copies the batches to the write cache and
-    /// lists the log for planning at the end of this turn.
-    ///
-    /// # Errors
-    /// [`ReplicateError`].
-    pub fn append_replicated(
-        &mut self,
-        number: u32,
-        batches: Vec<RecordBatch>,
-        now: Timestamp,
-    ) -> Result<Offset, ReplicateError> {
-        let end = self.log(number).check_replicated(&batches)?;
-        for batch in batches {
-            self.stage_with(number, now, |log| log.stage_replicated(batch, now));
-        }
-        Ok(end)
-    }
-}
-
 impl PartitionLog {
     /// Stages a leader's batches for the next plan. Returns the offset after the last one.
     ///
@@ -89,7 +67,10 @@ impl PartitionLog {
     }
 
     /// Checks that the log can take these batches. Returns the offset at which it would then end.
-    fn check_replicated(&self, batches: &[RecordBatch]) -> Result<Offset, ReplicateError> {
+    pub(in crate::log) fn check_replicated(
+        &self,
+        batches: &[RecordBatch],
+    ) -> Result<Offset, ReplicateError> {
         assert!(self.is_replica(), "only a replica follows");
         if self.leadership().is_some() {
             return Err(ReplicateError::Leading);
@@ -110,7 +91,7 @@ impl PartitionLog {
         Ok(end)
     }
 
-    fn stage_replicated(&mut self, batch: RecordBatch, now: Timestamp) {
+    pub(in crate::log) fn stage_replicated(&mut self, batch: RecordBatch, now: Timestamp) {
         let offsets = offsets_of(batch.header()).expect("it was checked");
         self.follow_epoch_of_batch(batch.header().leader_epoch, offsets);
 
@@ -128,37 +109,6 @@ impl PartitionLog {
         let marker = marker_of(&batch);
         self.stage(batch, Timestamp::NONE, marker.as_ref(), now);
     }
-
-    /// Updates the leader epochs for a leader's batch that is about to be staged.
-    fn follow_epoch_of_batch(&mut self, epoch: LeaderEpoch, offsets: BatchOffsets) {
-        // If this broker has led without appending a record, its epoch is left at the end of the
-        // log. That entry is dropped when the leader's batches continue an earlier epoch.
-        if self.last_epoch().is_some_and(|last_epoch| epoch < last_epoch) {
-            let has_changed = self.epochs.truncate_from_end(self.cursors().next);
-            self.has_new_epochs |= has_changed;
-        }
-
-        let stamp = EpochStart { epoch, start: offsets.base_offset };
-        let followed_batch = FollowedBatch { stamp, next: offsets.last_offset + 1 };
-        let previous_stamp = self.replace_followed(followed_batch);
-        let has_changed = self.epochs.follow(previous_stamp, stamp);
-        self.has_new_epochs |= has_changed;
-    }
-
-    /// Records the newest batch that came from a leader. Returns the epoch and base offset of the
-    /// previous such batch, unless this log has appended as a leader in between.
-    fn replace_followed(&mut self, batch: FollowedBatch) -> Option<EpochStart> {
-        let replication = self.replication.as_mut().expect("only a replica follows");
-        let previous = replication.last_followed.replace(batch)?;
-        let is_at_log_end = previous.next == self.cursors().next;
-        is_at_log_end.then_some(previous.stamp)
-    }
-}
-
-#[derive(Clone, Copy)]
-struct BatchOffsets {
-    base_offset: Offset,
-    last_offset: Offset,
 }
 
 /// Returns the offsets of a batch, or an error if no log can hold the batch.

@@ -6,7 +6,7 @@ use crate::format::batch::{Codec, RecordBatch};
 use crate::format::control;
 use crate::format::record::{BatchBuilder, NewRecord};
 use crate::log::error::AppendError;
-use crate::log::partition::{LogState, PartitionLog};
+use crate::log::partition::PartitionLog;
 use crate::log::producers::{AppendOrigin, Marker, SequenceCheck};
 use crate::log::segments::roll;
 use crate::units::{Offset, Sequence, Timestamp};
@@ -89,15 +89,6 @@ impl PartitionLog {
         Ok(self.stage(batch, Timestamp::NONE, Some(marker), now))
     }
 
-    /// Fails if the log is read-only or offline.
-    pub(in crate::log) fn check_serving(&self) -> Result<(), AppendError> {
-        match self.state {
-            LogState::Serving => Ok(()),
-            LogState::ReadOnly(cause) => Err(AppendError::NoSpace { reason: cause.to_string() }),
-            LogState::Offline(cause) => Err(AppendError::Offline { reason: cause.to_string() }),
-        }
-    }
-
     /// Writes the next offset and the leader epoch into the batch's header, and notes where the
     /// epoch starts if it is new. The next offset itself moves only when the batch is staged.
     fn assign_offsets(&mut self, batch: &mut RecordBatch) -> Result<(), AppendError> {
@@ -118,7 +109,7 @@ impl PartitionLog {
 
     /// Rolls the active segment if the batch needs a new one (Kafka's `maybeRoll`). Kafka creates
     /// the index files when it first checks whether they are full, so this check creates them too.
-    pub(in crate::log) fn make_room(&mut self, batch: &RecordBatch, now: Timestamp) {
+    pub(super) fn make_room(&mut self, batch: &RecordBatch, now: Timestamp) {
         match roll::reason(self, batch.header(), now) {
             Some(_) => self.roll(now),
             None => self.active.touch_indexes(),

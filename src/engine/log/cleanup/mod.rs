@@ -1,7 +1,11 @@
 //! Decides which records leave a log's disk, and removes them: by retention, by a move of the log
 //! start, by compaction, or by eviction once a bucket has them.
 
+pub(super) mod log_start;
+
 pub mod retention;
+
+pub(super) mod deletion;
 
 pub mod compaction;
 

@@ -10,12 +10,13 @@
 
 use std::sync::Arc;
 
-use super::retention::{self, RetentionView, SegmentInfo};
+use super::retention::{self, RetentionView};
 use crate::disk::plan::Steps;
 use crate::disk::{DiskError, Place, Step};
 use crate::format::remote::{CATALOG_NAME, Catalog, RemotePartition, RemoteSegment, Span};
-use crate::log::partition::{LogState, PartitionLog};
-use crate::log::replication::epochs::LeaderEpochs;
+use crate::log::partition::PartitionLog;
+use crate::log::segments::list::SegmentInfo;
+use crate::log::state::LogState;
 use crate::units::{ByteCount, Offset, Timestamp};
 
 /// The limits for a tiered partition's local segments. `None` means no limit.
@@ -135,7 +136,7 @@ impl PartitionLog {
     /// The leader epochs and the catalog record how far retention has come. Without that record, a
     /// restart would conclude that the deleted records are in the bucket and that the catalog is
     /// lost, and would keep the partition offline.
-    pub(in crate::log) fn awaits_log_start(&self) -> bool {
+    pub(super) fn awaits_log_start(&self) -> bool {
         let is_unwritten = self.has_new_epochs || self.remote.is_dirty;
         let is_tiered = self.remote.usage != RemoteUse::Off;
         is_tiered && is_unwritten && self.remote.failed_writes < FAILED_WRITES_MAX
@@ -143,7 +144,7 @@ impl PartitionLog {
 
     /// Whether the file of an emptied catalog must stay until the leader epochs are written. After
     /// its removal, only the epochs record the log start.
-    pub(in crate::log) fn awaits_epochs_for_removal(&self) -> bool {
+    fn awaits_epochs_for_removal(&self) -> bool {
         self.catalog().is_none() && self.has_new_epochs && self.awaits_log_start()
     }
 
@@ -197,13 +198,6 @@ impl PartitionLog {
     /// Returns the first offset that is still to be uploaded.
     pub fn uploaded_end(&self) -> Offset {
         self.catalog().map_or(self.cursors().log_start, |catalog| catalog.end)
-    }
-
-    /// Returns the leader epochs from the log start to before `end`.
-    pub fn epochs_before(&self, end: Offset) -> LeaderEpochs {
-        let mut epochs = self.epochs.clone();
-        epochs.truncate_from_end(end);
-        epochs
     }
 
     /// Returns the sealed segments with offsets that the bucket lacks, oldest first.
@@ -381,25 +375,8 @@ impl PartitionLog {
         segments
     }
 
-    pub(in crate::log) fn retention_view<'a>(
-        &self,
-        segments: &'a [SegmentInfo],
-    ) -> RetentionView<'a> {
-        RetentionView {
-            segments,
-            high_watermark: self.cursors().high_watermark,
-            log_start: self.cursors().log_start,
-            hold: self.hold(),
-        }
-    }
-
-    /// Returns the base offset of the first local segment.
-    pub(in crate::log) fn first_base(&self) -> Offset {
-        self.sealed.front().map_or(self.active.base, |segment| segment.base)
-    }
-
     /// Drops the segments that the log start has passed from the catalog.
-    pub(in crate::log) fn trim_catalog(&mut self) {
+    pub(super) fn trim_catalog(&mut self) {
         let Some(catalog) = self.catalog() else { return };
         if 0 < catalog.count_before(self.cursors().log_start) {
             // Every change advances the catalog's log start, so an empty change is enough.
@@ -461,5 +438,13 @@ impl PartitionLog {
             return Offset(0);
         }
         self.unflushed().next().map_or(self.active.base, |segment| segment.base)
+    }
+
+    /// Whether the catalog has changed and may be written now. It is not written while a backup
+    /// holds the names of the segments, because the backup needs the catalog that matches them.
+    pub(in crate::log) fn is_catalog_due(&self) -> bool {
+        self.remote.is_dirty()
+            && !self.deletions.are_names_frozen
+            && !self.awaits_epochs_for_removal()
     }
 }

@@ -5,7 +5,8 @@
 //! for a segment's last write, and the time of its first write is estimated from the records.
 
 use super::tiering::RemoteUse;
-use crate::log::partition::{LogState, PartitionLog};
+use crate::log::partition::PartitionLog;
+use crate::log::state::LogState;
 use crate::units::Timestamp;
 
 impl PartitionLog {

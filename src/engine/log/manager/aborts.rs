@@ -2,7 +2,7 @@
 //! cancels such an append, so that a replay does not bring it back.
 
 use super::Logs;
-use crate::log::LogState;
+use crate::log::state::LogState;
 
 impl Logs {
     /// Whether a log is read-only and may resume now. A failed append must be aborted in the

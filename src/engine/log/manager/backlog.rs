@@ -12,7 +12,8 @@ use super::Logs;
 use super::entries::{Activity, Entry, Scope, Timer};
 use super::sync_scheduler::{LARGE_BYTES, SyncPolicy};
 use crate::disk::writeback::WritebackPriority;
-use crate::log::{LogState, PartitionLog};
+use crate::log::partition::PartitionLog;
+use crate::log::state::LogState;
 use crate::units::ByteCount;
 
 /// Syncs speed up when the large tails have this many unsynced bytes, or three eighths of

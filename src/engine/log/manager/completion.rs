@@ -3,9 +3,12 @@
 use smallvec::SmallVec;
 
 use super::Logs;
+use super::journal::Journal;
 use super::journal::Written;
 use crate::disk::Finished;
-use crate::log::{Completed, Journal, LogState, PartitionLog};
+use crate::log::partition::PartitionLog;
+use crate::log::plans::completion::Completed;
+use crate::log::state::LogState;
 use crate::units::{Offset, Timestamp};
 
 /// The numbers of the logs that a completion concerned, each with what has changed in that log.

@@ -16,7 +16,7 @@ use super::size_limits::SizeAccount;
 use super::sync_scheduler::SyncState;
 use super::usage::Usage;
 use super::write_behind::CacheAccount;
-use crate::log::PartitionLog;
+use crate::log::partition::PartitionLog;
 use crate::units::{ByteCount, LeaderEpoch, Offset, Timestamp};
 
 /// A visit with [`Scope::Surplus`] skips this many of the newest active logs, and visits at most

@@ -3,8 +3,9 @@
 use std::mem::offset_of;
 
 use super::SpaceClaim;
+use super::journal::Journal;
 use super::{DroppedSummary, Entry, Logs, Summary, Usage};
-use crate::log::{Journal, PartitionLog};
+use crate::log::partition::PartitionLog;
 use crate::sys::prefetch::prefetch;
 
 impl Logs {

@@ -38,21 +38,25 @@ mod write_behind;
 use std::collections::{BTreeSet, VecDeque};
 use std::mem::take;
 
-pub use self::completion::Moved;
-pub use self::entries::{DroppedSummary, Summary};
 use self::entries::{Entries, Entry, Listed};
 use self::journal::{Journal, PlanDecision};
+use self::throttle::Admission;
+use crate::disk::Plan;
+use crate::format::batch::RecordBatch;
+use crate::log::appends::as_follower::ReplicateError;
+use crate::log::appends::as_leader::Appended;
+use crate::log::error::AppendError;
+use crate::log::partition::PartitionLog;
+use crate::log::producers::AppendOrigin;
+use crate::units::{ByteCount, Offset, Timestamp};
+
+pub use self::completion::Moved;
+pub use self::entries::{DroppedSummary, Summary};
 pub(crate) use self::size_limits::SpaceClaim;
 pub use self::size_limits::expected_segment_bytes;
 pub use self::sync_scheduler::SyncPolicy;
-use self::throttle::Admission;
 pub use self::usage::Usage;
 pub use self::write_behind::CacheStats;
-use super::producers::AppendOrigin;
-use super::{AppendError, Appended, PartitionLog};
-use crate::disk::Plan;
-use crate::format::batch::RecordBatch;
-use crate::units::{ByteCount, Timestamp};
 
 /// The logs of one shard, and the commit journal that they share. A log is identified by its
 /// [number](PartitionLog::number).
@@ -273,5 +277,25 @@ impl Logs {
         }
         entry.listed = Listed::No;
         true
+    }
+}
+
+impl Logs {
+    /// Like [`PartitionLog::append_replicated`], but also copies the batches to the write cache and
+    /// lists the log for planning at the end of this turn.
+    ///
+    /// # Errors
+    /// [`ReplicateError`].
+    pub fn append_replicated(
+        &mut self,
+        number: u32,
+        batches: Vec<RecordBatch>,
+        now: Timestamp,
+    ) -> Result<Offset, ReplicateError> {
+        let end = self.log(number).check_replicated(&batches)?;
+        for batch in batches {
+            self.stage_with(number, now, |log| log.stage_replicated(batch, now));
+        }
+        Ok(end)
     }
 }

@@ -9,7 +9,8 @@
 
 use super::Logs;
 use super::entries::Entry;
-use crate::log::{LogConfig, PartitionLog};
+use crate::log::config::LogConfig;
+use crate::log::partition::PartitionLog;
 use crate::units::{ByteCount, Offset};
 
 /// Space is short for a log if the disk has room for fewer than this many of its segments.
@@ -198,7 +199,7 @@ impl SealedSize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::Durability;
+    use crate::log::config::Durability;
 
     #[test]
     fn a_segment_is_expected_to_roll_when_space_becomes_short() {

@@ -10,9 +10,10 @@
 
 use super::Logs;
 use super::entries::Listed;
+use super::journal::Journal;
 use super::write_behind::WriteBehind;
 use crate::disk::Plan;
-use crate::log::{Journal, LogState};
+use crate::log::state::LogState;
 use crate::units::Timestamp;
 
 impl Logs {

@@ -30,8 +30,8 @@ use super::sync_queues::{Pass, Queue, QueuePlace, SyncQueues};
 use super::{Entry, Logs};
 use crate::format::durable_points::Frame;
 use crate::format::journal::PartitionName;
-use crate::log::LogState;
 use crate::log::plans::durable_points::{PointProgress, SyncScope};
+use crate::log::state::LogState;
 use crate::units::{ByteCount, Offset, Timestamp};
 
 /// The most logs of a shard that are synced at a time. The journal's writes queue behind them.

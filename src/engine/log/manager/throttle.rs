@@ -16,7 +16,8 @@ use std::mem::{replace, take};
 
 use super::Logs;
 use super::sync_scheduler::LARGE_BYTES;
-use crate::log::{LogState, PartitionLog};
+use crate::log::partition::PartitionLog;
+use crate::log::state::LogState;
 use crate::units::{ByteCount, Timestamp};
 
 #[derive(Debug, Default)]

@@ -6,7 +6,7 @@
 use super::Logs;
 use super::entries::{Activity, Scope, Timer};
 use super::usage::ForgottenProducers;
-use crate::log::LogState;
+use crate::log::state::LogState;
 use crate::units::Timestamp;
 
 impl Logs {

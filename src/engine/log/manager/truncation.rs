@@ -4,8 +4,9 @@
 
 use super::Logs;
 use crate::disk::FileId;
+use crate::log::error::AppendError;
+use crate::log::recovery::truncation::Truncation;
 use crate::log::recovery::{TruncatedLog, TruncationJob};
-use crate::log::{AppendError, Truncation};
 use crate::units::Timestamp;
 
 impl Logs {
@@ -37,7 +38,7 @@ impl Logs {
 
     /// Returns the job that cuts the files. Call this right after [`Logs::prepare_cut`] has
     /// returned `true`. The log counts as in flight until [`Logs::replace_truncated`] or
-    /// [`fail_truncation`](crate::log::PartitionLog::fail_truncation).
+    /// [`fail_truncation`](crate::log::partition::PartitionLog::fail_truncation).
     pub fn start_cut(&mut self, number: u32, truncation: Truncation) -> TruncationJob {
         self.report_synced_to_journal(number);
         let name = self.log(number).name();

@@ -2,7 +2,7 @@
 
 use super::Logs;
 use super::entries::{Entry, Timer};
-use crate::log::PartitionLog;
+use crate::log::partition::PartitionLog;
 use crate::units::ByteCount;
 
 /// The amount of state that one log, or all logs of a shard, keep in memory.

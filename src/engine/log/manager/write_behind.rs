@@ -16,8 +16,9 @@ use std::mem::take;
 use super::{Entries, Entry, Logs};
 use crate::disk::mmap::Chunk;
 use crate::disk::scheduler::depth::CHAINS_MIN;
+use crate::log::partition::PartitionLog;
 use crate::log::segments::cache::{CacheLimits, Pool};
-use crate::log::{LogState, PartitionLog};
+use crate::log::state::LogState;
 use crate::units::{ByteCount, Timestamp};
 
 /// After this long without an append, a shard writes out everything, so that tools see it in the
@@ -193,7 +194,7 @@ impl Logs {
 
     /// Like [`Logs::change`], for an operation that stages a batch. The batch is copied to the
     /// write cache at once, while the checksum has left its bytes in the processor's cache.
-    pub(in crate::log) fn stage_with<T>(
+    pub(super) fn stage_with<T>(
         &mut self,
         number: u32,
         now: Timestamp,

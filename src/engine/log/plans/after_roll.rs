@@ -18,8 +18,9 @@
 use crate::disk::Step;
 use crate::disk::plan::Steps;
 use crate::format::names::{FileKind, SegmentFile};
-use crate::log::partition::{LogState, PartitionLog};
+use crate::log::partition::PartitionLog;
 use crate::log::segments::segment::{ActiveSegment, Planner};
+use crate::log::state::LogState;
 use crate::units::Offset;
 
 /// The most unfinished segments of one log. Each keeps a snapshot in memory. At this limit, the
@@ -37,11 +38,7 @@ pub(in crate::log) struct Unfinished {
 impl PartitionLog {
     /// Builds the steps that end a segment. Returns those that must run before the next `.log` is
     /// created, and keeps the others in `unfinished`.
-    pub(in crate::log) fn seal_steps(
-        &mut self,
-        segment: &mut ActiveSegment,
-        is_synced: bool,
-    ) -> Steps {
+    pub(super) fn seal_steps(&mut self, segment: &mut ActiveSegment, is_synced: bool) -> Steps {
         let next_base = self.sealing.front().unwrap_or(&self.active).base;
         // Kafka does not recover a segment that ends at or before the recovery point. It would read
         // the zeros of an untrimmed time index as the year 1970, and its retention would delete the
@@ -89,44 +86,29 @@ impl PartitionLog {
         steps
     }
 
-    /// The recovery point for files that are synced up to `synced`. If the active segment is about
-    /// to roll, the point stays one offset before its end. Kafka would then still recover the
-    /// segment, so the roll need not wait for the indexes.
-    ///
-    /// The point is held back only inside the last batch, where it still shows that the batch was
-    /// synced. With a point before the batch, recovery would take damage for a torn write.
-    pub(in crate::log) fn recovery_point_for(&self, synced: Offset) -> Offset {
-        let is_at_end = self.state == LogState::Serving && synced == self.cursors().next;
-        let may_hold_back = is_at_end && self.active.has_multi_offset_last_batch;
-        if may_hold_back && self.active.is_nearly_full(self.config.segment_bytes) {
-            return Offset(synced.0 - 1);
-        }
-        synced
-    }
-
     /// Whether the segment with this base, or an earlier one, is unfinished.
-    pub(in crate::log) fn is_unfinished_up_to(&self, base: Offset) -> bool {
+    pub(super) fn is_unfinished_up_to(&self, base: Offset) -> bool {
         self.unfinished.front().is_some_and(|oldest| oldest.base <= base)
     }
 
     /// Whether the plan of a roll has completed, and its segment waits to be finished.
-    pub(in crate::log) fn is_finishing_due(&self) -> bool {
+    fn is_finishing_due(&self) -> bool {
         let Some(oldest) = self.unfinished.front() else { return false };
         self.state == LogState::Serving && oldest.base < self.boundaries.end().segment
     }
 
     /// Whether the active segment waits for a write-out to create its indexes.
-    pub(in crate::log) fn are_new_indexes_due(&self) -> bool {
+    pub(super) fn are_new_indexes_due(&self) -> bool {
         self.state == LogState::Serving && self.active.are_indexes_postponed()
     }
 
     /// Whether a roll has left work that should start at once, and not at the next timer tick.
-    pub(in crate::log) fn has_roll_to_complete(&self) -> bool {
+    pub(super) fn has_roll_to_complete(&self) -> bool {
         self.is_finishing_due() || self.are_new_indexes_due()
     }
 
     /// The steps that finish the oldest unfinished segment, if that is due.
-    pub(in crate::log) fn finishing_steps(&mut self) -> Option<Steps> {
+    pub(super) fn finishing_steps(&mut self) -> Option<Steps> {
         if !self.is_finishing_due() {
             return None;
         }
@@ -135,7 +117,7 @@ impl PartitionLog {
     }
 
     /// The steps that finish all segments, for a clean stop.
-    pub(in crate::log) fn all_finishing_steps(&mut self) -> Steps {
+    pub(super) fn all_finishing_steps(&mut self) -> Steps {
         self.unfinished.drain(..).flat_map(|segment| segment.steps).collect()
     }
 

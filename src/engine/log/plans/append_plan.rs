@@ -9,14 +9,29 @@
 
 use super::route::Route;
 use crate::disk::plan::Steps;
-use crate::disk::{Lane, Plan, PlanTag, Step};
-use crate::log::partition::{InFlight, LogState, PartitionLog, Target};
-use crate::log::segments::segment::{Largest, Planner};
-use crate::units::{Offset, Position, Timestamp};
+use crate::disk::{Lane, Plan, Step};
+use crate::log::partition::PartitionLog;
+use crate::log::segments::boundaries::Target;
+use crate::log::segments::segment::Planner;
+use crate::log::state::LogState;
+use crate::units::Timestamp;
 
 /// The most segments that one plan seals, which bounds the plan's length. Further segments go into
 /// the next plan.
 const SEALS_PER_PLAN_MAX: usize = 4;
+
+/// The append plan that is in flight.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::log) struct InFlight {
+    /// The log end after the plan has completed.
+    pub(super) target: Target,
+    pub(super) route: Route,
+    /// The number of times that the plan has failed with a transient error.
+    pub(super) tries: u32,
+    /// Whether the log has gone out of service since the plan was built. The plan's success is then
+    /// ignored.
+    pub(super) is_given_up: bool,
+}
 
 impl PartitionLog {
     /// Returns the plan for everything staged since the last plan, with a sync if one is due.
@@ -130,19 +145,43 @@ impl PartitionLog {
         Plan { tag: self.tag(Lane::Append, 0), steps }
     }
 
-    /// The boundary after all batches appended so far, including the staged ones.
-    pub(in crate::log) fn active_target(&self) -> Target {
-        Target {
-            next: self.cursors().next,
-            segment: self.active.base,
-            at: Position(self.active.size.0),
-            largest: self.active.largest,
-        }
+    /// Whether an append plan is running on the disk, or is waiting for its journal record.
+    pub fn is_planned(&self) -> bool {
+        self.in_flight.is_some() && self.retry.is_none()
     }
 
-    /// The tag for one of this log's plans.
-    pub(in crate::log) fn tag(&self, lane: Lane, number: u64) -> PlanTag {
-        PlanTag { owner: self.number, lane, number }
+    /// Whether the log needs another append plan, now or later. It does in three cases:
+    ///
+    /// - A plan failed without any effect and is to be retried.
+    /// - Something is staged.
+    /// - Batches still need a sync, because their journal record could not be written.
+    pub fn has_staged(&self) -> bool {
+        if self.retry.is_some() {
+            return true;
+        }
+        let needs_sync = self.is_device_mode()
+            && self.in_flight.is_none()
+            && self.durable_offset() < self.cursors().next;
+        self.state == LogState::Serving && (self.is_dirty() || needs_sync)
+    }
+
+    /// Whether an append plan may be writing the files.
+    pub(super) fn has_steps_in_flight(&self) -> bool {
+        self.in_flight.is_some_and(|in_flight| in_flight.route.has_steps())
+    }
+
+    /// Allocates a handle for each `.txnindex` file that the next plan writes.
+    pub(super) fn number_aborted_files(&mut self) {
+        for index in 0..self.sealing.len() {
+            if self.sealing[index].has_aborted() {
+                let file = self.new_file();
+                self.sealing[index].aborted_file = Some(file);
+            }
+        }
+        if self.active.has_aborted() {
+            let file = self.new_file();
+            self.active.aborted_file = Some(file);
+        }
     }
 }
 
@@ -150,17 +189,5 @@ impl InFlight {
     /// The state of an append that has just been planned.
     pub(in crate::log) fn new(target: Target, route: Route) -> InFlight {
         InFlight { target, route, tries: 0, is_given_up: false }
-    }
-}
-
-impl Target {
-    /// The boundary at the start of the segment with this base offset.
-    pub(in crate::log) fn base_of(segment: Offset) -> Target {
-        Target { next: segment, segment, at: Position(0), largest: Largest::none(segment) }
-    }
-
-    /// The position that this boundary has reached in its own segment or in a later one.
-    pub(in crate::log) fn position_in(self, segment: Offset) -> Position {
-        if self.segment == segment { self.at } else { Position(0) }
     }
 }

@@ -16,7 +16,9 @@
 
 use crate::disk::aligned::whole_blocks;
 use crate::disk::plan::Steps;
-use crate::log::partition::{LogState, PartitionLog, Target};
+use crate::log::partition::PartitionLog;
+use crate::log::segments::boundaries::Target;
+use crate::log::state::LogState;
 use crate::units::Position;
 
 /// A block sync leaves at most `1 / REMAINDER_PARTS` of the unwritten bytes unsynced. A larger
@@ -25,7 +27,7 @@ const REMAINDER_PARTS: u64 = 8;
 
 /// The boundary in a log between the batches of two consecutive journal records.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::log) struct RecordBoundary {
+pub(super) struct RecordBoundary {
     /// The end of the batches in the earlier records.
     pub end: Target,
     /// The sequence number of the record that has the next batches.
@@ -34,7 +36,7 @@ pub(in crate::log) struct RecordBoundary {
 
 /// The extent of one block sync.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::log) struct BlockSync {
+pub(super) struct BlockSync {
     /// The batches before this boundary count as synced.
     pub boundary: RecordBoundary,
     /// The length of the `.log` after the sync. The file may then end inside a batch.
@@ -51,7 +53,7 @@ pub(in crate::log) struct BlockSyncs {
     synced: Option<RecordBoundary>,
     /// Whether anything other than the journal waits for the next sync. That sync must then reach
     /// the log end.
-    pub needs_remainder: bool,
+    pub(super) needs_remainder: bool,
 }
 
 impl PartitionLog {
@@ -72,7 +74,7 @@ impl PartitionLog {
 
     /// Notes the log end as a boundary for block syncs. Called when the journal has confirmed
     /// `next_record`, just before the log end moves to `new_end`.
-    pub(in crate::log) fn note_record_boundary(&mut self, new_end: Target, next_record: u64) {
+    pub(super) fn note_record_boundary(&mut self, new_end: Target, next_record: u64) {
         let end = self.boundaries.end();
         let last_block_start = Position(whole_blocks(new_end.at.0));
         if end.at <= last_block_start {
@@ -82,7 +84,7 @@ impl PartitionLog {
 
     /// Returns a block sync that can replace the requested full sync, if that is allowed and saves
     /// a write.
-    pub(in crate::log) fn block_sync(&self) -> Option<BlockSync> {
+    pub(super) fn block_sync(&self) -> Option<BlockSync> {
         let end = self.boundaries.end();
         let boundary = self.block_syncs.candidate?;
         let needs_remainder = self.block_syncs.needs_remainder
@@ -108,13 +110,13 @@ impl PartitionLog {
     }
 
     /// The steps that write the whole blocks and sync the file.
-    pub(in crate::log) fn block_sync_steps(&mut self, sync: BlockSync) -> Steps {
+    pub(super) fn block_sync_steps(&mut self, sync: BlockSync) -> Steps {
         let is_synced = true;
         self.write_out_steps_to(sync.length, sync.boundary.end.next, is_synced)
     }
 
     /// Records that the steps of a block sync have succeeded.
-    pub(in crate::log) fn block_sync_completed(&mut self, sync: BlockSync) {
+    pub(super) fn block_sync_completed(&mut self, sync: BlockSync) {
         self.advance_written(sync.boundary.end);
         self.cache.note_file_length(sync.length);
         self.active.steps_completed();

@@ -4,11 +4,12 @@
 
 use smallvec::SmallVec;
 
-use super::housekeeping::Retained;
+use super::append_plan::InFlight;
 use super::route::{RecordState, Route};
-use crate::disk::errors::is_failed_sync;
 use crate::disk::{DiskError, Finished, Lane, Plan, Step, StepFailure};
-use crate::log::partition::{Cause, InFlight, LogState, PartitionLog, Target};
+use crate::log::cleanup::retention::pass::Retained;
+use crate::log::partition::PartitionLog;
+use crate::log::state::{Cause, LogState};
 use crate::units::{Offset, Timestamp};
 
 /// The most retries of a plan that fails with a transient error and without any effect.
@@ -56,15 +57,6 @@ impl PartitionLog {
         completed
     }
 
-    /// Returns the high watermark if it differs from `old_high_watermark`.
-    pub(in crate::log) fn high_watermark_if_moved(
-        &self,
-        old_high_watermark: Offset,
-    ) -> Option<Offset> {
-        let high_watermark = self.cursors().high_watermark;
-        (high_watermark != old_high_watermark).then_some(high_watermark)
-    }
-
     fn complete_append(&mut self, finished: Finished) -> Completed {
         match finished.result {
             Ok(()) => self.append_succeeded(finished.plan),
@@ -101,16 +93,6 @@ impl PartitionLog {
         Completed { stopped: Some(new_state), ..Completed::default() }
     }
 
-    /// Notes the files that these steps of a failed plan would have created, so that no later plan
-    /// tries to close them.
-    pub(in crate::log) fn note_not_created(&mut self, steps: &[Step]) {
-        for step in steps {
-            if let Step::Create { file, .. } = step {
-                self.not_open.push(*file);
-            }
-        }
-    }
-
     /// Completes the append, unless it still has to wait for its journal record.
     fn append_succeeded(&mut self, plan: Plan) -> Completed {
         self.recycle(plan);
@@ -125,7 +107,7 @@ impl PartitionLog {
 
     /// Moves the log end to the target of the append plan. Runs when the plan and its journal
     /// record, if it has one, have both completed.
-    pub(in crate::log) fn in_flight_done(&mut self) {
+    pub(super) fn in_flight_done(&mut self) {
         let in_flight = self.in_flight.take().expect("one append plan is in flight");
         if in_flight.is_given_up {
             return;
@@ -178,71 +160,6 @@ impl PartitionLog {
         }
     }
 
-    /// Advances `durable_end`, the high watermark and the recovery point as far as they may go.
-    pub(in crate::log) fn advance_ends(&mut self) {
-        // A batch is durable if its segment is synced or the journal has it.
-        let synced = self.file_target();
-        let is_journal_ahead = self.boundaries.journaled().next > synced.next;
-        let durable = if is_journal_ahead { self.boundaries.journaled() } else { synced };
-        self.boundaries.raise_durable_end(durable.next);
-
-        // A batch becomes visible when it is stored as the durability mode promises. In a replica
-        // it must also be committed.
-        let stored = if self.is_device_mode() { durable } else { self.boundaries.end() };
-        let visible = self.store(stored);
-        self.make_readable(visible);
-
-        // The recovery point covers only files that are synced with their indexes. The journal
-        // does not count, because Kafka does not read it.
-        let flushed = match self.unflushed().next() {
-            Some(first_unflushed) => first_unflushed.base.min(synced.next),
-            None => synced.next,
-        };
-        let recovery_point = self.recovery_point_for(flushed);
-        self.boundaries.raise_recovery_point(recovery_point);
-    }
-
-    /// Makes the batches before `visible` readable: raises the high watermark, and with it the
-    /// position at which reads stop.
-    pub(in crate::log) fn make_readable(&mut self, visible: Target) {
-        let previous = self.boundaries.readable();
-        let high_watermark = self.cursors().high_watermark;
-        if visible.next > high_watermark {
-            // Consumers that have caught up fetch from the old high watermark next, so its
-            // position is remembered.
-            if let Some(file) = self.open_log(previous.segment) {
-                self.note(previous.next, file, previous.at);
-            }
-            self.producers.replicated(visible.next);
-            self.boundaries.advance_readable(visible);
-        } else if visible.next == high_watermark && visible.segment > previous.segment {
-            // After a roll, the same offset is the start of a new segment.
-            self.boundaries.advance_readable(visible);
-        }
-    }
-
-    /// The boundary up to which the segment files are synced without a gap. A sync of the active
-    /// segment counts only if all earlier segments are synced too.
-    pub(in crate::log) fn file_target(&self) -> Target {
-        let end = self.boundaries.end();
-        let synced = self.boundaries.synced();
-
-        // A segment that a failed plan sealed starts after the log end, and does not count.
-        let first_unsynced =
-            self.unflushed().find(|segment| !segment.is_log_durable && segment.base <= end.next);
-        if let Some(segment) = first_unsynced {
-            let is_partly_synced = synced.segment == segment.base;
-            return if is_partly_synced { synced } else { Target::base_of(segment.base) };
-        }
-
-        // All sealed segments are synced, which may reach further than the last synced plan.
-        let last_sealed = self.sealed.iter().rev().find(|segment| segment.is_seal_complete);
-        match last_sealed {
-            Some(segment) if segment.next_base > synced.next => Target::base_of(segment.next_base),
-            _ => synced,
-        }
-    }
-
     /// Keeps the plan's largest heap-allocated list of buffers for later appends, which saves an
     /// allocation for each plan.
     fn recycle(&mut self, plan: Plan) {
@@ -255,57 +172,5 @@ impl PartitionLog {
                 self.spare = parts;
             }
         }
-    }
-
-    /// The state that the failure of `step` calls for.
-    pub(in crate::log) fn state_after(&self, step: &Step, failure: StepFailure) -> LogState {
-        let file = self.file_of(step);
-        let error = failure.error;
-        if is_failed_sync(step, error) {
-            return LogState::Offline(Cause::Sync { file, error });
-        }
-        let cause = Cause::Write { file, error };
-        match error {
-            // A full disk and a full file table are temporary, so the log stays readable.
-            DiskError::NoSpace | DiskError::TooManyFiles(_) => LogState::ReadOnly(cause),
-            DiskError::Transient(_)
-            | DiskError::NotFound
-            | DiskError::Denied(_)
-            | DiskError::UnexpectedEnd
-            | DiskError::Io(_) => LogState::Offline(cause),
-        }
-    }
-
-    /// Takes the log out of service, and returns its new state.
-    ///
-    /// Batches that were not acknowledged are dropped, and their offsets are assigned again after
-    /// a resume. A read-only log still serves the acknowledged batches.
-    pub(in crate::log) fn stop(&mut self, state: LogState) -> LogState {
-        // An append and background work may both fail, and the milder failure may come last.
-        if state.severity() >= self.state.severity() {
-            self.state = state;
-        }
-        self.cleaning.abort();
-
-        // Drop everything after the log end.
-        for segment in self.sealing.drain(..) {
-            self.not_open.extend(segment.unopened_files());
-        }
-        self.active.clear_staged();
-        self.cache.truncate(self.boundaries.end());
-        self.boundaries.rewind_next();
-
-        // The journal must not bring back the batches of the append plan in flight.
-        if self.is_journaled() {
-            self.request_journal_abort();
-        }
-        if self.retry.is_some() {
-            // The disk does not have the plan, so no completion will come.
-            self.retry = None;
-            self.in_flight = None;
-        } else if let Some(in_flight) = &mut self.in_flight {
-            in_flight.is_given_up = true;
-        }
-        self.state
     }
 }

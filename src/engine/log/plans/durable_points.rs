@@ -15,7 +15,9 @@ use crate::disk::Step;
 use crate::disk::plan::Steps;
 use crate::format::durable_points::{Frame, Prefix, RecoveryCheckpoint};
 use crate::format::names::{FileKind, SegmentFile};
-use crate::log::partition::{Cause, LogState, PartitionLog, Target};
+use crate::log::partition::PartitionLog;
+use crate::log::segments::boundaries::Target;
+use crate::log::state::{Cause, LogState};
 use crate::units::{ByteCount, Offset, Position, u64_of, usize_of};
 
 /// Any point may save this many producers. For each further producer the log must have grown by
@@ -232,7 +234,7 @@ impl PartitionLog {
     }
 
     /// Whether a point is noted after this offset.
-    pub(in crate::log) fn has_durable_point_after(&self, offset: Offset) -> bool {
+    pub(super) fn has_durable_point_after(&self, offset: Offset) -> bool {
         self.durable_points.noted.as_ref().is_some_and(|noted| offset < noted.point.next)
     }
 
@@ -318,7 +320,7 @@ impl PartitionLog {
 
     /// If the noted point waits for a sync of the indexes, returns the point's offset and the steps
     /// of that sync.
-    pub(in crate::log) fn index_sync(&mut self) -> Option<(Offset, Steps)> {
+    pub(super) fn index_sync(&mut self) -> Option<(Offset, Steps)> {
         if !self.wants_index_sync() {
             return None;
         }
@@ -345,7 +347,7 @@ impl PartitionLog {
     }
 
     /// Records that the indexes are synced for the point at the offset `next`.
-    pub(in crate::log) fn indexes_synced(&mut self, next: Offset) {
+    pub(super) fn indexes_synced(&mut self, next: Offset) {
         // After a roll, the point that asked for this sync may no longer be the noted one.
         if let Some(noted) = &mut self.durable_points.noted
             && noted.point.next == next

@@ -15,13 +15,15 @@
 use std::collections::VecDeque;
 use std::path::Path;
 
+use super::append_plan::InFlight;
 use super::route::{RecordState, Route};
 use crate::disk::plan::Steps;
 use crate::disk::{Plan, Step};
-use crate::format::journal::{AbortEntry, Data, ENTRY_HEADER_BYTES, PartitionName};
+use crate::format::journal::{AbortEntry, Data, ENTRY_HEADER_BYTES, PartitionName, RecordBuilder};
 use crate::format::names::PartitionDirectory;
-use crate::log::manager::journal::{OpenRecord, Written};
-use crate::log::partition::{Cause, InFlight, LogState, PartitionLog, Target};
+use crate::log::partition::PartitionLog;
+use crate::log::segments::boundaries::Target;
+use crate::log::state::{Cause, LogState};
 use crate::units::{Offset, Position, TopicId, usize_of};
 
 /// A log's appends and aborts in the journal. Records are identified by their sequence numbers.
@@ -45,26 +47,38 @@ impl Journaled {
     }
 }
 
-/// The records of the commit journal from which a replay would write into a log's segments. Records
-/// are identified by their sequence numbers.
-#[derive(Clone, Copy, Debug, Default)]
-pub(in crate::log) struct JournalRecords {
-    /// The newest record that has data of this log.
-    pub last: Option<u64>,
-    /// The journal's tail: the first record that a replay would read.
-    pub tail: u64,
+/// Lets a log add its batches to the record that is being built.
+pub(in crate::log) struct OpenRecord<'a> {
+    pub builder: &'a mut RecordBuilder,
+    pub memory: &'a mut [u8],
+    pub sequence: u64,
 }
 
-impl JournalRecords {
-    /// Whether a replay would still read `record`.
-    pub fn is_needed(&self, record: u64) -> bool {
-        self.tail <= record
+impl OpenRecord<'_> {
+    /// Returns the record's sequence number.
+    pub fn sequence(&self) -> u64 {
+        self.sequence
     }
 
-    /// Whether a replay would find data of this log.
-    pub fn has_live_data(&self) -> bool {
-        self.last.is_some_and(|record| self.is_needed(record))
+    /// Adds a data entry whose batches are the concatenation of `parts`.
+    pub fn data<'p>(&mut self, data: Data<'_>, parts: impl Iterator<Item = &'p [u8]>) {
+        self.builder.data(self.memory, data, parts);
     }
+}
+
+/// The outcome of a record's write, and the logs that wait for it.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Written {
+    /// The record's number.
+    pub sequence: u64,
+    /// The tail that the record carries.
+    pub tail: u64,
+    /// Whether the record and all earlier ones have reached the device.
+    pub is_durable: bool,
+    /// The logs with a data entry in the record.
+    pub members: Vec<u32>,
+    /// The logs with an abort entry in the record.
+    pub aborts: Vec<u32>,
 }
 
 impl PartitionLog {
@@ -118,7 +132,7 @@ impl PartitionLog {
     }
 
     /// The log end, once the appends that are on their way only to the journal have completed.
-    pub(in crate::log) fn recorded_end(&self) -> Target {
+    pub(super) fn recorded_end(&self) -> Target {
         match self.in_flight {
             Some(oldest) if !oldest.route.has_steps() => {
                 self.journaled.later_targets.back().copied().unwrap_or(oldest.target)
@@ -175,19 +189,9 @@ impl PartitionLog {
         self.high_watermark_if_moved(old_high_watermark)
     }
 
-    /// The offset up to which the log's own files are known to be synced.
-    pub fn files_synced_end(&self) -> Offset {
-        self.file_target().next
-    }
-
-    /// The offset up to which the log is durable, through its last sync or through the journal.
-    pub(in crate::log) fn durable_offset(&self) -> Offset {
-        self.boundaries.synced().next.max(self.boundaries.journaled().next)
-    }
-
     /// Requests an abort entry for the journal's data after the log end. Called when a plan that
     /// the journal covers has failed, because the plan's offsets will be assigned again.
-    pub(in crate::log) fn request_journal_abort(&mut self) {
+    pub(super) fn request_journal_abort(&mut self) {
         let log_end = self.cursors().log_end;
         let abort_from = match self.journaled.abort_from {
             Some(earlier_request) => earlier_request.min(log_end),
@@ -277,7 +281,7 @@ impl PartitionLog {
 
     /// Returns the log end, and the steps that make the log durable up to it. The steps sync every
     /// `.log` that may have unsynced data, and the directory if a name is not durable.
-    pub(in crate::log) fn segment_sync_steps(&self) -> (Target, Steps) {
+    pub(super) fn segment_sync_steps(&self) -> (Target, Steps) {
         let end = self.boundaries.end();
         let has_last_batch = |base| base == end.segment && end.at > Position(0);
         let is_open = |file| !self.not_open.contains(&file);

@@ -2,47 +2,26 @@
 
 use std::collections::VecDeque;
 
-use bytes::BytesMut;
-
-use super::block_sync::BlockSyncs;
-use super::durable_points::DurablePoints;
-use super::housekeeping::{Deletions, Housekeeping, place_of_directory};
-use super::journaled::{self, JournalRecords, Journaled};
+use super::append_plan::InFlight;
 use super::route::Route;
 use crate::disk::plan::{Parts, Steps};
 use crate::disk::{FileId, Lane, Place, Plan, Step};
 use crate::format::names::{FileKind, SegmentFile};
 use crate::format::partition_metadata;
-use crate::log::cleanup::compaction::jobs::Cleaning;
-use crate::log::cleanup::tiering::Remote;
-use crate::log::partition::{Cause, InFlight, LogSpec, LogState, PartitionLog, Target};
-use crate::log::producers::{Ended, Producers};
-use crate::log::reads::locate::Notes;
-use crate::log::recovery::transactions::confirmed_segments::TxnIndexes;
+use crate::log::config::LogConfig;
+use crate::log::partition::{LogParts, PartitionLog};
+use crate::log::producers::Producers;
 use crate::log::replication::epochs::LeaderEpochs;
-use crate::log::segments::boundaries::Boundaries;
-use crate::log::segments::cache::LogCache;
-use crate::log::segments::index_check::IndexChecks;
+use crate::log::replication::high_watermark::Replication;
+use crate::log::segments::boundaries::{Boundaries, Target};
+use crate::log::segments::file_steps::place_of_directory;
 use crate::log::segments::roll;
 use crate::log::segments::segment::{
-    ActiveSegment, Beginning, EndSnapshot, Planner, SealedSegment, SegmentFiles, snapshot_steps,
+    ActiveSegment, Beginning, EndSnapshot, Planner, SegmentFiles, snapshot_steps,
 };
-use crate::units::{Offset, Timestamp};
-
-/// The contents of a new or recovered log, for [`PartitionLog::assemble`].
-pub(in crate::log) struct LogParts {
-    pub boundaries: Boundaries,
-    pub sealed: VecDeque<SealedSegment>,
-    pub active: ActiveSegment,
-    pub producers: Producers,
-    pub aborted: Vec<Ended>,
-    /// The offset of the newest `.snapshot`, if there is one.
-    pub snapshot: Option<Offset>,
-    pub epochs: LeaderEpochs,
-    /// The number of [`FileId`]s that are allocated already.
-    pub files: u32,
-    pub now: Timestamp,
-}
+use crate::log::spec::LogSpec;
+use crate::log::state::{Cause, LogState};
+use crate::units::{LeaderEpoch, Offset, Timestamp};
 
 impl PartitionLog {
     /// Returns an empty log, and the plan that durably creates its directory and its first files.
@@ -288,59 +267,37 @@ impl PartitionLog {
         Plan { tag: self.tag(Lane::Append, 0), steps }
     }
 
-    /// Builds a log from new or recovered parts.
-    pub(in crate::log) fn assemble(spec: LogSpec, parts: LogParts) -> PartitionLog {
-        let end = parts.boundaries.end();
-        let first_base = parts.sealed.front().map_or(parts.active.base, |first| first.base);
-        let name = journaled::name_of(spec.topic_id, &spec.directory);
-        PartitionLog {
-            number: spec.number,
-            directory: spec.directory,
-            topic_id: spec.topic_id,
-            config: spec.config,
-            leader_epoch: spec.leader_epoch,
-            jitter_seed: spec.jitter_seed,
-            files: parts.files,
-            boundaries: parts.boundaries,
-            state: LogState::Serving,
-            sealed: parts.sealed,
-            sealing: VecDeque::new(),
-            active: parts.active,
-            replication: None,
-            truncation: None,
-            last_sync: parts.now,
-            has_unsynced_name: false,
-            short_segment_bytes: None,
-            held: None,
-            in_flight: None,
-            not_open: Vec::new(),
-            is_closed_after_failure: false,
-            retry: None,
-            producers: parts.producers,
-            aborted: parts.aborted,
-            txn_indexes: TxnIndexes::new(end.segment),
-            last_snapshot: parts.snapshot.unwrap_or(first_base),
-            has_last_snapshot: parts.snapshot.is_some(),
-            epochs: parts.epochs,
-            has_new_epochs: false,
-            deleted: VecDeque::new(),
-            deletions: Deletions::default(),
-            to_close: Vec::new(),
-            housekeeping: Housekeeping::default(),
-            unfinished: VecDeque::new(),
-            remote: Remote::default(),
-            cleaning: Cleaning::default(),
-            index_checks: IndexChecks::default(),
-            notes: Notes::default(),
-            corrupt_ranges: Vec::new(),
-            mismatches: Vec::new(),
-            journal_records: JournalRecords::default(),
-            journaled: Journaled::new(name),
-            durable_points: DurablePoints::default(),
-            cache: LogCache::new(end),
-            block_syncs: BlockSyncs::default(),
-            scratch: BytesMut::new(),
-            spare: Parts::new(),
-        }
+    /// Replaces the settings. Existing segments keep the index size that they were created with.
+    pub fn reconfigure(&mut self, config: LogConfig) {
+        self.abort_if_changed(&config);
+        self.config = config;
+    }
+
+    /// Whether an append plan, a housekeeping plan or a truncation is working on the log's files.
+    /// Until that work has ended, the log may not be closed, retired or resumed.
+    pub fn is_in_flight(&self) -> bool {
+        self.in_flight.is_some() || self.housekeeping.is_in_flight() || self.is_being_cut()
+    }
+
+    /// Like [`PartitionLog::create`], for a replica. A replica takes its leader epochs from its
+    /// batches, so its list of epochs starts empty.
+    pub fn create_replica(spec: LogSpec, now: Timestamp) -> (PartitionLog, Plan) {
+        let epoch = spec.leader_epoch;
+        let spec = LogSpec { leader_epoch: LeaderEpoch::NONE, ..spec };
+        let (mut log, plan) = PartitionLog::create(spec, now);
+        log.leader_epoch = epoch;
+        log.replication = Some(Replication::new(log.boundaries.end(), log.boundaries.end()));
+        (log, plan)
+    }
+
+    /// Takes the log out of service for good, without touching its folder. Returns the open files,
+    /// which the caller has to close.
+    ///
+    /// # Panics
+    /// While a plan of the log is in flight.
+    pub fn abandon(&mut self) -> Vec<FileId> {
+        assert!(!self.is_in_flight(), "a plan is still under way");
+        self.stop(LogState::Offline(Cause::Retired));
+        self.open_files().collect()
     }
 }

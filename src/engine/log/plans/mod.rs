@@ -6,11 +6,13 @@
 
 pub(super) mod route;
 
-mod append_plan;
+pub(super) mod append_plan;
 
 pub(super) mod journaled;
 
 pub(super) mod completion;
+
+mod failure;
 
 mod write_out;
 

@@ -8,15 +8,15 @@
 //! A failed write-out loses nothing. The bytes stay in the cache and in the journal, the log
 //! refuses appends, and the write-out is repeated before the log resumes.
 
-use std::ops::Range;
-
 use super::completion::Completed;
 use crate::disk::plan::Steps;
-use crate::disk::{BLOCK_BYTES, Disk, DiskError, FileId, Finished, Lane, Plan, Step, StepFailure};
+use crate::disk::{BLOCK_BYTES, Disk, DiskError, Finished, Lane, Plan, Step, StepFailure};
 use crate::format::names::FileKind;
-use crate::log::partition::{LogState, PartitionLog, Target};
-use crate::log::segments::cache::{CachedSuffix, Location};
+use crate::log::partition::PartitionLog;
+use crate::log::segments::boundaries::Target;
+use crate::log::segments::cache::Location;
 use crate::log::segments::segment::{Planner, place};
+use crate::log::state::LogState;
 use crate::units::{ByteCount, Offset, Position, Timestamp, byte_count};
 
 /// The fewest unwritten bytes for which a write-out precedes a roll. Fewer bytes delay the roll too
@@ -24,17 +24,6 @@ use crate::units::{ByteCount, Offset, Position, Timestamp, byte_count};
 const EARLY_TAIL_BYTES_MIN: ByteCount = ByteCount(32 << 10);
 
 impl PartitionLog {
-    /// Switches to write-through: from now on every append is in its file before it is
-    /// acknowledged.
-    pub fn write_through(&mut self) {
-        self.cache.is_write_through = true;
-    }
-
-    /// Returns the suffix of `range` in `file` that the write cache holds.
-    pub fn cached(&self, file: FileId, range: Range<Position>) -> CachedSuffix {
-        self.cache.suffix(file, range)
-    }
-
     /// Whether the files lack batches before the log end.
     pub fn has_unwritten(&self) -> bool {
         self.boundaries.written().next < self.boundaries.end().next
@@ -74,7 +63,7 @@ impl PartitionLog {
 
     /// Requests a write-out if the unwritten bytes exceed the room left in their segment, so that
     /// the roll finds little to write. The room halves from one such write-out to the next.
-    pub(in crate::log) fn write_out_before_roll(&mut self) {
+    pub(super) fn write_out_before_roll(&mut self) {
         let end = self.boundaries.end();
         let planned = self.written_or_planned();
         if planned.segment != end.segment {
@@ -89,7 +78,7 @@ impl PartitionLog {
 
     /// Whether a write-out has to wait. It waits if the last attempt has just failed, or if another
     /// plan is writing the cached bytes or is about to.
-    pub(in crate::log) fn is_write_out_blocked(&self, now: Timestamp) -> bool {
+    pub(super) fn is_write_out_blocked(&self, now: Timestamp) -> bool {
         let retry_time = self.housekeeping.write_out_not_before;
         let is_early = retry_time.is_some_and(|retry_time| now < retry_time);
         is_early || self.has_steps_in_flight() || !self.sealing.is_empty()
@@ -97,7 +86,7 @@ impl PartitionLog {
 
     /// The steps that write the cached bytes before the log end and their index entries. With
     /// `is_synced` they end with a sync.
-    pub(in crate::log) fn write_out_steps(&mut self, is_synced: bool) -> Steps {
+    pub(super) fn write_out_steps(&mut self, is_synced: bool) -> Steps {
         let end = self.boundaries.end();
         self.cache.unwritten_since = None;
         self.write_out_steps_to(end.at, end.next, is_synced)
@@ -105,7 +94,7 @@ impl PartitionLog {
 
     /// The steps that write the cached bytes before `at`, and the index entries of the batches
     /// before `next`. With `is_synced` they end with a sync.
-    pub(in crate::log) fn write_out_steps_to(
+    pub(super) fn write_out_steps_to(
         &mut self,
         at: Position,
         next: Offset,
@@ -168,17 +157,13 @@ impl PartitionLog {
     }
 
     /// Notes that a plan has written everything before `target`.
-    pub(in crate::log) fn advance_written(&mut self, target: Target) {
+    pub(super) fn advance_written(&mut self, target: Target) {
         self.cache.note_write(self.boundaries.written(), target);
         self.boundaries.advance_written(target);
     }
 
     /// Takes the log out of service after `step` of a write-out has failed.
-    pub(in crate::log) fn write_out_failed(
-        &mut self,
-        step: &Step,
-        failure: StepFailure,
-    ) -> Completed {
+    pub(super) fn write_out_failed(&mut self, step: &Step, failure: StepFailure) -> Completed {
         let state = self.state_after(step, failure);
         // On a full disk every further attempt fails too. Only a worse state is reported.
         if state.severity() <= self.state.severity() {
@@ -188,18 +173,17 @@ impl PartitionLog {
         Completed { stopped: Some(new_state), ..Completed::default() }
     }
 
-    /// The `.log` that the unwritten bytes belong to.
-    ///
-    /// The file may be that of a deleted segment: the log may have stopped between a roll and the
-    /// roll's plan, and retention may have removed the sealed segment since. The file stays open
-    /// and keeps its name until that plan has run.
-    pub(in crate::log) fn file_of_unwritten(&self) -> FileId {
-        let base = self.boundaries.end().segment;
-        if let Some(file) = self.open_log(base) {
-            return file;
+    /// Returns the active segment's base offset, and the bytes with which its `.index` and
+    /// `.timeindex` should begin. Returns `None` while a plan may be writing those files.
+    pub fn written_indexes(&self) -> Option<(Offset, [Vec<u8>; 2])> {
+        let is_at_rest = self.append_refusal().is_none()
+            && !self.is_paused()
+            && !self.has_steps_in_flight()
+            && !self.housekeeping.is_writing_out();
+        if !is_at_rest {
+            return None;
         }
-        let deleted = self.deleted.iter().find(|segment| segment.base == base);
-        let file = deleted.and_then(|segment| segment.log);
-        file.expect("a segment with unwritten bytes is open")
+        let contents = self.active.written_entries().map(<[u8]>::to_vec);
+        Some((self.active.base, contents))
     }
 }

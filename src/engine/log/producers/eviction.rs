@@ -9,6 +9,7 @@
 //! aborted records would become visible.
 
 use super::{PRODUCERS_MAX, Producer, Producers};
+use crate::log::partition::PartitionLog;
 use crate::units::{Offset, ProducerId, Timestamp, u64_of};
 
 /// The number of a partition's most recent writers that stay, however old their records are. A
@@ -192,6 +193,24 @@ impl Producer {
 
 fn age_ms(time: Timestamp, now: Timestamp) -> u64 {
     u64::try_from(now.0.saturating_sub(time.0)).unwrap_or(0)
+}
+
+impl PartitionLog {
+    /// Forgets the producers whose last record is at least `producer.id.expiration.ms` old. A shard
+    /// calls this when it needs room for other producers.
+    pub fn forget_outdated_producers(&mut self, now: Timestamp) {
+        self.producers.forget_outdated(now, self.config.producer_expiration_ms);
+    }
+
+    /// Forgets up to `count` idle producers, and keeps so many last writers.
+    pub(crate) fn forget_idle_producers(
+        &mut self,
+        count: usize,
+        last_writers: usize,
+        now: Timestamp,
+    ) {
+        self.producers.forget_idle(count, last_writers, now);
+    }
 }
 
 #[cfg(test)]

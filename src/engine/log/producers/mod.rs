@@ -23,10 +23,11 @@ mod saved;
 use std::collections::BTreeMap;
 
 use self::eviction::SearchPause;
-use super::error::AppendError;
 use crate::format::aborted::{self, AbortedTransaction};
 use crate::format::batch::BatchHeader;
 use crate::format::producer_snapshot::{self, LastBatch, ProducerEntry};
+use crate::log::error::AppendError;
+use crate::log::partition::PartitionLog;
 use crate::units::{Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
 /// The number of a producer's last batches that are recognised as duplicates. Clients keep at most
@@ -693,6 +694,37 @@ impl Producers {
         self.arrivals = loaded.arrivals;
         self.listed = loaded.listed;
         self.listed_max = loaded.listed_max;
+    }
+}
+
+impl PartitionLog {
+    /// The state of the idempotent and transactional producers.
+    pub fn producers(&self) -> &Producers {
+        &self.producers
+    }
+
+    /// The aborted transactions that have records in `[from, to)`, ordered by the offsets of their
+    /// markers. A `read_committed` consumer skips their records
+    /// (`TransactionIndex#collectAbortedTxns`).
+    pub fn aborted(&self, from: Offset, to: Offset) -> impl Iterator<Item = &Ended> {
+        let first = self.aborted.partition_point(|transaction| transaction.last_offset < from);
+
+        // Once a transaction has left the last stable offset at or after `to`, no later one can
+        // start before `to`. The search ends after that transaction, which itself still counts.
+        let mut is_search_over = false;
+        let candidates = self.aborted[first..].iter().take_while(move |transaction| {
+            if is_search_over {
+                return false;
+            }
+            is_search_over = transaction.last_stable_offset >= to;
+            true
+        });
+        candidates.filter(move |transaction| transaction.first_offset < to)
+    }
+
+    /// Forgets the idempotent producers that have been silent for `producer.id.expiration.ms`.
+    pub fn expire_producers(&mut self, now: Timestamp) {
+        self.producers.expire(now, self.config.producer_expiration_ms);
     }
 }
 

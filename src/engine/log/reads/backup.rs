@@ -4,26 +4,11 @@
 //! - The position of the high watermark.
 //! - The bytes before that position that are not in the file yet.
 
-use crate::log::partition::{LogState, PartitionLog};
+use crate::log::partition::PartitionLog;
+use crate::log::state::LogState;
 use crate::units::{Offset, Position, usize_of};
 
 impl PartitionLog {
-    /// Stops the renaming of segments until [`PartitionLog::release_names`]. Retention and
-    /// compaction otherwise continue.
-    ///
-    /// Returns whether the names are stable already. They are not yet stable while compaction is in
-    /// the middle of replacing segments with their cleaned copy.
-    pub fn hold_names(&mut self) -> bool {
-        self.deletions.are_names_frozen = true;
-        !self.cleaning.is_swapping() || matches!(self.state, LogState::Offline(_))
-    }
-
-    /// Allows renames again. Returns whether the names were still held, which they are not if the
-    /// log has resumed after a failure in the meantime.
-    pub fn release_names(&mut self) -> bool {
-        std::mem::take(&mut self.deletions.are_names_frozen)
-    }
-
     /// The base offset of the high watermark's segment, and its position in that segment.
     pub fn watermark_position(&self) -> (Offset, Position) {
         (self.boundaries.readable().segment, self.boundaries.readable().at)

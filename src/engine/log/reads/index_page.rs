@@ -18,8 +18,8 @@ use crate::disk::{DiskError, FileId};
 use crate::format::index::{self, OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES};
 use crate::format::names::FileKind;
 use crate::format::scan::are_zeros;
-use crate::log::cleanup::retention::SegmentInfo;
 use crate::log::partition::PartitionLog;
+use crate::log::segments::list::SegmentInfo;
 use crate::log::segments::segment::relative;
 use crate::units::{Offset, Position, Timestamp, u64_of, usize_of};
 
@@ -365,12 +365,12 @@ impl PageSearch {
 }
 
 /// Converts an offset of a segment to the 32 bits of an index entry, saturating.
-pub(in crate::log) fn index_offset(base: Offset, offset: Offset) -> u32 {
+pub(super) fn index_offset(base: Offset, offset: Offset) -> u32 {
     relative(base, offset.max(base)).unwrap_or(u32::MAX)
 }
 
 /// Converts a position to the 32 bits of an index entry, saturating.
-pub(in crate::log) fn index_position(position: Position) -> u32 {
+pub(super) fn index_position(position: Position) -> u32 {
     u32::try_from(position.0).unwrap_or(u32::MAX)
 }
 

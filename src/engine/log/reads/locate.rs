@@ -6,19 +6,17 @@
 //! The results rest on the index entries that the log has in memory. Most sealed segments have
 //! none, and their reader narrows a range with a page of the index file (`index_page`).
 
-use std::cmp::Ordering;
-
 use super::index_page::{IndexPage, index_offset, index_position};
 use crate::disk::plan::Steps;
 use crate::disk::{DiskError, FileId, Finished, Lane, Plan, Step};
 use crate::format::index;
 use crate::format::names::FileKind;
-use crate::log::partition::{LogState, PartitionLog, Target};
+use crate::log::partition::PartitionLog;
+use crate::log::segments::boundaries::Target;
+use crate::log::segments::file_steps::opened;
 use crate::log::segments::segment::{SealedSegment, place};
+use crate::log::state::LogState;
 use crate::units::{ByteCount, Offset, Position};
-
-/// The number of batch starts that [`Notes`] remembers in addition to the newest.
-const NOTES_MAX: usize = 32;
 
 /// The point at which a read stops.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -92,74 +90,13 @@ pub enum ReadError {
     },
     /// KAFKA_STORAGE_ERROR (56).
     #[error("the partition is offline: {0}")]
-    Offline(crate::log::partition::Cause),
+    Offline(crate::log::state::Cause),
 }
 
 /// The position at which the read of an offset begins, as in [`Slice`].
 struct ReadStart {
     at: Position,
     exact: bool,
-}
-
-/// The exact position of a batch.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct BatchStart {
-    offset: Offset,
-    /// The `.log` that holds the batch. The segment's base offset would not identify it, because
-    /// compaction gives a segment a new file in which the batches have other positions.
-    file: FileId,
-    at: Position,
-}
-
-/// A small cache of exact batch positions, which spares a sequential reader the scan from an index
-/// entry. It holds the positions at which the last append plans and the last fetches ended.
-#[derive(Debug, Default)]
-pub(in crate::log) struct Notes {
-    /// The position that was noted last. A reader that keeps up with the log asks for this batch
-    /// next.
-    newest: Option<BatchStart>,
-    /// A ring buffer of the earlier positions. It stays empty until the log is first read.
-    earlier: Vec<BatchStart>,
-    /// The index in `earlier` that is written next.
-    next_index: usize,
-    has_readers: bool,
-}
-
-impl Notes {
-    fn note(&mut self, start: BatchStart) {
-        let Some(previous) = self.newest.replace(start) else { return };
-        if !self.has_readers || previous == start {
-            return;
-        }
-        if self.earlier.len() < NOTES_MAX {
-            self.earlier.push(previous);
-        } else {
-            self.earlier[self.next_index] = previous;
-        }
-        self.next_index = (self.next_index + 1) % NOTES_MAX;
-    }
-
-    /// Begins to keep the earlier positions too, because the log has a reader.
-    fn note_reader(&mut self) {
-        self.has_readers = true;
-    }
-
-    fn starts(&self) -> impl Iterator<Item = &BatchStart> {
-        self.newest.iter().chain(&self.earlier)
-    }
-
-    fn start_of(&self, offset: Offset, file: FileId) -> Option<Position> {
-        let start = self.starts().find(|start| start.offset == offset && start.file == file)?;
-        Some(start.at)
-    }
-
-    /// The last known batch start in `file` at or before `limit`.
-    fn floor(&self, file: FileId, limit: Position) -> Option<Position> {
-        self.starts()
-            .filter(|start| start.file == file && start.at <= limit)
-            .map(|start| start.at)
-            .max()
-    }
 }
 
 impl PartitionLog {
@@ -236,21 +173,6 @@ impl PartitionLog {
         }
     }
 
-    /// The index in `self.sealed` of the last segment whose base is at or below the offset.
-    pub(in crate::log) fn sealed_floor(&self, offset: Offset) -> Option<usize> {
-        self.sealed.partition_point(|segment| segment.base <= offset).checked_sub(1)
-    }
-
-    /// The last sealed segment whose base is at or below the offset.
-    fn sealed_floor_segment(&self, offset: Offset) -> Option<&SealedSegment> {
-        self.sealed_floor(offset).map(|number| &self.sealed[number])
-    }
-
-    /// The index in `self.sealed` of the segment with exactly this base offset.
-    pub(in crate::log) fn sealed_number_of_base(&self, base: Offset) -> Option<usize> {
-        self.sealed.binary_search_by_key(&base, |segment| segment.base).ok()
-    }
-
     fn locate_active(&self, offset: Offset, limit: Target) -> Slice {
         let active = &self.active;
         let start = self.read_start(active.base, active.files.log, &active.index.offsets, offset);
@@ -305,7 +227,7 @@ impl PartitionLog {
     }
 
     /// The position up to which consumers may read a segment of this size.
-    pub(in crate::log) fn readable_end(&self, segment: Offset, size: Position) -> Position {
+    pub(super) fn readable_end(&self, segment: Offset, size: Position) -> Position {
         self.boundaries.readable().end_in(segment, size)
     }
 
@@ -340,7 +262,7 @@ impl PartitionLog {
 
     /// The offset index of a segment that still has this `.log`. It is empty if it is only in its
     /// file.
-    pub(in crate::log) fn offset_index_in_memory(&self, segment: Offset, file: FileId) -> &[u8] {
+    pub(super) fn offset_index_in_memory(&self, segment: Offset, file: FileId) -> &[u8] {
         if self.open_log(segment) != Some(file) {
             return &[];
         }
@@ -370,25 +292,6 @@ impl PartitionLog {
         }
     }
 
-    /// Remembers that the batch with `offset` starts exactly at `at`, for the fetch that follows.
-    pub fn note(&mut self, offset: Offset, file: FileId, at: Position) {
-        self.notes.note(BatchStart { offset, file, at });
-    }
-
-    /// The position of the boundary before `offset`, if an append or a fetch has ended there.
-    pub(crate) fn noted_start(&self, offset: Offset, file: FileId) -> Option<Position> {
-        self.notes.start_of(offset, file)
-    }
-
-    /// The `.log` of the segment with this base offset, if that file is open.
-    pub(crate) fn open_log(&self, segment: Offset) -> Option<FileId> {
-        if segment == self.active.base {
-            return Some(self.active.files.log);
-        }
-        let number = self.sealed_number_of_base(segment)?;
-        self.sealed[number].log
-    }
-
     /// The handle that a sealed segment's `.log` had before [`PartitionLog::unload`].
     pub(crate) fn earlier_log(&self, segment: Offset) -> Option<FileId> {
         self.sealed[self.sealed_number_of_base(segment)?].earlier_log
@@ -396,7 +299,7 @@ impl PartitionLog {
 
     /// Returns `None` if the sealed segment with this index can be read now. Otherwise it returns
     /// [`Located::Load`] with a plan that loads the segment, or [`Located::Loading`].
-    pub(in crate::log) fn ensure_loaded(&mut self, number: usize) -> Option<Located> {
+    pub(super) fn ensure_loaded(&mut self, number: usize) -> Option<Located> {
         let segment = &self.sealed[number];
         if segment.log.is_some() {
             return None;
@@ -451,58 +354,5 @@ impl PartitionLog {
         sealed.earlier_log = Some(file);
         let steps = Steps::from_iter([Step::Close { file }]);
         Some(Plan { tag: self.tag(Lane::Read, u64::MAX), steps })
-    }
-}
-
-impl Target {
-    /// The end of the part of a segment that lies before this boundary. `size` is the length of the
-    /// whole segment.
-    fn end_in(self, segment: Offset, size: Position) -> Position {
-        match segment.cmp(&self.segment) {
-            Ordering::Less => size,
-            Ordering::Equal => self.at,
-            Ordering::Greater => Position(0),
-        }
-    }
-}
-
-impl SealedSegment {
-    /// The offset index, or an empty one if it is only in its file.
-    pub(in crate::log) fn offset_index(&self) -> &[u8] {
-        self.indexes.as_ref().map_or(&[], |indexes| &indexes.offsets)
-    }
-
-    /// The time index, or an empty one if it is only in its file.
-    pub(in crate::log) fn time_index(&self) -> &[u8] {
-        self.indexes.as_ref().map_or(&[], |indexes| &indexes.times)
-    }
-}
-
-/// The files that these steps open and do not close.
-pub(in crate::log) fn opened(steps: &[Step]) -> impl Iterator<Item = FileId> + '_ {
-    steps
-        .iter()
-        .filter_map(|step| match step {
-            Step::Open { file, .. } | Step::Create { file, .. } => Some(*file),
-            _ => None,
-        })
-        .filter(|&file| !steps.contains(&Step::Close { file }))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_log_with_readers_keeps_more_than_its_newest_note() {
-        let file = FileId { owner: 0, number: 0 };
-        for (has_readers, kept) in [(false, 1), (true, NOTES_MAX + 1)] {
-            let mut notes = Notes { has_readers, ..Notes::default() };
-            for at in (0..100).flat_map(|at| [at, at]) {
-                notes.note(BatchStart { offset: Offset(at), file, at: Position(at) });
-            }
-            let is_known = |at: &u64| notes.start_of(Offset(*at), file) == Some(Position(*at));
-            assert_eq!((0..100).rev().take_while(is_known).count(), kept);
-        }
     }
 }

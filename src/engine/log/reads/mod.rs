@@ -3,6 +3,8 @@
 
 pub(super) mod locate;
 
+mod hidden_ranges;
+
 pub mod index_page;
 
 pub(super) mod time_search;

@@ -7,8 +7,8 @@
 use super::locate::{Located, ReadError};
 use crate::disk::{FileId, Plan};
 use crate::format::index;
-use crate::log::cleanup::retention::SegmentInfo;
 use crate::log::partition::PartitionLog;
+use crate::log::segments::list::SegmentInfo;
 use crate::log::segments::segment::{Largest, relative};
 use crate::units::{ByteCount, Offset, Position, Timestamp};
 

@@ -7,9 +7,10 @@ use std::ops::Range;
 use super::index_page::{IndexPage, IndexedBatch, index_position};
 use crate::disk::FileId;
 use crate::format::index;
-use crate::log::cleanup::retention::SegmentInfo;
-use crate::log::partition::{LogState, PartitionLog};
+use crate::log::partition::PartitionLog;
 use crate::log::segments::corrupt_ranges::Boundary;
+use crate::log::segments::list::SegmentInfo;
+use crate::log::state::LogState;
 use crate::units::{ByteCount, Offset, Position};
 
 impl PartitionLog {

@@ -10,7 +10,8 @@ use super::files::Files;
 use super::{OpenError, Opening, Parameters, Recovery, producers};
 use crate::disk::Disk;
 use crate::format::names::{FileKind, SegmentFile};
-use crate::log::partition::{LogSpec, PartitionLog};
+use crate::log::partition::PartitionLog;
+use crate::log::spec::LogSpec;
 use crate::units::Timestamp;
 
 impl PartitionLog {

@@ -10,7 +10,7 @@ use super::report::OpenError;
 use super::walk::Window;
 use crate::format::durable_points::RecoveryCheckpoint;
 use crate::format::names::{FileKind, SegmentFile};
-use crate::log::partition::Target;
+use crate::log::segments::boundaries::Target;
 use crate::log::segments::segment::Largest;
 use crate::units::Offset;
 

@@ -11,7 +11,7 @@ use super::transactions::{CoordinatorLog, ReportDoubts};
 use crate::disk::errors::is_failed_sync;
 use crate::disk::plan::{Parts, Steps};
 use crate::disk::{Disk, DiskError, FileId, Finished, Lane, Listed, Place, Plan, PlanTag, Step};
-use crate::log::plans::housekeeping::replace_steps;
+use crate::log::segments::file_steps::replace_steps;
 use crate::units::{ByteCount, Position, usize_of};
 
 /// The most bytes that [`Files::copy`] reads and writes at a time.

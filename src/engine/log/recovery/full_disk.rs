@@ -6,16 +6,14 @@ use std::collections::VecDeque;
 use super::OpenError;
 use super::files::Files;
 use crate::disk::plan::{Parts, Steps};
-use crate::disk::{Disk, DiskError, Lane, Place, Plan, Step};
+use crate::disk::{Disk, DiskError, Lane, Plan, Step};
 use crate::format::names::{FileKind, SegmentFile};
-use crate::log::partition::{Cause, FileName, LogState, PartitionLog, Target};
-use crate::log::plans::housekeeping::TEMPORARY_SUFFIX;
-use crate::log::plans::lifecycle::LogParts;
+use crate::log::partition::{LogParts, PartitionLog};
 use crate::log::producers::Producers;
 use crate::log::replication::high_watermark::Replication;
-use crate::log::segments::boundaries::Boundaries;
-use crate::log::segments::cursors::Cursors;
+use crate::log::segments::boundaries::{Boundaries, Target};
 use crate::log::segments::segment::{ActiveSegment, Beginning};
+use crate::log::state::{Cause, FileName, LogState};
 use crate::sorting::DynSort;
 use crate::units::{ByteCount, Position, Timestamp, u64_of};
 
@@ -59,12 +57,6 @@ impl PartitionLog {
         write_result.and(remove_result).map_err(|failure| failure.error)
     }
 
-    /// The temporary file of [`PartitionLog::check_room`].
-    pub(in crate::log) fn room_check_place(&self) -> Place {
-        let name = format!("room{TEMPORARY_SUFFIX}").into_boxed_str();
-        Place { directory: self.directory.clone(), name }
-    }
-
     /// The ranges that the next `bytes` of appends write to, each as a file, a start and a length.
     pub fn growth(&self, bytes: ByteCount) -> [(SegmentFile, Position, ByteCount); 3] {
         let active = &self.active;
@@ -76,17 +68,6 @@ impl PartitionLog {
             (file(FileKind::Index), index_end, INDEX_GROWTH_BYTES),
             (file(FileKind::TimeIndex), time_index_end, INDEX_GROWTH_BYTES),
         ]
-    }
-
-    /// Rolls if the log start has passed every record of the active segment, so that retention can
-    /// delete it. Kafka keeps such a segment, which a full disk cannot afford.
-    pub fn roll_if_unreadable(&mut self, now: Timestamp) {
-        let Cursors { log_start, next, .. } = self.cursors();
-        let is_unreadable = log_start == next && self.active.base < next;
-        let is_busy = self.is_cleaning() || self.is_paused();
-        if is_unreadable && self.state == LogState::Serving && !is_busy {
-            self.roll(now);
-        }
     }
 
     /// Whether the log is read-only, and the log start has passed every record of its last file.

@@ -79,12 +79,38 @@ pub(super) mod truncation;
 
 mod full_disk;
 
+mod offset_copy;
+
 mod points_file;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-pub(super) use self::truncation::job::KeptPart;
+use self::directory::Directory;
+use self::files::Files;
+use self::point_validation::ValidatedPoint;
+use self::producers::{KafkaRecovery, ProducerRebuild, Span};
+use self::segments::{Examination, ExaminedSegments, LastSegment};
+use self::walk::Rebuilt;
+use crate::disk::plan::Steps;
+use crate::disk::{Disk, DiskError, FileId, Lane, Listed, Plan, Step, errors};
+use crate::format::checkpoint::EPOCHS_NAME;
+use crate::format::durable_points::{Prefix, RecoveryCheckpoint};
+use crate::format::names::{FileKind, SegmentFile};
+use crate::format::partition_metadata;
+use crate::log::config::Durability;
+use crate::log::partition::{LogParts, PartitionLog};
+use crate::log::replication::epochs::LeaderEpochs;
+use crate::log::segments::boundaries::{Boundaries, Target};
+use crate::log::segments::mismatches::Mismatch;
+use crate::log::segments::roll;
+use crate::log::segments::segment::{
+    ActiveSegment, Beginning, Extras, IndexBytes, Largest, RecoveredSegment, SegmentFiles,
+};
+use crate::log::spec::LogSpec;
+use crate::log::state::{Cause, FileName, LogState};
+use crate::units::{ByteCount, LeaderEpoch, Offset, Position, Timestamp, TopicId, byte_count};
+
 pub(crate) use self::truncation::job::truncate_files;
 pub use self::truncation::job::{CutError, TruncatedLog, TruncationJob};
 pub use losses::Evidence;
@@ -100,30 +126,6 @@ pub use transactions::{
     Basis, BatchKind, Confirmation, CoordinatorLog, Decision, EndLoss, Inquiry, LostMarker,
     OpenTransactions, Question, ReportDoubts, Tracker, TxnIndexCheck,
 };
-
-use super::config::Durability;
-use super::partition::{Cause, FileName, LogSpec, LogState, PartitionLog, Target};
-use crate::disk::plan::Steps;
-use crate::disk::{Disk, DiskError, FileId, Lane, Listed, Plan, Step, errors};
-use crate::format::checkpoint::EPOCHS_NAME;
-use crate::format::durable_points::{Prefix, RecoveryCheckpoint};
-use crate::format::names::{FileKind, SegmentFile};
-use crate::format::partition_metadata;
-use crate::log::plans::lifecycle::LogParts;
-use crate::log::replication::epochs::LeaderEpochs;
-use crate::log::segments::boundaries::Boundaries;
-use crate::log::segments::mismatches::Mismatch;
-use crate::log::segments::roll;
-use crate::log::segments::segment::{
-    ActiveSegment, Beginning, Extras, IndexBytes, Largest, RecoveredSegment, SegmentFiles,
-};
-use crate::units::{ByteCount, LeaderEpoch, Offset, Position, Timestamp, TopicId, byte_count};
-use directory::Directory;
-use files::Files;
-use point_validation::ValidatedPoint;
-use producers::{KafkaRecovery, ProducerRebuild, Span};
-use segments::{Examination, ExaminedSegments, LastSegment};
-use walk::Rebuilt;
 
 /// The most bytes that are read of `partition.metadata` or `leader-epoch-checkpoint`.
 const SMALL_FILE_BYTES_MAX: u64 = 1 << 20;
@@ -374,18 +376,6 @@ impl PartitionLog {
             self.become_leader(old_log.leader_epoch, now);
         }
         self.has_new_epochs = true;
-    }
-
-    /// Returns the identity and the settings with which this log is opened again.
-    pub(super) fn spec(&self) -> LogSpec {
-        LogSpec {
-            number: self.number,
-            directory: self.directory.clone(),
-            topic_id: self.topic_id,
-            config: self.config.clone(),
-            leader_epoch: self.leader_epoch,
-            jitter_seed: self.jitter_seed,
-        }
     }
 }
 

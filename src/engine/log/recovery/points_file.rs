@@ -7,12 +7,12 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
+use super::OpenError;
 use crate::disk::{Disk, Step};
 use crate::format::durable_points::{self, FILE_NAME, Frame, HEAD, RecoveryCheckpoint};
 use crate::format::journal::PartitionName;
-use crate::log::OpenError;
-use crate::log::plans::housekeeping::TEMPORARY_SUFFIX;
 use crate::log::recovery::files::Files;
+use crate::log::segments::file_steps::TEMPORARY_SUFFIX;
 use crate::units::{PartitionId, Position, TopicId, u64_of};
 
 /// The file may grow to twice the length that it was rewritten with, plus this many bytes.

@@ -21,7 +21,7 @@ use crate::format::aborted::{self, AbortedTransaction};
 use crate::format::durable_points::Prefix;
 use crate::format::names::{FileKind, SegmentFile};
 use crate::format::producer_snapshot::{self, ProducerEntry};
-use crate::log::LogConfig;
+use crate::log::config::LogConfig;
 use crate::log::producers::{Ended, Producers};
 use crate::log::segments::segment::{Extras, SealedSegment, snapshot_steps};
 use crate::units::{ByteCount, Offset, Position, Timestamp, byte_count};

@@ -4,8 +4,12 @@ use std::fmt;
 
 use super::transactions::LostMarker;
 use crate::disk::DiskError;
+use crate::format::checkpoint::EPOCHS_NAME;
+use crate::format::names::{FileKind, SegmentFile, Suffix};
 use crate::format::partition_metadata::PartitionMetadataError;
 use crate::format::remote::CatalogError;
+use crate::log::partition::PartitionLog;
+use crate::log::segments::mismatches::Mismatch;
 use crate::units::{ByteCount, Offset, Position, TopicId};
 
 /// The reason why a log cannot be opened. The failure itself loses no records, and opening again
@@ -209,5 +213,29 @@ impl fmt::Display for RecoveryReport {
             write!(f, "; indexes of {} segments rebuilt", self.indexes_rebuilt.len())?;
         }
         Ok(())
+    }
+}
+
+impl PartitionLog {
+    /// Notes a mismatch for each file that a recovery could not read. A crash may tear a snapshot,
+    /// so snapshots count only if `was_clean` says that the last stop was clean.
+    pub fn note_rebuilt(&mut self, report: &RecoveryReport, was_clean: bool) {
+        if was_clean && !report.is_lossy() {
+            for name in &report.removed {
+                let Some(file) = SegmentFile::parse(name) else { continue };
+                let is_snapshot = file.kind == FileKind::Snapshot && file.suffix == Suffix::None;
+                if is_snapshot && file.base > report.log_start {
+                    self.note_unreadable(name);
+                }
+            }
+        }
+        if report.epochs_rebuilt && self.epochs.latest().is_some() {
+            self.note_unreadable(EPOCHS_NAME);
+        }
+    }
+
+    fn note_unreadable(&mut self, file: &str) {
+        let finding = "could not be read, and the batches were read instead".to_owned();
+        self.note_mismatch(Mismatch { file: file.to_owned(), finding });
     }
 }

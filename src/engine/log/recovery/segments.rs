@@ -21,9 +21,9 @@ use crate::format::durable_points::{Prefix, RecoveryCheckpoint};
 use crate::format::index::{self, OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES};
 use crate::format::names::{FileKind, SegmentFile, Suffix};
 use crate::format::scan::are_zeros;
-use crate::log::cleanup::retention::SegmentInfo;
 use crate::log::config::LogConfig;
 use crate::log::segments::index_check::IndexTrust;
+use crate::log::segments::list::SegmentInfo;
 use crate::log::segments::segment::{Extras, IndexBytes, Largest, RecoveredSegment, SealedSegment};
 use crate::units::{ByteCount, Offset, Position, Timestamp, u64_of};
 

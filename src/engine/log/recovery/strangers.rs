@@ -14,7 +14,7 @@ use crate::format::names::{FileKind, SegmentFile, Suffix};
 use crate::format::remote::{CATALOG_NAME, OLD_CATALOG_PREFIX};
 use crate::format::store::CONFIG_NAME;
 use crate::format::{loss_report, metadata_log, partition_metadata};
-use crate::log::plans::housekeeping::TEMPORARY_SUFFIX;
+use crate::log::segments::file_steps::TEMPORARY_SUFFIX;
 use crate::units::{Offset, Position};
 
 /// The suffix of files that keep batches which Kafka has appended to the metadata log by mistake.

@@ -13,8 +13,9 @@ use super::walk::{HEADER_WINDOW_BYTES, Window, read_ahead_after};
 use crate::format::batch::BatchHeader;
 use crate::format::index;
 use crate::format::names::{FileKind, SegmentFile};
-use crate::log::partition::{PartitionLog, Target};
+use crate::log::partition::PartitionLog;
 use crate::log::replication::high_watermark::Replication;
+use crate::log::segments::boundaries::Target;
 use crate::log::segments::segment::{IndexBytes, Largest, relative};
 use crate::units::{ByteCount, Offset, Position, ProducerId, Timestamp};
 

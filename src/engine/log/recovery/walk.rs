@@ -26,9 +26,9 @@ use crate::format::stored::Checksum;
 use crate::format::{control, legacy};
 use crate::log::producers::{Ended, Producers};
 use crate::log::replication::epochs::LeaderEpochs;
+use crate::log::segments::index_check::{IndexComparison, PendingEntries};
 use crate::log::segments::mismatches::Mismatch;
 use crate::log::segments::segment::{IndexBytes, Largest, relative};
-use crate::log::{IndexComparison, PendingEntries};
 use crate::units::{
     ByteCount, LeaderEpoch, Offset, Position, Timestamp, byte_count, u64_of, usize_of,
 };

@@ -6,7 +6,9 @@
 
 use smallvec::SmallVec;
 
-use crate::format::checkpoint::{self, CheckpointError, EpochStart};
+use crate::disk::plan::Steps;
+use crate::format::checkpoint::{self, CheckpointError, EPOCHS_NAME, EpochStart};
+use crate::log::partition::PartitionLog;
 use crate::units::{LeaderEpoch, Offset};
 
 /// The epochs of one partition. Both the epoch and its start offset strictly increase from entry to
@@ -76,11 +78,7 @@ impl LeaderEpochs {
     /// to the leader's, or the logs would seem to diverge. So a single batch that is out of order
     /// gets no entry, as in recovery. Two such batches in a row replace the entries that contradict
     /// them, as in Kafka.
-    pub(in crate::log) fn follow(
-        &mut self,
-        previous: Option<EpochStart>,
-        batch: EpochStart,
-    ) -> bool {
+    fn follow(&mut self, previous: Option<EpochStart>, batch: EpochStart) -> bool {
         let Some(latest) = self.latest() else { return self.assign(batch.epoch, batch.start) };
         let goes_backwards = LeaderEpoch(0) <= batch.epoch && batch.epoch < latest.epoch;
         if !goes_backwards {
@@ -147,6 +145,88 @@ impl LeaderEpochs {
         };
         let floor_epoch = self.entries[..first_higher].last().map_or(epoch, |entry| entry.epoch);
         (floor_epoch, Some(next_entry.start))
+    }
+}
+
+/// A batch that came from a leader. The epoch of the next batch is checked against it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct FollowedBatch {
+    /// The batch's leader epoch and base offset.
+    pub stamp: EpochStart,
+    /// The offset after the batch.
+    pub next: Offset,
+}
+
+#[derive(Clone, Copy)]
+pub(in crate::log) struct BatchOffsets {
+    pub base_offset: Offset,
+    pub last_offset: Offset,
+}
+
+impl PartitionLog {
+    /// The epoch that batches are stamped with.
+    pub fn leader_epoch(&self) -> LeaderEpoch {
+        self.leader_epoch
+    }
+
+    /// The epoch that a stored offset was written in.
+    pub fn epoch_of(&self, offset: Offset) -> Option<LeaderEpoch> {
+        self.epochs.epoch_of(offset)
+    }
+
+    /// Returns the largest known epoch at or below `epoch`, and the offset after that epoch's last
+    /// record. The newest epoch ends at the high watermark, or in a replica at the next offset.
+    pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> (LeaderEpoch, Option<Offset>) {
+        let end =
+            if self.is_replica() { self.cursors().next } else { self.cursors().high_watermark };
+        self.epochs.end_offset_for(epoch, end)
+    }
+
+    /// The newest epoch in the log's list of leader epochs.
+    pub fn last_epoch(&self) -> Option<LeaderEpoch> {
+        self.epochs.latest().map(|latest| latest.epoch)
+    }
+
+    /// Returns the leader epochs from the log start to before `end`.
+    pub fn epochs_before(&self, end: Offset) -> LeaderEpochs {
+        let mut epochs = self.epochs.clone();
+        epochs.truncate_from_end(end);
+        epochs
+    }
+
+    /// Updates the leader epochs for a leader's batch that is about to be staged.
+    pub(in crate::log) fn follow_epoch_of_batch(
+        &mut self,
+        epoch: LeaderEpoch,
+        offsets: BatchOffsets,
+    ) {
+        // If this broker has led without appending a record, its epoch is left at the end of the
+        // log. That entry is dropped when the leader's batches continue an earlier epoch.
+        if self.last_epoch().is_some_and(|last_epoch| epoch < last_epoch) {
+            let has_changed = self.epochs.truncate_from_end(self.cursors().next);
+            self.has_new_epochs |= has_changed;
+        }
+
+        let stamp = EpochStart { epoch, start: offsets.base_offset };
+        let followed_batch = FollowedBatch { stamp, next: offsets.last_offset + 1 };
+        let previous_stamp = self.replace_followed(followed_batch);
+        let has_changed = self.epochs.follow(previous_stamp, stamp);
+        self.has_new_epochs |= has_changed;
+    }
+
+    /// Records the newest batch that came from a leader. Returns the epoch and base offset of the
+    /// previous such batch, unless this log has appended as a leader in between.
+    fn replace_followed(&mut self, batch: FollowedBatch) -> Option<EpochStart> {
+        let replication = self.replication.as_mut().expect("only a replica follows");
+        let previous = replication.last_followed.replace(batch)?;
+        let is_at_log_end = previous.next == self.cursors().next;
+        is_at_log_end.then_some(previous.stamp)
+    }
+
+    /// The steps that replace `leader-epoch-checkpoint` atomically.
+    pub(in crate::log) fn epochs_steps(&mut self) -> Steps {
+        let text = self.epochs.to_text();
+        self.replace_steps(EPOCHS_NAME, text.into_bytes())
     }
 }
 

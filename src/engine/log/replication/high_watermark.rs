@@ -13,11 +13,12 @@
 
 use std::collections::VecDeque;
 
+use super::epochs::FollowedBatch;
 use super::leadership::Leading;
-use crate::disk::{FileId, Plan};
-use crate::format::checkpoint::EpochStart;
-use crate::log::partition::{Cause, LogSpec, LogState, PartitionLog, Target};
-use crate::units::{LeaderEpoch, Offset, Timestamp};
+use crate::log::partition::PartitionLog;
+use crate::log::segments::boundaries::Target;
+use crate::log::state::LogState;
+use crate::units::Offset;
 
 /// A log remembers at most this many ends of uncommitted batches, which take 160 KiB. With more
 /// batches it remembers only every second end, then every fourth, and so on. The high watermark is
@@ -43,18 +44,9 @@ pub(in crate::log) struct Replication {
     /// The number of batches that the last entry of `ends` covers so far.
     batches_in_last_end: u64,
     /// The leader's state. It is `None` while the log follows.
-    pub leading: Option<Leading>,
+    pub(super) leading: Option<Leading>,
     /// The newest batch that came from a leader.
-    pub last_followed: Option<FollowedBatch>,
-}
-
-/// A batch that came from a leader. The epoch of the next batch is checked against it.
-#[derive(Clone, Copy, Debug)]
-pub(in crate::log) struct FollowedBatch {
-    /// The batch's leader epoch and base offset.
-    pub stamp: EpochStart,
-    /// The offset after the batch.
-    pub next: Offset,
+    pub(super) last_followed: Option<FollowedBatch>,
 }
 
 impl Replication {
@@ -152,17 +144,6 @@ impl Replication {
 }
 
 impl PartitionLog {
-    /// Like [`PartitionLog::create`], for a replica. A replica takes its leader epochs from its
-    /// batches, so its list of epochs starts empty.
-    pub fn create_replica(spec: LogSpec, now: Timestamp) -> (PartitionLog, Plan) {
-        let epoch = spec.leader_epoch;
-        let spec = LogSpec { leader_epoch: LeaderEpoch::NONE, ..spec };
-        let (mut log, plan) = PartitionLog::create(spec, now);
-        log.leader_epoch = epoch;
-        log.replication = Some(Replication::new(log.boundaries.end(), log.boundaries.end()));
-        (log, plan)
-    }
-
     /// Whether the log was created or opened as a replica.
     pub fn is_replica(&self) -> bool {
         self.replication.is_some()
@@ -197,39 +178,6 @@ impl PartitionLog {
         self.make_readable(visible_end);
         let new_high_watermark = self.cursors().high_watermark;
         (new_high_watermark > old_high_watermark).then_some(new_high_watermark)
-    }
-
-    /// Advances the log start to the leader's, `offset`, but not beyond this log's high watermark.
-    pub fn follow_log_start(&mut self, offset: Offset) {
-        self.raise_log_start(offset.min(self.cursors().high_watermark));
-    }
-
-    /// Records that another broker leads the partition in `epoch`. The epoch enters the log's list
-    /// of epochs only with its first batch.
-    pub fn become_follower(&mut self, epoch: LeaderEpoch) {
-        self.resign();
-        self.leader_epoch = epoch;
-    }
-
-    /// The newest epoch in the log's list of leader epochs.
-    pub fn last_epoch(&self) -> Option<LeaderEpoch> {
-        self.epochs.latest().map(|latest| latest.epoch)
-    }
-
-    /// The number of the newest record of the commit journal that may have batches of the log.
-    pub fn last_record(&self) -> Option<u64> {
-        self.journal_records.last
-    }
-
-    /// Takes the log out of service for good, without touching its folder. Returns the open files,
-    /// which the caller has to close.
-    ///
-    /// # Panics
-    /// While a plan of the log is in flight.
-    pub fn abandon(&mut self) -> Vec<FileId> {
-        assert!(!self.is_in_flight(), "a plan is still under way");
-        self.stop(LogState::Offline(Cause::Retired));
-        self.open_files().collect()
     }
 
     /// [`PartitionLog::stored_end`] with its segment and file position.
@@ -269,5 +217,94 @@ impl PartitionLog {
             replication.push(self.active_target());
             self.replication = Some(replication);
         }
+    }
+
+    /// The last stable offset, where `read_committed` consumers stop. It is the start of the first
+    /// unfinished transaction, or else the high watermark (`UnifiedLog#lastStableOffset`).
+    pub fn last_stable(&self) -> Offset {
+        let high_watermark = self.cursors().high_watermark;
+        match self.producers.first_unstable() {
+            Some(first_unstable) => {
+                first_unstable.max(self.cursors().log_start).min(high_watermark)
+            }
+            None => high_watermark,
+        }
+    }
+
+    /// The number of offsets that are assigned but not stored yet. It is 0 if the log is out of
+    /// service and so cannot store them.
+    #[doc(hidden)]
+    pub fn unstored_offsets(&self) -> u64 {
+        if self.state != LogState::Serving {
+            return 0;
+        }
+        self.cursors().next.0.saturating_sub(self.stored_end().0)
+    }
+
+    /// Advances `durable_end`, the high watermark and the recovery point as far as they may go.
+    pub(in crate::log) fn advance_ends(&mut self) {
+        // A batch is durable if its segment is synced or the journal has it.
+        let synced = self.file_target();
+        let is_journal_ahead = self.boundaries.journaled().next > synced.next;
+        let durable = if is_journal_ahead { self.boundaries.journaled() } else { synced };
+        self.boundaries.raise_durable_end(durable.next);
+
+        // A batch becomes visible when it is stored as the durability mode promises. In a replica
+        // it must also be committed.
+        let stored = if self.is_device_mode() { durable } else { self.boundaries.end() };
+        let visible = self.store(stored);
+        self.make_readable(visible);
+
+        // The recovery point covers only files that are synced with their indexes. The journal
+        // does not count, because Kafka does not read it.
+        let flushed = match self.unflushed().next() {
+            Some(first_unflushed) => first_unflushed.base.min(synced.next),
+            None => synced.next,
+        };
+        let recovery_point = self.recovery_point_for(flushed);
+        self.boundaries.raise_recovery_point(recovery_point);
+    }
+
+    /// Makes the batches before `visible` readable: raises the high watermark, and with it the
+    /// position at which reads stop.
+    pub(super) fn make_readable(&mut self, visible: Target) {
+        let previous = self.boundaries.readable();
+        let high_watermark = self.cursors().high_watermark;
+        if visible.next > high_watermark {
+            // Consumers that have caught up fetch from the old high watermark next, so its
+            // position is remembered.
+            if let Some(file) = self.open_log(previous.segment) {
+                self.note(previous.next, file, previous.at);
+            }
+            self.producers.replicated(visible.next);
+            self.boundaries.advance_readable(visible);
+        } else if visible.next == high_watermark && visible.segment > previous.segment {
+            // After a roll, the same offset is the start of a new segment.
+            self.boundaries.advance_readable(visible);
+        }
+    }
+
+    /// Returns the high watermark if it differs from `old_high_watermark`.
+    pub(in crate::log) fn high_watermark_if_moved(
+        &self,
+        old_high_watermark: Offset,
+    ) -> Option<Offset> {
+        let high_watermark = self.cursors().high_watermark;
+        (high_watermark != old_high_watermark).then_some(high_watermark)
+    }
+
+    /// The recovery point for files that are synced up to `synced`. If the active segment is about
+    /// to roll, the point stays one offset before its end. Kafka would then still recover the
+    /// segment, so the roll need not wait for the indexes.
+    ///
+    /// The point is held back only inside the last batch, where it still shows that the batch was
+    /// synced. With a point before the batch, recovery would take damage for a torn write.
+    fn recovery_point_for(&self, synced: Offset) -> Offset {
+        let is_at_end = self.state == LogState::Serving && synced == self.cursors().next;
+        let may_hold_back = is_at_end && self.active.has_multi_offset_last_batch;
+        if may_hold_back && self.active.is_nearly_full(self.config.segment_bytes) {
+            return Offset(synced.0 - 1);
+        }
+        synced
     }
 }

@@ -14,12 +14,13 @@
 //! write.
 
 use crate::log::error::AppendError;
-use crate::log::partition::{LogState, PartitionLog};
-use crate::units::{LeaderEpoch, Offset};
+use crate::log::partition::PartitionLog;
+use crate::log::state::LogState;
+use crate::units::{LeaderEpoch, Offset, Timestamp};
 
 /// The state that a replica has only while it leads.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::log) struct Leading {
+pub(super) struct Leading {
     /// The offset beyond which the high watermark does not move.
     pub limit: Offset,
     /// The epoch's first offset, for as long as `leader-epoch-checkpoint` lacks the epoch. Batches
@@ -135,5 +136,21 @@ impl PartitionLog {
             replication.leading = Some(leading);
             self.limit_high_watermark(leading.limit);
         }
+    }
+
+    /// Notes that this broker leads the partition in `epoch`, from the next offset on.
+    pub fn become_leader(&mut self, epoch: LeaderEpoch, _now: Timestamp) {
+        self.leader_epoch = epoch;
+        let is_new_epoch = self.epochs.assign(epoch, self.cursors().next);
+        if is_new_epoch {
+            self.has_new_epochs = true;
+        }
+    }
+
+    /// Records that another broker leads the partition in `epoch`. The epoch enters the log's list
+    /// of epochs only with its first batch.
+    pub fn become_follower(&mut self, epoch: LeaderEpoch) {
+        self.resign();
+        self.leader_epoch = epoch;
     }
 }

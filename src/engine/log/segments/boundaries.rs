@@ -4,11 +4,13 @@
 //! which also have a position in a segment. None of them lies after `end`. They have no order among
 //! themselves, because each [route](crate::log::plans::route) moves other ones.
 
+use std::cmp::Ordering;
 use std::ops::Range;
 
 use super::cursors::Cursors;
-use crate::log::partition::Target;
-use crate::units::Offset;
+use super::segment::Largest;
+use crate::log::partition::PartitionLog;
+use crate::units::{Offset, Position};
 
 /// All boundaries of one log. The fields are private, so that a cursor and its location always move
 /// together.
@@ -153,5 +155,90 @@ impl Boundaries {
     /// Notes that the log begins in tiered storage, at `offset`.
     pub fn lower_log_start(&mut self, offset: Offset) {
         self.cursors = self.cursors.starting_at(offset);
+    }
+}
+
+/// A boundary between two batches, as an offset and as a position in a segment. A plan's target is
+/// the boundary up to which it stores the log.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::log) struct Target {
+    /// The first offset after the boundary.
+    pub next: Offset,
+    /// The base offset of the segment that contains the boundary.
+    pub segment: Offset,
+    /// The boundary's position in that segment's `.log`.
+    pub at: Position,
+    /// The largest timestamp in the segment before `at`.
+    pub largest: Largest,
+}
+
+impl Target {
+    /// The boundary at the start of the segment with this base offset.
+    pub(in crate::log) fn base_of(segment: Offset) -> Target {
+        Target { next: segment, segment, at: Position(0), largest: Largest::none(segment) }
+    }
+
+    /// The position that this boundary has reached in its own segment or in a later one.
+    pub(in crate::log) fn position_in(self, segment: Offset) -> Position {
+        if self.segment == segment { self.at } else { Position(0) }
+    }
+
+    /// The end of the part of a segment that lies before this boundary. `size` is the length of the
+    /// whole segment.
+    pub(in crate::log) fn end_in(self, segment: Offset, size: Position) -> Position {
+        match segment.cmp(&self.segment) {
+            Ordering::Less => size,
+            Ordering::Equal => self.at,
+            Ordering::Greater => Position(0),
+        }
+    }
+}
+
+impl PartitionLog {
+    /// The offsets at which the log starts and ends, and up to which it is durable.
+    pub fn cursors(&self) -> Cursors {
+        self.boundaries.cursors()
+    }
+
+    /// The boundary after all batches appended so far, including the staged ones.
+    pub(in crate::log) fn active_target(&self) -> Target {
+        Target {
+            next: self.cursors().next,
+            segment: self.active.base,
+            at: Position(self.active.size.0),
+            largest: self.active.largest,
+        }
+    }
+
+    /// The boundary up to which the segment files are synced without a gap. A sync of the active
+    /// segment counts only if all earlier segments are synced too.
+    pub(in crate::log) fn file_target(&self) -> Target {
+        let end = self.boundaries.end();
+        let synced = self.boundaries.synced();
+
+        // A segment that a failed plan sealed starts after the log end, and does not count.
+        let first_unsynced =
+            self.unflushed().find(|segment| !segment.is_log_durable && segment.base <= end.next);
+        if let Some(segment) = first_unsynced {
+            let is_partly_synced = synced.segment == segment.base;
+            return if is_partly_synced { synced } else { Target::base_of(segment.base) };
+        }
+
+        // All sealed segments are synced, which may reach further than the last synced plan.
+        let last_sealed = self.sealed.iter().rev().find(|segment| segment.is_seal_complete);
+        match last_sealed {
+            Some(segment) if segment.next_base > synced.next => Target::base_of(segment.next_base),
+            _ => synced,
+        }
+    }
+
+    /// The offset up to which the log's own files are known to be synced.
+    pub fn files_synced_end(&self) -> Offset {
+        self.file_target().next
+    }
+
+    /// The offset up to which the log is durable, through its last sync or through the journal.
+    pub(in crate::log) fn durable_offset(&self) -> Offset {
+        self.boundaries.synced().next.max(self.boundaries.journaled().next)
     }
 }

@@ -5,10 +5,7 @@
 
 use std::ops::Range;
 
-use crate::log::cleanup::retention::SegmentInfo;
-use crate::log::partition::{LogState, PartitionLog};
-use crate::log::reads::locate::{Notes, Slice};
-use crate::sorting::DynSort;
+use crate::log::partition::PartitionLog;
 use crate::units::{Offset, Position};
 
 /// The most corrupt ranges in one segment. The last of them extends to the segment's end.
@@ -35,33 +32,6 @@ pub struct CorruptRange {
 }
 
 impl PartitionLog {
-    /// Returns the first segment from `base` on that is *at rest*: its file is complete, is on the
-    /// device, and has its final name.
-    pub fn resting_segment(&self, base: Offset) -> Option<SegmentInfo> {
-        if matches!(self.state, LogState::Offline(_)) {
-            return None;
-        }
-        let first = self.sealed.partition_point(|sealed| sealed.base < base);
-        self.sealed
-            .range(first..)
-            .find(|sealed| sealed.unflushed.is_none() && !self.is_swapping(sealed.base))
-            .map(|sealed| sealed.info())
-    }
-
-    /// Hides a range from all later reads. Returns whether any of its bytes were readable before.
-    pub fn hide(&mut self, corrupt_range: CorruptRange) -> bool {
-        let CorruptRange { segment, from, to } = corrupt_range;
-        let is_new = self.position_past_corruption(segment, from.at) < to.at;
-        if is_new {
-            self.corrupt_ranges.push(corrupt_range);
-            self.corrupt_ranges.dyn_sort_by_key(|range| (range.segment, range.from.at));
-            self.cleaning.abort();
-            // The positions that earlier reads have noted may be wrong if they crossed the damage.
-            self.notes = Notes::default();
-        }
-        is_new
-    }
-
     /// Whether a segment that the log still has is known to be damaged.
     pub fn has_corrupt_ranges(&self) -> bool {
         self.corrupt_ranges.last().is_some_and(|range| self.first_base() <= range.segment)
@@ -106,31 +76,6 @@ impl PartitionLog {
         at
     }
 
-    /// Narrows a slice to the part between the corrupt ranges before and after `offset`.
-    pub(in crate::log) fn between_corrupt_ranges(&self, mut slice: Slice, offset: Offset) -> Slice {
-        for range in self.corrupt_ranges_of(slice.segment) {
-            let is_before_offset = range.to.offset <= offset;
-            if is_before_offset {
-                if slice.at < range.to.at {
-                    slice.at = range.to.at;
-                    slice.exact = false;
-                }
-                continue;
-            }
-
-            // A wrong index entry must not skip the batches before the damage.
-            if range.from.at <= slice.at {
-                slice.at = self.sound_from(slice.segment, range.from.at).at;
-                slice.exact = false;
-            }
-            // The slice may end earlier, if the high watermark has not reached the damage yet.
-            slice.end = slice.end.min(range.from.at);
-            slice.next_segment = Some(range.to.offset);
-            break;
-        }
-        slice
-    }
-
     /// Takes over the corrupt ranges of `old_log`, which this log replaces after a resume. Ranges
     /// that recovery has cut out of their segments are dropped.
     pub(in crate::log) fn inherit_corrupt_ranges(&mut self, old_log: &PartitionLog) {
@@ -139,5 +84,13 @@ impl PartitionLog {
             segment.is_some_and(|segment| range.to.at.0 <= segment.size.0)
         };
         self.corrupt_ranges = old_log.corrupt_ranges.iter().copied().filter(still_exists).collect();
+    }
+
+    /// The offset at which readers would meet the first corrupt range. A truncation to this offset
+    /// removes that range and all later ones.
+    pub fn first_damage(&self) -> Option<Offset> {
+        let log_start = self.cursors().log_start;
+        let first_range = self.corrupt_ranges.iter().find(|range| log_start < range.to.offset)?;
+        Some(first_range.from.offset.max(log_start))
     }
 }

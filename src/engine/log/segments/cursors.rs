@@ -28,11 +28,7 @@ pub struct Cursors {
 
 impl Cursors {
     /// The cursors of a log whose records, from `log_start` to `log_end`, are all on the device.
-    pub(in crate::log) fn recovered(
-        log_start: Offset,
-        log_end: Offset,
-        recovery_point: Offset,
-    ) -> Cursors {
+    pub(super) fn recovered(log_start: Offset, log_end: Offset, recovery_point: Offset) -> Cursors {
         let cursors = Cursors {
             log_start,
             high_watermark: log_end,
@@ -46,38 +42,38 @@ impl Cursors {
     }
 
     /// Lowers `durable_end`, for a log whose records from there on are only in the page cache.
-    pub(in crate::log) fn durable_only_to(self, durable_end: Offset) -> Cursors {
+    pub(super) fn durable_only_to(self, durable_end: Offset) -> Cursors {
         let cursors = Cursors { durable_end, ..self };
         cursors.assert_order();
         cursors
     }
 
     /// Lowers `high_watermark`, for a replica whose records from there on may not be committed.
-    pub(in crate::log) fn shown_only_to(self, high_watermark: Offset) -> Cursors {
+    pub(super) fn shown_only_to(self, high_watermark: Offset) -> Cursors {
         let cursors = Cursors { high_watermark, ..self };
         cursors.assert_order();
         cursors
     }
 
     /// Lowers `log_start`, for a log whose first records are in tiered storage.
-    pub(in crate::log) fn starting_at(self, log_start: Offset) -> Cursors {
+    pub(super) fn starting_at(self, log_start: Offset) -> Cursors {
         assert!(log_start <= self.log_start);
         Cursors { log_start, ..self }
     }
 
-    pub(in crate::log) fn set_log_start(&mut self, to: Offset) {
+    pub(super) fn set_log_start(&mut self, to: Offset) {
         assert!(self.log_start <= to, "the log start never goes back");
         self.log_start = to;
         self.assert_order();
     }
 
-    pub(in crate::log) fn set_high_watermark(&mut self, to: Offset) {
+    pub(super) fn set_high_watermark(&mut self, to: Offset) {
         assert!(self.high_watermark <= to, "what was shown stays shown");
         self.high_watermark = to;
         self.assert_order();
     }
 
-    pub(in crate::log) fn set_log_end(&mut self, to: Offset) {
+    pub(super) fn set_log_end(&mut self, to: Offset) {
         assert!(self.log_end <= to, "what was written stays written");
         self.log_end = to;
         self.assert_order();
@@ -85,18 +81,18 @@ impl Cursors {
 
     /// Moves `next` forward when a batch is staged, or back to the log end when staged batches are
     /// dropped.
-    pub(in crate::log) fn set_next(&mut self, to: Offset) {
+    pub(super) fn set_next(&mut self, to: Offset) {
         self.next = to;
         self.assert_order();
     }
 
-    pub(in crate::log) fn set_durable_end(&mut self, to: Offset) {
+    pub(super) fn set_durable_end(&mut self, to: Offset) {
         assert!(self.durable_end <= to, "what is durable stays durable");
         self.durable_end = to;
         self.assert_order();
     }
 
-    pub(in crate::log) fn set_recovery_point(&mut self, to: Offset) {
+    pub(super) fn set_recovery_point(&mut self, to: Offset) {
         assert!(self.recovery_point <= to, "the recovery point only advances");
         self.recovery_point = to;
         self.assert_order();

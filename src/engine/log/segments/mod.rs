@@ -12,7 +12,15 @@ pub(super) mod cache;
 
 pub(super) mod segment;
 
+pub mod list;
+
+pub(super) mod file_steps;
+
 pub(super) mod roll;
+
+pub(super) mod batch_starts;
+
+pub(super) mod journal_records;
 
 pub mod corrupt_ranges;
 

@@ -3,10 +3,12 @@
 //! The conditions are those of Kafka's `LogSegment#shouldRoll`, and are checked only before an
 //! append. The log's owner can also ask for a roll.
 
-use super::segment::{ActiveSegment, relative};
+use super::roll;
+use super::segment::{ActiveSegment, Beginning, EndSnapshot, relative};
 use crate::format::batch::BatchHeader;
 use crate::log::config::LogConfig;
-use crate::log::partition::{LogState, PartitionLog};
+use crate::log::partition::PartitionLog;
+use crate::log::state::LogState;
 use crate::units::{ByteCount, Offset, Timestamp, byte_count};
 
 /// The condition that makes a segment roll.
@@ -40,11 +42,6 @@ impl PartitionLog {
         self.short_segment_bytes.is_some()
     }
 
-    /// The number of local segments.
-    pub(crate) fn segment_count(&self) -> usize {
-        self.sealed.len() + 1
-    }
-
     /// Whether this batch of a producer would seal the active segment for its size or its age.
     pub(crate) fn would_roll(&self, batch: &BatchHeader, now: Timestamp) -> bool {
         if self.active.size == ByteCount(0) {
@@ -73,6 +70,44 @@ impl PartitionLog {
             self.roll_unless_empty(now);
         }
         self.active.base > old_base
+    }
+
+    /// Seals the active segment and starts a new one at the next offset. This changes only memory;
+    /// later plans change the files.
+    pub(in crate::log) fn roll(&mut self, now: Timestamp) {
+        let base = self.cursors().next;
+        assert!(self.active.base < base, "an empty segment is never rolled");
+
+        let jitter_ms = roll::jitter_ms(&self.config, self.jitter_seed, base);
+        let files = self.new_files();
+        let beginning = Beginning { base, files, now, jitter_ms };
+        let mut new_segment = ActiveSegment::new(beginning, &self.config);
+
+        // The snapshot at the new base is either taken now, or dates from the opening of the log.
+        let end_snapshot = self.new_snapshot();
+        new_segment.extras.snapshot = self.has_last_snapshot && self.last_snapshot == base;
+
+        // The old segment goes on two lists: `sealed` serves reads, and `sealing` keeps the writes
+        // that the segment still needs.
+        let mut old_segment = std::mem::replace(&mut self.active, new_segment);
+        old_segment.end_snapshot = end_snapshot;
+        let mut sealed = old_segment.seal(base);
+        sealed.last_record = self.journal_records.last;
+        self.sealed.push_back(sealed);
+        self.sealing.push_back(old_segment);
+    }
+
+    /// Takes a snapshot of the producer state at the next offset, unless a `.snapshot` of that
+    /// offset exists already (`ProducerStateManager#takeSnapshot`).
+    pub(in crate::log) fn new_snapshot(&mut self) -> Option<EndSnapshot> {
+        let at = self.cursors().next;
+        if at <= self.last_snapshot {
+            return None;
+        }
+        self.last_snapshot = at;
+        self.has_last_snapshot = true;
+        let bytes = self.producers.snapshot();
+        Some(EndSnapshot { file: self.new_file(), at, bytes: bytes.into() })
     }
 }
 

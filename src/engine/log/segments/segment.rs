@@ -12,8 +12,10 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
 
+use super::boundaries::Target;
 use super::cache::{Location, LogCache};
 use super::index_check::IndexTrust;
+use super::list::SegmentInfo;
 use crate::disk::plan::{Parts, Steps};
 use crate::disk::{FileId, Place, Step};
 use crate::format::batch::{BatchHeader, RecordBatch};
@@ -21,7 +23,6 @@ use crate::format::durable_points::{BatchMark, Prefix};
 use crate::format::index::{self, OFFSET_ENTRY_BYTES, OffsetEntry, TIME_ENTRY_BYTES, TimeEntry};
 use crate::format::names::{FileKind, SegmentFile};
 use crate::log::config::LogConfig;
-use crate::log::partition::Target;
 use crate::log::producers::Ended;
 use crate::units::{ByteCount, Offset, Position, Timestamp, byte_count, u64_of, usize_of};
 
@@ -195,7 +196,7 @@ pub(in crate::log) struct ActiveSegment {
     /// The optional files that exist, or will exist once the previous segment is sealed.
     pub extras: Extras,
     /// The producer state at the segment's end. A roll sets it, and sealing writes it.
-    pub end_snapshot: Option<EndSnapshot>,
+    pub(super) end_snapshot: Option<EndSnapshot>,
     /// The entries of `.txnindex` that no plan has taken yet.
     aborted: Vec<u8>,
     /// The bytes of `.txnindex` that plans have taken. The next entry is written at this position.
@@ -890,5 +891,34 @@ impl Planner<'_> {
         let part = self.scratch.split().freeze();
         let at = Position(u64_of(from));
         self.steps.push(Step::Write { file, at, parts: Parts::from_iter([part]) });
+    }
+}
+
+impl SealedSegment {
+    /// The memory that the segment's indexes take, or `None` while its `.log` is closed.
+    pub(super) fn loaded_bytes(&self) -> Option<ByteCount> {
+        let bytes = self.offset_index().len() + self.time_index().len();
+        self.log.map(|_| byte_count(bytes))
+    }
+
+    /// The segment as retention sees it.
+    pub(in crate::log) fn info(&self) -> SegmentInfo {
+        SegmentInfo {
+            base: self.base,
+            size: self.size,
+            largest_timestamp: self.largest.timestamp,
+            modified_ms: self.modified_ms,
+            next_base: self.next_base,
+        }
+    }
+
+    /// The offset index, or an empty one if it is only in its file.
+    pub(in crate::log) fn offset_index(&self) -> &[u8] {
+        self.indexes.as_ref().map_or(&[], |indexes| &indexes.offsets)
+    }
+
+    /// The time index, or an empty one if it is only in its file.
+    pub(in crate::log) fn time_index(&self) -> &[u8] {
+        self.indexes.as_ref().map_or(&[], |indexes| &indexes.times)
     }
 }

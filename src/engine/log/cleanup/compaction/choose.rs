@@ -1,7 +1,7 @@
 //! Measures the dirty part of a log, and decides whether it is worth a round of compaction.
 
-use crate::log::cleanup::retention::SegmentInfo;
 use crate::log::config::LogConfig;
+use crate::log::segments::list::SegmentInfo;
 use crate::units::{ByteCount, Offset, Timestamp};
 
 const MILLION: u64 = 1_000_000;

@@ -24,17 +24,21 @@ use std::ops::Range;
 
 use bytes::BytesMut;
 
+use super::output::Output;
+use super::round::{InputSegment, LogContext, Phase, ReadRange, Round};
 use super::{
-    CleanError, Cleanable, CleanedTransactions, InputSegment, LogContext, Output, Phase, ReadRange,
-    Round, RoundEnd, RoundOptions, RoundReport, SegmentSizes, cleanable, groups,
+    CleanError, Cleanable, CleanedTransactions, RoundEnd, RoundOptions, RoundReport, SegmentSizes,
+    cleanable, groups,
 };
 use crate::disk::plan::{Parts, Steps};
 use crate::disk::{FileId, Place, Plan, Step, StepFailure};
 use crate::format::names::{FileKind, SegmentFile, Suffix};
 use crate::log::config::LogConfig;
-use crate::log::partition::{Cause, FileName, LogState, PartitionLog};
+use crate::log::partition::PartitionLog;
 use crate::log::segments::index_check::IndexTrust;
+use crate::log::segments::list::SegmentInfo;
 use crate::log::segments::segment::{Extras, SealedSegment, u32_of};
+use crate::log::state::{Cause, FileName, LogState};
 use crate::units::{ByteCount, Offset, Position, Timestamp, usize_of};
 
 /// The kinds of files that a round writes for a new segment.
@@ -651,19 +655,17 @@ impl PartitionLog {
         }
     }
 
-    /// Finds a dirty segment whose first timestamp must still be read from its file, because
-    /// `max.compaction.lag.ms` counts from that timestamp.
-    pub(in crate::log) fn unknown_first(&self) -> Option<&SealedSegment> {
-        let has_max_lag =
-            self.config.cleanup_policy.compact && self.config.compaction_lag_max_ms != u64::MAX;
-        if !has_max_lag || self.cleaning.is_in_flight() {
+    /// Returns the first segment from `base` on that is *at rest*: its file is complete, is on the
+    /// device, and has its final name.
+    pub fn resting_segment(&self, base: Offset) -> Option<SegmentInfo> {
+        if matches!(self.state, LogState::Offline(_)) {
             return None;
         }
-        let first_dirty = self.cleaning.first_dirty.unwrap_or(self.cursors().log_start);
-        self.sealed.iter().find(|segment| {
-            let is_dirty = segment.next_base > first_dirty;
-            is_dirty && segment.size.0 > 0 && segment.first_timestamp.is_none()
-        })
+        let first = self.sealed.partition_point(|sealed| sealed.base < base);
+        self.sealed
+            .range(first..)
+            .find(|sealed| sealed.unflushed.is_none() && !self.is_swapping(sealed.base))
+            .map(|sealed| sealed.info())
     }
 }
 

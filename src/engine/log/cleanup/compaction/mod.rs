@@ -11,6 +11,7 @@
 
 mod choose;
 mod filter;
+mod first_timestamps;
 mod group;
 pub(in crate::log) mod jobs;
 mod map;
@@ -22,7 +23,5 @@ pub use choose::{Cleanable, cleanable};
 pub use filter::{Filter, FilterCounts, FilterError, Kept, LastOfProducers, LastWrite};
 pub use group::{SegmentSizes, groups};
 pub use map::{OffsetMap, SLOT_BYTES};
-pub(in crate::log) use output::Output;
 pub use round::{CleanError, RoundEnd, RoundOptions, RoundReport};
-pub(in crate::log) use round::{InputSegment, LogContext, Phase, ReadRange, Round};
 pub use transactions::{CleanedTransactions, MarkerStatus};

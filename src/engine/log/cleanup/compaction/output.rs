@@ -17,7 +17,7 @@ const LOG_BYTES_MAX: u64 = (1 << 31) - 1;
 
 /// A segment under construction. As in an active segment, the state in memory is ahead of the file.
 #[derive(Debug)]
-pub(in crate::log) struct Output {
+pub(super) struct Output {
     pub base: Offset,
     pub file: FileId,
     /// The size of the `.log`, including the bytes that are still `unwritten`.

@@ -124,7 +124,7 @@ pub struct RoundReport {
 
 /// A sealed segment that a round reads.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::log) struct InputSegment {
+pub(super) struct InputSegment {
     pub base: Offset,
     pub next_base: Offset,
     pub size: ByteCount,
@@ -133,7 +133,7 @@ pub(in crate::log) struct InputSegment {
 
 /// A round's progress through the segment that it is reading.
 #[derive(Debug)]
-pub(in crate::log) struct InputCursor {
+pub(super) struct InputCursor {
     pub segment: InputSegment,
     /// The segment's `.log`, once a plan has opened it.
     pub file: Option<FileId>,
@@ -147,14 +147,14 @@ pub(in crate::log) struct InputCursor {
 
 /// The bytes of the current segment that a round reads next.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::log) struct ReadRange {
+pub(super) struct ReadRange {
     pub at: Position,
     pub length: u64,
 }
 
 /// The phase of a round. After `Map`, each group of segments goes through `Copy` and `Swap`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::log) enum Phase {
+pub(super) enum Phase {
     /// The first pass records the offset of each key's newest record.
     Map,
     /// The second pass writes the kept records of a group to a new segment.
@@ -164,7 +164,7 @@ pub(in crate::log) enum Phase {
 }
 
 /// The state of the log that a round needs to process a slice.
-pub(in crate::log) struct LogContext<'a> {
+pub(super) struct LogContext<'a> {
     pub config: &'a LogConfig,
     pub producers: &'a dyn LastOfProducers,
     pub now: Timestamp,
@@ -172,7 +172,7 @@ pub(in crate::log) struct LogContext<'a> {
 
 /// A round in progress.
 #[derive(Debug)]
-pub(in crate::log) struct Round {
+pub(super) struct Round {
     pub map: OffsetMap,
     pub slice_bytes: ByteCount,
     bytes_per_second: Option<u64>,

@@ -6,14 +6,15 @@
 
 use std::cell::Cell;
 
-use super::{Hold, SegmentInfo};
+use super::Hold;
 use crate::log::partition::PartitionLog;
+use crate::log::segments::list::SegmentInfo;
 use crate::units::{ByteCount, Offset, Position};
 
 /// A log's hold, and what is known about its backlog.
 #[derive(Clone, Debug)]
 pub(in crate::log) struct Held {
-    pub hold: Hold,
+    hold: Hold,
     /// The offsets from the hold up to this one are markers and aborted records.
     skipped_to: Offset,
     start: Option<BacklogStart>,

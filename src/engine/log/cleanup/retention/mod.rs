@@ -5,53 +5,16 @@
 //! Each rule begins at the oldest remaining segment and stops at the first one that stays, so only
 //! a prefix of the log is ever deleted. The last two rules also stop at the log's [`Hold`].
 
+pub(in crate::log) mod pass;
+
 pub(crate) mod hold;
 
 use std::fmt;
 use std::ops::Range;
 
 use crate::log::config::LogConfig;
+use crate::log::segments::list::SegmentInfo;
 use crate::units::{ByteCount, Offset, Timestamp};
-
-/// The facts about a segment that retention needs.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct SegmentInfo {
-    /// The base offset.
-    pub base: Offset,
-    /// The size of the `.log`. As in Kafka, the indexes do not count.
-    pub size: ByteCount,
-    /// The largest timestamp of the records, -1 if they have none, or [`SegmentInfo::UNREAD`].
-    pub largest_timestamp: Timestamp,
-    /// The time at which the `.log` was last written. It is used if no record has a timestamp.
-    pub modified_ms: i64,
-    /// The base offset of the next segment. For the active segment it is the end of the log.
-    pub next_base: Offset,
-}
-
-impl SegmentInfo {
-    /// Stands for a largest timestamp that has not been read. It is an upper bound, so the segment
-    /// does not expire and no search by time skips it.
-    pub const UNREAD: Timestamp = Timestamp(i64::MAX);
-
-    /// Whether this describes the same segment as `earlier`, whose timestamp may have been unread.
-    pub fn is_still(self, earlier: SegmentInfo) -> bool {
-        let while_unread = SegmentInfo { largest_timestamp: Self::UNREAD, ..self };
-        earlier == self || earlier == while_unread
-    }
-
-    /// The timestamp from which retention measures the segment's age.
-    pub fn retention_timestamp(&self) -> Timestamp {
-        if self.largest_timestamp < Timestamp(0) {
-            Timestamp(self.modified_ms)
-        } else {
-            self.largest_timestamp
-        }
-    }
-
-    fn has_no_bytes(&self) -> bool {
-        self.size == ByteCount(0)
-    }
-}
 
 /// The offset from which a log's records wait for a reader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -149,13 +112,13 @@ impl Expired {
     }
 
     /// The indexes of the segments whose timestamps this decision depends on.
-    pub(in crate::log) fn judged_by_time(&self) -> Range<usize> {
+    fn judged_by_time(&self) -> Range<usize> {
         let first = self.by_log_start + self.by_size;
         first..first + self.examined_by_time
     }
 
     /// Limits the deletion by time to the segments before the one at `index`.
-    pub(in crate::log) fn before(self, index: usize) -> Expired {
+    fn before(self, index: usize) -> Expired {
         let by_time_max = index - self.judged_by_time().start;
         Expired { by_time: self.by_time.min(by_time_max), blocked_by: None, ..self }
     }
@@ -193,7 +156,7 @@ pub fn expired(view: RetentionView<'_>, config: &LogConfig, now: Timestamp) -> E
 }
 
 /// Applies only the first rule, which deletes the segments before the log start.
-pub(in crate::log) fn unreadable(view: RetentionView<'_>) -> Expired {
+fn unreadable(view: RetentionView<'_>) -> Expired {
     Expired { by_log_start: count_before_log_start(view), ..Expired::default() }
 }
 

@@ -15,9 +15,9 @@ use crate::format::journal::{
 };
 use crate::format::journal_count::{self, KAFKA_GUARD_NAME};
 use crate::format::properties::DirectoryId;
-use crate::log::plans::housekeeping::TEMPORARY_SUFFIX;
 use crate::log::recovery::OpenError;
 use crate::log::recovery::files::Files;
+use crate::log::segments::file_steps::TEMPORARY_SUFFIX;
 use crate::units::{ByteCount, Offset, Position, u64_of, usize_of};
 
 /// The name of the file that counts the journals. The error messages below mention it.

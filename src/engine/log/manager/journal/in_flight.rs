@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 
 use crate::disk::Aligned;
 use crate::format::journal::BLOCK_BYTES;
+use crate::log::plans::journaled::Written;
 
 /// The most records that one journal has in flight. A producer of Kafka has as many requests.
 pub const DEPTH_MAX: usize = 5;
@@ -15,21 +16,6 @@ pub const DEPTH_MAX: usize = 5;
 /// One buffer holds the largest entry, and the others share the rest of 2 MiB.
 const LARGE_BUFFER_BYTES_MAX: usize = (1 << 20) + (64 << 10);
 const SMALL_BUFFER_BYTES_MAX: usize = 240 << 10;
-
-/// The outcome of a record's write, and the logs that wait for it.
-#[derive(Debug, PartialEq, Eq)]
-pub struct Written {
-    /// The record's number.
-    pub sequence: u64,
-    /// The tail that the record carries.
-    pub tail: u64,
-    /// Whether the record and all earlier ones have reached the device.
-    pub is_durable: bool,
-    /// The logs with a data entry in the record.
-    pub members: Vec<u32>,
-    /// The logs with an abort entry in the record.
-    pub aborts: Vec<u32>,
-}
 
 /// The records that are sealed, and whose outcome the logs have not got yet.
 #[derive(Debug)]

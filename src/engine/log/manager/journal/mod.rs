@@ -37,20 +37,22 @@ mod in_flight;
 mod reclaim;
 mod replay;
 
+use self::circle::Circle;
+use self::holders::Holders;
+use self::in_flight::InFlight;
 use crate::disk::{DiskError, FileId, Finished, Lane, Place, Plan, PlanTag, Step};
 use crate::format::journal::{
-    BLOCK_BYTES, Data, ENTRY_HEADER_BYTES, RECORDS_START, RecordBuilder, RecordHeader, Superblock,
+    BLOCK_BYTES, ENTRY_HEADER_BYTES, RECORDS_START, RecordBuilder, RecordHeader, Superblock,
     Version,
 };
 use crate::format::journal_count::KAFKA_GUARD_NAME;
-use crate::log::PartitionLog;
+use crate::log::partition::PartitionLog;
+use crate::log::plans::journaled::OpenRecord;
 use crate::units::{ByteCount, Position, Timestamp, byte_count, u64_of, usize_of};
-use circle::Circle;
-use holders::Holders;
-use in_flight::InFlight;
 
+pub use crate::log::plans::journaled::Written;
 pub use file::{JournalError, JournalLayout, make, retire};
-pub use in_flight::{DEPTH_MAX, Written};
+pub use in_flight::DEPTH_MAX;
 pub use replay::{
     Conflict, Dropped, JournalReplay, REPLAY_PART_BYTES_MIN, Replay, Replayed, are_retired,
     quarantine, replay,
@@ -160,25 +162,6 @@ pub struct Journal {
     may_restart: bool,
     state: JournalState,
     counters: JournalCounters,
-}
-
-/// Lets a log add its batches to the record that is being built.
-pub struct OpenRecord<'a> {
-    builder: &'a mut RecordBuilder,
-    memory: &'a mut [u8],
-    sequence: u64,
-}
-
-impl OpenRecord<'_> {
-    /// Returns the record's sequence number.
-    pub fn sequence(&self) -> u64 {
-        self.sequence
-    }
-
-    /// Adds a data entry whose batches are the concatenation of `parts`.
-    pub fn data<'p>(&mut self, data: Data<'_>, parts: impl Iterator<Item = &'p [u8]>) {
-        self.builder.data(self.memory, data, parts);
-    }
 }
 
 impl Journal {

@@ -14,7 +14,7 @@
 //! at a time.
 
 use super::{Journal, JournalState};
-use crate::log::PartitionLog;
+use crate::log::partition::PartitionLog;
 use crate::units::{u64_of, usize_of};
 
 /// The debt is a fixed-point number, in which this value stands for one sync.
@@ -45,7 +45,7 @@ impl Journal {
     }
 
     /// The number of logs that need a record.
-    pub(in crate::log) fn holder_count(&self) -> usize {
+    pub(in crate::log::manager) fn holder_count(&self) -> usize {
         self.holders.len()
     }
 

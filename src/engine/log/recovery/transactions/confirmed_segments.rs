@@ -8,11 +8,11 @@
 use std::collections::BTreeMap;
 
 use crate::format::names::{FileKind, SegmentFile};
-use crate::log::cleanup::retention::SegmentInfo;
 use crate::log::partition::PartitionLog;
 use crate::log::producers::Ended;
 use crate::log::recovery::{Confirmation, OpenError, OpenTransactions, TxnIndexCheck};
 use crate::log::segments::corrupt_ranges::Boundary;
+use crate::log::segments::list::SegmentInfo;
 use crate::log::segments::mismatches::Mismatch;
 use crate::log::segments::segment::SealedSegment;
 use crate::units::{Offset, Position};
@@ -136,7 +136,7 @@ impl PartitionLog {
     /// Takes over the confirmations of `old_log`, which this log replaces after a resume, if both
     /// have the same sealed segments. The aborted transactions are taken over too, because a full
     /// disk may have kept a wrong file from being rewritten.
-    pub(in crate::log) fn inherit_txn_indexes(&mut self, old_log: &PartitionLog) {
+    pub(in crate::log::recovery) fn inherit_txn_indexes(&mut self, old_log: &PartitionLog) {
         let bounds = |segment: SegmentInfo| (segment.base, segment.next_base, segment.size);
         let sealed_count = self.sealed.len();
         let new_bounds = self.segments().take(sealed_count).map(bounds);

@@ -4,14 +4,14 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use super::Truncation;
 use crate::disk::{Disk, Step, errors};
 use crate::format::checkpoint::{EPOCHS_NAME, print_epochs};
 use crate::format::durable_points::RecoveryCheckpoint;
 use crate::format::names::{FileKind, SegmentFile};
 use crate::format::remote::CATALOG_NAME;
-use crate::log::Truncation;
 use crate::log::cleanup::tiering::RemoteStart;
-use crate::log::partition::{Cause, FileName, LogSpec, PartitionLog};
+use crate::log::partition::PartitionLog;
 use crate::log::recovery::cut::{self, Cut};
 use crate::log::recovery::files::Files;
 use crate::log::recovery::replica::ReplicaOpening;
@@ -21,27 +21,29 @@ use crate::log::recovery::{Opening, Parameters, Recovery};
 use crate::log::replication::epochs::LeaderEpochs;
 use crate::log::segments::corrupt_ranges::Boundary;
 use crate::log::segments::cursors::Cursors;
+use crate::log::spec::LogSpec;
+use crate::log::state::{Cause, FileName};
 use crate::units::{ByteCount, Offset, Position, Timestamp};
 
 /// The file operations of a truncation. The job does not borrow the log, so any thread can run it.
 #[derive(Debug)]
 pub struct TruncationJob {
-    pub(in crate::log) spec: LogSpec,
+    pub(super) spec: LogSpec,
     /// The number of file ids that the log has already assigned.
-    pub(in crate::log) files: u32,
+    pub(super) files: u32,
     /// The log start offset after the truncation.
-    pub(in crate::log) log_start: Offset,
+    pub(super) log_start: Offset,
     /// The part of the log that remains; `None` if the log becomes empty.
-    pub(in crate::log) kept: Option<KeptPart>,
+    pub(super) kept: Option<KeptPart>,
     /// The segments in the bucket after which the emptied log continues.
-    pub(in crate::log) remote: Option<RemoteStart>,
+    pub(super) remote: Option<RemoteStart>,
     /// Whether the log is a replica. Otherwise it is a store's, whose readers never splice.
-    pub(in crate::log) is_replica: bool,
+    pub(super) is_replica: bool,
 }
 
 /// The part of a log that a truncation keeps, and the log's state before the truncation.
 #[derive(Debug)]
-pub(in crate::log) struct KeptPart {
+pub(super) struct KeptPart {
     /// The offset before which a batch must end to be kept.
     pub limit: Offset,
     /// The base offset of the last segment that is kept.
@@ -60,7 +62,8 @@ pub(in crate::log) struct KeptPart {
     pub points: Vec<Arc<RecoveryCheckpoint>>,
 }
 
-/// A log after its cut, for [`Logs::replace_truncated`](crate::log::Logs::replace_truncated).
+/// A log after its cut, for
+/// [`Logs::replace_truncated`](crate::log::manager::Logs::replace_truncated).
 #[derive(Debug)]
 pub struct TruncatedLog {
     /// The recovered log. Its files are open on the disk that ran the job.

@@ -17,11 +17,12 @@
 
 pub(super) mod job;
 
-use super::{KeptPart, TruncationJob};
+use self::job::{KeptPart, TruncationJob};
 use crate::format::index;
 use crate::log::error::AppendError;
-use crate::log::partition::{Cause, LogState, PartitionLog};
+use crate::log::partition::PartitionLog;
 use crate::log::segments::segment::relative;
+use crate::log::state::{Cause, LogState, TruncationStage};
 use crate::units::{Offset, Position};
 
 /// The part of a log that a truncation removes.
@@ -36,21 +37,7 @@ pub enum Truncation {
     RestartAt(Offset),
 }
 
-/// The stages of a truncation, which the module's comment describes.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::log) enum TruncationStage {
-    Syncing,
-    Aborting,
-    Cutting,
-    Recording,
-}
-
 impl PartitionLog {
-    /// Whether a truncation has begun and not ended.
-    pub fn is_truncating(&self) -> bool {
-        self.truncation.is_some()
-    }
-
     /// Whether this truncation would change the log.
     pub fn is_changed_by(&self, truncation: Truncation) -> bool {
         let Truncation::To(offset) = truncation else { return true };
@@ -62,24 +49,6 @@ impl PartitionLog {
             return true;
         }
         self.first_damage().is_some_and(|damage_start| offset <= damage_start)
-    }
-
-    /// The offset at which readers would meet the first corrupt range. A truncation to this offset
-    /// removes that range and all later ones.
-    pub fn first_damage(&self) -> Option<Offset> {
-        let log_start = self.cursors().log_start;
-        let first_range = self.corrupt_ranges.iter().find(|range| log_start < range.to.offset)?;
-        Some(first_range.from.offset.max(log_start))
-    }
-
-    /// Whether a truncation keeps the log from starting work on its files.
-    pub(in crate::log) fn is_paused(&self) -> bool {
-        self.truncation.is_some_and(|stage| stage != TruncationStage::Recording)
-    }
-
-    /// Whether another thread may be changing the files.
-    pub(in crate::log) fn is_being_cut(&self) -> bool {
-        self.truncation == Some(TruncationStage::Cutting)
     }
 
     pub(in crate::log) fn begin_truncation(&mut self) -> Result<(), AppendError> {

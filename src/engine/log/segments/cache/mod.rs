@@ -25,13 +25,15 @@ use std::ops::Range;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-pub(in crate::log) use self::pool::Pool;
+use super::boundaries::Target;
 use crate::disk::aligned::whole_blocks;
 use crate::disk::mmap::{Chunk, ChunkSlice, WeakSlice};
 use crate::disk::plan::{Blocks, Parts, Steps};
 use crate::disk::{BLOCK_BYTES, FileId, Place, Step};
-use crate::log::partition::Target;
+use crate::log::partition::PartitionLog;
 use crate::units::{ByteCount, Offset, Position, Timestamp, byte_count, u64_of, usize_of};
+
+pub(in crate::log) use self::pool::Pool;
 
 /// A log whose writes reach this size is *busy*, and gets chunks that hold a whole write.
 const BUSY_BYTES: usize = 512 << 10;
@@ -452,6 +454,19 @@ impl WeakSuffix {
             Some((part_range.clone(), slice))
         });
         CachedSuffix::collect(range, still_cached)
+    }
+}
+
+impl PartitionLog {
+    /// Switches to write-through: from now on every append is in its file before it is
+    /// acknowledged.
+    pub fn write_through(&mut self) {
+        self.cache.is_write_through = true;
+    }
+
+    /// Returns the suffix of `range` in `file` that the write cache holds.
+    pub fn cached(&self, file: FileId, range: Range<Position>) -> CachedSuffix {
+        self.cache.suffix(file, range)
     }
 }
 

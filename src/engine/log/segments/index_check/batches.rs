@@ -7,7 +7,7 @@ use std::ops::Range;
 use crate::format::batch::{ATTRIBUTES_AT, BatchHeader};
 use crate::format::legacy;
 use crate::format::scan::{self, Scan, Window};
-use crate::log::cleanup::retention::SegmentInfo;
+use crate::log::segments::list::SegmentInfo;
 use crate::units::{ByteCount, Offset, Position, byte_count, usize_of};
 
 /// The search after damage gives up after this many *false headers*: bytes that look like a header

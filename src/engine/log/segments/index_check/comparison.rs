@@ -9,8 +9,8 @@ use crate::format::batch::BatchHeader;
 use crate::format::durable_points::RecoveryCheckpoint;
 use crate::format::index::{self, OFFSET_ENTRY_BYTES, OffsetEntry, TIME_ENTRY_BYTES, TimeEntry};
 use crate::format::names::FileKind;
-use crate::log::cleanup::retention::SegmentInfo;
 use crate::log::config::LogConfig;
+use crate::log::segments::list::SegmentInfo;
 use crate::log::segments::segment::{IndexBytes, Largest, relative};
 use crate::units::{ByteCount, Offset, Position, Timestamp, byte_count, u64_of};
 

@@ -20,13 +20,13 @@ mod jobs;
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
 
-pub use comparison::IndexComparison;
-pub use comparison::PendingEntries;
-
 use crate::disk::DiskError;
 use crate::format::names::FileKind;
 use crate::log::partition::PartitionLog;
 use crate::units::{Offset, Timestamp};
+
+pub use comparison::IndexComparison;
+pub use comparison::PendingEntries;
 
 /// The most segments that are confirmed ahead of need at a time.
 const READ_AHEAD_MAX: usize = 256;
@@ -166,20 +166,6 @@ impl PartitionLog {
             Some(error) => Some(Err(error)),
             None => Some(Ok(())),
         }
-    }
-
-    /// Returns the active segment's base offset, and the bytes with which its `.index` and
-    /// `.timeindex` should begin. Returns `None` while a plan may be writing those files.
-    pub fn written_indexes(&self) -> Option<(Offset, [Vec<u8>; 2])> {
-        let is_at_rest = self.append_refusal().is_none()
-            && !self.is_paused()
-            && !self.has_steps_in_flight()
-            && !self.housekeeping.is_writing_out();
-        if !is_at_rest {
-            return None;
-        }
-        let contents = self.active.written_entries().map(<[u8]>::to_vec);
-        Some((self.active.base, contents))
     }
 
     /// Queues the confirmations that a retention pass lacks for the sealed segments with these

@@ -59,7 +59,7 @@ fn a_held_batch_is_written_for_the_sync_that_makes_room() {
     let cursors = world.log_mut(0).cursors();
     assert_eq!((cursors.high_watermark, cursors.durable_end), (Offset(10), Offset(10)));
     world.pace();
-    assert_eq!((taken(&mut world), world.shards[0].plans_held()), (2 + 10, 2));
+    assert_eq!((taken(&mut world), world.shards[0].plans_throttled()), (2 + 10, 2));
     world.pace();
     world.rest();
     world.check(Asked::All);

@@ -254,7 +254,7 @@ pub fn send(
 fn hold_names(broker: &BrokerShard) -> bool {
     let mut are_all_stable = true;
     for cell in broker.engine.core().partitions.cells() {
-        are_all_stable &= cell.log_mut().hold_names();
+        are_all_stable &= cell.log_mut().freeze_names();
     }
     are_all_stable
 }
@@ -263,7 +263,7 @@ fn hold_names(broker: &BrokerShard) -> bool {
 fn release_names(broker: &BrokerShard) -> bool {
     let mut were_all_held = true;
     for cell in broker.engine.core().partitions.cells() {
-        were_all_held &= cell.log_mut().release_names();
+        were_all_held &= cell.log_mut().thaw_names();
     }
     were_all_held
 }

@@ -1,5 +1,5 @@
-//! An append validates a batch as Kafka does, assigns its offsets and *stages* it: the batch is in
-//! memory and counts for the indexes and the producer state, but no I/O has started.
+//! A leader's append (Kafka's `UnifiedLog#appendAsLeader`). It validates a client's batch, assigns
+//! its offsets and stages it.
 
 use super::validate::{Validated, validate};
 use crate::format::batch::{Codec, RecordBatch};

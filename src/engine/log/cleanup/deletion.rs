@@ -113,19 +113,19 @@ impl PartitionLog {
         self.deletions.skips_delay = skips;
     }
 
-    /// Stops the renaming of segments until [`PartitionLog::release_names`]. Retention and
+    /// Stops the renaming of segments until [`PartitionLog::thaw_names`]. Retention and
     /// compaction otherwise continue.
     ///
     /// Returns whether the names are stable already. They are not yet stable while compaction is in
     /// the middle of replacing segments with their cleaned copy.
-    pub fn hold_names(&mut self) -> bool {
+    pub fn freeze_names(&mut self) -> bool {
         self.deletions.are_names_frozen = true;
         !self.cleaning.is_swapping() || matches!(self.state, LogState::Offline(_))
     }
 
-    /// Allows renames again. Returns whether the names were still held, which they are not if the
+    /// Allows renames again. Returns whether the names were still frozen, which they are not if the
     /// log has resumed after a failure in the meantime.
-    pub fn release_names(&mut self) -> bool {
+    pub fn thaw_names(&mut self) -> bool {
         std::mem::take(&mut self.deletions.are_names_frozen)
     }
 

@@ -441,7 +441,8 @@ impl PartitionLog {
     }
 
     /// Whether the catalog has changed and may be written now. It is not written while a backup
-    /// holds the names of the segments, because the backup needs the catalog that matches them.
+    /// has frozen the names of the segments, because the backup needs the catalog that matches
+    /// them.
     pub(in crate::log) fn is_catalog_due(&self) -> bool {
         self.remote.is_dirty()
             && !self.deletions.are_names_frozen

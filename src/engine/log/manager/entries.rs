@@ -52,7 +52,7 @@ pub(super) enum Listed {
     No,
     /// The log is in the queue for the journal.
     Queued,
-    /// The log is in `dirty` or `after_record`, or the throttle holds it. If its number is still in
+    /// The log is in `dirty` or `after_record`, or it is throttled. If its number is still in
     /// the queue for the journal, it is skipped there.
     Dirty,
 }

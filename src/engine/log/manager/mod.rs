@@ -239,7 +239,7 @@ impl Logs {
         let mut dirty = take(&mut self.dirty);
         for number in dirty.drain(..) {
             let Some(entry) = self.entries.get(number) else { continue };
-            if self.throttle.admit(&entry.log, now) == Admission::Held {
+            if self.throttle.admit(&entry.log, now) == Admission::Throttled {
                 continue;
             }
             if !self.try_plan(number, now, plans) {

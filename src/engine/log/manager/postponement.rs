@@ -37,7 +37,7 @@ impl Postponement {
     pub fn applies(&self, journal: &Journal, pause_ms: u64, policy: SyncPolicy) -> bool {
         let is_allowed = policy.interval_ms < policy.journaled_interval_ms;
         let is_replay_short =
-            journal.used() <= REPLAY_BYTES_MAX && journal.holder_count() <= REPLAY_LOGS_MAX;
+            journal.used() <= REPLAY_BYTES_MAX && journal.dependent_count() <= REPLAY_LOGS_MAX;
         is_allowed && is_replay_short && !self.have_appends_ended(pause_ms, policy)
     }
 

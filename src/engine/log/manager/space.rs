@@ -89,14 +89,14 @@ impl Logs {
         }
 
         // Otherwise space comes only from a sync of the log that needs the oldest record.
-        let Some(holder) = journal.oldest_holder() else { return false };
-        if self.entries.expect_mut(holder).log.state() != LogState::Serving {
+        let Some(dependent) = journal.oldest_dependent() else { return false };
+        if self.entries.expect_mut(dependent).log.state() != LogState::Serving {
             return false;
         }
-        if journal.begin_segment_sync(holder) {
-            self.start_segment_sync(holder, now);
+        if journal.begin_segment_sync(dependent) {
+            self.start_segment_sync(dependent, now);
         }
-        self.log(holder).is_in_flight()
+        self.log(dependent).is_in_flight()
     }
 
     /// If the log's batches exceed the write cache's limit on unwritten bytes, starts write-outs.

@@ -19,8 +19,8 @@
 //! load it is [postponed](super::postponement) for minutes.
 //!
 //! When the load is spread over many logs, each append plan has a single batch, and two of its
-//! three writes would go to the index files. In such a *crowded* shard the index entries are held
-//! back until the log's next point, and the index files may stay closed.
+//! three writes would go to the index files. In such a *crowded* shard the index entries are
+//! deferred until the log's next point, and the index files may stay closed.
 
 use std::mem::{replace, take};
 
@@ -171,7 +171,7 @@ impl Logs {
         }
     }
 
-    /// Begins no further sync, and holds no plan back, until the next [`Logs::schedule_syncs`].
+    /// Begins no further sync, and throttles no plan, until the next [`Logs::schedule_syncs`].
     pub fn stop_scheduling_syncs(&mut self) {
         self.scheduler.pass = None;
         self.renew_throttle(None);
@@ -218,7 +218,7 @@ impl Logs {
         let is_crowded = self.entries.len() >= policy.crowded_from;
         self.entries.visit(Timer::Syncs, scope, |entry| {
             if is_crowded {
-                entry.log.hold_entries();
+                entry.log.defer_entries();
             }
             self.backlog.recount(entry, uptime_ms);
 

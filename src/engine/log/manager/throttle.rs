@@ -33,9 +33,9 @@ pub(super) struct Throttle {
     unsynced: u64,
     device_rate: DeviceRate,
     /// The logs whose staged batches wait for the next grant, in the order of their arrival.
-    held_logs: VecDeque<u32>,
-    /// See [`Logs::plans_held`].
-    plans_held: u64,
+    throttled_logs: VecDeque<u32>,
+    /// See [`Logs::plans_throttled`].
+    plans_throttled: u64,
 }
 
 /// The throttle's decision about a log's next plan.
@@ -44,7 +44,7 @@ pub(super) enum Admission {
     /// The log may be planned now.
     Granted,
     /// The throttle keeps the log, and puts it back among the dirty logs later.
-    Held,
+    Throttled,
 }
 
 /// A measurement of the device's speed: it has synced `bytes` in the course of `passes`. Only those
@@ -56,8 +56,8 @@ struct DeviceRate {
 }
 
 impl Throttle {
-    /// Charges a log's staged bytes to the grant, or holds the log back if the grant is spent. A
-    /// plan that leads to a sync is never held back, because that sync makes room.
+    /// Charges a log's staged bytes to the grant, or throttles the log if the grant is spent. A
+    /// plan that leads to a sync is never throttled, because that sync makes room.
     pub(super) fn admit(&mut self, log: &PartitionLog, now: Timestamp) -> Admission {
         let Some(granted) = self.granted else { return Admission::Granted };
         if log.is_device_mode() || log.state() != LogState::Serving {
@@ -74,9 +74,9 @@ impl Throttle {
 
         let is_grant_spent = self.debt + self.planned >= granted;
         if is_grant_spent && !log.has_unwritten_durable_point() {
-            self.held_logs.push_back(log.number());
-            self.plans_held += 1;
-            return Admission::Held;
+            self.throttled_logs.push_back(log.number());
+            self.plans_throttled += 1;
+            return Admission::Throttled;
         }
         self.planned += staged_bytes;
         Admission::Granted
@@ -122,16 +122,16 @@ impl Throttle {
 
 impl Logs {
     /// The number of times that a plan had to wait for background syncs.
-    pub fn plans_held(&self) -> u64 {
-        self.throttle.plans_held
+    pub fn plans_throttled(&self) -> u64 {
+        self.throttle.plans_throttled
     }
 
-    /// Releases the held logs, and grants the bytes until the next pass. Returns whether producers
-    /// are slowed.
+    /// Releases the throttled logs, and grants the bytes until the next pass. Returns whether
+    /// producers are slowed.
     pub(super) fn renew_throttle(&mut self, limit: Option<ByteCount>) -> bool {
-        self.is_end_due |= !self.throttle.held_logs.is_empty();
-        // The held logs have waited longest, so they go to the front.
-        self.dirty.splice(..0, self.throttle.held_logs.drain(..));
+        self.is_end_due |= !self.throttle.throttled_logs.is_empty();
+        // The throttled logs have waited longest, so they go to the front.
+        self.dirty.splice(..0, self.throttle.throttled_logs.drain(..));
 
         let Some(limit) = limit else {
             self.throttle.granted = None;
@@ -140,11 +140,11 @@ impl Logs {
         self.throttle.renew_grant(self.backlog.throttled_bytes, limit.0)
     }
 
-    /// Releases a log if the throttle holds it, because its durable point waits for its plan.
+    /// Releases a log if it is throttled, because its durable point waits for its plan.
     pub(super) fn release_from_throttle(&mut self, number: u32) {
-        let held_logs = &mut self.throttle.held_logs;
-        if let Some(index) = held_logs.iter().position(|&held_number| held_number == number) {
-            held_logs.remove(index);
+        let throttled_logs = &mut self.throttle.throttled_logs;
+        if let Some(index) = throttled_logs.iter().position(|&throttled| throttled == number) {
+            throttled_logs.remove(index);
             self.dirty.push(number);
             self.is_end_due = true;
         }

@@ -82,8 +82,8 @@ struct NotedPoint {
     has_producers: bool,
     /// Whether the indexes have to be synced before the point is reached.
     wants_indexes: bool,
-    /// Whether index entries had been held back, and are now written for this point.
-    has_held_entries: bool,
+    /// Whether index entries had been deferred, and are now written for this point.
+    has_deferred_entries: bool,
 }
 
 /// The files that are synced for a point.
@@ -238,11 +238,11 @@ impl PartitionLog {
         self.durable_points.noted.as_ref().is_some_and(|noted| offset < noted.point.next)
     }
 
-    /// Holds new index entries back until the next point. This does nothing while a point is noted,
+    /// Defers new index entries until the next point. This does nothing while a point is noted,
     /// because that point relies on the entries of the staged batches being written.
-    pub(in crate::log) fn hold_entries(&mut self) {
+    pub(in crate::log) fn defer_entries(&mut self) {
         if self.durable_points.noted.is_none() {
-            self.active.hold_entries();
+            self.active.defer_entries();
         }
     }
 
@@ -267,13 +267,13 @@ impl PartitionLog {
             is_indexed: wants_indexes,
         });
 
-        // If the point needs a write-out of cached bytes, that plan also writes the held index
+        // If the point needs a write-out of cached bytes, that plan also writes the deferred index
         // entries, so that no append has to wait for them.
         if self.has_unplanned_cached() {
-            self.active.stop_holding_entries();
+            self.active.stop_deferring_entries();
         }
-        let has_held_entries = self.active.release_entries();
-        let noted = NotedPoint { point, has_producers, wants_indexes, has_held_entries };
+        let has_deferred_entries = self.active.release_entries();
+        let noted = NotedPoint { point, has_producers, wants_indexes, has_deferred_entries };
         self.durable_points.noted = Some(Box::new(noted));
     }
 
@@ -369,9 +369,9 @@ impl PartitionLog {
     fn is_point_written(&self, noted: &NotedPoint) -> bool {
         let point = &noted.point;
         let awaits_indexes = if point.segment == self.active.base {
-            let awaits_held_entries =
-                noted.has_held_entries && self.active.awaits_entries(self.has_steps_in_flight());
-            self.active.awaits_index_files() || awaits_held_entries
+            let awaits_deferred_entries = noted.has_deferred_entries
+                && self.active.awaits_entries(self.has_steps_in_flight());
+            self.active.awaits_index_files() || awaits_deferred_entries
         } else {
             // The log has rolled since. The indexes are complete once the segment is finished.
             let is_roll_unwritten = self.boundaries.end().segment <= point.segment;

@@ -1,7 +1,7 @@
 //! Turns the work that waits in a log into plans, and takes their results.
 //!
 //! A log has two *lanes* for writing, each with one plan in flight. Acknowledgements wait for the
-//! append lane, and nothing waits for the [`housekeeping`] lane. The lanes share this folder
+//! append lane, and nothing waits for the housekeeping lane. The lanes share this folder
 //! because both write and sync the active segment, and so have to take turns.
 
 pub(super) mod route;

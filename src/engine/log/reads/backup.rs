@@ -1,8 +1,5 @@
-//! Support for the backup of a running log. A backup needs three things:
-//!
-//! - Segments that keep their names while the backup opens them.
-//! - The position of the high watermark.
-//! - The bytes before that position that are not in the file yet.
+//! Gives the backup of a running log what its files do not show: the position of the high
+//! watermark, and the bytes before that position that are not written yet.
 
 use crate::log::partition::PartitionLog;
 use crate::log::state::LogState;

@@ -28,7 +28,7 @@ pub(in crate::log) struct KnownEnd {
 impl KnownEnd {
     /// Whether a sound last batch at `at` explains this offset. A running log may keep its
     /// recovery point at the last offset of a nearly full segment, one before the end.
-    pub fn is_held_back_in(self, at: Position, header: &BatchHeader) -> bool {
+    pub fn is_explained_by(self, at: Position, header: &BatchHeader) -> bool {
         !self.is_exact
             && header.last_offset() == Some(self.offset)
             && is_nearly_full(at..at + header.size, self.segment_bytes)

@@ -1,4 +1,5 @@
-//! Opens a log, and recovers it from whatever a clean stop, a kill or a power cut has left.
+//! Opens a log, and recovers it from whatever a clean stop, a kill or a power cut has left. A log
+//! that resumes after a full disk, or that is truncated, is recovered from its files too.
 //!
 //! Recovery is blocking code over the [`Disk`] trait, since it must read before it can decide. The
 //! power may fail again at any step, and every step can be repeated.

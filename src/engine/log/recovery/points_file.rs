@@ -1,4 +1,4 @@
-//! The file `durable-points`, which holds the [durable points](super) of all partitions.
+//! The file `durable-points`, which holds the durable points of all partitions.
 //!
 //! New points are appended to the file. It is rewritten when most of its content is outdated.
 

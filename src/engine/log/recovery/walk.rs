@@ -178,8 +178,8 @@ impl Window {
         }
 
         // A replica's last batch may really follow a gap of one offset.
-        let is_held_back = self.known_end.is_some_and(|end| end.is_held_back_in(at, header));
-        if following_base.is_none() && is_held_back {
+        let explains_known_end = self.known_end.is_some_and(|end| end.is_explained_by(at, header));
+        if following_base.is_none() && explains_known_end {
             return Ok(false);
         }
 

@@ -297,12 +297,12 @@ impl PartitionLog {
     /// to roll, the point stays one offset before its end. Kafka would then still recover the
     /// segment, so the roll need not wait for the indexes.
     ///
-    /// The point is held back only inside the last batch, where it still shows that the batch was
+    /// The point stays behind only inside the last batch, where it still shows that the batch was
     /// synced. With a point before the batch, recovery would take damage for a torn write.
     fn recovery_point_for(&self, synced: Offset) -> Offset {
         let is_at_end = self.state == LogState::Serving && synced == self.cursors().next;
-        let may_hold_back = is_at_end && self.active.has_multi_offset_last_batch;
-        if may_hold_back && self.active.is_nearly_full(self.config.segment_bytes) {
+        let may_stay_behind = is_at_end && self.active.has_multi_offset_last_batch;
+        if may_stay_behind && self.active.is_nearly_full(self.config.segment_bytes) {
             return Offset(synced.0 - 1);
         }
         synced

@@ -1,4 +1,4 @@
-//! A replica that leads its partition.
+//! Whether a replica leads its partition, and the changes between leading and following.
 //!
 //! A replica's log either follows, or leads in one epoch. Only a leading log takes the batches of
 //! producers and coordinators. Only a following log takes a leader's batches and truncations.

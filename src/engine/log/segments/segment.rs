@@ -153,11 +153,11 @@ enum NewIndexes {
 enum EntryWrites {
     /// Entries are written by the plan that writes their batch.
     AtOnce,
-    /// Entries are held back until a durable point releases them, or the segment is sealed.
-    Held,
+    /// Entries are deferred until a durable point releases them, or the segment is sealed.
+    Deferred,
     /// A durable point has released the entries, and the next plan writes them.
     Due,
-    /// The newest plan writes the released entries. Later entries are held back again.
+    /// The newest plan writes the released entries. Later entries are deferred again.
     Planned,
 }
 
@@ -439,30 +439,30 @@ impl ActiveSegment {
         }
     }
 
-    /// Holds new index entries back until [`ActiveSegment::release_entries`].
-    pub fn hold_entries(&mut self) {
+    /// Defers new index entries until [`ActiveSegment::release_entries`].
+    pub fn defer_entries(&mut self) {
         if self.entry_writes == EntryWrites::AtOnce {
-            self.entry_writes = EntryWrites::Held;
+            self.entry_writes = EntryWrites::Deferred;
         }
     }
 
-    /// Stops holding index entries back. Each plan that writes batches again also writes all index
+    /// Stops deferring index entries. Each plan that writes batches again also writes all index
     /// entries up to those batches.
-    pub fn stop_holding_entries(&mut self) {
+    pub fn stop_deferring_entries(&mut self) {
         self.entry_writes = EntryWrites::AtOnce;
     }
 
-    /// Makes the next plan write the index entries that are held back. Returns whether there are
+    /// Makes the next plan write the index entries that are deferred. Returns whether there are
     /// any.
     pub fn release_entries(&mut self) -> bool {
         let written_bytes = self.offsets_written + self.times_written;
         let total_bytes = self.index.offsets.len() + self.index.times.len();
-        let has_held_entries =
+        let has_deferred_entries =
             self.entry_writes != EntryWrites::AtOnce && written_bytes < total_bytes;
-        if has_held_entries {
+        if has_deferred_entries {
             self.entry_writes = EntryWrites::Due;
         }
-        has_held_entries
+        has_deferred_entries
     }
 
     /// Whether entries were released, and no plan has taken them.
@@ -549,7 +549,7 @@ impl ActiveSegment {
         }
     }
 
-    /// Writes the new index entries, unless they are held back.
+    /// Writes the new index entries, unless they are deferred.
     fn due_entry_steps(&mut self, planner: &mut Planner<'_>) {
         match self.entry_writes {
             EntryWrites::AtOnce => self.entry_steps(planner),
@@ -557,7 +557,9 @@ impl ActiveSegment {
                 self.entry_steps(planner);
                 self.entry_writes = EntryWrites::Planned;
             }
-            EntryWrites::Held | EntryWrites::Planned => self.entry_writes = EntryWrites::Held,
+            EntryWrites::Deferred | EntryWrites::Planned => {
+                self.entry_writes = EntryWrites::Deferred
+            }
         }
     }
 
@@ -653,7 +655,7 @@ impl ActiveSegment {
         ]);
     }
 
-    /// Writes the index entries of the batches before `next`, unless entries are held back. Later
+    /// Writes the index entries of the batches before `next`, unless entries are deferred. Later
     /// entries wait, so that an index file never refers to a batch that its `.log` lacks.
     pub fn written_entry_steps(&mut self, next: Offset, planner: &mut Planner<'_>) {
         if self.entry_writes != EntryWrites::AtOnce {

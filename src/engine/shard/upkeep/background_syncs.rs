@@ -89,7 +89,7 @@ async fn schedule_syncs(
         upkeep.stats.recovery_tail_bytes.set(tail_bytes.0);
         let unsynced_ms = upkeep.runner.in_turn(|logs| logs.unsynced_ms(uptime_ms));
         upkeep.stats.unsynced_age_seconds.set(Duration::from_millis(unsynced_ms).as_secs());
-        let plans_held = upkeep.runner.in_turn(|logs| logs.plans_held());
+        let plans_held = upkeep.runner.in_turn(|logs| logs.plans_throttled());
         upkeep.stats.plans_held.add(plans_held - plans_held_before);
         plans_held_before = plans_held;
 

@@ -108,7 +108,7 @@ impl Upkeep {
         self.runner.note_retained(cell, retained);
 
         // A read-only log cannot roll, and its active segment may be the one that fills the disk.
-        if retained.is_held_up || cell.log().has_only_deleted_records() {
+        if retained.cannot_roll || cell.log().has_only_deleted_records() {
             self.delete_all(cell, now);
         }
         retained

@@ -23,7 +23,7 @@ pub struct Retained {
     pub rolled: bool,
     /// Whether all records have expired, but stay because the log is read-only and cannot roll. See
     /// [`PartitionLog::delete_all`].
-    pub is_held_up: bool,
+    pub cannot_roll: bool,
     /// A timestamp in the future that keeps `retention.ms` from deleting more.
     pub blocked_by: Option<FutureTimestamp>,
 }
@@ -172,7 +172,7 @@ impl PartitionLog {
             segments: removed_count,
             offsets: 0,
             rolled: must_roll,
-            is_held_up: expired_but_kept.iter().any(has_newest_records),
+            cannot_roll: expired_but_kept.iter().any(has_newest_records),
             blocked_by: expired.blocked_by,
         }
     }

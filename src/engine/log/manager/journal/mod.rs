@@ -31,14 +31,14 @@
 //! plans then sync their own files, until no log needs the journal and it can be restarted.
 
 mod circle;
+mod dependents;
 mod file;
-mod holders;
 mod in_flight;
 mod reclaim;
 mod replay;
 
 use self::circle::Circle;
-use self::holders::Holders;
+use self::dependents::Dependents;
 use self::in_flight::InFlight;
 use crate::disk::{DiskError, FileId, Finished, Lane, Place, Plan, PlanTag, Step};
 use crate::format::journal::{
@@ -143,7 +143,7 @@ pub struct Journal {
     depth: usize,
     reserve_bytes: u64,
     circle: Circle,
-    holders: Holders,
+    dependents: Dependents,
     /// The sequence number of the next record.
     next_sequence: u64,
     /// The tail that the newest confirmed record carries.
@@ -186,7 +186,7 @@ impl Journal {
             depth: 1,
             reserve_bytes: RESERVE_BYTES.min(circle.capacity().0 / 8),
             circle,
-            holders: Holders::default(),
+            dependents: Dependents::default(),
             next_sequence: 1,
             tail: 1,
             record_to_pass: None,
@@ -391,7 +391,7 @@ impl Journal {
         let plan = log.plan_journaled(&mut record, writes_behind);
 
         self.building.members.push(log.number());
-        self.holders.note(log.number(), sequence, log.cursors().next, u64_of(entry_bytes));
+        self.dependents.note(log.number(), sequence, log.cursors().next, u64_of(entry_bytes));
         self.last_with_data = sequence;
         self.counters.plans += 1;
         self.counters.copied += u64_of(entry_bytes);
@@ -438,7 +438,8 @@ impl Journal {
 
         let PendingRecord { builder, at, members, aborts } = std::mem::take(&mut self.building);
         let sequence = self.next_sequence;
-        let tail = self.holders.oldest_record().unwrap_or(sequence).min(self.first_unconfirmed());
+        let tail =
+            self.dependents.oldest_record().unwrap_or(sequence).min(self.first_unconfirmed());
         let overlap = u8::try_from(self.in_flight.len()).expect("the depth is small");
         let mut buffer = self.in_flight.take_buffer();
         let header =
@@ -491,7 +492,7 @@ impl Journal {
     /// logs need [`PartitionLog::complete_record`] and [`PartitionLog::abort_completed`].
     pub fn next_written(&mut self) -> Option<Written> {
         let record = self.in_flight.pop()?;
-        self.holders.note_completed(record.sequence);
+        self.dependents.note_completed(record.sequence);
         if record.is_durable {
             assert!(self.tail <= record.tail && record.tail <= record.sequence);
             self.advance_tail(record.tail);
@@ -532,33 +533,33 @@ impl Journal {
     /// [`Journal::next_segment_sync`] may return another log.
     pub fn segments_synced(&mut self, log: &PartitionLog) -> bool {
         let owner = log.number();
-        if !self.holders.contains(owner) {
+        if !self.dependents.contains(owner) {
             return false;
         }
-        let syncs_before = self.holders.syncs_in_flight();
+        let syncs_before = self.dependents.syncs_in_flight();
 
         if log.append_refusal().is_some() {
             // The batches of failed appends are aborted, so no record is kept for them.
-            self.holders.truncate(owner, log.cursors().log_end);
+            self.dependents.truncate(owner, log.cursors().log_end);
         }
-        self.holders.segments_synced(owner, log.files_synced_end());
+        self.dependents.segments_synced(owner, log.files_synced_end());
         if let Some(sequence) = log.first_needed_record() {
-            self.holders.release_before(owner, sequence);
+            self.dependents.release_before(owner, sequence);
         }
 
         // A log that has been closed or has failed a sync will never sync again. The journal stops
         // waiting for such a log, and keeps its records for a replay.
-        let has_sync_ended = self.holders.is_syncing(owner) && !log.is_syncing_segments();
+        let has_sync_ended = self.dependents.is_syncing(owner) && !log.is_syncing_segments();
         let can_sync = log.can_sync_segments();
         if has_sync_ended || !can_sync {
-            self.holders.end_sync(owner, can_sync);
+            self.dependents.end_sync(owner, can_sync);
         }
-        self.holders.syncs_in_flight() < syncs_before
+        self.dependents.syncs_in_flight() < syncs_before
     }
 
     /// Releases the records of a log that was deleted, or closed with all its files synced.
     pub fn forget(&mut self, owner: u32) {
-        self.holders.forget(owner);
+        self.dependents.forget(owner);
     }
 
     /// Returns the plan that restarts a frozen journal, once no log needs its records.
@@ -583,7 +584,7 @@ impl Journal {
     }
 
     fn can_be_emptied(&self) -> bool {
-        self.holders.is_empty() && !self.is_writing()
+        self.dependents.is_empty() && !self.is_writing()
     }
 
     /// Returns the plan that writes these superblocks in turn, and so empties the journal.

@@ -3,7 +3,7 @@
 //! A record is free only when all logs with data in it are synced. Under a load on many partitions,
 //! that means every log. A journal that began to sync only when it was full would stall all
 //! producers for that many syncs. Instead, each record adds to a *debt* of syncs, which is paid by
-//! syncing the logs that hold the oldest records:
+//! syncing the logs that need the oldest records:
 //!
 //! ```text
 //! debt += logs in the journal * bytes of the record / (5/8 of the journal)
@@ -45,13 +45,13 @@ impl Journal {
     }
 
     /// The number of logs that need a record.
-    pub(in crate::log::manager) fn holder_count(&self) -> usize {
-        self.holders.len()
+    pub(in crate::log::manager) fn dependent_count(&self) -> usize {
+        self.dependents.len()
     }
 
     /// Returns a log that needs the oldest record.
-    pub fn oldest_holder(&self) -> Option<u32> {
-        self.holders.oldest_holder()
+    pub fn oldest_dependent(&self) -> Option<u32> {
+        self.dependents.oldest_dependent()
     }
 
     /// Picks the log to sync next, and notes that its sync begins. The caller must then call
@@ -64,7 +64,7 @@ impl Journal {
 
     /// Returns the number of logs that have been asked to sync, and have not finished.
     pub fn syncs_in_flight(&self) -> usize {
-        self.holders.syncs_in_flight()
+        self.dependents.syncs_in_flight()
     }
 
     /// Whether [`Journal::next_segment_sync`] would return a log.
@@ -74,15 +74,15 @@ impl Journal {
 
     /// Notes that a log is asked to sync its files. Returns `false` if it is syncing already.
     pub fn begin_segment_sync(&mut self, owner: u32) -> bool {
-        if self.holders.is_syncing(owner) {
+        if self.dependents.is_syncing(owner) {
             return false;
         }
         // Only the sync of the log with the oldest record pays debt, because the sync of another
         // log frees no space.
-        if self.holders.oldest_syncable() == Some(owner) {
+        if self.dependents.oldest_syncable() == Some(owner) {
             self.debt = self.debt().saturating_sub(ONE_SYNC);
         }
-        self.holders.begin_sync(owner);
+        self.dependents.begin_sync(owner);
         self.counters.segment_syncs += 1;
         true
     }
@@ -110,11 +110,11 @@ impl Journal {
     pub(super) fn add_debt(&mut self, record_bytes: u64) {
         let capacity = self.circle.capacity().0;
         let free_bytes = capacity - self.circle.used().0;
-        // Rounds get shorter when the journal is nearly full. Logs that hold old records and get
+        // Rounds get shorter when the journal is nearly full. Logs that need old records and get
         // no further batches can bring that about.
         let round_bytes = (capacity / 8 * ROUND_EIGHTHS).min(4 * free_bytes);
         let debt_per_log = ONE_SYNC * record_bytes / round_bytes;
-        self.debt = self.debt() + debt_per_log * u64_of(self.holders.len());
+        self.debt = self.debt() + debt_per_log * u64_of(self.dependents.len());
         if self.eighths_used() < SLOWED_FROM {
             self.debt = self.debt.min(self.debt_max());
         }
@@ -123,7 +123,7 @@ impl Journal {
     /// Whether a record should be written just to move the tail. Space that no log needs any more
     /// becomes free only when the tail of a confirmed record says so.
     pub(super) fn should_move_tail(&self) -> bool {
-        let new_tail = self.holders.oldest_record().unwrap_or(self.next_sequence);
+        let new_tail = self.dependents.oldest_record().unwrap_or(self.next_sequence);
         if new_tail <= self.tail || self.is_writing() {
             return false;
         }
@@ -136,33 +136,33 @@ impl Journal {
         // A frozen journal syncs at the highest pace, since it restarts only when no log needs it.
         let is_frozen = matches!(self.state, JournalState::Frozen(_));
         let pace = if is_frozen { SYNCS_MAX.len() - 1 } else { self.eighths_used() };
-        let syncs_in_flight = self.holders.syncs_in_flight();
+        let syncs_in_flight = self.dependents.syncs_in_flight();
         if syncs_in_flight >= SYNCS_MAX[pace] {
             return None;
         }
 
         let needs_space = is_frozen || self.is_filling() || self.debt() >= ONE_SYNC;
         if needs_space || (syncs_in_flight == 0 && self.is_pass_blocked()) {
-            self.holders.oldest_syncable()
+            self.dependents.oldest_syncable()
         } else {
-            self.holders.next_heavy()
+            self.dependents.next_heavy()
         }
     }
 
-    /// Returns the debt, capped at one sync for each log that holds records.
+    /// Returns the debt, capped at one sync for each log that needs records.
     fn debt(&self) -> u64 {
-        self.debt.min(ONE_SYNC * u64_of(self.holders.len()))
+        self.debt.min(ONE_SYNC * u64_of(self.dependents.len()))
     }
 
     /// Returns the debt above which producers wait.
     fn debt_max(&self) -> u64 {
-        ONE_SYNC * (DEBT_SYNCS_MIN + u64_of(self.holders.len()) / 8)
+        ONE_SYNC * (DEBT_SYNCS_MIN + u64_of(self.dependents.len()) / 8)
     }
 
     /// Whether a log keeps the tail from moving as far as [`Journal::pass`] has requested.
     fn is_pass_blocked(&self) -> bool {
         let Some(record_to_pass) = self.record_to_pass else { return false };
-        self.holders.oldest_record().is_some_and(|oldest| oldest <= record_to_pass)
+        self.dependents.oldest_record().is_some_and(|oldest| oldest <= record_to_pass)
     }
 
     /// Whether the journal is full or nearly so.

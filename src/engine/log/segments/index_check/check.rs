@@ -76,7 +76,7 @@ pub(super) struct HeaderScan {
 
 /// The result of checking the last time entry against the headers read so far.
 enum Proof {
-    Holds,
+    Proven,
     Fails,
     NeedsMoreHeaders,
 }
@@ -162,7 +162,7 @@ impl Check {
                     None => Proof::Fails,
                 };
                 match proof {
-                    Proof::Holds => return Some(CheckOutcome::Confirmed),
+                    Proof::Proven => return Some(CheckOutcome::Confirmed),
                     Proof::NeedsMoreHeaders => Check::Headers(headers),
                     // The scan began at an entry of the offset index, which may have been wrong.
                     Proof::Fails if Position(0) < headers.start => {
@@ -243,7 +243,7 @@ impl HeaderScan {
             let (header, batch_end) = match scan::header_at(piece, self.at, segment_end) {
                 Scan::Batch { header, next, .. } => (header, next),
                 Scan::NeedMore { .. } => return Proof::NeedsMoreHeaders,
-                Scan::End if self.has_met_newest => return Proof::Holds,
+                Scan::End if self.has_met_newest => return Proof::Proven,
                 Scan::End | Scan::Invalid(_) => return Proof::Fails,
             };
             let Some(last_offset) = header.last_offset() else { return Proof::Fails };

@@ -11,6 +11,9 @@
 //!
 //! This module is not a stable interface, except for what the crate root re-exports.
 
+// The files and folders, lowest first. Each uses only those before it, and `partition`; the `tidy`
+// test enforces that.
+
 pub mod config;
 
 pub mod error;
@@ -50,7 +53,7 @@ pub use cleanup::tiering::{LocalRetention, RemoteStart, RemoteUse};
 pub use config::{CleanupPolicy, Durability, LogConfig, TimestampType};
 pub use error::AppendError;
 pub use manager::journal::{Journal, JournalError, JournalReplay};
-pub use manager::{CacheStats, DroppedSummary, Logs, Summary, SyncPolicy};
+pub use manager::{DroppedSummary, Logs, Summary, SyncPolicy};
 pub use partition::PartitionLog;
 pub use plans::completion::Completed;
 pub use producers::AppendOrigin;

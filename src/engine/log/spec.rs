@@ -11,7 +11,7 @@ use crate::units::{LeaderEpoch, TopicId};
 /// The identity and the settings of a log.
 #[derive(Clone, Debug)]
 pub struct LogSpec {
-    /// The log's number, which is unique for a disk. It is the `owner` in the log's [`FileId`]s and
+    /// The log's number, which is unique for a disk. It is the `owner` in the log's `FileId`s and
     /// plan tags.
     pub number: u32,
     /// The partition's directory.

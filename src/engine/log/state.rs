@@ -78,7 +78,7 @@ impl std::fmt::Display for FileName {
     }
 }
 
-/// The stages of a truncation, which the module's comment describes.
+/// The stages of a truncation, which `recovery/truncation` describes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum TruncationStage {
     Syncing,

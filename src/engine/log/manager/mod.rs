@@ -136,6 +136,24 @@ impl Logs {
         self.stage_with(number, now, |log| log.append(batch, origin, now))
     }
 
+    /// Like [`PartitionLog::append_replicated`], but also copies the batches to the write cache and
+    /// lists the log for planning at the end of this turn.
+    ///
+    /// # Errors
+    /// [`ReplicateError`].
+    pub fn append_replicated(
+        &mut self,
+        number: u32,
+        batches: Vec<RecordBatch>,
+        now: Timestamp,
+    ) -> Result<Offset, ReplicateError> {
+        let end = self.log(number).check_replicated(&batches)?;
+        for batch in batches {
+            self.stage_with(number, now, |log| log.stage_replicated(batch, now));
+        }
+        Ok(end)
+    }
+
     /// Runs an operation other than an append that may give a log something to write, such as a
     /// transaction marker, a retention pass or new settings.
     pub fn change<T>(&mut self, number: u32, change: impl FnOnce(&mut PartitionLog) -> T) -> T {
@@ -277,25 +295,5 @@ impl Logs {
         }
         entry.listed = Listed::No;
         true
-    }
-}
-
-impl Logs {
-    /// Like [`PartitionLog::append_replicated`], but also copies the batches to the write cache and
-    /// lists the log for planning at the end of this turn.
-    ///
-    /// # Errors
-    /// [`ReplicateError`].
-    pub fn append_replicated(
-        &mut self,
-        number: u32,
-        batches: Vec<RecordBatch>,
-        now: Timestamp,
-    ) -> Result<Offset, ReplicateError> {
-        let end = self.log(number).check_replicated(&batches)?;
-        for batch in batches {
-            self.stage_with(number, now, |log| log.stage_replicated(batch, now));
-        }
-        Ok(end)
     }
 }

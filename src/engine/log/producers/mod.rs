@@ -1,5 +1,5 @@
-//! A partition's state of idempotent producers (Kafka's `ProducerStateManager`). It ensures that a
-//! batch which is sent twice is written once, and that a lost batch is noticed.
+//! A partition's state of idempotent and transactional producers (Kafka's `ProducerStateManager`).
+//! It ensures that a batch which is sent twice is written once, and that a lost batch is noticed.
 //!
 //! The state is stored in `.snapshot` files as in Kafka, one at each roll and one at a clean stop.
 //! A start reads the newest snapshot and replays the headers of the batches after it. An append by

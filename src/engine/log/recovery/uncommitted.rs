@@ -237,24 +237,6 @@ impl TailScan {
     }
 }
 
-impl Target {
-    /// Returns the end of the batch that begins at this place, or `None` if the batch's offsets go
-    /// backwards.
-    fn after(self, header: &BatchHeader) -> Option<Target> {
-        let last_offset = header.last_offset()?;
-        if header.base()? < self.next {
-            return None;
-        }
-        let largest = if header.max_timestamp > self.largest.timestamp {
-            Largest { timestamp: header.max_timestamp, offset: last_offset }
-        } else {
-            self.largest
-        };
-        let next = Offset(last_offset.0 + 1);
-        Some(Target { next, segment: self.segment, at: self.at + header.size, largest })
-    }
-}
-
 /// Reads the header at `at`, which may lie at or beyond the window's end.
 fn header_at(
     files: &mut Files<'_>,

@@ -46,7 +46,7 @@ impl Notes {
     }
 
     /// Begins to keep the earlier positions too, because the log has a reader.
-    pub(in crate::log) fn note_reader(&mut self) {
+    pub fn note_reader(&mut self) {
         self.has_readers = true;
     }
 
@@ -54,13 +54,13 @@ impl Notes {
         self.newest.iter().chain(&self.earlier)
     }
 
-    pub(in crate::log) fn start_of(&self, offset: Offset, file: FileId) -> Option<Position> {
+    pub fn start_of(&self, offset: Offset, file: FileId) -> Option<Position> {
         let start = self.starts().find(|start| start.offset == offset && start.file == file)?;
         Some(start.at)
     }
 
     /// The last known batch start in `file` at or before `limit`.
-    pub(in crate::log) fn floor(&self, file: FileId, limit: Position) -> Option<Position> {
+    pub fn floor(&self, file: FileId, limit: Position) -> Option<Position> {
         self.starts()
             .filter(|start| start.file == file && start.at <= limit)
             .map(|start| start.at)

@@ -9,6 +9,7 @@ use std::ops::Range;
 
 use super::cursors::Cursors;
 use super::segment::Largest;
+use crate::format::batch::BatchHeader;
 use crate::log::partition::PartitionLog;
 use crate::units::{Offset, Position};
 
@@ -174,23 +175,39 @@ pub(in crate::log) struct Target {
 
 impl Target {
     /// The boundary at the start of the segment with this base offset.
-    pub(in crate::log) fn base_of(segment: Offset) -> Target {
+    pub fn base_of(segment: Offset) -> Target {
         Target { next: segment, segment, at: Position(0), largest: Largest::none(segment) }
     }
 
     /// The position that this boundary has reached in its own segment or in a later one.
-    pub(in crate::log) fn position_in(self, segment: Offset) -> Position {
+    pub fn position_in(self, segment: Offset) -> Position {
         if self.segment == segment { self.at } else { Position(0) }
     }
 
     /// The end of the part of a segment that lies before this boundary. `size` is the length of the
     /// whole segment.
-    pub(in crate::log) fn end_in(self, segment: Offset, size: Position) -> Position {
+    pub fn end_in(self, segment: Offset, size: Position) -> Position {
         match segment.cmp(&self.segment) {
             Ordering::Less => size,
             Ordering::Equal => self.at,
             Ordering::Greater => Position(0),
         }
+    }
+
+    /// Returns the end of the batch that begins at this place, or `None` if the batch's offsets go
+    /// backwards.
+    pub fn after(self, header: &BatchHeader) -> Option<Target> {
+        let last_offset = header.last_offset()?;
+        if header.base()? < self.next {
+            return None;
+        }
+        let largest = if header.max_timestamp > self.largest.timestamp {
+            Largest { timestamp: header.max_timestamp, offset: last_offset }
+        } else {
+            self.largest
+        };
+        let next = Offset(last_offset.0 + 1);
+        Some(Target { next, segment: self.segment, at: self.at + header.size, largest })
     }
 }
 

@@ -212,7 +212,6 @@ impl PartitionLog {
     }
 
     fn sealed_with_base(&self, base: Offset) -> Option<&SealedSegment> {
-        let index = self.sealed.binary_search_by_key(&base, |segment| segment.base).ok()?;
-        Some(&self.sealed[index])
+        self.sealed_number_of_base(base).map(|number| &self.sealed[number])
     }
 }

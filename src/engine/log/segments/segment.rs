@@ -897,6 +897,11 @@ impl Planner<'_> {
 }
 
 impl SealedSegment {
+    /// Whether the `.log` is complete, and the files wait for their flush.
+    pub fn wants_flush(&self) -> bool {
+        self.is_seal_complete && self.unflushed.is_some()
+    }
+
     /// The memory that the segment's indexes take, or `None` while its `.log` is closed.
     pub(super) fn loaded_bytes(&self) -> Option<ByteCount> {
         let bytes = self.offset_index().len() + self.time_index().len();

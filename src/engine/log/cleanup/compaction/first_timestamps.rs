@@ -60,7 +60,7 @@ impl PartitionLog {
             Some(header) if result.is_ok() => header.max_timestamp,
             _ => Timestamp::NONE,
         };
-        if let Ok(index) = self.sealed.binary_search_by_key(&base, |segment| segment.base) {
+        if let Some(index) = self.sealed_number_of_base(base) {
             self.sealed[index].first_timestamp = Some(first_timestamp);
         }
     }

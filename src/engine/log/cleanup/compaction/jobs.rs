@@ -161,8 +161,7 @@ impl PartitionLog {
     /// Whether the last round ended inside a segment, as it does when its offset map is full.
     pub fn is_partly_cleaned(&self) -> bool {
         let Some(first_dirty) = self.cleaning.first_dirty else { return false };
-        let is_segment_base =
-            self.sealed.binary_search_by_key(&first_dirty, |segment| segment.base).is_ok();
+        let is_segment_base = self.sealed_number_of_base(first_dirty).is_some();
         !is_segment_base && self.cursors().log_start < first_dirty && first_dirty < self.active.base
     }
 
@@ -196,7 +195,7 @@ impl PartitionLog {
             .sealed
             .iter()
             .filter(|segment| segment.next_base > from && segment.base < upper)
-            .map(SealedSegment::to_input)
+            .map(input_of)
             .collect();
         let mut round = Round::new(options, from, upper, dirty_segments, now);
         round.transactions.add(self.aborted(from, upper).copied());
@@ -362,12 +361,13 @@ impl PartitionLog {
         }
         let segments: Vec<&SealedSegment> =
             self.sealed.iter().take_while(|segment| segment.base < mapped_end).collect();
-        let mut sizes: Vec<SegmentSizes> = segments.iter().map(|segment| segment.sizes()).collect();
+        let mut sizes: Vec<SegmentSizes> =
+            segments.iter().map(|segment| sizes_of(segment)).collect();
         if let Some(last) = sizes.last_mut() {
             last.next_base = round.upper;
         }
 
-        let mut inputs = segments.into_iter().map(SealedSegment::to_input);
+        let mut inputs = segments.into_iter().map(input_of);
         round.remaining_groups.clear();
         // Merged segments must stay small enough for retention to free a small disk.
         let config = LogConfig { segment_bytes: self.segment_bytes(), ..self.config.clone() };
@@ -630,7 +630,7 @@ impl PartitionLog {
         let first_index = old_indexes.start;
         let has_snapshot = self.sealed[first_index].extras.snapshot;
         let old_segments: Vec<SealedSegment> = self.sealed.drain(old_indexes).collect();
-        let new_segment = SealedSegment::from_output(output, last_input, has_snapshot);
+        let new_segment = cleaned_segment(output, last_input, has_snapshot);
         self.sealed.insert(first_index, new_segment);
         self.boundaries.move_past_replaced(offsets.clone());
 
@@ -692,48 +692,46 @@ fn state_after_failed_swap(failed_step: &Step, failure: StepFailure) -> LogState
     LogState::Offline(cause)
 }
 
-impl SealedSegment {
-    fn to_input(&self) -> InputSegment {
-        InputSegment {
-            base: self.base,
-            next_base: self.next_base,
-            size: self.size,
-            modified_ms: self.modified_ms,
-        }
+fn input_of(segment: &SealedSegment) -> InputSegment {
+    InputSegment {
+        base: segment.base,
+        next_base: segment.next_base,
+        size: segment.size,
+        modified_ms: segment.modified_ms,
     }
+}
 
-    fn sizes(&self) -> SegmentSizes {
-        SegmentSizes {
-            base: self.base,
-            next_base: self.next_base,
-            size: self.size,
-            index_bytes: ByteCount(u64::from(self.index_bytes)),
-            time_index_bytes: ByteCount(u64::from(self.time_index_bytes)),
-        }
+fn sizes_of(segment: &SealedSegment) -> SegmentSizes {
+    SegmentSizes {
+        base: segment.base,
+        next_base: segment.next_base,
+        size: segment.size,
+        index_bytes: ByteCount(u64::from(segment.index_bytes)),
+        time_index_bytes: ByteCount(u64::from(segment.time_index_bytes)),
     }
+}
 
-    /// Describes the segment that a round has written, synced and swapped in. It has the end and
-    /// the modification time of the last segment that it replaces.
-    fn from_output(output: Output, last_input: &InputSegment, has_snapshot: bool) -> SealedSegment {
-        SealedSegment {
-            base: output.base,
-            next_base: last_input.next_base,
-            size: output.size,
-            largest: output.largest,
-            trust: IndexTrust::confirmed(),
-            first_timestamp: Some(output.first_timestamp.unwrap_or(Timestamp::NONE)),
-            modified_ms: last_input.modified_ms,
-            index_bytes: u32_of(output.index.offsets.len()),
-            time_index_bytes: u32_of(output.index.times.len()),
-            extras: Extras { snapshot: has_snapshot, txn_index: !output.aborted.is_empty() },
-            log: None,
-            unflushed: None,
-            is_seal_complete: true,
-            is_log_durable: true,
-            last_record: None,
-            earlier_log: None,
-            is_loading: false,
-            indexes: None,
-        }
+/// Describes the segment that a round has written, synced and swapped in. It has the end and
+/// the modification time of the last segment that it replaces.
+fn cleaned_segment(output: Output, last_input: &InputSegment, has_snapshot: bool) -> SealedSegment {
+    SealedSegment {
+        base: output.base,
+        next_base: last_input.next_base,
+        size: output.size,
+        largest: output.largest,
+        trust: IndexTrust::confirmed(),
+        first_timestamp: Some(output.first_timestamp.unwrap_or(Timestamp::NONE)),
+        modified_ms: last_input.modified_ms,
+        index_bytes: u32_of(output.index.offsets.len()),
+        time_index_bytes: u32_of(output.index.times.len()),
+        extras: Extras { snapshot: has_snapshot, txn_index: !output.aborted.is_empty() },
+        log: None,
+        unflushed: None,
+        is_seal_complete: true,
+        is_log_durable: true,
+        last_record: None,
+        earlier_log: None,
+        is_loading: false,
+        indexes: None,
     }
 }

@@ -120,7 +120,7 @@ impl PartitionLog {
 
     /// Tells compaction and retention what an index check has found.
     fn follow_index_check(&mut self, progress: CheckProgress, now: Timestamp) -> Completed {
-        if let Some(error) = progress.unconfirmed_for {
+        if let Some(error) = progress.failure {
             self.cleaning.fail(CleanError::Disk(error));
         }
         // A compaction in progress may have chosen its segments by the old timestamp.
@@ -193,7 +193,7 @@ impl PartitionLog {
 
     fn mark_segment_flushed(&mut self, base: Offset) {
         self.housekeeping.not_before = None;
-        if let Ok(index) = self.sealed.binary_search_by_key(&base, |segment| segment.base) {
+        if let Some(index) = self.sealed_number_of_base(base) {
             let segment = &mut self.sealed[index];
             segment.unflushed = None;
             segment.is_log_durable = true;

@@ -11,12 +11,6 @@ use crate::log::segments::segment::SealedSegment;
 use crate::log::state::LogState;
 use crate::units::Timestamp;
 
-impl SealedSegment {
-    fn wants_flush(&self) -> bool {
-        self.is_seal_complete && self.unflushed.is_some()
-    }
-}
-
 impl PartitionLog {
     /// Returns the time at which [`PartitionLog::housekeeping`] has work, or at which
     /// [`PartitionLog::plan`] has to sync for `flush.ms`. A time in the past means now.

@@ -252,7 +252,7 @@ impl PartitionLog {
         segment.trust.failure = Some(error);
         if !segment.trust.is_confirmed {
             self.index_checks.retention_awaits = None;
-            progress.unconfirmed_for = Some(error);
+            progress.failure = Some(error);
         }
         logger::warn!(
             %partition, segment = %segment.base, %error,

@@ -81,15 +81,15 @@ pub(in crate::log) struct IndexChecks {
     read_ahead: usize,
 }
 
-/// What one plan of a check has found out, for retention and compaction.
+/// The findings of one plan of a check that retention and compaction have to act on.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::log) struct CheckProgress {
     /// Whether the segment's check has ended.
     pub has_ended: bool,
     /// Whether the segment's largest timestamp was wrong.
     pub has_corrected_timestamp: bool,
-    /// The error for which that timestamp stays unconfirmed.
-    pub unconfirmed_for: Option<DiskError>,
+    /// The error that has ended the check, if that timestamp stays unconfirmed.
+    pub failure: Option<DiskError>,
     /// Whether a retention pass has waited for this plan, and has to be repeated.
     pub repeats_retention: bool,
 }

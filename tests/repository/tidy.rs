@@ -1,5 +1,7 @@
 //! The style of the code, as a test. One line for each violation.
 
+mod log_order;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -259,6 +261,16 @@ fn every_rule_finds_its_violation() {
         ("src/engine/shard/plans/a.rs", "use crate::Engine;\n", "re-export"),
         ("src/engine/shard/upkeep/a.rs", "use crate::shard::plans::A;\nimpl A {\n", "methods"),
         ("src/engine/shard/elsewhere.rs", "", "no layer"),
+        ("src/engine/log/reads/a.rs", "use crate::log::plans::route::Route;\n", "may not use"),
+        ("src/engine/log/reads/a.rs", "use super::super::manager::Logs;\n", "may not use"),
+        ("src/engine/log/reads/mod.rs", "use super::Logs;\n", "re-export"),
+        ("src/engine/log/reads/a.rs", "use crate::Durability;\n", "re-export"),
+        ("src/engine/log/reads/a.rs", "impl PartitionLog {\n    self\n  .stop(a)\n}\n", "member"),
+        ("src/engine/log/reads/a.rs", "let a = old_log.housekeeping.b;\n", "member"),
+        ("src/engine/log/state.rs", "let a = log.replication;\n", "member"),
+        ("src/engine/log/reads/a.rs", "use crate::log::segments::A;\nimpl A {\n", "methods"),
+        ("src/engine/log/partition.rs", "fn f() {}\n", "only assembles"),
+        ("src/engine/log/elsewhere.rs", "", "no layer"),
         ("src/engine/log/a.rs", "unsafe { f() }\n", "unsafe"),
         ("src/engine/log/a.rs", "fn f() { std::fs::read(p) }\n", "pure"),
         ("src/engine/shard/a.rs", "fn f() { std::fs::read(p) }\n", "by path"),
@@ -354,6 +366,9 @@ fn check(path: &Path, text: &str, errors: &mut Vec<String>) {
     }
     if let Some(inside) = place.strip_prefix("src/engine/shard/").filter(|file| *file != "mod.rs") {
         shard_layers(inside, text).into_iter().for_each(|(line, what)| say(line, what));
+    }
+    if let Some(inside) = place.strip_prefix(log_order::PLACE).filter(|file| *file != "mod.rs") {
+        log_order::violations(inside, text).into_iter().for_each(|(line, what)| say(line, what));
     }
 }
 
@@ -473,26 +488,39 @@ fn broker_layers(inside: &str, text: &str) -> Vec<(usize, String)> {
 
 /// Uses of a folder of `shard` that stands above this file's. A unit test may start a whole shard.
 fn shard_layers(inside: &str, text: &str) -> Vec<(usize, String)> {
-    let product = text.split("\n#[cfg(test)]\nmod tests").next().unwrap_or_default();
-    let mut code = without_comments(product).join("\n");
+    let mut code = product_code(text);
     for (_, path) in SHARD_UPWARD_USES.iter().filter(|(file, _)| *file == inside) {
         code = code.replace(&format!("use crate::shard::{path}"), "");
     }
     let mut found = upward_uses("crate::shard::", SHARD_MODULES, inside, &code);
+    found.extend(root_re_exports(&code));
+    found.extend(foreign_methods("crate::shard::", inside, &code));
+    found
+}
+
+/// A file without its comments and its unit tests.
+fn product_code(text: &str) -> String {
+    let product = text.split("\n#[cfg(test)]\nmod tests").next().unwrap_or_default();
+    without_comments(product).join("\n")
+}
+
+/// Uses of a name from the crate's root, which hides the module that it comes from.
+fn root_re_exports(code: &str) -> Vec<(usize, String)> {
+    let mut found = Vec::new();
     for (at, root) in code.match_indices("crate::") {
         let used = first_segments(&code[at + root.len()..]);
         if used.iter().any(|name| !LAYERS.contains(name)) {
-            found.push((line_at(&code, at), "name the module, not a re-export".to_owned()));
+            found.push((line_at(code, at), "name the module, not a re-export".to_owned()));
         }
     }
-    found.extend(foreign_methods(inside, &code));
     found
 }
 
 /// Methods that a file adds to a type of another folder. That folder could call them without any
 /// import.
-fn foreign_methods(inside: &str, code: &str) -> Vec<(usize, String)> {
-    let imports = code.split("use crate::shard::").skip(1);
+fn foreign_methods(root: &str, inside: &str, code: &str) -> Vec<(usize, String)> {
+    let import_start = format!("use {root}");
+    let imports = code.split(&import_start).skip(1);
     let imports = imports.filter(|import| first_segments(import) != [module_of(inside)]);
     let imports: Vec<&str> = imports.filter_map(|import| import.split(';').next()).collect();
     let mut found = Vec::new();

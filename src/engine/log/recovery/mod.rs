@@ -76,7 +76,7 @@ mod replica;
 
 mod remote;
 
-pub(super) mod truncation;
+pub(crate) mod truncation;
 
 mod full_disk;
 

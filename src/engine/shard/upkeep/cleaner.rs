@@ -4,7 +4,7 @@
 //! A *round* is one compaction of one log. The shard runs one round at a time, and takes the
 //! dirtiest log first. A round consists of *slices*, each of which is a housekeeping plan of the
 //! log, so the other tasks get a turn between two slices. See
-//! [`crate::log::cleanup::compaction::jobs`].
+//! [`crate::log::cleanup::compaction`].
 //!
 //! Before a log's first round, its transaction indexes are *confirmed*: checked against its
 //! segments. One log is confirmed at a time. Rounds over confirmed logs continue meanwhile.

@@ -34,7 +34,7 @@ impl PartitionLog {
     /// that have been silent for too long.
     ///
     /// If a segment's age is known only from its time index, the segment stays until a housekeeping
-    /// plan has confirmed that age. The pass is then repeated, and [`Completed::retained`] has its
+    /// plan has confirmed that age. The pass is then repeated, and `Completed::retained` has its
     /// result.
     pub fn retain(&mut self, now: Timestamp) -> Retained {
         self.renew_index_checks(now);

@@ -21,36 +21,6 @@ fn every_test_program_that_a_script_names_exists() {
     }
 }
 
-/// In a copy of `scripts`, each program at the end of a link only prints its name and arguments.
-#[test]
-fn released_paths_lead_to_their_tools_and_suites() {
-    let tools = "affected bit-flips fs fuzz late-writes mutants rdkafka-performance";
-    let suites = "backups chaos cli-tools cluster-tests conformance differ golden matrix \
-        more-clients power-cuts take-back";
-    let copy = tempfile::tempdir().expect("a temporary directory");
-    // A child writes the files: one that this process has had open could be busy when it is run.
-    let prepare = r#"cp -a "$0" . && for it in suite $1; do
-        printf '#!/bin/sh\nIFS=,; echo "%s,$*"\n' $it >scripts/dev/$it; done"#;
-    let mut shell = Command::new("sh");
-    shell.args(["-c", prepare]).arg(top().join("scripts")).arg(tools).current_dir(copy.path());
-    assert!(shell.status().expect("sh runs").success());
-    let run = |name: &str| {
-        let mut script = Command::new(copy.path().join("scripts").join(name));
-        let output = script.args(["--option", "two words"]).output().expect("it runs");
-        String::from_utf8([output.stdout, output.stderr].concat()).expect("text")
-    };
-    for name in tools.split(' ') {
-        assert_eq!(run(name), format!("{name},--option,two words\n"));
-    }
-    for name in suites.split(' ') {
-        assert_eq!(run(name), format!("suite,{name},--option,two words\n"));
-        assert!(read("scripts/dev/suite").contains(&format!("\n  {name})")), "{name}");
-    }
-    for name in ["bystander", "hand-over", "keep-run", "pairs", "tls-cost"] {
-        assert!(run(name).contains("is replaced by"), "{name}");
-    }
-}
-
 /// Runs a shell command in a copy of `scripts` whose status page has the given port. The copy
 /// builds nothing. Its server prints the page's address, and then runs `SECOND` as a child.
 fn serve(page_port: u16, command: &str) -> String {

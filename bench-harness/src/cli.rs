@@ -60,18 +60,6 @@ enum Command {
     /// The process that `run floor` starts.
     #[command(hide = true)]
     ServeFloor(floor::Options),
-    #[command(hide = true)]
-    Chains(Replaced),
-    #[command(hide = true)]
-    Splice(Replaced),
-}
-
-/// The arguments of a command that `run uring` has replaced.
-#[derive(clap::Args)]
-#[command(disable_help_flag = true)]
-struct Replaced {
-    #[arg(allow_hyphen_values = true)]
-    arguments: Vec<String>,
 }
 
 /// Runs the subcommand that the command line names.
@@ -90,11 +78,9 @@ pub fn execute(arguments: Arguments) -> Result<(), ExperimentError> {
         Command::SelfTest { out } => {
             run::run(run::Options { out, ..Parser::parse_from(["run", "self-test", "--quick"]) })
         }
-        Command::Chains(old) => run::commands::replaced("chains", "socket", &old.arguments),
         Command::Journal(options) => run::commands::journal(&options),
         Command::Load(load) => load::run(&load),
         Command::Replay(options) => replay::run(&options),
         Command::ServeFloor(options) => floor::serve(&options),
-        Command::Splice(old) => run::commands::replaced("splice", "reads", &old.arguments),
     }
 }

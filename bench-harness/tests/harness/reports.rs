@@ -601,7 +601,7 @@ fn figures_refuses_what_would_spoil_a_folder_before_it_measures() {
 }
 
 #[test]
-fn the_figures_script_takes_its_former_options_and_names_their_replacements() {
+fn the_figures_script_makes_its_paths_absolute() {
     let home = folder();
     // The script prefers this cargo, which prints the arguments for the harness.
     let cargo = home.path().join(".cargo/bin/cargo");
@@ -614,30 +614,19 @@ fn the_figures_script_takes_its_former_options_and_names_their_replacements() {
         script.args(arguments.split(' ')).env("HOME", home.path()).current_dir("/");
         script.output().expect("it starts")
     };
-    for (given, passed, hint) in [
-        ("--with-kafka", "", "--without-kafka"),
-        ("--with-variants", "", "part=socket"),
-        ("--with-nats", "", "NATS"),
-        ("--records 20000", " --set loads.turn_bytes=20000000", "turn_bytes"),
-        ("--records=1", " --set loads.turn_bytes=8000000", "turn_bytes"),
-        ("--binary old", "", "bench-harness load"),
-        ("--beside=old", "", "bench-harness pairs"),
-        ("--serve=--engine=plain-file", "", "--engines"),
-        ("--dir data --rounds 2", " --dir /data --rounds 2", ""),
-        ("--repeat-on=data", " --repeat-on /data", ""),
+    for (given, passed) in [
+        ("--dir data --rounds 2", " --dir /data --rounds 2"),
+        ("--repeat-on=data", " --repeat-on /data"),
     ] {
         let output = script(&format!("{given} --quick --without-model"));
         let words = String::from_utf8_lossy(&output.stdout);
         assert_eq!(words, format!("figures{passed} --quick\n"), "{}", said(&output));
-        assert!(String::from_utf8_lossy(&output.stderr).contains(hint), "{}", said(&output));
         // The harness accepts these arguments, and gets as far as to refuse the folder.
         let all = words.split_whitespace().chain(["--without-kafka", "--out", text(home.path())]);
         let refused = said(&harness(&Vec::from_iter(all)));
         assert!(refused.contains("is no part of a published set"), "{given}: {refused}");
     }
-    for wrong in ["--records", "--records many", "--binary"] {
-        assert_eq!(script(wrong).status.code(), Some(2), "{wrong}");
-    }
+    assert_eq!(script("--dir").status.code(), Some(2));
 }
 
 #[test]

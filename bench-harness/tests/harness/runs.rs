@@ -55,31 +55,6 @@ fn every_experiment_is_run_by_a_test() {
 }
 
 #[test]
-fn replaced_commands_name_and_run_what_replaces_them() {
-    if lacks_io_uring() {
-        return;
-    }
-    let folder = folder();
-    let dir = folder.path().to_str().expect("a path of ours");
-    let out = format!("{dir}/figures.jsonl");
-    let cases: [(&[&str], &str); 3] = [
-        (&["chains", "--load", "10240:1:3"], "socket"),
-        (&["chains", "--help"], "socket"),
-        (&["splice", "--mode", "steal", "--answer-bytes=4096"], "reads"),
-    ];
-    for (arguments, part) in cases {
-        let output = harness(&[arguments, &["--quick", "--dir", dir, "--out", &out]].concat());
-        let text = said(&output);
-        assert!(output.status.success(), "{text}");
-        assert!(text.contains(&format!("run uring --set part={part}")), "{text}");
-        assert_eq!(text.contains("--mode has no equivalent"), part == "reads", "{text}");
-    }
-    let figures = json_lines(Path::new(&out));
-    assert_eq!(values(&figures, "server_cpu_per_gb", &[("in_flight", 3.into())]).len(), 3);
-    assert!(!values(&figures, "read_throughput", &[("answer_bytes", 4096.into())]).is_empty());
-}
-
-#[test]
 fn the_journal_command_takes_ratios_round_by_round_and_writes_both_files() {
     if lacks_io_uring() {
         return;

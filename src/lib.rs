@@ -70,32 +70,11 @@ pub use uringlog_coordinator::{coordinator, forward, replica};
 
 #[cfg(feature = "server")]
 #[doc(hidden)]
-pub use uringlog_broker::{config, monitor, net, server, tiered};
+pub use uringlog_broker::{broker, config, monitor, net, server, tiered};
 
 #[cfg(feature = "server")]
 #[doc(hidden)]
 pub use uringlog_cli::{backup, cli, forwarder, ingest, inspect, query, rest};
-
-/// The Kafka broker: topics, partitions and the protocol's APIs on top of the shards.
-///
-/// This module is not a stable interface.
-#[cfg(feature = "server")]
-#[doc(hidden)]
-pub mod broker {
-    pub use uringlog_broker::broker::*;
-
-    // The paths that earlier releases have.
-    #[doc(hidden)]
-    pub use crate::{
-        config, monitor,
-        monitor::{http, metrics},
-        server as start,
-        server::{
-            EngineChoice, Listen, Monitor, RecoverError, Recovery, Server, ServerOptions,
-            StartError, StopError, default_shards, lifecycle as server, recover,
-        },
-    };
-}
 
 #[doc(no_inline)]
 pub use low_level::*;
@@ -108,12 +87,6 @@ pub use uringlog_engine::{
 // The types of other crates that the interface uses.
 #[doc(no_inline)]
 pub use uringlog_engine::{Bytes, Stream};
-
-// The names of release 0.1.0, which stay usable.
-#[doc(hidden)]
-pub use {
-    AppendOrigin as Guard, HighWatermarkWait as Reached, RuntimeKind as EdgeKind, runtime as edge,
-};
 
 /// The examples of the manual's page run as tests.
 #[cfg(doctest)]

@@ -30,7 +30,6 @@ mod programs;
 mod recovery;
 #[path = "../data/refusal.rs"]
 mod refusal;
-mod released_api;
 mod reopening;
 mod ring;
 mod rolls;

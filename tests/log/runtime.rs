@@ -117,14 +117,3 @@ fn a_busy_socket_does_not_keep_the_ring_from_being_submitted() {
         assert!(longest <= 34, "{kind:?}: {longest} requests came before the ring's turn");
     }
 }
-
-#[test]
-fn the_names_of_the_first_release_are_aliases() {
-    use uringlog::{AppendOrigin, EdgeKind, Guard, Offset, Partition, Reached, edge};
-
-    let _: fn(&Partition, Offset) -> Reached = Partition::reached;
-    let _ = Partition::standing;
-    assert_eq!(Guard::Verified, AppendOrigin::Verified);
-    assert_eq!(edge::EdgeKind::Tokio, RuntimeKind::Tokio);
-    edge::run(EdgeKind::Tokio, edge::give_way()).expect("a runtime");
-}

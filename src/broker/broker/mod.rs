@@ -64,17 +64,3 @@ pub mod api;
 mod login;
 
 pub mod service;
-
-// These re-exports keep the paths of earlier releases working.
-#[doc(hidden)]
-pub use background::threads as chores;
-#[doc(hidden)]
-pub use clients::{quota, sessions};
-#[doc(hidden)]
-pub use control::{apply, controller, leftovers, metadata_log};
-#[doc(hidden)]
-pub use files::{capacity, checkpoints, directory, sweep};
-#[doc(hidden)]
-pub use metadata::{
-    alterations, errors, image, log_levels, new_topics as topics, placement, settings,
-};

@@ -97,10 +97,6 @@ mod version;
 use args::{Command, CommandLine};
 pub use version::Version;
 
-pub use crate::inspect::{dump, explain, flat, repair, verify};
-#[doc(hidden)]
-pub use crate::query::time;
-
 /// Runs the command that the process was started with.
 pub fn main() -> ExitCode {
     main_of(Version::default())

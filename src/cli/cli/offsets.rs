@@ -8,8 +8,9 @@ use serde_json::{Value, json};
 use super::args;
 use super::command::CommandError;
 use super::output::{Cell, Table, left, right};
-use super::{time, topic};
+use super::topic;
 use crate::client::{Asker, Client, ClientError, TopicPartition, timestamp};
+use crate::query::time;
 use crate::sorting::DynSort;
 use crate::wire::error::ErrorCode;
 

@@ -347,7 +347,7 @@ fn a_subscriber_hears_of_a_commit_inside_a_transaction_and_of_a_raised_epoch() {
     on_engines(64, async |engine, _| {
         let partition = leading(&engine).await;
         let consumer = ReaderEnd::HighWatermark;
-        partition.append_verified(transactional(3, 0, 1)).expect("it leads");
+        partition.append_guarded(transactional(3, 0, 1), AppendOrigin::Verified).expect("it leads");
         let end = stored(&partition, batch(2, 9, START)).await;
         partition.limit_high_watermark(Offset(9));
         let commit = async || partition.limit_high_watermark(end);

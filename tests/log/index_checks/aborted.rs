@@ -1,6 +1,6 @@
 //! A read lists the aborted transactions up to a bound. With too low a bound, their records show.
 
-use uringlog::log::{Durability, LogConfig};
+use uringlog::log::{AppendOrigin, Durability, LogConfig};
 use uringlog::shard::runtime::{self, RuntimeKind};
 use uringlog::shard::{Engine, EngineKind, EngineOptions, Partition};
 use uringlog::units::{ByteCount, Offset, u64_of};
@@ -27,7 +27,9 @@ async fn open(options: &EngineOptions) -> (Engine, Partition) {
 async fn fill(options: &EngineOptions) {
     let (engine, partition) = open(options).await;
     for producer in 0..TRANSACTIONS {
-        partition.append_verified(transactional(producer, 0, 10)).expect("serving");
+        partition
+            .append_guarded(transactional(producer, 0, 10), AppendOrigin::Verified)
+            .expect("serving");
         partition.append_marker(&marker(producer, false)).expect("serving");
     }
     partition.append(batch(1, 3_000, START)).expect("serving");

@@ -13,9 +13,10 @@ use crate::cli::args::bench::BenchProduce;
 use crate::cli::args::clients::Codec;
 use crate::cli::command::{CommandError, Interrupt};
 use crate::cli::output;
-use crate::cli::{time, topic};
+use crate::cli::topic;
 use crate::client::{Acks, Client, ClientError, Target};
 use crate::format::record::{BatchBuilder, NewRecord};
+use crate::query::time;
 use crate::units::{Timestamp, usize_of};
 
 /// The number of records to send if neither a number nor a duration is given.

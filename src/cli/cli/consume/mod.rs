@@ -26,12 +26,13 @@ use self::reading::Reading;
 use super::args::clients::With;
 use super::command::{CommandError, Interrupt};
 use super::record_format::RecordFormat;
-use super::{output, time, topic};
+use super::{output, topic};
 use crate::cli::args::Bootstrap;
 use crate::client::member::Protocol;
 use crate::client::{Asker, Client, Isolation, TopicPartition, timestamp};
 pub use crate::query::bounds::{From, Start, Until};
 use crate::query::bounds::{end_offset, in_range, offset_hint};
+use crate::query::time;
 
 /// The options of `uringlog consume`.
 #[derive(Clone, Debug)]

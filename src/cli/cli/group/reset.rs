@@ -11,11 +11,12 @@ use crate::cli::args::group::Reset;
 use crate::cli::command::CommandError;
 use crate::cli::forward::preview::{Backlogs, GivenUp};
 use crate::cli::output::{self, Cell, Output, Table, Tone, left, right};
-use crate::cli::{misspelt, time, topic};
+use crate::cli::{misspelt, topic};
 use crate::client::{
     Asker, Client, ClientError, Committed, FoundOffset, GroupDescription, TopicPartition, timestamp,
 };
 use crate::internals::shell::shell_word;
+use crate::query::time;
 use crate::sorting::DynSort;
 
 /// The place to which a partition is reset.

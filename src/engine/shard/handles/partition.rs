@@ -92,17 +92,6 @@ impl Partition {
         self.core.partitions.logs_mut().prioritize(self.cell.number);
     }
 
-    // This method and the next remain for programs that were written for release 0.1.0.
-    #[doc(hidden)]
-    pub fn append_verified(&self, batch: RecordBatch) -> Result<Appended, AppendError> {
-        self.append_guarded(batch, AppendOrigin::Verified)
-    }
-
-    #[doc(hidden)]
-    pub fn append_coordinated(&self, batch: RecordBatch) -> Result<Appended, AppendError> {
-        self.append_guarded(batch, AppendOrigin::Coordinator)
-    }
-
     /// Appends the marker that ends a producer's transaction here.
     ///
     /// # Errors
@@ -157,30 +146,6 @@ impl Partition {
             must_wait.then_some(beyond)
         };
         self.cell.wait_as_reader(ReadLimit::HighWatermark, awaited_offset).await;
-    }
-
-    /// Waits until the last stable offset is greater than `beyond`, or the partition stops serving.
-    #[doc(hidden)]
-    pub async fn changed_stable(&self, beyond: Offset) {
-        // The last stable offset moves only when the high watermark does, because a marker takes
-        // effect once the high watermark has passed it.
-        let awaited_offset = |log: &PartitionLog| {
-            let must_wait = log.last_stable() <= beyond;
-            must_wait.then(|| log.cursors().high_watermark)
-        };
-        self.cell.wait_as_reader(ReadLimit::HighWatermark, awaited_offset).await;
-    }
-
-    /// The earlier name of [`Partition::wait_for_high_watermark`].
-    #[doc(hidden)]
-    pub fn reached(&self, due: Offset) -> HighWatermarkWait {
-        self.wait_for_high_watermark(due)
-    }
-
-    /// The earlier name of [`Partition::producer_state`].
-    #[doc(hidden)]
-    pub fn standing(&self, producer_id: ProducerId) -> Option<ProducerState> {
-        self.producer_state(producer_id)
     }
 
     /// The state of a producer, or `None` if the partition doesn't know the producer.

@@ -41,9 +41,6 @@ pub use self::sockets::AcceptRing;
 pub use self::sockets::{Listener, Socket};
 pub(crate) use self::{alarm::Alarm, clock::Clocks, clock::now, stats::Stats, supervision::on};
 
-// The names of release 0.1.0, which stay usable.
-pub use self::{RuntimeKind as EdgeKind, yield_to_reactor as give_way};
-
 /// The library on which a shard's runtime is built.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RuntimeKind {

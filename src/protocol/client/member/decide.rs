@@ -24,9 +24,6 @@ pub enum Reaction {
     Fatal,
 }
 
-/// The earlier name of [`Reaction`], which stays usable.
-pub use Reaction as Verdict;
-
 /// The reaction to an error code, which is the same for all requests.
 pub fn verdict(code: i16) -> Reaction {
     match ErrorCode::from_wire(code) {

@@ -31,8 +31,7 @@ pub mod lifecycle;
 
 pub mod recover;
 
-pub use cores::default_shards;
-pub use lifecycle::{EngineChoice, Monitor, Server, ServerOptions, StartError, StopError};
+pub use lifecycle::{EngineChoice, Server, ServerOptions, StartError, StopError};
 pub use ports::Listen;
 pub use recorded_settings::{less_security_in, overrides_in};
 pub use recover::{RecoverError, Recovery, recover};

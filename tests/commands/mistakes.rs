@@ -112,15 +112,12 @@ fn an_offline_partition_hides_no_other() {
 }
 
 #[test]
-fn the_short_from_and_the_ports_of_shards_are_explained() {
+fn the_short_from_is_explained() {
     let say = |line: &str| said(crate::serving::command(line, "127.0.0.1:0"), b"");
     for line in ["consume t -f %s", "consume t -f"] {
         let refusal = say(line).err;
         assert!(refusal.contains("--format") && refusal.contains("--follow"), "{refusal}");
     }
-    let checked = say("config check --set uringlog.listen=127.0.0.1:24000").fine();
-    assert!(checked.contains("N-1 further ports, from 24001 on"), "{checked}");
-    assert!(say("serve --help").fine().contains("N-1"));
 }
 
 #[test]

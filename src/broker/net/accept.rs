@@ -47,8 +47,6 @@ const PAIR_BUFFER_BYTES: usize = 1 << 20;
 pub struct ListenSocket {
     /// The socket, which is already bound.
     pub listener: TcpListener,
-    /// The shard on which its connections begin. `None` means the one with the fewest.
-    pub shard: Option<usize>,
     /// The listener's rules for TLS and logins.
     pub policy: Arc<ListenerPolicy>,
 }
@@ -177,7 +175,7 @@ impl Dispatcher {
         }
         let mut arrival = Arrival::new(OwnedFd::from(ours).into(), peer, policy, permit);
         arrival.peer_state.principal = principal;
-        self.dispatch(self.choose(None), arrival);
+        self.dispatch(self.choose(), arrival);
         Ok(theirs)
     }
 
@@ -227,13 +225,11 @@ impl Dispatcher {
         }
     }
 
-    /// Chooses among the shards that are alive: the preferred one, or else the one with the fewest
-    /// connections.
-    pub(super) fn choose(&self, preferred: Option<usize>) -> usize {
+    /// Chooses the shard with the fewest connections among those that are alive.
+    pub(super) fn choose(&self) -> usize {
         let rank = |&shard: &usize| {
             let is_silent = !self.is_alive(shard);
-            let is_other = preferred != Some(shard);
-            (is_silent, is_other, self.connections(shard))
+            (is_silent, self.connections(shard))
         };
         (0..self.queues.len()).min_by_key(rank).expect("there is a shard")
     }
@@ -366,9 +362,9 @@ impl AcceptLoop {
         if socket.policy.tls.is_some()
             && let Some(handshakes) = &self.handshakes
         {
-            drop(handshakes.send((arrival, socket.shard)));
+            drop(handshakes.send(arrival));
         } else {
-            let shard = self.dispatcher.choose(socket.shard);
+            let shard = self.dispatcher.choose();
             self.dispatcher.dispatch(shard, arrival);
         }
     }

@@ -14,24 +14,23 @@ use crate::net::tls_session::TlsSession;
 use crate::security::quoted;
 use crate::tasks;
 
-/// The queue of new connections, each with the shard that its listener prefers. `max.connections`
-/// bounds it.
-pub(super) type Handshakes = mpsc::UnboundedSender<(Arrival, Option<usize>)>;
+/// The queue of new connections. `max.connections` bounds it.
+pub(super) type Handshakes = mpsc::UnboundedSender<Arrival>;
 
 /// Starts the thread, which ends when the returned sender is dropped.
 pub(super) fn start(dispatcher: Dispatcher) -> io::Result<Handshakes> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (sender, mut receiver) = mpsc::unbounded_channel();
     let work = async move {
-        while let Some((arrival, shard)) = receiver.recv().await {
-            tasks::spawn(secure_and_dispatch(dispatcher.clone(), arrival, shard));
+        while let Some(arrival) = receiver.recv().await {
+            tasks::spawn(secure_and_dispatch(dispatcher.clone(), arrival));
         }
     };
     crate::threads::spawn("handshake", move || runtime.block_on(work))?;
     Ok(sender)
 }
 
-async fn secure_and_dispatch(dispatcher: Dispatcher, arrival: Arrival, shard: Option<usize>) {
+async fn secure_and_dispatch(dispatcher: Dispatcher, arrival: Arrival) {
     let peer = arrival.peer;
     let policy = arrival.peer_state.policy.clone();
     let outcome = match tokio::time::timeout(policy.timeout, handshake(arrival)).await {
@@ -39,7 +38,7 @@ async fn secure_and_dispatch(dispatcher: Dispatcher, arrival: Arrival, shard: Op
         Err(_) => Err(io::Error::other("it took longer than uringlog.login.timeout.ms")),
     };
     match outcome {
-        Ok(Some(arrival)) => dispatcher.dispatch(dispatcher.choose(shard), arrival),
+        Ok(Some(arrival)) => dispatcher.dispatch(dispatcher.choose(), arrival),
         Ok(None) => {}
         Err(error) => {
             policy.failed_handshakes.count();

@@ -38,14 +38,11 @@ pub struct Listen {
     pub addresses: Vec<IpAddr>,
     /// The port on each address. With 0, the system chooses one.
     pub port: u16,
-    /// Whether the broker also listens on `port + i` for each shard `i`. Release 0.1.0 advertised a
-    /// broker on each of these ports, and clients may have been configured with them.
-    pub has_shard_ports: bool,
 }
 
 impl From<SocketAddr> for Listen {
     fn from(address: SocketAddr) -> Listen {
-        Listen { addresses: vec![address.ip()], port: address.port(), has_shard_ports: false }
+        Listen { addresses: vec![address.ip()], port: address.port() }
     }
 }
 
@@ -62,7 +59,7 @@ impl Listen {
         if addresses.is_empty() {
             return Err(io::Error::other("the host has no address"));
         }
-        Ok(Listen { addresses, port, has_shard_ports: false })
+        Ok(Listen { addresses, port })
     }
 
     /// Listens on the same port of all the addresses. An address that this host lacks is skipped,
@@ -142,7 +139,7 @@ impl Ports {
         let mut ports = Ports { listeners, ..Ports::default() };
         ports.listeners.watch(config).map_err(Box::new)?;
 
-        let first = ports.open(listen, options.advertise.clone(), config.node_id)?;
+        ports.open(listen, options.advertise.clone(), config.node_id)?;
         for ListenerConfig { address, advertised, .. } in &config.listeners[1..] {
             let listen = Listen::resolve(&address.host, address.port).map_err(|error| {
                 Box::new(config.fault("listeners", &format!("{address}: {error}")))
@@ -154,36 +151,16 @@ impl Ports {
             };
             ports.open(&listen, advertise, config.node_id)?;
         }
-        if listen.has_shard_ports && config.listeners.len() == 1 {
-            ports.open_shard_ports(listen, options.shards, first);
-        }
         Ok(ports)
     }
 
-    /// Binds `port + i` for each shard `i` after shard 0, which has the address `first`. A failure
-    /// is only logged.
-    fn open_shard_ports(&mut self, listen: &Listen, shards: usize, first: SocketAddr) {
-        for (port, shard) in (listen.port..=u16::MAX).zip(0..shards).skip(1) {
-            let port = if listen.port == 0 { 0 } else { port };
-            match listen.bind(port) {
-                Ok(bound) => self.add(bound, 0, Some(shard)),
-                Err((address, error)) => {
-                    logger::warn!(
-                        target: LOGGER,
-                        "not listening on {address}: {error}; {first} is enough"
-                    );
-                }
-            }
-        }
-    }
-
-    /// Binds the port of the next listener, and returns that listener's first address.
+    /// Binds the port of the next listener.
     fn open(
         &mut self,
         listen: &Listen,
         advertise: Option<(String, u16)>,
         id: BrokerId,
-    ) -> Result<SocketAddr, StartError> {
+    ) -> Result<(), StartError> {
         let bound = bind_with_retries(listen, |retry| {
             if retry == 0 {
                 logger::warn!(
@@ -196,7 +173,7 @@ impl Ports {
         let bound = bound.map_err(|(address, error)| StartError::Listen { address, error })?;
         let (first, _) = bound[0];
         let listener_number = self.endpoints.len();
-        self.add(bound, listener_number, None);
+        self.add(bound, listener_number);
 
         let (host, port) = match advertise {
             Some((host, 0)) => (host, first.port()),
@@ -204,14 +181,14 @@ impl Ports {
             None => (default_advertised_host(first), first.port()),
         };
         self.endpoints.push(NodeEndpoint { id, host, port, rack: None });
-        Ok(first)
+        Ok(())
     }
 
-    fn add(&mut self, bound: Bound, number: usize, shard: Option<usize>) {
+    fn add(&mut self, bound: Bound, number: usize) {
         for (address, listener) in bound {
             let policy = self.listeners.all[number].policy.clone();
             self.addresses.push((number, address));
-            self.sockets.push(ListenSocket { listener, shard, policy });
+            self.sockets.push(ListenSocket { listener, policy });
         }
     }
 }
@@ -253,9 +230,8 @@ mod tests {
     fn all_addresses_that_this_host_has_get_the_same_port() {
         let all =
             ["127.0.0.1", "2001:db8::1", "127.0.0.2"].map(|text| text.parse().expect("legal"));
-        let listen = |addresses: &[IpAddr]| {
-            Listen { addresses: addresses.to_vec(), port: 0, has_shard_ports: false }.bind(0)
-        };
+        let listen =
+            |addresses: &[IpAddr]| Listen { addresses: addresses.to_vec(), port: 0 }.bind(0);
         let bound: Vec<_> =
             listen(&all).expect("two are here").iter().map(|(address, _)| *address).collect();
         assert_eq!(bound, [all[0], all[2]].map(|ip| SocketAddr::new(ip, bound[0].port())));

@@ -168,7 +168,6 @@ fn text(
             let controllers = controllers(cluster).join(",");
             format!(", as broker {} of the cluster at {controllers}", config.node_id)
         });
-        lines.extend(serve::listeners::shard_ports(config).map(|text| format!("note: {text}")));
         lines.push(format!(
             "ok: would serve {} on {}{joined}",
             directory.display(),
@@ -223,7 +222,6 @@ fn json(Review { config, notes, faults }: &Review, bucket: Option<&Bucket>) -> V
         "memory_defaults": config.fitted_to_memory().collect::<Value>(),
         "listeners": config.listeners.iter().map(listener).collect::<Value>(),
         "topics": config.declared_topics.iter().map(topic_json).collect::<Value>(),
-        "shard_ports": serve::listeners::shard_ports(config),
         "ignored": notes.ignored.iter().map(ignored).collect::<Value>(),
         "warnings": notes.warnings,
         "errors": faults.iter().map(error).collect::<Value>(),

@@ -219,7 +219,7 @@ fn every_broker_id_tells_its_own_address() {
     let broker = Launch::new("uring").start();
     let mut client = broker.connect();
     let found = described(&mut client, (OF_BROKER, "1"), "advertised.listeners");
-    let address = format!("PLAINTEXT://127.0.0.1:{}", broker.ports()[0]);
+    let address = format!("PLAINTEXT://127.0.0.1:{}", broker.port());
     assert_eq!(found.value.as_deref(), Some(address.as_str()));
     assert_eq!((found.config_source, found.config_type), (FROM_FILE, LIST));
     assert!(found.read_only);

@@ -74,7 +74,7 @@ fn the_first_request_after_a_kill_waits_for_its_coordinator() {
     let mut client = broker.connect();
     client.create("topic", 1, &[]);
     coordinated(&mut client);
-    let port = broker.ports()[0];
+    let port = broker.port();
     for offset in 0..4 {
         // Its partition is the last of 50, so recovery has not come to it yet.
         assert_eq!(commit(&mut client, "1", "", -1, offset), 0);

@@ -68,7 +68,7 @@ pub fn left(engine: &str, time: i64) -> Launch {
 }
 
 fn printed(launch: &Launch, broker: &Broker) -> Vec<i64> {
-    let address = format!("127.0.0.1:{}", broker.ports()[0]);
+    let address = format!("127.0.0.1:{}", broker.port());
     let ran = launch.command(&["consume", "old"]).env("URINGLOG_BOOTSTRAP", address).output();
     let ran = ran.expect("it runs");
     assert!(ran.status.success(), "{ran:?}");

@@ -91,7 +91,7 @@ fn park(broker: &Broker, client: &mut Client, request: &FetchRequest) {
 }
 
 #[test]
-fn every_door_shows_the_one_broker_and_connections_are_spread() {
+fn every_shard_shows_the_one_broker_and_connections_are_spread() {
     let broker = Launch::new("uring").shards(4).start();
     wait::until("nobody is connected", || {
         broker.count("connections_opened") == broker.count("connections_closed")
@@ -106,15 +106,15 @@ fn every_door_shows_the_one_broker_and_connections_are_spread() {
     let mut clients: Vec<_> = (0..8).map(|_| broker.connect()).collect();
     clients[0].create(TOPIC, 4, &[]);
     for client in &mut clients {
-        assert_eq!(client.leaders(TOPIC), [broker.ports()[0]; 4]);
+        assert_eq!(client.leaders(TOPIC), [broker.port(); 4]);
     }
     assert_eq!(opened(), Vec::from_iter(before.iter().map(|count| count + 2)));
-    for port in broker.ports() {
-        let brokers = Client::open(*port).try_metadata(None).expect("an answer").brokers;
+    for client in &mut clients {
+        let brokers = client.try_metadata(None).expect("an answer").brokers;
         let shown: Vec<_> = brokers.iter().map(|broker| (broker.node_id.0, broker.port)).collect();
-        assert_eq!(shown, [(1, i32::from(broker.ports()[0]))]);
+        assert_eq!(shown, [(1, i32::from(broker.port()))]);
     }
-    assert_eq!(broker.output().matches("ready: broker").count(), 1);
+    assert_eq!(broker.output().matches("ready: ").count(), 1);
 }
 
 #[test]
@@ -511,7 +511,7 @@ fn readers_go_on_when_no_more_files_can_be_lent() {
     // Few connections leave the shards enough descriptors to keep all files open.
     let launch = launch.set("max.connections=10");
     let broker = launch.with(&["--durability", "page-cache"]).start();
-    let mut client = Client::open(broker.ports()[1]);
+    let mut client = broker.connect_on(1, Client::open);
     client.create(TOPIC, 36, &[]);
     let shards = (0..).zip(client.shards(TOPIC, 2));
     let others: Vec<i32> =

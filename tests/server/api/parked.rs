@@ -215,7 +215,7 @@ fn a_right_is_checked_again_for_another_client_and_after_a_change_of_the_acls() 
     let (broker, mut admin) = started(&acls::authorizing(launch(1)), PARTITIONS);
     acls::create(&mut admin, acls::everything(Ipv4Addr::LOCALHOST));
     let mut taken_over = Consumer::parked(&broker, PARTITIONS);
-    taken_over.client = Client::open_from(GUEST, broker.ports()[0]);
+    taken_over.client = Client::open_from(GUEST, broker.port());
     assert_eq!(errors(&taken_over.fetch(&[])), [TOPIC_AUTHORIZATION_FAILED; 4]);
     let mut consumer = Consumer::parked(&broker, PARTITIONS);
     let right = (Operation::Read, ResourceType::Topic, TOPIC);

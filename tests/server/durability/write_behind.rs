@@ -282,7 +282,7 @@ fn retention_frees_a_disk_that_is_too_full_for_what_was_acknowledged() {
     let mut is_accepted = || client.produce("topic", 0, large(0, 20_000)).error_code == 0;
     while is_accepted() {}
     assert!(0 < broker.gauge("unwritten_bytes"));
-    let port = format!("127.0.0.1:{}", broker.ports()[0]);
+    let port = format!("127.0.0.1:{}", broker.port());
     let arguments = ["config", "set", "topic/topic", "retention.ms=1", "-b", &port];
     let set = launch.command(&arguments).output().expect("it runs");
     assert!(set.status.success(), "{set:?}");

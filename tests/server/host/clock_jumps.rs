@@ -108,7 +108,7 @@ fn a_gateway_has_no_default_limit_on_future_times_while_its_clock_is_not_synchro
     let post = || rest::post(port, "/topics/t?time=2999-01-01", "text/plain", "x").status;
     let produce = || {
         let line = r#"echo '{"t":"2999-01-01"}' | "$0" produce t --time-field t -b "$1""#;
-        let address = format!("127.0.0.1:{}", broker.ports()[0]);
+        let address = format!("127.0.0.1:{}", broker.port());
         let mut shell = Command::new("sh");
         shell.args(["-c", line, env!("CARGO_BIN_EXE_uringlog"), &address]);
         shell.output().expect("it runs").status.success()

@@ -185,7 +185,7 @@ fn retention_frees_a_full_file_system_of_sealed_segments_and_of_the_active_one()
         let acknowledged = fill(&mut client);
         let mut config = Command::new(env!("CARGO_BIN_EXE_uringlog"));
         let config = config.args(["config", "set", "topic/topic", "retention.ms=1", "-b"]);
-        let set = config.arg(format!("127.0.0.1:{}", broker.ports()[0])).output().expect("it runs");
+        let set = config.arg(format!("127.0.0.1:{}", broker.port())).output().expect("it runs");
         assert!(set.status.success(), "{set:?}");
         let resumed = wait::for_some("writing resumes", || {
             let response = client.produce("topic", 0, batch::large(0, 4 * VALUE_BYTES));
@@ -217,7 +217,7 @@ fn a_topic_that_a_full_file_system_leaves_half_made_is_refused_with_the_cause_an
     fs::write(mount.outside("filler"), vec![1; 16 << 20]).expect_err("it fills up");
 
     let mut create = Command::new(env!("CARGO_BIN_EXE_uringlog"));
-    create.args(["topic", "create", "half", "-b", &format!("127.0.0.1:{}", broker.ports()[0])]);
+    create.args(["topic", "create", "half", "-b", &format!("127.0.0.1:{}", broker.port())]);
     let said = create.output().expect("it runs").stderr;
     assert_says(&String::from_utf8_lossy(&said), &["space", "offline until it can be made"]);
     fs::remove_file(mount.outside("filler")).expect("it is there");

@@ -115,15 +115,13 @@ fn a_file_in_place_of_the_directory_is_named() {
 
 #[test]
 fn a_port_in_use_is_named_and_nothing_is_written() {
-    let port = free_ports(4) + 1;
+    let port = free_ports(2);
     let _holder = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).expect("it is free");
     let launch = Launch::new("auto").shards(2);
     let output = launch.refusal_on(port);
     assert_says(&output, &[&format!("127.0.0.1:{port}"), "use", "--listen"]);
-    // The refusal has cost nothing, and a side door that is taken is done without.
-    let broker = launch.spawn(port - 1);
-    let lines = ["ready: broker".to_owned(), format!("not listening on 127.0.0.1:{port}")];
-    wait::until("it serves", || lines.iter().all(|line| broker.output().contains(line)));
+    // The refusal has cost nothing.
+    let broker = launch.start();
     broker.connect().create("topic", 2, &[]);
 }
 
@@ -186,11 +184,16 @@ fn the_start_line_names_broker_address_shards_and_engine() {
         return;
     }
     for engine in ENGINES {
-        let broker = Launch::new(engine).shards(2).start();
-        let [port, side] = *broker.ports() else { panic!("two shards have a side door") };
+        let other = free_ports(1);
+        let launch = Launch::new(engine)
+            .shards(2)
+            .set(&format!("listeners=PLAINTEXT://127.0.0.1:0,OTHER://127.0.0.1:{other}"))
+            .set("listener.security.protocol.map=PLAINTEXT:PLAINTEXT,OTHER:PLAINTEXT");
+        let broker = launch.start();
+        let port = broker.port();
         let first = format!("ready: broker 1 on 127.0.0.1:{port}, 2 shards ");
         let rest = format!(", engine {engine}\n");
-        let second = format!("ready: the same broker at 127.0.0.1:{side}\n");
+        let second = format!("ready: the same broker at 127.0.0.1:{other}\n");
         // Lines of standard error may come between the two.
         wait::until("both lines are there", || broker.output().contains(&second));
         assert_says(&broker.output(), &[&first, &rest]);

@@ -116,7 +116,7 @@ fn connections_take_one_descriptor_and_leave_enough_for_partitions_to_roll() {
         let mut producer = broker.connect();
         producer.create("topic", PARTITIONS, &[("internal.segment.bytes", "2000")]);
         let served = || {
-            let mut client = Client::open(broker.ports()[0]);
+            let mut client = Client::open(broker.port());
             client.try_metadata(Some("topic")).ok().map(|_| client)
         };
         wait::until("the probes have left", || {

@@ -37,7 +37,7 @@ pub fn trim(client: &mut Client, topic: &str, offset: i64) {
 #[test]
 fn each_deletion_by_request_is_logged_with_who_asked() {
     let broker = launch().shards(2).start();
-    let mut client = Client::open_from(Ipv4Addr::new(127, 0, 0, 7), broker.ports()[0]);
+    let mut client = Client::open_from(Ipv4Addr::new(127, 0, 0, 7), broker.port());
     client.create("invoices", 1, &[]);
     client.accepted("invoices", 0, batch::of(&["a", "b", "c"]));
     // Only the first and the last of these delete anything.
@@ -65,7 +65,7 @@ fn the_end_of_tiering_is_logged_with_who_asked() {
         .wrapped(["env", "AWS_ACCESS_KEY_ID=id", "AWS_SECRET_ACCESS_KEY=secret"]);
     let broker = launch.start();
     broker.connect().create("tiered", 1, &[("remote.storage.enable", "true")]);
-    let bootstrap = format!("127.0.0.1:{}", broker.ports()[0]);
+    let bootstrap = format!("127.0.0.1:{}", broker.port());
     let set = |config: &str| {
         let mut command = launch.command(&["config", "set", "topic/tiered", config]);
         command.args(["-b", &bootstrap]).output().expect("it runs").status.success()

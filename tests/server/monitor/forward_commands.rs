@@ -43,7 +43,7 @@ fn json(broker: &Broker, line: &str) -> Value {
 }
 
 fn address(broker: &Broker) -> String {
-    format!("127.0.0.1:{}", broker.ports()[0])
+    format!("127.0.0.1:{}", broker.port())
 }
 
 /// The address of a hub that ends every connection.
@@ -117,7 +117,7 @@ fn a_drain_names_what_waits_and_outlasts_a_restart() {
     let mut lines = BufReader::new(drain.stderr.take().expect("it is piped")).lines();
     assert!(lines.next().expect("a line").expect("text").contains("the hub lacks"));
     broker.connect().accepted("t", 0, batch::of(&["late"]));
-    let port = broker.ports()[0];
+    let port = broker.port();
     broker.stop();
     let hub = launch().start();
     hub.connect().create("t", 2, &[]);

@@ -38,7 +38,7 @@ fn run_in_shell(line: &str, variables: &[(&str, String)]) -> Output {
 }
 
 fn shell(broker: &Broker, line: &str) -> Output {
-    run_in_shell(line, &[("URINGLOG_BOOTSTRAP", format!("127.0.0.1:{}", broker.ports()[0]))])
+    run_in_shell(line, &[("URINGLOG_BOOTSTRAP", format!("127.0.0.1:{}", broker.port()))])
 }
 
 /// Runs a line in a shell that knows no server, and returns what it prints.
@@ -124,7 +124,7 @@ fn a_start_tells_of_an_offset_that_the_log_and_the_group_have_passed_since() {
     let mut client = broker.connect();
     client.accepted("t", 0, batch::of(&["b"; 7]));
     commit(&mut client, "quick", &[10, 3]);
-    let options = format!("--topic t:0 --to-offset 3 --execute -b 127.0.0.1:{}", broker.ports()[0]);
+    let options = format!("--topic t:0 --to-offset 3 --execute -b 127.0.0.1:{}", broker.port());
     let command = |group| format!("uringlog group reset {group} {options}");
     let is_logged = |group| broker.output().contains(&command(group));
     wait::until("it is logged unasked", || is_logged("idle") && is_logged("quick"));

@@ -33,7 +33,7 @@ pub fn status(broker: &Broker, query: &str) -> Value {
 /// Whether it succeeded, and all that it printed.
 fn run(broker: &Broker, arguments: &[&str]) -> (bool, String) {
     let mut command = launch().command(arguments);
-    command.env("URINGLOG_BOOTSTRAP", format!("127.0.0.1:{}", broker.ports()[0]));
+    command.env("URINGLOG_BOOTSTRAP", format!("127.0.0.1:{}", broker.port()));
     let output = command.output().expect("it starts");
     let text = String::from_utf8([output.stdout, output.stderr].concat()).expect("text");
     (output.status.success(), text)
@@ -74,7 +74,7 @@ fn the_commands_name_the_cause_too() {
 #[test]
 fn the_table_of_all_groups_is_followed_by_no_text_on_standard_output() {
     let broker = lagging();
-    let address = format!("127.0.0.1:{}", broker.ports()[0]);
+    let address = format!("127.0.0.1:{}", broker.port());
     let output = launch().command(&["group", "describe", "-b", &address]).output().expect("built");
     let [out, err] =
         [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).expect("text"));
@@ -89,7 +89,7 @@ fn counts_disk_and_port_are_those_of_topic_list_df_and_the_listener() {
     let counts = ["topic", "partition", "internal_topic", "internal_partition"];
     assert_eq!(counts.map(|name| status[format!("{name}_count")].clone()), [2, 3, 1, 2]);
     let address = status["listeners"][0]["address"].as_str().expect("an address");
-    assert!(address.ends_with(&format!(":{}", broker.ports()[0])), "{address}");
+    assert!(address.ends_with(&format!(":{}", broker.port())), "{address}");
     let home = launch();
     let df = Command::new("df").arg("--output=pcent").arg(home.place()).output().expect("df runs");
     let told = String::from_utf8(df.stdout).expect("text");

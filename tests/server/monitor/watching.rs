@@ -23,7 +23,7 @@ fn locked_broker() -> Broker {
 fn top(broker: &Broker, wrapper: &[&str], options: &str) -> String {
     let mut command = launch().wrapped(wrapper).command(&["top"]);
     command.args(options.split_whitespace());
-    command.env("URINGLOG_BOOTSTRAP", format!("127.0.0.1:{}", broker.ports()[0]));
+    command.env("URINGLOG_BOOTSTRAP", format!("127.0.0.1:{}", broker.port()));
     let running = std::thread::spawn(move || command.output().expect("it starts"));
     let mut client = broker.connect();
     wait::until("top ends", || {
@@ -53,7 +53,7 @@ fn top_shows_rates_sizes_and_lag_with_the_http_port_and_without() {
     }
     let at = |port| format!("--http http://127.0.0.1:{port}/");
     assert!(top(&broker, &["env", "URINGLOG_HTTP_TOKEN=x"], &at(broker.http)).contains("is wrong"));
-    assert!(top(&broker, &[], &at(broker.ports()[0])).contains("no /status"));
+    assert!(top(&broker, &[], &at(broker.port())).contains("no /status"));
 }
 
 #[test]

@@ -47,6 +47,6 @@ pub fn look_at_everything(aged: &Aged, launch: &Launch) {
 
 fn describe(launch: &Launch, broker: &Broker) -> Command {
     let mut command = launch.command(&["topic", "describe", TOPIC]);
-    command.env("URINGLOG_BOOTSTRAP", format!("127.0.0.1:{}", broker.ports()[0]));
+    command.env("URINGLOG_BOOTSTRAP", format!("127.0.0.1:{}", broker.port()));
     command
 }

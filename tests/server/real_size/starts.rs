@@ -41,7 +41,7 @@ pub fn start_stop_and_kill(aged: &Aged, launch: &Launch) {
     start_with_shortened_epochs(aged, launch);
 
     let broker = launch.starting();
-    wait::until("the port is open", || Client::try_open(broker.ports()[0]).is_ok());
+    wait::until("the port is open", || Client::try_open(broker.port()).is_ok());
     // A server that is not ready yet ends by the signal itself.
     let (Stopped { status, output }, _) = broker.stop();
     assert!(status.success() || output.contains("ended before it was ready"), "{output}");

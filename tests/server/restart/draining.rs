@@ -35,7 +35,7 @@ fn ended(broker: Broker) -> (String, Launch) {
 /// Orders the stop, and returns when it has come to the Kafka port.
 fn begin_stop(broker: &mut Broker) {
     broker.signal(Signal::TERM);
-    wait::until("the port is closed", || Client::try_open(broker.ports()[0]).is_err());
+    wait::until("the port is closed", || Client::try_open(broker.port()).is_err());
 }
 
 fn stored(launch: &Launch) -> i64 {
@@ -292,7 +292,7 @@ fn every_http_write_that_is_stored_is_answered() {
         }
         writer.request("POST", "/topics/topic", &headers, &body);
     }
-    wait::until("the stop has gone on", || Client::try_open(broker.ports()[0]).is_err());
+    wait::until("the stop has gone on", || Client::try_open(broker.port()).is_err());
     writer.request("POST", "/topics/topic", &headers, &body);
     drop(writer);
     assert_eq!(stored(&ended(broker).1), acknowledged);

@@ -102,7 +102,7 @@ fn assert_serves(broker: &Broker, launch: &Launch, topics: &[&str]) {
     let listed = listed.iter().filter_map(|topic| Some(topic.name.as_ref()?.as_str()));
     assert_eq!(Vec::from_iter(listed), topics);
     assert_eq!(broker.connect().end("kept", 1), 1);
-    let address = format!("127.0.0.1:{}", broker.ports()[0]);
+    let address = format!("127.0.0.1:{}", broker.port());
     let done = launch.command(&["topic", "describe", "kept", "-b", &address]).output();
     let said = String::from_utf8(done.expect("it runs").stdout).expect("text");
     assert!(said.contains(&(1_000_000_000 + CHANGES).to_string()), "{said}");

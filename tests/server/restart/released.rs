@@ -20,7 +20,7 @@ fn check(release: &str, name: &str) {
         .in_directory(&kept.place().join("d"))
         .set("log.initial.task.delay.ms=86400000");
     let broker = launch.start();
-    let address = format!("127.0.0.1:{}", broker.ports()[0]);
+    let address = format!("127.0.0.1:{}", broker.port());
     let consume =
         ["consume", "keep", "--from", "earliest", "--json", "--isolation", "read-committed"];
     let output = launch.command(&consume).env("URINGLOG_BOOTSTRAP", address).output();

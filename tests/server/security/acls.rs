@@ -49,7 +49,7 @@ fn locked() -> (Broker, Client) {
 }
 
 fn guest(broker: &Broker) -> Client {
-    Client::open_from(GUEST, broker.ports()[0])
+    Client::open_from(GUEST, broker.port())
 }
 
 pub fn everything(host: Ipv4Addr) -> [AclCreation; 4] {

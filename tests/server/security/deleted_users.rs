@@ -36,7 +36,7 @@ impl Locked {
     fn start() -> Locked {
         let home = directory();
         let file = home.path().join("server.properties");
-        let port = free_ports(3);
+        let port = free_ports(2);
         let settings = format!(
             "listeners=SASL_PLAINTEXT://127.0.0.1:{port}\n\
              sasl.enabled.mechanisms=SCRAM-SHA-256,SCRAM-SHA-512,PLAIN\n\
@@ -128,9 +128,9 @@ fn assert_closed(client: &mut Client) {
 #[test]
 fn a_deletion_closes_the_connections_of_that_credential_and_no_others() {
     let Locked { broker, mut admin, .. } = Locked::start();
-    let port = broker.ports()[0];
-    let on_each_shard = broker.ports().iter().map(|port| log_in(*port, "ada", Scram::Sha256));
-    let mut idle = Vec::from_iter(on_each_shard);
+    let port = broker.port();
+    let as_ada = |port| log_in(port, "ada", Scram::Sha256);
+    let mut idle = [0, 1].map(|shard| broker.connect_on(shard, as_ada));
     let mut parked = log_in(port, "ada", Scram::Sha256);
     let mut challenged = Challenged::begin(port, "ada", Scram::Sha256);
     let mut by_other_mechanism = log_in(port, "ada", Scram::Sha512);
@@ -175,7 +175,7 @@ fn the_command_deletes_both_credentials_of_its_own_user() {
         );
         std::fs::write(&file, login).expect("it is ours");
         let mut command = Launch::new("auto").command(command);
-        command.arg(format!("--bootstrap=127.0.0.1:{}", broker.ports()[0]));
+        command.arg(format!("--bootstrap=127.0.0.1:{}", broker.port()));
         let output = command.arg("--command-config").arg(file).output().expect("it runs");
         assert!(output.status.success(), "{output:?}");
         String::from_utf8(output.stdout).expect("text")

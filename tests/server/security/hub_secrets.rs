@@ -36,7 +36,7 @@ fn the_password_is_in_no_log_page_response_or_file() {
     client.create("topic", 1, &[]);
     client.accepted("topic", 0, batch::of(&["a"]));
 
-    let server = format!("--bootstrap=127.0.0.1:{}", broker.ports()[0]);
+    let server = format!("--bootstrap=127.0.0.1:{}", broker.port());
     let described =
         output(&launch, &["config", "describe", "broker/1", "--all", "--json", &server]);
     assert!(described.contains("uringlog.forward.sasl.jaas.config"), "{described}");

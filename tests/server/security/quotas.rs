@@ -136,7 +136,7 @@ fn a_consumer_over_its_rate_gets_an_empty_answer_and_then_its_records() {
 #[test]
 fn connections_on_different_shards_share_their_clients_rate() {
     let broker = Launch::new("uring").shards(3).start();
-    let [mut one, mut other] = [1, 2].map(|shard| Client::open(broker.ports()[shard]));
+    let [mut one, mut other] = [1, 2].map(|shard| broker.connect_on(shard, Client::open));
     one.create("topic", 1, &[]);
     assert_eq!(alter(&mut one, Some("tests"), "producer_byte_rate", Some(2_000.0)), 0);
     let request = produce_request("topic", 0, batch::large(1, 15_000).into(), -1);

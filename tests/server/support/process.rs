@@ -150,7 +150,7 @@ impl Launch {
     /// start.
     pub fn try_start(&self) -> Result<Broker, Stopped> {
         for _ in 0..START_TRIES {
-            let mut broker = self.spawn(free_ports(self.shards + 1));
+            let mut broker = self.spawn(free_ports(2));
             if broker.responds() {
                 return Ok(broker);
             }
@@ -164,7 +164,7 @@ impl Launch {
 
     /// Starts it and waits for nothing.
     pub fn starting(&self) -> Broker {
-        self.spawn(free_ports(self.shards + 1))
+        self.spawn(free_ports(2))
     }
 
     /// Starts it on a port, expecting that it refuses; its output, and that it failed.
@@ -179,12 +179,12 @@ impl Launch {
 
     /// Starts it, expecting that it refuses.
     pub fn refusal(&self) -> String {
-        self.refusal_on(free_ports(self.shards + 1))
+        self.refusal_on(free_ports(2))
     }
 
-    /// The port behind those of the shards is for HTTP.
+    /// The port after `port` is for HTTP.
     pub fn spawn(&self, port: u16) -> Broker {
-        let http = port + self.shards;
+        let http = port + 1;
         let mut words = self.wrapper.clone();
         words.push(self.binary.clone().into());
         words.extend(["serve", "--dir"].map(OsString::from));
@@ -208,8 +208,7 @@ impl Launch {
             output.gather(child.stdout.take().expect("it is piped")),
             output.gather(child.stderr.take().expect("it is piped")),
         ];
-        let ports = (port..port + self.shards).collect();
-        Broker { child, ports, http, output, listening: listening.into(), launch: self.clone() }
+        Broker { child, port, http, output, listening: listening.into(), launch: self.clone() }
     }
 }
 
@@ -253,7 +252,7 @@ impl Output {
 /// A server process; killed when it is dropped.
 pub struct Broker {
     child: Child,
-    ports: Vec<u16>,
+    port: u16,
     pub http: u16,
     output: Output,
     listening: Vec<JoinHandle<()>>,
@@ -276,8 +275,7 @@ impl Broker {
             if self.child.try_wait().expect("it is ours").is_some() {
                 return Some(false);
             }
-            // A server with several listeners has no ports for its other shards.
-            let mut client = Client::try_open(self.ports[0]).ok()?;
+            let mut client = Client::try_open(self.port).ok()?;
             client.try_metadata(None).ok()?;
             // What it says of its start comes later, and is read by a thread of its own.
             self.output.text().contains("ready: ").then_some(true)
@@ -286,12 +284,31 @@ impl Broker {
 
     /// A connection to the broker.
     pub fn connect(&self) -> Client {
-        Client::open(self.ports[0])
+        Client::open(self.port)
     }
 
-    /// The broker's port, then the side doors: connections there begin on the second shard and on.
-    pub fn ports(&self) -> &[u16] {
-        &self.ports
+    /// Calls `open` until its connection begins on this shard. No other client may connect
+    /// meanwhile.
+    pub fn connect_on(&self, shard: usize, open: impl Fn(u16) -> Client) -> Client {
+        // A connection goes to the shard with the fewest, so those on other shards stay open.
+        let mut on_other_shards = Vec::new();
+        loop {
+            let before = self.values("connections_opened_total");
+            let client = open(self.port);
+            let after = wait::for_some("a shard has the connection", || {
+                let counts = self.values("connections_opened_total");
+                (counts != before).then_some(counts)
+            });
+            if before[shard] < after[shard] {
+                return client;
+            }
+            on_other_shards.push(client);
+        }
+    }
+
+    /// The broker's port.
+    pub fn port(&self) -> u16 {
+        self.port
     }
 
     /// The process.
@@ -406,6 +423,11 @@ impl Broker {
     }
 
     fn sum(&self, name: &str) -> u64 {
+        self.values(name).iter().sum()
+    }
+
+    /// The values of a metric, in the order of the shards.
+    fn values(&self, name: &str) -> Vec<u64> {
         let text = self.get("/metrics");
         let start = format!("uringlog_{name}");
         let own = |line: &&str| {
@@ -417,7 +439,7 @@ impl Broker {
         };
         let values: Vec<u64> = text.lines().filter(own).map(value).collect();
         assert!(!values.is_empty(), "{name} is not among the metrics:\n{text}");
-        values.iter().sum()
+        values
     }
 
     /// A page of the HTTP port. A shard that waits for a slow device doesn't answer in time: it is

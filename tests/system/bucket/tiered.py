@@ -70,10 +70,7 @@ class TieredServer(Server):
         self.wrapper = wrapper(f"http://{self.store.address}" if is_direct else self.proxy.url())
         if attempts:
             self.wrapper.append(f"AWS_MAX_ATTEMPTS={attempts}")
-        if "shards" in flags:
-            self.port = lib.free_port(flags["shards"])
-            self.address = f"127.0.0.1:{self.port}"
-        self.flags |= {"listen": self.address, "remote": trial.url} | flags
+        self.flags |= {"remote": trial.url} | flags
         self.settings += [*SETTINGS, *settings]
         trial.enter_context(self)
 

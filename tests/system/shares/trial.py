@@ -55,7 +55,7 @@ class Server(Uringlog):
     POLL_S = 0.02
 
     def __init__(self, work, binary, settings=(), shards=1):
-        flags = {"listen": f"127.0.0.1:{lib.free_port(shards)}", "shards": shards}
+        flags = {"listen": f"127.0.0.1:{lib.free_port(1)}", "shards": shards}
         super().__init__(work, binary, flags, (*SETTINGS, *settings))
         self.connections = ExitStack()
 

@@ -27,10 +27,10 @@ MEMBER_SETTINGS = (
 
 
 class Broker(Uringlog):
-    """uringlog on a free port. A start waits only for the ports, so clients may meet a recovery."""
+    """uringlog on a free port. A start waits only for the port, so clients may meet a recovery."""
 
     def __init__(self, work, binary, engine, durability, shards, settings=()):
-        self.bootstrap = f"127.0.0.1:{lib.free_port(shards)}"
+        self.bootstrap = f"127.0.0.1:{lib.free_port(1)}"
         if locked.is_on():
             settings = [*locked.server_settings(self.bootstrap), *settings]
         flags = {"engine": engine, "durability": durability, "shards": shards}
@@ -38,23 +38,20 @@ class Broker(Uringlog):
         self.data_dirs = [self.data]
 
     def start(self):
-        self.launch().wait_for_ports()
+        self.launch().wait_for_port()
         if locked.is_on():
             locked.let_in(self.binary, self.bootstrap)
 
     def restart(self):
         self.kill()
-        self.launch().wait_for_ports()
+        self.launch().wait_for_port()
 
-    def wait_for_ports(self):
-        # Several listeners have no further ports for the shards.
-        count = 1 if locked.open_address() else self.flags["shards"]
-
+    def wait_for_port(self):
         def accept():
             assert self.is_running(), f"the server did not start: {self.said()[-3000:]}"
-            return all(lib.accepts(self.port + it) for it in range(count))
+            return lib.accepts(self.port)
 
-        lib.wait_until(accept, f"the ports of the server in {self.work}", START_S, 0.01)
+        lib.wait_until(accept, f"the port of the server in {self.work}", START_S, 0.01)
 
     def stop(self):
         try:

@@ -41,8 +41,6 @@ pub struct Serve {
     #[arg(long, value_name = "NAME")]
     pub rack: Option<String>,
     /// Number of shards: threads that share the partitions [default: one per CPU, at most 8].
-    /// With this option, a broker with one listener also listens on the N-1 ports after its own.
-    /// URINGLOG_SHARDS and the setting uringlog.shards open no further ports.
     #[arg(long, value_name = "N", value_parser = shards())]
     pub shards: Option<usize>,
     /// Storage engine [default: auto].

@@ -26,13 +26,6 @@ pub fn summary(config: &ServerConfig) -> String {
     entries.join(", ")
 }
 
-/// Names the further ports that `--shards` opens. A check of the settings does not see that option.
-pub fn shard_ports(config: &ServerConfig) -> Option<String> {
-    let [only] = &config.listeners[..] else { return None };
-    let first = only.address.port.checked_add(1).filter(|port| 1 < *port)?;
-    Some(format!("`serve --shards N` also listens on N-1 further ports, from {first} on"))
-}
-
 /// Logs each listener's address and risks. `bound` pairs the index of a listener with each address
 /// that it has bound.
 pub fn announce(config: &ServerConfig, bound: &[(usize, SocketAddr)]) {

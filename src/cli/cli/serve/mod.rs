@@ -125,7 +125,7 @@ pub fn run(
     let listen_address = (!config.listen.is_wildcard()).then(|| config.listen.clone());
     let options = ServerOptions {
         directory,
-        listen: Listen { has_shard_ports: options.shards.is_some(), ..resolve(&config.listen)? },
+        listen: resolve(&config.listen)?,
         advertise: advertise.or(listen_address).map(|address| (address.host, address.port)),
         shards,
         engine: args::serve::engine(&config),

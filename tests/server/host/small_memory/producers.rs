@@ -116,7 +116,7 @@ fn dead_producers_give_up_their_memory_when_all_state_together_is_at_its_limit()
     client.create("topic", 1, &[]);
     write_and_die(&mut client, 0, 0..37_000);
     raise_nofile();
-    let connect = |_| TcpStream::connect(("127.0.0.1", broker.ports()[0])).expect("it listens");
+    let connect = |_| TcpStream::connect(("127.0.0.1", broker.port())).expect("it listens");
     let connections = Vec::from_iter((0..2000).map(connect));
     wait::until("some are forgotten", || broker.output().contains(WARNING));
     drop(connections);

@@ -31,7 +31,7 @@ fn is_served(client: &mut Client) -> bool {
 }
 
 fn try_connect(broker: &Broker) -> Option<Client> {
-    let mut client = Client::try_open(broker.ports()[0]).ok()?;
+    let mut client = Client::try_open(broker.port()).ok()?;
     is_served(&mut client).then_some(client)
 }
 

@@ -28,7 +28,7 @@ fn each_route_lets_a_new_topic_keep_an_old_load_and_refuses_it_in_an_existing_on
         ("/topics/@?time=2020-01-01&", V2_JSON, r#"{"records":[{"value":1}]}"#),
         ("/v3/clusters/c/topics/@/records?", JSON, r#"{"timestamp":"2020-01-01"}"#),
     ];
-    let remedy = format!("topic/t retention.ms=-1 -b 127.0.0.1:{}", server.broker.ports()[0]);
+    let remedy = format!("topic/t retention.ms=-1 -b 127.0.0.1:{}", server.broker.port());
     for (number, (path, kind, body)) in routes.into_iter().enumerate() {
         let post =
             |topic: &str, more: &str| server.post(&(path.replace('@', topic) + more), kind, body);

@@ -80,7 +80,7 @@ fn a_server_that_starts_allows_nothing_before_it_has_its_acls() {
     admin.create("t", 1, &[]);
     // So that loading them takes a while.
     create(&mut admin, many(5_000));
-    let port = free_ports(3);
+    let port = free_ports(2);
     let _broker = broker.kill().spawn(port);
     wait::for_some("it listens", || Client::try_open(port).ok());
     let mut asking = Client::open_from(GUEST, port);

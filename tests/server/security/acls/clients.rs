@@ -52,8 +52,8 @@ fn a_change_counts_at_the_next_request_on_every_shard() {
     let (broker, mut admin) = locked();
     admin.create("t", 2, &[]);
     let shards = admin.shards("t", 2).into_iter();
-    let mut guests: Vec<_> =
-        shards.map(|shard| Client::open_from(GUEST, broker.ports()[shard])).collect();
+    let as_guest = |port| Client::open_from(GUEST, port);
+    let mut guests: Vec<_> = shards.map(|shard| broker.connect_on(shard, as_guest)).collect();
     let mut check = |expected: i16| {
         for (partition, guest) in (0..).zip(&mut guests) {
             assert_eq!(guest.produce("t", partition, batch::of(&["a"])).error_code, expected);

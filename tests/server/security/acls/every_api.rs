@@ -239,7 +239,7 @@ fn each_api_needs_its_rights_and_no_others() {
                     // Some samples name more than one resource.
                     None => create(&mut admin, rights.map(|right| allow(host, widened(right)))),
                 }
-                Client::open_from(host, broker.ports()[0])
+                Client::open_from(host, broker.port())
             });
             let found = denials(send(client, &prepared(&mut admin, &sample)), version);
             if found != case.1.as_slice() {

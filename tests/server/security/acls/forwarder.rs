@@ -273,7 +273,7 @@ fn changing_the_forwarders_group_needs_alter_on_the_cluster_and_is_logged() {
     assert_eq!(position(&mut admin), None);
     let run = |arguments: &[&str]| {
         let mut command = Launch::new("uring").command(arguments);
-        let server = format!("127.0.0.1:{}", broker.ports()[0]);
+        let server = format!("127.0.0.1:{}", broker.port());
         let output = command.args(["--bootstrap", &server]).output().expect("it runs");
         assert!(output.status.success(), "{output:?}");
     };

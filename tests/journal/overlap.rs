@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use uringlog::disk::sim::SimDisk;
 use uringlog::disk::{Disk, DiskError, Finished, Plan, Step, StepFailure};
-use uringlog::format::journal::{BLOCK_BYTES, RECORDS_START, Superblock, Version};
+use uringlog::format::journal::{BLOCK_BYTES, RECORDS_START, Superblock};
 use uringlog::log::manager::journal::{DEPTH_MAX, Replay};
 use uringlog::log::{CacheLimits, Durability, JournalReplay, LogConfig};
 use uringlog::units::{ByteCount, Offset, u64_of};
@@ -172,19 +172,19 @@ fn a_flipped_bit_does_not_pass_for_a_gap() {
 }
 
 #[test]
-fn only_a_journal_in_use_has_the_new_version() {
-    let versions = |world: &World| {
+fn only_an_emptied_journal_is_known_to_be_unwritten() {
+    let is_unwritten = |world: &World| {
         let bytes = world.disk.durable_bytes(&journal_path()).expect("it is there");
-        [0, BLOCK_BYTES].map(|at| Superblock::decode(&bytes[at..]).ok().map(|copy| copy.version))
+        Superblock::newest(&bytes).expect("it is sound").is_unwritten(&bytes)
     };
     let mut world = world();
-    assert!(versions(&world).contains(&Some(Version::Overlapping)));
+    assert!(!is_unwritten(&world));
     assert!(world.stop());
-    assert_eq!(versions(&world), [Some(Version::Serial); 2]);
+    assert!(is_unwritten(&world));
 
     cut_power(&mut world);
-    assert!(versions(&world).contains(&Some(Version::Overlapping)));
+    assert!(!is_unwritten(&world));
     world.swap_disk(SimDisk::reopen);
     crate::directed::replayed(&mut world).expect("the journal is readable");
-    assert_eq!(versions(&world), [Some(Version::Serial); 2]);
+    assert!(is_unwritten(&world));
 }

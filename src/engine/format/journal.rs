@@ -52,6 +52,10 @@ pub const RECORD_HEADER_BYTES: usize = 48;
 /// The bytes of an entry before its payload.
 pub const ENTRY_HEADER_BYTES: usize = 56;
 
+/// The version that this code writes.
+const VERSION: u32 = 2;
+/// The earlier version, in which no record has an [overlap](RecordHeader::overlap).
+const SERIAL_VERSION: u32 = 1;
 const SUPERBLOCK_MAGIC: [u8; 8] = *b"uringJNL";
 /// A superblock takes one sector, which a device writes completely or not at all.
 const SUPERBLOCK_BYTES: usize = 512;
@@ -139,30 +143,9 @@ pub struct Generation {
     pub nonce: u64,
 }
 
-/// The version of a journal's format.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Version {
-    /// Version 1, which every release reads. No record has an [overlap](RecordHeader::overlap).
-    /// Emptied journals and conflict files have this version.
-    Serial,
-    /// Version 2, which a journal has while it is in use.
-    Overlapping,
-}
-
-impl Version {
-    fn number(self) -> u32 {
-        match self {
-            Version::Serial => 1,
-            Version::Overlapping => 2,
-        }
-    }
-}
-
 /// The header of a journal's file. The file begins with two copies, which are written in turn.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Superblock {
-    /// The version of the current generation's records.
-    pub version: Version,
     /// The current generation.
     pub generation: Generation,
     /// The id of the data directory that the journal belongs to.
@@ -197,23 +180,23 @@ impl Superblock {
     }
 
     /// Returns the superblock of the next generation, which goes to the other block.
-    pub fn next(self, version: Version, nonce: u64) -> Superblock {
+    pub fn next(self, nonce: u64) -> Superblock {
         let generation = Generation { number: self.generation.number + 1, nonce };
-        Superblock { version, generation, ..self }
+        Superblock { generation, ..self }
     }
 
-    /// Returns the superblocks that empty the journal, in the order of their writes. A program that
-    /// knows only [`Version::Serial`] needs that version in both blocks.
+    /// Returns the superblocks that empty the journal, in the order of their writes. They share a
+    /// nonce, by which [`Superblock::is_unwritten`] tells an emptied journal from one in use.
     pub fn emptied(self, nonce: u64) -> [Superblock; 2] {
-        let first = self.next(Version::Serial, nonce);
-        [first, first.next(Version::Serial, nonce)]
+        let first = self.next(nonce);
+        [first, first.next(nonce)]
     }
 
     /// Encodes the superblock, padded with zeros to a whole block.
     pub fn encode(&self) -> [u8; BLOCK_BYTES] {
         let mut block = [0; BLOCK_BYTES];
         put(&mut block, superblock_field::MAGIC, &SUPERBLOCK_MAGIC);
-        put(&mut block, superblock_field::VERSION, &self.version.number().to_be_bytes());
+        put(&mut block, superblock_field::VERSION, &VERSION.to_be_bytes());
         put(&mut block, superblock_field::GENERATION, &self.generation.number.to_be_bytes());
         put(&mut block, superblock_field::NONCE, &self.generation.nonce.to_be_bytes());
         put(&mut block, superblock_field::DIRECTORY, &self.directory.0);
@@ -236,13 +219,12 @@ impl Superblock {
         if !sector.starts_with(&SUPERBLOCK_MAGIC) {
             return Err(SuperblockError::Magic);
         }
-        let version = match u32_at(sector, superblock_field::VERSION) {
-            1 => Version::Serial,
-            2 => Version::Overlapping,
+        match u32_at(sector, superblock_field::VERSION) {
+            SERIAL_VERSION | VERSION => {}
             // No release writes version 0: the block's first write was torn just after the magic.
             0 => return Err(SuperblockError::Checksum),
             version => return Err(SuperblockError::Version(version)),
-        };
+        }
 
         let crc = crc32c::crc32c(&sector[SUPERBLOCK_CHECKED_FROM..]);
         let generation = Generation {
@@ -253,7 +235,6 @@ impl Superblock {
             return Err(SuperblockError::Checksum);
         }
         Ok(Superblock {
-            version,
             generation,
             directory: DirectoryId(bytes_at(sector, superblock_field::DIRECTORY)),
             length: ByteCount(u64_at(sector, superblock_field::LENGTH)),
@@ -266,7 +247,7 @@ impl Superblock {
     /// whether a bit was corrected.
     ///
     /// The checksum does not cover the version. A future version number must therefore differ from
-    /// each [`Version`] in at least two bits, or this function would take it for damage.
+    /// each known one in at least two bits, or this function would take it for damage.
     pub fn correct(head: &mut [u8]) -> bool {
         let is_valid = |copy: &[u8]| Superblock::decode(copy).is_ok();
         let mut is_corrected = false;
@@ -308,10 +289,10 @@ impl Superblock {
     ///
     /// A generation's first record goes to [`RECORDS_START`], as does the first one after each
     /// wrap. The generation is therefore empty if that place has zeros or an earlier generation's
-    /// record. That does not hold where records overlap, since a later one may have survived alone.
+    /// record. That does not hold for a journal of version 2 that is in use: its records overlap,
+    /// so a later one may have survived alone.
     pub fn is_unwritten(&self, head: &[u8]) -> bool {
-        let mut copies = head.chunks(BLOCK_BYTES).take(2).flat_map(Superblock::decode);
-        if copies.any(|copy| copy.version == Version::Overlapping) {
+        if !is_emptied(head) && !is_serial(head) {
             return false;
         }
         let start = usize_of(RECORDS_START);
@@ -332,6 +313,21 @@ impl Superblock {
         };
         is_damaged(0) || is_damaged(BLOCK_BYTES)
     }
+}
+
+/// Whether both copies in `head` are as [`Superblock::emptied`] leaves them.
+fn is_emptied(head: &[u8]) -> bool {
+    let first = Superblock::decode(head);
+    let second = Superblock::decode(head.get(BLOCK_BYTES..).unwrap_or_default());
+    let (Ok(first), Ok(second)) = (first, second) else { return false };
+    first.generation.nonce == second.generation.nonce
+}
+
+/// Whether each valid copy in `head` has version 1.
+fn is_serial(head: &[u8]) -> bool {
+    let copies = head.chunks(BLOCK_BYTES).take(2);
+    let mut valid_copies = copies.filter(|copy| Superblock::decode(copy).is_ok());
+    valid_copies.all(|copy| u32_at(copy, superblock_field::VERSION) == SERIAL_VERSION)
 }
 
 /// Whether the superblock copy at position `at` is all zeros, as it is before its first write.
@@ -687,7 +683,6 @@ mod tests {
 
     fn superblock(number: u64) -> Superblock {
         Superblock {
-            version: Version::Overlapping,
             generation: Generation { number, ..GENERATION },
             directory: DirectoryId([4; 16]),
             length: ByteCount(1 << 20),
@@ -744,6 +739,27 @@ mod tests {
         head[11] = 9;
         assert_eq!(Superblock::newest(&head), Err(SuperblockError::Version(9)));
         assert_eq!(Superblock::newest(b"short"), Err(SuperblockError::Magic));
+    }
+
+    #[test]
+    fn only_an_emptied_journal_or_one_of_version_1_is_known_to_be_unwritten() {
+        let is_unwritten = |version: u32, copies: [Superblock; 2]| {
+            let mut head = vec![0; 3 * BLOCK_BYTES];
+            for copy in copies {
+                let mut block = copy.encode();
+                put(&mut block, superblock_field::VERSION, &version.to_be_bytes());
+                put(&mut head, usize_of(copy.block()) * BLOCK_BYTES, &block);
+            }
+            assert_eq!(Superblock::newest(&head), Ok(copies[1]));
+            copies[1].is_unwritten(&head)
+        };
+        let emptied = superblock(6).emptied(1);
+        let restarted = [emptied[1], emptied[1].next(2)];
+        assert!(is_unwritten(VERSION, emptied));
+        assert!(!is_unwritten(VERSION, restarted));
+        // Earlier releases have left emptied journals in both of these forms.
+        assert!(is_unwritten(SERIAL_VERSION, emptied));
+        assert!(is_unwritten(SERIAL_VERSION, restarted));
     }
 
     #[test]

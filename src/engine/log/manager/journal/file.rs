@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::replay::advice;
 use crate::disk::{Disk, DiskError, FileId, Step};
 use crate::format::journal::{
-    BLOCK_BYTES, Generation, RECORDS_START, Superblock, SuperblockError, Version, file_name,
+    BLOCK_BYTES, Generation, RECORDS_START, Superblock, SuperblockError, file_name,
 };
 use crate::format::journal_count::{self, KAFKA_GUARD_NAME};
 use crate::format::properties::DirectoryId;
@@ -251,7 +251,6 @@ fn prepare_journals(
         }
         let existing_length = existing.map(|entry| entry.length);
         let initial = Superblock {
-            version: Version::Overlapping,
             generation: Generation { number: 1, nonce: nonce() },
             directory: layout.directory,
             length: layout.length,

@@ -43,7 +43,6 @@ use self::in_flight::InFlight;
 use crate::disk::{DiskError, FileId, Finished, Lane, Place, Plan, PlanTag, Step};
 use crate::format::journal::{
     BLOCK_BYTES, ENTRY_HEADER_BYTES, RECORDS_START, RecordBuilder, RecordHeader, Superblock,
-    Version,
 };
 use crate::format::journal_count::KAFKA_GUARD_NAME;
 use crate::log::partition::PartitionLog;
@@ -568,7 +567,7 @@ impl Journal {
         if !is_frozen || !self.may_restart || !self.can_be_emptied() {
             return None;
         }
-        let superblock = self.superblock.next(Version::Overlapping, nonce);
+        let superblock = self.superblock.next(nonce);
         Some(self.plan_new_generation(&[superblock], JournalState::Serving))
     }
 

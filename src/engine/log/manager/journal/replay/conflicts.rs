@@ -20,7 +20,7 @@ use super::source::{ScannedJournal, ShortFile};
 use crate::disk::{Disk, FileId, Step};
 use crate::format::journal::{
     Data, ENTRY_HEADER_BYTES, PartitionName, RECORDS_START, RecordBuilder, RecordHeader,
-    Superblock, Version, conflict_name,
+    Superblock, conflict_name,
 };
 use crate::format::shell::shell_word;
 use crate::log::manager::journal::JournalError;
@@ -202,11 +202,7 @@ impl ConflictWriter {
         let temporary = temporary_name(&name);
         files.remove(&temporary)?;
         let file = files.create(&temporary)?;
-        let superblock = Superblock {
-            version: Version::Serial,
-            length: ByteCount(RECORDS_START),
-            ..journal_superblock
-        };
+        let superblock = Superblock { length: ByteCount(RECORDS_START), ..journal_superblock };
         Ok(ConflictWriter { name, file, superblock, last_sequence: 0 })
     }
 

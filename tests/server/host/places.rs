@@ -184,13 +184,13 @@ fn the_start_line_names_broker_address_shards_and_engine() {
         return;
     }
     for engine in ENGINES {
-        let other = free_ports(1);
+        let port = free_ports(3);
+        let other = port + 2;
         let launch = Launch::new(engine)
             .shards(2)
-            .set(&format!("listeners=PLAINTEXT://127.0.0.1:0,OTHER://127.0.0.1:{other}"))
+            .set(&format!("listeners=PLAINTEXT://127.0.0.1:{port},OTHER://127.0.0.1:{other}"))
             .set("listener.security.protocol.map=PLAINTEXT:PLAINTEXT,OTHER:PLAINTEXT");
-        let broker = launch.start();
-        let port = broker.port();
+        let broker = launch.spawn(port);
         let first = format!("ready: broker 1 on 127.0.0.1:{port}, 2 shards ");
         let rest = format!(", engine {engine}\n");
         let second = format!("ready: the same broker at 127.0.0.1:{other}\n");

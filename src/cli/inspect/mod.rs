@@ -12,7 +12,7 @@ pub(crate) mod restored;
 
 mod object;
 
-mod holder;
+mod lock_owner;
 
 mod progress;
 

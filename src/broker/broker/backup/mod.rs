@@ -9,7 +9,7 @@ pub mod protocol;
 
 mod rendezvous;
 
-mod hold;
+mod freeze;
 
 mod metadata;
 
@@ -61,7 +61,7 @@ impl Listener {
                 () = sessions.run() => {}
             }
         };
-        if let Err(error) = hold::send(&shards[0], move |_| runtime::spawn(run)) {
+        if let Err(error) = freeze::send(&shards[0], move |_| runtime::spawn(run)) {
             warn(&error);
             return None;
         }

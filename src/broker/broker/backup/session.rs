@@ -8,7 +8,7 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use super::hold::{self, Hold, HoldError};
+use super::freeze::{self, Hold, HoldError};
 use super::metadata;
 use super::protocol::{Message, OPENED, PartitionPoint, SILENCE_MAX};
 use crate::broker::state::commands::ShardCommand;
@@ -68,7 +68,7 @@ fn serve(
     shards: &[Mailbox<ShardCommand>],
 ) -> Result<(), SessionError> {
     let tell_waiting = || write_message(out, &Message::Waiting).is_ok() && out.flush().is_ok();
-    hold::open_all(shards, tell_waiting)?;
+    freeze::open_all(shards, tell_waiting)?;
 
     let hold = Hold::begin(shards)?;
     let began = Instant::now();

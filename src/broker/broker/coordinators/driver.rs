@@ -14,7 +14,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::broker::coordinators::clock::Clock;
-use crate::broker::coordinators::held::{Held, ResponseSender, is_producers_fault, refusal_of};
+use crate::broker::coordinators::deferred::{Held, ResponseSender, is_producers_fault, refusal_of};
 use crate::broker::coordinators::load::{self, LoadError, Loaded};
 use crate::broker::coordinators::memory::Charge;
 use crate::broker::coordinators::service::Service;

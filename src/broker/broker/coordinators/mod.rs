@@ -20,8 +20,8 @@
 //! log's end, and its responses wait for the high watermark, within a time limit.
 
 mod clock;
+mod deferred;
 mod driver;
-mod held;
 mod kind;
 mod load;
 mod lost_markers;

@@ -14,7 +14,7 @@ use crate::format::root_files::BOOTSTRAP;
 use crate::format::schema::{self, Value};
 use crate::format::{codec, control, id};
 use crate::inspect::flat;
-use crate::inspect::holder;
+use crate::inspect::lock_owner;
 use crate::units::{ByteCount, Sequence, u64_of, usize_of};
 
 /// The most bytes to which one batch may decompress. It is the range of a signed 32-bit length.
@@ -112,7 +112,8 @@ pub fn dump(
         shallow::dump(&mut log, end, &mut records)?
     };
 
-    if batches_end < end && options.max_bytes.is_none() && !holder::is_being_written(path, end) {
+    if batches_end < end && options.max_bytes.is_none() && !lock_owner::is_being_written(path, end)
+    {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         printer.print(&Item::Trailing { bytes: end - batches_end, name })?;
     }

@@ -31,7 +31,7 @@ use items::Item;
 
 use crate::disk::log_file::LogFileError;
 use crate::format::remote::{CATALOG_NAME, OLD_CATALOG_PREFIX, ObjectName};
-use crate::inspect::holder;
+use crate::inspect::lock_owner;
 
 /// The options of `uringlog dump`.
 #[derive(Clone, PartialEq, Debug)]
@@ -180,7 +180,7 @@ pub fn run(
         // Consecutive files of one folder share the warning about a running server.
         let folder = path.parent();
         if folder != previous_folder
-            && let Some(warning) = folder.and_then(holder::of_partition)
+            && let Some(warning) = folder.and_then(lock_owner::of_partition)
         {
             writeln!(warnings, "{}: {warning}", path.display())?;
         }

@@ -24,7 +24,7 @@ use crate::config::{ConfigError, ServerConfig, TopicConfigError, TopicConfigs};
 use crate::disk::log_file::LogFileError;
 use crate::format::names::{PartitionDirectory, SegmentFile};
 use crate::format::remote::Span;
-use crate::inspect::holder;
+use crate::inspect::lock_owner;
 use crate::inspect::words::plural;
 use crate::sorting::DynSort;
 
@@ -103,7 +103,7 @@ pub fn run(options: &ExplainOptions, out: &mut dyn Write) -> Result<(), ExplainE
     let config = topic_configs.resolve(&overrides);
 
     picture::draw(&folder, &segments, segment_base, out)?;
-    if let Some(warning) = holder::of_partition(&folder) {
+    if let Some(warning) = lock_owner::of_partition(&folder) {
         writeln!(out, "{warning}")?;
     }
     writeln!(out)?;

@@ -30,7 +30,7 @@ use crate::format::loss_report::LossKind;
 use crate::format::names::{CLUSTER_METADATA, DirectoryState};
 use crate::format::{clean_shutdown, partition_metadata, root_files};
 use crate::inspect::explain;
-use crate::inspect::holder;
+use crate::inspect::lock_owner;
 use crate::inspect::lost_catalog;
 use crate::inspect::places::{backup_of, named, parent, partition_of, root_of};
 use crate::inspect::reached::{Reached, topic_id_of};
@@ -274,8 +274,8 @@ fn make_copy(source: &Path, to: &Path, scope: Scope) -> Result<PathBuf, RepairEr
 /// Adds a warning to the report if a process holds the lock of the directory that was copied.
 fn warn_of_holder(source: &Path, scope: Scope, report: &mut Vec<u8>) -> io::Result<()> {
     let warning = match scope {
-        Scope::Partition => holder::of_partition(source),
-        Scope::LogDirectory => holder::of(source),
+        Scope::Partition => lock_owner::of_partition(source),
+        Scope::LogDirectory => lock_owner::of(source),
     };
     if let Some(warning) = warning {
         writeln!(report, "{}: {warning}", source.display())?;

@@ -18,7 +18,7 @@ use crate::format::loss_report::Loss;
 use crate::format::names::{CLUSTER_METADATA, DirectoryState, PartitionDirectory};
 use crate::format::root_files::{REMOTE_GUARD, REMOTE_INDEXES};
 use crate::format::{clean_shutdown, journal, properties};
-use crate::inspect::holder;
+use crate::inspect::lock_owner;
 use crate::inspect::places::{is_root, root_of};
 use crate::inspect::reached::Reached;
 use crate::internals::losses::LossReport;
@@ -249,7 +249,7 @@ fn note_writers(directory: &Path, findings: &mut Vec<Finding>) {
             format!("uringlog's commit journals may hold records that the logs lack: {remedy}");
         findings.push(Finding::note(directory, what));
     }
-    if let Some(warning) = holder::of(directory) {
+    if let Some(warning) = lock_owner::of(directory) {
         findings.push(Finding::note(directory, warning));
     }
 }

@@ -15,7 +15,7 @@ use crate::format::control;
 use crate::format::names::{CLUSTER_METADATA, DirectoryState};
 use crate::format::record::RecordsIter;
 use crate::inspect::dump;
-use crate::inspect::holder;
+use crate::inspect::lock_owner;
 use crate::inspect::places::{partition_of, root_of};
 
 /// The largest distance between a segment's base offset and an offset in the segment.
@@ -120,7 +120,7 @@ impl Scanner {
         self.scan.bytes = at;
         progress.inc(end - at);
 
-        if ends_inside_batch && holder::is_being_written(log.path(), end) {
+        if ends_inside_batch && lock_owner::is_being_written(log.path(), end) {
             return Ok(());
         }
         self.check_tail(log, at)

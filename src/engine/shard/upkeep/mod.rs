@@ -4,9 +4,9 @@
 mod awaited_cleanup;
 mod background_syncs;
 mod cleaner;
+mod delayed_plans;
 mod free_space;
 mod full_disk;
-mod held_plans;
 mod idle_timers;
 mod producer_limit;
 mod resumption;
@@ -22,8 +22,8 @@ use std::time::Instant;
 
 use self::background_syncs::BackgroundSyncs;
 use self::cleaner::Cleaner;
+use self::delayed_plans::{Input, Output};
 use self::full_disk::Headroom;
-use self::held_plans::{Input, Output};
 use self::idle_timers::Rest;
 use self::producer_limit::ProducerUsage;
 use self::retention::Retention;

@@ -20,7 +20,7 @@ use crate::broker::api::caller::Caller;
 use crate::broker::api::describe_configs::{authorize, log_levels};
 use crate::broker::api::forward_group;
 use crate::broker::api::{incremental_alter_configs, text};
-use crate::broker::cluster::forwarding::{self, Requester};
+use crate::broker::cluster::relay::{self, Requester};
 use crate::broker::cluster::{capacity, config_validation};
 use crate::broker::metadata::alterations::{self, Alteration, kind};
 use crate::broker::metadata::errors::Refusal;
@@ -267,7 +267,7 @@ async fn forward(
     });
     let resources: Vec<_> = resources.collect();
     let requester = Requester::of(caller.connection);
-    forwarding::alter_configs(broker, &requester, &resources, is_incremental, is_trial).await
+    relay::alter_configs(broker, &requester, &resources, is_incremental, is_trial).await
 }
 
 /// Refuses a change of broker settings that this broker, or another in its cluster, couldn't apply.

@@ -17,7 +17,7 @@ use kafka_protocol::messages::api_versions_response::{
     ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
 };
 
-use crate::broker::api::{forwarded, text};
+use crate::broker::api::{relayed, text};
 use crate::broker::metadata::features::{
     self, GROUP_VERSION, GROUP_VERSION_LEVEL, METADATA_VERSION, METADATA_VERSION_LEVEL,
     SHARE_VERSION, SHARE_VERSION_LEVEL, TRANSACTION_VERSION, TRANSACTION_VERSION_LEVEL,
@@ -71,7 +71,7 @@ pub fn respond(
         // Kafka's epoch is the offset of the last record.
         features_epoch = image.version.saturating_sub(1);
         if let Some(controller_apis) = cluster.controllers.apis() {
-            forwarded::narrow_to_controller(&mut response.api_keys, &controller_apis);
+            relayed::narrow_to_controller(&mut response.api_keys, &controller_apis);
         }
     }
 

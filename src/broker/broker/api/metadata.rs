@@ -27,7 +27,7 @@ use crate::broker::api::topology::Topology;
 use crate::broker::api::{AUTHORIZED_OPERATIONS_NONE, broker_id, broker_ids, text, topic_name};
 use crate::broker::authorization::Resource;
 use crate::broker::cluster::automatic_topics;
-use crate::broker::cluster::forwarding::Requester;
+use crate::broker::cluster::relay::Requester;
 use crate::broker::coordinators::Kind;
 use crate::broker::metadata::image::{Image, Topic};
 use crate::broker::metadata::new_topics;

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::capacity;
-use super::forwarding::{self, Requester};
+use super::relay::{self, Requester};
 use crate::broker::coordinators::Kind;
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::state::BrokerShard;
@@ -52,9 +52,9 @@ pub fn create(broker: &Rc<BrokerShard>, requester: Requester, names: Vec<TopicNa
 
         let request = CreateTopics { topics: &topics, timeout_ms: CONTROLLER_TIMEOUT_MS };
         let request = OnBehalf { request, origin: requester.origin() };
-        match forwarding::call(broker, &request).await.map_err(CreationError::Request)? {
+        match relay::call(broker, &request).await.map_err(CreationError::Request)? {
             Ok(created) => check_created(&created),
-            Err(code) => Err(CreationError::Request(forwarding::envelope_refusal(code))),
+            Err(code) => Err(CreationError::Request(relay::envelope_refusal(code))),
         }
     });
 }
@@ -67,7 +67,7 @@ pub async fn create_declared(broker: &BrokerShard, topic: &DeclaredTopic) -> Res
     let topics = [ordinary_topic(broker, &topic.name)];
     capacity::check_topics(broker, &topics)?;
     let request = CreateTopics { topics: &topics, timeout_ms: CONTROLLER_TIMEOUT_MS };
-    let response = forwarding::call(broker, &request).await?;
+    let response = relay::call(broker, &request).await?;
     match response.into_iter().find(|created| !exists(created)) {
         Some(failed) => Err(Refusal::new(failed.error, failed.message)),
         None => Ok(()),
@@ -172,7 +172,7 @@ async fn request_internal(broker: &BrokerShard, kind: Kind) -> Result<(), Creati
     let name = kind.name();
     let factor = topic.replication_factor;
     let request = CreateTopics { topics: &[topic], timeout_ms: CONTROLLER_TIMEOUT_MS };
-    let response = forwarding::call(broker, &request).await.map_err(CreationError::Request)?;
+    let response = relay::call(broker, &request).await.map_err(CreationError::Request)?;
 
     let mut warned_topics = broker.controller_calls.lacking_brokers.borrow_mut();
     let refused = response.iter().find(|topic| topic.error == ErrorCode::InvalidReplicationFactor);

@@ -9,7 +9,7 @@ pub(crate) mod lagging;
 
 pub(crate) mod healing;
 
-pub(super) mod forwarding;
+pub(super) mod relay;
 
 pub(crate) mod tiering_hint;
 

@@ -1,7 +1,7 @@
 //! Forwards the part of a client's AlterConfigs or IncrementalAlterConfigs that the controller
 //! handles.
 
-use super::forwarding::decode_enclosed;
+use super::envelope::decode_enclosed;
 use super::{Body, Call, Envelope, Origin, api};
 use crate::wire::StrBytes;
 use crate::wire::error::{ErrorCode, WireError};

@@ -1,7 +1,7 @@
 //! The requests that tell a broker about its cluster: the id, the controllers, the voters, and
 //! whether the controllers check authorization.
 
-use super::forwarding::decode_enclosed;
+use super::envelope::decode_enclosed;
 use super::{Body, Call, Envelope, NAMES_MAX, Origin, api};
 use crate::format::names::CLUSTER_METADATA;
 use crate::units::BrokerId;

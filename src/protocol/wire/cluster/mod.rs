@@ -10,8 +10,8 @@ mod broker_configs;
 mod configs;
 mod directories;
 mod discovery;
+mod envelope;
 mod fetch;
-mod forwarding;
 mod high_watermarks;
 mod list_offsets;
 mod quorum;
@@ -27,10 +27,10 @@ pub use broker_configs::{BrokerSetting, DescribeBroker, ValidateDefaults};
 pub use configs::{AlterConfigs, AlteredResource, ConfigChange, ConfigsOutcome};
 pub use directories::{AssignReplicasToDirs, Assigned, Assignment};
 pub use discovery::{ClusterFacts, DescribeControllers, DescribeVoters, DescribeVotersAs};
-pub use fetch::{FetchedPartition, ReplicaFetch, ReplicaFetched, WantedPartition};
-pub use forwarding::{
+pub use envelope::{
     CreateTopics, CreatedTopic, Envelope, EnvelopeResponse, OnBehalf, Origin, WantedTopic,
 };
+pub use fetch::{FetchedPartition, ReplicaFetch, ReplicaFetched, WantedPartition};
 pub use high_watermarks::ListHighWatermarks;
 pub use list_offsets::{EpochOffset, ListedOffset, LogEdge, ReplicaListOffsets};
 pub use quorum::{DescribeQuorum, DescribedQuorum, QuorumReplica};

@@ -10,9 +10,9 @@ use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::api_versions_response::ApiVersion;
 
 use super::denied::Deny;
-use super::forwarded_deletion::ForwardedDeletion;
+use super::relayed_deletion::ForwardedDeletion;
 use super::throttle;
-use crate::broker::cluster::forwarding::{self, Requester};
+use crate::broker::cluster::relay::{self, Requester};
 use crate::broker::cluster::{capacity, tiering_hint};
 use crate::broker::metadata::errors::Refusal;
 use crate::broker::state::BrokerShard;
@@ -141,7 +141,7 @@ async fn relay(
         api::DELETE_TOPICS => Some(ForwardedDeletion::begin(broker, connection, frame.clone())?),
         _ => None,
     };
-    let code = match forwarding::forward(broker, &Requester::of(connection), &frame).await {
+    let code = match relay::forward(broker, &Requester::of(connection), &frame).await {
         Ok(response) if response.starts_with(&correlation_id) => {
             if let Some(deletion) = deletion {
                 deletion.log_response(&response);

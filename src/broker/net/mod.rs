@@ -31,7 +31,7 @@ mod reply;
 mod response;
 
 mod bulk;
-mod sender;
+mod large_response;
 
 mod info;
 

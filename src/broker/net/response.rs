@@ -1,5 +1,5 @@
-//! Responses and their parts. A small one is copied into the output of a pass, and `sender` sends
-//! the others.
+//! Responses and their parts. A small one is copied into the output of a pass, and `large_response`
+//! sends the others.
 
 use std::future::Future;
 use std::io;

@@ -16,11 +16,11 @@ use crate::net::LOGGER;
 use crate::net::budget::Held;
 use crate::net::closing::Linger;
 use crate::net::connection::{Connection, Course, Pending, Wait};
+use crate::net::large_response;
 use crate::net::output::Output;
 use crate::net::receiving::Receiving;
 use crate::net::reply::Reply;
 use crate::net::response::{Response, ResponseError, Rest, SMALL_BYTES_MAX};
-use crate::net::sender;
 use crate::net::server::{Server, Service};
 
 /// The state of a connection's sending half.
@@ -222,7 +222,7 @@ impl Connection {
         let transport = self.transport.clone();
         let bulk = server.bulk.clone();
         self.begin_writing(Writing {
-            sent: Box::pin(async move { sender::send(&transport, &bulk, parts).await }),
+            sent: Box::pin(async move { large_response::send(&transport, &bulk, parts).await }),
             responses: Responses { count: 1, are_pipelined: held.is_backlog() },
             began: Instant::now(),
             held: Some(held),

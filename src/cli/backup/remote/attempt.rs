@@ -6,10 +6,10 @@ use std::path::Path;
 
 use super::download::{self, OnDamage};
 use super::list::{FileList, Part, ROOT, VERSION};
+use super::part_uploader::{self, StoredParts};
 use super::pinning::Pinning;
 use super::repository::{FetchedPart, Repository};
 use super::upload::Upload;
-use super::uploader::{self, StoredParts};
 use super::work::WorkFolder;
 use crate::backup::comparison::{self, Observation};
 use crate::backup::error::BackupError;
@@ -75,7 +75,7 @@ impl Attempt<'_> {
             settings,
             folders: BTreeMap::new(),
         };
-        uploader::with(&repository.bucket, stored_parts, job.options.rechecks, |uploader| {
+        part_uploader::with(&repository.bucket, stored_parts, job.options.rechecks, |uploader| {
             let mut upload = Upload { job, uploader, previous, list: &mut list };
             for plan in plans {
                 summary.reused_bytes += upload.add_partition(plan)?;

@@ -29,7 +29,7 @@ mod ownership;
 
 mod work;
 
-mod uploader;
+mod part_uploader;
 
 mod upload;
 
@@ -46,10 +46,10 @@ use self::attempt::Attempt;
 use self::lease::{Exclusion, Lease, Unlocked};
 use self::list::FileList;
 use self::ownership::Role;
+use self::part_uploader::StoredParts;
 use self::pinning::{Pinning, Unpinned};
 use self::prune::Pruned;
 use self::repository::{ListedParts, Repository};
-use self::uploader::StoredParts;
 use self::work::WorkFolder;
 use super::comparison::{self, Regression};
 use super::error::BackupError;

@@ -5,7 +5,7 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 
 use super::list::{Content, File, FileList, Folder};
-use super::uploader::Uploader;
+use super::part_uploader::Uploader;
 use crate::backup::Job;
 use crate::backup::copy::{self, CopiedPartition, PieceCheck};
 use crate::backup::error::{BackupError, failed};

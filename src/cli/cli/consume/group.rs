@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::follower::{Chunk, Cursor, ReadScope};
 use super::print::Printer;
-use super::printing::Printing;
+use super::print_thread::Printing;
 use super::reading::Reading;
 use super::{ConsumeOptions, GroupOptions, initial_cursor, readable_ends};
 use crate::cli::command::{CommandError, Interrupt};

@@ -10,7 +10,7 @@ mod last;
 
 mod print;
 
-mod printing;
+mod print_thread;
 
 mod reading;
 

@@ -19,7 +19,7 @@ mod descendants;
 
 pub(in crate::cli) mod supervisor;
 
-mod runnable;
+mod command_check;
 
 mod process;
 

@@ -18,7 +18,7 @@ use super::queue::{Acquisition, FETCH_WAIT, Queue};
 use super::sink::Sink;
 use super::stop::Stop;
 use super::throttle::Throttle;
-use super::{CLOSE_WAIT_MAX, ExecOptions, STOP_WAIT_MAX, attempt, runnable, start};
+use super::{CLOSE_WAIT_MAX, ExecOptions, STOP_WAIT_MAX, attempt, command_check, start};
 use crate::cli::command::CommandError;
 use crate::cli::consume::Style;
 use crate::cli::group::share::command;
@@ -64,7 +64,7 @@ struct Report {
 impl<'a> Runner<'a> {
     pub(super) fn new(exec: &'a ExecOptions, stop: Stop) -> Result<Runner<'a>, CommandError> {
         process::reap_children().map_err(CommandError::Start)?;
-        runnable::check(&exec.command)?;
+        command_check::check(&exec.command)?;
         let (reporter, reports) = mpsc::unbounded_channel();
         Ok(Runner {
             exec,

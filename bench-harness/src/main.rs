@@ -15,16 +15,16 @@
 
 #[cfg(test)]
 #[expect(dead_code, reason = "this program has no use for `runnable`")]
-#[path = "../../tests/data/refusal.rs"]
+#[path = "../../tests/support/refusal.rs"]
 mod refusal;
 #[cfg(test)]
-#[path = "../../tests/data/skip.rs"]
+#[path = "../../tests/support/skip.rs"]
 mod skip;
 
 // Lowest first. Each uses only those before it, and only `registry` uses `experiments`; a test
 // reads the order from here.
 
-#[path = "../../tests/data/aged.rs"]
+#[path = "../../tests/support/aged.rs"]
 mod aged;
 
 mod sys;

@@ -3,7 +3,7 @@
 //! `tests/system/clients/command_line.py` checks the commands that need groups, against Kafka too.
 
 mod acls;
-#[path = "../data/archives.rs"]
+#[path = "../support/archives.rs"]
 mod archives;
 mod backup;
 mod cluster_changes;
@@ -26,7 +26,7 @@ mod logins;
 mod manual;
 mod mistakes;
 mod old_loads;
-#[path = "../data/panics.rs"]
+#[path = "../support/panics.rs"]
 mod panics;
 mod producing;
 mod profiles;
@@ -34,15 +34,15 @@ mod provider;
 mod proxy;
 mod rebalancing;
 #[expect(dead_code, reason = "this program has no use for `runnable`")]
-#[path = "../data/refusal.rs"]
+#[path = "../support/refusal.rs"]
 mod refusal;
 mod repair;
 mod resuming;
 mod routine;
 mod serving;
-#[path = "../data/size.rs"]
+#[path = "../support/size.rs"]
 mod size;
-#[path = "../data/skip.rs"]
+#[path = "../support/skip.rs"]
 mod skip;
 mod slow_output;
 mod starting;

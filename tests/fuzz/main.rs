@@ -2,18 +2,18 @@
 //! [`counting::alone`].
 
 mod allocations;
-#[path = "../data/archives.rs"]
+#[path = "../support/archives.rs"]
 mod archives;
-#[path = "../data/certificate.rs"]
+#[path = "../support/certificate.rs"]
 mod certificate;
 mod counting;
 mod damaged_input;
-#[path = "../data/refusal.rs"]
+#[path = "../support/refusal.rs"]
 mod refusal;
 mod segments;
-#[path = "../data/size.rs"]
+#[path = "../support/size.rs"]
 mod size;
-#[path = "../data/skip.rs"]
+#[path = "../support/skip.rs"]
 mod skip;
 mod targets;
 

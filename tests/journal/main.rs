@@ -36,7 +36,7 @@ mod same_files;
 mod second_read;
 mod seeds;
 mod shrink;
-#[path = "../data/size.rs"]
+#[path = "../support/size.rs"]
 mod size;
 mod space;
 mod start;

@@ -4,7 +4,7 @@
 //! broker's settings or a coordinator is gated.
 
 #[cfg(feature = "server")]
-#[path = "../data/archives.rs"]
+#[path = "../support/archives.rs"]
 mod archives;
 mod batches;
 mod checklist;
@@ -20,24 +20,24 @@ mod histories;
 mod index_checks;
 mod journal_segment_syncs;
 mod many_readers;
-#[path = "../data/mounting.rs"]
+#[path = "../support/mounting.rs"]
 mod mounting;
-#[path = "../data/panics.rs"]
+#[path = "../support/panics.rs"]
 mod panics;
 mod partition_log;
 mod probe;
 mod programs;
 mod recovery;
-#[path = "../data/refusal.rs"]
+#[path = "../support/refusal.rs"]
 mod refusal;
 mod reopening;
 mod ring;
 mod rolls;
 mod runtime;
 mod simulation;
-#[path = "../data/size.rs"]
+#[path = "../support/size.rs"]
 mod size;
-#[path = "../data/skip.rs"]
+#[path = "../support/skip.rs"]
 mod skip;
 mod store;
 mod support;

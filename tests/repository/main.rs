@@ -8,7 +8,7 @@ mod remembering;
 mod results;
 mod runner;
 mod scripts;
-#[path = "../data/skip.rs"]
+#[path = "../support/skip.rs"]
 mod skip;
 mod suggestions;
 mod tidy;

@@ -1,28 +1,28 @@
 //! The real binary, driven over raw sockets: what clients and hosts do wrong, what a kill leaves
 //! behind, what the counters say. `api::broker` runs in this process, and `wire` has no server.
 
-#[path = "../data/aged.rs"]
+#[path = "../support/aged.rs"]
 mod aged;
 mod api;
-#[path = "../data/archives.rs"]
+#[path = "../support/archives.rs"]
 mod archives;
 mod damage;
 mod durability;
 mod host;
 mod monitor;
-#[path = "../data/mounting.rs"]
+#[path = "../support/mounting.rs"]
 mod mounting;
-#[path = "../data/panics.rs"]
+#[path = "../support/panics.rs"]
 mod panics;
 mod real_size;
-#[path = "../data/refusal.rs"]
+#[path = "../support/refusal.rs"]
 mod refusal;
 mod rest;
 mod restart;
 mod security;
-#[path = "../data/size.rs"]
+#[path = "../support/size.rs"]
 mod size;
-#[path = "../data/skip.rs"]
+#[path = "../support/skip.rs"]
 mod skip;
 mod support;
 mod wire;

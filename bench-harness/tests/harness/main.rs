@@ -8,10 +8,10 @@ mod loads;
 mod pauses;
 mod phenomena;
 #[expect(dead_code, reason = "this program has no use for `runnable`")]
-#[path = "../../../tests/data/refusal.rs"]
+#[path = "../../../tests/support/refusal.rs"]
 mod refusal;
 mod reports;
 mod runs;
-#[path = "../../../tests/data/skip.rs"]
+#[path = "../../../tests/support/skip.rs"]
 mod skip;
 mod support;

@@ -18,7 +18,7 @@ pub mod pattern;
 pub mod group;
 
 #[cfg(test)]
-#[path = "../../../tests/data/size.rs"]
+#[path = "../../../tests/support/size.rs"]
 mod size;
 pub mod transactions;
 

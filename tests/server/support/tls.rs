@@ -1,6 +1,6 @@
 //! A TLS listener beside the plaintext one, and clients that trust it.
 
-#[path = "../../data/certificate.rs"]
+#[path = "../../support/certificate.rs"]
 mod certificate;
 
 use std::io;

@@ -1,5 +1,5 @@
-//! A *hold* is the period in which a backup opens its files. During a hold the controller changes
-//! nothing and no segment is renamed, while appends, reads and rolls go on.
+//! A *freeze* is the period in which a backup opens its files. During a freeze the controller
+//! changes nothing and no segment is renamed, while appends, reads and rolls go on.
 
 use std::cell::LazyCell;
 use std::collections::HashSet;
@@ -34,7 +34,7 @@ const TELL_EVERY: Duration = Duration::from_secs(1);
 /// The pause between two checks on a swap, and after a rendezvous that has failed.
 const RETRY_AFTER: Duration = Duration::from_millis(25);
 
-/// The most attempts at a rendezvous of the shards during one hold.
+/// The most attempts at a rendezvous of the shards during one freeze.
 const MEETINGS_MAX: usize = 20;
 
 /// A shard copies about this many unwritten bytes at a time, and then serves its clients again.
@@ -42,7 +42,7 @@ const UNWRITTEN_BYTES_MAX: usize = 1 << 20;
 
 /// The reason why the server can't provide a consistent point in time now.
 #[derive(Debug, thiserror::Error)]
-pub enum HoldError {
+pub enum FreezeError {
     #[error("the server is stopping, or one of its shards does not answer")]
     Unanswered,
     #[error("the server is busy with a change of its topics")]
@@ -71,11 +71,11 @@ struct BackupEnd {
     position: Position,
 }
 
-/// A hold that is in force. It ends when it is dropped.
-pub struct Hold<'a> {
+/// A freeze that is in force. It ends when it is dropped.
+pub struct Freeze<'a> {
     shards: &'a [Mailbox<ShardCommand>],
     _controller: oneshot::Sender<()>,
-    is_released: bool,
+    is_thawed: bool,
 }
 
 /// Opens all partitions, because only an open partition knows its end, and lowers the offsets of
@@ -84,7 +84,7 @@ pub struct Hold<'a> {
 pub fn open_all(
     shards: &[Mailbox<ShardCommand>],
     mut tell_waiting: impl FnMut() -> bool,
-) -> Result<(), HoldError> {
+) -> Result<(), FreezeError> {
     on_all(shards, &mut tell_waiting, async |broker| broker.openings.finish(|_| true).await)?;
     on_all(shards, &mut tell_waiting, lowering::catch_up)
 }
@@ -94,7 +94,7 @@ fn on_all(
     shards: &[Mailbox<ShardCommand>],
     mut tell_waiting: impl FnMut() -> bool,
     work: impl AsyncFn(&BrokerShard) + Copy + Send + 'static,
-) -> Result<(), HoldError> {
+) -> Result<(), FreezeError> {
     let (sender, receiver) = mpsc::channel();
     for shard in shards {
         let sender = sender.clone();
@@ -114,18 +114,18 @@ fn on_all(
             Ok(()) => busy_shards -= 1,
             Err(RecvTimeoutError::Timeout) => {
                 if !tell_waiting() {
-                    return Err(HoldError::Unanswered);
+                    return Err(FreezeError::Unanswered);
                 }
             }
-            Err(RecvTimeoutError::Disconnected) => return Err(HoldError::Unanswered),
+            Err(RecvTimeoutError::Disconnected) => return Err(FreezeError::Unanswered),
         }
     }
     Ok(())
 }
 
-impl<'a> Hold<'a> {
+impl<'a> Freeze<'a> {
     /// Pauses the controller, and waits until no log renames its files any more.
-    pub fn begin(shards: &'a [Mailbox<ShardCommand>]) -> Result<Hold<'a>, HoldError> {
+    pub fn begin(shards: &'a [Mailbox<ShardCommand>]) -> Result<Freeze<'a>, FreezeError> {
         let (sender, receiver) = mpsc::channel();
         send(&shards[0], move |broker| {
             if let Some(tier) = &broker.shared.tier {
@@ -133,30 +133,30 @@ impl<'a> Hold<'a> {
             }
             let broker = broker.clone();
             runtime::spawn(async move {
-                let outcome = broker.hold_controller().await;
+                let outcome = broker.freeze_controller().await;
                 drop(sender.send(outcome));
             });
         })?;
         let Ok(Ok(controller)) = receiver.recv_timeout(WAIT_MAX) else {
-            return Err(HoldError::Controller);
+            return Err(FreezeError::Controller);
         };
-        let hold = Hold { shards, _controller: controller, is_released: false };
+        let freeze = Freeze { shards, _controller: controller, is_thawed: false };
 
         let began = Instant::now();
         loop {
-            let are_stable = hold.ask_all(hold_names)?;
+            let are_stable = freeze.ask_all(freeze_names)?;
             if !are_stable.contains(&false) {
-                return Ok(hold);
+                return Ok(freeze);
             }
             if WAIT_MAX < began.elapsed() {
-                return Err(HoldError::Swap);
+                return Err(FreezeError::Swap);
             }
             sleep(RETRY_AFTER);
         }
     }
 
     /// Marks where all partitions stood at one instant. Returns the marks of each shard.
-    pub fn point(&self) -> Result<Vec<Vec<Mark>>, HoldError> {
+    pub fn point(&self) -> Result<Vec<Vec<Mark>>, FreezeError> {
         for _ in 0..MEETINGS_MAX {
             let rendezvous = Arc::new(Rendezvous::new(self.shards.len()));
             let by_shard = self.ask_all(move |broker| {
@@ -169,18 +169,18 @@ impl<'a> Hold<'a> {
             }
             sleep(RETRY_AFTER);
         }
-        Err(HoldError::Late)
+        Err(FreezeError::Late)
     }
 
     /// The image that the shards have, or `None` on a standalone server.
-    pub fn cluster_image(&self) -> Result<Option<Arc<Image>>, HoldError> {
+    pub fn cluster_image(&self) -> Result<Option<Arc<Image>>, FreezeError> {
         let mut images = self.ask_all(BrokerShard::image)?;
         Ok(images.pop().filter(|image| image.is_of_cluster()))
     }
 
     /// Copies, for each of the first few marks, the bytes that only the write cache has. It stops
     /// after about [`UNWRITTEN_BYTES_MAX`], so the caller asks again for the remaining marks.
-    pub fn unwritten(&self, shard: usize, marks: &[Mark]) -> Result<Vec<Vec<u8>>, HoldError> {
+    pub fn unwritten(&self, shard: usize, marks: &[Mark]) -> Result<Vec<Vec<u8>>, FreezeError> {
         let end_of = |mark: &Mark| BackupEnd {
             log_number: mark.log_number,
             segment: Offset(mark.point.segment),
@@ -193,22 +193,22 @@ impl<'a> Hold<'a> {
             let copies = copy_unwritten(broker, &ends);
             drop(sender.send(copies));
         })?;
-        let copies = receiver.recv_timeout(WAIT_MAX).map_err(|_| HoldError::Unanswered)?;
-        copies.ok_or(HoldError::Changed)
+        let copies = receiver.recv_timeout(WAIT_MAX).map_err(|_| FreezeError::Unanswered)?;
+        copies.ok_or(FreezeError::Changed)
     }
 
-    /// Ends the hold. It fails if any log has not kept the names of its files throughout.
-    pub fn release(mut self) -> Result<(), HoldError> {
-        let were_held = self.ask_all(release_names)?;
-        self.is_released = true;
-        if were_held.contains(&false) { Err(HoldError::Changed) } else { Ok(()) }
+    /// Ends the freeze. It fails if any log has not kept the names of its files throughout.
+    pub fn thaw(mut self) -> Result<(), FreezeError> {
+        let were_frozen = self.ask_all(thaw_names)?;
+        self.is_thawed = true;
+        if were_frozen.contains(&false) { Err(FreezeError::Changed) } else { Ok(()) }
     }
 
     /// Runs `call` on all shards at once, and returns the results in the order of the shards.
     fn ask_all<T: Send + 'static>(
         &self,
         call: impl Fn(&BrokerShard) -> T + Clone + Send + 'static,
-    ) -> Result<Vec<T>, HoldError> {
+    ) -> Result<Vec<T>, FreezeError> {
         let mut receivers = Vec::new();
         for shard in self.shards {
             let (sender, receiver) = mpsc::channel();
@@ -219,22 +219,22 @@ impl<'a> Hold<'a> {
 
         let mut results = Vec::new();
         for receiver in &receivers {
-            let result = receiver.recv_timeout(WAIT_MAX).map_err(|_| HoldError::Unanswered)?;
+            let result = receiver.recv_timeout(WAIT_MAX).map_err(|_| FreezeError::Unanswered)?;
             results.push(result);
         }
         Ok(results)
     }
 }
 
-impl Drop for Hold<'_> {
+impl Drop for Freeze<'_> {
     fn drop(&mut self) {
-        if self.is_released {
+        if self.is_thawed {
             return;
         }
         for shard in self.shards {
-            // An error means that the shard has stopped, and so holds nothing.
+            // An error means that the shard has stopped, and so has nothing to thaw.
             let _ = send(shard, |broker| {
-                release_names(broker);
+                thaw_names(broker);
             });
         }
     }
@@ -244,14 +244,14 @@ impl Drop for Hold<'_> {
 pub fn send(
     shard: &Mailbox<ShardCommand>,
     call: impl FnOnce(&Rc<BrokerShard>) + Send + 'static,
-) -> Result<(), HoldError> {
+) -> Result<(), FreezeError> {
     let message: Call = Box::new(call);
-    shard.send_blocking(ShardCommand::Look(message)).map_err(|_| HoldError::Unanswered)
+    shard.send_blocking(ShardCommand::Look(message)).map_err(|_| FreezeError::Unanswered)
 }
 
 /// Forbids all logs of a shard to rename files. Returns `false` while a compaction is still
 /// swapping segments.
-fn hold_names(broker: &BrokerShard) -> bool {
+fn freeze_names(broker: &BrokerShard) -> bool {
     let mut are_all_stable = true;
     for cell in broker.engine.core().partitions.cells() {
         are_all_stable &= cell.log_mut().freeze_names();
@@ -259,13 +259,13 @@ fn hold_names(broker: &BrokerShard) -> bool {
     are_all_stable
 }
 
-/// Allows all logs of a shard to rename files again. Returns whether all were still held.
-fn release_names(broker: &BrokerShard) -> bool {
-    let mut were_all_held = true;
+/// Allows all logs of a shard to rename files again. Returns whether all were still frozen.
+fn thaw_names(broker: &BrokerShard) -> bool {
+    let mut were_all_frozen = true;
     for cell in broker.engine.core().partitions.cells() {
-        were_all_held &= cell.log_mut().thaw_names();
+        were_all_frozen &= cell.log_mut().thaw_names();
     }
-    were_all_held
+    were_all_frozen
 }
 
 /// Marks the shard's open partitions. This runs while all shards pause, so its cost must not grow
@@ -333,7 +333,7 @@ fn unopened_marks(broker: &BrokerShard, open_marks: &[Mark]) -> Vec<Mark> {
     marks
 }
 
-/// Does the work of [`Hold::unwritten`] on the shard. Returns `None` if a log has been closed or
+/// Does the work of [`Freeze::unwritten`] on the shard. Returns `None` if a log has been closed or
 /// has gone offline.
 fn copy_unwritten(broker: &BrokerShard, ends: &[BackupEnd]) -> Option<Vec<Vec<u8>>> {
     let mut copies = Vec::new();

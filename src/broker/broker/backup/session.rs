@@ -1,4 +1,4 @@
-//! One command's session with the server. However the session ends, its hold on the files' names
+//! One command's session with the server. However the session ends, its freeze of the files' names
 //! ends with it.
 
 use std::io::{self, BufWriter, Read, Write};
@@ -8,7 +8,7 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use super::freeze::{self, Hold, HoldError};
+use super::freeze::{self, Freeze, FreezeError};
 use super::metadata;
 use super::protocol::{Message, OPENED, PartitionPoint, SILENCE_MAX};
 use crate::broker::state::commands::ShardCommand;
@@ -17,7 +17,7 @@ use crate::internals::peer_of;
 use crate::shard::Mailbox;
 
 /// The longest time that a command may take to open its files.
-const HOLD_MAX: Duration = Duration::from_secs(20);
+const FREEZE_MAX: Duration = Duration::from_secs(20);
 
 /// The bits of a directory's mode that let its group list it and enter it.
 const GROUP_READS: u32 = 0o050;
@@ -25,7 +25,7 @@ const GROUP_READS: u32 = 0o050;
 #[derive(Debug, thiserror::Error)]
 enum SessionError {
     #[error(transparent)]
-    Hold(#[from] HoldError),
+    Freeze(#[from] FreezeError),
     #[error(transparent)]
     Socket(#[from] io::Error),
 }
@@ -46,7 +46,7 @@ pub fn run(socket: &UnixStream, root: &Path, shards: &[Mailbox<ShardCommand>]) -
     let last_message = if is_trusted_user || is_trusted_group {
         match serve(socket, &mut out, shards) {
             Ok(()) => Message::Released,
-            Err(SessionError::Hold(error)) => Message::Retry(error.to_string()),
+            Err(SessionError::Freeze(error)) => Message::Retry(error.to_string()),
             Err(SessionError::Socket(error)) => return Err(error),
         }
     } else {
@@ -60,7 +60,7 @@ pub fn run(socket: &UnixStream, root: &Path, shards: &[Mailbox<ShardCommand>]) -
     out.flush()
 }
 
-/// Describes all partitions to the command, and holds their files' names until the command has
+/// Describes all partitions to the command, and freezes their files' names until the command has
 /// opened the files.
 fn serve(
     mut socket: &UnixStream,
@@ -70,20 +70,20 @@ fn serve(
     let tell_waiting = || write_message(out, &Message::Waiting).is_ok() && out.flush().is_ok();
     freeze::open_all(shards, tell_waiting)?;
 
-    let hold = Hold::begin(shards)?;
+    let freeze = Freeze::begin(shards)?;
     let began = Instant::now();
     let check_time = || {
-        if began.elapsed() < HOLD_MAX {
+        if began.elapsed() < FREEZE_MAX {
             Ok(())
         } else {
             Err(io::Error::from(io::ErrorKind::TimedOut))
         }
     };
 
-    for (shard, mut marks) in hold.point()?.into_iter().enumerate() {
+    for (shard, mut marks) in freeze.point()?.into_iter().enumerate() {
         while !marks.is_empty() {
             // Each call covers only the first few marks.
-            let copies = hold.unwritten(shard, &marks)?;
+            let copies = freeze.unwritten(shard, &marks)?;
             for (mark, bytes) in marks.drain(..copies.len()).zip(&copies) {
                 let point = PartitionPoint { unwritten: bytes.len(), ..mark.point };
                 write_message(out, &Message::Partition(point))?;
@@ -92,7 +92,7 @@ fn serve(
             }
         }
     }
-    if let Some(image) = hold.cluster_image()? {
+    if let Some(image) = freeze.cluster_image()? {
         let (name, bytes) = metadata::snapshot(&image);
         write_message(out, &Message::Metadata { name, bytes: bytes.len() })?;
         out.write_all(&bytes)?;
@@ -105,7 +105,7 @@ fn serve(
         check_time()?;
         socket.read_exact(&mut signal)?;
     }
-    Ok(hold.release()?)
+    Ok(freeze.thaw()?)
 }
 
 fn write_message(out: &mut impl Write, message: &Message) -> io::Result<()> {

@@ -37,7 +37,7 @@ pub(super) struct Publisher<'a> {
     shared: &'a Arc<Shared>,
     shards: &'a [Mailbox<ShardCommand>],
     /// The image that all shards show. It is locked while they change to another image, and during
-    /// a [`ControllerCommand::Hold`].
+    /// a [`ControllerCommand::Freeze`].
     shown: Mutex<Option<Arc<Image>>>,
 }
 
@@ -107,12 +107,12 @@ impl<'a> Publisher<'a> {
                     let outcome = self.checkpoint().await;
                     drop(response.send(outcome));
                 }
-                ControllerCommand::Hold { response } => {
-                    // No image is published until the sender drops `hold`.
+                ControllerCommand::Freeze { response } => {
+                    // No image is published until the sender drops `freeze`.
                     let _shown = self.shown.lock().await;
-                    let (hold, released) = oneshot::channel();
-                    drop(response.send(hold));
-                    let _ = released.await;
+                    let (freeze, thawed) = oneshot::channel();
+                    drop(response.send(freeze));
+                    let _ = thawed.await;
                 }
                 ControllerCommand::CreateTopics { topics, response } => {
                     drop(response.send(vec![Err(refusal.clone()); topics.len()]));

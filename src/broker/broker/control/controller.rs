@@ -187,11 +187,11 @@ impl Controller {
                     let outcome = self.checkpoint().await;
                     drop(response.send(outcome));
                 }
-                ControllerCommand::Hold { response } => {
-                    // The metadata does not change until the sender drops `hold`.
-                    let (hold, released) = oneshot::channel();
-                    drop(response.send(hold));
-                    let _ = self.await_shards(released).await;
+                ControllerCommand::Freeze { response } => {
+                    // The metadata does not change until the sender drops `freeze`.
+                    let (freeze, thawed) = oneshot::channel();
+                    drop(response.send(freeze));
+                    let _ = self.await_shards(thawed).await;
                 }
                 ControllerCommand::ProducerIds { response } => {
                     let block = self.producer_ids().await;

@@ -478,8 +478,8 @@ impl BrokerShard {
     }
 
     /// Keeps the controller from changing anything until the returned sender is dropped.
-    pub(crate) async fn hold_controller(&self) -> Result<oneshot::Sender<()>, Refusal> {
-        self.ask_controller(|response| ControllerCommand::Hold { response }).await
+    pub(crate) async fn freeze_controller(&self) -> Result<oneshot::Sender<()>, Refusal> {
+        self.ask_controller(|response| ControllerCommand::Freeze { response }).await
     }
 
     /// Returns a producer id that has never been given out.

@@ -54,7 +54,7 @@ pub enum ControllerCommand {
         response: oneshot::Sender<Result<(), Refusal>>,
     },
     /// Pauses all changes, so that the metadata log and the folders agree for a backup.
-    Hold {
+    Freeze {
         /// Receives a sender. The pause ends when that sender is dropped.
         response: oneshot::Sender<oneshot::Sender<()>>,
     },

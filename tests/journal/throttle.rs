@@ -75,7 +75,7 @@ fn a_quiet_log_does_not_wait_for_a_busy_one() {
 #[test]
 fn while_the_device_stands_still_nothing_more_is_granted() {
     let mut world = held();
-    world.hook.hold_syncs();
+    world.hook.stall_syncs();
     for _ in 0..20 {
         world.pace();
         let batch = world.batch(1, BATCH_BYTES);

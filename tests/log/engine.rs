@@ -279,7 +279,7 @@ fn a_reader_that_ends_during_a_stop_does_not_close_its_file_too_early() {
         partition.append_record(None, b"value").await.expect("it is stored");
         let slice = partition.locate(Offset(0), ByteCount(1 << 20), true).await;
         let slice = slice.expect("it is readable").expect("a record");
-        hook.hold_syncs();
+        hook.stall_syncs();
         let reader = async {
             while hook.syncs_waiting() == 0 {
                 tokio::task::yield_now().await;

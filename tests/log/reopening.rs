@@ -171,7 +171,7 @@ fn files_without_a_name_take_a_quarter_of_the_room_and_the_oldest_go_first() {
     for number in 0..20 {
         made(&mut disk, root.path(), number..number + 1);
         if number == 0 {
-            assert!(disk.hold(file(0)));
+            assert!(disk.acquire(file(0)));
         }
         if number % 2 == 0 {
             let remove = Step::Remove { place: place(root.path(), number) };
@@ -198,7 +198,7 @@ fn a_sync_that_failed_at_the_parking_fails_its_owners() {
     let faults = FaultHook::new();
     let mut disk = Reopening::new(PlainDisk::new(4, Some(faults.clone())), 4);
     let held = made(&mut disk, root.path(), 0..1);
-    assert!(disk.hold(held));
+    assert!(disk.acquire(held));
     faults.fail_sync(1, 5);
     let parked = made(&mut disk, root.path(), 1..20);
     let mut sync =

@@ -189,7 +189,7 @@ fn held_syncs_wait_and_their_writes_do_not() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let hook = FaultHook::new();
     let mut disk = small_ring(Some(hook.clone()));
-    hook.hold_syncs();
+    hook.stall_syncs();
     disk.submit(plan(vec![
         Step::Create { file: FILE, place: place(&directory, "f") },
         write(0, &[b"abc"]),
@@ -215,7 +215,7 @@ fn dropping_a_disk_waits_for_the_kernel_and_not_for_the_hook() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let hook = FaultHook::new();
     let mut disk = small_ring(Some(hook.clone()));
-    hook.hold_syncs();
+    hook.stall_syncs();
     disk.submit(plan(vec![
         Step::Create { file: FILE, place: place(&directory, "f") },
         write(0, &[b"abc"]),

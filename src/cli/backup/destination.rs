@@ -97,7 +97,7 @@ impl Destination {
         }
 
         let lock = DirectoryLock::acquire(&self.path).map_err(|error| match error {
-            LockError::Held { directory, pid } => BackupError::Served(directory, pid),
+            LockError::Locked { directory, pid } => BackupError::Served(directory, pid),
             LockError::File { directory, error } => failed("lock", &directory)(error),
         })?;
         self.lock = Some(lock);

@@ -29,7 +29,7 @@ use crate::internals::peer_of;
 use crate::shard::now;
 use crate::units::{Offset, TopicId, u64_of};
 
-/// The time that the holder of the directory's lock may take to accept a connection. A server
+/// The time that the owner of the directory's lock may take to accept a connection. A server
 /// accepts connections once its journals are replayed.
 const START_MAX: Duration = Duration::from_secs(10);
 const CONNECT_EVERY: Duration = Duration::from_millis(50);
@@ -46,14 +46,14 @@ struct Response {
 
 /// The id of the process that holds the directory's lock, or 0 if that process is in another
 /// namespace. This function takes no lock itself, so it keeps no server from starting.
-pub fn lock_holder(root: &Path) -> Result<Option<i32>, BackupError> {
+pub fn lock_owner(root: &Path) -> Result<Option<i32>, BackupError> {
     let path = root.join(LOCK_FILE);
     let file = match File::open(&path) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(failed("read", &path)(error)),
     };
-    let pid = lock::holder(&file).map_err(failed("test the lock", &path))?;
+    let pid = lock::owner(&file).map_err(failed("test the lock", &path))?;
     Ok(pid.map(u32::cast_signed))
 }
 
@@ -62,8 +62,8 @@ pub fn connect(job: &Job<'_>) -> Result<Option<UnixStream>, BackupError> {
     let root = &job.options.directory;
     let began = Instant::now();
     let mut has_announced_wait = false;
-    while let Some(holder_pid) = lock_holder(root)? {
-        let error = match connect_to(root, holder_pid) {
+    while let Some(owner_pid) = lock_owner(root)? {
+        let error = match connect_to(root, owner_pid) {
             Ok(socket) => return Ok(Some(socket)),
             Err(error) => error,
         };
@@ -81,13 +81,13 @@ pub fn connect(job: &Job<'_>) -> Result<Option<UnixStream>, BackupError> {
 
 /// Anybody may bind an abstract socket. So the peer has to be the process that holds the lock, or
 /// run as root or as the owner of the lock file.
-fn connect_to(root: &Path, holder_pid: i32) -> io::Result<UnixStream> {
+fn connect_to(root: &Path, owner_pid: i32) -> io::Result<UnixStream> {
     let socket = UnixStream::connect_addr(&protocol::address(root)?)?;
     let peer = peer_of(socket.as_fd())?;
-    let owner = root.join(LOCK_FILE).metadata()?.uid();
-    let is_holder = holder_pid > 0 && peer.pid == holder_pid;
-    let is_trusted_user = peer.uid == 0 || peer.uid == owner;
-    if !is_holder && !is_trusted_user {
+    let file_owner = root.join(LOCK_FILE).metadata()?.uid();
+    let is_owner = owner_pid > 0 && peer.pid == owner_pid;
+    let is_trusted_user = peer.uid == 0 || peer.uid == file_owner;
+    if !is_owner && !is_trusted_user {
         return Err(io::Error::other(format!("process {} has taken its socket", peer.pid)));
     }
     socket.set_read_timeout(Some(RESPONSE_MAX))?;

@@ -88,7 +88,7 @@ pub fn open_with(
     });
     // A server that starts after this check does no harm: it only appends to the open files, or
     // removes or replaces their names.
-    if live::lock_holder(root)?.is_some() || listing(root)? != listing_before {
+    if live::lock_owner(root)?.is_some() || listing(root)? != listing_before {
         return Err(BackupError::Changed(format!("{} has changed", root.display())));
     }
     outcome

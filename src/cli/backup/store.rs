@@ -34,7 +34,7 @@ pub fn identity() -> MetaProperties {
 /// Refuses a store whose newest records may be only in its journals or in its program's memory.
 pub fn open(job: &Job<'_>, known: &KnownPieces) -> Result<BackupContents, BackupError> {
     let root = &job.options.directory;
-    if live::lock_holder(root)?.is_some() {
+    if live::lock_owner(root)?.is_some() {
         return Err(BackupError::OpenStore(root.clone()));
     }
     stopped::open_with(job, known, read)

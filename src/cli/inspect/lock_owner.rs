@@ -16,7 +16,7 @@ use crate::units::u64_of;
 pub fn of(directory: &Path) -> Option<String> {
     let lock = fs::metadata(directory.join(root_files::LOCK)).ok()?;
     let locks = fs::read_to_string("/proc/locks").ok()?;
-    let process = holder(&locks, lock.st_dev(), lock.st_ino())?;
+    let process = owner(&locks, lock.st_dev(), lock.st_ino())?;
     Some(format!(
         "process {process} holds this directory: what it writes while this looks may seem damaged"
     ))
@@ -49,7 +49,7 @@ pub fn is_being_written(log: &Path, length: u64) -> bool {
 
 /// Returns the id of the process that has a write lock on a file. `locks` is the text of
 /// `/proc/locks`.
-fn holder(locks: &str, device: u64, inode: u64) -> Option<String> {
+fn owner(locks: &str, device: u64, inode: u64) -> Option<String> {
     let file_id = match major(device) {
         // On btrfs and overlayfs, `stat` and `/proc/locks` name different anonymous devices.
         0 => format!(":{inode}"),
@@ -82,10 +82,10 @@ mod tests {
                      2: -> POSIX  ADVISORY  WRITE 8 fe:00:133 0 EOF\n\
                      3: FLOCK  ADVISORY  WRITE 411 fe:00:132 0 EOF\n";
         let [disk, other, anonymous] = [254, 7, 0].map(|major| rustix::fs::makedev(major, 0));
-        assert_eq!(holder(locks, disk, 131).as_deref(), Some("2089"));
-        assert_eq!(holder(locks, anonymous, 132).as_deref(), Some("411"));
-        assert_eq!(holder(locks, disk, 133), None, "it only waits");
-        assert_eq!(holder(locks, other, 131), None);
+        assert_eq!(owner(locks, disk, 131).as_deref(), Some("2089"));
+        assert_eq!(owner(locks, anonymous, 132).as_deref(), Some("411"));
+        assert_eq!(owner(locks, disk, 133), None, "it only waits");
+        assert_eq!(owner(locks, other, 131), None);
     }
 
     #[test]

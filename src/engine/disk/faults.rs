@@ -4,7 +4,7 @@
 //! A disk asks the hook once for each write and each sync, just before that step would run. There
 //! are five faults:
 //!
-//! - *Hold*: the plan waits before its sync until [`FaultHook::release_syncs`], and no part of the
+//! - *Stall*: the plan waits before its sync until [`FaultHook::release_syncs`], and no part of the
 //!   sync happens earlier. The ring then submits the sync as a chain of its own. The plain-file
 //!   disk sets the plan aside and runs others meanwhile.
 //! - *Delay*: the plan waits before its sync for a given time. The plain-file disk sleeps, as it
@@ -26,8 +26,8 @@ pub struct FaultHook {
 
 #[derive(Debug, Default)]
 struct State {
-    syncs_held: AtomicBool,
-    /// The number of syncs that are being held or delayed now.
+    syncs_stalled: AtomicBool,
+    /// The number of syncs that are being stalled or delayed now.
     syncs_waiting: AtomicU64,
     /// Counts the writes until one fails.
     write_countdown: Countdown,
@@ -42,7 +42,7 @@ struct State {
     /// Whether [`FaultHook::end_delays`] has cut the most recently set delays short.
     delays_ended: Mutex<bool>,
     delays_ended_changed: Condvar,
-    /// Counts the logs that are opened or created. When it fires, the hook begins to hold syncs.
+    /// Counts the logs that are opened or created. When it fires, the hook begins to stall syncs.
     opening_countdown: Countdown,
     /// Counts the writes, syncs and delays until one panics.
     panic_countdown: Countdown,
@@ -91,7 +91,7 @@ pub enum SyncFault {
     /// The sync runs normally.
     None,
     /// The sync waits for [`FaultHook::release_syncs`].
-    Hold,
+    Stall,
     /// The sync begins this much later.
     Delay(Duration),
     /// The sync fails with this errno.
@@ -105,26 +105,26 @@ impl FaultHook {
     }
 
     /// Makes every further sync wait for [`FaultHook::release_syncs`] before it begins.
-    pub fn hold_syncs(&self) {
-        self.state.syncs_held.store(true, Ordering::SeqCst);
+    pub fn stall_syncs(&self) {
+        self.state.syncs_stalled.store(true, Ordering::SeqCst);
     }
 
-    /// Holds syncs as soon as the `nth` log from now (1 is the next) is opened or created.
-    pub fn hold_syncs_from_opening(&self, nth: u64) {
+    /// Stalls syncs as soon as the `nth` log from now (1 is the next) is opened or created.
+    pub fn stall_syncs_from_opening(&self, nth: u64) {
         self.state.opening_countdown.set(nth, 0);
     }
 
-    /// Lets all held syncs go.
+    /// Lets all stalled syncs go.
     pub fn release_syncs(&self) {
-        self.state.syncs_held.store(false, Ordering::SeqCst);
+        self.state.syncs_stalled.store(false, Ordering::SeqCst);
     }
 
-    /// Whether syncs are held.
-    pub fn is_holding(&self) -> bool {
-        self.state.syncs_held.load(Ordering::SeqCst)
+    /// Whether syncs are stalled.
+    pub fn is_stalling(&self) -> bool {
+        self.state.syncs_stalled.load(Ordering::SeqCst)
     }
 
-    /// The number of syncs that are being held or delayed now. A test can poll it.
+    /// The number of syncs that are being stalled or delayed now. A test can poll it.
     pub fn syncs_waiting(&self) -> u64 {
         self.state.syncs_waiting.load(Ordering::SeqCst)
     }
@@ -179,7 +179,7 @@ impl FaultHook {
     /// A shard calls this before it opens or creates a log.
     pub fn before_opening(&self) {
         if self.state.opening_countdown.count_down().is_some() {
-            self.hold_syncs();
+            self.stall_syncs();
         }
     }
 
@@ -197,8 +197,8 @@ impl FaultHook {
         if let Some(errno) = self.state.sync_countdown.count_down() {
             return SyncFault::Fail(errno);
         }
-        if self.is_holding() {
-            return SyncFault::Hold;
+        if self.is_stalling() {
+            return SyncFault::Stall;
         }
         let sync_number = self.state.syncs_begun.fetch_add(1, Ordering::SeqCst) + 1;
         let every = self.state.delay_every.load(Ordering::SeqCst);
@@ -220,12 +220,12 @@ impl FaultHook {
         self.sync_goes_on();
     }
 
-    /// A disk calls this when it begins to hold or delay a sync.
+    /// A disk calls this when it begins to stall or delay a sync.
     pub fn sync_waits(&self) {
         self.state.syncs_waiting.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// A disk calls this when a held or delayed sync continues, or is abandoned.
+    /// A disk calls this when a stalled or delayed sync continues, or is abandoned.
     pub fn sync_goes_on(&self) {
         let before = self.state.syncs_waiting.fetch_sub(1, Ordering::SeqCst);
         assert!(0 < before, "only a sync that waits can go on");
@@ -248,8 +248,8 @@ mod tests {
     #[test]
     fn syncs_are_held_failed_and_delayed() {
         let hook = FaultHook::new();
-        hook.hold_syncs();
-        assert_eq!(hook.before_sync(), SyncFault::Hold);
+        hook.stall_syncs();
+        assert_eq!(hook.before_sync(), SyncFault::Stall);
         hook.fail_sync(1, 5);
         assert_eq!(hook.before_sync(), SyncFault::Fail(5), "a failure goes before holding");
         hook.release_syncs();

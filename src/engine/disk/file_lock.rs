@@ -15,7 +15,7 @@ use crate::sys::process::Process;
 pub(crate) struct FileLock {
     file: Arc<OwnedFd>,
     /// The process that is to unlock the file, if any.
-    holder: Option<Process>,
+    owner: Option<Process>,
 }
 
 impl FileLock {
@@ -24,9 +24,9 @@ impl FileLock {
         let operation =
             if is_exclusive { FlockOperation::LockExclusive } else { FlockOperation::LockShared };
         match rustix::io::retry_on_intr(|| flock(&file, operation)) {
-            Ok(()) => Ok(FileLock { file, holder: Some(Process::current()) }),
+            Ok(()) => Ok(FileLock { file, owner: Some(Process::current()) }),
             Err(Errno::NOLCK | Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => {
-                Ok(FileLock { file, holder: None })
+                Ok(FileLock { file, owner: None })
             }
             Err(errno) => Err(errors::of_errno(errno)),
         }
@@ -34,13 +34,13 @@ impl FileLock {
 
     /// Leaves the file locked until the kernel has closed it, as the end of the process would.
     pub fn abandon(mut self) {
-        self.holder = None;
+        self.owner = None;
     }
 }
 
 impl Drop for FileLock {
     fn drop(&mut self) {
-        if self.holder.is_some_and(Process::is_current) {
+        if self.owner.is_some_and(Process::is_current) {
             // If this fails, closing the file still frees the lock unless a child shares it.
             let _ = flock(&self.file, FlockOperation::Unlock);
         }

@@ -2,21 +2,21 @@
 //!
 //! Kafka and earlier releases take a POSIX write lock on the whole file. A process loses such a
 //! lock as soon as it closes any descriptor of the file, as a program does that copies its own
-//! directory. So the holder takes two locks, each of which conflicts with Kafka's:
+//! directory. So the owner takes two locks, each of which conflicts with Kafka's:
 //!
 //! ```text
 //! 0            1                                  1 + (pid namespace << 23 | process id)
 //! | POSIX lock | open file description (OFD) lock |
 //! ```
 //!
-//! The OFD lock keeps other writers out. The POSIX lock lets the kernel name the holder, which it
+//! The OFD lock keeps other writers out. The POSIX lock lets the kernel name the owner, which it
 //! does not do for an OFD lock. Once the POSIX lock is lost, the OFD lock's length names the
-//! holder. The file stays empty and is never removed.
+//! owner. The file stays empty and is never removed.
 //!
-//! A forked child shares the OFD lock, so the holder unlocks explicitly. If the holder is killed,
+//! A forked child shares the OFD lock, so the owner unlocks explicitly. If the owner is killed,
 //! the lock lasts until such children have ended or called `exec`.
 //!
-//! The last holder's direct writes may still be in flight when the lock is free. The replay of the
+//! The last owner's direct writes may still be in flight when the lock is free. The replay of the
 //! journals waits for them.
 
 use std::io;
@@ -43,7 +43,7 @@ const PID_BITS: u32 = 23;
 pub struct DirectoryLock {
     directory: PathBuf,
     file: File,
-    holder: Process,
+    owner: Process,
     open_directory: Option<OpenDirectory>,
 }
 
@@ -53,12 +53,12 @@ pub enum LockError {
     /// The directory is locked already.
     #[error(
         "{}/.lock is held by {}: one process per directory; stop that one or use another directory",
-        .directory.display(), describe_holder(*.pid)
+        .directory.display(), describe_owner(*.pid)
     )]
-    Held {
+    Locked {
         /// The data directory.
         directory: PathBuf,
-        /// The holder's process id. It is 0 if the holder is on another machine or in another
+        /// The owner's process id. It is 0 if the owner is on another machine or in another
         /// container, or is unknown for another reason.
         pid: u32,
     },
@@ -76,7 +76,7 @@ impl DirectoryLock {
     /// Takes the lock of an existing directory.
     ///
     /// # Errors
-    /// [`LockError::Held`] at once when another process, or this one, holds the lock.
+    /// [`LockError::Locked`] at once when another process, or this one, holds the lock.
     pub fn acquire(directory: &Path) -> Result<DirectoryLock, LockError> {
         let failed = |error| LockError::File { directory: directory.to_owned(), error };
         let mut options = File::options();
@@ -84,10 +84,10 @@ impl DirectoryLock {
         let file = fs::open_with(directory.join(LOCK_FILE), &options).map_err(failed)?;
         if !try_lock(&file).map_err(failed)? {
             let pid = conflicting_pid(&file, Access::Write).ok().flatten();
-            return Err(held_by(directory, pid.unwrap_or(0)));
+            return Err(locked_by(directory, pid.unwrap_or(0)));
         }
         let directory = directory.to_owned();
-        Ok(DirectoryLock { directory, file, holder: Process::current(), open_directory: None })
+        Ok(DirectoryLock { directory, file, owner: Process::current(), open_directory: None })
     }
 
     /// Opens an existing directory and takes its lock. Until the lock is dropped, the disks and
@@ -98,7 +98,7 @@ impl DirectoryLock {
     pub fn open(directory: &Path) -> Result<DirectoryLock, LockError> {
         let failed = |error| LockError::File { directory: directory.to_owned(), error };
         let Some(open_directory) = OpenDirectory::new(directory).map_err(failed)? else {
-            return Err(held_by(directory, std::process::id()));
+            return Err(locked_by(directory, std::process::id()));
         };
         let mut lock = DirectoryLock::acquire(directory)?;
         lock.open_directory = Some(open_directory);
@@ -138,20 +138,20 @@ impl DirectoryLock {
 
 impl Drop for DirectoryLock {
     fn drop(&mut self) {
-        if self.holder.is_current() {
+        if self.owner.is_current() {
             // If this fails, closing the file still frees the lock unless a child shares it.
             let _ = range_lock::unlock(self.file.as_fd(), Owner::OpenFile);
         }
     }
 }
 
-/// Returns the id of the process that holds an open lock file, as in [`LockError::Held`]. This
+/// Returns the id of the process that holds an open lock file, as in [`LockError::Locked`]. This
 /// takes no lock, so it keeps nobody from starting.
 ///
 /// # Errors
 /// Those of fcntl(2).
 #[doc(hidden)]
-pub fn holder(file: &File) -> io::Result<Option<u32>> {
+pub fn owner(file: &File) -> io::Result<Option<u32>> {
     conflicting_pid(file, Access::Read)
 }
 
@@ -165,16 +165,16 @@ pub fn pid_in_length(length: i64) -> u32 {
     u32::try_from(length % (1 << PID_BITS)).unwrap_or(0)
 }
 
-fn describe_holder(pid: u32) -> String {
+fn describe_owner(pid: u32) -> String {
     match pid {
         0 => "a process in another container or on another host".to_owned(),
         _ => format!("process {pid}"),
     }
 }
 
-fn held_by(directory: &Path, pid: u32) -> LockError {
+fn locked_by(directory: &Path, pid: u32) -> LockError {
     let directory = directory.canonicalize().unwrap_or_else(|_| directory.to_owned());
-    LockError::Held { directory, pid }
+    LockError::Locked { directory, pid }
 }
 
 /// Takes both locks without waiting. Returns `false` if the file is locked already.
@@ -214,7 +214,7 @@ mod tests {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let first = DirectoryLock::acquire(directory.path()).expect("nobody holds it");
         let second = DirectoryLock::acquire(directory.path());
-        assert!(matches!(second, Err(LockError::Held { pid, .. }) if pid == std::process::id()));
+        assert!(matches!(second, Err(LockError::Locked { pid, .. }) if pid == std::process::id()));
         drop(first);
         DirectoryLock::acquire(directory.path()).expect("the first is gone");
     }

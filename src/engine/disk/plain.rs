@@ -4,7 +4,7 @@
 //! the ring. A plan runs to its end inside [`Disk::submit`], so [`Disk::reap`] only hands out
 //! finished plans. There are two exceptions, in which a plan continues at a later [`Disk::reap`]:
 //!
-//! - A [`FaultHook`] holds the plan's sync (see [`PlainDisk::is_holding`]).
+//! - A [`FaultHook`] stalls the plan's sync (see [`PlainDisk::is_stalling`]).
 //! - The plan waits for another thread (see [`PlainDisk::work_in_background`]).
 
 mod background;
@@ -46,8 +46,8 @@ use crate::units::{ByteCount, Position, byte_count, u64_of, usize_of};
 /// The largest number of buffers that one `pwritev` takes (`IOV_MAX`).
 pub const WRITE_PARTS_MAX: usize = 1024;
 
-/// The interval between checks of the held plans, while [`Disk::reap`] waits for nothing else.
-const HELD_POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// The interval between checks of the stalled plans, while [`Disk::reap`] waits for nothing else.
+const STALL_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Permissions of new files, before the umask.
 pub const FILE_MODE: u32 = 0o644;
@@ -66,7 +66,7 @@ pub struct PlainDisk {
     /// The limit on the number of entries in `files`.
     files_max: usize,
     finished: VecDeque<Finished>,
-    held: Vec<HeldPlan>,
+    stalled: Vec<StalledPlan>,
     faults: Option<FaultHook>,
     /// The number of bytes written with `O_DIRECT`. It is `None` while [`Step::WriteDirect`] is
     /// carried out as a buffered write.
@@ -76,9 +76,9 @@ pub struct PlainDisk {
     extents: Option<Extents>,
 }
 
-/// A plan whose next step is a sync that the fault hook holds.
+/// A plan whose next step is a sync that the fault hook stalls.
 #[derive(Debug)]
-struct HeldPlan {
+struct StalledPlan {
     plan: Plan,
     sync_index: usize,
 }
@@ -88,7 +88,7 @@ struct HeldPlan {
 enum Start {
     /// The step with this index.
     At(usize),
-    /// The sync with this index, which the fault hook has released and must not hold again.
+    /// The sync with this index, which the fault hook has released and must not stall again.
     AtReleasedSync(usize),
 }
 
@@ -102,8 +102,8 @@ enum Executor {
 /// The outcome of a step, which decides how its plan continues.
 enum StepOutcome {
     Done,
-    /// The fault hook holds the step, which is a sync.
-    Held,
+    /// The fault hook stalls the step, which is a sync.
+    Stalled,
     /// The step goes to the thread pool, after the delay that the fault hook asks for.
     HandOff {
         delay: Duration,
@@ -147,7 +147,7 @@ impl PlainDisk {
             locks: FxHashMap::default(),
             files_max,
             finished: VecDeque::new(),
-            held: Vec::new(),
+            stalled: Vec::new(),
             faults,
             background: None,
             direct_bytes: None,
@@ -157,8 +157,8 @@ impl PlainDisk {
 
     /// Whether a plan waits for the fault hook. The disk's owner must then call [`Disk::reap`] from
     /// time to time. Without a fault hook this is always `false`.
-    pub fn is_holding(&self) -> bool {
-        !self.held.is_empty()
+    pub fn is_stalling(&self) -> bool {
+        !self.stalled.is_empty()
     }
 
     /// Returns the descriptor of an open file.
@@ -187,7 +187,7 @@ impl PlainDisk {
             match outcome {
                 StepOutcome::Done => {}
                 StepOutcome::HandOff { delay } => return self.hand_off(plan, index, delay),
-                StepOutcome::Held => return self.hold(plan, index),
+                StepOutcome::Stalled => return self.stall(plan, index),
                 StepOutcome::Failed(error) => {
                     let failure = error.in_plan(&plan, index);
                     return self.finish(plan, Err(failure));
@@ -197,22 +197,22 @@ impl PlainDisk {
         self.finish(plan, Ok(()));
     }
 
-    fn hold(&mut self, plan: Plan, sync_index: usize) {
+    fn stall(&mut self, plan: Plan, sync_index: usize) {
         self.faults.as_ref().expect("only a fault hook parks plans").sync_waits();
-        self.held.push(HeldPlan { plan, sync_index });
+        self.stalled.push(StalledPlan { plan, sync_index });
     }
 
     fn finish(&mut self, plan: Plan, result: Result<(), StepFailure>) {
         self.finished.push_back(Finished { plan, result });
     }
 
-    /// Resumes the held plans, if the fault hook has released them.
-    fn resume_held(&mut self) {
+    /// Resumes the stalled plans, if the fault hook has released them.
+    fn resume_stalled(&mut self) {
         let Some(faults) = self.faults.clone() else { return };
-        if faults.is_holding() {
+        if faults.is_stalling() {
             return;
         }
-        for HeldPlan { plan, sync_index } in std::mem::take(&mut self.held) {
+        for StalledPlan { plan, sync_index } in std::mem::take(&mut self.stalled) {
             faults.sync_goes_on();
             self.run_from(plan, Start::AtReleasedSync(sync_index));
         }
@@ -225,7 +225,7 @@ impl PlainDisk {
         {
             match faults.before_sync() {
                 SyncFault::None => {}
-                SyncFault::Hold => return StepOutcome::Held,
+                SyncFault::Stall => return StepOutcome::Stalled,
                 SyncFault::Fail(errno) => {
                     return StepOutcome::Failed(errors::classify(errno).into());
                 }
@@ -533,7 +533,7 @@ impl Disk for PlainDisk {
 
     fn reap(&mut self, wait: bool) -> Option<Finished> {
         loop {
-            self.resume_held();
+            self.resume_stalled();
             while self.finished.is_empty() {
                 let has_continued = self.reap_background(wait);
                 if !has_continued {
@@ -544,10 +544,10 @@ impl Disk for PlainDisk {
             if let Some(finished) = self.finished.pop_front() {
                 return Some(finished);
             }
-            if !wait || self.held.is_empty() {
+            if !wait || self.stalled.is_empty() {
                 return None;
             }
-            std::thread::sleep(HELD_POLL_INTERVAL);
+            std::thread::sleep(STALL_POLL_INTERVAL);
         }
     }
 
@@ -812,7 +812,7 @@ mod tests {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let hook = FaultHook::new();
         let mut disk = PlainDisk::new(4, Some(hook.clone()));
-        hook.hold_syncs();
+        hook.stall_syncs();
         disk.submit(plan(vec![
             Step::Create { file: FILE, place: place(&directory, "f") },
             Step::Sync { file: FILE },

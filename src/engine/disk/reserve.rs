@@ -148,17 +148,17 @@ impl Reserve {
         }
         // The replay may have used up the room that was made for it.
         file::make_room(&self.root, 0, 0);
-        let Some(held_bytes) = file::held_bytes(&self.root) else { return loan };
+        let Some(reserved_bytes) = file::reserved_bytes(&self.root) else { return loan };
 
         // Serving spends only half of a complete reserve. So a file of about that size was complete
         // once, and the last run would have refilled it before it took records again.
         let was_complete = self.base_size.0 / 8 * 3 <= found.0;
         let least_bytes = if was_complete { self.base_size.0 } else { self.essential_bytes() };
         let mut state = self.state();
-        state.full_length = least_bytes.max(found.0).max(held_bytes);
-        state.given_up = state.full_length - held_bytes;
+        state.full_length = least_bytes.max(found.0).max(reserved_bytes);
+        state.given_up = state.full_length - reserved_bytes;
         if state.given_up + RECORDS_ROOM_BYTES <= free_bytes(&self.root) {
-            // `hold` reports a file system that refuses the reserve.
+            // `maintain` reports a file system that refuses the reserve.
             let _ = self.refill(&mut state);
             state.forgive();
         }
@@ -175,20 +175,20 @@ impl Reserve {
     ///
     /// # Errors
     /// The file system cannot hold a reserve. The file is removed in that case.
-    pub fn hold(&self, extra: ByteCount) -> io::Result<ByteCount> {
+    pub fn maintain(&self, extra: ByteCount) -> io::Result<ByteCount> {
         self.take_back();
         let mut state = self.state();
         if 0 < state.given_up || 0 < state.loans {
             return Ok(ByteCount(state.covered));
         }
-        let Some(found_bytes) = file::held_bytes(&self.root) else { return Ok(ByteCount(0)) };
-        let held_bytes = self.resize(found_bytes, self.base_size.0.saturating_add(extra.0))?;
+        let Some(found_bytes) = file::reserved_bytes(&self.root) else { return Ok(ByteCount(0)) };
+        let reserved_bytes = self.resize(found_bytes, self.base_size.0.saturating_add(extra.0))?;
 
-        state.full_length = held_bytes;
-        state.covered = held_bytes.saturating_sub(self.base_size.0).min(extra.0);
-        if held_bytes < self.essential_bytes() && !lacks_only_inodes(&self.root) {
+        state.full_length = reserved_bytes;
+        state.covered = reserved_bytes.saturating_sub(self.base_size.0).min(extra.0);
+        if reserved_bytes < self.essential_bytes() && !lacks_only_inodes(&self.root) {
             state.full_length = self.essential_bytes();
-            state.given_up = state.full_length - held_bytes;
+            state.given_up = state.full_length - reserved_bytes;
         }
         self.publish(&state);
         Ok(ByteCount(state.covered))
@@ -230,7 +230,7 @@ impl Reserve {
 
         match self.refill(&mut state) {
             Ok(()) => logger::warn!("{RESERVE} has its space back"),
-            // Somebody has removed the file to free space. The next `hold` creates it anew.
+            // Somebody has removed the file to free space. The next `maintain` creates it anew.
             Err(error) if error.kind() == io::ErrorKind::NotFound => *state = State::default(),
             Err(error) if is_temporary(&error) && !lacks_only_inodes(&self.root) => {
                 // Producers need not wait for space that covers no records.
@@ -240,7 +240,7 @@ impl Reserve {
                 state.full_length -= forgiven_bytes;
                 state.given_up -= forgiven_bytes;
             }
-            // Producers must not wait for space that may never come. `hold` goes on trying.
+            // Producers must not wait for space that may never come. `maintain` goes on trying.
             Err(error) => {
                 logger::warn!("{RESERVE} stays smaller for now: {error}");
                 state.forgive();
@@ -331,25 +331,27 @@ impl Reserve {
         self.is_lent_for_freeing.store(is_lent_for_freeing, Ordering::Relaxed);
     }
 
-    /// Brings a file that holds `held_bytes` towards `requested_bytes`, and returns what it holds.
-    fn resize(&self, held_bytes: u64, requested_bytes: u64) -> io::Result<u64> {
+    /// Brings a file that holds `reserved_bytes` towards `requested_bytes`, and returns what it
+    /// holds.
+    fn resize(&self, reserved_bytes: u64, requested_bytes: u64) -> io::Result<u64> {
         // The last run may have had other settings.
-        if requested_bytes < held_bytes {
-            return Ok(held_bytes - give_up(&self.root, held_bytes - requested_bytes));
+        if requested_bytes < reserved_bytes {
+            return Ok(reserved_bytes - give_up(&self.root, reserved_bytes - requested_bytes));
         }
 
         let free_bytes = free_bytes(&self.root);
-        let spare_bytes = held_bytes.saturating_add(free_bytes).saturating_sub(RECORDS_ROOM_BYTES);
+        let spare_bytes =
+            reserved_bytes.saturating_add(free_bytes).saturating_sub(RECORDS_ROOM_BYTES);
         let least_bytes = spare_bytes.clamp(self.essential_bytes(), self.core_bytes);
         let target_bytes = requested_bytes.min(least_bytes.max(free_bytes / FREE_SPACE_DIVISOR));
-        if target_bytes <= held_bytes {
-            return Ok(held_bytes);
+        if target_bytes <= reserved_bytes {
+            return Ok(reserved_bytes);
         }
         match file::allocate(&self.root, target_bytes) {
             Ok(()) => Ok(target_bytes),
             // The file stays: records may depend on the space that it holds already, and a full
             // disk is a temporary condition.
-            Err(error) if 0 < held_bytes || is_out_of_space(&error) => Ok(held_bytes),
+            Err(error) if 0 < reserved_bytes || is_out_of_space(&error) => Ok(reserved_bytes),
             Err(error) => {
                 file::remove(&self.root);
                 Err(error)

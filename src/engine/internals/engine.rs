@@ -31,7 +31,7 @@ pub trait EngineInternals {
     fn borrow_slice(&self, lent: LentSlice) -> ReadSlice;
     fn limit_state(&self, limits: StateLimits);
     fn set_read_policy(&self, policy: ReadPolicy);
-    fn has_spare_buffers(&self, held: ByteCount) -> bool;
+    fn has_spare_buffers(&self, buffered: ByteCount) -> bool;
 }
 
 impl EngineInternals for Engine {
@@ -94,7 +94,7 @@ impl EngineInternals for Engine {
     }
 
     #[inline]
-    fn has_spare_buffers(&self, held: ByteCount) -> bool {
-        self.core.reading.has_spare_buffers(held)
+    fn has_spare_buffers(&self, buffered: ByteCount) -> bool {
+        self.core.reading.has_spare_buffers(buffered)
     }
 }

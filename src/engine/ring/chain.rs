@@ -178,7 +178,7 @@ fn inject_fault(slot: &mut Slot, step: usize, faults: &FaultHook) -> Option<OffC
         // the hook about it again, as a write.
         Step::Sync { .. } | Step::WriteDurable { .. } => match faults.before_sync() {
             SyncFault::None => None,
-            SyncFault::Hold => Some(OffChain::Hold),
+            SyncFault::Stall => Some(OffChain::Stall),
             SyncFault::Delay(delay) => Some(OffChain::Delay(delay)),
             SyncFault::Fail(errno) => Some(OffChain::Fail(errors::classify(errno))),
         },

@@ -27,7 +27,7 @@ use crate::ring::chain::{self, ChainContext};
 use crate::ring::direct;
 use crate::ring::durable::DurableWrites;
 use crate::ring::error::RingError;
-use crate::ring::fault_injection::HeldPlan;
+use crate::ring::fault_injection::StalledPlan;
 use crate::ring::files::FileTable;
 use crate::ring::inline::Inline;
 use crate::ring::limits;
@@ -114,8 +114,8 @@ pub struct RingDisk {
     /// The slots whose next chain need not wait for [`Disk::enter`]. Their plans have begun, or
     /// have already waited for a slot.
     pub(super) continuing_slots: VecDeque<usize>,
-    /// The plans whose sync a test's fault hook holds or delays.
-    pub(super) held_plans: Vec<HeldPlan>,
+    /// The plans whose sync a test's fault hook stalls or delays.
+    pub(super) stalled_plans: Vec<StalledPlan>,
     pub(super) is_fault_timer_running: bool,
     pub(super) finished: VecDeque<Finished>,
     /// The number of chain entries in the kernel. It never exceeds `cq_entries`.
@@ -193,7 +193,7 @@ impl RingDisk {
             waiting_plans: VecDeque::new(),
             ready_slots: VecDeque::new(),
             continuing_slots: VecDeque::new(),
-            held_plans: Vec::new(),
+            stalled_plans: Vec::new(),
             is_fault_timer_running: false,
             finished: VecDeque::new(),
             entries_in_kernel: 0,
@@ -676,8 +676,8 @@ impl Drop for RingDisk {
         let _ = self.ring.submitter().unregister_buffers();
 
         if let Some(faults) = &self.options.faults {
-            for held in &self.held_plans {
-                if held.until.is_none() {
+            for stalled in &self.stalled_plans {
+                if stalled.until.is_none() {
                     faults.sync_goes_on();
                 }
             }

@@ -1,4 +1,4 @@
-//! Holds or delays plans when the fault hook of a test asks for it.
+//! Stalls or delays plans when the fault hook of a test asks for it.
 
 use std::time::{Duration, Instant};
 
@@ -7,25 +7,25 @@ use io_uring::{opcode, types};
 use crate::ring::disk::RingDisk;
 use crate::ring::slots::Ticket;
 
-/// The interval between checks whether a held plan may continue.
+/// The interval between checks whether a stalled plan may continue.
 const CHECK_INTERVAL: Duration = Duration::from_millis(1);
 
-/// A plan whose next step is a sync that the fault hook holds back.
-pub(super) struct HeldPlan {
+/// A plan whose next step is a sync that the fault hook stalls.
+pub(super) struct StalledPlan {
     slot_index: usize,
     /// The end of the delay. With `None` the plan waits until the hook releases it.
     pub(super) until: Option<Instant>,
 }
 
 impl RingDisk {
-    /// Holds a plan back until the given time, or with `None` until the fault hook releases it.
-    pub(super) fn hold(&mut self, slot_index: usize, until: Option<Instant>) {
+    /// Stalls a plan until the given time, or with `None` until the fault hook releases it.
+    pub(super) fn stall(&mut self, slot_index: usize, until: Option<Instant>) {
         if let Some(faults) = &self.options.faults
             && until.is_none()
         {
             faults.sync_waits();
         }
-        self.held_plans.push(HeldPlan { slot_index, until });
+        self.stalled_plans.push(StalledPlan { slot_index, until });
         self.start_fault_timer();
     }
 
@@ -48,25 +48,25 @@ impl RingDisk {
         self.is_fault_timer_running = false;
         let Some(faults) = self.options.faults.clone() else { return };
         let now = Instant::now();
-        let hook_is_holding = faults.is_holding();
+        let hook_is_stalling = faults.is_stalling();
 
-        let held_plans = std::mem::take(&mut self.held_plans);
-        for held in held_plans {
-            let keeps_waiting = match held.until {
+        let stalled_plans = std::mem::take(&mut self.stalled_plans);
+        for stalled in stalled_plans {
+            let keeps_waiting = match stalled.until {
                 Some(until) => now < until,
-                None => hook_is_holding,
+                None => hook_is_stalling,
             };
             if keeps_waiting {
-                self.held_plans.push(held);
+                self.stalled_plans.push(stalled);
                 continue;
             }
-            if held.until.is_none() {
+            if stalled.until.is_none() {
                 faults.sync_goes_on();
             }
-            self.continuing_slots.push_back(held.slot_index);
+            self.continuing_slots.push_back(stalled.slot_index);
         }
 
-        if !self.held_plans.is_empty() {
+        if !self.stalled_plans.is_empty() {
             self.start_fault_timer();
         }
     }

@@ -11,8 +11,8 @@ impl RingDisk {
     pub(super) fn run_off_chain(&mut self, slot_index: usize, action: OffChain) {
         match action {
             OffChain::Fail(error) => self.fail_next_step(slot_index, error),
-            OffChain::Hold => self.hold(slot_index, None),
-            OffChain::Delay(delay) => self.hold(slot_index, Some(Instant::now() + delay)),
+            OffChain::Stall => self.stall(slot_index, None),
+            OffChain::Delay(delay) => self.stall(slot_index, Some(Instant::now() + delay)),
             OffChain::Syscall => {
                 let result = self.run_by_syscall(slot_index);
                 self.complete_off_chain_step(slot_index, result);

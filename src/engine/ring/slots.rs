@@ -148,7 +148,7 @@ pub(crate) enum OffChain {
     /// The step fails without being submitted.
     Fail(DiskError),
     /// The step waits until the fault hook releases it.
-    Hold,
+    Stall,
     /// The step waits for the time that the fault hook has set.
     Delay(Duration),
     /// A system call carries the step out.
@@ -263,7 +263,7 @@ impl Slots {
 pub(crate) enum Ticket {
     /// A member of a slot's chain.
     Chain { slot: usize, member: usize },
-    /// The timer for plans that the fault hook holds or delays.
+    /// The timer for plans that the fault hook stalls or delays.
     FaultTimer,
     /// A no-op that only makes the ring's descriptor readable.
     Wake,

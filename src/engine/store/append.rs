@@ -100,7 +100,7 @@ impl Batches {
             Ok(()) => batch.add(append, now),
             Err(Error::Full { .. }) if log.may_compact_for_room() => {
                 self.submit(shard);
-                shard.hold_for_compaction(log, Write::Append(append));
+                shard.defer_for_compaction(log, Write::Append(append));
             }
             Err(error) => shard.fail(Write::Append(append), error),
         }

@@ -274,7 +274,7 @@ impl Error {
     pub(super) fn from_engine(error: EngineError) -> Error {
         match error {
             EngineError::Stopped => Error::Closed,
-            EngineError::Lock(LockError::Held { directory, pid }) => {
+            EngineError::Lock(LockError::Locked { directory, pid }) => {
                 Error::Locked { directory, pid }
             }
             EngineError::Journal(JournalError::Replay { error: cause, .. }) => {

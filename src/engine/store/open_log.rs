@@ -44,7 +44,7 @@ pub(super) struct OpenLog {
     pub changing: Mutex<()>,
     pub is_being_deleted: Cell<bool>,
     /// The writes that wait, while a cut or a compaction for room is queued or running.
-    pub held_writes: RefCell<Option<Vec<Write>>>,
+    pub deferred_writes: RefCell<Option<Vec<Write>>>,
     /// The log's end at its last compaction for room, and the time of that.
     compacted_for_room: Cell<Option<(Offset, Instant)>>,
     /// Whether a cut is changing the files, and the signal that this has begun, stalled or ended.
@@ -83,7 +83,7 @@ impl OpenLog {
             batch_finished: Notify::new(),
             changing: Mutex::default(),
             is_being_deleted: Cell::new(false),
-            held_writes: RefCell::default(),
+            deferred_writes: RefCell::default(),
             compacted_for_room: Cell::new(None),
             is_being_cut: Cell::new(false),
             cut_changed: Notify::new(),

@@ -103,7 +103,7 @@ impl StoreOptions {
         StoreOptions { polls, ..self }
     }
 
-    /// Lets a test fail or hold the disk's operations.
+    /// Lets a test fail or stall the disk's operations.
     #[doc(hidden)]
     pub fn faults(self, faults: FaultHook) -> StoreOptions {
         StoreOptions { faults: Some(faults), ..self }

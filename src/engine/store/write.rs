@@ -1,7 +1,7 @@
 //! The *writes* of a log: the calls that begin in the order in which they were made.
 //!
-//! Appends go on beside a flush or a deletion. But all writes are *held* behind a cut, and behind
-//! an append that waits for a compaction.
+//! Appends go on beside a flush or a deletion. But all writes are *deferred* during a cut, and
+//! after an append that waits for a compaction.
 
 use std::pin::pin;
 use std::rc::Rc;
@@ -60,15 +60,15 @@ impl Shard {
             Ok(log) => log,
             Err(error) => return self.fail(write, error),
         };
-        if let Some(held) = &mut *log.held_writes.borrow_mut() {
-            return held.push(write);
+        if let Some(deferred) = &mut *log.deferred_writes.borrow_mut() {
+            return deferred.push(write);
         }
         match write {
             Write::Append(append) => batches.add(self, log, append, now),
             Write::Change(change, ticket) => {
                 batches.submit(self);
                 if matches!(change, Change::Cut(_)) {
-                    log.held_writes.replace(Some(Vec::new()));
+                    log.deferred_writes.replace(Some(Vec::new()));
                 }
                 let earlier_batches = log.begun_batches.get();
                 runtime::spawn(self.clone().change(log, change, ticket, earlier_batches));
@@ -76,18 +76,18 @@ impl Shard {
         }
     }
 
-    /// Holds an append and all later writes until the log is compacted.
-    pub fn hold_for_compaction(self: &Rc<Self>, log: Rc<OpenLog>, append: Write) {
-        log.held_writes.replace(Some(Vec::new()));
+    /// Defers an append and all later writes until the log is compacted.
+    pub fn defer_for_compaction(self: &Rc<Self>, log: Rc<OpenLog>, append: Write) {
+        log.deferred_writes.replace(Some(Vec::new()));
         let shard = self.clone();
         runtime::spawn(async move {
             let _alone = log.changing.lock().await;
             log.until_finished(log.begun_batches.get()).await;
             match log.compact_for_room().await {
-                Ok(()) => shard.release_held(&log, Some(append)),
+                Ok(()) => shard.release_deferred(&log, Some(append)),
                 Err(error) => {
                     shard.fail(append, shard.root_cause(&log, error));
-                    shard.release_held(&log, None);
+                    shard.release_deferred(&log, None);
                 }
             }
         });
@@ -99,9 +99,9 @@ impl Shard {
         write.fail(error);
     }
 
-    fn release_held(self: &Rc<Self>, log: &OpenLog, first: Option<Write>) {
+    fn release_deferred(self: &Rc<Self>, log: &OpenLog, first: Option<Write>) {
         let mut batches = Batches::default();
-        for write in first.into_iter().chain(log.held_writes.take().unwrap_or_default()) {
+        for write in first.into_iter().chain(log.deferred_writes.take().unwrap_or_default()) {
             self.begin(write, &mut batches, now());
         }
         batches.submit(self);
@@ -140,7 +140,7 @@ impl Shard {
             Err(error) => Write::Change(change, ticket).fail(self.root_cause(&log, error)),
         }
         if let Change::Cut(_) = change {
-            self.release_held(&log, None);
+            self.release_deferred(&log, None);
         }
 
         if has_stalled {

@@ -23,9 +23,9 @@ pub struct Span {
 
 /// A lock that somebody else holds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct HeldLock {
+pub struct ConflictingLock {
     pub span: Span,
-    /// The holder's process id, which the kernel tells only for [`Owner::Process`].
+    /// The owner's process id, which the kernel tells only for [`Owner::Process`].
     pub pid: Option<u32>,
 }
 
@@ -53,7 +53,11 @@ pub fn unlock(file: BorrowedFd<'_>, owner: Owner) -> io::Result<()> {
 }
 
 /// Returns one of the locks that keep this process from locking the range.
-pub fn conflict(file: BorrowedFd<'_>, access: Access, span: Span) -> io::Result<Option<HeldLock>> {
+pub fn conflict(
+    file: BorrowedFd<'_>,
+    access: Access,
+    span: Span,
+) -> io::Result<Option<ConflictingLock>> {
     let kind = match access {
         Access::Read => libc::F_RDLCK,
         Access::Write => libc::F_WRLCK,
@@ -63,7 +67,7 @@ pub fn conflict(file: BorrowedFd<'_>, access: Access, span: Span) -> io::Result<
         return Ok(None);
     }
     let span = Span { start: found.l_start, length: found.l_len };
-    Ok(Some(HeldLock { span, pid: u32::try_from(found.l_pid).ok() }))
+    Ok(Some(ConflictingLock { span, pid: u32::try_from(found.l_pid).ok() }))
 }
 
 impl Span {

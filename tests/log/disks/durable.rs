@@ -190,7 +190,7 @@ fn faults_on_demand_hit_durable_writes() {
 #[test]
 fn a_held_durable_write_has_not_begun() {
     on_each(|name, hook, disk, root| {
-        hook.hold_syncs();
+        hook.stall_syncs();
         disk.submit(plan(vec![
             Step::CreateDirectory { place: place(root, "before") },
             durable(0, buffer(2, 8192)),
@@ -211,7 +211,7 @@ fn a_held_durable_write_has_not_begun() {
         assert!(contents(disk, root) == expected, "{name}");
         assert_eq!(disk.list(root).expect("it is there").len(), 2, "{name}: j and before");
         // Whole, without a further fault; and not a byte of it before.
-        hook.hold_syncs();
+        hook.stall_syncs();
         disk.submit(plan(vec![durable(0, buffer(3, 8192))]));
         disk.enter();
         while hook.syncs_waiting() == 0 {

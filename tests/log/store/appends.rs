@@ -56,7 +56,7 @@ fn an_append_returns_only_after_a_sync_which_later_appends_share() {
     let directory = directory();
     let (store, faults) = open_with_faults(directory.path());
     let log = create(&store, "log", LogOptions::new());
-    faults.hold_syncs();
+    faults.stall_syncs();
     let mut first = log.append(Record::new("first"));
     eventually("a sync waits", || 0 < faults.syncs_waiting());
     let later = Vec::from_iter((0..500).map(|_| log.append(Record::new("later"))));
@@ -73,7 +73,7 @@ fn dropped_appends_are_stored_up_to_their_limit_and_a_flush_tells_of_the_others(
     let directory = directory();
     let (store, faults) = open_with_faults(directory.path());
     let log = create(&store, "log", LogOptions::new());
-    faults.hold_syncs();
+    faults.stall_syncs();
     let record = Record::from(vec![7; 1_000_000]);
     for _ in 0..100 {
         drop(log.append(record.clone()));
@@ -92,7 +92,7 @@ fn a_flush_syncs_the_page_cache_and_reports_only_unread_failures() {
     let directory = directory();
     let (store, faults) = open_with_faults(directory.path());
     let log = create(&store, "log", LogOptions::new().durability(uringlog::Durability::PageCache));
-    faults.hold_syncs();
+    faults.stall_syncs();
     assert!(log.append_batch([]).wait().is_err());
     let unread = log.append_batch([]);
     append_numbers(&log, 0..3);

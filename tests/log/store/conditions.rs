@@ -95,7 +95,7 @@ fn a_refusal_for_the_backlog_says_nothing_about_the_dropped_calls_before_it() {
     let (store, faults) = open_with_faults(directory.path());
     let log = create(&store, "log", LogOptions::new());
     let rival = log.clone();
-    faults.hold_syncs();
+    faults.stall_syncs();
     drop(at(&log, 7, &["a"]));
     let large = "x".repeat(1_000_000);
     (0..70).for_each(|_| drop(rival.append(Record::new(&large))));
@@ -168,7 +168,7 @@ fn a_conflict_arrives_when_the_records_before_the_next_offset_can_be_read() {
     let directory = directory();
     let (store, faults) = open_with_faults(directory.path());
     let log = create(&store, "log", LogOptions::new());
-    faults.hold_syncs();
+    faults.stall_syncs();
     let winner = at(&log.clone(), 0, &["a", "b"]);
     let loser = at(&log, 0, &["c"]);
     std::thread::scope(|scope| {

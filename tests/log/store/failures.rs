@@ -64,7 +64,7 @@ fn a_flush_waits_for_a_dropped_configure_and_reports_its_failure() {
     let invalid = LogOptions::new().truncatable(true);
 
     // The control thread is held up in a creation, until a read has passed the flush.
-    faults.hold_syncs();
+    faults.stall_syncs();
     let creation = store.create("other", LogOptions::new());
     let earlier = log.flush();
     drop(log.configure(invalid.clone()));
@@ -139,7 +139,7 @@ fn a_flush_leaves_the_failure_of_a_later_call_to_the_next() {
     let directory = directory();
     let (store, faults) = open_with_faults(directory.path());
     let log = create(&store, "log", LogOptions::new());
-    faults.hold_syncs();
+    faults.stall_syncs();
     drop(log.append(Record::new("stored")));
     let first = log.flush();
     fail_unseen(&log);
@@ -174,7 +174,7 @@ fn the_backlog_of_one_log_leaves_room_for_another() {
     let directory = directory();
     let (store, faults) = open_with_faults(directory.path());
     let [traces, orders] = ["traces", "orders"].map(|name| create(&store, name, LogOptions::new()));
-    faults.hold_syncs();
+    faults.stall_syncs();
     let record = Record::from(vec![7; 1_000_000]);
     (0..100).for_each(|_| drop(traces.append(record.clone())));
     drop(orders.append(record.clone()));
@@ -233,7 +233,7 @@ fn a_wait_on_a_thread_of_the_store_fails_and_its_call_goes_on() {
     let log = create(&store, "log", LogOptions::new());
     let (sender, receiver) = mpsc::channel();
     let waker = Waker::from(Arc::new(Waiter(log.clone(), Mutex::new(sender))));
-    faults.hold_syncs();
+    faults.stall_syncs();
     let mut first: Pending<u64> = log.append(Record::new("first"));
     assert!(Pin::new(&mut first).poll(&mut Context::from_waker(&waker)).is_pending());
     faults.release_syncs();

@@ -348,7 +348,7 @@ fn until_the_sync_is_over_nobody_sees_the_record() {
             let writer = client(&server).await;
             let reader = client(&server).await;
             writer.create_topic(&topic("held", 1)).await.expect("a new topic");
-            faults.hold_syncs();
+            faults.stall_syncs();
             let produce = writer.produce(to("held", 0), batch(&["secret"]));
             let look = async {
                 while faults.syncs_waiting() == 0 {
@@ -488,7 +488,7 @@ fn a_stop_waits_for_the_topic_that_is_being_made() {
     let server = setup.start(directory.path());
     let port = server.addresses().next().expect("it listens").port();
     let mut client = crate::support::client::Client::open(port);
-    faults.hold_syncs_from_opening(1);
+    faults.stall_syncs_from_opening(1);
     let creating = std::thread::spawn(move || client.try_create("late", 4, &[]));
     crate::support::wait::until("a sync is held", || 0 < faults.syncs_waiting());
     let stopping = std::thread::spawn(move || server.stop());

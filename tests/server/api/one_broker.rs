@@ -347,7 +347,7 @@ fn a_late_partition_makes_only_its_own_batch_time_out_on_any_shard() {
     let mut request = produce_all(2, |_| batch::of(&["a"]));
     let name = produce_request("unsynced", 0, Vec::new().into(), -1).topic_data.remove(0).name;
     request.topic_data.push(request.topic_data[0].clone().with_name(name));
-    faults.hold_syncs();
+    faults.stall_syncs();
     // On a busy machine the other shard may miss its time to answer, so the request is repeated.
     let mut sent = 0;
     // With the longer timeout the batches rely on the shards' shared timers at first.
@@ -384,7 +384,7 @@ fn a_late_partition_delays_no_request_that_crossed_in_the_same_message() {
     let mut prompt = late.clone();
     prompt.topic_data[0].name = text("unsynced").into();
 
-    faults.hold_syncs();
+    faults.stall_syncs();
     let frames = [&prompt, &late].map(|request| encode(request, PRODUCE, 0));
     client.send(&frames.concat()).expect("sent");
     assert_eq!(produced(&mut client), [(0, 0); 2]);

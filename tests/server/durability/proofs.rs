@@ -88,7 +88,7 @@ fn prove(engine: EngineChoice, acks: i16, has_journal: bool) {
     let mut client = held.connect();
     client.create("topic", 1, &[]);
     client.accepted("topic", 0, of(&["durable"]));
-    held.faults.hold_syncs();
+    held.faults.stall_syncs();
     let sent_at = batch::now().0;
 
     let (told, responses) = mpsc::channel();
@@ -152,7 +152,7 @@ fn the_page_cache_tier_answers_without_a_sync() {
         let held = Held::start(engine, Durability::PageCache, true);
         let mut client = held.connect();
         client.create("topic", 1, &[]);
-        held.faults.hold_syncs();
+        held.faults.stall_syncs();
         assert_eq!(client.accepted("topic", 0, of(&["written"])), 0);
         assert_eq!(client.end("topic", 0), 1);
         held.faults.release_syncs();
@@ -217,7 +217,7 @@ async fn prove_embedded(kind: EngineKind) {
     let first = append(&partition, "durable");
     reached(&partition, first).await;
 
-    faults.hold_syncs();
+    faults.stall_syncs();
     let due = append(&partition, "held");
     let acknowledged =
         tokio::time::timeout(LONG_ENOUGH, partition.wait_for_high_watermark(due)).await;

@@ -292,7 +292,7 @@ fn recovering() -> (Server, FaultHook, Launch) {
     let launch = broker.kill();
     let faults = FaultHook::new();
     // The metadata log is opened first, and has to get through.
-    faults.hold_syncs_from_opening(2);
+    faults.stall_syncs_from_opening(2);
     let set =
         ["journal.enable=false", "uringlog.sync.interval.ms=0", "uringlog.disk.timeout.ms=500"];
     let set = Vec::from(set.map(str::to_owned));

@@ -147,7 +147,7 @@ fn markers_wait_for_a_shard_that_shows_no_topics_yet() {
         std::fs::remove_dir_all(missing).expect("it is there");
 
         let faults = FaultHook::new();
-        faults.hold_syncs();
+        faults.stall_syncs();
         let directory = launch.place().to_owned();
         let held = faults.clone();
         let starting = std::thread::spawn(move || start(engine, &directory, held));

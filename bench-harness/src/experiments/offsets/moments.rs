@@ -87,7 +87,7 @@ async fn moments(
     let moved = partition.advance_log_start(Offset(workload.deleted));
     moved.map_err(|error| ExperimentError::Wrong(error.to_string()))?;
     let first = Moment::of("acknowledged", &partition, &consumer).await?;
-    hook.hold_syncs();
+    hook.stall_syncs();
     let mut due = partition.cursors().next;
     for count in workload.batches(workload.unsynced) {
         due = append(&partition, &value, count)?;

@@ -107,7 +107,7 @@ impl From<LockError> for DirectoryError {
             LockError::File { directory, error } => {
                 DirectoryError::File { path: directory.join(LOCK_FILE), error }
             }
-            held @ LockError::Held { .. } => DirectoryError::Lock(held),
+            locked @ LockError::Locked { .. } => DirectoryError::Lock(locked),
         }
     }
 }

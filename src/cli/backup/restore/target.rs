@@ -77,7 +77,7 @@ impl<'a> Target<'a> {
 
         files::make_folders(&path, &access).map_err(failed("make", &path))?;
         let _lock = DirectoryLock::acquire(&path).map_err(|error| match error {
-            LockError::Held { directory, .. } => RestoreError::Busy(directory),
+            LockError::Locked { directory, .. } => RestoreError::Busy(directory),
             LockError::File { directory, error } => failed("write to", &directory)(error).into(),
         })?;
         // This checks the directory again, because a server may have run on it since `check`.

@@ -193,7 +193,7 @@ pub fn run(options: &RepairOptions, out: &mut dyn Write) -> Result<Outcome, Repa
     let mut lock = None;
     let target = if let Some(to) = &options.to {
         let copy = make_copy(source, to, scope)?;
-        warn_of_holder(source, scope, &mut report)?;
+        warn_of_lock_owner(source, scope, &mut report)?;
         copy
     } else {
         lock = Some(DirectoryLock::acquire(&source_root)?);
@@ -272,7 +272,7 @@ fn make_copy(source: &Path, to: &Path, scope: Scope) -> Result<PathBuf, RepairEr
 }
 
 /// Adds a warning to the report if a process holds the lock of the directory that was copied.
-fn warn_of_holder(source: &Path, scope: Scope, report: &mut Vec<u8>) -> io::Result<()> {
+fn warn_of_lock_owner(source: &Path, scope: Scope, report: &mut Vec<u8>) -> io::Result<()> {
     let warning = match scope {
         Scope::Partition => lock_owner::of_partition(source),
         Scope::LogDirectory => lock_owner::of(source),

@@ -23,9 +23,9 @@ use crate::disk::{
 use crate::units::{ByteCount, Position, u64_of, usize_of};
 use table::{Admission, FileIds, Obstacle, Table};
 
-/// [`Reopening::hold`] may keep one in this many of the inner disk's files open. The limit exists
-/// because a hold, unlike a plan, may last for ever.
-const FILES_PER_HOLD: usize = 4;
+/// [`Reopening::acquire`] may keep one in this many of the inner disk's files open. The limit
+/// exists because an acquisition, unlike a plan, may last for ever.
+const FILES_PER_ACQUISITION: usize = 4;
 
 /// A [`Disk`] that wraps another one, and limits the number of files that are open there.
 #[derive(Debug)]
@@ -41,8 +41,8 @@ pub struct Reopening<D> {
     /// The plans that wait for a file which is being parked or reopened for another plan.
     waiting_for_file: FxHashMap<FileId, Vec<Job>>,
     finished: VecDeque<Finished>,
-    /// The number of further holds that [`Reopening::hold`] may grant.
-    holds_left: usize,
+    /// The number of further acquisitions that [`Reopening::acquire`] may grant.
+    acquisitions_left: usize,
     /// Whether a piece was submitted in this round of [`Disk::reap`].
     has_submitted: bool,
     /// The index of the piece that parks or reopens a file for a step that needs several. Only one
@@ -72,7 +72,7 @@ struct Running {
 #[derive(Debug)]
 enum Piece {
     /// It runs some of the plan's steps. The files that they need must not be parked meanwhile.
-    Steps { held_files: FileIds },
+    Steps { acquired_files: FileIds },
     /// It parks a file to make room for the plan's next step.
     Park(FileId),
     /// It reopens a file that the plan's next step needs.
@@ -90,7 +90,7 @@ impl<D: Disk> Reopening<D> {
             waiting_for_room: VecDeque::new(),
             waiting_for_file: FxHashMap::default(),
             finished: VecDeque::new(),
-            holds_left: files_max / FILES_PER_HOLD,
+            acquisitions_left: files_max / FILES_PER_ACQUISITION,
             has_submitted: false,
             gathering: None,
         }
@@ -102,21 +102,21 @@ impl<D: Disk> Reopening<D> {
     }
 
     /// Keeps a file open on the inner disk until [`Reopening::release`]. Returns `false` if the
-    /// file is parked, or too many files are held.
-    pub fn hold(&mut self, file: FileId) -> bool {
-        if self.holds_left == 0 {
+    /// file is parked, or too many files are acquired.
+    pub fn acquire(&mut self, file: FileId) -> bool {
+        if self.acquisitions_left == 0 {
             return false;
         }
-        let is_held = self.table.hold(file);
-        if is_held {
-            self.holds_left -= 1;
+        let is_acquired = self.table.acquire(file);
+        if is_acquired {
+            self.acquisitions_left -= 1;
         }
-        is_held
+        is_acquired
     }
 
-    /// Ends a [`Reopening::hold`].
+    /// Ends a [`Reopening::acquire`].
     pub fn release(&mut self, file: FileId) {
-        self.holds_left += 1;
+        self.acquisitions_left += 1;
         self.table.release(file);
     }
 
@@ -134,9 +134,9 @@ impl<D: Disk> Reopening<D> {
         while let Some(step) = job.remaining.front() {
             match self.table.obstacle(step) {
                 None => {
-                    let Admission { step_count, held_files } = self.table.admit(&job.remaining);
+                    let Admission { step_count, acquired_files } = self.table.admit(&job.remaining);
                     let steps = job.remaining.drain(..step_count).collect();
-                    self.start(job, Piece::Steps { held_files }, steps);
+                    self.start(job, Piece::Steps { acquired_files }, steps);
                 }
                 Some(Obstacle::AlreadyClosed(file)) => {
                     self.table.remove(file);
@@ -224,7 +224,7 @@ impl<D: Disk> Reopening<D> {
         };
 
         match piece {
-            Piece::Steps { held_files } => self.complete_steps(job, &held_files, finished),
+            Piece::Steps { acquired_files } => self.complete_steps(job, &acquired_files, finished),
             Piece::Park(file) => {
                 self.table.complete_parking(file, finished.result);
                 self.advance_or_wait_first(job);
@@ -244,8 +244,8 @@ impl<D: Disk> Reopening<D> {
     }
 
     /// Handles a finished [`Piece::Steps`].
-    fn complete_steps(&mut self, mut job: Job, held_files: &[FileId], mut finished: Finished) {
-        self.table.complete(&finished.plan.steps, finished.result, held_files);
+    fn complete_steps(&mut self, mut job: Job, acquired_files: &[FileId], mut finished: Finished) {
+        self.table.complete(&finished.plan.steps, finished.result, acquired_files);
 
         let is_whole_plan = job.done.is_empty() && job.remaining.is_empty();
         if is_whole_plan {
@@ -290,13 +290,13 @@ impl<D: Disk> Reopening<D> {
 impl<D: Disk> Disk for Reopening<D> {
     fn submit(&mut self, Plan { tag, mut steps }: Plan) {
         assert!(!steps.is_empty(), "a plan has at least one step");
-        let Admission { step_count, held_files } = self.table.admit(&steps);
+        let Admission { step_count, acquired_files } = self.table.admit(&steps);
         let remaining = steps.drain(step_count..).collect();
         let job = Job { tag, done: Vec::new(), remaining };
         if step_count == 0 {
             self.advance_or_wait(job);
         } else {
-            self.start(job, Piece::Steps { held_files }, steps);
+            self.start(job, Piece::Steps { acquired_files }, steps);
         }
     }
 

@@ -45,7 +45,7 @@ pub(super) enum Obstacle {
 pub(super) struct Admission {
     pub step_count: usize,
     /// The files that stay open for these steps until [`Table::complete`].
-    pub held_files: FileIds,
+    pub acquired_files: FileIds,
 }
 
 #[derive(Debug)]
@@ -73,7 +73,7 @@ struct File {
     state: State,
     clock_key: u64,
     /// The number of users that need the file open. A user is a group of admitted steps, or a call
-    /// of `Reopening::hold`.
+    /// of `Reopening::acquire`.
     users: u32,
     /// Whether users have overlapped. If so, one user's sync may have missed another's write.
     is_shared: bool,
@@ -139,7 +139,7 @@ impl Table {
     }
 
     /// Admits the steps before the first obstacle. It takes room for the files that they open, and
-    /// holds the files that they need.
+    /// acquires the files that they need.
     pub fn admit<'a>(&mut self, steps: impl IntoIterator<Item = &'a Step>) -> Admission {
         let mut step_count = 0;
         let mut files = FileIds::new();
@@ -156,23 +156,23 @@ impl Table {
         files.sort_unstable();
         files.dedup();
 
-        let mut held_files = FileIds::new();
+        let mut acquired_files = FileIds::new();
         for id in files {
-            // A file that these steps are yet to open can't be held.
-            let is_held = self.hold(id);
-            if is_held {
-                held_files.push(id);
+            // A file that these steps are yet to open can't be acquired.
+            let is_acquired = self.acquire(id);
+            if is_acquired {
+                acquired_files.push(id);
             }
         }
-        Admission { step_count, held_files }
+        Admission { step_count, acquired_files }
     }
 
-    /// Records the effects of admitted steps, and releases the files that were held for them.
+    /// Records the effects of admitted steps, and releases the files that were acquired for them.
     pub fn complete(
         &mut self,
         steps: &[Step],
         result: Result<(), StepFailure>,
-        held_files: &[FileId],
+        acquired_files: &[FileId],
     ) {
         let success_count = match result {
             Ok(()) => steps.len(),
@@ -191,7 +191,7 @@ impl Table {
                 self.room += 1;
             }
         }
-        for &id in held_files {
+        for &id in acquired_files {
             self.release(id);
         }
     }
@@ -219,10 +219,10 @@ impl Table {
     }
 
     /// Marks a file as closed. The file is removed when its last user releases it. This function
-    /// briefly holds the file itself, so a file without other users is removed at once.
+    /// briefly acquires the file itself, so a file without other users is removed at once.
     fn record_close(&mut self, id: FileId) {
-        let is_held = self.hold(id);
-        if is_held {
+        let is_acquired = self.acquire(id);
+        if is_acquired {
             self.file_mut(id).state = State::Closed;
             self.release(id);
         }
@@ -266,7 +266,7 @@ impl Table {
     }
 
     /// Keeps a file from being parked. Returns `false` if it is not open on the inner disk.
-    pub fn hold(&mut self, id: FileId) -> bool {
+    pub fn acquire(&mut self, id: FileId) -> bool {
         let Some(file) = self.files.get_mut(&id) else { return false };
         if file.state != State::Open {
             return false;
@@ -277,7 +277,7 @@ impl Table {
         true
     }
 
-    /// Ends a [`Table::hold`].
+    /// Ends a [`Table::acquire`].
     pub fn release(&mut self, id: FileId) {
         let file = self.file_mut(id);
         file.users -= 1;
@@ -496,7 +496,7 @@ mod tests {
         let mut table = Table::new(0);
         for number in 0..100 {
             table.add(id(number), Some(place.clone()));
-            assert!(table.hold(id(number)));
+            assert!(table.acquire(id(number)));
         }
         let step = Step::Open { file: id(100), place };
         assert!(table.begin_parking(&step).is_none());

@@ -26,7 +26,7 @@ const XFS_MAGIC: u32 = 0x5846_5342;
 /// Frees the space that a start needs, if the disk lacks it. Returns the bytes that the file has
 /// held until now, which [`Reserve::adopt`](super::Reserve::adopt) takes back.
 pub fn make_room_to_start(root: &Path) -> ByteCount {
-    let found_bytes = held_bytes(root).unwrap_or(0);
+    let found_bytes = reserved_bytes(root).unwrap_or(0);
     // A copy of the directory may have left a file that this user can remove, but not shorten.
     let is_denied = |error: io::Error| error.kind() == io::ErrorKind::PermissionDenied;
     if open(root, OFlags::empty()).is_err_and(is_denied) {
@@ -40,12 +40,12 @@ pub fn make_room_to_start(root: &Path) -> ByteCount {
 
 /// Frees at most `bytes` of the file. Returns the number of freed bytes.
 pub(crate) fn give_up(root: &Path, bytes: u64) -> u64 {
-    let held_bytes = held_bytes(root).unwrap_or(0);
-    let freed_bytes = bytes.min(held_bytes);
+    let reserved_bytes = reserved_bytes(root).unwrap_or(0);
+    let freed_bytes = bytes.min(reserved_bytes);
     if freed_bytes == 0 {
         return 0;
     }
-    match shorten(root, held_bytes - freed_bytes) {
+    match shorten(root, reserved_bytes - freed_bytes) {
         Ok(()) => freed_bytes,
         Err(error) => {
             logger::warn!("cannot use {RESERVE}: {error}");
@@ -56,13 +56,13 @@ pub(crate) fn give_up(root: &Path, bytes: u64) -> u64 {
 
 /// Whether the file still has space to free records with.
 pub(crate) fn is_usable(root: &Path) -> bool {
-    held_bytes(root).is_some_and(|bytes| PIECE_BYTES <= bytes)
+    reserved_bytes(root).is_some_and(|bytes| PIECE_BYTES <= bytes)
 }
 
 /// Shortens the file until the disk has room for a start or a stop, and for `extra_bytes`. The file
 /// keeps `kept_bytes`. Returns the number of freed bytes.
 pub(super) fn make_room(root: &Path, extra_bytes: u64, kept_bytes: u64) -> u64 {
-    let spare_bytes = held_bytes(root).unwrap_or(0).saturating_sub(kept_bytes);
+    let spare_bytes = reserved_bytes(root).unwrap_or(0).saturating_sub(kept_bytes);
     if spare_bytes == 0 {
         return 0;
     }
@@ -89,7 +89,7 @@ pub(super) fn make_room(root: &Path, extra_bytes: u64, kept_bytes: u64) -> u64 {
 
 /// The bytes for which the file has blocks, or `None` if something else has its name. A copy of the
 /// directory may have made the file sparse.
-pub(super) fn held_bytes(root: &Path) -> Option<u64> {
+pub(super) fn reserved_bytes(root: &Path) -> Option<u64> {
     match fs::symlink_metadata(root.join(RESERVE)) {
         Ok(metadata) if metadata.is_file() => {
             Some(metadata.len().min(metadata.blocks() * SECTOR_BYTES))
@@ -135,7 +135,7 @@ fn can_grow(root: &Path) -> bool {
     let Ok(file) = open(root, OFlags::empty()) else { return true };
     let Ok(length) = file.metadata().map(|metadata| metadata.len()) else { return true };
     let result = fallocate(&file, FallocateFlags::empty(), length, PIECE_BYTES / 2);
-    // A file that stays longer does no harm, and the next `hold` shortens it.
+    // A file that stays longer does no harm, and the next `maintain` shortens it.
     let _ = if is_full(root) { shorten(root, length) } else { file.set_len(length) };
     !result.is_err_and(|errno| is_out_of_space(&errno.into()))
 }

@@ -46,9 +46,9 @@ impl SimDisk {
         let fault = self.options.faults.as_ref().map_or(SyncFault::None, FaultHook::before_sync);
         let fails_at_random = self.random.one_in(self.options.sync_fails_one_in);
         match fault {
-            SyncFault::Hold => {
-                self.options.faults.as_ref().expect("a hook holds it").sync_waits();
-                return Outcome::Held;
+            SyncFault::Stall => {
+                self.options.faults.as_ref().expect("a hook stalls it").sync_waits();
+                return Outcome::Stalled;
             }
             SyncFault::Fail(errno) => {
                 self.files.fail_sync(node, &mut self.random);
@@ -74,9 +74,9 @@ impl SimDisk {
         };
         if let Some(faults) = &self.options.faults {
             match faults.before_sync() {
-                SyncFault::Hold => {
+                SyncFault::Stall => {
                     faults.sync_waits();
-                    return Outcome::Held;
+                    return Outcome::Stalled;
                 }
                 SyncFault::Fail(errno) => return Outcome::failed(errors::classify(errno)),
                 // The simulated disk has no clock, so it ignores delays.

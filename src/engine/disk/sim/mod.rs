@@ -95,8 +95,8 @@ pub struct SimDisk {
 struct Running {
     plan: Plan,
     next_step: usize,
-    /// Whether the next step is a sync that the fault hook holds.
-    is_held: bool,
+    /// Whether the next step is a sync that the fault hook stalls.
+    is_stalled: bool,
 }
 
 impl Running {
@@ -190,7 +190,7 @@ impl SimDisk {
 
     /// Runs one step of one plan. Returns `false` if no plan can continue.
     fn advance(&mut self) -> bool {
-        self.release_held();
+        self.release_stalled();
         let eligible = self.eligible_plans();
         if eligible.is_empty() {
             return false;
@@ -201,14 +201,14 @@ impl SimDisk {
         true
     }
 
-    fn release_held(&mut self) {
+    fn release_stalled(&mut self) {
         let Some(faults) = &self.options.faults else { return };
-        if faults.is_holding() {
+        if faults.is_stalling() {
             return;
         }
-        for running in self.running.iter_mut().filter(|running| running.is_held) {
+        for running in self.running.iter_mut().filter(|running| running.is_stalled) {
             faults.sync_goes_on();
-            running.is_held = false;
+            running.is_stalled = false;
         }
     }
 
@@ -226,7 +226,7 @@ impl SimDisk {
         let earlier_plans = &self.running[..index];
         let is_ordered = lane != Lane::Read && !self.running[index].is_record();
         let has_predecessor = is_ordered && earlier_plans.iter().any(shares_lane);
-        !self.running[index].is_held && !has_predecessor
+        !self.running[index].is_stalled && !has_predecessor
     }
 
     fn advance_plan(&mut self, index: usize) {
@@ -239,8 +239,8 @@ impl SimDisk {
         let mut running = self.running.remove(index);
         let step_index = running.next_step;
         match self.run_step_if_powered(&mut running.plan.steps[step_index]) {
-            Outcome::Held => {
-                running.is_held = true;
+            Outcome::Stalled => {
+                running.is_stalled = true;
                 self.running.insert(index, running);
             }
             Outcome::Done if step_index + 1 < running.plan.steps.len() => {
@@ -284,7 +284,7 @@ impl SimDisk {
     fn tear_records(&mut self) {
         let plans = std::mem::take(&mut self.running);
         for running in &plans {
-            if running.is_record() && !running.is_held && self.random.one_in(2) {
+            if running.is_record() && !running.is_stalled && self.random.one_in(2) {
                 self.tear_durable(&running.plan.steps[0]);
             }
         }
@@ -455,8 +455,8 @@ impl SimDisk {
 /// The outcome of one step.
 enum Outcome {
     Done,
-    /// The fault hook holds the step, which is a sync.
-    Held,
+    /// The fault hook stalls the step, which is a sync.
+    Stalled,
     /// The step has failed after it had written `done` bytes.
     Failed {
         done: u64,
@@ -482,7 +482,7 @@ impl Outcome {
 impl Disk for SimDisk {
     fn submit(&mut self, plan: Plan) {
         assert!(!plan.steps.is_empty(), "a plan has at least one step");
-        self.running.push(Running { plan, next_step: 0, is_held: false });
+        self.running.push(Running { plan, next_step: 0, is_stalled: false });
     }
 
     /// Does nothing: steps run in [`Disk::reap`].
@@ -490,7 +490,7 @@ impl Disk for SimDisk {
 
     fn reap(&mut self, wait: bool) -> Option<Finished> {
         // A disk that reorders runs only a few steps, unless the caller waits. A plan whose sync is
-        // held never finishes here, so the result can be `None` although a plan is in flight.
+        // stalled never finishes here, so the result can be `None` although a plan is in flight.
         let steps_max =
             if self.options.reorders && !wait { self.random.below(8) } else { u64::MAX };
         for _ in 0..steps_max {

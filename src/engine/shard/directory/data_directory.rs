@@ -45,7 +45,7 @@ pub struct DataDirectory {
     /// The file is read at the first use, because a bare engine leaves it alone.
     durable_points: OnceLock<Arc<DurablePoints>>,
     /// Whether a reserve is wanted, and the file system has not refused it.
-    holds_reserve: AtomicBool,
+    keeps_reserve: AtomicBool,
     /// Each shard's limit on *unwritten* bytes, which are in its journal but not yet in a segment.
     /// A replay needs disk space for them. Without a reserve there is no such limit.
     unwritten_limit: watch::Sender<Option<ByteCount>>,
@@ -105,7 +105,7 @@ impl DataDirectory {
         // No byte stays unwritten before the reserve holds space for it.
         let unwritten_limit = reserve.is_wanted().then_some(ByteCount(0));
         Arc::new(DataDirectory {
-            holds_reserve: AtomicBool::new(reserve.is_wanted()),
+            keeps_reserve: AtomicBool::new(reserve.is_wanted()),
             reserve,
             scheduler: Scheduler::new(),
             threads: options.threads,
@@ -154,14 +154,14 @@ impl DataDirectory {
     /// Brings the reserve to its size plus `unwritten_max`, as far as there is room. The shards
     /// then leave only as many bytes unwritten as the reserve covers.
     pub fn maintain_reserve(&self, unwritten_max: ByteCount) {
-        if !self.holds_reserve.load(Ordering::Relaxed) {
+        if !self.keeps_reserve.load(Ordering::Relaxed) {
             return;
         }
-        let covered = self.reserve.hold(unwritten_max).unwrap_or_else(|error| {
+        let covered = self.reserve.maintain(unwritten_max).unwrap_or_else(|error| {
             logger::info!("no space is held in reserve for a full disk: {error}");
             // A lack of descriptors passes, but a file system that refuses will do so again.
             let is_passing = errors::of_io(&error).is_some_and(|error| error.is_shortage());
-            self.holds_reserve.store(is_passing, Ordering::Relaxed);
+            self.keeps_reserve.store(is_passing, Ordering::Relaxed);
             ByteCount(0)
         });
         let share = ByteCount(covered.0 / u64::from(self.shards));

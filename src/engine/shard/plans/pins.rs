@@ -116,9 +116,9 @@ impl Pins {
         self.files.borrow().contains_key(&file)
     }
 
-    /// Whether `holds` is true of every pinned file.
-    pub(crate) fn all(&self, holds: impl FnMut(FileId) -> bool) -> bool {
-        self.files.borrow().keys().copied().all(holds)
+    /// Whether `predicate` is true of every pinned file.
+    pub(crate) fn all(&self, predicate: impl FnMut(FileId) -> bool) -> bool {
+        self.files.borrow().keys().copied().all(predicate)
     }
 
     /// If a file is pinned, makes its last pin close it and returns `true`.

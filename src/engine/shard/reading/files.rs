@@ -28,7 +28,7 @@ impl Reading {
     /// process has no descriptor left. Thousands of readers may wait, so none holds it meanwhile.
     pub(crate) fn descriptor(&self, file: FileId) -> Option<Arc<OwnedFd>> {
         let mut storage = self.runner.storage();
-        if !storage.hold(file) {
+        if !storage.acquire(file) {
             return None;
         }
         let descriptor = storage.below().descriptor(file);

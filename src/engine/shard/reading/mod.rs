@@ -276,9 +276,9 @@ impl Reading {
     }
 
     /// Whether a response that holds so many bytes of read buffers may begin a further cold read.
-    pub(crate) fn has_spare_buffers(&self, held: ByteCount) -> bool {
+    pub(crate) fn has_spare_buffers(&self, buffered: ByteCount) -> bool {
         let memory = self.memory();
-        held.0 < memory.response_bytes() && self.make_room(memory.reserve_for_waiting())
+        buffered.0 < memory.response_bytes() && self.make_room(memory.reserve_for_waiting())
     }
 }
 

@@ -1,11 +1,11 @@
-//! Holds housekeeping plans back while the scheduler of the directory prepares for them.
+//! Delays housekeeping plans while the scheduler of the directory prepares for them.
 //!
 //! All other plans start at once. A housekeeping plan that reads a cold `.log`, as the cleaner's
-//! do, is *held* until that range is loaded. Beside durable appends, the cleaner's output so far is
-//! written back first. Its sync would otherwise put a whole segment into the device's queue.
+//! do, is *delayed* until that range is loaded. Beside durable appends, the cleaner's output so far
+//! is written back first. Its sync would otherwise put a whole segment into the device's queue.
 //!
-//! A held plan blocks the later plans of its log. So it starts as soon as an append waits for it or
-//! for space, and after [`HOLD_MAX`] in any case.
+//! A delayed plan blocks the later plans of its log. So it starts as soon as an append waits for it
+//! or for space, and after [`DELAY_MAX`] in any case.
 
 use std::cell::Cell;
 use std::future::Future;
@@ -23,8 +23,8 @@ use crate::shard::reading::open_to_read;
 use crate::shard::runtime::{on, supervision};
 use crate::units::u64_of;
 
-/// This bounds the delay of all else that may wait for a held plan, such as a deletion.
-const HOLD_MAX: Duration = Duration::from_millis(500);
+/// This bounds the delay of all else that may wait for a delayed plan, such as a deletion.
+const DELAY_MAX: Duration = Duration::from_millis(500);
 /// The cleaner's output is written back in multiples of this size, so that no page goes twice.
 const WRITEBACK_BYTES_MIN: u64 = 256 << 10;
 
@@ -79,7 +79,7 @@ impl Upkeep {
             return self.runner.submit(plan);
         }
         let upkeep = self.clone();
-        self.hold(plan, async move {
+        self.delay(plan, async move {
             if let Some((output, end)) = dirty {
                 upkeep.write_back(&output, end).await;
             }
@@ -90,7 +90,7 @@ impl Upkeep {
     }
 
     /// Submits a plan when `preparation` has ended, or when the plan has become urgent.
-    fn hold(self: &Rc<Self>, plan: Plan, preparation: impl Future<Output = ()> + 'static) {
+    fn delay(self: &Rc<Self>, plan: Plan, preparation: impl Future<Output = ()> + 'static) {
         let upkeep = self.clone();
         supervision::spawn(async move {
             let urgency = async {
@@ -101,7 +101,7 @@ impl Upkeep {
             tokio::select! {
                 biased;
                 () = urgency => {}
-                _ = tokio::time::timeout(HOLD_MAX, preparation) => {}
+                _ = tokio::time::timeout(DELAY_MAX, preparation) => {}
             }
             upkeep.runner.submit(plan);
             upkeep.runner.enter_and_reap();

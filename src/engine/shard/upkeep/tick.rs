@@ -170,7 +170,7 @@ impl Upkeep {
         }
 
         // This also starts the plans that other code has only submitted, and continues those that
-        // a fault hook has held back.
+        // a fault hook has stalled.
         self.runner.enter_and_reap();
     }
 

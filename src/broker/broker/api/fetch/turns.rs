@@ -19,7 +19,7 @@ pub struct Turns {
     /// The request index of the partition whose turn it is.
     first_index: usize,
     /// The bytes of the records so far that hold read buffers.
-    held: ByteCount,
+    buffered: ByteCount,
 }
 
 /// The place of a partition in the order of turns.
@@ -54,13 +54,13 @@ impl PassedOver {
 impl Turns {
     pub fn new(partitions: &[RequestedPartition]) -> Turns {
         let first = partitions.iter().find(|requested| requested.was_passed_over);
-        Turns { first_index: first.map_or(0, |first| first.request_index), held: ByteCount(0) }
+        Turns { first_index: first.map_or(0, |first| first.request_index), buffered: ByteCount(0) }
     }
 
     pub fn of(&self, broker: &BrokerShard, requested: &RequestedPartition) -> Turn {
         if requested.request_index < self.first_index {
             Turn::Past
-        } else if self.held.0 == 0 || broker.engine.has_spare_buffers(self.held) {
+        } else if self.buffered.0 == 0 || broker.engine.has_spare_buffers(self.buffered) {
             Turn::Now
         } else {
             Turn::Next
@@ -69,7 +69,7 @@ impl Turns {
 
     pub fn charge(&mut self, reading: &Reading<ResponsePart>) {
         if let Some(slice) = reading.slice().filter(|slice| slice.has_buffers()) {
-            self.held += slice.length;
+            self.buffered += slice.length;
         }
     }
 }

@@ -20,7 +20,7 @@ struct Replay {
     asked: u64,
     loaded_bytes: u64,
     /// The most that all cursors have held ahead of their readers, while their loads were direct.
-    held_bytes_max: u64,
+    ahead_bytes_max: u64,
     append_latencies_us: Vec<u64>,
 }
 
@@ -51,13 +51,13 @@ impl Replay {
             readers: std::iter::repeat_with(new_reader).take(readers).collect(),
             asked,
             loaded_bytes: 0,
-            held_bytes_max: 0,
+            ahead_bytes_max: 0,
             append_latencies_us: Vec::new(),
         };
         (0..readers).for_each(|reader| replay.begin_read(reader));
         // The scheduler and the verdict on the speed settle first.
         for end_us in [2 * SECOND, 5 * SECOND] {
-            replay.held_bytes_max = 0;
+            replay.ahead_bytes_max = 0;
             replay.append_latencies_us.clear();
             while replay.world.now_us < end_us {
                 replay.step();
@@ -141,8 +141,8 @@ impl Replay {
         self.world.add_event(done_us, Event::Read { reader: index, grant });
 
         if self.way(index) == Way::Direct {
-            let held = self.readers.iter().map(|reader| reader.cursor.requested_to() - reader.at);
-            self.held_bytes_max = self.held_bytes_max.max(held.sum());
+            let ahead = self.readers.iter().map(|reader| reader.cursor.requested_to() - reader.at);
+            self.ahead_bytes_max = self.ahead_bytes_max.max(ahead.sum());
         }
         self.go_on(index);
     }
@@ -197,7 +197,7 @@ fn any_number_of_cursors_stays_within_the_buffers_and_none_is_left_behind() {
     for (readers, asked) in [(1, 50 * MIB), (3, MIB), (15, MIB), (24, MIB), (90, 64 << 10)] {
         let replay = Replay::run(LOCAL, readers, asked);
         let case = format!("{readers} readers of {asked} bytes");
-        assert!(replay.held_bytes_max <= BUFFER_BYTES, "{case}: {}", replay.held_bytes_max);
+        assert!(replay.ahead_bytes_max <= BUFFER_BYTES, "{case}: {}", replay.ahead_bytes_max);
         let read: u64 = replay.read_bytes().sum();
         assert!(replay.loaded_bytes <= read + BUFFER_BYTES, "{case}: each byte is loaded once");
         let mean = read / replay.memory().cursors;

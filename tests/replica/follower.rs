@@ -8,7 +8,7 @@ use uringlog::format::record::{BatchBuilder, NewRecord};
 use uringlog::log::replication::epochs::LeaderEpochs;
 use uringlog::replica::follower::{
     Action, BadBatch, Bound, Ends, EpochEnd, Facts, Fetch, Follower, Key, LeaderResponse, Logs,
-    Moment, Next, RESPONSE_MEMORY_BYTES_MAX, RESPONSES_HELD_MAX, Reason, Row, STORE_WAIT_MS_MAX,
+    Moment, Next, RESPONSE_MEMORY_BYTES_MAX, RESPONSES_PENDING_MAX, Reason, Row, STORE_WAIT_MS_MAX,
     Settings, Task, Throttle, code, select,
 };
 use uringlog::units::{
@@ -261,7 +261,7 @@ fn a_high_watermark_that_was_not_taken_is_asked_for_in_a_full_request() {
 fn a_slow_partition_is_left_out_until_the_answers_fill_their_memory() {
     let mut rig = Rig::new(9);
     let mut slow = Vec::new();
-    for partition in (0..).take(RESPONSES_HELD_MAX) {
+    for partition in (0..).take(RESPONSES_PENDING_MAX) {
         let fetch = rig.fetch();
         assert_eq!(named(&fetch).1, Vec::from_iter(u32::checked_sub(partition, 1)));
         slow.extend(rig.respond(&fetch, vec![row(partition, &[(20, 9)])]));
@@ -279,7 +279,7 @@ fn the_leaders_share_the_memory() {
         rig.follower.update(key(partition), Facts { leader: Some(BrokerId(leader)), ..FACTS });
     }
     assert_eq!(
-        rig.fetch().bytes_max.0 * 8 * u64_of(RESPONSES_HELD_MAX),
+        rig.fetch().bytes_max.0 * 8 * u64_of(RESPONSES_PENDING_MAX),
         RESPONSE_MEMORY_BYTES_MAX.0
     );
 }

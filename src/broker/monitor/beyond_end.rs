@@ -128,8 +128,8 @@ impl Tracker {
     /// Returns the offsets that are beyond their high watermark, and are not yet findings.
     pub fn suspects(&self, survey: &Survey) -> Suspects {
         let mut suspects = Suspects::default();
-        let held = survey.topics();
-        for_each_commit(survey, &survey.consumed_topics(&held), |commit| {
+        let hosted = survey.topics();
+        for_each_commit(survey, &survey.consumed_topics(&hosted), |commit| {
             let row = commit.row;
             let has_current_end = is_open(row) || row.state == State::Unopened;
             let is_beyond_end = row.figures.high_watermark.is_some_and(|end| end < commit.offset);

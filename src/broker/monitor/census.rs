@@ -199,7 +199,7 @@ async fn partitions(
     let unreadable = Unreadable::of(&broker.shared);
     for topic in image.topics() {
         let tiering = tiering_of(broker, topic);
-        for number in held_partitions(image, topic, broker.shared.node) {
+        for number in hosted_partitions(image, topic, broker.shared.node) {
             let location = broker.location_of(topic.id, number);
             if location.shard != broker.shard {
                 continue;
@@ -229,7 +229,7 @@ async fn partitions(
 }
 
 /// The partitions of a topic that this broker has.
-pub fn held_partitions(
+pub fn hosted_partitions(
     image: &Image,
     topic: &Topic,
     node: BrokerId,

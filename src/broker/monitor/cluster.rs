@@ -23,7 +23,7 @@ pub(super) struct Member<'a> {
     membership: &'a Membership,
     status: MemberStatus,
     /// The partitions of which this broker has a replica.
-    held: &'a Topics<'a>,
+    hosted: &'a Topics<'a>,
     /// All brokers of the cluster.
     nodes: Vec<Node>,
     /// All partitions of the cluster.
@@ -38,16 +38,16 @@ struct LocalReplica<'a> {
 
 impl<'a> Member<'a> {
     /// Returns `None` on a standalone server.
-    pub fn of(survey: &'a Survey, held: &'a Topics<'a>) -> Option<Member<'a>> {
+    pub fn of(survey: &'a Survey, hosted: &'a Topics<'a>) -> Option<Member<'a>> {
         let membership = survey.shared.cluster.as_deref()?;
         let mut nodes = Vec::new();
         let mut placements = Vec::new();
         if let Some(census) = survey.newest_census() {
             nodes = overview::nodes(&census.image, &census.config, &survey.remote.unreachable);
-            placements = overview::placements(&census.image, &census.config, held);
+            placements = overview::placements(&census.image, &census.config, hosted);
         }
         let status = membership.status().clone();
-        Some(Member { survey, membership, status, held, nodes, placements })
+        Some(Member { survey, membership, status, hosted, nodes, placements })
     }
 
     /// Writes all metrics of a member.
@@ -257,7 +257,7 @@ impl<'a> Member<'a> {
     }
 
     fn replicas(&self) -> impl Iterator<Item = LocalReplica<'a>> + use<'a> {
-        self.held.values().flatten().filter_map(|row| {
+        self.hosted.values().flatten().filter_map(|row| {
             let replica = row.figures.replica.as_deref()?;
             Some(LocalReplica { row, replica })
         })

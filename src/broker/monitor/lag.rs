@@ -121,7 +121,7 @@ impl<'a> GroupLag<'a> {
     }
 
     /// Returns the details that only a share group has. In such a group no member owns a partition,
-    /// so this also replaces the member of each partition by the holder of its slow record.
+    /// so this also replaces the member of each partition by the owner of its slow record.
     fn describe_sharing(
         &self,
         survey: &'a Survey,
@@ -141,8 +141,8 @@ impl<'a> GroupLag<'a> {
                 && image.role(topic, number, survey.shared.node) == Role::Leader
             {
                 let key = ShareKey { group: group.clone(), topic: topic.id, partition: number };
-                partition.holder = slow_records::holder(survey, &key, now);
-                partition.is_held_up = Some(partition.holder.is_some());
+                partition.slow_lock = slow_records::slow_lock(survey, &key, now);
+                partition.is_held_up = Some(partition.slow_lock.is_some());
             }
         }
 

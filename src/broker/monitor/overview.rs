@@ -40,16 +40,16 @@ pub fn nodes(image: &Image, config: &ServerConfig, unreachable: &BTreeSet<Broker
 }
 
 /// All partitions of the cluster. `config` includes the settings that were changed at run time, and
-/// `held` has this broker's replicas.
+/// `hosted` has this broker's replicas.
 pub fn placements<'a>(
     image: &'a Image,
     config: &ServerConfig,
-    held: &Topics<'_>,
+    hosted: &Topics<'_>,
 ) -> Vec<Placement<'a>> {
     let mut placements = Vec::new();
     for topic in image.topics() {
         let min_isr = Some(TopicConfigs::new(config).min_isr(&topic.overrides));
-        let rows = held.get(topic.name.as_str());
+        let rows = hosted.get(topic.name.as_str());
         let partitions = topic.partitions().zip(&topic.registrations);
         for (wire_number, (number, registration)) in (0..).zip(partitions) {
             let row = rows.and_then(|rows| row_of(rows, number));

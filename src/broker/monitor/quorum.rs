@@ -14,7 +14,7 @@ use crate::wire::cluster::{DescribedQuorum, QuorumReplica};
 const VOTER_SILENCE_MS_MAX: i64 = 5_000;
 /// The leader holds a fetch for up to 500 ms, and may update the fetch's time when it responds. So
 /// a node seems to fetch for that long after its death.
-const HELD_FETCH_MS: i64 = 600;
+const PARKED_FETCH_MS: i64 = 600;
 
 /// The outcome of asking for the controllers' quorum.
 #[derive(Clone, Debug, Default)]
@@ -131,7 +131,7 @@ impl Progress {
 
     /// Judges a later response of the same leader: a node must have fetched since this response.
     pub fn followed_by(&self, response: DescribedQuorum) -> Progress {
-        let fetched_ms_min = now_ms(&self.response).map(|now| now.saturating_add(HELD_FETCH_MS));
+        let fetched_ms_min = now_ms(&self.response).map(|now| now.saturating_add(PARKED_FETCH_MS));
         let end_min = leader_end(&self.response);
         Progress { response, fetched_ms_min, end_min }
     }

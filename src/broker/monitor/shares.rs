@@ -17,7 +17,7 @@ use crate::broker::metadata::image::Image;
 use crate::broker::share_state;
 use crate::broker::state::BrokerShard;
 use crate::broker::state::given_up::GivenUpCounts;
-use crate::broker::state::share_partitions::{HeldUp, Stall};
+use crate::broker::state::share_partitions::{SlowRecord, Stall};
 use crate::coordinator::group::progress::{Progress, ShareProgress, TopicProgress};
 use crate::coordinator::partition_for;
 use crate::coordinator::share::{ShareKey, StateSummary};
@@ -47,7 +47,7 @@ pub struct ShareCensus {
     states: Vec<(ShareKey, StateSummary)>,
     pub coordinators_loading: usize,
     /// The slow records, in the order of their keys.
-    pub slow_records: Vec<HeldUp>,
+    pub slow_records: Vec<SlowRecord>,
     pub stalled: Vec<(ShareKey, Stall)>,
     /// The number of share-partitions that are loaded on the shard.
     loaded: usize,

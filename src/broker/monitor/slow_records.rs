@@ -7,9 +7,9 @@
 use std::cmp::Reverse;
 
 use crate::broker::state::BrokerShard;
-use crate::broker::state::share_partitions::HeldUp;
+use crate::broker::state::share_partitions::SlowRecord;
 use crate::coordinator::share::ShareKey;
-use crate::monitor::diagnosis::{Holder, SLOW_RECORD_REMEDY, is_slow_record};
+use crate::monitor::diagnosis::{SLOW_RECORD_REMEDY, SlowLock, is_slow_record};
 use crate::monitor::exposition::{Exposition, Labels};
 use crate::monitor::listing::{bounded, highest};
 use crate::monitor::survey::Survey;
@@ -20,8 +20,8 @@ use crate::units::Timestamp;
 const NAMED_MAX: usize = 5;
 
 /// Returns the slow records of a shard. Runs on the shard.
-pub fn of_shard(broker: &BrokerShard) -> Vec<HeldUp> {
-    let mut records = broker.held_up_shares();
+pub fn of_shard(broker: &BrokerShard) -> Vec<SlowRecord> {
+    let mut records = broker.slow_records();
     let now = now();
     records.retain(|record| {
         let config = broker.share_config(&record.key.group);
@@ -35,11 +35,11 @@ pub fn of_shard(broker: &BrokerShard) -> Vec<HeldUp> {
 }
 
 /// The lock on the slow record of a share-partition, if it has one and this broker leads it.
-pub fn holder<'a>(survey: &'a Survey, key: &ShareKey, now: Timestamp) -> Option<Holder<'a>> {
+pub fn slow_lock<'a>(survey: &'a Survey, key: &ShareKey, now: Timestamp) -> Option<SlowLock<'a>> {
     survey.censuses().find_map(|census| {
         let records = &census.shares.slow_records;
         let index = records.binary_search_by(|record| record.key.cmp(key)).ok()?;
-        Some(holder_of(&records[index], now))
+        Some(lock_of(&records[index], now))
     })
 }
 
@@ -57,7 +57,7 @@ pub fn problems(
     for (record, topic) in oldest {
         let place = format!("{topic}-{}", record.key.partition);
         let group = bounded(&record.key.group);
-        let explanation = holder_of(record, now).explanation(&place);
+        let explanation = lock_of(record, now).explanation(&place);
         sentences
             .push(format!("Group {group} lags: slow record. {explanation} {SLOW_RECORD_REMEDY}"));
     }
@@ -85,7 +85,7 @@ pub fn write(out: &mut Exposition, survey: &Survey, series_max: usize) {
 }
 
 /// All slow records of a survey, each with the name of its topic.
-fn with_topic_names(survey: &Survey) -> impl Iterator<Item = (&HeldUp, &str)> {
+fn with_topic_names(survey: &Survey) -> impl Iterator<Item = (&SlowRecord, &str)> {
     survey.censuses().flat_map(|census| {
         census.shares.slow_records.iter().filter_map(|record| {
             let topic = census.image.topic_by_id(record.key.topic)?;
@@ -94,9 +94,9 @@ fn with_topic_names(survey: &Survey) -> impl Iterator<Item = (&HeldUp, &str)> {
     })
 }
 
-fn holder_of(record: &HeldUp, now: Timestamp) -> Holder<'_> {
+fn lock_of(record: &SlowRecord, now: Timestamp) -> SlowLock<'_> {
     let age_ms = (now.0 - record.since.0).max(0);
-    Holder {
+    SlowLock {
         offset: record.offset.to_wire(),
         member: &record.member,
         delivery: record.count,

@@ -151,7 +151,7 @@ impl Survey {
         let mut topics_by_id = HashMap::new();
         if let Some(Census { image, .. }) = self.newest_census() {
             for topic in image.topics() {
-                let rows: Vec<_> = census::held_partitions(image, topic, self.shared.node)
+                let rows: Vec<_> = census::hosted_partitions(image, topic, self.shared.node)
                     .map(|number| Row::of(topic, number, &Figures::NONE))
                     .collect();
                 if !rows.is_empty() || !image.is_of_cluster() {
@@ -187,11 +187,11 @@ impl Survey {
         topics.map(|progress| progress.topic.clone()).collect()
     }
 
-    /// The topics as consumers see them; `held` is the result of [`Survey::topics`]. In a cluster,
-    /// each topic that a group reads has all of its partitions, with the figures of their leaders,
-    /// because a follower's high watermark may lag.
-    pub fn consumed_topics<'a>(&'a self, held: &'a Topics<'a>) -> Cow<'a, Topics<'a>> {
-        let Some(image) = self.cluster_image() else { return Cow::Borrowed(held) };
+    /// The topics as consumers see them; `hosted` is the result of [`Survey::topics`]. In a
+    /// cluster, each topic that a group reads has all of its partitions, with the figures of their
+    /// leaders, because a follower's high watermark may lag.
+    pub fn consumed_topics<'a>(&'a self, hosted: &'a Topics<'a>) -> Cow<'a, Topics<'a>> {
+        let Some(image) = self.cluster_image() else { return Cow::Borrowed(hosted) };
         let mut topics = Topics::new();
         // The presence of this topic tells the caller that logs may have transaction markers.
         if let Some(topic) = image.topic(Kind::Transactions.topic_name()) {
@@ -199,7 +199,7 @@ impl Survey {
         }
         for name in self.consumed_topic_names() {
             let Some(topic) = image.topic(&name) else { continue };
-            let rows = topic.partitions().map(|number| self.leader_row(held, topic, number));
+            let rows = topic.partitions().map(|number| self.leader_row(hosted, topic, number));
             topics.insert(topic.name.as_str(), rows.collect());
         }
         Cow::Owned(topics)
@@ -208,12 +208,12 @@ impl Survey {
     /// A partition of a cluster with the figures of its leader, which may be this broker.
     fn leader_row<'a>(
         &'a self,
-        held: &Topics<'a>,
+        hosted: &Topics<'a>,
         topic: &'a Topic,
         number: PartitionId,
     ) -> Row<'a> {
         let name = topic.name.as_str();
-        if let Some(local) = held.get(name).and_then(|rows| row_of(rows, number))
+        if let Some(local) = hosted.get(name).and_then(|rows| row_of(rows, number))
             && local.figures.replica.as_ref().is_some_and(|replica| replica.knows_end)
         {
             // A transaction without an id here need not hang: its coordinator may be elsewhere.

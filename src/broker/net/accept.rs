@@ -38,7 +38,7 @@ const WARNINGS_PER_SECOND_MAX: u32 = 10;
 
 /// So many connections beyond their address's rate stay open for a while before they are closed,
 /// which keeps their clients from reconnecting at once. Further ones are closed without a delay.
-const HELD_MAX: usize = 64;
+const DELAYED_CLOSES_MAX: usize = 64;
 
 /// The send buffer at each end of a socket pair, which unlike TCP doesn't grow its buffers.
 const PAIR_BUFFER_BYTES: usize = 1 << 20;
@@ -261,7 +261,8 @@ impl Acceptor {
         let thread = crate::threads::spawn("accept", move || {
             // `accept(2)` costs no more than the ring, so a refused ring needs no warning.
             let ring = if runtime == RuntimeKind::Uring { AcceptRing::new().ok() } else { None };
-            let accept_loop = AcceptLoop { dispatcher, limits, handshakes, ring, held: Vec::new() };
+            let accept_loop =
+                AcceptLoop { dispatcher, limits, handshakes, ring, delayed_closes: Vec::new() };
             accept_loop.run(&sockets, &stopped);
         })?;
         Ok(Acceptor { running: Some((stop, thread)) })
@@ -283,11 +284,11 @@ struct AcceptLoop {
     limits: ConnectionLimits,
     handshakes: Option<Handshakes>,
     ring: Option<AcceptRing>,
-    held: Vec<HeldConnection>,
+    delayed_closes: Vec<DelayedClose>,
 }
 
-/// A refused connection that stays open for a while. See [`HELD_MAX`].
-struct HeldConnection {
+/// A refused connection that stays open for a while. See [`DELAYED_CLOSES_MAX`].
+struct DelayedClose {
     until: Instant,
     /// Dropping the stream closes the connection.
     _stream: TcpStream,
@@ -297,8 +298,9 @@ impl AcceptLoop {
     fn run(mut self, sockets: &[ListenSocket], stopped: &io::PipeReader) {
         loop {
             let now = Instant::now();
-            self.held.retain(|connection| now < connection.until);
-            let mut waits: Vec<_> = self.held.iter().map(|held| held.until - now).collect();
+            self.delayed_closes.retain(|connection| now < connection.until);
+            let mut waits: Vec<_> =
+                self.delayed_closes.iter().map(|close| close.until - now).collect();
 
             // A listener beyond its rate is not polled, so its clients wait in the kernel's queue.
             let mut open = Vec::new();
@@ -352,9 +354,9 @@ impl AcceptLoop {
             Ok(permit) => Arrival::new(stream, peer, socket.policy.clone(), permit),
             Err(excess) => {
                 if let Excess::Rate(wait) = &excess
-                    && self.held.len() < HELD_MAX
+                    && self.delayed_closes.len() < DELAYED_CLOSES_MAX
                 {
-                    self.held.push(HeldConnection { until: now + *wait, _stream: stream });
+                    self.delayed_closes.push(DelayedClose { until: now + *wait, _stream: stream });
                 }
                 return self.dispatcher.refuse(format_args!("{peer}: refused: {excess}"));
             }

@@ -94,9 +94,9 @@ impl Budget {
             ..=LARGE_BYTES => Size::Usual,
             _ => Size::Large,
         };
-        let held =
-            Held { budget: self.clone(), bytes: 0, permit: Cell::new(None), is_backlog: false };
-        Charge { held, reserved: 0, size, needs_permit: false }
+        let claim =
+            Claim { budget: self.clone(), bytes: 0, permit: Cell::new(None), is_backlog: false };
+        Charge { claim, reserved: 0, size, needs_permit: false }
     }
 
     /// Opens a charge for a spilled frame. A large one always waits for its permit, because it does
@@ -164,8 +164,8 @@ enum Size {
 
 /// The part of the budget that a frame holds while it is being received.
 pub struct Charge {
-    held: Held,
-    /// The part of `held` that has yet to arrive.
+    claim: Claim,
+    /// The part of `claim` that has yet to arrive.
     reserved: usize,
     size: Size,
     /// Whether the frame waits for its permit even while the budget has room.
@@ -175,23 +175,23 @@ pub struct Charge {
 impl Charge {
     /// Whether the frame has to wait for room or a permit before it takes more bytes.
     pub fn must_wait(&self) -> bool {
-        let inner = &self.held.budget.inner;
+        let inner = &self.claim.budget.inner;
         self.reserved == 0
             && (inner.limit <= inner.used.get() || self.needs_permit)
-            && self.held.permit.get().is_none()
+            && self.claim.permit.get().is_none()
     }
 
     pub fn budget(&self) -> &Budget {
-        &self.held.budget
+        &self.claim.budget
     }
 
     pub fn reserves(&self) -> bool {
-        self.held.budget.reserves()
+        self.claim.budget.reserves()
     }
 
     /// Waits until a frame of this kind may take more bytes from its socket.
     pub async fn wait(&self, is_pipelined: bool) {
-        let _counted = Waiting::begin(&self.held.budget.inner.waiting);
+        let _counted = Waiting::begin(&self.claim.budget.inner.waiting);
         if is_pipelined {
             self.admit_pipelined().await;
         } else {
@@ -210,12 +210,12 @@ impl Charge {
     /// Waits until this frame has the permit, or the budget has room again. The holder of the
     /// permit may be slow, so the others must not wait for it once there is room.
     async fn admit(&self) {
-        let inner = &self.held.budget.inner;
+        let inner = &self.claim.budget.inner;
         while self.must_wait() {
             tokio::select! {
                 permit = inner.permits(self.size).acquire() => {
                     permit.expect("the semaphore is never closed").forget();
-                    self.held.permit.set(Some(self.size));
+                    self.claim.permit.set(Some(self.size));
                 }
                 () = inner.freed.notified() => {}
             }
@@ -225,28 +225,28 @@ impl Charge {
     /// Waits until a pipelined frame may read on. It gives up its permit while there is a backlog.
     async fn admit_pipelined(&self) {
         self.admit().await;
-        while self.held.budget.is_backlogged() {
-            self.held.return_permit();
-            self.held.budget.inner.drained.notified().await;
+        while self.claim.budget.is_backlogged() {
+            self.claim.return_permit();
+            self.claim.budget.inner.drained.notified().await;
             self.admit().await;
         }
     }
 
     /// Counts bytes that arrived.
     pub fn add(&mut self, bytes: usize) {
-        let inner = &self.held.budget.inner;
+        let inner = &self.claim.budget.inner;
         let unreserved = bytes.saturating_sub(self.reserved);
         self.reserved -= bytes - unreserved;
         inner.used.set(inner.used.get() + u64_of(unreserved));
-        self.held.bytes += u64_of(unreserved);
+        self.claim.bytes += u64_of(unreserved);
     }
 
     /// Ends the charge of a whole frame. Its bytes count until the returned value is dropped.
-    pub fn finish(self) -> Held {
+    pub fn finish(self) -> Claim {
         if self.size != Size::Large {
-            self.held.return_permit();
+            self.claim.return_permit();
         }
-        self.held
+        self.claim
     }
 }
 
@@ -267,7 +267,7 @@ impl Drop for Waiting<'_> {
 }
 
 /// The bytes of a received frame. Dropping this returns them to the budget.
-pub struct Held {
+pub struct Claim {
     budget: Budget,
     bytes: u64,
     /// The permit to read on, which the frame returns when it is dropped at the latest.
@@ -275,7 +275,7 @@ pub struct Held {
     is_backlog: bool,
 }
 
-impl Held {
+impl Claim {
     /// Counts this pipelined frame as part of the backlog.
     pub fn join_backlog(&mut self) {
         self.is_backlog = true;
@@ -314,7 +314,7 @@ impl Held {
     }
 }
 
-impl Drop for Held {
+impl Drop for Claim {
     fn drop(&mut self) {
         let Inner { limit, used, freed, backlog, drained, .. } = &*self.budget.inner;
         if self.is_backlog {
@@ -341,9 +341,9 @@ mod tests {
         let budget = Budget::new(ByteCount(10));
         let mut charge = budget.open(10);
         charge.add(7);
-        let held = charge.finish();
+        let claim = charge.finish();
         assert_eq!(budget.used(), ByteCount(7));
-        drop(held);
+        drop(claim);
         assert_eq!(budget.used(), ByteCount(0));
     }
 
@@ -358,11 +358,11 @@ mod tests {
         let waker = std::task::Waker::noop();
         let mut context = std::task::Context::from_waker(waker);
         assert!(waits.as_mut().poll(&mut context).is_pending());
-        let held = first.finish();
+        let claim = first.finish();
         // The first frame is whole, so the overdraft is free although its bytes are still held.
         assert!(waits.as_mut().poll(&mut context).is_ready());
         assert!(!second.must_wait());
-        drop(held);
+        drop(claim);
     }
 
     #[tokio::test]
@@ -392,7 +392,7 @@ mod tests {
         first.add(10);
         first.admit().await;
         first.add(10);
-        let held = first.finish();
+        let claim = first.finish();
         let mut waits = Box::pin(second.admit());
         let waker = std::task::Waker::noop();
         let mut context = std::task::Context::from_waker(waker);
@@ -400,7 +400,7 @@ mod tests {
         small.admit().await;
         drop(small.finish());
         assert!(waits.as_mut().poll(&mut context).is_pending(), "a small one has its own turn");
-        drop(held);
+        drop(claim);
         assert!(waits.as_mut().poll(&mut context).is_ready());
     }
 }

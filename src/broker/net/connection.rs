@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::task::Waker;
 
 use crate::internals::SocketGuard;
-use crate::net::budget::Held;
+use crate::net::budget::Claim;
 use crate::net::closing::ClientHabits;
 use crate::net::info::ConnectionInfo;
 use crate::net::limits::Permit;
@@ -98,7 +98,7 @@ pub(super) enum RequestKind {
 pub(super) struct Pending {
     pub reply: Reply,
     /// The request's bytes, which return to the budget when the request has finished.
-    pub held: Held,
+    pub claim: Claim,
 }
 
 /// The requests that are still being worked on although their responses have left.
@@ -178,7 +178,7 @@ impl Connection {
 
     /// Whether the service is at work on a pipelined request.
     pub fn is_storing(&self) -> bool {
-        let is_next_pipelined = self.queue.front().is_some_and(|next| next.held.is_backlog());
+        let is_next_pipelined = self.queue.front().is_some_and(|next| next.claim.is_backlog());
         (is_next_pipelined && !self.is_sending()) || self.is_calling()
     }
 
@@ -207,7 +207,7 @@ impl Connection {
     pub fn push(&mut self, pending: Pending) {
         assert!(!matches!(pending.reply, Reply::Blocking(_)));
         self.unsent += 1;
-        self.unanswered_bytes += pending.held.bytes();
+        self.unanswered_bytes += pending.claim.bytes();
         self.queue.push_back(pending);
     }
 
@@ -217,8 +217,8 @@ impl Connection {
     }
 
     /// Returns the bytes of an answered request to the budget, once the `rest` of its work is done.
-    pub fn release(&mut self, held: Held, rest: Option<Rest>) {
-        let bytes = held.bytes();
+    pub fn release(&mut self, claim: Claim, rest: Option<Rest>) {
+        let bytes = claim.bytes();
         self.unanswered_bytes -= bytes;
         let Some(rest) = rest else { return };
 
@@ -231,7 +231,7 @@ impl Connection {
                 count: early.count - 1,
                 bytes: early.bytes - bytes,
             });
-            drop(held);
+            drop(claim);
             waker.wake();
         });
     }

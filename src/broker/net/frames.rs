@@ -9,7 +9,7 @@ use std::io;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::net::budget::{Budget, Charge, Held};
+use crate::net::budget::{Budget, Charge, Claim};
 use crate::net::read_ahead::FIRST_READ_BYTES;
 use crate::net::transport::Destination;
 use crate::security::tls::{HANDSHAKE_RECORD, PROXY_FAULT, PROXY_STARTS};
@@ -88,7 +88,7 @@ pub(super) struct PartialFrame {
 /// A frame without its length, and its bytes in the budget.
 pub(super) struct WholeFrame {
     pub bytes: BytesMut,
-    pub held: Held,
+    pub claim: Claim,
 }
 
 /// The memory of the last pipelined frame. The write cache copies a batch when it is appended, so
@@ -260,11 +260,11 @@ impl PartialFrame {
 
     /// Ends the charge of the frame that [`PartialFrame::fill`] has returned.
     pub fn finish(self, bytes: BytesMut) -> WholeFrame {
-        let mut held = self.charge.finish();
+        let mut claim = self.charge.finish();
         if self.is_pipelined {
-            held.join_backlog();
+            claim.join_backlog();
         }
-        WholeFrame { bytes, held }
+        WholeFrame { bytes, claim }
     }
 }
 

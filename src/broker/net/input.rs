@@ -180,7 +180,7 @@ impl Connection {
                 self.reject(server, &error);
             }
             let Receiving::Whole(frame) = &self.receiving else { break };
-            let is_pipelined = frame.held.is_backlog();
+            let is_pipelined = frame.claim.is_backlog();
             if !self.has_room(server, is_pipelined) {
                 break;
             }
@@ -221,7 +221,7 @@ impl Connection {
         };
         let frame = partial.finish(frame);
         server.engine.core().stats.requests.add(1);
-        self.habits.note_request(frame.held.is_backlog(), self.is_working());
+        self.habits.note_request(frame.claim.is_backlog(), self.is_working());
         self.receiving = Receiving::Whole(frame);
         Ok(())
     }
@@ -285,20 +285,20 @@ impl Connection {
         else {
             unreachable!("only a whole frame starts");
         };
-        let WholeFrame { bytes, mut held } = frame;
+        let WholeFrame { bytes, mut claim } = frame;
         self.transport.memory.release_spliced();
         self.transport.coalescing.request_taken(bytes.len());
         self.last_request = match bytes.len() {
-            _ if !held.is_backlog() => RequestKind::Barrier,
+            _ if !claim.is_backlog() => RequestKind::Barrier,
             ..=SMALL_BYTES_MAX => RequestKind::SmallPipelined,
             _ => RequestKind::LargePipelined,
         };
         let reply = server.service.call(bytes, &self.info, now);
-        held.add_overhead(self.info.state.request_memory.take());
+        claim.add_overhead(self.info.state.request_memory.take());
         if matches!(reply, Reply::Blocking(_)) {
-            self.receiving = Receiving::Calling(Box::new(Pending { reply, held }));
+            self.receiving = Receiving::Calling(Box::new(Pending { reply, claim }));
         } else {
-            self.queue_reply(Pending { reply, held });
+            self.queue_reply(Pending { reply, claim });
         }
     }
 

@@ -63,7 +63,7 @@ pub async fn send(
     parts: ResponseParts,
 ) -> Result<(), ResponseError> {
     let piece = transport.memory.piece();
-    let _unread = transport.memory.hold_unread(unread_bytes(transport, &parts, &piece));
+    let _unread = transport.memory.count_unread(unread_bytes(transport, &parts, &piece));
     // Acknowledgements wait for the follower that gets uncommitted records.
     let is_awaited = parts
         .iter()

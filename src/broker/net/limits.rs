@@ -11,8 +11,8 @@ use crate::net::spare_connections::SpareConnections;
 /// The connections that a rate allows in this time may come at once.
 const BURST: Duration = Duration::from_secs(1);
 
-/// The interval at which listeners check whether [`ConnectionLimits::hold`] has ended.
-const HELD_PAUSE: Duration = Duration::from_millis(5);
+/// The interval at which listeners check whether [`ConnectionLimits::suspend`] has ended.
+const SUSPENDED_PAUSE: Duration = Duration::from_millis(5);
 
 /// The descriptors for connections are divided by this to get the inter-broker listener's share.
 const INTER_BROKER_FRACTION: u32 = 4;
@@ -72,7 +72,7 @@ struct Ledger {
     /// over the rate. A scope may run at most [`BURST`] ahead of the real time.
     paid_at: HashMap<Scope, Instant>,
     swept: Option<Instant>,
-    is_held: bool,
+    is_suspended: bool,
     is_memory_full: Option<Box<dyn Fn() -> bool + Send>>,
     /// Clients on other hosts cannot take the spare connections of this host's operator.
     spare_for_loopback: SpareConnections,
@@ -119,14 +119,14 @@ impl ConnectionLimits {
         self.ledger().is_memory_full = Some(Box::new(is_full));
     }
 
-    /// New connections wait in the kernel's queue until [`ConnectionLimits::release`].
-    pub fn hold(&self) {
-        self.ledger().is_held = true;
+    /// New connections wait in the kernel's queue until [`ConnectionLimits::resume`].
+    pub fn suspend(&self) {
+        self.ledger().is_suspended = true;
     }
 
     /// Lets new connections be accepted again.
-    pub fn release(&self) {
-        self.ledger().is_held = false;
+    pub fn resume(&self) {
+        self.ledger().is_suspended = false;
     }
 
     /// Returns `(scope, open connections, limit)` for each scope that has a limit.
@@ -153,8 +153,8 @@ impl ConnectionLimits {
     /// The time for which this listener must not accept.
     pub(super) fn pause(&self, listener: usize, now: Instant) -> Duration {
         let ledger = self.ledger();
-        if ledger.is_held {
-            return HELD_PAUSE;
+        if ledger.is_suspended {
+            return SUSPENDED_PAUSE;
         }
         let for_broker = ledger.wait(ledger.widest(listener), now);
         let for_listener = ledger.wait(Scope::Listener(listener), now);

@@ -143,7 +143,7 @@ impl ResponseAccount {
     }
 
     /// Counts so many bytes of the response that is being sent.
-    pub fn hold_unread(&self, bytes: usize) -> Unread<'_> {
+    pub fn count_unread(&self, bytes: usize) -> Unread<'_> {
         if let Some(shard) = &self.shard {
             self.unread.set(u64_of(bytes));
             shard.unread.update(|unread| unread + u64_of(bytes));

@@ -106,7 +106,7 @@ impl Connection {
                     }
                 }
                 Receiving::Whole(frame) => {
-                    let is_pipelined = frame.held.is_backlog();
+                    let is_pipelined = frame.claim.is_backlog();
                     return if self.has_room(server, is_pipelined) {
                         Poll::Ready(Work::Start)
                     } else {

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use crate::internals::EngineInternals;
 use crate::logger;
 use crate::net::LOGGER;
-use crate::net::budget::Held;
+use crate::net::budget::Claim;
 use crate::net::closing::Linger;
 use crate::net::connection::{Connection, Course, Pending, Wait};
 use crate::net::large_response;
@@ -54,7 +54,7 @@ pub(super) struct Writing {
     responses: Responses,
     began: Instant,
     /// The request's bytes, unless they were released when the response was copied.
-    held: Option<Held>,
+    claim: Option<Claim>,
     rest: Option<Rest>,
 }
 
@@ -122,14 +122,14 @@ impl Connection {
         let sent = Box::pin(async move {
             // The budget for requests limits acknowledgements, but not a small fetch's records.
             let unread_bytes = if responses.are_pipelined { 0 } else { unsent.len() };
-            let _unread = transport.memory.hold_unread(unread_bytes);
+            let _unread = transport.memory.count_unread(unread_bytes);
             Ok(transport.socket.send(unsent).await?)
         });
         self.begin_writing(Writing {
             sent,
             responses,
             began: Instant::now(),
-            held: None,
+            claim: None,
             rest: None,
         });
         self.wake();
@@ -160,7 +160,7 @@ impl Connection {
         output: &mut Output,
     ) -> Poll<()> {
         let Some(first) = self.queue.front() else { return Poll::Pending };
-        let are_pipelined = first.held.is_backlog();
+        let are_pipelined = first.claim.is_backlog();
         if !are_pipelined && matches!(self.sending, Sending::Idle) {
             assert!(self.queue.len() == 1, "a barrier is alone in the queue");
             self.sending = Sending::Building;
@@ -181,7 +181,7 @@ impl Connection {
             let room = SMALL_BYTES_MAX - (output.buffer.len() - start);
             if response.try_copy(&mut output.buffer, room) {
                 let pending = self.queue.pop_front().expect("it was polled");
-                self.release(pending.held, None);
+                self.release(pending.claim, None);
                 count += 1;
             } else if count == 0 {
                 self.respond(server);
@@ -202,7 +202,7 @@ impl Connection {
 
     /// Carries out the first response, which is due and does not fit into the output of a pass.
     fn respond<S: Service>(&mut self, server: &Server<S>) {
-        let Some(Pending { reply: Reply::Ready(response), held }) = self.queue.pop_front() else {
+        let Some(Pending { reply: Reply::Ready(response), claim }) = self.queue.pop_front() else {
             unreachable!("the response is due");
         };
         let (parts, rest) = match response {
@@ -215,7 +215,7 @@ impl Connection {
                 // Later requests may have taken effect already, and still get their responses.
                 self.stop_reading();
                 self.sending = Sending::Idle;
-                self.release(held, None);
+                self.release(claim, None);
                 return self.note_sent(1);
             }
         };
@@ -223,9 +223,9 @@ impl Connection {
         let bulk = server.bulk.clone();
         self.begin_writing(Writing {
             sent: Box::pin(async move { large_response::send(&transport, &bulk, parts).await }),
-            responses: Responses { count: 1, are_pipelined: held.is_backlog() },
+            responses: Responses { count: 1, are_pipelined: claim.is_backlog() },
             began: Instant::now(),
-            held: Some(held),
+            claim: Some(claim),
             rest,
         });
     }
@@ -240,9 +240,9 @@ impl Connection {
         let Sending::Writing(writing) = std::mem::replace(&mut self.sending, Sending::Idle) else {
             unreachable!("the future was just polled");
         };
-        let Writing { responses, began, held, rest, .. } = *writing;
-        if let Some(held) = held {
-            self.release(held, rest);
+        let Writing { responses, began, claim, rest, .. } = *writing;
+        if let Some(claim) = claim {
+            self.release(claim, rest);
         }
         self.note_sent(responses.count);
 
@@ -288,10 +288,10 @@ impl Connection {
 /// Waits for the requests of a broken connection. They get no responses, but their work goes on,
 /// and their bytes count until it is done.
 async fn finish_unanswered(queue: VecDeque<Pending>) {
-    for Pending { reply, held } in queue {
+    for Pending { reply, claim } in queue {
         if let Response::Early(_, rest) = reply.response().await {
             rest.await;
         }
-        drop(held);
+        drop(claim);
     }
 }

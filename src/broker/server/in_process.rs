@@ -187,7 +187,7 @@ impl InProcess {
         }
         let limit = quota::limit(settings.quotas(), user, client_id, PRODUCER_BYTE_RATE);
         let meters = self.shared.meters.lock().unwrap_or_else(PoisonError::into_inner);
-        let until_ms = limit.map_or(0, |limit| meters.held_until_ms(&limit));
+        let until_ms = limit.map_or(0, |limit| meters.wait_end_ms(&limit));
         Duration::from_millis(until_ms).saturating_sub(self.shared.started.elapsed())
     }
 }

@@ -353,7 +353,7 @@ impl Server {
         // trust store or shortened sessions, and a client that came in earlier would stay in. A
         // node of a cluster lets clients in when it is unfenced.
         if shared.listeners.have_tls_or_sasl() || joining.is_some() {
-            limits.hold();
+            limits.suspend();
         }
         let acceptor = Acceptor::start(sockets, dispatcher.clone(), limits, chosen.accept_runtime)
             .map_err(StartError::Accept)?;
@@ -386,7 +386,7 @@ impl Server {
         let shards = match &mut joining {
             None => {
                 let shards = Shards::start(&shared, setup, replay)?;
-                shared.listeners.limits.release();
+                shared.listeners.limits.resume();
                 shards
             }
             Some(JoiningMember { member, gives_up }) => {

@@ -192,7 +192,7 @@ impl<D, V: Clone, E: Clone> Cache<D, V, E> {
     pub fn begin_ahead(&mut self, wanted: &[(Key, u64)], now: Instant) -> bool {
         let bytes: u64 = wanted.iter().map(|(_, bytes)| ENTRY_BYTES_MIN.max(*bytes)).sum();
         let kept = self.entries.values().filter(|entry| !entry.is_replaceable(now));
-        let kept_bytes: u64 = kept.map(Entry::held_bytes).sum();
+        let kept_bytes: u64 = kept.map(Entry::memory_bytes).sum();
         let leaves_a_third = kept_bytes + bytes <= self.bytes_max / 3 * 2;
         if !self.queue.is_empty() || !leaves_a_third || !self.make_room(bytes, now) {
             return false;
@@ -230,7 +230,7 @@ impl<D, V: Clone, E: Clone> Cache<D, V, E> {
             matches!(entry.stage, EntryState::Loading) || now < entry.protected_until + IDLE_MAX
         });
         self.queue.retain(|queued| self.entries.contains_key(&queued.key));
-        self.bytes = self.entries.values().map(Entry::held_bytes).sum();
+        self.bytes = self.entries.values().map(Entry::memory_bytes).sum();
         had_entries && self.entries.is_empty()
     }
 
@@ -295,7 +295,7 @@ impl<V, E> Entry<V, E> {
         }
     }
 
-    fn held_bytes(&self) -> u64 {
+    fn memory_bytes(&self) -> u64 {
         match self.stage {
             EntryState::Loading | EntryState::Ready(_) => self.bytes,
             EntryState::Queued | EntryState::Failed(_) => 0,

@@ -81,12 +81,12 @@ pub enum PinError {
 
 struct Seen {
     object: Object,
-    holder: Holder,
+    backup: Backup,
     /// Whether the pin has neither expired nor lapsed.
-    holds: bool,
+    is_in_force: bool,
 }
 
-enum Holder {
+enum Backup {
     Running { unchanged_since: Instant },
     Finished(Pin),
 }
@@ -111,9 +111,9 @@ impl Pins {
         }
         for (key, object) in listed {
             if !self.seen.contains_key(&key)
-                && let Some(holder) = Holder::read(bucket, &key)?
+                && let Some(backup) = Backup::read(bucket, &key)?
             {
-                self.seen.insert(key, Seen { object, holder, holds: true });
+                self.seen.insert(key, Seen { object, backup, is_in_force: true });
                 self.revision += 1;
             }
         }
@@ -127,7 +127,7 @@ impl Pins {
     }
 
     /// Whether a backup is running, which may list any segment.
-    pub fn hold_all(&self) -> bool {
+    pub fn is_backup_running(&self) -> bool {
         self.running_keys().next().is_some()
     }
 
@@ -143,7 +143,7 @@ impl Pins {
         key: &str,
         partitions: &[&RemotePartition],
     ) -> Option<String> {
-        let Holder::Finished(pin) = &self.seen.get(key)?.holder else { return None };
+        let Backup::Finished(pin) = &self.seen.get(key)?.backup else { return None };
         let (first, others) = partitions.split_first()?;
         let names = match others.len() {
             0 => first.to_string(),
@@ -174,39 +174,40 @@ impl Pins {
         self.running_keys().map(explain).collect()
     }
 
-    /// Decides which pins hold. The pins after a destination's oldest backup hold without a call of
-    /// `has_lapsed`, which costs a request.
+    /// Decides which pins are in force. Those after a destination's oldest backup stay so without a
+    /// call of `has_lapsed`, which costs a request.
     fn judge(&mut self, now: Instant, has_lapsed: &dyn Fn(&Pin) -> bool) {
         let mut kept_destinations = HashSet::new();
         for seen in self.seen.values_mut() {
-            let holds = match &seen.holder {
-                Holder::Running { unchanged_since } => {
+            let is_in_force = match &seen.backup {
+                Backup::Running { unchanged_since } => {
                     now.saturating_duration_since(*unchanged_since) < RUNNING_EXPIRES_AFTER
                 }
-                Holder::Finished(pin) if kept_destinations.contains(&pin.destination) => true,
-                Holder::Finished(pin) if has_lapsed(pin) => false,
-                Holder::Finished(pin) => {
+                Backup::Finished(pin) if kept_destinations.contains(&pin.destination) => true,
+                Backup::Finished(pin) if has_lapsed(pin) => false,
+                Backup::Finished(pin) => {
                     kept_destinations.insert(pin.destination.clone());
                     true
                 }
             };
-            if holds != seen.holds {
-                seen.holds = holds;
+            if is_in_force != seen.is_in_force {
+                seen.is_in_force = is_in_force;
                 self.revision += 1;
             }
         }
     }
 
     fn running_keys(&self) -> impl Iterator<Item = &String> {
-        let is_running = |seen: &Seen| seen.holds && matches!(seen.holder, Holder::Running { .. });
+        let is_running =
+            |seen: &Seen| seen.is_in_force && matches!(seen.backup, Backup::Running { .. });
         self.seen.iter().filter(move |(_, seen)| is_running(seen)).map(|(key, _)| key)
     }
 
     fn ranges_under(&self, partition_prefix: &str) -> Vec<PinnedRange> {
         let mut ranges = Vec::new();
         for (key, seen) in &self.seen {
-            if seen.holds
-                && let Holder::Finished(pin) = &seen.holder
+            if seen.is_in_force
+                && let Backup::Finished(pin) = &seen.backup
                 && let Some(bases) = pin.bases.get(partition_prefix)
             {
                 ranges.push(PinnedRange { key: key.clone(), bases: bases.clone() });
@@ -223,15 +224,15 @@ impl PinnedRange {
     }
 }
 
-impl Holder {
+impl Backup {
     /// Returns `None` if a backup has deleted the pin since the listing.
-    fn read(bucket: &Bucket, key: &str) -> Result<Option<Holder>, PinError> {
+    fn read(bucket: &Bucket, key: &str) -> Result<Option<Backup>, PinError> {
         if key.ends_with(RUNNING_SUFFIX) {
-            return Ok(Some(Holder::Running { unchanged_since: Instant::now() }));
+            return Ok(Some(Backup::Running { unchanged_since: Instant::now() }));
         }
         let Some(bytes) = bucket.get(key, PIN_BYTES_MAX)? else { return Ok(None) };
         match document::decode(&bytes) {
-            Ok(pin) => Ok(Some(Holder::Finished(pin))),
+            Ok(pin) => Ok(Some(Backup::Finished(pin))),
             Err(why) => {
                 let url = format!("{}/{}", bucket.location(), key.escape_debug());
                 Err(PinError::Unreadable(url, why))
@@ -256,22 +257,22 @@ impl Pin {
 mod tests {
     use super::*;
 
-    fn add(pins: &mut Pins, key: &str, holder: Holder) {
+    fn add(pins: &mut Pins, key: &str, backup: Backup) {
         let object =
             Object { key: key.to_owned(), bytes: 1, modified_ms: 5, md5: None, is_archived: false };
-        pins.seen.insert(key.to_owned(), Seen { object, holder, holds: true });
+        pins.seen.insert(key.to_owned(), Seen { object, backup, is_in_force: true });
     }
 
     #[test]
     fn a_running_backup_holds_all_until_its_pin_expires() {
         let began = Instant::now();
         let mut pins = Pins::default();
-        add(&mut pins, "a.running", Holder::Running { unchanged_since: began });
+        add(&mut pins, "a.running", Backup::Running { unchanged_since: began });
         pins.judge(began + RUNNING_EXPIRES_AFTER / 2, &|_| true);
-        assert!(pins.hold_all());
+        assert!(pins.is_backup_running());
         assert_eq!(pins.revision(), 0);
         pins.judge(began + RUNNING_EXPIRES_AFTER, &|_| true);
-        assert!(!pins.hold_all());
+        assert!(!pins.is_backup_running());
         assert_eq!(pins.revision(), 1);
     }
 
@@ -284,12 +285,12 @@ mod tests {
                 list: list.to_owned(),
                 bases: BTreeMap::from([("p/".to_owned(), 0..8)]),
             };
-            add(&mut pins, key, Holder::Finished(pin));
+            add(&mut pins, key, Backup::Finished(pin));
         }
         pins.judge(Instant::now(), &|pin| pin.list == "gone");
         let keys = Vec::from_iter(pins.ranges_under("p/").into_iter().map(|range| range.key));
         assert_eq!(keys, ["a-2", "a-3"]);
         assert_eq!(pins.ranges_under("q/"), []);
-        assert!(!pins.hold_all());
+        assert!(!pins.is_backup_running());
     }
 }

@@ -268,8 +268,8 @@ struct Ends {
 
 impl Ends {
     /// Whether an open transaction hides records from `read_committed` consumers.
-    fn is_held(&self) -> bool {
-        self.stability.is_some_and(Stability::is_held)
+    fn is_blocked(&self) -> bool {
+        self.stability.is_some_and(Stability::is_blocked)
     }
 
     fn transaction_age_ms(&self) -> Option<i64> {
@@ -282,10 +282,10 @@ async fn ends(client: &Client, topic: &Topic) -> Result<Vec<Ends>, CommandError>
     let led_partitions = partitions::led(std::slice::from_ref(topic));
     let starts = log_starts(client, &led_partitions).await?;
     let stability = partitions::stability(client, &led_partitions).await?;
-    let held =
-        stability.iter().filter(|(_, stability)| stability.is_held()).map(|(at, _)| at.clone());
-    let held: Vec<_> = held.collect();
-    let mut oldest = partitions::oldest(client, &held).await;
+    let blocked =
+        stability.iter().filter(|(_, stability)| stability.is_blocked()).map(|(at, _)| at.clone());
+    let blocked: Vec<_> = blocked.collect();
+    let mut oldest = partitions::oldest(client, &blocked).await;
 
     let mut all_ends = Vec::new();
     for partition in &topic.partitions {
@@ -392,7 +392,7 @@ fn partitions_table(topic: &Topic, ends: &[Ends]) -> Table {
         right("LOG-START"),
         right("HIGH-WATERMARK"),
     ];
-    if ends.iter().any(Ends::is_held) {
+    if ends.iter().any(Ends::is_blocked) {
         columns.extend([right("LAST-STABLE"), right("TRANSACTION-AGE")]);
     }
     let columns_before_tiered = columns.len();
@@ -426,7 +426,7 @@ fn partitions_table(topic: &Topic, ends: &[Ends]) -> Table {
             Cell::known(ends.stability.map(|stability| stability.last_stable)),
             match ends.transaction_age_ms() {
                 Some(ms) => Cell::from(coordinated::short_span(ms)),
-                None if ends.is_held() => Cell::from("unknown").toned(Tone::Warning),
+                None if ends.is_blocked() => Cell::from("unknown").toned(Tone::Warning),
                 None => Cell::known(None),
             },
         ];

@@ -269,7 +269,7 @@ impl Call<'_> {
 
     /// Adds the outcome of a partition's acknowledgements to the response.
     fn report_acknowledgement(&mut self, name: NamedPartition, outcome: Result<(), Unconfirmed>) {
-        use AcknowledgeError::{NotHandedOut, NotHeld};
+        use AcknowledgeError::{NotHandedOut, NotOwned};
         let was_in_session = || {
             self.session.partitions.binary_search(&name).is_ok()
                 && self.added.binary_search(&name).is_err()
@@ -284,7 +284,7 @@ impl Call<'_> {
             }
             Err(Unconfirmed::Refused(cause)) => (ErrorCode::InvalidRecordState, Some(cause)),
             Err(Unconfirmed::NotLoaded) if was_in_session() => {
-                (ErrorCode::InvalidRecordState, Some(NotHeld))
+                (ErrorCode::InvalidRecordState, Some(NotOwned))
             }
             Err(Unconfirmed::NotLoaded) => (ErrorCode::UnknownTopicOrPartition, None),
         };

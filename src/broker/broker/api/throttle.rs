@@ -22,7 +22,7 @@ pub fn produced(
     let now_ms = broker.uptime_ms();
     let wait_ms = meters.record(&limit, bytes, now_ms);
     if wait_ms != 0 && connection.policy().is_in_process {
-        meters.hold(&limit, wait_ms, now_ms);
+        meters.note_wait(&limit, wait_ms, now_ms);
         return 0;
     }
     mute(connection, wait_ms)

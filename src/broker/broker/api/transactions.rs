@@ -106,7 +106,7 @@ impl VerificationGuard {
     }
 
     /// Whether the verification is still valid for a producer in this state.
-    pub fn holds(self, state: Option<ProducerState>) -> bool {
+    pub fn is_valid_for(self, state: Option<ProducerState>) -> bool {
         match self {
             VerificationGuard::WholeEpoch => true,
             VerificationGuard::WhileUnchanged(before) => state == before,
@@ -193,9 +193,13 @@ mod tests {
             Some(ProducerState { epoch: ProducerEpoch(epoch), is_open, last_offset: Offset(last) })
         };
         for before in [None, at(4, true, 10)] {
-            assert!(VerificationGuard::of(AddMode::Implicit, before).holds(at(5, false, 11)));
-            assert!(!VerificationGuard::of(AddMode::Explicit, before).holds(at(5, false, 11)));
-            assert!(VerificationGuard::of(AddMode::Explicit, before).holds(before));
+            assert!(
+                VerificationGuard::of(AddMode::Implicit, before).is_valid_for(at(5, false, 11))
+            );
+            assert!(
+                !VerificationGuard::of(AddMode::Explicit, before).is_valid_for(at(5, false, 11))
+            );
+            assert!(VerificationGuard::of(AddMode::Explicit, before).is_valid_for(before));
         }
     }
 }

@@ -219,7 +219,7 @@ async fn ensure_in_transaction(
     // this commit may have opened the transaction in this partition.
     let state_after = producer_state().await?;
     let guard = VerificationGuard::of(add_mode, state_before);
-    if has_open_transaction(state_after, producer) || guard.holds(state_after) {
+    if has_open_transaction(state_after, producer) || guard.is_valid_for(state_after) {
         Ok(())
     } else {
         Err(ErrorCode::InvalidTxnState)

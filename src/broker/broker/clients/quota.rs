@@ -116,12 +116,12 @@ struct Meter {
     /// A ring buffer, in which `current` is the index of the newest sample.
     samples: Vec<Sample>,
     current: usize,
-    hold: Option<Hold>,
+    wait: Option<Wait>,
 }
 
 /// A wait during which the REST port holds a client's requests back.
 #[derive(Clone, Copy, Debug)]
-struct Hold {
+struct Wait {
     until_ms: u64,
     /// The quota from which the wait was computed.
     quota: f64,
@@ -149,7 +149,7 @@ impl Sample {
 
 impl Meter {
     fn new(now_ms: u64) -> Meter {
-        Meter { samples: vec![Sample::at(now_ms)], current: 0, hold: None }
+        Meter { samples: vec![Sample::at(now_ms)], current: 0, wait: None }
     }
 
     fn record(&mut self, value: f64, now_ms: u64) {
@@ -259,17 +259,17 @@ impl Meters {
     }
 
     /// Notes a wait that is not enforced by muting a connection, as on the REST port.
-    pub fn hold(&mut self, limit: &Limit, wait_ms: u64, now_ms: u64) {
-        let until_ms = self.held_until_ms(limit).max(now_ms.saturating_add(wait_ms));
-        self.meter(limit, now_ms).hold = Some(Hold { until_ms, quota: limit.rate });
+    pub fn note_wait(&mut self, limit: &Limit, wait_ms: u64, now_ms: u64) {
+        let until_ms = self.wait_end_ms(limit).max(now_ms.saturating_add(wait_ms));
+        self.meter(limit, now_ms).wait = Some(Wait { until_ms, quota: limit.rate });
     }
 
-    /// The end of the wait that [`Meters::hold`] has noted. It is 0 if there was none, or if the
-    /// quota has changed since.
-    pub fn held_until_ms(&self, limit: &Limit) -> u64 {
+    /// The end of the wait that [`Meters::note_wait`] has noted. It is 0 if there was none, or if
+    /// the quota has changed since.
+    pub fn wait_end_ms(&self, limit: &Limit) -> u64 {
         let Some(meter) = self.clients.get(&limit.meter_key()) else { return 0 };
-        match meter.hold {
-            Some(hold) if hold.quota == limit.rate => hold.until_ms,
+        match meter.wait {
+            Some(wait) if wait.quota == limit.rate => wait.until_ms,
             _ => 0,
         }
     }

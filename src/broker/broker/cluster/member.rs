@@ -382,7 +382,7 @@ async fn run_tasks(agent: &Agent, observer: Observer, attached: oneshot::Receive
     };
     let serving = async {
         publisher.unfenced().await;
-        shared.listeners.limits.release();
+        shared.listeners.limits.resume();
         agent.update(|state| state.is_serving = true);
         let fault = hung_shards::watch(agent, &shared).await;
         agent.fail(fault);

@@ -12,14 +12,14 @@ use crate::wire::error::ErrorCode;
 pub type ResponseSender<C> = oneshot::Sender<Result<<C as Coordinator>::Response, ErrorCode>>;
 
 /// The responses and effects of one event.
-pub struct Held<C: Coordinator> {
+pub struct Deferred<C: Coordinator> {
     pub responses: Vec<(ResponseSender<C>, C::Response)>,
     pub effects: Vec<C::Effect>,
     /// Charges the memory pool with the event's records for as long as anything waits for them.
     pub _unwritten: Charge,
 }
 
-impl<C: Coordinator> Held<C> {
+impl<C: Coordinator> Deferred<C> {
     pub fn is_empty(&self) -> bool {
         self.responses.is_empty() && self.effects.is_empty()
     }

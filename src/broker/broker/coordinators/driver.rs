@@ -2,8 +2,8 @@
 //! records and runs its timers.
 //!
 //! The coordinator is a state machine. Each event yields an [`Output`]: records to write,
-//! responses, and *effects*, which are actions for the rest of the broker. The driver holds the
-//! responses and effects back until the high watermark has passed all records written so far.
+//! responses, and *effects*, which are actions for the rest of the broker. The driver defers the
+//! responses and effects until the high watermark has passed all records written so far.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -14,7 +14,9 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::broker::coordinators::clock::Clock;
-use crate::broker::coordinators::deferred::{Held, ResponseSender, is_producers_fault, refusal_of};
+use crate::broker::coordinators::deferred::{
+    Deferred, ResponseSender, is_producers_fault, refusal_of,
+};
 use crate::broker::coordinators::load::{self, LoadError, Loaded};
 use crate::broker::coordinators::memory::Charge;
 use crate::broker::coordinators::service::Service;
@@ -430,29 +432,34 @@ impl<C: Coordinator> Driver<C> {
         let Output { writes, responses, effects } = output;
         let record_bytes = writes.iter().map(Write::record_bytes).sum();
         let charge = self.service.memory.unwritten.charge(record_bytes);
-        let held = Held { responses: self.take_waiting(responses), effects, _unwritten: charge };
+        let deferred =
+            Deferred { responses: self.take_waiting(responses), effects, _unwritten: charge };
 
         let outcome = self.write_all(writes);
         self.update_charge();
         if let Err(error) = outcome {
-            self.write_failed(&error, held);
+            self.write_failed(&error, deferred);
             return;
         }
-        if held.is_empty() {
+        if deferred.is_empty() {
             return;
         }
 
         let due = self.last_write.borrow().as_ref().map(|write| write.due);
         let Some(due) = due else {
-            self.release(held);
+            self.release(deferred);
             return;
         };
         let commit = self.partition.wait_for_high_watermark(due);
         match (commit.outcome(), &self.service.cluster) {
-            (Some(outcome), _) => self.complete(outcome, held),
-            (None, None) => runtime::spawn(self.clone().hold(commit, held)),
+            (Some(outcome), _) => self.complete(outcome, deferred),
+            (None, None) => runtime::spawn(self.clone().complete_after_commit(commit, deferred)),
             (None, Some(rules)) => {
-                runtime::spawn(self.clone().hold_with_timeout(rules.write_timeout, commit, held));
+                runtime::spawn(self.clone().complete_with_timeout(
+                    rules.write_timeout,
+                    commit,
+                    deferred,
+                ));
             }
         }
     }
@@ -470,35 +477,39 @@ impl<C: Coordinator> Driver<C> {
         Ok(())
     }
 
-    async fn hold(self: Rc<Self>, commit: HighWatermarkWait, held: Held<C>) {
+    async fn complete_after_commit(
+        self: Rc<Self>,
+        commit: HighWatermarkWait,
+        deferred: Deferred<C>,
+    ) {
         let outcome = commit.await;
-        self.complete(outcome, held);
+        self.complete(outcome, deferred);
     }
 
-    /// Like [`Driver::hold`], but tells the clients to try again after the timeout. The records
-    /// stay in the log, so the state is still right, and the effects are released whenever the
-    /// followers have the records.
-    async fn hold_with_timeout(
+    /// Like [`Driver::complete_after_commit`], but tells the clients to try again after the
+    /// timeout. The records stay in the log, so the state is still right, and the effects are
+    /// released whenever the followers have the records.
+    async fn complete_with_timeout(
         self: Rc<Self>,
         timeout: Duration,
         mut commit: HighWatermarkWait,
-        mut held: Held<C>,
+        mut deferred: Deferred<C>,
     ) {
         let deadline = Instant::now() + timeout;
         let mut has_timed_out = false;
-        while !held.is_empty() {
+        while !deferred.is_empty() {
             tokio::select! {
                 biased;
                 outcome = &mut commit => {
-                    self.complete(outcome, held);
+                    self.complete(outcome, deferred);
                     return;
                 }
                 () = self.ended() => {
-                    held.refuse(ErrorCode::NotCoordinator);
+                    deferred.refuse(ErrorCode::NotCoordinator);
                     return;
                 }
                 () = sleep_until(deadline), if !has_timed_out => {
-                    held.refuse(ErrorCode::CoordinatorNotAvailable);
+                    deferred.refuse(ErrorCode::CoordinatorNotAvailable);
                     has_timed_out = true;
                 }
             }
@@ -506,26 +517,26 @@ impl<C: Coordinator> Driver<C> {
     }
 
     /// Handles the end of a wait for the high watermark.
-    fn complete(&self, outcome: Result<(), AppendError>, mut held: Held<C>) {
+    fn complete(&self, outcome: Result<(), AppendError>, mut deferred: Deferred<C>) {
         match outcome {
-            Ok(()) => self.release(held),
+            Ok(()) => self.release(deferred),
             Err(error) => {
-                held.refuse(refusal_of(&error));
+                deferred.refuse(refusal_of(&error));
                 self.reload(&error);
             }
         }
     }
 
     /// Sends the responses, and carries out the effects.
-    fn release(&self, held: Held<C>) {
-        for (sender, response) in held.responses {
+    fn release(&self, deferred: Deferred<C>) {
+        for (sender, response) in deferred.responses {
             // The caller may have given up.
             drop(sender.send(Ok(response)));
         }
 
         // If the leadership is over, the next coordinator finds in the log what is left to do.
         if self.leadership().is_some() {
-            for effect in held.effects {
+            for effect in deferred.effects {
                 (self.service.on_effect)(self.id, effect);
             }
         }
@@ -590,8 +601,8 @@ impl<C: Coordinator> Driver<C> {
         }
     }
 
-    fn write_failed(&self, error: &AppendError, mut held: Held<C>) {
-        held.refuse(refusal_of(error));
+    fn write_failed(&self, error: &AppendError, mut deferred: Deferred<C>) {
+        deferred.refuse(refusal_of(error));
         if !is_producers_fault(error) {
             self.reload(error);
         }

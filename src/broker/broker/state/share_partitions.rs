@@ -62,13 +62,13 @@ pub struct ShareStats {
     pub exhausted: Cell<u64>,
 }
 
-/// A share-partition whose window is full, while more records wait.
-pub struct HeldUp {
+/// The first record of a share-partition whose window is full, while more records wait.
+pub struct SlowRecord {
     /// The share-partition.
     pub key: ShareKey,
     /// The share-partition's start offset, which is locked.
     pub offset: Offset,
-    /// The holder of that lock.
+    /// The owner of that lock.
     pub member: Arc<str>,
     /// The delivery count of the record at that offset.
     pub count: i16,
@@ -400,12 +400,12 @@ impl BrokerShard {
     }
 
     /// The share-partitions of this shard whose windows keep records back.
-    pub fn held_up_shares(&self) -> Vec<HeldUp> {
+    pub fn slow_records(&self) -> Vec<SlowRecord> {
         let by_key = self.shares.loaded.borrow();
-        by_key.values().filter_map(|loaded| self.held_up_share(loaded)).collect()
+        by_key.values().filter_map(|loaded| self.slow_record(loaded)).collect()
     }
 
-    fn held_up_share(&self, loaded: &Loaded) -> Option<HeldUp> {
+    fn slow_record(&self, loaded: &Loaded) -> Option<SlowRecord> {
         let state = loaded.state.borrow();
         let state = state.as_ref()?;
         let key = &loaded.key;
@@ -415,9 +415,9 @@ impl BrokerShard {
         let span_max = u32::try_from(self.shares.span_max(loaded, state)).ok()?;
         config.locks_max = config.locks_max.min(span_max);
 
-        let (first, owner) = state.holder(end, &config)?;
+        let (first, owner) = state.blocking_lock(end, &config)?;
         let since = loaded.start_since.get();
-        Some(HeldUp {
+        Some(SlowRecord {
             key: key.clone(),
             offset: first.offsets.start,
             member: owner.member.clone(),

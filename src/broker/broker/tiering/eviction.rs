@@ -23,13 +23,13 @@ use crate::units::{Offset, u64_of};
 
 /// While a follower catches up, its leader evicts only once in so many intervals. Each eviction may
 /// take the follower's next records, and make it restart from the bucket again.
-const HOLD_INTERVALS_MAX: u32 = 120;
+const POSTPONED_INTERVALS_MAX: u32 = 120;
 
-/// Evicts the segments that are due now. `held_since` is when the wait for a follower began.
+/// Evicts the segments that are due now. `postponed_since` is when the wait for a follower began.
 pub(super) async fn run(
     job: &Job,
     adoption: &Adoption,
-    held_since: &Cell<Option<Instant>>,
+    postponed_since: &Cell<Option<Instant>>,
 ) -> Result<(), TieringError> {
     // Some programs leave empty folders out when they copy a directory.
     if has_evicted(&job.partition) {
@@ -41,14 +41,14 @@ pub(super) async fn run(
     replicas::check(job)?;
     let expired_end = job.look(|log| log.locally_expired_end(retention, now()));
     let due = expired_end.max(crowded_end(job));
-    let since = held_since.get().unwrap_or_else(Instant::now);
-    let may_hold = since.elapsed() < job.tier.options.interval * HOLD_INTERVALS_MAX;
-    if may_hold && replicas::has_follower_catching_up(job) {
-        held_since.set(Some(since));
+    let since = postponed_since.get().unwrap_or_else(Instant::now);
+    let may_postpone = since.elapsed() < job.tier.options.interval * POSTPONED_INTERVALS_MAX;
+    if may_postpone && replicas::has_follower_catching_up(job) {
+        postponed_since.set(Some(since));
         return evict_before(job, crowded_end(job)).await;
     }
     evict_before(job, due).await?;
-    held_since.set(None);
+    postponed_since.set(None);
     adoption.follow(job, due).await
 }
 

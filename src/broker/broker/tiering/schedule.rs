@@ -36,7 +36,7 @@ pub(super) struct Schedules {
     eviction: Rc<Schedule>,
     adoption: Rc<Adoption>,
     /// The time since which the evictions wait for a follower.
-    held_since: Rc<Cell<Option<Instant>>>,
+    postponed_since: Rc<Cell<Option<Instant>>>,
     /// The partition's state in the last pass.
     last_state: Option<State>,
     /// Whether an input of the eviction has changed since the last one began.
@@ -89,7 +89,7 @@ impl Schedules {
             upload: Schedule::new(Work::Upload, interval),
             eviction: Schedule::new(Work::Eviction, interval),
             adoption: Rc::default(),
-            held_since: Rc::default(),
+            postponed_since: Rc::default(),
             last_state: None,
             is_eviction_requested: true,
         }
@@ -121,16 +121,16 @@ impl Schedules {
             let adoption = self.adoption.clone();
             self.upload.start(job, async move |job: &Job| upload::run(job, &adoption).await);
         }
-        let is_held = is_on && self.held_since.get().is_some();
+        let is_postponed = is_on && self.postponed_since.get().is_some();
         let needs_adoption = is_on && !is_leader && state.has_uploadable;
         let has_search = needs_adoption && self.adoption.is_search_due(tick.instant);
-        if self.eviction.is_due(tick, self.is_eviction_requested || is_held || has_search) {
+        if self.eviction.is_due(tick, self.is_eviction_requested || is_postponed || has_search) {
             self.is_eviction_requested = false;
             let job = Job::new(tick.broker, tick.tier, partition, &self.name, tiering);
             let adoption = self.adoption.clone();
-            let held_since = self.held_since.clone();
+            let postponed_since = self.postponed_since.clone();
             self.eviction.start(job, async move |job: &Job| {
-                eviction::run(job, &adoption, &held_since).await
+                eviction::run(job, &adoption, &postponed_since).await
             });
         }
     }

@@ -103,7 +103,7 @@ fn cause_in(
             .then_some(Cause::OpenTransaction);
     }
 
-    let has_other_reader = partition.holder.is_some()
+    let has_other_reader = partition.slow_lock.is_some()
         || member.is_some_and(|member| member.commits_without_joining(now_ms));
     if group.has_no_member_for(partition) && !has_other_reader {
         let has_records = 0 < partition.readable_records() || partition.is_at_transaction();

@@ -21,7 +21,7 @@ use crate::config::FORWARD_GROUP;
 
 pub use cause::{Cause, Diagnosis};
 pub use history::History;
-pub use sharing::{Holder, SLOW_RECORD_REMEDY, Sharing, is_slow_record};
+pub use sharing::{SLOW_RECORD_REMEDY, Sharing, SlowLock, is_slow_record};
 
 /// A group at one moment.
 #[derive(Clone, Debug)]
@@ -71,7 +71,7 @@ pub struct Partition<'a> {
     /// Whether a slow record holds the group up. With `None`, the history decides.
     pub is_held_up: Option<bool>,
     /// The lock on that record, if the partition's leader has reported it.
-    pub holder: Option<Holder<'a>>,
+    pub slow_lock: Option<SlowLock<'a>>,
     /// The time since the last commit. Only the server knows it, because Kafka's protocol doesn't
     /// carry it.
     pub commit_age_ms: Option<i64>,

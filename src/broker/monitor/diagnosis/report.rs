@@ -386,7 +386,7 @@ fn partition_json(diagnosed: DiagnosedPartition<'_>) -> Value {
 
 /// The member that a partition is assigned to, or that has its slow record.
 fn member_of<'a>(partition: &Partition<'a>) -> Option<&'a str> {
-    partition.member.or(partition.holder.map(|holder| holder.member))
+    partition.member.or(partition.slow_lock.map(|slow_lock| slow_lock.member))
 }
 
 fn member_json(member: &Member<'_>, partitions: &[DiagnosedPartition<'_>]) -> Value {

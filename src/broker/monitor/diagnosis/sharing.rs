@@ -30,7 +30,7 @@ pub struct Sharing {
 
 /// The lock on a slow record, as the partition's leader knows it.
 #[derive(Clone, Copy, Debug)]
-pub struct Holder<'a> {
+pub struct SlowLock<'a> {
     /// The record's offset.
     pub offset: i64,
     /// The member that has the lock.
@@ -85,10 +85,10 @@ impl Sharing {
     }
 }
 
-impl Holder<'_> {
+impl SlowLock<'_> {
     /// Names the record and the member that holds it. `place` is the partition's name.
     pub fn explanation(&self, place: &str) -> String {
-        let Holder { offset, delivery, .. } = self;
+        let SlowLock { offset, delivery, .. } = self;
         let member = bounded(self.member);
         let age = format_duration(self.age_ms);
         format!(
@@ -107,8 +107,8 @@ impl Diagnosis<'_> {
         others: usize,
     ) -> Option<Finding> {
         let place = format!("{}-{}", worst.topic, worst.number);
-        let mut explanation = match worst.holder {
-            Some(holder) => holder.explanation(&place),
+        let mut explanation = match worst.slow_lock {
+            Some(slow_lock) => slow_lock.explanation(&place),
             None => format!(
                 "Offset {} holds up {place}. {} later records are finished, and the window has {}.",
                 worst.committed?,

@@ -207,7 +207,7 @@ fn lag_of(row: &Row<'_>) -> Option<UploadLag> {
 /// Names the first partition and counts the others.
 fn waits_for_long_transaction(row: &Row<'_>) -> bool {
     let is_long = row.transaction.is_some_and(|transaction| LONG_TRANSACTION <= transaction.age);
-    is_long && lag_of(row).is_some_and(|lag| lag.is_held)
+    is_long && lag_of(row).is_some_and(|lag| lag.is_blocked)
 }
 
 fn problem_json(problem: &Problem) -> Value {

@@ -36,7 +36,7 @@ pub struct UploadLag {
     /// The age of the oldest record that is only on the disk. It may be in the active segment.
     pub oldest_record: Duration,
     /// Whether the oldest segment waits for the end of a transaction.
-    pub is_held: bool,
+    pub is_blocked: bool,
 }
 
 /// The partitions whose reads from the bucket fail.
@@ -117,7 +117,7 @@ impl UploadLag {
             bytes: log.not_uploaded().map(|segment| segment.size.0).sum(),
             age: age_of(oldest.modified_ms),
             oldest_record,
-            is_held: log.last_stable() < oldest.next_base.min(log.cursors().high_watermark),
+            is_blocked: log.last_stable() < oldest.next_base.min(log.cursors().high_watermark),
         }
     }
 
@@ -128,7 +128,7 @@ impl UploadLag {
             bytes: self.bytes + other.bytes,
             age: self.age.max(other.age),
             oldest_record: self.oldest_record.max(other.oldest_record),
-            is_held: self.is_held || other.is_held,
+            is_blocked: self.is_blocked || other.is_blocked,
         }
     }
 
@@ -138,7 +138,7 @@ impl UploadLag {
             "bytes": self.bytes,
             "age_seconds": self.age.as_secs_f64(),
             "oldest_record_seconds": self.oldest_record.as_secs_f64(),
-            "held_by_transaction": self.is_held,
+            "held_by_transaction": self.is_blocked,
         })
     }
 }

@@ -54,7 +54,7 @@ pub struct Lease<'a> {
 }
 
 /// Runs `work` with the lock held. No other living process may use the name `holder`.
-pub fn hold<T>(
+pub fn with_lock<T>(
     repository: &Repository,
     pinning: Option<&Pinning>,
     holder: &str,
@@ -90,7 +90,7 @@ impl Exclusion for Unlocked<'_> {
     fn check(&self) -> Result<(), BackupError> {
         let bucket = &self.repository.bucket;
         for lock in bucket.list(LOCKS)? {
-            refuse_if_held(self.repository, &lock, self.holder, bucket.store_time_ms())?;
+            refuse_if_locked(self.repository, &lock, self.holder, bucket.store_time_ms())?;
         }
         Ok(())
     }
@@ -178,7 +178,7 @@ impl Lease<'_> {
         };
         let store_time_ms = own_lock.modified_ms;
         for other_lock in locks.iter().filter(|lock| lock.key != own_key) {
-            refuse_if_held(self.repository, other_lock, holder, store_time_ms)?;
+            refuse_if_locked(self.repository, other_lock, holder, store_time_ms)?;
             // An expired lock does no harm if it stays.
             let _ = bucket.delete(&other_lock.key);
         }
@@ -205,7 +205,7 @@ fn locks_of(holder: &str) -> String {
 
 /// Fails if a lock may belong to a living run. A lock of `holder` does not: this run has that name
 /// now, so the earlier run has ended.
-fn refuse_if_held(
+fn refuse_if_locked(
     repository: &Repository,
     lock: &Object,
     holder: &str,

@@ -113,7 +113,7 @@ pub fn run(
 
 impl Run<'_> {
     fn back_up_with_lock(&self) -> Result<Summary, BackupError> {
-        lease::hold(self.repository, self.pinning, &self.work.holder, |lease| {
+        lease::with_lock(self.repository, self.pinning, &self.work.holder, |lease| {
             self.back_up(lease).map_err(|error| self.work.explain(error))
         })
     }

@@ -26,15 +26,15 @@ pub(in crate::cli) async fn add_transactions(
     client: &Client,
     groups: &mut [(GroupDescription, Vec<Lag>)],
 ) {
-    let is_held = |row: &&Lag| row.has_open_transaction() && row.committed <= row.last_stable;
-    let held: BTreeSet<_> =
-        groups.iter().flat_map(|(_, rows)| rows).filter(is_held).map(Lag::at).collect();
-    if held.is_empty() {
+    let is_blocked = |row: &&Lag| row.has_open_transaction() && row.committed <= row.last_stable;
+    let blocked: BTreeSet<_> =
+        groups.iter().flat_map(|(_, rows)| rows).filter(is_blocked).map(Lag::at).collect();
+    if blocked.is_empty() {
         return;
     }
     let mut blockers = BTreeMap::new();
-    let _ =
-        tokio::time::timeout(TRANSACTIONS_WAIT, find_blockers(client, held, &mut blockers)).await;
+    let _ = tokio::time::timeout(TRANSACTIONS_WAIT, find_blockers(client, blocked, &mut blockers))
+        .await;
     for lag in groups.iter_mut().flat_map(|(_, rows)| rows) {
         lag.transaction = blockers.get(&lag.at()).cloned();
     }
@@ -42,11 +42,11 @@ pub(in crate::cli) async fn add_transactions(
 
 async fn find_blockers(
     client: &Client,
-    held: BTreeSet<TopicPartition>,
+    blocked: BTreeSet<TopicPartition>,
     blockers: &mut BTreeMap<TopicPartition, Blocking>,
 ) -> Result<(), ClientError> {
     let unfinished = client.list_transactions(&OPEN_STATES).await?;
-    for at in held.into_iter().take(PARTITIONS_ASKED_MAX) {
+    for at in blocked.into_iter().take(PARTITIONS_ASKED_MAX) {
         let open = client.open_transactions(&at).await.unwrap_or_default();
         let Some(transaction) =
             open.first().and_then(|transaction| owner(transaction, &unfinished))
@@ -112,7 +112,7 @@ fn partition(lag: &Lag) -> Partition<'_> {
         transaction,
         done: lag.done().unwrap_or(0),
         is_held_up: lag.share.as_ref().and_then(|share| share.is_held_up.then_some(true)),
-        holder: None,
+        slow_lock: None,
     }
 }
 

@@ -45,7 +45,7 @@ impl Window {
         0 < self.lag && locks_max < self.end - self.start && locks_max / 2 < self.done()
     }
 
-    fn is_held_since(self, before: Window, locks_max: i64) -> bool {
+    fn is_held_up_since(self, before: Window, locks_max: i64) -> bool {
         let stands_still = self.start == before.start && self.done() <= before.done();
         // Kafka shows the start offset from before the last acknowledgement, so a window that is
         // entirely done has already moved.
@@ -78,7 +78,7 @@ async fn watch(client: &Client, group: &str, rows: &mut [Lag]) {
         let quiet_ms = i64::try_from(began.elapsed().as_millis()).unwrap_or(i64::MAX);
         suspects.retain_mut(|(before, row)| {
             let now =
-                windows.get(&row.at()).filter(|window| window.is_held_since(*before, locks_max));
+                windows.get(&row.at()).filter(|window| window.is_held_up_since(*before, locks_max));
             let Some(now) = now else { return false };
             let Some(share) = &mut row.share else { return false };
             share.is_held_up = (1..=FEW_RECORDS).contains(&(locks_max - now.done()))
@@ -159,7 +159,7 @@ mod tests {
     #[test]
     fn only_a_window_that_is_nearly_done_and_stands_still_is_held() {
         let window = |(start, done, end)| Window { start, end, lag: end - start - done };
-        for (before, now, is_held, why) in [
+        for (before, now, is_held_up, why) in [
             ((5, 99, 500), (5, 99, 900), true, "one record is unfinished"),
             ((5, 99, 500), (105, 99, 500), false, "the start offset moves"),
             ((5, 60, 500), (5, 70, 500), false, "the window has room"),
@@ -167,7 +167,7 @@ mod tests {
             ((5, 99, 105), (5, 99, 105), false, "no record waits"),
             ((5, 100, 500), (5, 100, 500), false, "the start offset is an old one"),
         ] {
-            assert_eq!(window(now).is_held_since(window(before), 100), is_held, "{why}");
+            assert_eq!(window(now).is_held_up_since(window(before), 100), is_held_up, "{why}");
         }
     }
 }

@@ -94,7 +94,7 @@ async fn scan(client: &Client) -> Result<Scan, ClientError> {
     let stabilities = partitions::stability(client, &partitions::led(&topics)).await?;
     let count: usize = topics.iter().map(|topic| topic.partitions.len()).sum();
     let mut scan = Scan { open: Vec::new(), unsearched: count.saturating_sub(stabilities.len()) };
-    for (at, _) in stabilities.iter().filter(|(_, stability)| stability.is_held()) {
+    for (at, _) in stabilities.iter().filter(|(_, stability)| stability.is_blocked()) {
         match client.open_transactions(at).await {
             Ok(open) => scan.open.extend(open),
             Err(_) => scan.unsearched += 1,

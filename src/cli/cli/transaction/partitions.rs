@@ -27,7 +27,7 @@ pub struct Oldest {
 
 impl Stability {
     /// Whether an open transaction hides records from `read_committed` consumers.
-    pub fn is_held(self) -> bool {
+    pub fn is_blocked(self) -> bool {
         self.last_stable < self.high_watermark
     }
 }
@@ -64,9 +64,12 @@ pub async fn stability(
 
 /// The oldest open transaction of each partition. Errors are ignored, since this needs more rights
 /// and APIs than describing a topic does.
-pub async fn oldest(client: &Client, held: &[TopicPartition]) -> BTreeMap<TopicPartition, Oldest> {
+pub async fn oldest(
+    client: &Client,
+    blocked: &[TopicPartition],
+) -> BTreeMap<TopicPartition, Oldest> {
     let mut firsts = Vec::new();
-    for at in held {
+    for at in blocked {
         firsts.extend(client.open_transactions(at).await.unwrap_or_default().into_iter().next());
     }
     let unfinished = if firsts.is_empty() {

@@ -25,7 +25,7 @@ pub const WAIT: Duration = Duration::from_secs(2);
 /// it.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// The time after which the batches that were fetched for a stalled client are freed.
-const HOLD_MAX: Duration = Duration::from_secs(2);
+const KEEP_BATCHES_MAX: Duration = Duration::from_secs(2);
 /// The pause before a retry after a transient error.
 const FAULT_PAUSE: Duration = Duration::from_millis(200);
 
@@ -81,7 +81,7 @@ async fn send_records(mut reader: Reader, shape: Shape, sender: &Sender) -> Resu
     let mut client_position: Option<ClientPosition> = None;
     let mut failing_since = None;
     loop {
-        let permit = match timeout(HOLD_MAX, sender.reserve()).await {
+        let permit = match timeout(KEEP_BATCHES_MAX, sender.reserve()).await {
             Ok(permit) => permit,
             Err(_) => {
                 reader.release();

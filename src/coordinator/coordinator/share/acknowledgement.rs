@@ -33,7 +33,7 @@ pub enum AcknowledgeError {
     NotHandedOut,
     /// The member has no lock on an offset.
     #[error("The member does not hold these records; its lock may have timed out.")]
-    NotHeld,
+    NotOwned,
     /// The group allows no renewal.
     #[error("The group has share.renew.acknowledge.enable=false.")]
     RenewalIsOff,

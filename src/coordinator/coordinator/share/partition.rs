@@ -72,7 +72,7 @@ struct StoredDelivery {
     count: i16,
 }
 
-/// The holder of a lock.
+/// The owner of a lock.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Owner {
     /// The member, which may also acknowledge in a later session.
@@ -306,7 +306,11 @@ impl SharePartition {
 
     /// Returns the first lock and its owner, if the window is full and so holds back records before
     /// `end`.
-    pub fn holder(&self, end: Offset, config: &ShareGroupConfig) -> Option<(Acquired, &Owner)> {
+    pub fn blocking_lock(
+        &self,
+        end: Offset,
+        config: &ShareGroupConfig,
+    ) -> Option<(Acquired, &Owner)> {
         let in_flight = self.in_flight();
         let is_full = u64::from(config.locks_max) <= length(&in_flight) && in_flight.end < end;
         if !is_full || self.first_available(in_flight).is_some() {
@@ -436,7 +440,7 @@ impl SharePartition {
             acknowledgements.runs_from(self.start)
         {
             if in_flight.is_empty() || run.start < unlocked_end {
-                return Err(AcknowledgeError::NotHeld);
+                return Err(AcknowledgeError::NotOwned);
             }
             if in_flight.end < acknowledgement_end {
                 return Err(AcknowledgeError::NotHandedOut);
@@ -446,10 +450,10 @@ impl SharePartition {
                 let Some(Delivery { status: Status::Locked { owner: holder, .. }, count }) =
                     delivery
                 else {
-                    return Err(AcknowledgeError::NotHeld);
+                    return Err(AcknowledgeError::NotOwned);
                 };
                 if holder.member != owner.member {
-                    return Err(AcknowledgeError::NotHeld);
+                    return Err(AcknowledgeError::NotOwned);
                 }
                 locked_runs.push((Acquired { offsets, count: *count }, kind));
             }

@@ -1,7 +1,7 @@
 //! InitProducerId with a transactional id, which hands that id to a producer.
 //!
 //! The epoch is raised, which fences the producer that had the id before. A producer that recovers
-//! from an error sends its id and epoch (KIP-360), and must be the latest holder. If a transaction
+//! from an error sends its id and epoch (KIP-360), and must be the latest owner. If a transaction
 //! is still open, it is aborted first, and the client retries.
 
 use crate::coordinator::transactions::{
@@ -61,7 +61,7 @@ impl Transactions {
         if entry.pending.is_some() {
             return Err(Refused::Concurrent);
         }
-        if request.expected.is_some_and(|expected| !entry.may_be_held_by(expected)) {
+        if request.expected.is_some_and(|expected| !entry.may_be_owned_by(expected)) {
             return Err(Refused::Fenced);
         }
 
@@ -73,7 +73,7 @@ impl Transactions {
             },
             State::Empty | State::CompleteCommit | State::CompleteAbort | State::Dead => {
                 let is_used_up = entry.is_used_up(retired_before);
-                let Some(mut target) = entry.next_holder(request.expected, is_used_up, fresh_id)?
+                let Some(mut target) = entry.next_owner(request.expected, is_used_up, fresh_id)?
                 else {
                     return Ok(Outcome::NeedsProducerId);
                 };
@@ -88,16 +88,16 @@ impl Transactions {
 }
 
 impl Entry {
-    /// Whether the producer that a client claims to be may be the holder of the transactional id.
-    fn may_be_held_by(&self, producer: Producer) -> bool {
+    /// Whether the producer that a client claims to be may be the owner of the transactional id.
+    fn may_be_owned_by(&self, producer: Producer) -> bool {
         // A new entry has not been named in any response yet.
         let is_new = self.current.epoch == EPOCH_NONE;
-        let is_holder = producer.id == self.current.producer_id;
+        let is_owner = producer.id == self.current.producer_id;
         // The client repeats the request that replaced its id because its epochs were used up.
         let had_last_epoch =
             is_exhausted(producer.epoch) || producer.epoch == self.current.last_epoch;
         let is_retry = producer.id == self.current.previous_producer_id && had_last_epoch;
-        is_new || is_holder || is_retry
+        is_new || is_owner || is_retry
     }
 
     /// Whether the producer id has no epoch left that may be given out.
@@ -105,10 +105,10 @@ impl Entry {
         is_exhausted(self.current.epoch) || self.current.producer_id < retired_before
     }
 
-    /// Returns the transaction with the epoch of the next holder, and with a new producer id if the
+    /// Returns the transaction with the epoch of the next owner, and with a new producer id if the
     /// epochs are used up. Returns `None` if that needs a `fresh_id` and there is none. This
     /// follows Kafka's `prepareIncrementProducerEpoch` and `prepareProducerIdRotation`.
-    fn next_holder(
+    fn next_owner(
         &self,
         expected: Option<Producer>,
         is_used_up: bool,

@@ -46,7 +46,7 @@ pub use messages::{
 };
 pub use reason::Reason;
 pub use replica::{Facts, Status};
-pub use tasks::{RESPONSES_HELD_MAX, STORE_WAIT_MS_MAX};
+pub use tasks::{RESPONSES_PENDING_MAX, STORE_WAIT_MS_MAX};
 pub use throttle::Throttle;
 
 use crate::units::{BrokerId, ByteCount, Offset, Timestamp, u64_of};
@@ -202,8 +202,8 @@ impl Follower {
     /// [`Follower::fetched`], [`Follower::listed`] and [`Follower::lost`] has to follow. This call
     /// may also queue tasks for [`Follower::pop_task`].
     pub fn next(&mut self, leader: BrokerId, moment: Moment, logs: &impl Logs) -> Next {
-        let responses_held = u64_of(self.fetchers.len().max(1) * RESPONSES_HELD_MAX);
-        let bytes_per_response = ByteCount(self.memory.0 / responses_held);
+        let responses_max = u64_of(self.fetchers.len().max(1) * RESPONSES_PENDING_MAX);
+        let bytes_per_response = ByteCount(self.memory.0 / responses_max);
         self.context.response_bytes_max =
             bytes_per_response.min(self.context.settings.response_bytes_max);
 

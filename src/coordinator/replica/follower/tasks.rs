@@ -14,7 +14,7 @@ use crate::units::Timestamp;
 pub const STORE_WAIT_MS_MAX: i64 = 100;
 
 /// The most responses of one leader that are in flight or not stored yet.
-pub const RESPONSES_HELD_MAX: usize = 4;
+pub const RESPONSES_PENDING_MAX: usize = 4;
 
 #[derive(Debug, Default)]
 pub(super) struct Tasks {
@@ -73,7 +73,7 @@ impl Tasks {
             }
             self.stop_awaiting();
         }
-        if RESPONSES_HELD_MAX <= self.late.len() {
+        if RESPONSES_PENDING_MAX <= self.late.len() {
             // Only the end of a task frees the memory for another response.
             return Some(Next::Wait(None));
         }

@@ -108,8 +108,8 @@ impl PartitionAppend {
             }
             partition.check_reserve()?;
             partition.admit_producer(producer_id)?;
-            let is_verified =
-                guard.is_some_and(|guard| guard.holds(partition.producer_state(producer_id)));
+            let is_verified = guard
+                .is_some_and(|guard| guard.is_valid_for(partition.producer_state(producer_id)));
             let origin =
                 if is_verified { AppendOrigin::Verified } else { AppendOrigin::Unverified };
             partition.append_at(batch, origin, now)

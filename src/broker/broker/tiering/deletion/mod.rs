@@ -183,7 +183,7 @@ impl Collector {
             self.timers.survey.reset();
         }
         // A running backup ends soon, and then deletes the pins of older ones.
-        if has_changed || self.pins.hold_all() {
+        if has_changed || self.pins.is_backup_running() {
             self.timers.pins.reset();
         }
         self.timers.pins.postpone(Instant::now());
@@ -242,14 +242,14 @@ impl Collector {
     async fn delete(&mut self, targets: Vec<Target>) -> Result<(), DeletionError> {
         if targets.is_empty() {
             // The target that waits may be a deleted topic, which only a thorough survey finds.
-            self.waits_for_backup &= self.pins.hold_all();
+            self.waits_for_backup &= self.pins.is_backup_running();
             return Ok(());
         }
-        if !self.pins.hold_all() {
+        if !self.pins.is_backup_running() {
             check_ownership(&self.broker, &self.tier).await?;
             self.read_pins(Purpose::Deleting).await?;
         }
-        self.waits_for_backup = self.pins.hold_all();
+        self.waits_for_backup = self.pins.is_backup_running();
         if self.waits_for_backup {
             return Ok(());
         }

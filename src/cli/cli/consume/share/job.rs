@@ -29,7 +29,7 @@ pub(super) struct Job {
     pub has_warned: bool,
     /// A throttled worker keeps a failed record until this time, or until a job succeeds. The
     /// failures of an outage then spread over many records.
-    pub held_until: Option<Instant>,
+    pub kept_until: Option<Instant>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -57,7 +57,7 @@ impl Job {
             state: State::Running,
             renew_at,
             has_warned: false,
-            held_until: None,
+            kept_until: None,
         }
     }
 
@@ -65,7 +65,7 @@ impl Job {
     pub(super) fn due_at(&self) -> Option<Instant> {
         match self.state {
             State::Running => None,
-            State::Ended { due, .. } => self.held_until.or(Some(due)),
+            State::Ended { due, .. } => self.kept_until.or(Some(due)),
         }
     }
 

@@ -247,7 +247,7 @@ impl<'a> Runner<'a> {
                     if self.throttle.is_on() {
                         let limit = RETRY_BACKOFF.limit;
                         warn(&format!("the record is released within {} s", limit.as_secs()));
-                        job.held_until = Some(due + limit);
+                        job.kept_until = Some(due + limit);
                     } else {
                         warn(&format!("the record is released in {} s", pause.as_secs()));
                     }
@@ -267,7 +267,7 @@ impl<'a> Runner<'a> {
             Outcome::Succeeded if self.throttle.is_on() => {
                 say("a job has succeeded, so the worker goes on at full speed");
                 self.throttle = Throttle::default();
-                self.end_holds();
+                self.stop_keeping_failed();
             }
             Outcome::Succeeded => self.throttle = Throttle::default(),
             // After `| head` has ended, every job that prints would fail.
@@ -292,9 +292,9 @@ impl<'a> Runner<'a> {
     }
 
     /// Lets all failed records go after their usual pauses.
-    fn end_holds(&mut self) {
+    fn stop_keeping_failed(&mut self) {
         for job in self.jobs.values_mut() {
-            job.held_until = None;
+            job.kept_until = None;
         }
     }
 

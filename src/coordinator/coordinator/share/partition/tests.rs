@@ -116,8 +116,8 @@ fn a_bad_acknowledgement_changes_nothing() {
         ((2, 2, &[]), None),
         ((2, 2, &[5]), None),
         ((2, 4, &[ACCEPT, ACCEPT]), None),
-        ((1, 2, &[RELEASE]), Some(AcknowledgeError::NotHeld)),
-        ((4, 5, &[ACCEPT]), Some(AcknowledgeError::NotHeld)),
+        ((1, 2, &[RELEASE]), Some(AcknowledgeError::NotOwned)),
+        ((4, 5, &[ACCEPT]), Some(AcknowledgeError::NotOwned)),
         ((2, i64::MAX, &[ACCEPT]), Some(AcknowledgeError::NotHandedOut)),
         ((2, 2, &[RENEW]), Some(AcknowledgeError::RenewalIsOff)),
     ] {
@@ -134,8 +134,8 @@ fn a_large_batch_is_cut_to_the_span_and_holds_the_partition_up() {
     state.acquire(span(0..1 << 30), &mut demand(0, 1, false), Timestamp(0), &mut acquired);
     assert_eq!(acquired, [Acquired { offsets: span(0..SPAN_MAX), count: 1 }]);
     state.release(&Owner { session: 0, ..owner(0) }, &config());
-    assert_eq!(state.holder(Offset::MAX, &config()), acquired.pop().zip(Some(&owner(0))));
-    assert_eq!(state.holder(Offset(SPAN_MAX), &config()), None);
+    assert_eq!(state.blocking_lock(Offset::MAX, &config()), acquired.pop().zip(Some(&owner(0))));
+    assert_eq!(state.blocking_lock(Offset(SPAN_MAX), &config()), None);
 }
 
 #[test]

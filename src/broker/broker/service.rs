@@ -71,7 +71,7 @@ impl Service for BrokerService {
         if broker.stopping.is_paused() && !is_served_in_pause(&frame) {
             return after_pause(self.clone(), connection.clone(), frame);
         }
-        if broker.shared.cluster.is_some() && api::relayed::is_forwarded(&frame, connection) {
+        if broker.shared.cluster.is_some() && api::relayed::is_relayed(&frame, connection) {
             let broker = broker.clone();
             let connection = connection.clone();
             return Reply::Later(Box::pin(api::relayed::respond(broker, connection, frame)));

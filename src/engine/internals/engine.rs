@@ -10,7 +10,7 @@ use crate::log::{LogSpec, PartitionLog};
 use crate::shard::{Engine, EngineError, Partition, PartitionSpec, ReadSlice};
 use crate::units::ByteCount;
 
-/// Exposes the private field and methods of [`Engine`] that the broker needs. Each method forwards
+/// Exposes the private field and methods of [`Engine`] that the broker needs. Each method delegates
 /// to the item of the same name in `shard`, where it is documented.
 pub trait EngineInternals {
     fn core(&self) -> &Rc<Core>;

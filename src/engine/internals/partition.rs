@@ -18,7 +18,7 @@ use crate::shard::{Feed, Partition, ReadError, ReadSlice, ReaderEnd, Subscriptio
 use crate::units::{ByteCount, Offset, ProducerId};
 
 /// Exposes the private field and methods of [`Partition`] that the broker needs. Each method
-/// forwards to the item of the same name in `shard`, where it is documented.
+/// delegates to the item of the same name in `shard`, where it is documented.
 pub trait PartitionInternals {
     fn cell(&self) -> &Rc<PartitionCell>;
     fn report(&self, finding: Finding) -> oneshot::Receiver<()>;

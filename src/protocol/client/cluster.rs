@@ -370,7 +370,7 @@ impl Client {
     pub async fn controller(&self) -> Result<Connection, ClientError> {
         let cluster = self.try_metadata(Some(&[])).await?;
         match cluster.controller {
-            // No controller is named. Every broker forwards changes to it.
+            // No controller is named. Every broker relays changes to it.
             -1 => self.any_connection().await,
             id => match self.broker(id).await {
                 // With KRaft the metadata names an arbitrary broker, even a dead one that is not

@@ -91,7 +91,7 @@ impl Client {
     }
 
     /// The leader of the controllers' quorum; `None` in a cluster without KRaft. With KRaft, the
-    /// controller that Metadata names is only a broker that forwards requests.
+    /// controller that Metadata names is only a broker that relays requests.
     #[doc(hidden)]
     pub async fn active_controller(&self) -> Result<Option<i32>, ClientError> {
         Ok(self.quorum().await?.map(|quorum| quorum.leader.0))
@@ -147,7 +147,7 @@ impl Client {
         Ok(all)
     }
 
-    /// Opens a separate connection for a request that the broker forwards. While there is no
+    /// Opens a separate connection for a request that the broker relays. While there is no
     /// controller, such a request blocks all later requests on its connection.
     async fn unshared(&self) -> Result<Connection, ClientError> {
         self.open(self.any_connection().await?.address()).await

@@ -119,7 +119,7 @@ impl Client {
     /// Removes a broker's registration, whether it runs or not.
     #[doc(hidden)]
     pub async fn unregister(&self, id: i32) -> Result<(), ClientError> {
-        // A broker that forwards its own removal may stop before it has answered.
+        // A broker that relays its own removal may stop before it has answered.
         let other =
             self.metadata(Some(&[])).await?.brokers.into_iter().find(|broker| broker.id != id);
         let connection = match self.broker(other.map_or(id, |broker| broker.id)).await {

@@ -215,7 +215,7 @@ error_codes! {
     UnacceptableCredential = 93 "UNACCEPTABLE_CREDENTIAL",
     /// The level of the feature is not allowed.
     InvalidUpdateVersion = 95 "INVALID_UPDATE_VERSION",
-    /// The controller can't read the principal of a forwarded request.
+    /// The controller can't read the principal of a relayed request.
     PrincipalDeserializationFailure = 97 "PRINCIPAL_DESERIALIZATION_FAILURE",
     /// The controller has no such snapshot.
     SnapshotNotFound = 98 "SNAPSHOT_NOT_FOUND",

@@ -3,7 +3,7 @@
 //!
 //! - Changes go through the controller into the metadata log and take effect on every shard before
 //!   the response leaves.
-//! - In a cluster the changes are forwarded to the controller, and take effect a moment after the
+//! - In a cluster the changes are relayed to the controller, and take effect a moment after the
 //!   response. As in Kafka, only the configs of brokers are validated here, and changes of loggers
 //!   stay in this process.
 //! - A resource that the request names twice is refused both times.
@@ -156,7 +156,7 @@ pub(super) async fn alter(
     let untiered_topics: Vec<_> =
         changes.iter().map(|change| untiered_topic(broker, change)).collect();
     let controller_outcomes = match broker.shared.cluster {
-        Some(_) => forward(broker, caller, changes, is_trial).await,
+        Some(_) => relay(broker, caller, changes, is_trial).await,
         None => submit_locally(broker, changes, is_trial).await,
     };
     for (topic, outcome) in untiered_topics.iter().zip(&controller_outcomes) {
@@ -251,8 +251,8 @@ async fn submit_locally(
     broker.change(decisions.collect(), is_trial).await
 }
 
-/// Forwards the changes to the cluster's controller.
-async fn forward(
+/// Relays the changes to the cluster's controller.
+async fn relay(
     broker: &BrokerShard,
     caller: Caller<'_>,
     changes: Vec<Change<'_>>,

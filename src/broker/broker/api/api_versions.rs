@@ -7,7 +7,7 @@
 //! - The response lists the Kafka features that this broker knows. `transaction.version` 2 makes
 //!   Java clients speak KIP-890's protocol (Produce 12, EndTxn 5), `group.version` 1 lets clients
 //!   use the consumer protocol, and `share.version` 1 lets them use share groups.
-//! - In a cluster the features are those of the broker's registration, and a forwarded API has only
+//! - In a cluster the features are those of the broker's registration, and a relayed API has only
 //!   the versions that the controller supports too.
 
 use std::sync::atomic::Ordering;

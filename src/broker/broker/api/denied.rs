@@ -23,7 +23,7 @@ pub(super) trait Deny {
 }
 
 /// The error message for a code. A response has one only if a right on the cluster is missing, or
-/// if the request was to be forwarded.
+/// if the request was to be relayed.
 fn error_text(code: i16) -> &'static str {
     match ErrorCode::from_wire(code) {
         Some(ErrorCode::RequestTimedOut) => "The controller has not answered in time.",

@@ -1,8 +1,8 @@
-//! Forwards the requests that a cluster's controller answers. This broker checks their size, and
+//! Relays the requests that a cluster's controller answers. This broker checks their size, and
 //! that it has the capacity for what they would add. The controller authorizes them, and its
-//! response is relayed to the client.
+//! response is passed to the client.
 //!
-//! AlterConfigs and IncrementalAlterConfigs are forwarded only in part, by their own modules.
+//! AlterConfigs and IncrementalAlterConfigs are relayed only in part, by their own modules.
 
 use std::rc::Rc;
 
@@ -10,7 +10,7 @@ use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::api_versions_response::ApiVersion;
 
 use super::denied::Deny;
-use super::relayed_deletion::ForwardedDeletion;
+use super::relayed_deletion::RelayedDeletion;
 use super::throttle;
 use crate::broker::cluster::relay::{self, Requester};
 use crate::broker::cluster::{capacity, tiering_hint};
@@ -28,8 +28,8 @@ use crate::wire::text::{self, InvalidIds};
 use crate::wire::versions::{self, api};
 use crate::wire::write::Writer;
 
-/// The APIs whose requests are forwarded as a whole.
-const FORWARDED_WHOLE: [i16; 13] = [
+/// The APIs whose requests are relayed as a whole.
+const RELAYED_WHOLE: [i16; 13] = [
     api::CREATE_TOPICS,
     api::DELETE_TOPICS,
     api::CREATE_ACLS,
@@ -45,12 +45,12 @@ const FORWARDED_WHOLE: [i16; 13] = [
     api::UNREGISTER_BROKER,
 ];
 
-/// The APIs that are forwarded for clients that have logged in. Other clients are refused here.
+/// The APIs that are relayed for clients that have logged in. Other clients are refused here.
 const TOKEN_APIS: [i16; 3] =
     [api::CREATE_DELEGATION_TOKEN, api::RENEW_DELEGATION_TOKEN, api::EXPIRE_DELEGATION_TOKEN];
 
-/// The APIs whose requests are forwarded only in part.
-const FORWARDED_IN_PART: [i16; 2] = [api::ALTER_CONFIGS, api::INCREMENTAL_ALTER_CONFIGS];
+/// The APIs whose requests are relayed only in part.
+const RELAYED_IN_PART: [i16; 2] = [api::ALTER_CONFIGS, api::INCREMENTAL_ALTER_CONFIGS];
 
 /// The APIs that count towards `controller_mutation_rate`, each with the first version whose
 /// response begins with a throttle time.
@@ -74,7 +74,7 @@ const QUORUM_APIS: [QuorumApi; 3] = [
 ];
 
 /// Whether a member of a cluster hands this frame to [`respond`].
-pub fn is_forwarded(frame: &[u8], connection: &ConnectionInfo) -> bool {
+pub fn is_relayed(frame: &[u8], connection: &ConnectionInfo) -> bool {
     let Some((key, version)) = frame::peek(frame) else { return false };
     if let Some(quorum_api) = QUORUM_APIS.iter().find(|quorum_api| quorum_api.key == key) {
         return (0..=quorum_api.version_max).contains(&version);
@@ -82,12 +82,12 @@ pub fn is_forwarded(frame: &[u8], connection: &ConnectionInfo) -> bool {
     let is_for_controller = if TOKEN_APIS.contains(&key) {
         &*connection.principal() != ANONYMOUS
     } else {
-        FORWARDED_WHOLE.contains(&key)
+        RELAYED_WHOLE.contains(&key)
     };
     is_for_controller && versions::is_supported(key, version)
 }
 
-/// Adds the quorum's APIs to the advertised ones, and limits every forwarded API to the versions
+/// Adds the quorum's APIs to the advertised ones, and limits every relayed API to the versions
 /// that the controller supports too. `controller_apis` has each key with its lowest and highest
 /// version.
 pub fn narrow_to_controller(advertised: &mut Vec<ApiVersion>, controller_apis: &[(i16, i16, i16)]) {
@@ -97,8 +97,8 @@ pub fn narrow_to_controller(advertised: &mut Vec<ApiVersion>, controller_apis: &
 
     advertised.retain_mut(|range| {
         let key = range.api_key;
-        let needs_controller = FORWARDED_WHOLE.contains(&key)
-            || FORWARDED_IN_PART.contains(&key)
+        let needs_controller = RELAYED_WHOLE.contains(&key)
+            || RELAYED_IN_PART.contains(&key)
             || TOKEN_APIS.contains(&key)
             || is_quorum_api(key);
         if !needs_controller {
@@ -138,10 +138,10 @@ async fn relay(
 
     let correlation_id = header.correlation_id.to_be_bytes();
     let deletion = match header.api_key {
-        api::DELETE_TOPICS => Some(ForwardedDeletion::begin(broker, connection, frame.clone())?),
+        api::DELETE_TOPICS => Some(RelayedDeletion::begin(broker, connection, frame.clone())?),
         _ => None,
     };
-    let code = match relay::forward(broker, &Requester::of(connection), &frame).await {
+    let code = match relay::send(broker, &Requester::of(connection), &frame).await {
         Ok(response) if response.starts_with(&correlation_id) => {
             if let Some(deletion) = deletion {
                 deletion.log_response(&response);
@@ -276,7 +276,7 @@ fn refuse(frame: BytesMut, code: i16) -> Result<Bytes, WireError> {
         Request::Admin(Admin::CreateDelegationToken(request)) => request,
         Request::Admin(Admin::RenewDelegationToken(request)) => request,
         Request::Admin(Admin::ExpireDelegationToken(request)) => request,
-        _ => unreachable!("no other request is forwarded"),
+        _ => unreachable!("no other request is relayed"),
     };
     request.deny(&header, code)
 }

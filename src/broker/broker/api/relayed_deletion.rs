@@ -14,22 +14,22 @@ use crate::wire::control::{self, Request};
 use crate::wire::error::{ErrorCode, WireError};
 use crate::wire::frame;
 
-/// A request that is being forwarded. The controller may carry it out although no response comes
+/// A request that is being relayed. The controller may carry it out although no response comes
 /// back, so dropping this value logs the topics whose outcome is unknown.
-pub(super) struct ForwardedDeletion {
+pub(super) struct RelayedDeletion {
     author: Author,
     version: i16,
     /// The names of the existing topics that the request refers to, and that have no outcome yet.
     unanswered: BTreeSet<String>,
 }
 
-impl ForwardedDeletion {
-    /// Notes the topics of a DeleteTopics frame before it is forwarded.
+impl RelayedDeletion {
+    /// Notes the topics of a DeleteTopics frame before it is relayed.
     pub fn begin(
         broker: &BrokerShard,
         connection: &ConnectionInfo,
         frame: BytesMut,
-    ) -> Result<ForwardedDeletion, WireError> {
+    ) -> Result<RelayedDeletion, WireError> {
         let (header, body) = frame::split(frame)?;
         let Request::DeleteTopics(request) = control::decode(&header, body)? else {
             unreachable!("the caller has checked the API key");
@@ -37,7 +37,7 @@ impl ForwardedDeletion {
         let image = broker.image();
         let requested = delete_topics::requested_topics(request, header.version);
         let existing = requested.iter().filter_map(|state| delete_topics::find(&image, state).ok());
-        Ok(ForwardedDeletion {
+        Ok(RelayedDeletion {
             author: Author::of(connection),
             version: header.version,
             unanswered: existing.map(|topic| topic.name.to_string()).collect(),
@@ -67,7 +67,7 @@ impl ForwardedDeletion {
     }
 }
 
-impl Drop for ForwardedDeletion {
+impl Drop for RelayedDeletion {
     fn drop(&mut self) {
         for name in &self.unanswered {
             self.author.log("asked, with an unknown outcome, to delete topic", name);

@@ -72,7 +72,7 @@ impl<'a> Topology<'a> {
     }
 
     /// The broker to which admin clients send their requests for the controller. If a response
-    /// named none, they would wait until they time out. Every broker forwards such requests, so
+    /// named none, they would wait until they time out. Every broker relays such requests, so
     /// this broker names itself while it is in service.
     pub fn controller_id(self) -> BrokerId {
         match self {

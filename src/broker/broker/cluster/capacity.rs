@@ -2,7 +2,7 @@
 //! through it.
 //!
 //! The controller places replicas, and a broker must take those that it is given. So a broker can
-//! only refuse to forward a request, on the assumption that replicas are spread evenly.
+//! only refuse to relay a request, on the assumption that replicas are spread evenly.
 
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
@@ -45,7 +45,7 @@ struct Growth {
     metadata_bytes: usize,
 }
 
-/// Checks a request that is about to be forwarded.
+/// Checks a request that is about to be relayed.
 ///
 /// # Errors
 /// INVALID_PARTITIONS beyond `uringlog.partitions.max`, POLICY_VIOLATION for lack of memory.
@@ -92,7 +92,7 @@ pub fn check_topics(broker: &BrokerShard, topics: &[WantedTopic]) -> Result<(), 
     growth.check(&broker.image(), config)
 }
 
-/// Checks a change of configs that is about to be forwarded. Items that are appended to a list
+/// Checks a change of configs that is about to be relayed. Items that are appended to a list
 /// count as its new value.
 ///
 /// # Errors
@@ -184,7 +184,7 @@ impl Growth {
 /// Counts the replicas of a new topic. A value of -1 asks for the controller's default, which is
 /// estimated by this node's default.
 fn replica_count(config: &ServerConfig, partitions: i32, factor: i16) -> u64 {
-    let defaults = config.cluster.as_ref().expect("only a member forwards").new_topics;
+    let defaults = config.cluster.as_ref().expect("only a member relays").new_topics;
     let partitions = if partitions == -1 { defaults.partitions.unwrap_or(1) } else { partitions };
     let factor = if factor == -1 { defaults.replication_factor.unwrap_or(1) } else { factor };
     u64::try_from(partitions).unwrap_or(0) * u64::try_from(factor).unwrap_or(0)

@@ -1,4 +1,4 @@
-//! Forwards the clients' requests that only the active controller can answer. They travel in an
+//! Relays the clients' requests that only the active controller can answer. They travel in an
 //! Envelope with the client's principal and address, by which the controller authorizes them.
 
 use std::collections::HashMap;
@@ -34,12 +34,12 @@ impl Requester {
     }
 }
 
-/// Forwards a request's header and body, and returns the header and body of the response.
+/// Relays a request's header and body, and returns the header and body of the response.
 ///
 /// # Errors
 /// REQUEST_TIMED_OUT, UNSUPPORTED_VERSION when the controller lacks the request's version, or
 /// UNKNOWN_SERVER_ERROR.
-pub async fn forward(
+pub async fn send(
     broker: &BrokerShard,
     requester: &Requester,
     request: &[u8],
@@ -87,10 +87,10 @@ pub(super) async fn call<C: Call>(
     broker: &BrokerShard,
     request: &C,
 ) -> Result<C::Response, Refusal> {
-    let cluster = broker.shared.cluster.as_deref().expect("only a member forwards");
+    let cluster = broker.shared.cluster.as_deref().expect("only a member relays");
     let deadline = Instant::now() + CONTROLLER_WAIT_MAX;
     // The call is boxed, since its state is large and every request's future would carry it.
-    Box::pin(broker.controller_calls.forwarded.call(cluster, request, deadline)).await
+    Box::pin(broker.controller_calls.relayed.call(cluster, request, deadline)).await
 }
 
 /// Translates the error code of an Envelope. Such an error is this broker's fault, so the client

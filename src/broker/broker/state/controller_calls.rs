@@ -19,8 +19,8 @@ use crate::units::BrokerId;
 use crate::wire::cluster::{AllocateProducerIds, Call};
 use crate::wire::error::ErrorCode;
 
-/// The most forwarded requests that one shard has in flight. Further requests wait.
-pub const FORWARDED_MAX: usize = 4;
+/// The most relayed requests that one shard has in flight. Further requests wait.
+pub const RELAYED_MAX: usize = 4;
 
 /// The time after which a producer that waits for an id is told to ask again.
 pub const PRODUCER_ID_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -32,7 +32,7 @@ pub const PRODUCER_IDS_LOW: i64 = 100;
 /// A shard's connections to the controller. They are unused in standalone mode.
 pub struct ControllerCalls {
     /// The connections for administrative requests, and for creating topics automatically.
-    pub forwarded: Connections,
+    pub relayed: Connections,
     /// The topics that are being created automatically.
     pub creating: RefCell<HashSet<TopicName>>,
     /// The internal topics for which a shortage of brokers has already been logged.
@@ -52,7 +52,7 @@ pub struct Connections {
 impl Default for ControllerCalls {
     fn default() -> ControllerCalls {
         ControllerCalls {
-            forwarded: Connections::new(FORWARDED_MAX),
+            relayed: Connections::new(RELAYED_MAX),
             creating: RefCell::default(),
             lacking_brokers: RefCell::default(),
             producer_ids: Rc::new(Connections::new(1)),

@@ -34,9 +34,9 @@ pub struct Access {
 pub struct Contact {
     pub client: Client,
     pub quorum: Quorum,
-    /// The time limit of a request that the broker forwards to the controller. Each such request
+    /// The time limit of a request that the broker relays to the controller. Each such request
     /// opens a connection, so the limit includes the time that the first connection took.
-    pub forwarding_timeout: Duration,
+    pub relay_timeout: Duration,
 }
 
 /// A completed step of the attempt with one broker.
@@ -107,11 +107,11 @@ impl Access {
         let security = self.security.clone();
         let start = Instant::now();
         let client = Client::connect_secured(&address, options, security).await?;
-        let forwarding_timeout = REQUEST_TIMEOUT + start.elapsed();
+        let relay_timeout = REQUEST_TIMEOUT + start.elapsed();
 
         let subject = format!("metadata at {address}");
         let cluster = with_timeout(&subject, client.metadata(Some(&[]))).await?;
-        let contact = Contact { client, quorum: Quorum::Unknown, forwarding_timeout };
+        let contact = Contact { client, quorum: Quorum::Unknown, relay_timeout };
         Ok(Event::Connected(contact, cluster))
     }
 }
@@ -163,7 +163,7 @@ async fn request_quorum(contact: Contact) -> Result<Event, ClientError> {
 /// Returns the active controller's response. The error is the state that says why there is none.
 async fn describe_quorum(contact: &Contact) -> Result<DescribedQuorum, Quorum> {
     let request = contact.client.quorum();
-    match with_timeout_of(contact.forwarding_timeout, "the quorum", request).await {
+    match with_timeout_of(contact.relay_timeout, "the quorum", request).await {
         Ok(Some(response)) => Ok(response),
         Ok(None) => Err(Quorum::Unknown),
         Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {

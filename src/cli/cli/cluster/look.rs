@@ -298,7 +298,7 @@ impl Observation {
             return;
         }
         let request = contact.client.reassignments();
-        match with_timeout_of(contact.forwarding_timeout, "reassignments", request).await {
+        match with_timeout_of(contact.relay_timeout, "reassignments", request).await {
             Ok(reassignments) => self.reassignments = reassignments,
             Err(error) => self.failures.push(format!("reassignments are unknown: {error}")),
         }

@@ -1,4 +1,4 @@
-//! Forwards the part of a client's AlterConfigs or IncrementalAlterConfigs that the controller
+//! Relays the part of a client's AlterConfigs or IncrementalAlterConfigs that the controller
 //! handles.
 
 use super::envelope::decode_enclosed;

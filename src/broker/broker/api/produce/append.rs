@@ -27,7 +27,7 @@ pub type CheckedBatch = Result<RecordBatch, AppendError>;
 pub struct PartitionAppend<B = CheckedBatch> {
     pub index: i32,
     pub location: Location,
-    /// Invalid batches are forwarded too: the error response needs the log start offset.
+    /// Invalid batches go to that shard too: the error response needs the log start offset.
     pub batch: B,
     /// The guard exists if the transaction's coordinator has verified the batch.
     pub guard: Option<VerificationGuard>,

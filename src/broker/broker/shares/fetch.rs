@@ -79,17 +79,17 @@ impl Fetcher {
     pub async fn visit(
         &mut self,
         broker: &Rc<BrokerShard>,
-        wanted: &[PartitionToFetch],
+        targets: &[PartitionToFetch],
     ) -> Outcomes {
-        broker.open_all(wanted.iter().map(|wanted| wanted.location)).await;
+        broker.open_all(targets.iter().map(|target| target.location)).await;
         let mut outcomes = Vec::new();
-        for wanted in wanted {
+        for target in targets {
             let mut delivery = Delivery::default();
-            match self.visit_one(broker, wanted, &mut delivery).await {
+            match self.visit_one(broker, target, &mut delivery).await {
                 _ if !delivery.acquired.is_empty() => {
-                    outcomes.push((wanted.location, Ok(delivery)));
+                    outcomes.push((target.location, Ok(delivery)));
                 }
-                Err(code) => outcomes.push((wanted.location, Err(code))),
+                Err(code) => outcomes.push((target.location, Err(code))),
                 Ok(()) => {}
             }
         }
@@ -100,24 +100,24 @@ impl Fetcher {
     pub async fn wait(
         mut self,
         broker: &BrokerShard,
-        wanted: &[PartitionToFetch],
+        targets: &[PartitionToFetch],
         mut deadline: Instant,
     ) {
-        let mut watch = Watch::new(self.reader_end(), wanted.len());
+        let mut watch = Watch::new(self.reader_end(), targets.len());
         let mut all = Vec::new();
-        for wanted in wanted {
-            let key = key_of(&self.session.group, wanted.location);
+        for target in targets {
+            let key = key_of(&self.session.group, target.location);
             let Ok((partition, loaded)) = find(broker, &key) else { return };
             let Some(loaded) = loaded else {
                 deadline = deadline.min(Instant::now() + FAILED_PAUSE);
                 continue;
             };
             let end = self.end_of(&partition);
-            if self.wanted(broker, &loaded, Offset(0)..end).is_some() {
+            if self.next_to_acquire(broker, &loaded, Offset(0)..end).is_some() {
                 deadline = deadline.min(loaded.paused_until.get());
             }
             // An append need not wake the fetch while the window of in-flight records is full.
-            let is_open = self.wanted(broker, &loaded, end..Offset::MAX).is_some();
+            let is_open = self.next_to_acquire(broker, &loaded, end..Offset::MAX).is_some();
             watch.add(partition, if is_open { end } else { Offset::MAX });
             all.push(loaded);
         }
@@ -145,10 +145,10 @@ impl Fetcher {
     async fn visit_one(
         &mut self,
         broker: &Rc<BrokerShard>,
-        wanted: &PartitionToFetch,
+        target: &PartitionToFetch,
         delivery: &mut Delivery,
     ) -> Result<(), ErrorCode> {
-        let key = key_of(&self.session.group, wanted.location);
+        let key = key_of(&self.session.group, target.location);
         let (partition, loaded) = find(broker, &key)?;
         if partition.cell().log().check_readable().is_err() || partition.refuses_reads() {
             return Err(ErrorCode::KafkaStorageError);
@@ -157,7 +157,7 @@ impl Fetcher {
             return Ok(());
         };
         let session = self.demand.owner.session;
-        if wanted.is_new || may_have_missed_reset(broker, &loaded, session) {
+        if target.is_new || may_have_missed_reset(broker, &loaded, session) {
             loaded.newest_session.update(|newest| newest.max(session));
             loaded.compare_with_stored();
         }
@@ -170,7 +170,8 @@ impl Fetcher {
         if loaded.look(|state| state.in_flight().start < log_start) == Some(true) {
             broker.shares.update(&loaded, |state| state.advance_start(log_start));
         }
-        let has_any = self.wanted(broker, &loaded, Offset(0)..self.end_of(&partition)).is_some();
+        let has_any =
+            self.next_to_acquire(broker, &loaded, Offset(0)..self.end_of(&partition)).is_some();
         if !has_any || loaded.last_used.get() < loaded.paused_until.get() {
             return Ok(());
         }
@@ -203,7 +204,7 @@ impl Fetcher {
         let _alone = loaded.reading.lock().await;
         let mut rest = Offset(0)..self.end_of(partition);
         for _ in 0..READS_MAX {
-            let Some(wanted) = self.wanted(broker, loaded, rest.clone()) else { break };
+            let Some(wanted) = self.next_to_acquire(broker, loaded, rest.clone()) else { break };
             rest.start = wanted.start;
             let read = Read {
                 broker,
@@ -282,7 +283,7 @@ impl Fetcher {
             if self.demand.has_records && self.bytes_left < size {
                 self.demand.records_left = 0;
             }
-            if state.wanted(rest.clone(), &self.demand).is_none() {
+            if state.next_to_acquire(rest.clone(), &self.demand).is_none() {
                 break;
             }
             let offsets = offsets.start.max(rest.start)..offsets.end;
@@ -296,7 +297,7 @@ impl Fetcher {
         sent
     }
 
-    fn wanted(
+    fn next_to_acquire(
         &mut self,
         broker: &BrokerShard,
         loaded: &Loaded,
@@ -307,7 +308,7 @@ impl Fetcher {
             if loaded.stage.get() != LoadState::Ready {
                 return None;
             }
-            state.wanted(within, &self.demand)
+            state.next_to_acquire(within, &self.demand)
         })?
     }
 

@@ -164,7 +164,7 @@ impl SharePartition {
     }
 
     /// The offsets among `within` that the fetch would acquire next.
-    pub fn wanted(&self, within: Range<Offset>, demand: &Demand) -> Option<Range<Offset>> {
+    pub fn next_to_acquire(&self, within: Range<Offset>, demand: &Demand) -> Option<Range<Offset>> {
         if self.has_untaken_release {
             return None;
         }
@@ -181,7 +181,7 @@ impl SharePartition {
         now: Timestamp,
         acquired: &mut Vec<Acquired>,
     ) -> bool {
-        if self.wanted(batch.clone(), demand).is_none() {
+        if self.next_to_acquire(batch.clone(), demand).is_none() {
             return false;
         }
         // A fetch that is not exact gets the whole batch, even beyond its limit and the window.

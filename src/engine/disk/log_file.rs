@@ -10,11 +10,11 @@ use std::sync::Arc;
 use rustix::fs::{Mode, OFlags, SeekFrom, seek};
 use rustix::io::Errno;
 
-use crate::format::batch::{BatchHeader, HEADER_BYTES};
-use crate::format::compact::{CompactError, Reader};
-use crate::units::{
-    ByteCount, LeaderEpoch, ProducerEpoch, ProducerId, Sequence, Timestamp, u64_of, usize_of,
+use crate::format::batch::{
+    ATTRIBUTES_AT, BatchHeader, HEADER_BYTES, LENGTH_OVERHEAD_BYTES, PREFIX_BYTES, Prefix,
 };
+use crate::format::legacy::SIZE_MIN;
+use crate::units::{u64_of, usize_of};
 
 /// The reason why the reading of a file can't continue.
 #[derive(Debug, thiserror::Error)]
@@ -128,17 +128,6 @@ const LENT_WINDOW_BYTES: u64 = 512 << 10;
 /// The size of the largest batch that is lent to other threads. After a larger batch, a reader of
 /// headers reads only the next header, and nothing ahead.
 const LENT_BYTES_MAX: u64 = 64 << 10;
-/// The length of the fields that every format begins with: offset, size, CRC (the leader epoch in
-/// format 2) and magic.
-const PREFIX_BYTES: u64 = 17;
-/// The length of the offset and size fields, which the size field doesn't count.
-const OVERHEAD_BYTES: u64 = 12;
-/// The smallest value of the size field in any format.
-const SIZE_MIN: i32 = 14;
-/// The position in a batch of the first byte that the CRC covers.
-pub const CRC_FROM: usize = 21;
-/// The position of the last offset delta in a batch of format 2.
-pub const LAST_OFFSET_DELTA_AT: u64 = 23;
 
 /// A part of a file that is in memory.
 #[derive(Clone, Default, Debug)]
@@ -308,19 +297,19 @@ impl LogFile {
     /// # Errors
     /// [`LogFileError::Read`]; [`LogFileError::Corrupt`] if the size is too small for any batch.
     pub fn batch(&mut self, at: u64, end: u64) -> Result<Option<BatchFrame>, LogFileError> {
-        if end.saturating_sub(PREFIX_BYTES) <= at {
+        if end.saturating_sub(u64_of(PREFIX_BYTES)) <= at {
             return Ok(None);
         }
-        let prefix = self.bytes(at, PREFIX_BYTES)?;
-        let Prefix { offset, size, magic } = decode_prefix(prefix).expect("17 bytes hold them");
-        if size < SIZE_MIN {
+        let prefix = self.array(at)?;
+        let Prefix { offset, length, magic } = Prefix::decode(prefix);
+        if length < SIZE_MIN {
             let what = format!(
-                "Found record size {size} smaller than minimum record overhead ({SIZE_MIN}) \
+                "Found record size {length} smaller than minimum record overhead ({SIZE_MIN}) \
                  at position {at}"
             );
             return Err(LogFileError::corrupt(&self.path, what));
         }
-        let size = u64::from(size.unsigned_abs()) + OVERHEAD_BYTES;
+        let size = u64::from(length.unsigned_abs()) + u64_of(LENGTH_OVERHEAD_BYTES);
         self.last_batch_size = size;
         Ok((size <= end - at).then_some(BatchFrame { at, size, magic, offset }))
     }
@@ -334,7 +323,7 @@ impl LogFile {
         let header = self.head(frame)?;
         let batch = self.bytes(frame.at, frame.size)?;
         let is_crc_valid =
-            HEADER_BYTES <= batch.len() && crc32c::crc32c(&batch[CRC_FROM..]) == header.crc;
+            HEADER_BYTES <= batch.len() && crc32c::crc32c(&batch[ATTRIBUTES_AT..]) == header.crc;
         Ok((header, is_crc_valid))
     }
 
@@ -347,48 +336,12 @@ impl LogFile {
             let what = format!("the batch at position {} is shorter than its header", frame.at);
             return Err(LogFileError::corrupt(&self.path, what));
         }
-        let bytes = self.bytes(frame.at, u64_of(HEADER_BYTES))?;
-        Ok(decode_header(bytes).expect("61 bytes hold a header"))
+        Ok(BatchHeader::decode_unchecked(self.array(frame.at)?))
     }
-}
 
-/// The fields that a batch of any format begins with.
-struct Prefix {
-    offset: i64,
-    size: i32,
-    magic: i8,
-}
-
-fn decode_prefix(bytes: &[u8]) -> Result<Prefix, CompactError> {
-    let mut reader = Reader::new(bytes);
-    let offset = reader.i64()?;
-    let size = reader.i32()?;
-    let _crc_or_leader_epoch = reader.i32()?;
-    let magic = reader.i8()?;
-    Ok(Prefix { offset, size, magic })
-}
-
-/// Decodes the header of a batch of format 2, without validating any field.
-fn decode_header(bytes: &[u8]) -> Result<BatchHeader, CompactError> {
-    let mut reader = Reader::new(bytes);
-    let base_offset = reader.i64()?;
-    let size = ByteCount(u64::from(reader.i32()?.unsigned_abs()) + OVERHEAD_BYTES);
-    let leader_epoch = LeaderEpoch(reader.i32()?);
-    let _magic = reader.i8()?;
-    Ok(BatchHeader {
-        base_offset,
-        size,
-        leader_epoch,
-        crc: u32::from_be_bytes(reader.array()?),
-        attributes: reader.i16()?,
-        last_offset_delta: reader.i32()?,
-        base_timestamp: Timestamp(reader.i64()?),
-        max_timestamp: Timestamp(reader.i64()?),
-        producer_id: ProducerId(reader.i64()?),
-        producer_epoch: ProducerEpoch(reader.i16()?),
-        base_sequence: Sequence(reader.i32()?),
-        record_count: reader.i32()?,
-    })
+    fn array<const N: usize>(&mut self, at: u64) -> Result<&[u8; N], LogFileError> {
+        Ok(self.bytes(at, u64_of(N))?.first_chunk().expect("so many bytes were read"))
+    }
 }
 
 #[cfg(test)]

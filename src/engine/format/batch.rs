@@ -28,7 +28,8 @@ pub(crate) const MAGIC_AT: usize = LEADER_EPOCH_AT + size_of::<i32>();
 pub(crate) const CRC_AT: usize = MAGIC_AT + size_of::<i8>();
 /// The position of the attributes in a batch. The CRC covers everything from here on.
 pub const ATTRIBUTES_AT: usize = CRC_AT + size_of::<u32>();
-const LAST_OFFSET_DELTA_AT: usize = ATTRIBUTES_AT + size_of::<i16>();
+/// The position of the last offset delta in a batch.
+pub const LAST_OFFSET_DELTA_AT: usize = ATTRIBUTES_AT + size_of::<i16>();
 const BASE_TIMESTAMP_AT: usize = LAST_OFFSET_DELTA_AT + size_of::<i32>();
 const MAX_TIMESTAMP_AT: usize = BASE_TIMESTAMP_AT + size_of::<i64>();
 const PRODUCER_ID_AT: usize = MAX_TIMESTAMP_AT + size_of::<i64>();
@@ -38,6 +39,8 @@ const RECORD_COUNT_AT: usize = BASE_SEQUENCE_AT + size_of::<i32>();
 
 /// Length of a batch header, and so of the smallest batch.
 pub const HEADER_BYTES: usize = RECORD_COUNT_AT + size_of::<i32>();
+/// Length of a [`Prefix`].
+pub(crate) const PREFIX_BYTES: usize = MAGIC_AT + size_of::<i8>();
 /// The bytes that the length field does not count: the base offset and the field itself.
 pub const LENGTH_OVERHEAD_BYTES: usize = LENGTH_AT + size_of::<i32>();
 /// The only magic that clients may send to a Kafka 4 broker.
@@ -122,8 +125,29 @@ pub enum BatchError {
     Codec(i16),
 }
 
-/// The decoded fields of the 61 bytes before the records. Only the length and the magic have been
-/// checked.
+/// The fields that have the same positions in every format, also in the [older
+/// ones](super::legacy).
+pub(crate) struct Prefix {
+    /// The base offset in format 2, and the last offset in the older formats.
+    pub offset: i64,
+    /// The number of bytes after the length field.
+    pub length: i32,
+    pub magic: i8,
+}
+
+impl Prefix {
+    /// Reads the fields without checking any.
+    pub fn decode(bytes: &[u8; PREFIX_BYTES]) -> Prefix {
+        Prefix {
+            offset: i64_at(bytes, BASE_OFFSET_AT),
+            length: i32_at(bytes, LENGTH_AT),
+            magic: i8::from_be_bytes([bytes[MAGIC_AT]]),
+        }
+    }
+}
+
+/// The decoded fields of the 61 bytes before the records. At most the length and the magic have
+/// been checked.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct BatchHeader {
     /// The first offset that the batch covers. A client sends 0.
@@ -176,9 +200,17 @@ impl BatchHeader {
         if magic != MAGIC_V2 {
             return Err(BatchError::Magic(magic));
         }
-        Ok(BatchHeader {
+        Ok(BatchHeader::decode_unchecked(head))
+    }
+
+    /// Reads a header whatever its length and its magic are, for the tools that show damaged
+    /// batches. A negative length counts as its absolute value.
+    #[inline]
+    pub(crate) fn decode_unchecked(head: &[u8; HEADER_BYTES]) -> BatchHeader {
+        let counted_bytes = u64::from(i32_at(head, LENGTH_AT).unsigned_abs());
+        BatchHeader {
             base_offset: i64_at(head, BASE_OFFSET_AT),
-            size: ByteCount(size),
+            size: ByteCount(counted_bytes + u64_of(LENGTH_OVERHEAD_BYTES)),
             leader_epoch: LeaderEpoch(i32_at(head, LEADER_EPOCH_AT)),
             crc: u32::from_be_bytes(array_at(head, CRC_AT)),
             attributes: i16_at(head, ATTRIBUTES_AT),
@@ -189,7 +221,7 @@ impl BatchHeader {
             producer_epoch: ProducerEpoch(i16_at(head, PRODUCER_EPOCH_AT)),
             base_sequence: Sequence(i32_at(head, BASE_SEQUENCE_AT)),
             record_count: i32_at(head, RECORD_COUNT_AT),
-        })
+        }
     }
 
     /// The codec that compresses the records.
@@ -441,15 +473,15 @@ fn put(bytes: &mut BytesMut, at: usize, value: &[u8]) {
     bytes[at..at + value.len()].copy_from_slice(value);
 }
 
-fn array_at<const N: usize>(head: &[u8; HEADER_BYTES], at: usize) -> [u8; N] {
+fn array_at<const N: usize, const BYTES: usize>(head: &[u8; BYTES], at: usize) -> [u8; N] {
     *head[at..].first_chunk().expect("the header is longer than its last field's place")
 }
 
-fn i64_at(head: &[u8; HEADER_BYTES], at: usize) -> i64 {
+fn i64_at<const BYTES: usize>(head: &[u8; BYTES], at: usize) -> i64 {
     i64::from_be_bytes(array_at(head, at))
 }
 
-fn i32_at(head: &[u8; HEADER_BYTES], at: usize) -> i32 {
+fn i32_at<const BYTES: usize>(head: &[u8; BYTES], at: usize) -> i32 {
     i32::from_be_bytes(array_at(head, at))
 }
 

@@ -22,7 +22,7 @@ const LOG_APPEND_TIME: i8 = 8;
 /// The bytes that the size field does not count: the offset and the field itself.
 const OVERHEAD_BYTES: u64 = 12;
 /// The smallest valid size field: a message of format 0 with neither key nor value.
-const SIZE_MIN: i32 = 14;
+pub(crate) const SIZE_MIN: i32 = 14;
 
 // Positions in a message's *body*, which begins at the magic.
 const MAGIC_AT: usize = 0;

@@ -6,8 +6,8 @@ use super::contents::Decoder;
 use super::items::{self, BatchItem, Control, FormatFields, Item, RecordItem};
 use super::{DumpError, DumpOptions, Findings, Printer};
 use super::{absolute, base_of, file_name, java, legacy, shallow, size_option};
-use crate::disk::log_file::{BatchFrame, LAST_OFFSET_DELTA_AT, LogFile, LogFileError};
-use crate::format::batch::{BatchHeader, Codec, HEADER_BYTES, MAGIC_V2};
+use crate::disk::log_file::{BatchFrame, LogFile, LogFileError};
+use crate::format::batch::{BatchHeader, Codec, HEADER_BYTES, LAST_OFFSET_DELTA_AT, MAGIC_V2};
 use crate::format::compact::{CompactError, Reader};
 use crate::format::record::{RecordError, RecordView, RecordsIter};
 use crate::format::root_files::BOOTSTRAP;
@@ -15,7 +15,7 @@ use crate::format::schema::{self, Value};
 use crate::format::{codec, control, id};
 use crate::inspect::flat;
 use crate::inspect::lock_owner;
-use crate::units::{ByteCount, Sequence, u64_of, usize_of};
+use crate::units::{ByteCount, Sequence, u64_of};
 
 /// The most bytes to which one batch may decompress. It is the range of a signed 32-bit length.
 pub const UNPACKED_BYTES_MAX: ByteCount = ByteCount(1 << 31);
@@ -410,7 +410,7 @@ pub fn last_offset(log: &mut LogFile, frame: BatchFrame) -> Result<i64, LogFileE
         return Ok(frame.offset);
     }
     let header = log.bytes(frame.at, frame.size.min(u64_of(HEADER_BYTES)))?;
-    let from_delta = header.get(usize_of(LAST_OFFSET_DELTA_AT)..).unwrap_or_default();
+    let from_delta = header.get(LAST_OFFSET_DELTA_AT..).unwrap_or_default();
     let delta = Reader::new(from_delta).i32().unwrap_or(0);
     Ok(frame.offset.wrapping_add(delta.into()))
 }

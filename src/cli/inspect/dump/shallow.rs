@@ -18,8 +18,8 @@ use std::thread;
 use super::items::{BatchItem, Item};
 use super::log::{self, RecordPrinter};
 use super::{DumpError, Printer, legacy};
-use crate::disk::log_file::{BatchFrame, CRC_FROM, LogFile, LogFileError, Window};
-use crate::format::batch::{HEADER_BYTES, MAGIC_V2};
+use crate::disk::log_file::{BatchFrame, LogFile, LogFileError, Window};
+use crate::format::batch::{ATTRIBUTES_AT, HEADER_BYTES, MAGIC_V2};
 use crate::units::{u64_of, usize_of};
 
 /// A job is handed to a worker when its batches reach this size.
@@ -269,7 +269,8 @@ fn check_in_window(batches: &mut Batches, window: Window) {
         }
         let start = usize_of(frame.at - window.at);
         let end = usize_of(frame.end() - window.at);
-        item.is_valid = crc32c::crc32c(&window.bytes[start + CRC_FROM..end]) == item.header.crc;
+        item.is_valid =
+            crc32c::crc32c(&window.bytes[start + ATTRIBUTES_AT..end]) == item.header.crc;
     }
 }
 
@@ -283,7 +284,7 @@ fn check_in_file(batches: &mut Batches, file: &File, buffer: &mut ReadBuffer) ->
         if !has_whole_header(frame) {
             continue;
         }
-        let mut at = frame.at + u64_of(CRC_FROM);
+        let mut at = frame.at + u64_of(ATTRIBUTES_AT);
         let mut crc = 0;
         while at < frame.end() {
             let bytes = buffer.read(file, at, frame.end(), job_end)?;

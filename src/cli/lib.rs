@@ -1,5 +1,5 @@
-//! The command line of uringlog and its tools: inspection and repair, backups, input files and the
-//! REST port.
+//! The command line of uringlog and its tools: inspection and repair, backups, input files, the
+//! REST port and the forwarder.
 //!
 //! Programs use these modules through the crate `uringlog`, which says what is stable.
 

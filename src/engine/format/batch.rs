@@ -125,8 +125,7 @@ pub enum BatchError {
     Codec(i16),
 }
 
-/// The fields that have the same positions in every format, also in the [older
-/// ones](super::legacy).
+/// The fields that have the same positions in all formats, also in those of [`super::legacy`].
 pub(crate) struct Prefix {
     /// The base offset in format 2, and the last offset in the older formats.
     pub offset: i64,

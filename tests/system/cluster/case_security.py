@@ -103,7 +103,7 @@ def check_rights(cluster):
         return answer.Responses[0].Partitions[0]
 
     assert read().ErrorCode == TOPIC_AUTHORIZATION_FAILED
-    # The controller decides on a forwarded request by the client's principal.
+    # The controller decides on a relayed request by the client's principal.
     deleted = exchange(guest, "DeleteTopics", 5, TopicNames=[topic], TimeoutMs=30_000)
     assert deleted.Responses[0].ErrorCode == TOPIC_AUTHORIZATION_FAILED
     allow_guest(cluster.admin.through(node.address), TOPIC, topic, READ)

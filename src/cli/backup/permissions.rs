@@ -12,7 +12,7 @@ use super::files;
 use crate::broker::files::store::is_store;
 use crate::disk::lock::LOCK_FILE;
 use crate::format::properties;
-use crate::format::store::MARKER_NAME;
+use crate::format::store_files::MARKER_NAME;
 
 /// Adjusts the files at the root of `stage` and in its folders. A file without an original follows
 /// the source's `meta.properties`, or the marker file of a store.

@@ -22,7 +22,7 @@ use crate::broker::files::founding;
 use crate::format::checkpoint::EPOCHS_NAME;
 use crate::format::kraft_snapshot::SnapshotId;
 use crate::format::names::{FileKind, SegmentFile, Suffix};
-use crate::format::{id, loss_report, producer_snapshot, properties, root_files, store};
+use crate::format::{id, loss_report, producer_snapshot, properties, root_files, store_files};
 use crate::internals::scheduler::{Class, SequentialReader};
 use crate::log::recovery::QUARANTINE_SUFFIX;
 use crate::ring::limits;
@@ -216,7 +216,7 @@ impl Partition {
         for name in names {
             let is_extra = [loss_report::FILE_NAME, "quorum-state"].contains(&name.as_str())
                 || name == loss_report::REMOTE_FILE_NAME
-                || name == store::CONFIG_NAME
+                || name == store_files::CONFIG_NAME
                 || name.ends_with(QUARANTINE_SUFFIX)
                 || SnapshotId::parse(name).is_some_and(|snapshot| snapshot.end <= end);
             if is_extra {

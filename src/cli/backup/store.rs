@@ -16,7 +16,7 @@ use crate::broker::files::directory::DirectoryError;
 use crate::broker::files::store;
 use crate::disk::lock::DirectoryLock;
 use crate::format::properties::MetaProperties;
-use crate::format::store::MARKER_NAME;
+use crate::format::store_files::MARKER_NAME;
 use crate::format::{clean_shutdown, journal, journal_count, loss_report};
 use crate::inspect::reached::Reached;
 use crate::shard::now;

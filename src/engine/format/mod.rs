@@ -41,5 +41,5 @@ pub mod properties;
 pub mod remote;
 pub mod root_files;
 pub(crate) mod shell;
-pub mod store;
+pub mod store_files;
 pub(crate) mod text;

@@ -6,7 +6,7 @@
 
 use crate::format::{
     checkpoint, checksums, clean_shutdown, durable_points, journal, journal_count, loss_report,
-    properties, store,
+    properties, store_files,
 };
 
 /// The file that a program locks while it uses the directory.
@@ -95,7 +95,7 @@ const OWN: &[&str] = &[
     journal_count::KAFKA_GUARD_NAME,
     loss_report::FILE_NAME,
     properties::FILE_NAME,
-    store::MARKER_NAME,
+    store_files::MARKER_NAME,
 ];
 
 /// Whether a server or a tool creates a file or folder of this name at the root. That includes

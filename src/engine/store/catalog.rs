@@ -21,7 +21,7 @@ use crate::disk::reserve::{self, Need};
 use crate::format::clean_shutdown::EPOCH_NONE;
 use crate::format::journal::PartitionName;
 use crate::format::names::{CLUSTER_METADATA, TopicName};
-use crate::format::store::{Extras, StoredConfig};
+use crate::format::store_files::{Extras, StoredConfig};
 use crate::log::{JournalReplay, SyncPolicy};
 use crate::logger;
 use crate::shard::EngineError;

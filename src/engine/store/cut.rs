@@ -21,7 +21,7 @@ use crate::disk::plain::PlainDisk;
 use crate::disk::reserve::{Loan, Need};
 use crate::disk::{DiskError, fs};
 use crate::format::journal::PartitionName;
-use crate::format::store::{CONFIG_NAME, Cut, StoredConfig};
+use crate::format::store_files::{CONFIG_NAME, Cut, StoredConfig};
 use crate::format::{clean_shutdown, loss_report, stored};
 use crate::log::recovery::truncate_files;
 use crate::log::{AppendError, LogState, Truncation};

@@ -13,7 +13,7 @@ use crate::disk::reserve::{self, Need};
 use crate::disk::thread_group::ThreadGroup;
 use crate::disk::{Listed, Place, backup, fs};
 use crate::format::names::{DirectoryState, PartitionDirectory, SegmentFile, TopicName, Unique};
-use crate::format::store::{self, CONFIG_NAME, MARKER, MARKER_NAME, StoredConfig};
+use crate::format::store_files::{self, CONFIG_NAME, MARKER, MARKER_NAME, StoredConfig};
 use crate::format::{checkpoint, partition_metadata, properties};
 use crate::log::recovery::is_log_file;
 use crate::logger;
@@ -121,7 +121,7 @@ impl Directory {
         let marker = self.path.join(MARKER_NAME);
         match read_small(&marker)? {
             None => self.replace(&marker, MARKER),
-            Some(bytes) if store::is_known_marker(&bytes) => Ok(()),
+            Some(bytes) if store_files::is_known_marker(&bytes) => Ok(()),
             Some(_) => refuse(format!("{MARKER_NAME} is damaged, or from a newer release")),
         }
     }
@@ -288,12 +288,12 @@ fn remove_log_folder(folder: &Path) -> io::Result<()> {
     fs::remove_dir(folder)
 }
 
-/// Reads at most [`store::BYTES_MAX`] bytes of a file, which is enough for any file that a store
-/// has written. Returns `None` if the file does not exist.
+/// Reads at most [`store_files::BYTES_MAX`] bytes of a file, which is enough for any file that a
+/// store has written. Returns `None` if the file does not exist.
 fn read_small(path: &Path) -> Result<Option<Vec<u8>>, Error> {
     let mut bytes = Vec::new();
-    let result =
-        fs::open(path).and_then(|file| io::copy(&mut file.take(store::BYTES_MAX), &mut bytes));
+    let result = fs::open(path)
+        .and_then(|file| io::copy(&mut file.take(store_files::BYTES_MAX), &mut bytes));
     match result {
         Ok(_) => Ok(Some(bytes)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

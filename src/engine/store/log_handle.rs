@@ -23,7 +23,7 @@ use super::tail::Beginning;
 use super::write::{Change, Write};
 use super::{Error, LogOptions, Pending, Record, StoredRecord, Tail};
 use crate::format::names::TopicName;
-use crate::format::store::Cut;
+use crate::format::store_files::Cut;
 use crate::units::{Offset, Timestamp, TopicId};
 
 /// A sequence of records, numbered by their offsets.

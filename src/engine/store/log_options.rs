@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::Error;
 use crate::format::batch::Codec;
-use crate::format::store::StoredConfig;
+use crate::format::store_files::StoredConfig;
 use crate::log::{CleanupPolicy, Durability, LogConfig};
 use crate::units::ByteCount;
 

@@ -14,7 +14,7 @@ use super::size::LogSize;
 use super::write::Write;
 use super::{Error, Log, LogOptions};
 use crate::format::batch::RecordBatch;
-use crate::format::store::StoredConfig;
+use crate::format::store_files::StoredConfig;
 use crate::log::{AppendError, Appended, LogState};
 use crate::shard::runtime::on;
 use crate::shard::{Partition, now};

@@ -18,7 +18,7 @@ use crate::disk::{Disk, fs, reserve};
 use crate::format::journal::PartitionName;
 use crate::format::loss_report;
 use crate::format::names::{FileKind, SegmentFile};
-use crate::format::store::StoredConfig;
+use crate::format::store_files::StoredConfig;
 use crate::log::recovery::Gap;
 use crate::log::{LogSpec, OpenOptions, Opening, PartitionLog};
 use crate::logger;

@@ -11,7 +11,7 @@ use super::append::{Append, Batches};
 use super::ledger::Ticket;
 use super::open_log::OpenLog;
 use super::shard::Shard;
-use crate::format::store::Cut;
+use crate::format::store_files::Cut;
 use crate::shard::{now, runtime};
 use crate::units::{Offset, Timestamp};
 

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use uringlog::format::store::{CONFIG_NAME, Cut, StoredConfig};
+use uringlog::format::store_files::{CONFIG_NAME, Cut, StoredConfig};
 use uringlog::{Durability, Error, Log, LogOptions, Offset, Pending, Record};
 
 use super::{MIB, append_numbers, create, directory, offsets, open, read_all};

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, SystemTime};
 
-use uringlog::format::store::{CONFIG_NAME, Extras, StoredConfig};
+use uringlog::format::store_files::{CONFIG_NAME, Extras, StoredConfig};
 use uringlog::{Codec, Durability, Error, Log, LogOptions, Pending, Record, Store, StoreOptions};
 
 use super::{MIB, create, directory, eventually, open, segment_count};

@@ -29,7 +29,7 @@ use crate::disk::lock::DirectoryLock;
 use crate::format::kraft::{MetadataRecord, PartitionRecord};
 use crate::format::names::{DirectoryState, PartitionDirectory, TopicName};
 use crate::format::properties::DirectoryId;
-use crate::format::store::{CONFIG_NAME, MARKER_NAME, StoredConfig};
+use crate::format::store_files::{CONFIG_NAME, MARKER_NAME, StoredConfig};
 use crate::internals::{DurablePoints, complete_cut, fs};
 use crate::log::JournalError;
 use crate::logger;

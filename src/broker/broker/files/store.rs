@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use crate::broker::files::checksums::read_small;
 use crate::broker::files::directory::{is_of_topic, topic_id_in};
 use crate::format::properties;
-use crate::format::store::{CONFIG_NAME, MARKER_NAME, StoredConfig, is_known_marker};
+use crate::format::store_files::{CONFIG_NAME, MARKER_NAME, StoredConfig, is_known_marker};
 use crate::internals::fs;
 
 /// The configs of a log that has none of its own. A server's defaults would delete its records.

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use crate::backup;
 use crate::format::names::{CLUSTER_METADATA, PartitionDirectory, SegmentFile};
-use crate::format::store::MARKER_NAME;
+use crate::format::store_files::MARKER_NAME;
 use crate::format::{checkpoint, checksums, clean_shutdown, properties, root_files};
 use crate::inspect::places::{is_root, named};
 use crate::internals::backup::is_backup;

@@ -20,7 +20,7 @@ use crate::format::checksums::{COPY_NAME, OffsetCopy};
 use crate::format::names::{DirectoryState, FileKind, SegmentFile, Suffix};
 use crate::format::producer_snapshot::{self, ProducerEntry};
 use crate::format::remote::{CATALOG_NAME, OLD_CATALOG_PREFIX};
-use crate::format::store::CONFIG_NAME;
+use crate::format::store_files::CONFIG_NAME;
 use crate::format::{kraft_snapshot, loss_report, partition_metadata};
 use crate::inspect::lost_catalog;
 use crate::log::recovery::{QUARANTINE_SUFFIX, packed_segments};

@@ -12,7 +12,7 @@ use crate::format::checkpoint::EPOCHS_NAME;
 use crate::format::checksums::COPY_NAME;
 use crate::format::names::{FileKind, SegmentFile, Suffix};
 use crate::format::remote::{CATALOG_NAME, OLD_CATALOG_PREFIX};
-use crate::format::store::CONFIG_NAME;
+use crate::format::store_files::CONFIG_NAME;
 use crate::format::{loss_report, metadata_log, partition_metadata};
 use crate::log::segments::file_steps::TEMPORARY_SUFFIX;
 use crate::units::{Offset, Position};

@@ -75,7 +75,7 @@ impl Described {
     }
 
     fn without_secret(mut self) -> Described {
-        let has_keys = |value: &String| super::remote::may_hold_keys(self.name, value);
+        let has_keys = |value: &String| super::remote::may_contain_keys(self.name, value);
         if self.is_sensitive() || self.value.as_ref().is_some_and(has_keys) {
             self.value = None;
             for synonym in &mut self.synonyms {

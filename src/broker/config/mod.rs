@@ -318,7 +318,7 @@ impl Value {
     fn shown(&self, name: &str) -> &str {
         let setting = prefixed::setting(name, Mode::Cluster);
         let is_password = setting.is_some_and(|setting| setting.kind == value::Kind::Password);
-        let is_secret = is_password || remote::may_hold_keys(name, &self.text);
+        let is_secret = is_password || remote::may_contain_keys(name, &self.text);
         if is_secret && !self.text.is_empty() { "(hidden)" } else { &self.text }
     }
 }

@@ -144,6 +144,6 @@ pub(super) fn is_left_over(setting: &Given, settings: &[Given]) -> bool {
 }
 
 /// Whether a value looks like a URL with a login or a signature, and so must not be shown.
-pub(super) fn may_hold_keys(name: &str, value: &str) -> bool {
+pub(super) fn may_contain_keys(name: &str, value: &str) -> bool {
     [LOCATION, BUCKET, ENDPOINT, HUB, TOKEN_URL].contains(&name) && value.contains(['@', '?'])
 }

@@ -395,7 +395,7 @@ fn is_stalled<S>(server: &Server<S>, connection: &Connection) -> bool {
         transport.silence_in_scarce_record().is_some_and(|silence| STALLED_FRAME < silence);
     let holds_up = (is_spent && connection.is_in_frame() && !can_spill)
         || (server.budget.is_backlogged() && connection.is_acknowledging())
-        || (connection.is_sending() && transport.holds_scarce_record());
+        || (connection.is_sending() && transport.has_scarce_record());
     (holds_up && STALLED_FRAME < connection.transport.last_progress.get().elapsed())
         || (is_silent_in_record && !is_harmless)
 }

@@ -162,7 +162,7 @@ impl Transport {
     }
 
     /// Whether the connection has a permit for TLS records while others wait for one.
-    pub fn holds_scarce_record(&self) -> bool {
+    pub fn has_scarce_record(&self) -> bool {
         self.tls_memory.as_ref().is_some_and(|memory| 0 < memory.waiting())
             && self.tls.borrow().as_ref().is_some_and(|tls| tls.has_record_permit())
     }
@@ -173,10 +173,10 @@ impl Transport {
     }
 
     /// How long the connection has waited for the client. Returns `None` unless the connection
-    /// [holds](Transport::holds_scarce_record) a permit that others wait for.
+    /// [holds](Transport::has_scarce_record) a permit that others wait for.
     pub fn silence_in_scarce_record(&self) -> Option<Duration> {
         let since = self.receiving_since.get()?;
-        self.holds_scarce_record().then(|| since.elapsed())
+        self.has_scarce_record().then(|| since.elapsed())
     }
 
     /// Whether the next wait for bytes is [coalesced](Transport::coalesce).

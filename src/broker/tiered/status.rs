@@ -165,7 +165,7 @@ impl Status {
     }
 
     /// Whether a problem keeps segments on the disk that would otherwise leave it.
-    pub fn holds_segments_on_disk(&self) -> bool {
+    pub fn keeps_segments_on_disk(&self) -> bool {
         let state = self.lock();
         let has_problems = |work| state.problems.get(work).is_some_and(|all| !all.is_empty());
         [Work::Ownership, Work::Upload, Work::Eviction].iter().any(has_problems)

@@ -148,7 +148,7 @@ impl Gateway {
     }
 
     /// Whether readers hold more of the reserved memory than writers do.
-    pub(super) fn do_readers_hold_most(&self) -> bool {
+    pub(super) fn do_readers_have_most(&self) -> bool {
         self.in_flight_bytes() / 2 < self.shared.readers_bytes.load(Ordering::Relaxed)
     }
 

@@ -252,7 +252,7 @@ impl Connections {
         let refusals = self.gateway.shared.traffic.memory_refusals.load(Ordering::Relaxed);
         let has_refused = self.memory_refusals < refusals;
         self.memory_refusals = refusals;
-        let is_memory_short = has_refused && self.gateway.do_readers_hold_most();
+        let is_memory_short = has_refused && self.gateway.do_readers_have_most();
         for OpenConnection { task, activity, peer, .. } in &self.open {
             let deleted_user = activity.state().deleted_user();
             if let Some(user) = deleted_user {

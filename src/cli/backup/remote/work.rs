@@ -44,7 +44,7 @@ impl WorkFolder {
         let destination_hash = hash_of(format!("{} {url}", bucket.address()).as_bytes());
         let name = format!("uringlog-backup-{user}-{destination_hash:016x}");
         let path = parent.join(&name);
-        let holder = holder_name(&parent, &name).map_err(unusable)?;
+        let holder = folder_identity(&parent, &name).map_err(unusable)?;
 
         let Some(_lock) = destination::lock_folder(&path).map_err(unusable)? else {
             return Err(BackupError::Busy(url.into()));
@@ -86,7 +86,7 @@ impl Drop for WorkFolder {
 
 /// Identifies the folder `name` in `parent`, on this host and since its last boot. The name counts
 /// too: two addresses may lead to one store, and their runs share neither a folder nor its lock.
-fn holder_name(parent: &Path, name: &str) -> io::Result<String> {
+fn folder_identity(parent: &Path, name: &str) -> io::Result<String> {
     let metadata = parent.metadata()?;
     let boot_id = fs::read("/proc/sys/kernel/random/boot_id").ok();
     let system = rustix::system::uname();

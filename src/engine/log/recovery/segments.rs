@@ -512,7 +512,7 @@ impl Examination<'_, '_> {
 
         match outcome {
             RepairOutcome::Replaced => Ok(WalkOutcome::Replaced),
-            RepairOutcome::Emptied if !self.holds_log_start(base, pending) => {
+            RepairOutcome::Emptied if !self.contains_log_start(base, pending) => {
                 Ok(WalkOutcome::Emptied)
             }
             RepairOutcome::Emptied | RepairOutcome::Kept => {
@@ -567,7 +567,7 @@ impl Examination<'_, '_> {
     /// Whether the segment at `base` contains the log start, and so must stay even if it is empty.
     /// Without the segment the log would start later, and a consumer at the old start would be out
     /// of range and skip to the end.
-    fn holds_log_start(&self, base: Offset, pending: &BTreeMap<Offset, ListedSegment>) -> bool {
+    fn contains_log_start(&self, base: Offset, pending: &BTreeMap<Offset, ListedSegment>) -> bool {
         let Some(&next_base) = pending.keys().next() else { return false };
         (base..next_base).contains(&self.first_offset)
     }

@@ -43,7 +43,7 @@ fn message_on_records(broker: &BrokerShard, error: &AppendError) -> String {
     let AppendError::NoSpace { reason } = error else { return error.to_string() };
     let Some(tier) = &broker.shared.tier else { return error.to_string() };
 
-    let remedy = if tier.status.holds_segments_on_disk() {
+    let remedy = if tier.status.keeps_segments_on_disk() {
         "the upload to the bucket is stalled, and the status page says why; mend that, or add space"
     } else {
         "tiered segments leave the disk by themselves after their upload to the bucket; wait for \

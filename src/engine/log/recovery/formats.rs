@@ -5,14 +5,11 @@ use super::files::Files;
 use super::report::OpenError;
 use super::walk::Window;
 use crate::disk::aligned::whole_blocks;
-use crate::format::batch::{BatchHeader, HEADER_BYTES, MAGIC_V2};
+use crate::format::batch::{BatchHeader, HEADER_BYTES, MAGIC_AT, MAGIC_V2};
 use crate::format::scan::are_zeros;
 use crate::format::stored;
 use crate::log::segments::segment::relative;
 use crate::units::{Offset, Position, u64_of};
-
-/// The position of the magic byte, which gives the format's version, in a batch header.
-const MAGIC_AT: usize = 16;
 
 /// Whether the file ends inside the batch that begins at `at`. Returns `false` if the batch is
 /// complete and only its length field, which no checksum covers, is too large.

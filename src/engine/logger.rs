@@ -10,8 +10,8 @@ const PROGRAM: &str = "uringlog";
 /// The modules whose events were released under another path, which operators' filters may name.
 const RELEASED_PATHS: &[(&str, &str)] = &[
     ("::log::manager::journal::replay", "::log::journal::replay"),
+    ("::log::manager::journal::replay::all_partitions", "::log::journal::replay::placing"),
     ("::log::manager::journal::replay::found", "::log::journal::replay::found"),
-    ("::log::manager::journal::replay::placing", "::log::journal::replay::placing"),
     ("::log::segments::index_check::jobs", "::log::index_check::jobs"),
     ("::log::segments::mismatches", "::log::mismatches"),
     ("::shard::core", "::shard::turn"),

@@ -42,13 +42,13 @@ pub mod manager;
 
 mod partition;
 
+pub use self::appends::staging::Appended;
 pub use self::cleanup::log_start::AdvanceError;
 pub use self::cleanup::retention::pass::Retained;
 pub use self::segments::list::SegmentInfo;
 pub use self::spec::LogSpec;
 pub use self::state::{Cause, FileName, LogState};
 pub use appends::as_follower::ReplicateError;
-pub use appends::as_leader::Appended;
 pub use cleanup::tiering::{LocalRetention, RemoteStart, RemoteUse};
 pub use config::{CleanupPolicy, Durability, LogConfig, TimestampType};
 pub use error::AppendError;

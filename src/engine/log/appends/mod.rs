@@ -3,6 +3,8 @@
 
 pub mod validate;
 
+pub(super) mod staging;
+
 pub mod as_leader;
 
 pub(super) mod as_follower;

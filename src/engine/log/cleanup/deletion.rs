@@ -113,22 +113,6 @@ impl PartitionLog {
         self.deletions.skips_delay = skips;
     }
 
-    /// Stops the renaming of segments until [`PartitionLog::thaw_names`]. Retention and
-    /// compaction otherwise continue.
-    ///
-    /// Returns whether the names are stable already. They are not yet stable while compaction is in
-    /// the middle of replacing segments with their cleaned copy.
-    pub fn freeze_names(&mut self) -> bool {
-        self.deletions.are_names_frozen = true;
-        !self.cleaning.is_swapping() || matches!(self.state, LogState::Offline(_))
-    }
-
-    /// Allows renames again. Returns whether the names were still frozen, which they are not if the
-    /// log has resumed after a failure in the meantime.
-    pub fn thaw_names(&mut self) -> bool {
-        std::mem::take(&mut self.deletions.are_names_frozen)
-    }
-
     /// Whether there is a deleted segment to rename, and no append plan still writes to it.
     pub(in crate::log) fn has_segment_to_rename(&self) -> bool {
         self.deleted.front().is_some_and(|segment| segment.is_seal_complete)

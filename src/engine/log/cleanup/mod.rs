@@ -7,6 +7,8 @@ pub mod retention;
 
 pub(super) mod deletion;
 
+mod freeze;
+
 pub mod compaction;
 
 pub(super) mod tiering;

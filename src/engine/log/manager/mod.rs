@@ -20,41 +20,41 @@
 pub mod journal;
 
 mod aborts;
-mod backlog;
+mod access;
+mod append_queue;
 mod completion;
-mod entries;
-mod members;
 mod postponement;
 mod size_limits;
-mod space;
 mod sync_queues;
 mod sync_scheduler;
+mod table;
 mod throttle;
 mod tick;
 mod truncation;
+mod unsynced;
 mod usage;
 mod write_behind;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::mem::take;
 
-use self::entries::{Entries, Entry, Listed};
 use self::journal::{Journal, PlanDecision};
+use self::table::{Entries, Entry, Listed};
 use self::throttle::Admission;
 use crate::disk::Plan;
 use crate::format::batch::RecordBatch;
 use crate::log::appends::as_follower::ReplicateError;
-use crate::log::appends::as_leader::Appended;
+use crate::log::appends::staging::Appended;
 use crate::log::error::AppendError;
 use crate::log::partition::PartitionLog;
 use crate::log::producers::AppendOrigin;
 use crate::units::{ByteCount, Offset, Timestamp};
 
 pub use self::completion::Moved;
-pub use self::entries::{DroppedSummary, Summary};
 pub(crate) use self::size_limits::SpaceClaim;
 pub use self::size_limits::expected_segment_bytes;
 pub use self::sync_scheduler::SyncPolicy;
+pub use self::table::{DroppedSummary, Summary};
 pub use self::usage::Usage;
 pub use self::write_behind::CacheStats;
 
@@ -80,7 +80,7 @@ pub struct Logs {
     /// See [`Logs::stop_planning_appends`].
     has_stopped_appends: bool,
     scheduler: sync_scheduler::SyncScheduler,
-    backlog: backlog::Backlog,
+    backlog: unsynced::Backlog,
     throttle: throttle::Throttle,
     /// The sum of all [`Entry::usage`].
     usage: Usage,

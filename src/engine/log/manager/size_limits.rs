@@ -8,7 +8,7 @@
 //! log. So the size of the sealed segments of such logs counts as a limit too.
 
 use super::Logs;
-use super::entries::Entry;
+use super::table::Entry;
 use crate::log::config::LogConfig;
 use crate::log::partition::PartitionLog;
 use crate::units::{ByteCount, Offset};

@@ -24,9 +24,9 @@
 
 use std::mem::{replace, take};
 
-use super::entries::{Activity, Scope, Timer};
 use super::postponement::Postponement;
 use super::sync_queues::{Pass, Queue, QueuePlace, SyncQueues};
+use super::table::{Activity, Scope, Timer};
 use super::{Entry, Logs};
 use crate::format::durable_points::Frame;
 use crate::format::journal::PartitionName;

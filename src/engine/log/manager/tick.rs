@@ -4,7 +4,7 @@
 //! work due, or that are out of service. The other logs are *quiet*.
 
 use super::Logs;
-use super::entries::{Activity, Scope, Timer};
+use super::table::{Activity, Scope, Timer};
 use super::usage::ForgottenProducers;
 use crate::log::state::LogState;
 use crate::units::Timestamp;

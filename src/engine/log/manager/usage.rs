@@ -1,7 +1,7 @@
 //! The amount of state that the logs of a shard keep in memory, as running totals.
 
 use super::Logs;
-use super::entries::{Entry, Timer};
+use super::table::{Entry, Timer};
 use crate::log::partition::PartitionLog;
 use crate::units::ByteCount;
 

@@ -24,4 +24,6 @@ pub(super) mod durable_points;
 
 pub(super) mod housekeeping;
 
+mod checkpoint_offsets;
+
 pub(super) mod lifecycle;

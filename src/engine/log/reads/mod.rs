@@ -3,7 +3,9 @@
 
 pub(super) mod locate;
 
-mod hidden_ranges;
+mod loading;
+
+mod around_corruption;
 
 pub mod index_page;
 

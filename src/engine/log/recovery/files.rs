@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 
-use super::cut::Cut;
+use super::cut_files::Cut;
 use super::report::OpenError;
 use super::transactions::{CoordinatorLog, ReportDoubts};
 use crate::disk::errors::is_failed_sync;

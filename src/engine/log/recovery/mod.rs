@@ -70,7 +70,7 @@ pub(super) mod transactions;
 
 mod uncommitted;
 
-mod cut;
+mod cut_files;
 
 mod replica;
 
@@ -79,8 +79,6 @@ mod remote;
 pub(crate) mod truncation;
 
 mod full_disk;
-
-mod offset_copy;
 
 mod points_file;
 

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::cut::Cut;
+use super::cut_files::Cut;
 use super::directory::ListedSegment;
 use super::files::Files;
 use super::repair::{Broken, RepairOutcome};

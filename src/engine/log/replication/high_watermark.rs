@@ -193,7 +193,7 @@ impl PartitionLog {
     }
 
     /// Takes a new end of the stored batches. Returns the end up to which consumers may read.
-    pub(in crate::log) fn store(&mut self, end: Target) -> Target {
+    fn store(&mut self, end: Target) -> Target {
         let old_end = self.stored_target();
         let Some(replication) = &mut self.replication else { return end };
         let visible_end = replication.store(end);

@@ -17,6 +17,7 @@ pub(in crate::log) mod jobs;
 mod map;
 mod output;
 mod round;
+mod swap;
 mod transactions;
 
 pub use choose::{Cleanable, cleanable};

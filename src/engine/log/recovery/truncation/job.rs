@@ -12,7 +12,7 @@ use crate::format::names::{FileKind, SegmentFile};
 use crate::format::remote::CATALOG_NAME;
 use crate::log::cleanup::tiering::RemoteStart;
 use crate::log::partition::PartitionLog;
-use crate::log::recovery::cut::{self, Cut};
+use crate::log::recovery::cut_files::{self, Cut};
 use crate::log::recovery::files::Files;
 use crate::log::recovery::replica::ReplicaOpening;
 use crate::log::recovery::report::OpenError;
@@ -276,7 +276,7 @@ pub(crate) fn truncate_files(
 ) -> Result<(), OpenError> {
     let files = &mut Files::new(disk, directory, 0);
     let (limit, last_kept) = match truncation {
-        Truncation::To(limit) => (limit, cut::last_segment_before(files, limit)?),
+        Truncation::To(limit) => (limit, cut_files::last_segment_before(files, limit)?),
         Truncation::RestartAt(start) => (start, None),
     };
     let Some((segment, size)) = last_kept else {
@@ -306,7 +306,7 @@ pub(crate) fn truncate_files(
 /// start only afterwards. Otherwise a crash could leave the new segment after the old ones, as if
 /// the log had reached that offset.
 fn remove_everything(files: &mut Files<'_>) -> Result<(), OpenError> {
-    cut::remove_all(files)?;
+    cut_files::remove_all(files)?;
     files.remove(CATALOG_NAME)?;
     files.replace(EPOCHS_NAME, LeaderEpochs::default().to_text().into_bytes())?;
     Ok(())

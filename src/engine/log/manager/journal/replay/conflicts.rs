@@ -13,8 +13,8 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::partition_writes::OpenJournal;
 use super::parts::REPLAY_PART_BYTES_MIN;
-use super::place::OpenJournal;
 use super::scan::DataEntry;
 use super::source::{ScannedJournal, ShortFile};
 use crate::disk::{Disk, FileId, Step};

@@ -8,7 +8,7 @@
 
 use std::path::Path;
 
-use super::place::ForeignBatch;
+use super::partition_writes::ForeignBatch;
 use crate::format::batch::{BatchHeader, Codec};
 use crate::format::checkpoint::EPOCHS_NAME;
 use crate::format::metadata_log::{SnapshotId, is_lifecycle_record};

@@ -9,14 +9,14 @@
 //! If a partition's folder has other batches in the place of entries, that partition has a
 //! [`Conflict`]. The other partitions are not affected.
 
+mod all_partitions;
 mod conflicts;
 mod dropped;
 mod folders;
 mod found;
 mod kafka_start;
+mod partition_writes;
 mod parts;
-mod place;
-mod placing;
 mod records;
 mod scan;
 mod source;
@@ -25,6 +25,8 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use self::all_partitions::{Attempt, place_entries};
+use self::partition_writes::OpenJournal;
 use super::file::{JournalError, remove_count_and_guard, write_superblock};
 use crate::disk::{Disk, FileId, Listed};
 use crate::format::journal::{SUFFIX, SuperblockError, file_name};
@@ -43,8 +45,6 @@ pub use dropped::Dropped;
 use folders::Folders;
 use found::{JournalFile, JournalFiles};
 pub use parts::REPLAY_PART_BYTES_MIN;
-use place::OpenJournal;
-use placing::{Attempt, place_entries};
 use source::{ScannedJournal, ShortFile};
 
 /// The report of a journal lists this many holes, and only counts the others.

@@ -1,7 +1,7 @@
 //! An open and scanned journal, which hands out the entries that must be written to segments.
 
+use super::partition_writes::OpenJournal;
 use super::parts::Part;
-use super::place::OpenJournal;
 use super::records::{EntriesByPartition, UsableRecords};
 use super::scan::{OwnedEntry, ScannedRecords, scan};
 use crate::format::journal::Superblock;

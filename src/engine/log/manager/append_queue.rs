@@ -9,8 +9,8 @@
 //! cannot be written or synced, there is no such plan, and the append goes to its own file instead.
 
 use super::Logs;
-use super::entries::Listed;
 use super::journal::Journal;
+use super::table::Listed;
 use super::write_behind::WriteBehind;
 use crate::disk::Plan;
 use crate::log::state::LogState;

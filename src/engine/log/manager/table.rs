@@ -11,9 +11,9 @@ use std::collections::VecDeque;
 
 use rustc_hash::FxHashMap;
 
-use super::backlog::Contribution;
 use super::size_limits::SizeAccount;
 use super::sync_scheduler::SyncState;
+use super::unsynced::Contribution;
 use super::usage::Usage;
 use super::write_behind::CacheAccount;
 use crate::log::partition::PartitionLog;

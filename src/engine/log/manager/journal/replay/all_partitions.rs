@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::conflicts::Conflict;
 use super::folders::Folders;
-use super::place::{ForeignBatch, OpenJournal, Partition, PendingSyncs};
+use super::partition_writes::{ForeignBatch, OpenJournal, Partition, PendingSyncs};
 use super::records::EntriesByPartition;
 use super::scan::DataEntry;
 use super::source::ScannedJournal;

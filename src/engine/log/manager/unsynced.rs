@@ -9,8 +9,8 @@
 use std::collections::BTreeSet;
 
 use super::Logs;
-use super::entries::{Activity, Entry, Scope, Timer};
 use super::sync_scheduler::{LARGE_BYTES, SyncPolicy};
+use super::table::{Activity, Entry, Scope, Timer};
 use crate::disk::writeback::WritebackPriority;
 use crate::log::partition::PartitionLog;
 use crate::log::state::LogState;

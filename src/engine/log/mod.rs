@@ -1,9 +1,10 @@
-//! The partition log, as a state machine without I/O.
+//! The partition log, as a state machine that does no I/O of its own.
 //!
 //! An append *stages* a batch: the batch gets its offsets and waits in memory. A *plan* lists the
 //! file operations that store the staged batches, and the completion of that plan moves the log's
 //! offsets. The caller runs the plans and passes the time as an argument, so the crash simulation
-//! drives the same code as the server.
+//! drives the same code as the server. Recovery and the journal's replay must read before they can
+//! decide, so they run their plans at once, on a `Disk` that the caller lends them.
 //!
 //! [`PartitionLog`] is defined in `partition`, and the folders add its methods. To follow one
 //! batch, read `appends/as_leader`, `plans/append_plan` and `plans/completion` in that order.

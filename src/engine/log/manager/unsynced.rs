@@ -3,8 +3,7 @@
 //! Each log remembers what it has contributed to the sums. When a log has changed, only the
 //! difference is applied, so no query has to visit the unchanged logs.
 //!
-//! The *tail* of a log is what follows its newest [durable
-//! point](crate::log::plans::durable_points). All times are the caller's uptime.
+//! The *tail* of a log is what follows its newest durable point. All times are the caller's uptime.
 
 use std::collections::BTreeSet;
 

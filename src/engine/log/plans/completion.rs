@@ -1,6 +1,7 @@
 //! The completion of a plan, which is a list of file operations that the log has asked for.
 //!
-//! Success moves the log's offsets forward. Failure takes the log out of service.
+//! Success moves the log's offsets forward. An append that fails for good takes the log out of
+//! service. The housekeeping lane has its own rules, in `housekeeping/job_outcome`.
 
 use smallvec::SmallVec;
 

@@ -1,4 +1,4 @@
-//! Takes a log out of service after one of its plans has failed.
+//! Takes a log out of service after a failure that no retry mends. Only recovery brings it back.
 
 use crate::disk::errors::is_failed_sync;
 use crate::disk::{DiskError, Step, StepFailure};

@@ -1,4 +1,5 @@
-//! The plans that create a log, close it at a clean stop, and retire it when its topic is deleted.
+//! The life cycle of a log: its creation, new settings, its closing at a clean stop, and its
+//! retirement when its topic is deleted.
 
 use std::collections::VecDeque;
 

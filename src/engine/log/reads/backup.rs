@@ -1,5 +1,6 @@
 //! Gives the backup of a running log what its files do not show: the position of the high
-//! watermark, and the bytes before that position that are not written yet.
+//! watermark, and the bytes before that position that are not written yet. The backup also
+//! needs `cleanup/freeze`.
 
 use crate::log::partition::PartitionLog;
 use crate::log::state::LogState;

@@ -1,7 +1,7 @@
 //! Translates an offset into the byte range that a fetch may send.
 //!
-//! This module does no I/O. A sealed segment must be *loaded* before it is read, which means that
-//! its `.log` is open. If it is not, the caller gets a plan to run.
+//! A sealed segment must be [loaded](super::loading) before it is read. If it is not, the caller
+//! gets a plan to run.
 //!
 //! The results rest on the index entries that the log has in memory. Most sealed segments have
 //! none, and their reader narrows a range with a page of the index file (`index_page`).

@@ -1,4 +1,5 @@
-//! Truncates the files of a log, so that a crash at any step leaves a log without a gap.
+//! Cuts the files of a log, for a truncation or at a replica's damage. A crash at any step leaves
+//! a log without a gap.
 //!
 //! Segments are removed newest first, and each removal is durable before the next. The last
 //! remaining segment is shortened in place if its removed part was never readable. Otherwise a copy

@@ -1,6 +1,7 @@
-//! The high watermark of a replicated log. It follows what the cluster has committed, and so lies
-//! anywhere between the log start and the end of the *stored* batches, which are those that are as
-//! durable as the log's mode promises.
+//! Moves the high watermark of every log, and with it `durable_end` and the recovery point.
+//!
+//! Batches are *stored* once they are as durable as the log's mode promises. A standalone log shows
+//! all of them. A replica shows only those that the cluster has committed:
 //!
 //! ```text
 //! high_watermark = min(committed, stored)

@@ -1,7 +1,7 @@
 //! Decides when the log *rolls*: when it seals the active segment and opens the next one.
 //!
-//! The conditions are those of Kafka's `LogSegment#shouldRoll`, and are checked only before an
-//! append. The log's owner can also ask for a roll.
+//! The conditions are those of Kafka's `LogSegment#shouldRoll`, and are checked before an append.
+//! The log's owner can also ask for a roll, and `cleanup` rolls a segment to delete or upload it.
 
 use super::roll;
 use super::segment::{ActiveSegment, Beginning, EndSnapshot, relative};
@@ -118,7 +118,7 @@ pub(in crate::log) fn reason(
     batch: &BatchHeader,
     now: Timestamp,
 ) -> Option<RollReason> {
-    let PartitionLog { active, config, .. } = log;
+    let active = &log.active;
     if active.size == ByteCount(0) {
         // A new segment takes any batch that is not larger than segment.bytes.
         return None;
@@ -126,7 +126,7 @@ pub(in crate::log) fn reason(
     if active.size + batch.size > log.segment_bytes() {
         return Some(RollReason::Size);
     }
-    if is_old(active, batch, config, now) {
+    if is_old(active, batch, &log.config, now) {
         return Some(RollReason::Time);
     }
     if active.is_index_full() {

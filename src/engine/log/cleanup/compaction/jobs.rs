@@ -1,5 +1,4 @@
-//! Plans the I/O that compacts a log's sealed segments. The other files of this module decide what
-//! is kept.
+//! Plans the reads and writes that compact a log's sealed segments, up to the [swap](super::swap).
 //!
 //! A *round* of compaction runs as a series of plans in the housekeeping lane (the log's background
 //! I/O), one at a time, and only when that lane has nothing else to do. Appends and reads continue

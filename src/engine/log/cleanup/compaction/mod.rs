@@ -1,5 +1,5 @@
 //! Compaction, which keeps only the newest record of each key (Kafka's `LogCleaner` and `Cleaner`).
-//! This module makes the decisions and builds the bytes. `jobs` plans the I/O.
+//! Most files here make the decisions and build the bytes. `jobs` and `swap` plan the I/O.
 //!
 //! One run of compaction over a log is a *round*, and has two passes:
 //!

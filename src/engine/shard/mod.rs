@@ -41,6 +41,6 @@ pub use self::runtime::clock::now;
 pub use self::runtime::mailbox::{Inbox, MAILBOX_MESSAGES_MAX, Mailbox, ShardStopped};
 pub use self::runtime::stats::{JournalStats, ShardStats, Stats};
 pub use self::runtime::supervision::Poisoned;
-pub use self::runtime::thread::{ThreadOptions, start_thread};
+pub use self::runtime::thread::ThreadOptions;
 pub use self::runtime::watchdog::Watchdog;
 pub use self::upkeep::{CleanerOptions, TruncateError};

@@ -23,28 +23,12 @@ pub struct ThreadOptions {
     pub runtime: RuntimeKind,
 }
 
-/// Runs `main` on a new thread, inside a runtime for a shard's tasks.
+/// Runs `main` on a new thread that runs nothing but a shard. Any panic on it poisons the group,
+/// which ends the group's other shards too.
 ///
 /// # Errors
 /// The thread could not be started. If its runtime cannot be built, that error is the thread's
 /// result.
-pub fn start_thread<T, M, F>(
-    options: ThreadOptions,
-    main: M,
-) -> io::Result<JoinHandle<io::Result<T>>>
-where
-    T: Send + 'static,
-    M: FnOnce() -> F + Send + 'static,
-    F: Future<Output = T>,
-{
-    threads::spawn(&options.name.clone(), move || run_pinned(&options, main))
-}
-
-/// Like [`start_thread`], for a thread that runs nothing but a shard. Any panic on it poisons the
-/// group, which ends the group's other shards too.
-///
-/// # Errors
-/// As [`start_thread`].
 pub fn start_shard_thread<T, M, F>(
     options: ThreadOptions,
     group: ThreadGroup,

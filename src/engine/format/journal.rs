@@ -7,6 +7,7 @@
 //! superblock   0  magic "uringJNL"        8  version u32         12  CRC-32C u32 of [16, 512)
 //!             16  generation u64         24  nonce u64           32  directory id, 16 bytes
 //!             48  length of the file u64 56  shard u32           60  number of journals u32, or 0
+//!             64  serial u8: 1 if no record of the generation has an overlap
 //!
 //! record       0  magic u32              4  CRC-32C u32 of [8, length)
 //!              8  length u32, without the padding                12  overlap u8   13  entries u24
@@ -54,7 +55,7 @@ pub const ENTRY_HEADER_BYTES: usize = 56;
 
 /// The version that this code writes.
 const VERSION: u32 = 2;
-/// The earlier version, in which no record has an [overlap](RecordHeader::overlap).
+/// The earlier version, in which every generation is [serial](Superblock::is_serial).
 const SERIAL_VERSION: u32 = 1;
 const SUPERBLOCK_MAGIC: [u8; 8] = *b"uringJNL";
 /// A superblock takes one sector, which a device writes completely or not at all.
@@ -79,6 +80,7 @@ mod superblock_field {
     pub const LENGTH: usize = 48;
     pub const SHARD: usize = 56;
     pub const SHARDS: usize = 60;
+    pub const SERIAL: usize = 64;
 }
 
 /// The positions of the fields in a record's header.
@@ -146,6 +148,9 @@ pub struct Generation {
 /// The header of a journal's file. The file begins with two copies, which are written in turn.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Superblock {
+    /// Whether no record of this generation has an [overlap](RecordHeader::overlap). That is so in
+    /// an emptied journal, in a conflict file, and in all of version 1.
+    pub is_serial: bool,
     /// The current generation.
     pub generation: Generation,
     /// The id of the data directory that the journal belongs to.
@@ -182,14 +187,14 @@ impl Superblock {
     /// Returns the superblock of the next generation, which goes to the other block.
     pub fn next(self, nonce: u64) -> Superblock {
         let generation = Generation { number: self.generation.number + 1, nonce };
-        Superblock { generation, ..self }
+        Superblock { is_serial: false, generation, ..self }
     }
 
-    /// Returns the superblocks that empty the journal, in the order of their writes. They share a
-    /// nonce, by which [`Superblock::is_unwritten`] tells an emptied journal from one in use.
+    /// Returns the superblocks that empty the journal, in the order of their writes. Both blocks
+    /// get one, so that the journal is known to be empty even if one of them is damaged.
     pub fn emptied(self, nonce: u64) -> [Superblock; 2] {
         let first = self.next(nonce);
-        [first, first.next(nonce)]
+        [first, first.next(nonce)].map(|copy| Superblock { is_serial: true, ..copy })
     }
 
     /// Encodes the superblock, padded with zeros to a whole block.
@@ -203,6 +208,7 @@ impl Superblock {
         put(&mut block, superblock_field::LENGTH, &self.length.0.to_be_bytes());
         put(&mut block, superblock_field::SHARD, &self.shard.to_be_bytes());
         put(&mut block, superblock_field::SHARDS, &self.shards.to_be_bytes());
+        block[superblock_field::SERIAL] = u8::from(self.is_serial);
         let crc = crc32c::crc32c(&block[SUPERBLOCK_CHECKED_FROM..SUPERBLOCK_BYTES]);
         put(&mut block, superblock_field::CRC, &crc.to_be_bytes());
         block
@@ -219,12 +225,13 @@ impl Superblock {
         if !sector.starts_with(&SUPERBLOCK_MAGIC) {
             return Err(SuperblockError::Magic);
         }
-        match u32_at(sector, superblock_field::VERSION) {
-            SERIAL_VERSION | VERSION => {}
+        let is_serial = match u32_at(sector, superblock_field::VERSION) {
+            SERIAL_VERSION => true,
+            VERSION => sector[superblock_field::SERIAL] == 1,
             // No release writes version 0: the block's first write was torn just after the magic.
             0 => return Err(SuperblockError::Checksum),
             version => return Err(SuperblockError::Version(version)),
-        }
+        };
 
         let crc = crc32c::crc32c(&sector[SUPERBLOCK_CHECKED_FROM..]);
         let generation = Generation {
@@ -235,6 +242,7 @@ impl Superblock {
             return Err(SuperblockError::Checksum);
         }
         Ok(Superblock {
+            is_serial,
             generation,
             directory: DirectoryId(bytes_at(sector, superblock_field::DIRECTORY)),
             length: ByteCount(u64_at(sector, superblock_field::LENGTH)),
@@ -289,10 +297,10 @@ impl Superblock {
     ///
     /// A generation's first record goes to [`RECORDS_START`], as does the first one after each
     /// wrap. The generation is therefore empty if that place has zeros or an earlier generation's
-    /// record. That does not hold for a journal of version 2 that is in use: its records overlap,
-    /// so a later one may have survived alone.
+    /// record. That does not hold where records overlap, since a later one may have survived alone.
     pub fn is_unwritten(&self, head: &[u8]) -> bool {
-        if !is_emptied(head) && !is_serial(head) {
+        let mut copies = head.chunks(BLOCK_BYTES).take(2).flat_map(Superblock::decode);
+        if copies.any(|copy| !copy.is_serial) {
             return false;
         }
         let start = usize_of(RECORDS_START);
@@ -313,21 +321,6 @@ impl Superblock {
         };
         is_damaged(0) || is_damaged(BLOCK_BYTES)
     }
-}
-
-/// Whether both copies in `head` are as [`Superblock::emptied`] leaves them.
-fn is_emptied(head: &[u8]) -> bool {
-    let first = Superblock::decode(head);
-    let second = Superblock::decode(head.get(BLOCK_BYTES..).unwrap_or_default());
-    let (Ok(first), Ok(second)) = (first, second) else { return false };
-    first.generation.nonce == second.generation.nonce
-}
-
-/// Whether each valid copy in `head` has version 1.
-fn is_serial(head: &[u8]) -> bool {
-    let copies = head.chunks(BLOCK_BYTES).take(2);
-    let mut valid_copies = copies.filter(|copy| Superblock::decode(copy).is_ok());
-    valid_copies.all(|copy| u32_at(copy, superblock_field::VERSION) == SERIAL_VERSION)
 }
 
 /// Whether the superblock copy at position `at` is all zeros, as it is before its first write.
@@ -683,6 +676,7 @@ mod tests {
 
     fn superblock(number: u64) -> Superblock {
         Superblock {
+            is_serial: false,
             generation: Generation { number, ..GENERATION },
             directory: DirectoryId([4; 16]),
             length: ByteCount(1 << 20),
@@ -741,25 +735,31 @@ mod tests {
         assert_eq!(Superblock::newest(b"short"), Err(SuperblockError::Magic));
     }
 
+    /// The head of a journal that has these superblocks in this version, and no record.
+    fn head_of(version: u32, copies: &[Superblock]) -> Vec<u8> {
+        let mut head = vec![0; 3 * BLOCK_BYTES];
+        for copy in copies {
+            let mut block = copy.encode();
+            put(&mut block, superblock_field::VERSION, &version.to_be_bytes());
+            put(&mut head, usize_of(copy.block()) * BLOCK_BYTES, &block);
+        }
+        head
+    }
+
     #[test]
     fn only_an_emptied_journal_or_one_of_version_1_is_known_to_be_unwritten() {
-        let is_unwritten = |version: u32, copies: [Superblock; 2]| {
-            let mut head = vec![0; 3 * BLOCK_BYTES];
-            for copy in copies {
-                let mut block = copy.encode();
-                put(&mut block, superblock_field::VERSION, &version.to_be_bytes());
-                put(&mut head, usize_of(copy.block()) * BLOCK_BYTES, &block);
-            }
-            assert_eq!(Superblock::newest(&head), Ok(copies[1]));
-            copies[1].is_unwritten(&head)
+        let is_unwritten = |version: u32, copies: &[Superblock]| {
+            let head = head_of(version, copies);
+            Superblock::newest(&head).expect("a copy is sound").is_unwritten(&head)
         };
-        let emptied = superblock(6).emptied(1);
-        let restarted = [emptied[1], emptied[1].next(2)];
-        assert!(is_unwritten(VERSION, emptied));
-        assert!(!is_unwritten(VERSION, restarted));
-        // Earlier releases have left emptied journals in both of these forms.
-        assert!(is_unwritten(SERIAL_VERSION, emptied));
-        assert!(is_unwritten(SERIAL_VERSION, restarted));
+        let [first, second] = superblock(6).emptied(1);
+        assert!(is_unwritten(VERSION, &[first, second]));
+        // One sound copy is enough.
+        assert!(is_unwritten(VERSION, &[first]));
+        assert!(is_unwritten(VERSION, &[second]));
+        assert!(!is_unwritten(VERSION, &[superblock(6), first]));
+        assert!(!is_unwritten(VERSION, &[second, second.next(2)]));
+        assert!(is_unwritten(SERIAL_VERSION, &[superblock(6), superblock(7)]));
     }
 
     #[test]

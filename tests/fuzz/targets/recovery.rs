@@ -119,7 +119,14 @@ fn journal_of(dice: &mut Dice, tree: &Tree) -> Vec<u8> {
     let generation = GENERATION;
     let mut file = vec![0; 4 * BLOCK_BYTES];
     let length = ByteCount(file.len() as u64);
-    let superblock = Superblock { generation, directory: DIRECTORY, length, shard: 0, shards: 1 };
+    let superblock = Superblock {
+        is_serial: false,
+        generation,
+        directory: DIRECTORY,
+        length,
+        shard: 0,
+        shards: 1,
+    };
     file[..BLOCK_BYTES].copy_from_slice(&superblock.encode());
     let mut at = Position(0);
     let blocks = file.chunks_mut(BLOCK_BYTES).skip(2);

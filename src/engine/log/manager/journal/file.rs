@@ -251,6 +251,7 @@ fn prepare_journals(
         }
         let existing_length = existing.map(|entry| entry.length);
         let initial = Superblock {
+            is_serial: false,
             generation: Generation { number: 1, nonce: nonce() },
             directory: layout.directory,
             length: layout.length,

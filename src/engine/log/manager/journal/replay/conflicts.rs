@@ -202,7 +202,8 @@ impl ConflictWriter {
         let temporary = temporary_name(&name);
         files.remove(&temporary)?;
         let file = files.create(&temporary)?;
-        let superblock = Superblock { length: ByteCount(RECORDS_START), ..journal_superblock };
+        let superblock =
+            Superblock { is_serial: true, length: ByteCount(RECORDS_START), ..journal_superblock };
         Ok(ConflictWriter { name, file, superblock, last_sequence: 0 })
     }
 

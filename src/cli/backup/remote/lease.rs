@@ -25,7 +25,7 @@ const LOCKS: &str = "uringlog-backup/locks/";
 const CLAIMS: &str = "uringlog-backup/claims/";
 
 const RENEW_EVERY: Duration = Duration::from_secs(30);
-/// The time after a renewal for which the holder relies on its lock.
+/// The time after a renewal for which the owner relies on its lock.
 const VALID_FOR: Duration = Duration::from_secs(180);
 /// The age from which others ignore a lock. The margin is for requests that are still in flight.
 const EXPIRES_AFTER_MS: i64 = 300_000;
@@ -40,7 +40,7 @@ pub trait Exclusion: Sync {
 /// deletion. Another run that begins meanwhile confirms its parts before it writes its list.
 pub struct Unlocked<'a> {
     pub repository: &'a Repository,
-    pub holder: &'a str,
+    pub owner: &'a str,
 }
 
 /// The lock, while this run holds it.
@@ -53,18 +53,18 @@ pub struct Lease<'a> {
     renewed: Mutex<SystemTime>,
 }
 
-/// Runs `work` with the lock held. No other living process may use the name `holder`.
+/// Runs `work` with the lock held. No other living process may use the name `owner`.
 pub fn with_lock<T>(
     repository: &Repository,
     pinning: Option<&Pinning>,
-    holder: &str,
+    owner: &str,
     work: impl FnOnce(&Lease<'_>) -> Result<T, BackupError>,
 ) -> Result<T, BackupError> {
-    let lock = Heartbeat::new(&locks_of(holder), "");
+    let lock = Heartbeat::new(&locks_of(owner), "");
     let renewed = Mutex::new(SystemTime::now());
     let lease = Lease { repository, pinning, lock, renewed };
     let key = lease.put_lock()?;
-    let outcome = lease.refuse_others(holder, &key).and_then(|()| lease.renew_during(work));
+    let outcome = lease.refuse_others(owner, &key).and_then(|()| lease.renew_during(work));
 
     // After a failed request the list may still arrive, so the pin stays until it expires. A full
     // store is the exception, because it needs the deletions that the pin would delay.
@@ -90,7 +90,7 @@ impl Exclusion for Unlocked<'_> {
     fn check(&self) -> Result<(), BackupError> {
         let bucket = &self.repository.bucket;
         for lock in bucket.list(LOCKS)? {
-            refuse_if_locked(self.repository, &lock, self.holder, bucket.store_time_ms())?;
+            refuse_if_locked(self.repository, &lock, self.owner, bucket.store_time_ms())?;
         }
         Ok(())
     }
@@ -170,7 +170,7 @@ impl Lease<'_> {
 
     /// Fails if another run holds a lock, and deletes the locks of ended runs. `own_key` is the
     /// lock that this run has just written.
-    fn refuse_others(&self, holder: &str, own_key: &str) -> Result<(), BackupError> {
+    fn refuse_others(&self, owner: &str, own_key: &str) -> Result<(), BackupError> {
         let bucket = &self.repository.bucket;
         let locks = bucket.list(LOCKS)?;
         let Some(own_lock) = locks.iter().find(|lock| lock.key == own_key) else {
@@ -178,7 +178,7 @@ impl Lease<'_> {
         };
         let store_time_ms = own_lock.modified_ms;
         for other_lock in locks.iter().filter(|lock| lock.key != own_key) {
-            refuse_if_locked(self.repository, other_lock, holder, store_time_ms)?;
+            refuse_if_locked(self.repository, other_lock, owner, store_time_ms)?;
             // An expired lock does no harm if it stays.
             let _ = bucket.delete(&other_lock.key);
         }
@@ -198,22 +198,22 @@ fn claim_number(key: &str) -> Option<u64> {
     key.strip_prefix(CLAIMS)?.parse::<u32>().ok().map(u64::from)
 }
 
-/// The start of the keys of one holder's locks.
-fn locks_of(holder: &str) -> String {
-    format!("{LOCKS}{holder}-")
+/// The start of the keys of one owner's locks.
+fn locks_of(owner: &str) -> String {
+    format!("{LOCKS}{owner}-")
 }
 
-/// Fails if a lock may belong to a living run. A lock of `holder` does not: this run has that name
+/// Fails if a lock may belong to a living run. A lock of `owner` does not: this run has that name
 /// now, so the earlier run has ended.
 fn refuse_if_locked(
     repository: &Repository,
     lock: &Object,
-    holder: &str,
+    owner: &str,
     store_time_ms: i64,
 ) -> Result<(), BackupError> {
     let is_folder_marker = lock.key.ends_with('/');
     let left_ms = EXPIRES_AFTER_MS - (store_time_ms - lock.modified_ms);
-    if left_ms <= 0 || is_folder_marker || lock.key.starts_with(&locks_of(holder)) {
+    if left_ms <= 0 || is_folder_marker || lock.key.starts_with(&locks_of(owner)) {
         return Ok(());
     }
     Err(BackupError::Locked(repository.bucket.location().clone(), left_ms / 1000 + 1))

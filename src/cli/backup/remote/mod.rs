@@ -4,7 +4,7 @@
 //! PREFIX/uringlog-backup/
 //!     data/FOLDER/FILE.INDEX-HASH    the parts of the files, shared by all backups
 //!     lists/NUMBER.json.zst          one backup's file list, written after its parts
-//!     locks/HOLDER-RUN-COUNT         present while a backup runs
+//!     locks/OWNER-RUN-COUNT          present while a backup runs
 //!     claims/NUMBER                  present while a list is written
 //! ```
 //!
@@ -113,7 +113,7 @@ pub fn run(
 
 impl Run<'_> {
     fn back_up_with_lock(&self) -> Result<Summary, BackupError> {
-        lease::with_lock(self.repository, self.pinning, &self.work.holder, |lease| {
+        lease::with_lock(self.repository, self.pinning, &self.work.owner, |lease| {
             self.back_up(lease).map_err(|error| self.work.explain(error))
         })
     }
@@ -144,7 +144,7 @@ impl Run<'_> {
     /// The new backup may still fail, so it does not count as one of those to keep.
     fn make_room(&self) -> Result<Option<Pruned>, BackupError> {
         let Some(keep) = self.options.keep else { return Ok(None) };
-        let unlocked = Unlocked { repository: self.repository, holder: &self.work.holder };
+        let unlocked = Unlocked { repository: self.repository, owner: &self.work.owner };
         unlocked.check()?;
         let parts = self.repository.parts()?;
         let ExistingBackups { numbers, previous, .. } = self.admit()?;

@@ -19,9 +19,9 @@ const PREVIOUS_NAME: &str = "previous";
 /// The folder is removed on drop. After a kill, the next run to the same location clears it.
 pub struct WorkFolder {
     pub path: PathBuf,
-    /// A name that only the holder of this folder's lock has. With it, a run takes over the
+    /// A name that only the owner of this folder's lock has. With it, a run takes over the
     /// bucket's lock from a killed run at once.
-    pub holder: String,
+    pub owner: String,
     _lock: File,
 }
 
@@ -44,12 +44,12 @@ impl WorkFolder {
         let destination_hash = hash_of(format!("{} {url}", bucket.address()).as_bytes());
         let name = format!("uringlog-backup-{user}-{destination_hash:016x}");
         let path = parent.join(&name);
-        let holder = folder_identity(&parent, &name).map_err(unusable)?;
+        let owner = folder_identity(&parent, &name).map_err(unusable)?;
 
         let Some(_lock) = destination::lock_folder(&path).map_err(unusable)? else {
             return Err(BackupError::Busy(url.into()));
         };
-        Ok(WorkFolder { path, holder, _lock })
+        Ok(WorkFolder { path, owner, _lock })
     }
 
     /// The folder for the metadata of the previous backup.

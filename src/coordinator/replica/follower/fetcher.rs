@@ -466,10 +466,10 @@ impl Fetcher {
     }
 
     fn start_task(&mut self, key: Key, action: Action, context: &mut Context) {
-        let holds_response =
+        let carries_response =
             matches!(&action, Action::Append(append) if !append.batches.is_empty());
         let reads_bucket = matches!(action, Action::RestartFromBucket(_));
-        let ticket = Ticket { key, serial: context.next_serial(), holds_response, reads_bucket };
+        let ticket = Ticket { key, serial: context.next_serial(), carries_response, reads_bucket };
         let replica = self.replicas.get_mut(&key).expect("a task is for a followed replica");
         replica.task = Some(ticket);
         self.tasks.begin(ticket);

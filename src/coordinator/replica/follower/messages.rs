@@ -204,7 +204,7 @@ pub struct Ticket {
     pub key: Key,
     pub(super) serial: u64,
     /// Whether the task has batches, which keep the whole response in memory.
-    pub(super) holds_response: bool,
+    pub(super) carries_response: bool,
     /// Whether the task is an [`Action::RestartFromBucket`].
     pub(super) reads_bucket: bool,
 }

@@ -83,7 +83,7 @@ impl Tasks {
     fn stop_awaiting(&mut self) {
         let mut appends = BTreeSet::new();
         for ticket in mem::take(&mut self.awaited).into_values() {
-            if ticket.holds_response {
+            if ticket.carries_response {
                 appends.insert(ticket.key);
             } else {
                 self.others.insert(ticket.key);

@@ -172,7 +172,7 @@ impl ReceivedPart {
         let result = PartResult {
             id: self.id,
             response_count: self.pendings.len(),
-            holds_memory: self.has_batches_not_due(),
+            keeps_memory: self.has_batches_not_due(),
         };
         transfers.send(self.sender, |transfer| {
             transfer.results.push(result);

@@ -53,7 +53,7 @@ struct SentPart {
 enum Stage {
     InFlight,
     /// The responses have arrived, but the other shard still holds batches that have timed out.
-    HoldsMemory,
+    KeepsMemory,
     /// The other shard has finished with the part, or is unresponsive.
     Finished,
 }
@@ -71,7 +71,7 @@ impl SentParts {
             };
             assert_eq!(result.response_count, part.request_indexes.len());
             part.responses.extend(part_responses);
-            part.enter(if result.holds_memory { Stage::HoldsMemory } else { Stage::Finished });
+            part.enter(if result.keeps_memory { Stage::KeepsMemory } else { Stage::Finished });
         }
         for id in &transfer.released {
             if let Some(part) = unfinished(&mut parts, *id) {
@@ -137,7 +137,7 @@ impl RequestParts {
     /// Whether a shard still holds batches that have timed out.
     pub fn has_timed_out(&self) -> bool {
         let stage = |handle: &PartHandle| handle.sent.parts.borrow()[handle.key].stage;
-        self.handles.iter().any(|handle| stage(handle) == Stage::HoldsMemory)
+        self.handles.iter().any(|handle| stage(handle) == Stage::KeepsMemory)
     }
 
     /// Waits until the batches that have timed out take no more memory, or until their shards are
@@ -194,8 +194,8 @@ mod tests {
     }
 
     /// Adds a result whose only response names `partition`.
-    fn add_result(transfer: &mut Transfer, id: PartId, partition: i32, holds_memory: bool) {
-        transfer.results.push(PartResult { id, response_count: 1, holds_memory });
+    fn add_result(transfer: &mut Transfer, id: PartId, partition: i32, keeps_memory: bool) {
+        transfer.results.push(PartResult { id, response_count: 1, keeps_memory });
         transfer.responses.push(timed_out(partition));
     }
 

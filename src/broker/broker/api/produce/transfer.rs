@@ -69,7 +69,7 @@ pub struct PartResult {
     pub id: PartId,
     pub response_count: usize,
     /// Whether batches have timed out. They take memory until the part is released.
-    pub holds_memory: bool,
+    pub keeps_memory: bool,
 }
 
 /// Sends one shard's transfers, and keeps the empty ones.

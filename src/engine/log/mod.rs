@@ -43,13 +43,10 @@ pub mod manager;
 
 mod partition;
 
-pub use self::appends::staging::Appended;
-pub use self::cleanup::log_start::AdvanceError;
-pub use self::cleanup::retention::pass::Retained;
-pub use self::segments::list::SegmentInfo;
-pub use self::spec::LogSpec;
-pub use self::state::{Cause, FileName, LogState};
 pub use appends::as_follower::ReplicateError;
+pub use appends::staging::Appended;
+pub use cleanup::log_start::AdvanceError;
+pub use cleanup::retention::pass::Retained;
 pub use cleanup::tiering::{LocalRetention, RemoteStart, RemoteUse};
 pub use config::{CleanupPolicy, Durability, LogConfig, TimestampType};
 pub use error::AppendError;
@@ -65,4 +62,7 @@ pub use recovery::{OpenError, OpenOptions, Opening, RecoveryReport, ReplicaOpeni
 pub use segments::cache::{CacheLimits, CachedSuffix, WeakSuffix};
 pub use segments::cursors::Cursors;
 pub use segments::index_check::IndexComparison;
+pub use segments::list::SegmentInfo;
 pub use segments::mismatches::Mismatch;
+pub use spec::LogSpec;
+pub use state::{Cause, FileName, LogState};

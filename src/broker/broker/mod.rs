@@ -1,7 +1,7 @@
 //! The Kafka broker: topics, partitions and the protocol's APIs on top of the shards.
 //!
 //! The modules form four layers. Each module uses only those before it, which the `tidy` test
-//! enforces. ARCHITECTURE.md says what belongs in each.
+//! enforces. docs/dev/broker.md says what belongs in each.
 //!
 //! This module is not a stable interface.
 

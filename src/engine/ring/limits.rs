@@ -8,7 +8,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use crate::sys::cgroup::Cgroups;
 use crate::units::{u64_of, usize_of};
 
-/// The bounds of [`affordable_workers`]. With its two workers for splices, a ring has at most 32.
+/// The bounds of [`affordable_workers`]. With its two unbounded workers, a ring has at most 32.
 const WORKERS_MIN: u32 = 6;
 const WORKERS_MAX: u32 = 30;
 /// A small host may run more shards than it has cores.

@@ -147,7 +147,7 @@ mod tests {
 
     #[test]
     fn a_refusal_is_told_with_its_remedy() {
-        let error = RingError::Missing { operation: "SPLICE" };
+        let error = RingError::Missing { operation: "RENAMEAT" };
         let refused =
             Probe { kernel: String::new(), limits: limits::read(), ring: Err(error.clone()) };
         let found = RingFindings::of(&refused, Err("no such directory".to_owned()));

@@ -159,8 +159,8 @@ impl Socket {
 
     fn new(stream: Stream) -> io::Result<Socket> {
         let descriptor = stream.descriptor();
-        // On a non-blocking socket that is full, a splice fails with EAGAIN instead of blocking a
-        // kernel worker. The network ring's receives and sends still wait, by polling the socket.
+        // On a non-blocking socket that is full, a splice fails with EAGAIN instead of blocking
+        // the shard. The network ring's receives and sends still wait, by polling the socket.
         let flags = fcntl_getfl(descriptor)?;
         fcntl_setfl(descriptor, flags | OFlags::NONBLOCK)?;
         match rustix::net::sockopt::set_tcp_nodelay(descriptor, true) {
@@ -171,7 +171,7 @@ impl Socket {
         Ok(Socket { stream: Rc::new(stream) })
     }
 
-    /// The socket's descriptor, for splices on the ring for files.
+    /// The socket's descriptor, for splices.
     pub fn descriptor(&self) -> &Rc<OwnedFd> {
         self.stream.descriptor()
     }

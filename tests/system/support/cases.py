@@ -35,6 +35,7 @@ def parser(suite, about):
     made.add_argument("filter", nargs="*", help="run the cases whose names contain one of these")
     made.add_argument("--binary", required=True, type=Path, help="uringlog's binary")
     made.add_argument("--quick", action="store_true", help="run only the cases of CI")
+    made.add_argument("--without", metavar="WORD", help="leave out the cases whose names have it")
     return made
 
 
@@ -48,6 +49,8 @@ def choose(package, arguments):
         for name, case in CASES.items()
         if any(it in name for it in words) and not (arguments.quick and case in ONLY_IN_FULL)
     }
+    if arguments.without:
+        chosen = {name: case for name, case in chosen.items() if arguments.without not in name}
     if not chosen:
         print(f"no case has {' or '.join(words)} in its name")
         raise SystemExit(2)
